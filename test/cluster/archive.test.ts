@@ -60,7 +60,8 @@ describe.skipIf(lacksProgram('duckdb'))('the archive of a cluster', () => {
       expect((await api.send('DELETE /api/v1/tenants/leaving')).body).toEqual({ deleted: true }),
     );
     await api.send('PUT /api/v1/archive?tenant=leaving', { filters: ['#'] });
-    await api.send(`DELETE /api/v1/archive/messages?tenant=staying&beforeMs=${Date.now()}`);
+    const deletion = await api.send(`DELETE /api/v1/archive/messages?tenant=staying&beforeMs=${Date.now()}`);
+    expect(deletion.body).toEqual({ pending: [absent.name] });
 
     // The node has an outdated copy of the deletions at first.
     let isReady = false;

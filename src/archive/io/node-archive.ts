@@ -47,6 +47,7 @@ export interface ArchiveStatus {
   readonly folders: readonly FolderStatus[];
   /** The size of the files that the archive would delete for the stores. */
   readonly reclaimableBytes: number;
+  readonly peers: readonly Peer[];
 }
 
 /** The archive of one node. It runs in a thread of its own, and therefore uses the synchronous file operations. */
@@ -120,7 +121,7 @@ export class NodeArchive {
 
   get status(): ArchiveStatus {
     const folders = Array.from(this.folders.values(), folder => folder.status);
-    return { folders, reclaimableBytes: this.isShared ? this.bytes : 0 };
+    return { folders, reclaimableBytes: this.isShared ? this.bytes : 0, peers: this.peers };
   }
 
   private get bytes(): number {

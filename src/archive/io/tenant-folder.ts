@@ -143,7 +143,8 @@ export class TenantFolder {
   lose(gap: Gap, messages: number): void {
     this.droppedMessages += messages;
     this.addGap(gap);
-    if (this.status.problem === undefined) this.report(gapText(gap));
+    // A large message is no fault of the node, and must not let a tenant change the cluster's health.
+    if (gap.reason !== 'too-large' && this.status.problem === undefined) this.report(gapText(gap));
   }
 
   addGap(gap: Gap): void {

@@ -136,9 +136,12 @@ async function deleteBefore(requests: TenantRequests, options: DeleteOptions): P
   }
   const subject = `the archived messages before ${localText(beforeMs)}`;
   if (!options.yes) await confirmDeletion(subject, read, options);
-  const answer = await requests.request(options, 'DELETE /api/v1/archive/messages', { beforeMs }, APPLY_MS);
-  const absent = absentNodes(await read({ limit: 1, cursor: undefined }));
-  const pending = [...new Set([...answer.pending, ...absent])];
+  const { pending } = await requests.request(
+    options,
+    'DELETE /api/v1/archive/messages',
+    { beforeMs },
+    APPLY_MS,
+  );
   printReport(options, { pending }, () =>
     pending.length === 0
       ? `deleted ${subject}`

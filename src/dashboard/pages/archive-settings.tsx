@@ -169,9 +169,7 @@ function ArchiveDeletion({ archive: { tenant }, onChange }: ChangeProps): VNode 
   };
   const remove = async () => {
     const { beforeMs } = counting.current!;
-    const answer = await call('DELETE /api/v1/archive/messages', { tenant, beforeMs });
-    const rest = await readerBefore(beforeMs, new AbortController().signal)({ limit: 1, cursor: undefined });
-    const pending = [...new Set([...answer.pending, ...absentNodes(rest)])];
+    const { pending } = await call('DELETE /api/v1/archive/messages', { tenant, beforeMs });
     onChange();
     return pending.length === 0
       ? `Deleted the messages before ${localText(beforeMs)}.`

@@ -3,7 +3,7 @@
  * directly, with the file in the place of standard input.
  */
 
-/** WASI's number for POSIX_FADV_RANDOM. */
+/** WASI's number for the advice that reads are random. */
 const RANDOM = 2;
 
 declare const WebAssembly: { Memory: new (pages: { initial: number; maximum: number }) => object };

@@ -119,6 +119,10 @@ export async function deleteBefore(
   dateMs: number,
 ): Promise<Pending> {
   const { time } = sources.context;
+  // A node that was stopped is no member, and so is not missing from any answer.
+  const { responses } = await sources.service.status.requestAll({ tenant });
+  const answering = new Set(responses.map(({ name }) => name));
+  const absent = responses.flatMap(({ value }) => value.peers).filter(name => !answering.has(name));
   const atMs = time.nowMs();
   const beforeMs = Math.min(dateMs, time.dates.dateOf(atMs) + 1);
   const changedAtMs = await update(sources, tenant, ({ deletion }) => {
@@ -128,7 +132,7 @@ export async function deleteBefore(
   });
   const isDone = ({ appliedAtMs, folders, problem }: NodeStatus) =>
     appliedAtMs >= changedAtMs && problem === undefined && !folders.some(({ isDeleting }) => isDeleting);
-  return { pending: await awaitNodes(sources, tenant, isDone) };
+  return { pending: [...new Set([...(await awaitNodes(sources, tenant, isDone)), ...absent])].sort() };
 }
 
 /**

@@ -24,7 +24,7 @@ const TERMINATE_MS = 1000;
 /** The bytes that all mqtt threads together, and at least each of them, may have on their way to the archive thread. */
 const UNCONFIRMED_BYTES = 32 * 2 ** 20;
 const THREAD_UNCONFIRMED_BYTES_MIN = 4 * 2 ** 20;
-const NO_FILES: ArchiveStatus = { folders: [], reclaimableBytes: 0 };
+const NO_FILES: ArchiveStatus = { folders: [], reclaimableBytes: 0, peers: [] };
 
 /** One incarnation of the archive thread. */
 interface Run {

@@ -23,6 +23,8 @@ export interface NodeStatus {
   readonly problem?: string | undefined;
   /** True if the node has recorded something or has had files since its start. */
   readonly hasRun: boolean;
+  /** The other nodes that may have files, including those that have left the cluster. */
+  readonly peers: readonly string[];
   /** The `changedAtMs` of the requested tenant's record on this node. */
   readonly appliedAtMs: number;
 }
@@ -92,7 +94,8 @@ export function serveArchive(
         );
         const isLate = isAsked && current === undefined;
         const { problem, hasRun } = runner;
-        return { servesClients, folders, problem, hasRun, appliedAtMs: isLate ? 0 : appliedAtMs };
+        const peers = (current ?? runner.status).peers.map(({ name }) => name);
+        return { servesClients, folders, problem, hasRun, peers, appliedAtMs: isLate ? 0 : appliedAtMs };
       },
     }),
     page: nodeRequest({

@@ -255,6 +255,8 @@ describe('overload', () => {
   it('leaves out only a message of more than 2 MiB', async () => {
     const node = new TestNode();
     const [first, , last] = [2 * MIB - 100, 2 * MIB, 0].map(bytes => node.publish({ bytes }));
+    await node.pass();
+    expect(node.archive.status.folders).toMatchObject([{ droppedMessages: 1, problem: undefined }]);
     await node.restart();
     expect(await node.check()).toEqual({ faults: [], reasons: ['too-large'] });
     expect(await textsOf(node)).toEqual([first, last]);

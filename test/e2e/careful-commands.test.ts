@@ -79,6 +79,12 @@ describe('--dry-run', () => {
     expect(JSON.parse(stdout)).toEqual({ wouldDelete: { retainedMessages: 1 } });
   });
 
+  it('keeps a rule for overdue devices', async () => {
+    await run('clients rules set meter- --period 1h');
+    expect((await run('clients rules delete meter- --dry-run')).stdout).toMatch(/^would delete 1 rule;/);
+    expect((await run('clients rules delete meter-')).stdout).toMatch(/is deleted/);
+  });
+
   it('is an option of every command that deletes', () => {
     const below = (parent: Command): Command[] => parent.commands.flatMap(one => [one, ...below(one)]);
     const lacking = below(commandLine()).filter(

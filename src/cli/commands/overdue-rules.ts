@@ -1,8 +1,10 @@
 import { type Command, Option } from 'commander';
 import { quote } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { durationSeconds } from '../arguments.js';
-import { printReport } from '../node-requests.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
+import { printReport, tenantOf } from '../node-requests.js';
 import { rulesText } from '../tables/devices.js';
 import { type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
@@ -49,7 +51,14 @@ export function addOverdueRuleCommands(clients: Command): void {
     });
   requests
     .command(rules, 'delete <prefix>', 'delete the rule for a prefix')
-    .action(async (prefix: string, options: TenantOptions) => {
+    .option(...DRY_RUN)
+    .action(async (prefix: string, options: TenantOptions & { readonly dryRun?: true }) => {
+      if (options.dryRun) {
+        const tenant = (await tenantOf(options)) ?? DEFAULT_TENANT;
+        const { items } = await requests.request(options, 'GET /api/v1/overdue-rules', { tenant });
+        const stored = items.filter(rule => rule.prefix === prefix && rule.source === 'api');
+        return printDryRun(options, { rules: stored.length });
+      }
       await requests.request(options, 'DELETE /api/v1/overdue-rules', { prefix });
       printReport(options, { deleted: true }, () =>
         clean(`the rule for the prefix ${quote(prefix)} is deleted`),

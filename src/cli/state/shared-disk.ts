@@ -87,9 +87,7 @@ function poolOf(path: string): string | undefined {
 }
 
 /** Releases up to 0.9.0 report none of these fields, and 0.10.0 only the first. */
-async function queuesOf(
-  port: AdminPort,
-): Promise<{
+async function queuesOf(port: AdminPort): Promise<{
   queuedDiskBytes?: number | undefined;
   hasBacklogs?: boolean | undefined;
   reservedDiskBytes?: number | undefined;

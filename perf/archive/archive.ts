@@ -187,6 +187,8 @@ async function measureOne(name: ArchiveName, options: Options): Promise<Figure[]
   const { devices, messages } = ARCHIVES[name];
   return VolumeNodes.with(1, [], async nodes => {
     await nodes.startAll(ROOT);
+    // The first request loads the API, whose memory belongs to the baseline.
+    await nodes.request('GET', '/api/v1/archive');
     await offer(nodes, options.rate, WARMUP_SECONDS);
     const off = await offer(nodes, options.rate, options.seconds);
     await nodes.stopAll();
@@ -194,7 +196,7 @@ async function measureOne(name: ArchiveName, options: Options): Promise<Figure[]
     mkdirSync(dir);
     const filled = await fillArchive(dir, devices, Math.round(messages * options.scale));
     await nodes.start(0, 'archive.filters=["#"]', `archive.bytesMax=${SETTINGS.bytesMax}`);
-    // The first request loads the API, and waits for the archive to list its files.
+    // This request also waits for the archive to list its files.
     await nodes.request('GET', '/api/v1/archive');
     const figures: Figure[] = [
       ['Parquet files', undefined, filled.files],

@@ -6,8 +6,7 @@
  * The reader uses the parts of hyparquet that return bytes. Its queries decode texts, which would drop a leading U+FEFF.
  */
 import { closeSync, fsyncSync, openSync } from 'node:fs';
-import { setImmediate as nextTurn } from 'node:timers/promises';
-import { gunzipSync, gzipSync } from 'node:zlib';
+import { constants, gunzipSync, gzipSync } from 'node:zlib';
 import {
   type FileMetaData,
   parquetMetadata,
@@ -24,6 +23,7 @@ import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import { matchesBytes } from '../../topic/topic.js';
 import { blockOf, ID_BYTES, propertiesOf, type RecordView } from '../record.js';
 import { CheckedReader, CheckedWriter, PART_BYTES_MAX } from './checked-file.js';
+import { pause } from './pause.js';
 
 const GROUP_ROWS_MAX = 2048;
 const GROUP_BYTES = 1024 * 1024;
@@ -83,7 +83,7 @@ export async function writeParquet(
   const file = new CheckedWriter(fd);
   try {
     for (const group of rowGroupsOf(view, starts)) {
-      await nextTurn();
+      await pause();
       await writer.write({ columnData: columnsOf(tenant, view, group), rowGroupSize: group.length });
       file.write(output.getBytes());
       output.index = 0;
@@ -257,7 +257,11 @@ const PARSERS = {
   stringFromBytes: (bytes: Uint8Array) => bytes,
   uuidFromBytes: (bytes: Uint8Array) => bytes,
 } as unknown as typeof DEFAULT_PARSERS;
-const DECOMPRESSORS = { GZIP: (input: Uint8Array) => gunzipSync(input, { maxOutputLength: PART_BYTES_MAX }) };
+const DECOMPRESSORS = {
+  // With a chunk of this size, zlib allocates the page once instead of joining pieces.
+  GZIP: (input: Uint8Array, bytes: number) =>
+    gunzipSync(input, { maxOutputLength: PART_BYTES_MAX, chunkSize: bytes + constants.Z_MIN_CHUNK }),
+};
 
 class ParquetReader {
   readonly metadata: FileMetaData;

@@ -3,13 +3,13 @@
  * a query ends when its caller stops asking. A call reads one file at a time into a buffer that all queries share.
  */
 import { performance } from 'node:perf_hooks';
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import { partitionPoint } from '../../base/search.js';
 import { type ArchivedMessage, type Gap, LOG_BYTES_MAX, type Selection } from '../archive.js';
 import { RecordView } from '../record.js';
 import { Downsampler, type Series, type SeriesQuery } from '../series.js';
 import { boundsOf, mergeSlices, type PageQuery, precedes, type Slice, sliceOf } from '../slices.js';
 import type { ArchiveFile } from './file-names.js';
+import { pause } from './pause.js';
 import type { TenantFiles } from './tenant-files.js';
 import { rangeOf } from './tenant-folder.js';
 
@@ -44,7 +44,7 @@ export class Search {
       if (slice.reached !== undefined && precedes(slice.reached, next, order)) break;
       if (performance.now() > deadlineMs && precedes(after, next, order))
         return mergeSlices([slice, { messages: [], reached: next }], query);
-      await nextTurn();
+      await pause();
       const starts = this.load(files, file, query, damaged);
       if (starts.length > 0)
         slice = mergeSlices([slice, sliceOf(this.messages(starts, after, end, query), limit)], query);
@@ -81,7 +81,7 @@ export class Search {
     const deadlineMs = performance.now() + CALL_MS;
     let messages = 0;
     while (candidates.length > 0 && performance.now() <= deadlineMs) {
-      await nextTurn();
+      await pause();
       for (const start of this.load(
         files,
         candidates.pop()!,

@@ -16,9 +16,9 @@
 
 import { performance } from 'node:perf_hooks';
 import { getHeapSpaceStatistics, getHeapStatistics, setFlagsFromString } from 'node:v8';
-import { runInNewContext } from 'node:vm';
 import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads';
 import { BUFFERS } from '../../base/buffer-pool.js';
+import { loadCollector } from '../../base/io/collector.js';
 import { SMALL_NODE_BYTES_MAX } from '../../base/memory-pressure.js';
 
 export const CHECK_MS = 4000;
@@ -106,16 +106,8 @@ async function compactHeap(): Promise<void> {
   setImmediate(() => session.disconnect());
 }
 
-type Collector = (options?: { readonly type: 'minor' | 'major'; readonly flavor?: 'last-resort' }) => void;
-/** The `gc` of Node.js 20 does not know that flavor. */
+/** The `gc` of Node.js 20 does not know the flavor `last-resort`. */
 const HAS_LAST_RESORT = Number.parseInt(process.versions.node, 10) >= 22;
-let collector: Collector | undefined;
-
-function loadCollector(): Collector {
-  // The flag adds `gc` only to the contexts that are created from now on.
-  if (collector === undefined) setFlagsFromString('--expose-gc');
-  return (collector ??= runInNewContext('gc') as Collector);
-}
 
 /**
  * Runs a full collection of the calling thread at once. With `releasesPages`, V8 also compacts the heap and returns its unused

@@ -6,6 +6,7 @@ import type { SeriesPart } from '../../archive/io/search.js';
 import type { Found } from '../../archive/io/tasks.js';
 import type { SeriesQuery } from '../../archive/series.js';
 import type { PageQuery, Slice } from '../../archive/slices.js';
+import { loadCollector } from '../../base/io/collector.js';
 import type { FeatureContext } from '../../control/control.js';
 import { type NodeRequest, nodeRequest, objectOf } from '../../control/nodes.js';
 import type { ArchiveRecord } from './record.js';
@@ -48,7 +49,7 @@ export interface ArchiveService {
 }
 
 export function serveArchive(
-  { nodes, config, time }: FeatureContext,
+  { nodes, node, config, time }: FeatureContext,
   runner: ArchiveRunner,
   stored: ReadonlyMap<string, ArchiveRecord>,
 ): ArchiveService {
@@ -66,6 +67,8 @@ export function serveArchive(
     }
     if (queries === QUERIES_MAX) return undefined;
     queries++;
+    // The previous page is garbage now. If V8 collected in the middle of a page, it would enlarge its young generation.
+    if (!node.isEmbedded) loadCollector()({ type: 'minor' });
     const found = await inTime(
       find().finally(() => queries--),
       QUERY_DEADLINE_MS,

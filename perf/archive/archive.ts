@@ -6,9 +6,11 @@
  * archive is the baseline. The fleet publishes through 200 gateways, so its messages have fewer client ids than topics.
  */
 import { randomInt } from 'node:crypto';
+import { once } from 'node:events';
 import { mkdirSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { Worker } from 'node:worker_threads';
 import { Command } from 'commander';
 import { withQuery } from '../../src/api/calls.js';
 import type { MessagePage } from '../../src/archive/pages.js';
@@ -22,15 +24,7 @@ import { ROOT } from '../targets.js';
 import { LightClient } from '../volumes/light-client.js';
 import { untilZero } from '../volumes/states.js';
 import { VolumeNodes } from '../volumes/volume-nodes.js';
-import {
-  clientIdOf,
-  type Filled,
-  fillArchive,
-  reportOf,
-  SETTINGS,
-  topicOf,
-  WANTED_DEVICE,
-} from './reports.js';
+import { clientIdOf, type Filled, reportOf, SETTINGS, topicOf, WANTED_DEVICE } from './reports.js';
 
 /** In `day`, 300 devices report every ten seconds. `tenth` has a tenth of the files of `fleet`. */
 const ARCHIVES = {
@@ -183,6 +177,11 @@ async function measureLoad(
   ];
 }
 
+async function fillInThread(workerData: object): Promise<Filled> {
+  const worker = new Worker(new URL('./fill-thread.js', import.meta.url), { workerData });
+  return (await once(worker, 'message'))[0];
+}
+
 async function measureOne(name: ArchiveName, options: Options): Promise<Figure[]> {
   const { devices, messages } = ARCHIVES[name];
   return VolumeNodes.with(1, [], async nodes => {
@@ -194,7 +193,7 @@ async function measureOne(name: ArchiveName, options: Options): Promise<Figure[]
     await nodes.stopAll();
     const dir = path.join(nodes.dataDirOf(0), 'archive');
     mkdirSync(dir);
-    const filled = await fillArchive(dir, devices, Math.round(messages * options.scale));
+    const filled = await fillInThread({ dir, devices, messages: Math.round(messages * options.scale) });
     await nodes.start(0, 'archive.filters=["#"]', `archive.bytesMax=${SETTINGS.bytesMax}`);
     // This request also waits for the archive to list its files.
     await nodes.request('GET', '/api/v1/archive');

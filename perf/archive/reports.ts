@@ -12,7 +12,6 @@ import { Source } from '../../src/mqtt/message/source.js';
 import { Tenant } from '../../src/mqtt/message/tenant.js';
 import { Topic } from '../../src/mqtt/message/topic.js';
 import { hashKeys } from '../../src/topic/hash.js';
-import { formatNumber } from '../report.js';
 
 export const SETTINGS = { filters: ['#'], keepDays: 7, bytesMax: 2 ** 40 };
 /** The queries ask for this device. */
@@ -78,7 +77,7 @@ export async function fillArchive(dir: string, devices: number, messages: number
   };
   for (let done = 0; done < messages; done += CHUNK_MESSAGES) {
     if (done % PROGRESS_MESSAGES === 0)
-      process.stderr.write(`${formatNumber(done)} of ${formatNumber(messages)} messages\n`);
+      process.stderr.write(`${done.toLocaleString('en')} of ${messages.toLocaleString('en')} messages\n`);
     const chunk = Array.from({ length: Math.min(CHUNK_MESSAGES, messages - done) }, (_, at) => {
       const device = randomInt(devices);
       wanted += Number(device === WANTED_DEVICE);

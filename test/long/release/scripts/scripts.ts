@@ -69,7 +69,12 @@ export const COMMAND_SCRIPTS: Readonly<Record<string, Script>> = {
     await site.run(`
       shoalmq clients kick lamp
       shoalmq clients forget lamp
+      shoalmq clients rules set lamp --period 1h
+      shoalmq clients rules delete lamp
+      shoalmq archive on 'home/#'
       shoalmq publish home/lamp on --retain --qos 1
+      shoalmq archive delete --before now --yes
+      shoalmq archive off
       shoalmq retained delete 'home/#' --yes
       shoalmq delayed delete --filter '#' --yes
       shoalmq rebirth plant/oven
@@ -210,7 +215,7 @@ export const INTENDED_FAILURES: Readonly<Record<string, string>> = {
 /** No script has these commands. */
 export const UNPLAYED: Readonly<Record<string, RegExp>> = {
   'They change nothing.':
-    /^(shoalmq|start|check-config|config-keys|status|explain|request|refusals|trace|services|dashboard|completion|version)$| (list|show|history|get|count|receivers|members|doctor|places|ranges|stores|test)$/,
+    /^(shoalmq|archive (status|export)|start|check-config|config-keys|status|explain|request|refusals|trace|services|dashboard|completion|version)$| (list|show|history|get|count|receivers|members|doctor|places|ranges|stores|test)$/,
   'They need several nodes, stores or sinks.':
     /^(cluster (evict|leave)|node rebalance|traffic place|kv (transfer|split|merge|move|recover|recreate|forget)|bridges hand-over)$/,
 };

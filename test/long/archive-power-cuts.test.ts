@@ -41,7 +41,8 @@ describe.skipIf(lacksProgram('cc') || lacksProc())('a power cut', () => {
       const publisher = new SteadyPublisher([broker], { pauseMs: 100 });
       await sleep(20_000);
       ({ ledger } = publisher);
-      deletedBeforeMs = ledger[3]!.fromMs;
+      // The date lies between two messages, because the timestamp of a node can be a millisecond behind the clock of the test.
+      deletedBeforeMs = Math.floor((ledger[2]!.toMs + ledger[3]!.fromMs) / 2);
       await api.send(`DELETE /api/v1/archive/messages?beforeMs=${deletedBeforeMs}`);
       await publisher.more(5);
       await publisher.stop();

@@ -8,8 +8,10 @@
 import { OUTCOME, type Summary } from '../../clients/device-record.js';
 import { hasEstimate } from './expectations.js';
 
-/** This many ids are compared with each other, which bounds the memory. Neighbours in the order of keys come together. */
+/** At most this many ids are compared with each other. Neighbours in the order of keys come together. */
 const HELD_MAX = 16_384; // @tiny 64 128
+/** A held id takes about this much of the heap, with its summary. */
+const HELD_BYTES = 1024;
 /** Connected ids cannot have replaced each other, so this many in a row are passed on before they burden the heap. */
 const CONNECTED_MAX = 512; // @tiny 32 64
 
@@ -51,12 +53,14 @@ function markReplacements(ids: HeldId[]): void {
 /** Passes each device on to a visitor. It holds back the ids with one connection until `flush`. */
 export class ChangingIds {
   private readonly visit: Visitor;
+  private readonly heldMax: number;
   private readonly groups = new Map<string, HeldId[]>();
   private held = 0;
   private hasEnded = false;
 
-  constructor(visit: Visitor) {
+  constructor(bytesMax: number, visit: Visitor) {
     this.visit = visit;
+    this.heldMax = Math.min(Math.max(bytesMax / HELD_BYTES, CONNECTED_MAX), HELD_MAX);
   }
 
   add(key: string, summary: Summary): void {
@@ -69,7 +73,7 @@ export class ChangingIds {
     if (group === undefined) this.groups.set(name, [id]);
     else group.push(id);
     this.hasEnded ||= Number.isFinite(id.untilMs);
-    if (++this.held >= (this.hasEnded ? HELD_MAX : CONNECTED_MAX)) this.flush();
+    if (++this.held >= (this.hasEnded ? this.heldMax : CONNECTED_MAX)) this.flush();
   }
 
   flush(): void {

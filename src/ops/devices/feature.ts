@@ -123,7 +123,7 @@ export class Devices implements Hooks {
 
   survey(): Promise<Survey> {
     this.noteMembers();
-    return Survey.begin(this.service, this.records.downtime.departed, this.rules);
+    return Survey.begin(this.service, this.records, this.rules);
   }
 
   /** Returns the last disconnect from this node of each client that has one. */

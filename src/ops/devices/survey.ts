@@ -10,6 +10,7 @@ import { ChangingIds, firstWordOf } from './changing-ids.js';
 import { type Deletion, Deletions } from './deletions.js';
 import { WARNING_MS } from './downtime.js';
 import { Expectations } from './expectations.js';
+import type { NodeRecords } from './node-records.js';
 import {
   describeDevice,
   type KnownDevice,
@@ -36,6 +37,8 @@ export class Survey {
   private readonly states: Responses<NodeState>['responses'];
   private readonly silent: Set<string>;
   private readonly departed: readonly string[];
+  /** A ranking may take as much memory as the records of this node. */
+  private readonly bytesMax: number;
   /** The time of the node whose clock is furthest ahead. */
   private readonly nowMs: number;
 
@@ -44,20 +47,25 @@ export class Survey {
     states: Responses<NodeState>,
     departed: readonly string[],
     rules: Rules,
+    bytesMax: number,
   ) {
     this.service = service;
     this.states = states.responses;
     this.silent = new Set(states.missing);
     this.departed = departed.filter(name => !this.silent.has(name));
+    this.bytesMax = bytesMax;
     this.nowMs = Math.max(...this.states.map(({ value }) => value.nowMs));
     const outages = this.states.flatMap(({ value }) => (value.mqttThreads > 0 && value.outages) || []);
     this.expectations = new Expectations(rules, outages, this.nowMs);
     this.expectations.isWhole = this.silent.size === 0;
   }
 
-  /** Asks for the state of each node, and gives it the deletions that it has missed. `departed` names former members. */
-  static async begin(service: DeviceService, departed: readonly string[], rules: Rules): Promise<Survey> {
-    const survey = new Survey(service, await service.state.requestAll({}), departed, rules);
+  /** Asks for the state of each node, and gives it the deletions that it has missed. `records` are those of this node. */
+  static async begin(service: DeviceService, records: NodeRecords, rules: Rules): Promise<Survey> {
+    // A node that returns during the request is not asked, so it must still count as departed.
+    const { departed } = records.downtime;
+    const states = await service.state.requestAll({});
+    const survey = new Survey(service, states, departed, rules, records.options.bytesMax);
     const deletions = new Deletions();
     deletions.add(survey.states.flatMap(({ value }) => value.deletions));
     await survey.spread(deletions.all);
@@ -81,7 +89,7 @@ export class Survey {
   async rank(query: RankingQuery): Promise<DeviceRanking> {
     const { tenant, prefix = '' } = query;
     const ranking = new Ranking(query, this.expectations);
-    const ids = new ChangingIds((key, summary, device) => ranking.add(key, summary, device));
+    const ids = new ChangingIds(this.bytesMax, (key, summary, device) => ranking.add(key, summary, device));
     const idPrefix = byteString(prefix);
     await this.scan(tenant === undefined ? '' : byteString(`${tenant}\0${prefix}`), (key, summary) => {
       if (prefix === '' || key.startsWith(idPrefix, key.indexOf('\0') + 1)) ids.add(key, summary);
@@ -120,7 +128,10 @@ export class Survey {
   async isOneTime(client: ClientKey): Promise<boolean> {
     const wanted = deviceKey(client);
     let isOneTime = false;
-    const ids = new ChangingIds((key, _, device) => (isOneTime ||= key === wanted && device !== undefined));
+    const ids = new ChangingIds(
+      this.bytesMax,
+      (key, _, device) => (isOneTime ||= key === wanted && device !== undefined),
+    );
     await this.scan(byteString(`${client.tenant}\0${firstWordOf(client.clientId)}`), (key, summary) =>
       ids.add(key, summary),
     );

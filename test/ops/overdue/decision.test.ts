@@ -126,10 +126,22 @@ describe('changing ids', () => {
 
   it('are not looked for among a whole fleet of connected devices, which would all be held in memory', () => {
     let visited = 0;
-    const ids = new ChangingIds(() => visited++);
+    const ids = new ChangingIds(2 ** 26, () => visited++);
     const summary = { outcome: OUTCOME.CONNECTED, origin: '10.0.0.1', timeline: { connectedAtMs: 1 } };
     for (let at = 0; at < 5000; at++) ids.add(`default\0sensor-${at}\0`, summary as never);
     expect(visited).toBeGreaterThan(4000);
+  });
+
+  it('are compared in smaller groups on a node with little memory', () => {
+    const heldWith = (bytesMax: number) => {
+      let held = 5000;
+      const ids = new ChangingIds(bytesMax, () => held--);
+      const summary = { outcome: OUTCOME.LOST, atMs: 2, origin: '10.0.0.1', timeline: { connectedAtMs: 1 } };
+      for (let at = 0; at < 5000; at++) ids.add(`default\0sensor-${at}\0`, summary as never);
+      return held;
+    };
+    expect(heldWith(2 ** 26)).toBe(5000);
+    expect(heldWith(2 ** 21)).toBeLessThan(2048);
   });
 
   it('have a first word unless they begin with a number', () => {

@@ -96,7 +96,7 @@ export class Fleet {
       ),
       find: answer((node, { keys }) => [...this.findOpen(node, keys), ...node.records.lookUp(keys)]),
     };
-    return Survey.begin(service as never, this.nodes[0]!.records.downtime.departed, this.rules);
+    return Survey.begin(service as never, this.nodes[0]!.records, this.rules);
   }
 
   async rank(query: Partial<RankingQuery> = {}) {

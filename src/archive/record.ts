@@ -4,27 +4,18 @@
  *     id (16 bytes), u8 flags, u16 topic length, u16 client id length, u16 user length, u32 property length,
  *     u32 payload length, topic, client id, user, properties, payload
  *
- * The lengths are little-endian. The id is a UUID of version 8 (RFC 9562) like that of a sink's record. It has the timestamp,
- * a counter and the random number of the recording thread, in big-endian order. The properties are an MQTT 5 property block,
- * in which the Message Expiry Interval comes first.
+ * The lengths are little-endian. The id (base/uuid.ts) has the timestamp, a counter and the random number of the recording
+ * thread. The properties are an MQTT 5 property block, in which the Message Expiry Interval comes first.
  */
+import { UUID_BYTES, uuidText } from '../base/uuid.js';
 import type { MessageProperties } from '../clients/clients.js';
 import { decodeProperties, encodeProperties } from '../clients/message-view.js';
 import type { ArchivedMessage } from './archive.js';
 
-export const ID_BYTES = 16;
-export const HEAD_BYTES = ID_BYTES + 15;
+export const HEAD_BYTES = UUID_BYTES + 15;
 export const EXPIRY_BYTES = 5;
 const EXPIRY_PROPERTY = 0x02;
 const RETAIN_FLAG = 4;
-
-export function writeId(words: DataView, at: number, timestamp: number, count: number, thread: number): void {
-  words.setUint16(at, timestamp / 2 ** 32);
-  words.setUint32(at + 2, timestamp);
-  words.setUint16(at + 6, 0x8000 | ((count / 2 ** 28) & 0xfff));
-  words.setUint32(at + 8, 0x8000_0000 + (count % 2 ** 28));
-  words.setUint32(at + 12, thread);
-}
 
 export function writeExpiry(bytes: Buffer, at: number, seconds: number): number {
   bytes[at] = EXPIRY_PROPERTY;
@@ -76,7 +67,7 @@ export class RecordView {
 
   read(start: number): this {
     const { words } = this;
-    const at = start + ID_BYTES;
+    const at = start + UUID_BYTES;
     const flags = words.getUint8(at);
     this.start = start;
     this.qos = flags & 3;
@@ -92,7 +83,7 @@ export class RecordView {
   /** Writes the flags and the lengths that follow from the fields of this view. */
   writeHead(): void {
     const { words } = this;
-    const at = this.start + ID_BYTES;
+    const at = this.start + UUID_BYTES;
     words.setUint8(at, this.qos | (this.retain ? RETAIN_FLAG : 0));
     words.setUint16(at + 1, this.clientStart - this.topicStart, true);
     words.setUint16(at + 3, this.userStart - this.clientStart, true);
@@ -103,12 +94,12 @@ export class RecordView {
 
   /** Returns the id of the record at `start` as a UUID. Such texts sort like the ids. */
   idAt(start: number): string {
-    return uuidOf(this.bytes.toString('hex', start, start + ID_BYTES));
+    return uuidText(this.bytes.toString('hex', start, start + UUID_BYTES));
   }
 
   /** Compares the ids of the records at two offsets. */
   readonly compare = (one: number, other: number): number => {
-    for (let at = 0; at < ID_BYTES; at += 4) {
+    for (let at = 0; at < UUID_BYTES; at += 4) {
       const difference = this.words.getUint32(one + at) - this.words.getUint32(other + at);
       if (difference !== 0) return difference;
     }
@@ -130,8 +121,4 @@ export class RecordView {
       payloadBase64: bytes.toString('base64', payloadStart, Math.min(end, payloadStart + payloadBytesMax)),
     };
   }
-}
-
-export function uuidOf(hex: string): string {
-  return `${hex.slice(0, 8)}-${hex.slice(8, 12)}-${hex.slice(12, 16)}-${hex.slice(16, 20)}-${hex.slice(20)}`;
 }

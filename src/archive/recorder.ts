@@ -1,5 +1,6 @@
 import type { Random } from '../base/env.js';
 import { writeUtf8 } from '../base/short-text.js';
+import { writeUuid } from '../base/uuid.js';
 import { decodeOrigin, USER_LENGTH_MAX } from '../contract/origin.js';
 import type { MessageRecorder } from '../mqtt/dispatch/dispatcher.js';
 import { BurstParts } from '../mqtt/message/burst.js';
@@ -8,7 +9,7 @@ import type { Publication } from '../mqtt/message/publication.js';
 import type { Source } from '../mqtt/message/source.js';
 import { matchesBytes } from '../topic/topic.js';
 import { type GapReason, MESSAGE_BYTES_MAX } from './archive.js';
-import { EXPIRY_BYTES, HEAD_BYTES, RecordView, writeExpiry, writeId } from './record.js';
+import { EXPIRY_BYTES, HEAD_BYTES, RecordView, writeExpiry } from './record.js';
 
 /** The size of a batch, unless a single message needs more. */
 export const BATCH_BYTES = 256 * 1024;
@@ -118,7 +119,7 @@ export class Recorder implements MessageRecorder {
     view.start = view.end;
     view.qos = message.qos;
     view.retain = message.retain;
-    writeId(view.words, view.start, this.dateMs(), ++this.count, this.thread);
+    writeUuid(view.words, view.start, this.dateMs(), ++this.count, this.thread);
     bytes.set(topicBytes, view.topicStart);
     view.clientStart = view.topicStart + topicBytes.length;
     view.userStart = writeUtf8(clientId, bytes, view.clientStart);

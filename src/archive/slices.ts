@@ -1,6 +1,7 @@
 /** Merges the sorted messages of several files, or of several nodes, into one page. */
+
+import { uuidText } from '../base/uuid.js';
 import type { ArchivedMessage, Selection } from './archive.js';
-import { uuidOf } from './record.js';
 
 export const ORDERS = ['newest', 'oldest'] as const;
 export type Order = (typeof ORDERS)[number];
@@ -27,7 +28,7 @@ export interface Slice {
 
 /** Returns the position before all messages with this timestamp, and after all earlier ones. No message has it as its id. */
 export function positionOf(timestamp: number): string {
-  return uuidOf(Math.min(timestamp, TIMESTAMP_MAX).toString(16).padStart(12, '0').padEnd(32, '0'));
+  return uuidText(Math.min(timestamp, TIMESTAMP_MAX).toString(16).padStart(12, '0').padEnd(32, '0'));
 }
 
 export function timestampOf(position: string): number {

@@ -1,5 +1,7 @@
 /** The records that a sink writes, and the form in which a batch of them travels to the sink thread. */
+
 import { ByteReader, ByteWriter } from '../base/bytes.js';
+import { NUMBER_BITS, UUID_BYTES, uuidText, writeUuid } from '../base/uuid.js';
 import type { MessageProperties } from '../clients/clients.js';
 import { decodeProperties } from '../clients/message-view.js';
 import { Message, readMessage, writeMessage } from '../contract/message.js';
@@ -40,9 +42,6 @@ const ID_OFFSETS = [0, 4, 8, 12];
 
 /** A checksum that continues from an earlier result. It must never change, because ids contain it. */
 export type Checksum = (bytes: Uint8Array, earlier: number) => number;
-
-/** An id has this many bits of a message's number. */
-export const NUMBER_BITS = 40;
 
 /** A sink numbers the other messages in the upper half, which is out of reach of sequence numbers. */
 export function isStoredNumber(number: number): boolean {
@@ -129,23 +128,19 @@ function seedOf(bridge: string, tenant: string, checksum: Checksum): number {
   return checksum(Buffer.from(`${bridge}/${tenant}`), 0);
 }
 
-const ID = Buffer.alloc(16);
+const ID = Buffer.alloc(UUID_BYTES);
+const ID_WORDS = new DataView(ID.buffer, ID.byteOffset, UUID_BYTES);
 
 /**
- * Returns a UUID of version 8 (RFC 9562) that sorts by the time of arrival, and then by the position in the queue. A
+ * Returns a UUID that sorts by the time of arrival, and then by the position in the queue. A
  * sequence number alone would repeat after a restore or in a new session, and the target would take a new message for an
  * old one. The checksum of the message keeps the ids of several brokers apart. The next call overwrites the result.
  */
 function idOf(timeMs: number, number: number, checksum: number): Buffer {
-  const low = number % 2 ** 28;
-  ID.writeUIntBE(timeMs % 2 ** 48, 0, 6);
-  ID.writeUInt16BE(0x8000 | (((number - low) / 2 ** 28) % 2 ** (NUMBER_BITS - 28)), 6);
-  ID.writeUInt32BE(0x8000_0000 + low, 8);
-  ID.writeUInt32BE(checksum, 12);
+  writeUuid(ID_WORDS, 0, timeMs, number, checksum);
   return ID;
 }
 
 function textOf(id: Buffer): string {
-  const hex = id.toString('hex');
-  return `${hex.slice(0, 8)}-${hex.slice(8, 12)}-${hex.slice(12, 16)}-${hex.slice(16, 20)}-${hex.slice(20)}`;
+  return uuidText(id.toString('hex'));
 }

@@ -29,13 +29,14 @@
 import type { Env } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import { OWN_BYTES_DEFAULT, OWN_MESSAGES_DEFAULT } from '../base/queue-limits.js';
+import { NUMBER_BITS } from '../base/uuid.js';
 import type { Forecast } from '../clients/clients.js';
 import { later, refused } from '../clients/forecast.js';
 import type { BridgeSettings } from '../config/bridges.js';
 import { Backoff } from '../connector/backoff.js';
 import { SEE_BRIDGES } from '../connector/connector.js';
 import { Reporter } from '../connector/reporter.js';
-import { encodeBatch, NUMBER_BITS, type Numbered, type RecordId } from '../connector/sink-record.js';
+import { encodeBatch, type Numbered, type RecordId } from '../connector/sink-record.js';
 import {
   type BridgeDrop,
   type BridgeStatus,

@@ -21,7 +21,8 @@ import {
   writePeers,
   writeWatermark,
 } from '../../src/archive/io/node-files.js';
-import { blockOf, RecordView, writeId } from '../../src/archive/record.js';
+import { blockOf, RecordView } from '../../src/archive/record.js';
+import { writeUuid } from '../../src/base/uuid.js';
 import { Golden } from './golden.js';
 import { NOW_MS, TENANT } from './values.js';
 
@@ -55,7 +56,7 @@ function writeMessage(dir: string, message: Omit<ArchivedMessage, 'id'>): void {
   const view = new RecordView(Buffer.alloc(256));
   const append = (part: string | Buffer | null, at: number) =>
     at + Buffer.from(part ?? '').copy(view.bytes, at);
-  writeId(view.words, 0, message.timestamp, 2 ** 30 + 5, 0x0a0b0c0d);
+  writeUuid(view.words, 0, message.timestamp, 2 ** 30 + 5, 0x0a0b0c0d);
   view.qos = message.qos;
   view.retain = message.retain;
   view.clientStart = append(message.topic, view.topicStart);

@@ -20,8 +20,9 @@ import { DEFAULT_PARSERS } from 'hyparquet/src/convert.js';
 import { ByteWriter, type ColumnSource, ParquetWriter } from 'hyparquet-writer';
 import { bufferOf, NO_BYTES } from '../../base/bytes.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
+import { UUID_BYTES } from '../../base/uuid.js';
 import { matchesBytes } from '../../topic/topic.js';
-import { blockOf, ID_BYTES, propertiesOf, type RecordView } from '../record.js';
+import { blockOf, propertiesOf, type RecordView } from '../record.js';
 import { CheckedReader, CheckedWriter, PART_BYTES_MAX } from './checked-file.js';
 import { pause } from './pause.js';
 
@@ -42,7 +43,7 @@ const COLUMNS: readonly SchemaElement[] = [
   {
     name: 'id',
     type: 'FIXED_LEN_BYTE_ARRAY',
-    type_length: ID_BYTES,
+    type_length: UUID_BYTES,
     logical_type: { type: 'UUID' },
     repetition_type: 'REQUIRED',
   },
@@ -138,7 +139,7 @@ function columnsOf(tenant: string, view: RecordView, starts: readonly number[]):
   const [timestamps, qos, retain, properties]: [bigint[], number[], boolean[], string[]] = [[], [], [], []];
   for (const start of starts) {
     const { topicStart, clientStart, userStart, propertiesStart, payloadStart, end } = view.read(start);
-    ids.push(part(start, start + ID_BYTES));
+    ids.push(part(start, start + UUID_BYTES));
     topics.add(topicStart, clientStart);
     clients.add(clientStart, userStart);
     users.add(userStart, propertiesStart);

@@ -5,7 +5,8 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { type ArchivedMessage, LOG_BYTES_MAX } from '../../../src/archive/archive.js';
 import { readParquet, writeParquet } from '../../../src/archive/io/parquet-file.js';
-import { blockOf, RecordView, writeId } from '../../../src/archive/record.js';
+import { blockOf, RecordView } from '../../../src/archive/record.js';
+import { writeUuid } from '../../../src/base/uuid.js';
 import { matches } from '../../../src/topic/topic.js';
 import { cases, randomFor } from '../../seed.js';
 
@@ -33,7 +34,7 @@ beforeAll(async () => {
     const properties =
       row % 5 === 0 ? { messageExpiryInterval: row, userProperties: [[name(), '"']] as const } : {};
     const append = (part: string | Buffer, at: number) => at + Buffer.from(part).copy(view.bytes, at);
-    writeId(view.words, (view.start = view.end), 1_800_000_000_000 + (row >> 2), row, 7);
+    writeUuid(view.words, (view.start = view.end), 1_800_000_000_000 + (row >> 2), row, 7);
     view.qos = row % 3;
     view.retain = row % 2 === 0;
     view.clientStart = append(topic, view.topicStart);

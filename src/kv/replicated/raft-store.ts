@@ -561,7 +561,8 @@ export class RaftStore implements ReplicaHost {
   durable(): void {
     this.isCommitting = false;
     this.commits++;
-    this.history.durable();
+    // The run may end before its next heartbeat, and its peers must still recognise a copy from before it.
+    if (this.history.durable()) for (const store of peerStores(this.id, this.replicas)) this.sendRuns(store);
     this.settleBatch();
   }
 

@@ -84,11 +84,13 @@ export class RunHistory {
     writer.put(KEY, record.u8(this.wasRestored ? 1 : 0).view());
   }
 
-  /** Reports that all transactions so far are durable. */
-  durable(): void {
-    if (this.writtenCheckpoint === 0) return;
+  /** Reports that all transactions so far are durable. It returns true if they include the run's first checkpoint. */
+  durable(): boolean {
+    if (this.writtenCheckpoint === 0) return false;
+    const isFirst = this.durableCheckpoint === 0;
     this.durableCheckpoint = this.writtenCheckpoint;
     this.writtenCheckpoint = 0;
+    return isFirst;
   }
 
   /** Reports that the open transaction was rolled back. The next one writes the record again. */

@@ -111,6 +111,18 @@ describe('a store that is put back to an older copy', () => {
     expectAllToHold(cluster, 'first', 'checkpointed', 'lost');
   });
 
+  it('is noticed by its peers if it has lost a run that was too short for a heartbeat', () => {
+    const { cluster, a, c } = founded();
+    const copy = copyOf(cluster.hosts[c]!);
+    cluster.restart(c);
+    cluster.hosts[a]!.store.propose(RANGE, 1, 3, 1, put('lost', 'x'));
+    cluster.settle();
+    expect(cluster.held(cluster.hosts[c]!)).toContain('lost=x');
+    cluster.restart(c, copy);
+    cluster.cut(a);
+    cluster.until(() => isRestored(cluster, c), 2_000);
+  });
+
   it('does not apply old entries that were replaced after the copy', () => {
     const { cluster, a } = founded();
     cluster.cut(a);

@@ -168,7 +168,10 @@ it.each([
   signalOthers('SIGSTOP');
   onTestFinished(() => signalOthers('SIGCONT'));
   b.changed = { 'auth.staleRecords': 'use' };
+  // The node would be ready only after it has founded a cluster of its own.
+  b.probe = '/healthz';
   await b.launch();
+  await eventually(async () => expect(await loginCode(b)).toBe(0));
   const will = { topic: 'door/will', payload: Buffer.from('stranger'), retain: true };
   (await connect(b, { will })).drop();
   const stranger = await connect(b, { version: 4, will });

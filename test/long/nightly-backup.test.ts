@@ -135,7 +135,9 @@ describe.skipIf(process.getuid?.() !== 0 && lacks('root, to mount a small disk')
       complaints.push(stderr);
       await publish();
     }
-    expect([complaints[0], complaints[7]]).toEqual(['', expect.stringContaining('fewer backups are kept')]);
+    // The store's own files grow and shrink meanwhile, so the nights that displace a file vary.
+    expect(complaints[0]).toBe('');
+    expect(new Set(complaints)).toEqual(new Set(['', expect.stringContaining('fewer backups are kept')]));
     const kept = files();
     expect(kept.length).toBeGreaterThan(1);
     expect(kept.length).toBeLessThan(8);

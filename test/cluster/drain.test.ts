@@ -38,11 +38,13 @@ it('a drain moves the persistent clients of a node elsewhere, and no message is 
   await clients.expectProgress();
   expect(await clients.settle()).toEqual([]);
   await eventually(async () => expect(await c.broker.metric('shoalmq_connections')).toBe(0));
+  await c.ask('POST', '/node/undrain', {});
 });
 
 it('a rebalance spreads the clients over a node that serves again', LONG, async () => {
-  const [a] = hosts;
+  const [a, , c] = hosts;
   const counts = async () => (await a.members()).members.slice(0, 3).map(({ load }) => load?.connections);
+  await drain(a, c, '--notice', '0');
   await expectInRotation(balancer, 'a', 'b');
   const clients = new CleanClients(balancer, 'spread', 60);
   await eventually(async () => expect(await counts()).toEqual([30, 30, 0]));

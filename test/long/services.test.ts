@@ -28,7 +28,7 @@ beforeAll(async () => {
 stopAfterAll(() => all);
 
 const SERVICES =
-  'backups bridges clients definitions devices health kv maintenance members messages node places queues refusals requests serving session-dict stats'.split(
+  'archive backups bridges clients clock definitions devices health kv maintenance members messages node overdue places queues refusals requests serving session-dict stats'.split(
     ' ',
   );
 

@@ -18,6 +18,7 @@ import {
   pull,
   pushed,
   REFERENCE,
+  read,
   readInsertReply,
   readReadReply,
   subscribe,
@@ -35,8 +36,6 @@ function fleet(store: StoreHarness, count: number): number[] {
 }
 
 const sentBytes = (store: StoreHarness) => store.sent.reduce((sum, { body }) => sum + body.length, 0);
-const read = (store: StoreHarness, attachment: number, ...seqs: number[]) =>
-  readReadReply(store.call(1, OP.INBOX_READ, writer => writeSeqs(writer, attachment, seqs)));
 
 function countsOf(store: StoreHarness): number[] {
   store.pass(1100);

@@ -210,6 +210,10 @@ export function pushed(store: StoreHarness): Pushed[] {
   return out;
 }
 
+export function read(store: StoreHarness, attachment: number, ...seqs: number[]): (string | undefined)[] {
+  return readReadReply(store.call(1, OP.INBOX_READ, writer => writeSeqs(writer, attachment, seqs)));
+}
+
 /** Returns the payloads in the reply to INBOX_READ, with undefined for a message that is gone. */
 export function readReadReply(reply: ByteReader): (string | undefined)[] {
   if (reply.u8() !== STATUS.OK) throw new Error('the read has failed');

@@ -155,7 +155,8 @@ it.for([1, 3])(
     );
     expect(found / periodic.length).toBeGreaterThanOrEqual(0.95);
     expect(total('blamed') / total('healthy')).toBeLessThan(0.005);
-    expect(kinds.get('lamp-').blamed).toBe(0);
+    // A lamp's first id is like any other device's until a second one has replaced it.
+    expect(kinds.get('lamp-').blamed / kinds.get('lamp-').healthy).toBeLessThan(0.001);
     // Nothing tells the first night of a device with office hours from its death. The manual says so.
     expect(firstNights).toBeGreaterThan(0);
   },

@@ -13,8 +13,10 @@ import {
   detach,
   insert,
   insertRequest,
-  payloads,
   pull,
+  pushed,
+  REFERENCE,
+  read,
   readAttachReply,
   subscribe,
   to,
@@ -102,7 +104,9 @@ class Cluster {
 function waiting({ store }: Group, clientId: string, tenant = TENANT): string[] {
   const { attachment, nextSeq } = attach(store, { clientId, tenant });
   pull(store, attachment, 1, 1000);
-  const found = payloads(store);
+  const found = pushed(store).map(
+    ({ seq, payload }) => `${seq}:${payload === REFERENCE ? read(store, attachment, seq)[0] : payload}`,
+  );
   expect(found).toHaveLength(nextSeq - 1);
   detach(store, attachment);
   return found;

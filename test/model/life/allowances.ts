@@ -525,12 +525,8 @@ export const ALLOWANCES: readonly Allowance[] = [
       ],
     ],
     excuses: {
-      status: ({ history, message: { from }, kept }) =>
-        !history.namesStatusTopics &&
-        from.hasAssignedId &&
-        !from.isPersistent &&
-        kept &&
-        isWillOfLostNode(history, kept),
+      status: ({ history, message, kept }) =>
+        hidesItsReturn(history, message) && kept && isWillOfLostNode(history, kept),
     },
     counterTest: but => {
       const scene = new Scene({ ...CLEAN, node: 2, hasAssignedId: !but('the device keeps its id') });
@@ -728,6 +724,39 @@ export const ALLOWANCES: readonly Allowance[] = [
     },
   },
   {
+    name: 'resent-status-behind-its-repeat',
+    manual: [
+      [
+        'races.md#statuses',
+        "A subscriber with a persistent session can then receive the status twice: once as the broker's repeat, and once because the publisher resends the unacknowledged original.",
+      ],
+    ],
+    excuses: {
+      twice: ({ history, round, message, previous, before }) => {
+        if (!message.isResent || !isStatus(message) || !round.hasOutage) return false;
+        // The only earlier copy has followed another retained message, so it can have been a repeat.
+        const since = before.filter(({ at }) => message.sentAt < at && at <= previous.at);
+        const earlier = messagesOf(history, since);
+        return earlier.indexOf(message) === earlier.length - 1 && earlier.at(-2)?.retain;
+      },
+    },
+    counterTest: but => {
+      const scene = new Scene({ qos: 2 });
+      const older = scene.sendOther(SHARED);
+      const isEarly = but('no late message has come');
+      if (isEarly) scene.receive(older);
+      scene.leaveWill(SHARED);
+      const status = scene.send(SHARED);
+      if (!isEarly) scene.receive(older);
+      if (but('a third copy comes')) scene.receive(status);
+      return scene
+        .resend(status)
+        .receive(status, status)
+        .retain(status)
+        .with({ hasOutage: !but('there was no outage') });
+    },
+  },
+  {
     name: 'resent-qos1',
     manual: [
       [
@@ -872,6 +901,35 @@ export const ALLOWANCES: readonly Allowance[] = [
     },
   },
   {
+    name: 'replay-of-will-of-changed-client-id',
+    manual: [
+      [
+        'guarantees.md#devices-that-change-their-client-ids',
+        'The will of the old connection then replaces the new "online" message, as on any MQTT broker.',
+      ],
+      ['races.md#statuses', 'even a subscriber that stayed connected can receive that will a third time.'],
+    ],
+    excuses: {
+      twice: it =>
+        hidesItsReturn(it.history, it.message) &&
+        isWillOfLostNode(it.history, it.message) &&
+        !hasEnded(it.round, it.message.connection) &&
+        it.before.at(-1) === it.previous &&
+        takeCopy(it),
+    },
+    counterTest: but => {
+      const hasAssignedId = !but('the device keeps its id');
+      const scene = new Scene({ ...CLEAN, node: 2, qos: 2, hasAssignedId }, { qos: 2 });
+      Object.assign(scene.history, { namesStatusTopics: but('wills.deviceTopics names the topic') });
+      const first = scene.announce();
+      scene.receive(first.online).end('cut').receive(first.will);
+      const { online } = scene.reconnect().announce();
+      scene.receive(online, first.will, first.will);
+      if (but('a fourth copy comes')) scene.receive(first.will);
+      return scene.retain(first.will).with(but('its node was killed') ? killOf(2) : lossOf(2));
+    },
+  },
+  {
     name: 'clean-will-after-late-stop',
     manual: [
       [
@@ -945,6 +1003,38 @@ export const ALLOWANCES: readonly Allowance[] = [
       const [first, second] = [scene.send(), scene.send()];
       if (but('a third copy comes')) scene.receive(second);
       return scene.receive(second, second, first).with({ hasTimeouts: !but('no wait has timed out') });
+    },
+  },
+  {
+    name: 'qos0-queue-of-node-declared-dead',
+    manual: [
+      [
+        'races.md#reconnects-and-changes-of-subscriptions',
+        'When that node continues, it may deliver some of these messages before it closes the connections. The clients then receive them again from their queues.',
+      ],
+    ],
+    excuses: {
+      twice: it => {
+        const earlier = connectionAt(it.receiver, it.previous.at);
+        return (
+          it.history.queuesQos0 &&
+          it.receiver.profile.isPersistent &&
+          isLive(it) &&
+          it.round.lostNodes?.includes(earlier.node) &&
+          !hasEnded(it.round, earlier) &&
+          followsReconnect(it) &&
+          takeCopy(it)
+        );
+      },
+    },
+    counterTest: but => {
+      const qos = but('the message has QoS 1') ? 1 : 0;
+      const scene = new Scene({ qos }).withQueueQos0(!but('queueQos0 is off'));
+      const message = scene.send();
+      scene.receive(message);
+      if (!but('the subscriber has stayed connected')) scene.returnTo(0);
+      if (but('a third copy comes')) scene.receive(message);
+      return scene.receive(message).with(lossOf(but('another node was declared dead') ? 1 : 0));
     },
   },
 
@@ -1115,6 +1205,11 @@ function isRestoredWill({ rounds }: History, will: Message): boolean {
 
 function isCleanWill(message: Message): boolean {
   return isWill(message) && !message.from.isPersistent;
+}
+
+/** Returns whether the broker cannot tell that a later connection belongs to the device that has sent a message. */
+function hidesItsReturn({ namesStatusTopics }: History, { from }: Message): boolean {
+  return !namesStatusTopics && from.hasAssignedId === true && !from.isPersistent;
 }
 
 function isWillOfReturnedClient({ history, message }: Case<'noEffect'>): boolean {

@@ -11,6 +11,7 @@ import type { Connectors } from './connectors.js';
 import { type Effects, pairsOf } from './history.js';
 import { type Action, SMALL_TENANT, TENANTS } from './plan.js';
 import type { Records } from './records.js';
+import { WATCHED_MS } from './rounds.js';
 import { GROUP, type Site } from './site.js';
 import type { Traffic } from './traffic.js';
 
@@ -131,6 +132,8 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
   async outage({ site, host, random }) {
     const frozen = site.hosts.filter(one => one !== host);
     await freeze(site, frozen, random.between(11_000, 14_000));
+    // The nodes send each other the missed statuses five seconds later, and the next round would take them for duplicates.
+    await sleep(WATCHED_MS);
     const stalledNodes = frozen.map(one => site.hosts.indexOf(one));
     const separated = pairsOf(stalledNodes, site.nodes);
     return { hasOutage: true, separated, stalledNodes, lostNodes: stalledNodes, defersWills: true };

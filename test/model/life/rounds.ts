@@ -28,6 +28,8 @@ const QUIET_MS = 300;
 const EXAMPLES_PER_RULE = 5;
 /** This retained topic is read last. A session's lookups run in order, so it shows that the others are complete. */
 export const END_TOPIC = 'end';
+/** After a fault, replays and repeats get this long to make a true state false again. */
+export const WATCHED_MS = 12_000;
 
 /** The nodes on which the rounds are played. Each tenant must retain a message on `END_TOPIC`. */
 export interface Nodes extends Pick<ClientContext, 'clock' | 'route' | 'receiveMaximum'> {

@@ -2,13 +2,11 @@ import { DROP, DROPS, LINK_DROPS, WAIT, WAIT_TIMEOUTS } from '../../../src/base/
 import { until } from '../../e2e/deadline.js';
 import { strictlyRising } from '../../model/life/client.js';
 import type { Effects } from '../../model/life/history.js';
-import type { Nodes } from '../../model/life/rounds.js';
+import { type Nodes, WATCHED_MS } from '../../model/life/rounds.js';
 import type { WholeNode } from '../devices/node.js';
 import { targetOf } from '../devices/wire.js';
 import type { DeviceWorld } from '../devices/world.js';
 
-/** After a fault, replays and repeats get this long to make a true state false again. */
-const WATCHED_MS = 12_000;
 const WILL_PAYLOAD = /offline \d{7}/;
 
 /** The simulated nodes as the rounds of test/model/life see them. */

@@ -60,6 +60,29 @@ export const ALLOWANCES: readonly Allowance[] = [
     },
   },
   {
+    name: 'delayed-will-from-separated-node',
+    manual: [
+      [
+        'races.md#wills',
+        "A delayed will waits in the storage, so another node than its client's may publish it. Clean subscribers miss the will if a network partition separates them from that node.",
+      ],
+    ],
+    excuses: {
+      loss: it =>
+        isWill(it.message) &&
+        delayMsOf(it.message) > 0 &&
+        isLive(it) &&
+        !isQueued(it) &&
+        isSeparated(it.round, it.receiver.connections.at(-1)!.node),
+    },
+    counterTest: but => {
+      const scene = new Scene({ node: 2 }, { isPersistent: but('the subscriber has a stored queue') });
+      const will = scene.share({ retain: false, delaySeconds: but('the will has no delay') ? 0 : 1 });
+      scene.end('cut').wait(1_000).see(will);
+      return scene.with(but('the subscriber reaches all nodes') ? cutBetween(1, 2) : cutBetween(0, 1));
+    },
+  },
+  {
     name: 'slow-consumer',
     manual: [['guarantees.md#limits', 'A subscriber that falls further behind loses messages.']],
     excuses: { loss: isCountedAsSlow, missedStatus: isCountedAsSlow },
@@ -1058,6 +1081,29 @@ export const ALLOWANCES: readonly Allowance[] = [
       const first = scene.send();
       if (!but('both have one connection')) scene.reconnect();
       return scene.receive(scene.send(), first).with({ hasTimeouts: !but('no wait has timed out') });
+    },
+  },
+  {
+    name: 'unread-by-frozen-node',
+    manual: [
+      [
+        'races.md#reconnects-and-changes-of-subscriptions',
+        'If a client leaves a frozen node, that node may still have unread messages of the client in its socket. It publishes them when it continues, so they can arrive after newer messages.',
+      ],
+    ],
+    excuses: {
+      order: ({ round, message: { connection, acceptedAt }, newer }) =>
+        acceptedAt === undefined &&
+        newer.connection.node !== connection.node &&
+        round.stalledNodes?.includes(connection.node) &&
+        round.lostNodes?.includes(connection.node),
+    },
+    counterTest: but => {
+      const scene = new Scene({ node: 2, qos: 0 }, CLEAN);
+      const first = scene.send(but('the older message was acknowledged') ? {} : { acceptedAt: undefined });
+      if (!but('both have one connection')) scene.reconnect();
+      const frozen = but('another node was frozen') ? 1 : 2;
+      return scene.receive(scene.send(), first).with({ ...lossOf(frozen), stalledNodes: [frozen] });
     },
   },
   {

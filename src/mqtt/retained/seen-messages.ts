@@ -85,8 +85,10 @@ export class SeenMessages {
     const ownIds = [subscription, current ?? subscription].map(({ ids }) => ids?.[0]);
     // Several subscriptions may have replaced a stored one in turn, but the queue shows which messages have followed it.
     const takesAnyId = current !== subscription && subscription.qos > 0;
+    // A transient session gets all copies of a message together, so each shows that one of the replacements has got it too.
+    const isAnyIdOwn = start.firstSeq === undefined && current !== undefined && current !== subscription;
     return seen.copies.some(({ hash, ids, count, seq }) => {
-      const hasOwnId = ownIds.some(id => id === undefined || ids?.includes(id));
+      const hasOwnId = isAnyIdOwn || ownIds.some(id => id === undefined || ids?.includes(id));
       return hash === own && (seq >= firstSeq ? hasOwnId || takesAnyId : hasOwnId && count > liveCount);
     });
   }

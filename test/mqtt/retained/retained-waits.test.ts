@@ -49,7 +49,7 @@ it.for([
     const runSome = () => {
       for (let left = random.u32() % 16; left > 0; left--) broker.turn(random.pick(peers));
     };
-    for (let round = 0; round < 100; round++) {
+    for (let round = 0; round < 300; round++) {
       const publisher = broker.connect();
       const [topic, client] = [`${round}/t`, broker.connect({ shard: 1, expiry })];
       if (round % 2 === 0) client.subscribe(`${round}/+`, { qos: 1, id: 1 });

@@ -111,6 +111,16 @@ describe('the checker', () => {
     expect(raced().receive('m').receive('m', RETAIN).broken).toEqual(['surplus']);
   });
 
+  it('allows only the copy of an overlapping filter while a filter gains its identifier', () => {
+    const overlapping = () => subscribed(QOS_0).subscribe({ filter: '+' }).nextRound();
+    const raced = () => overlapping().publish('m').subscribe({ filter: '+', id: 7 });
+    expect(raced().receive('m', QOS_0).broken).toEqual([]);
+    expect(raced().receive('m', { ids: [7] }).broken).toEqual([]);
+    expect(raced().broken).toEqual(['missing']);
+    const later = overlapping().subscribe({ filter: '+', id: 7 }).nextRound().publish('m');
+    expect(later.receive('m', QOS_0).broken).toEqual(['missing']);
+  });
+
   it("does not take a group's copy for that of a new subscription", () => {
     const raced = new Script().subscribe({ group: 'g' }).publish('m', RETAIN).subscribe().receive('m');
     expect(raced.broken).toEqual(['retained']);

@@ -543,16 +543,13 @@ function mayRepeat(timeline: Timeline, { state, subscription }: Lookup, message:
 }
 
 /**
- * Returns whether a copy at QoS 0 belongs to a filter that gains or loses its identifier while the message is under way. A
- * persistent session may then get only the copy of an overlapping filter (docs/guarantees.md).
+ * Returns whether a copy belongs to a filter that gains or loses its identifier while the message is under way. A persistent
+ * session may then get only the copy of an overlapping filter (docs/races.md).
  */
-function changesForm({ qos, ids }: Copy, during: readonly Subscription[]): boolean {
+function changesForm({ ids }: Copy, during: readonly Subscription[]): boolean {
   const own = during.filter(({ id }) => id !== undefined && ids.includes(id));
-  return (
-    qos === 0 &&
-    own.some(({ filter }) =>
-      during.some(other => other.filter === filter && other.id === undefined && other.qos > 0),
-    )
+  return own.some(({ filter }) =>
+    during.some(other => other.filter === filter && other.id === undefined && other.qos > 0),
   );
 }
 

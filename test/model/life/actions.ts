@@ -102,7 +102,7 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
       persistentSessionsMax: 10,
       messagesInPerSecondMax: random.pick([800, 5000]),
     });
-    return {};
+    return { limitsRate: true };
   },
 
   stop: restart,

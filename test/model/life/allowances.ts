@@ -25,6 +25,7 @@ import {
   publishedAt,
   rootOf,
   roundAt,
+  SAME_MOMENT_MS,
 } from './facts.js';
 import {
   type Arrival,
@@ -563,6 +564,33 @@ export const ALLOWANCES: readonly Allowance[] = [
     },
   },
   {
+    name: 'late-will-of-throttled-connection',
+    manual: [
+      [
+        'races.md#statuses',
+        'The broker does not read the socket of a client that exceeds a rate limit, so it also notices late that this connection has ended.',
+      ],
+    ],
+    excuses: {
+      status: ({ history, message, kept }) =>
+        hidesItsReturn(history, message) &&
+        kept &&
+        isWill(kept) &&
+        kept.seenAt! > message.sentAt &&
+        history.rounds.some(({ limitsRate }) => limitsRate),
+    },
+    counterTest: but => {
+      const scene = new Scene({ ...CLEAN, hasAssignedId: !but('the device keeps its id') });
+      Object.assign(scene.history, { namesStatusTopics: but('wills.deviceTopics names the topic') });
+      const { will } = scene.announce();
+      const { online } = scene.reconnect().announce();
+      return scene
+        .receive(online, will)
+        .retain(will)
+        .with({ limitsRate: !but('no rate is limited') });
+    },
+  },
+  {
     name: 'will-due-again',
     manual: [
       [
@@ -858,7 +886,8 @@ export const ALLOWANCES: readonly Allowance[] = [
           isWill(message) &&
           isLive(it) &&
           (hasEnded(round, message.connection) || isWillOfLostNode(history, message)) &&
-          hasReconnected(receiver, attemptAt, arrival.at) &&
+          (hasReconnected(receiver, attemptAt, arrival.at) ||
+            connectionAt(receiver, arrival.at).readyAt! > attemptAt) &&
           takeCopy(it)
         );
       },
@@ -1297,7 +1326,7 @@ function corrects(history: History, status: Message, before: readonly Message[])
   const isLate = isWill(status)
     ? isWillOfLostNode(history, status)
     : roundAt(history, status.sentAt).hasTimeouts;
-  const dueAt = isLate ? status.seenAt! : dueAtOf(status);
+  const dueAt = isLate ? status.seenAt! : dueAtOf(status) + (isWill(status) ? SAME_MOMENT_MS : 0);
   // An earlier message without RETAIN does not change which status the subscriber is left with.
   const last = before.findLast(one => one.retain || !(one.seenAt! < dueAt || dueAtOf(one) < dueAt))!;
   // Neither does one that the first copy has already followed.

@@ -3,7 +3,7 @@ import type { Connection, History, Message, Party, Receiver, Round } from './his
 import type { Profile } from './plan.js';
 
 /** Events on different connections that are closer than this count in the order of their effects (docs/races.md). */
-const SAME_MOMENT_MS = 10;
+export const SAME_MOMENT_MS = 10;
 
 /** Returns whether a connection is open, or has ended with a DISCONNECT behind all of its messages. */
 export function isOrderly({ end }: Connection): boolean {

@@ -76,6 +76,8 @@ export type NodePair = readonly [number, number];
 export interface Effects {
   /** A node, a thread or a disk was slow. */
   hasDelays?: boolean;
+  /** A tenant's rate of messages is limited from now on, so the broker may read its sockets late. */
+  limitsRate?: boolean;
   /** Nodes that keep running may have closed connections without reading their input. */
   closesConnections?: boolean;
   /** A node, a link or a store was unavailable for longer than the broker waits for it. */

@@ -686,8 +686,8 @@ export const ALLOWANCES: readonly Allowance[] = [
         const first = before.findIndex(
           ({ at }, index) => all[index]!.retain && !hasReconnected(receiver, at, arrival.at),
         );
-        const noted = all.filter((one, index) => one.retain || index > first);
-        return first >= 0 && noted.length < all.length && corrects(history, message, noted);
+        const noted = all.filter((one, index) => one.retain || (first >= 0 && index > first));
+        return noted.length < all.length && corrects(history, message, noted);
       },
     },
     counterTest: but => {

@@ -13,13 +13,21 @@ const YOUNG_GENERATION_MB: Record<Role | 'sink', number> = { mqtt: 24, match: 6,
  */
 const LARGE_STORE = { memoryBytesMin: 2 * 1024 ** 3, youngGenerationMb: 48 };
 
+/** Piscina replaces a thread that has ended, even if that was an aborted one which ends only after `destroy`. This pool does not. */
+export class FixedPool extends Piscina {
+  override destroy(): Promise<void> {
+    this.options.minThreads = 0;
+    return super.destroy();
+  }
+}
+
 /**
  * Creates the pool of one role: exactly `count` threads, each of which runs one task until the node stops. `memoryBytes`
  * is what the whole node may use.
  */
 export function openPool(role: Role, count: number, memoryBytes: number): TaskPool {
   const isLarge = role === 'apply' && memoryBytes / count >= LARGE_STORE.memoryBytesMin;
-  return new Piscina({
+  return new FixedPool({
     filename: new URL(`../../workers/${role}.js`, import.meta.url).href,
     minThreads: count,
     maxThreads: count,
@@ -51,7 +59,7 @@ export function openHashPool(threadsMax: number, isPinned: boolean): Piscina {
 
 /** Creates the thread of sink/io/sink-thread.ts, in which all sinks of one mqtt thread write at the same time. */
 export function openSinkPool(isPinned: boolean): Piscina {
-  return new Piscina({
+  return new FixedPool({
     filename: new URL('../../workers/sink.js', import.meta.url).href,
     minThreads: 1,
     maxThreads: 1,
@@ -67,7 +75,7 @@ export function openSinkPool(isPinned: boolean): Piscina {
 const STUCK_MS = 900;
 
 /** `process.exit` would wait forever for a thread whose disk hangs, so the process kills itself in that case. */
-class ArchivePool extends Piscina {
+class ArchivePool extends FixedPool {
   override async destroy(): Promise<void> {
     const kill = () => dieBy('SIGKILL');
     const timer = setTimeout(() => process.once('exit', kill), STUCK_MS);

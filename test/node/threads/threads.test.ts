@@ -1,15 +1,15 @@
-import { Piscina } from 'piscina';
 import { afterEach, beforeEach, expect, it } from 'vitest';
+import { FixedPool } from '../../../src/node/pool.js';
 import { Thread } from '../../../src/node/threads/threads.js';
 
 const LIMIT_MS = 50;
 
-let pool: Piscina;
+let pool: FixedPool;
 let said: [object, string][];
 let thread: Thread;
 beforeEach(() => {
   const filename = new URL('../mute-worker.mjs', import.meta.url).href;
-  pool = new Piscina({ filename, minThreads: 1, maxThreads: 1, atomics: 'disabled' });
+  pool = new FixedPool({ filename, minThreads: 1, maxThreads: 1, atomics: 'disabled' });
   said = [];
   const ignore = () => undefined;
   const error = (fields: object, message: string) => void said.push([fields, message]);
@@ -35,4 +35,15 @@ it('ends a thread that does not stop in time, and says so', async () => {
     [{ thread: 'apply-0', timeoutMs: LIMIT_MS }, 'a thread does not stop in time and is ended'],
   ]);
   await expect(ended).rejects.toThrow();
+});
+
+it('does not replace an aborted thread that ends only after its pool', async () => {
+  await thread.start({ isReady: true });
+  const [worker] = pool.threads;
+  const terminate = worker.terminate.bind(worker);
+  worker.terminate = async () => 0;
+  await thread.stop(LIMIT_MS);
+  await pool.destroy();
+  await terminate();
+  expect(pool.threads).toHaveLength(0);
 });

@@ -146,7 +146,7 @@ class Oracle {
       const [before, previous] = [byTopic.get(message.topic)!, copies.get(message)];
       const isRepeat = previous !== undefined && !arrival.isRetained && index >= earlierArrivals.length;
       if (isRepeat && !this.excuses.cover('twice', { receiver, message, previous, arrival, before })) {
-        const last = before.slice(-4).map(({ payload }) => payload);
+        const last = before.slice(-4).map(({ payload }) => describe(messageOf(this.history, payload)!));
         const when = `at ${timeOf(previous.at)} and, behind ${last.join(', ')}, at ${timeOf(arrival.at)}`;
         const place = placeOf(connectionAt(receiver, arrival.at));
         yield { rule: 'twice', evidence: `${nameOf(profile)} ${place} got ${describe(message)} ${when}` };

@@ -552,16 +552,7 @@ export const ALLOWANCES: readonly Allowance[] = [
       status: ({ history, message, kept }) =>
         hidesItsReturn(history, message) && kept && isWillOfLostNode(history, kept),
     },
-    counterTest: but => {
-      const scene = new Scene({ ...CLEAN, node: 2, hasAssignedId: !but('the device keeps its id') });
-      Object.assign(scene.history, { namesStatusTopics: but('wills.deviceTopics names the topic') });
-      const { will } = scene.announce();
-      const { online } = scene.reconnect().announce();
-      return scene
-        .receive(online, will)
-        .retain(will)
-        .with(killOf(but('another node was killed') ? 0 : 2));
-    },
+    counterTest: but => willBehindNewId(but).with(killOf(but('another node was killed') ? 0 : 2)),
   },
   {
     name: 'late-will-of-throttled-connection',
@@ -579,16 +570,7 @@ export const ALLOWANCES: readonly Allowance[] = [
         kept.seenAt! > message.sentAt &&
         history.rounds.some(({ limitsRate }) => limitsRate),
     },
-    counterTest: but => {
-      const scene = new Scene({ ...CLEAN, hasAssignedId: !but('the device keeps its id') });
-      Object.assign(scene.history, { namesStatusTopics: but('wills.deviceTopics names the topic') });
-      const { will } = scene.announce();
-      const { online } = scene.reconnect().announce();
-      return scene
-        .receive(online, will)
-        .retain(will)
-        .with({ limitsRate: !but('no rate is limited') });
-    },
+    counterTest: but => willBehindNewId(but).with({ limitsRate: !but('no rate is limited') }),
   },
   {
     name: 'will-due-again',
@@ -1285,6 +1267,15 @@ function isCleanWill(message: Message): boolean {
 /** Returns whether the broker cannot tell that a later connection belongs to the device that has sent a message. */
 function hidesItsReturn({ namesStatusTopics }: History, { from }: Message): boolean {
   return !namesStatusTopics && from.hasAssignedId === true && !from.isPersistent;
+}
+
+/** Returns a scene in which the will of a device on node 2 replaces the status that it has sent under a new client id. */
+function willBehindNewId(but: (change: string) => boolean): Scene {
+  const scene = new Scene({ ...CLEAN, node: 2, hasAssignedId: !but('the device keeps its id') });
+  Object.assign(scene.history, { namesStatusTopics: but('wills.deviceTopics names the topic') });
+  const { will } = scene.announce();
+  const { online } = scene.reconnect().announce();
+  return scene.receive(online, will).retain(will);
 }
 
 function isWillOfReturnedClient({ history, message }: Case<'noEffect'>): boolean {

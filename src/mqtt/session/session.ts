@@ -132,6 +132,10 @@ export class Session extends Publisher implements WatchedSession {
     return this.queue instanceof InboxQueue ? this.queue : null;
   }
 
+  get isNodeStopping(): boolean {
+    return this.sessions.closing.stopPlan !== null;
+  }
+
   get io(): Io {
     return this.connection.io;
   }

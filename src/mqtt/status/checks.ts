@@ -225,7 +225,7 @@ export class StatusChecks {
         else this.retry(check);
       }
     }
-    for (const [{ session }, some] of mismatches) this.repeatWhenCaughtUp(session, some);
+    for (const [watch, some] of mismatches) this.repeatWhenCaughtUp(watch, some);
   }
 
   /** A wrong repeat is checked again, and a wrong end is final, so a repeat trusts a time-out sooner. */
@@ -274,7 +274,7 @@ export class StatusChecks {
     return true;
   }
 
-  private repeatWhenCaughtUp(session: WatchedSession, mismatches: readonly Mismatch[]): void {
+  private repeatWhenCaughtUp({ session, isGone }: Watch, mismatches: readonly Mismatch[]): void {
     const repeatAll = (isCaughtUp: boolean, flush: WaitOutcome) => {
       for (const [check, status] of mismatches) {
         const end = (result: RepeatResult) => this.endRepeat(check, status, result);
@@ -283,7 +283,7 @@ export class StatusChecks {
         else end('failed');
       }
     };
-    if (session.ended) repeatAll(session.storedQueue !== null, 'complete');
+    if (session.ended) repeatAll(!isGone, 'complete');
     else session.flusher.cluster(flush => checkCaughtUp(session, isCaughtUp => repeatAll(isCaughtUp, flush)));
   }
 

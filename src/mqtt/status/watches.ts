@@ -14,6 +14,7 @@ export type StatusIo = Pick<Io, 'turns' | 'counters' | 'pressure'>;
 export interface WatchedSession extends OrderedSession {
   /** Null unless a delivery to the session has yet to be compared with the store. */
   statusWatch: Watch | null;
+  readonly isNodeStopping: boolean;
 }
 
 /** A message with RETAIN as it was sent. Sessions that get the same copy share the object. */
@@ -42,9 +43,9 @@ export class Watch {
     this.session = session;
   }
 
-  /** True if nothing can reach the client any longer. */
+  /** True if the client gets no further repeat. During a stop, a queued one would race with the wills that the stop makes due. */
   get isGone(): boolean {
-    return this.session.ended && this.session.storedQueue === null;
+    return this.session.ended && (this.session.storedQueue === null || this.session.isNodeStopping);
   }
 }
 

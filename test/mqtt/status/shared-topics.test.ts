@@ -1,5 +1,5 @@
 /** By default, a topic that clients share ends as it would on a broker with one thread. */
-import { afterEach, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, vi } from 'vitest';
 import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
 import { Broker } from '../harness.js';
@@ -100,6 +100,39 @@ it.each([
     expect(outcome(pump)).toEqual(expected);
   },
 );
+
+describe('a disconnected subscriber that needs a repeat of a command', () => {
+  /** Delays the store's answer to the check, so that `publishWills` happens between the lookup and the repeat. */
+  function raceRepeat(publishWills) {
+    const pump = open(PERSISTENT);
+    const panels = [panel(), panel()];
+    panels[1].sendPublish('pump', 'SLOW', { qos: 1, retain: true });
+    panels[1].sendPublish('pump', 'RUN', { qos: 0, retain: true });
+    broker.pump();
+    expect(pump.receive()).toEqual(['RUN', 'SLOW']);
+    pump.cut();
+    const { checks } = broker.shards[0].sessions.statuses;
+    const compare = vi.spyOn(checks, 'compare').mockImplementationOnce(() => undefined);
+    while (compare.mock.calls.length === 0) broker.advance(100);
+    publishWills(panels);
+    broker.pump();
+    checks.compare(...compare.mock.calls[0]);
+    broker.advance(1000);
+    broker = broker.crashed();
+    return outcome(broker.connect({ clientId: 'pump', ...PERSISTENT }));
+  }
+
+  it('gets a will again that the repeat has followed', () => {
+    expect(raceRepeat(panels => panels[1].cut())).toEqual(['STOP RUN STOP', 'STOP']);
+  });
+
+  it('gets no repeat behind the wills that a shutdown has made due', () => {
+    const shutDown = () => {
+      for (const { server } of broker.shards) server.drain('keep-will');
+    };
+    expect(raceRepeat(shutDown)).toEqual(['STOP STOP', 'STOP']);
+  });
+});
 
 it('a lone node looks up no retained value that it has delivered', () => {
   const pump = open();

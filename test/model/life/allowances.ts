@@ -880,8 +880,10 @@ export const ALLOWANCES: readonly Allowance[] = [
         { isPersistent: but('the subscriber has a stored queue') },
       );
       const will = scene.leaveWill({ topic: 'will/c' });
+      const isEarly = but('the subscriber has reconnected before the first attempt');
+      if (isEarly) scene.returnTo(0);
       scene.end('broker').receive(will);
-      if (!but('the subscriber has stayed connected')) scene.returnTo(0);
+      if (!but('the subscriber has stayed connected') && !isEarly) scene.returnTo(0);
       if (but('a third copy comes')) scene.receive(will);
       return scene.receive(will).with({ endedNodes: [but('another node has ended') ? 1 : 2] });
     },

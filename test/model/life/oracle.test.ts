@@ -230,6 +230,8 @@ describe('a shared topic', () => {
 
   it.each([
     [1500, []],
+    [2009, []],
+    [2011, ['twice']],
     [2500, ['twice']],
   ])('judges the repeat of a will that was due at 2000 behind a message from %i', (sentAt, rules) => {
     const { scene, run, stop } = pump(500, 1);
@@ -242,6 +244,19 @@ describe('a shared topic', () => {
     const note = scene.send({ ...run, retain: false, sentAt: 1600 }, 'note');
     expect(broken(scene.receive(note, run, stop, run).retain(run))).toEqual([]);
   });
+
+  it.each([
+    ['an older status', true, []],
+    ['the same status', false, ['twice']],
+  ])(
+    'judges a repeat that opens a connection, if the previous one has ended with %s',
+    (_, isOutdated, rules) => {
+      const { scene, run, stop } = pump(1500);
+      const note = scene.send({ ...run, retain: false, sentAt: 1600 }, 'note');
+      scene.receive(...(isOutdated ? [run, stop] : [stop, run]), note).returnTo(1);
+      expect(broken(scene.receive(run).retain(run))).toEqual(rules);
+    },
+  );
 
   it('finds a repeat behind a later message without RETAIN', () => {
     const { scene, run, stop } = pump(1500);

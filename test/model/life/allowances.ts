@@ -639,6 +639,10 @@ export const ALLOWANCES: readonly Allowance[] = [
         'guarantees.md#wills',
         'The broker corrects this by sending the latest status to that subscriber again, normally within two seconds. It does so even at QoS 2. However, it sends no correction if the subscriber has already received a newer message on the same topic.',
       ],
+      [
+        'races.md#statuses',
+        'If a publisher resends an unacknowledged status, the topic retains that status again, even at QoS 2.',
+      ],
     ],
     excuses: {
       twice: ({ history, message, before }) => corrects(history, message, messagesOf(history, before)),
@@ -1319,7 +1323,9 @@ function corrects(history: History, status: Message, before: readonly Message[])
   const isLate = isWill(status)
     ? isWillOfLostNode(history, status)
     : roundAt(history, status.sentAt).hasTimeouts;
-  const dueAt = isLate ? status.seenAt! : dueAtOf(status) + (isWill(status) ? SAME_MOMENT_MS : 0);
+  const firstDueAt = isLate ? status.seenAt! : dueAtOf(status) + (isWill(status) ? SAME_MOMENT_MS : 0);
+  // The topic retains a resent status again, even at QoS 2.
+  const dueAt = status.isResent ? Math.max(firstDueAt, status.acceptedAt ?? Infinity) : firstDueAt;
   // An earlier message without RETAIN does not change which status the subscriber is left with.
   const last = before.findLast(one => one.retain || !(one.seenAt! < dueAt || dueAtOf(one) < dueAt))!;
   // Neither does one that the first copy has already followed.

@@ -258,6 +258,20 @@ describe('a shared topic', () => {
     },
   );
 
+  it.each([
+    [1600, []],
+    [2500, ['twice']],
+  ])(
+    'judges the repeat of a QoS 2 status that was resent at 2000 behind a message from %i',
+    (sentAt, rules) => {
+      const { scene, run, stop } = pump(500);
+      const note = scene.send({ ...stop, connection: run.connection, retain: false, sentAt }, 'note');
+      Object.assign(run, { qos: 2, isResent: true, acceptedAt: 2000 });
+      scene.receive(run, stop).wait(sentAt).receive(note);
+      expect(broken(scene.receive(run).retain(run))).toEqual(rules);
+    },
+  );
+
   it('finds a repeat behind a later message without RETAIN', () => {
     const { scene, run, stop } = pump(1500);
     const note = scene.send({ ...run, retain: false, sentAt: 1600 }, 'note');

@@ -169,10 +169,17 @@ describe.each(Array.from({ length: cases(1) }, (_, at) => SEED + at))('seed %i',
       replica.descriptor!.members.some(member => member.store === store.ranges.raft.id),
     );
     const [stranded, other] = world.others(voters);
+    const firstTerm = replica.raft.term;
     const repairs = voters.map(voter => world.cut([voter], [voter === leader ? stranded! : other!]));
-    world.time.run(2 * SERVED_MS);
-    expect(site.leaders(SERVICE.SESSIONS).map(({ node }) => node.id)).toEqual([leader.id]);
-    const moved = site.publishers.find(({ id }) => id === `${stranded!.node.label}-v5`)!;
+    world.time.run(SERVED_MS);
+    // The leadership moves once if the leader notices its broken link before the other voters notice theirs.
+    const [{ node: last, replica: leading }] = site.leaders(SERVICE.SESSIONS);
+    const { term } = leading.raft;
+    expect(term - firstTerm).toBeLessThanOrEqual(1);
+    world.time.run(SERVED_MS);
+    expect(site.leaders(SERVICE.SESSIONS).map(one => one.replica.raft.term)).toEqual([term]);
+    const cutOff = last === leader ? stranded! : other!;
+    const moved = site.publishers.find(({ id }) => id === `${cutOff.node.label}-v5`)!;
     expect(moved.disconnects[0]).toBe(USE_ANOTHER_SERVER);
     site.expectServed();
     for (const repair of repairs) repair();

@@ -20,6 +20,7 @@ import {
   isStoredFor,
   isWill,
   isWillOfLostNode,
+  keyOf,
   laterConnections,
   orderOfSender,
   publishedAt,
@@ -589,6 +590,26 @@ export const ALLOWANCES: readonly Allowance[] = [
         .receive(command)
         .retain(will)
         .with(lossOf(but('another node was given up') ? 1 : 0));
+    },
+  },
+  {
+    name: 'status-read-after-its-will',
+    manual: [
+      [
+        'races.md#statuses',
+        'If another client has retained a message on the topic in the meantime, the late status replaces that message, and the will is not retained again.',
+      ],
+    ],
+    excuses: { retained: ({ history, kept }) => kept && isReadAfterItsWill(history, kept) },
+    counterTest: but => {
+      const scene = new Scene({ node: 2, isPersistent: !but('the session is clean') });
+      const will = scene.share();
+      const status = scene.send({ ...SHARED, acceptedAt: undefined });
+      if (but('the node has read the status before it froze')) scene.see(status);
+      scene.receive(will);
+      if (!but('no other client has used the topic')) scene.receive(scene.sendOther(SHARED));
+      scene.receive(status).end('broker').retain(status);
+      return scene.with({ ...lossOf(2), stalledNodes: but('the node was only cut off') ? [] : [2] });
     },
   },
 
@@ -1301,13 +1322,37 @@ function isDueAgain(history: History, will: Message, other: Message): boolean {
   return isWillOfLostNode(history, will) && orderOfSender(will, other) === undefined;
 }
 
+/** Returns whether a frozen node has read a persistent client's status after its will and another client's had been published. */
+function isReadAfterItsWill(history: History, status: Message): boolean {
+  const { from, connection, seenAt = -Infinity } = status;
+  const { stalledNodes = [] } = roundAt(history, status.sentAt);
+  return (
+    isStatus(status) &&
+    from.isPersistent &&
+    stalledNodes.includes(connection.node) &&
+    isWillOfLostNode(history, connection.will!) &&
+    connection.will!.seenAt! < seenAt &&
+    history.messages.some(
+      one =>
+        one.retain &&
+        one.from !== from &&
+        keyOf(one) === keyOf(status) &&
+        status.sentAt < one.seenAt! &&
+        one.seenAt! < seenAt,
+    )
+  );
+}
+
 function messagesOf(history: History, arrivals: readonly Arrival[]): Message[] {
   return arrivals.map(({ payload }) => messageOf(history, payload)!);
 }
 
 /** Returns whether none of `others` has certainly taken effect after a status. */
 function isLatestOf(history: History, status: Message, others: readonly Message[]): boolean {
-  const mayBeLate = (other: Message) => isDueAgain(history, status, other) || isRestoredWill(history, status);
+  const mayBeLate = (other: Message) =>
+    isDueAgain(history, status, other) ||
+    isRestoredWill(history, status) ||
+    isReadAfterItsWill(history, status);
   return isStatus(status) && others.every(other => !isBefore(history, status, other) || mayBeLate(other));
 }
 
@@ -1320,9 +1365,8 @@ function corrects(history: History, status: Message, before: readonly Message[])
   if (!isStatus(status)) return false;
   const dueAtOf = (one: Message) => publishedAt(one) + delayMsOf(one);
   // A node that has stood still reads its sockets, and notices their ends, only when it continues.
-  const isLate = isWill(status)
-    ? isWillOfLostNode(history, status)
-    : roundAt(history, status.sentAt).hasTimeouts;
+  // A will is also late if its node has waited for a silent one to say whether the client has returned.
+  const isLate = isWillOfLostNode(history, status) || roundAt(history, status.seenAt!).hasTimeouts;
   const firstDueAt = isLate ? status.seenAt! : dueAtOf(status) + (isWill(status) ? SAME_MOMENT_MS : 0);
   // The topic retains a resent status again, even at QoS 2.
   const dueAt = status.isResent ? Math.max(firstDueAt, status.acceptedAt ?? Infinity) : firstDueAt;

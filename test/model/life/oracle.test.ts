@@ -239,6 +239,22 @@ describe('a shared topic', () => {
     expect(broken(scene.receive(stop, run, note, stop).retain(stop))).toEqual(rules);
   });
 
+  it.each([
+    [1400, true, []],
+    [1400, false, ['twice']],
+    [1600, true, ['twice']],
+  ])(
+    'judges the repeat of a will that appeared at 1500 behind a message from %i (timeouts: %s)',
+    (sentAt, hasTimeouts, rules) => {
+      const { scene, run, stop } = pump(500);
+      const note = scene.send({ ...run, retain: false, sentAt, acceptedAt: undefined }, 'note');
+      stop.seenAt = 1500;
+      expect(
+        broken(scene.receive(stop, run, note, stop).retain(stop), { hasDelays: true, hasTimeouts }),
+      ).toEqual(rules);
+    },
+  );
+
   it('allows a repeat if the first copy has already followed a later message without RETAIN', () => {
     const { scene, run, stop } = pump(1500);
     const note = scene.send({ ...run, retain: false, sentAt: 1600 }, 'note');

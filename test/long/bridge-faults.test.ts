@@ -50,7 +50,8 @@ class Party {
       resubscribe: false,
       reconnectPeriod: 200,
       reconnectOnConnackError: true,
-      properties: { sessionExpiryInterval: 3_600 },
+      // With its default window of 20 messages, mosquitto 2.0.11 can let a new message pass a subscriber's backlog.
+      properties: { sessionExpiryInterval: 3_600, receiveMaximum: 65_535 },
     });
     this.client.on('error', () => undefined);
     this.client.on('message', (topic, payload) => {

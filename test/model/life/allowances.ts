@@ -713,6 +713,38 @@ export const ALLOWANCES: readonly Allowance[] = [
     },
   },
   {
+    name: 'status-repeat-behind-lost-status',
+    manual: [
+      [
+        'races.md#statuses',
+        'If a node is killed after it has delivered an unacknowledged status but before that status is stored, the topic keeps its previous status. The broker may then repeat the previous status to a subscriber that has received the lost one.',
+      ],
+    ],
+    excuses: {
+      twice: ({ history, round, message, before }) => {
+        const isLost = ({ acceptedAt, connection, sentAt }: Message) =>
+          acceptedAt === undefined && connection.node === round.killedNode && sentAt > message.sentAt;
+        const all = messagesOf(history, before);
+        const stored = all.filter(one => !isStatus(one) || isWill(one) || !isLost(one));
+        return stored.length < all.length && corrects(history, message, stored);
+      },
+    },
+    counterTest: but => {
+      const scene = new Scene({ qos: 0 });
+      const older = scene.sendOther(SHARED, true);
+      scene.wait().leaveWill(SHARED);
+      const status = scene.send(SHARED);
+      const isStored = but('the later status was acknowledged');
+      const lost = scene.wait().send({ ...SHARED, ...(!isStored && { acceptedAt: undefined }) });
+      scene.receive(status, lost).end('broker').returnTo(0);
+      if (!but('no older status has come')) scene.receive(older);
+      return scene
+        .receive(status)
+        .retain(isStored ? lost : status)
+        .with(killOf(but('another node was killed') ? 1 : 0));
+    },
+  },
+  {
     name: 'replay-to-returned-subscriber',
     manual: [
       [
@@ -1023,6 +1055,7 @@ export const ALLOWANCES: readonly Allowance[] = [
         'races.md#statuses',
         "If a node or a store was slow, the broker may queue a repeat of a status that is already in the session's queue.",
       ],
+      ['races.md#statuses', 'This can happen once for each time that the subscriber has reconnected.'],
     ],
     excuses: {
       twice: it =>
@@ -1030,15 +1063,16 @@ export const ALLOWANCES: readonly Allowance[] = [
         Boolean(it.previous.qos || it.arrival.qos) &&
         hasReturnedSlowly(it, it.round.beganAt, it.arrival.at) &&
         isLatestStatus(it) &&
-        takeCopy(it),
+        takeCopy(it, it.receiver.connections.filter(({ readyAt }) => readyAt! > it.round.beganAt).length),
     },
     counterTest: but => {
-      const scene = new Scene({ qos: but('both copies have QoS 0') ? 0 : 1 });
+      const scene = new Scene({ qos: but('all copies have QoS 0') ? 0 : 1 });
       const { online } = scene.announce();
-      if (!but('the subscriber has stayed connected')) scene.returnTo(0);
-      if (but('a third copy comes')) scene.receive(online);
+      if (!but('the subscriber has reconnected only once')) scene.returnTo(0);
+      if (but('a fourth copy comes')) scene.receive(online);
       return scene
-        .receive(online, online)
+        .returnTo(0)
+        .receive(online, online, online)
         .retain(online)
         .with({ hasTimeouts: !but('no wait has timed out') });
     },
@@ -1325,7 +1359,7 @@ function isDueAgain(history: History, will: Message, other: Message): boolean {
 /** Returns whether a frozen node has read a persistent client's status after its will and another client's had been published. */
 function isReadAfterItsWill(history: History, status: Message): boolean {
   const { from, connection, seenAt = -Infinity } = status;
-  const { stalledNodes = [] } = roundAt(history, status.sentAt);
+  const { stalledNodes = [], beganAt } = roundAt(history, status.sentAt);
   return (
     isStatus(status) &&
     from.isPersistent &&
@@ -1337,7 +1371,7 @@ function isReadAfterItsWill(history: History, status: Message): boolean {
         one.retain &&
         one.from !== from &&
         keyOf(one) === keyOf(status) &&
-        status.sentAt < one.seenAt! &&
+        beganAt < one.seenAt! &&
         one.seenAt! < seenAt,
     )
   );

@@ -1078,6 +1078,38 @@ export const ALLOWANCES: readonly Allowance[] = [
     },
   },
   {
+    name: 'status-repeat-behind-resent-qos2',
+    manual: [
+      [
+        'races.md#statuses',
+        'If the broker resends an older status at QoS 2 after a reconnect, it cannot know whether the subscriber discards that copy as a duplicate. It therefore repeats the latest status, which the subscriber may already have.',
+      ],
+    ],
+    excuses: {
+      twice: it => {
+        const { history, round, receiver, message, arrival, before } = it;
+        const mayBeResent = ({ at, qos, payload }: Arrival) =>
+          qos === 2 &&
+          at > round.beganAt &&
+          hasReconnected(receiver, at, arrival.at) &&
+          payload !== message.payload &&
+          messageOf(history, payload)!.retain;
+        return (
+          receiver.profile.isPersistent && before.some(mayBeResent) && isLatestStatus(it) && takeCopy(it)
+        );
+      },
+    },
+    counterTest: but => {
+      const scene = new Scene({ qos: 0 }, { qos: 2 });
+      const { will } = scene.announce();
+      scene.end('cut').receive({ ...will, qos: but('the older status has QoS 1') ? 1 : 2 });
+      if (!but('the subscriber has stayed connected')) scene.returnTo(0);
+      const { online } = scene.reconnect().announce();
+      if (but('a third copy comes')) scene.receive(online);
+      return scene.receive(online, online).retain(online);
+    },
+  },
+  {
     name: 'qos0-queue-after-slow-return',
     manual: [
       [
@@ -1153,6 +1185,32 @@ export const ALLOWANCES: readonly Allowance[] = [
       const first = scene.send();
       if (!but('both have one connection')) scene.reconnect();
       return scene.receive(scene.send(), first).with({ hasTimeouts: !but('no wait has timed out') });
+    },
+  },
+  {
+    name: 'resent-after-lost-refusal',
+    manual: [
+      [
+        'races.md#acknowledgements-and-counts',
+        'Subscribers that missed it the first time can receive it out of order, after later messages.',
+      ],
+    ],
+    excuses: {
+      order: ({ round, message, newer }) =>
+        round.hasOutage &&
+        message.isResent &&
+        newer.isResent &&
+        message.from.version === 5 &&
+        message.qos === 1,
+    },
+    counterTest: but => {
+      const scene = new Scene({
+        version: but('the publisher has MQTT 3') ? 4 : 5,
+        qos: but('it has QoS 2') ? 2 : 1,
+      });
+      const [first, second] = [scene.send(), scene.send()];
+      scene.resend(...(but('the newer message was acknowledged') ? [first] : [first, second]));
+      return scene.receive(second, first).with({ hasOutage: !but('there was no outage') });
     },
   },
   {

@@ -239,6 +239,23 @@ describe('the checker', () => {
     expect(shared().receive('m').receive('m', {}, 'c').broken).toEqual(['shared']);
   });
 
+  it('lets only a QoS 1 message reach a second member, if the first unsubscribes after a reconnect', () => {
+    const twice = (qos: 1 | 2, between: (script: Script) => Script) =>
+      between(
+        subscribed({ group: 'g', qos })
+          .subscribe({ group: 'g', qos }, 'c')
+          .publish('m', { qos })
+          .receive('m', { qos }),
+      ).receive('m', { qos }, 'c').broken;
+    const reconnect = (script: Script) => script.close('b').open('b');
+    const leave = (script: Script) => script.request('b', { kind: 'unsubscribe', key: '$share/g/t' });
+    expect(twice(1, script => leave(reconnect(script)))).toEqual([]);
+    expect(twice(2, script => leave(reconnect(script)))).toEqual(['shared']);
+    expect(twice(1, script => leave(reconnect(script).nextRound()))).toEqual(['shared']);
+    expect(twice(1, script => reconnect(leave(script)))).toEqual(['shared']);
+    expect(twice(1, reconnect)).toEqual(['shared']);
+  });
+
   it('pairs a copy of MQTT 3 with what the copies of MQTT 5 leave', () => {
     const twice = subscribed({ id: 1 }).subscribe({ filter: '#', id: 2 }).publish('m');
     expect(twice.receive('m', { ids: undefined }).receive('m', { ids: [1] }).broken).toEqual([]);

@@ -281,8 +281,9 @@ class Checker {
         if (!options.has(key)) options.set(key, [{ groups: [], due: [] }]);
         options.get(key)!.push({ groups: [key], due: [{ ...copy, isOptional }] });
         // A member may receive a QoS 1 message and leave before it acknowledges. Then the group gets it again, perhaps
-        // through a later session of the same client.
-        if (!mayLose || copy.qos !== 1) continue;
+        // through a later session of the same client. So it does if the member unsubscribes on its next connection.
+        const mayReturn = mayLose || timeline.unsubscribesAfterClose(key, state, message.round);
+        if (!mayReturn || copy.qos !== 1) continue;
         const earlier = options.get(`${key} before`) ?? [{ groups: [], due: [] }];
         options.set(`${key} before`, [...earlier, { groups: [], due: [{ ...copy, isOptional }] }]);
       }

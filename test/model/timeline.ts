@@ -66,4 +66,10 @@ export class Timeline {
       .slice(state, this.stateAfter(last))
       .some(({ request }) => request.kind === 'unsubscribe' && request.key === key);
   }
+
+  /** Like {@link unsubscribes}, but only on a later connection than that of `state`. */
+  unsubscribesAfterClose(key: string, state: number, round: number): boolean {
+    const closedAt = this.changes.findIndex(({ request }, at) => at >= state && request.kind === 'close');
+    return closedAt >= 0 && this.unsubscribes(key, closedAt, round);
+  }
 }

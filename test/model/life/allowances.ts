@@ -753,19 +753,21 @@ export const ALLOWANCES: readonly Allowance[] = [
       ],
     ],
     excuses: {
-      twice: it =>
-        isLive(it) &&
-        isSeparated(it.round, connectionAt(it.receiver, it.arrival.at).node) &&
-        followsReconnect(it) &&
-        isLatestStatus(it),
+      twice: it => {
+        const { node } = connectionAt(it.receiver, it.arrival.at);
+        const wasUnreachable = isSeparated(it.round, node) || it.round.stalledNodes?.includes(node);
+        return isLive(it) && wasUnreachable && followsReconnect(it) && isLatestStatus(it);
+      },
     },
     counterTest: but => {
       const scene = new Scene({}, CLEAN);
       const { online } = scene.announce();
+      const cut = cutBetween(but('the cut concerns other nodes') ? 0 : 1, 2);
+      const freeze = { hasDelays: true, stalledNodes: [2] };
       scene
         .receive(online)
         .retain(online)
-        .with(cutBetween(but('the cut concerns other nodes') ? 0 : 1, 2));
+        .with(but('another node was frozen instead') ? freeze : cut);
       if (!but('the subscriber has stayed connected')) scene.returnTo(1);
       return but('a third copy comes') ? scene.receive(online, online) : scene.receive(online);
     },

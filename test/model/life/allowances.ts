@@ -1139,31 +1139,27 @@ export const ALLOWANCES: readonly Allowance[] = [
     manual: [
       [
         'races.md#reconnects-and-changes-of-subscriptions',
-        'When that node continues, it may deliver some of these messages before it closes the connections. The clients then receive them again from their queues.',
+        'When that node continues, it may deliver some of these messages before it closes the connections. The clients then receive them again from their queues, behind any older messages that the node has not delivered.',
       ],
     ],
     excuses: {
-      twice: it => {
-        const earlier = connectionAt(it.receiver, it.previous.at);
-        return (
-          it.history.queuesQos0 &&
-          it.receiver.profile.isPersistent &&
-          isLive(it) &&
-          it.round.lostNodes?.includes(earlier.node) &&
-          !hasEnded(it.round, earlier) &&
-          followsReconnect(it) &&
-          takeCopy(it)
-        );
-      },
+      twice: it => hasLeftDeadNode(it, it.previous.at, it.arrival.at) && takeCopy(it),
+      order: it =>
+        it.receiver.arrivals.some(
+          ({ payload, at }) => payload === it.newer.payload && hasLeftDeadNode(it, at, it.at),
+        ),
     },
     counterTest: but => {
-      const qos = but('the message has QoS 1') ? 1 : 0;
+      const qos = but('the messages have QoS 1') ? 1 : 0;
       const scene = new Scene({ qos }).withQueueQos0(!but('queueQos0 is off'));
-      const message = scene.send();
-      scene.receive(message);
+      const [older, message] = [scene.send(), scene.send()];
+      const isLate = but('only the new connection is out of order');
+      if (!isLate) scene.receive(message);
       if (!but('the subscriber has stayed connected')) scene.returnTo(0);
+      if (isLate) scene.receive(message, older);
+      else scene.receive(older, message);
       if (but('a third copy comes')) scene.receive(message);
-      return scene.receive(message).with(lossOf(but('another node was declared dead') ? 1 : 0));
+      return scene.with(lossOf(but('another node was declared dead') ? 1 : 0));
     },
   },
 
@@ -1358,6 +1354,20 @@ function isRefusedByQueueStore(it: Case<'loss'>): boolean {
   const { message, receiver } = it;
   return [message.connection, receiver.connections.at(-2)!].some(one =>
     takeDrop(it, one, receiver.profile.id, 'store_unavailable'),
+  );
+}
+
+/** Returns whether a receiver's connection at `from` was to a running node that was declared dead, and had ended by `to`. */
+function hasLeftDeadNode(it: Case<'loss'>, from: number, to: number): boolean {
+  const { history, round, receiver } = it;
+  const earlier = connectionAt(receiver, from);
+  return (
+    history.queuesQos0 &&
+    receiver.profile.isPersistent &&
+    isLive(it) &&
+    round.lostNodes?.includes(earlier.node) === true &&
+    !hasEnded(round, earlier) &&
+    hasReconnected(receiver, from, to)
   );
 }
 

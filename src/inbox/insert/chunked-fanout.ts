@@ -89,6 +89,8 @@ export interface ChunkedFanoutOptions {
   readonly propose: (number: number, from: string, to: string, body: Uint8Array) => void;
   /** Returns true if a request must not time out (waiting-inserts.ts). */
   readonly waits: (body: Uint8Array) => boolean;
+  /** Reports the time-out of a request at once, although its reply waits for its other sections. */
+  readonly onTimeOut: (body: Uint8Array) => void;
   readonly reply: (peer: number, callId: number, body: Uint8Array) => void;
   /** Refuses a message whose tenant is moving, after the delay that keeps its publisher from repeating it at once. */
   readonly refuseLater: (peer: number, callId: number) => void;
@@ -366,6 +368,7 @@ export class ChunkedFanout {
         if (this.isWaiting(job)) sections.push(sections.shift()!);
         else {
           job.isTimedOut = true;
+          this.options.onTimeOut(job.body);
           this.endSection(other, STATUS.NO_QUORUM);
         }
       }

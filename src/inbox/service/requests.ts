@@ -94,6 +94,7 @@ export class InboxRequests implements RangeProposerOwner {
         this.proposer.end();
       },
       waits: body => this.mayWait && waitsForRanges(new ByteReader(body), this.attachments),
+      onTimeOut: body => this.router.onRefused(new ByteReader(body)),
       reads: () => this.parts.reads,
       boundariesIn: span => this.proposer.boundariesIn(span),
       sessions: () => this.parts.sessions(),

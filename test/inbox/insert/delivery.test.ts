@@ -233,6 +233,35 @@ describe('a message for a split tenant', () => {
   });
 });
 
+describe('a QoS 2 message that times out between its chunks', () => {
+  it('is not overtaken by a later message that is already on its way', () => {
+    const store = new StoreHarness({ chunkSessions: 1 });
+    for (const clientId of ['ann', 'zoe'])
+      subscribe(store, attach(store, { clientId }).attachment, to('t', 2));
+    const { source } = bob(store);
+    const resume = stall(store, 0);
+    const call = ask(store, 'a', { source, packetId: 7 });
+    store.pass(10_500);
+    resume();
+    expect(store.reply(call).u8()).toBe(STATUS.NO_QUORUM);
+    expect(send(store, 'b', { source, packetId: 8 })).toBe(STATUS.GONE);
+    expect(queues(store)).toEqual(['', '']);
+  });
+
+  it('is not overtaken in a healthy range by a later message that has waited behind it', () => {
+    const store = begin('t', new StoreHarness({ chunkSessions: 1 }));
+    const { source } = bob(store);
+    const spans = [span('', 'm', 2), span('m', '', 2)];
+    const resume = stall(store, 0);
+    ask(store, 'x', { spans });
+    ask(store, 'a', { source, packetId: 7, spans });
+    ask(store, 'b', { source, spans });
+    store.pass(10_500);
+    resume();
+    expect(queues(store, ['zoe'])).toEqual(['x']);
+  });
+});
+
 describe('a QoS 2 message for several ranges', () => {
   it('is not swallowed by a note whose release was lost', () => {
     const first = begin();

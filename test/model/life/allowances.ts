@@ -42,6 +42,8 @@ import { CLEAN, cutBetween, killOf, lossOf, Scene, SHARED } from './scene.js';
 
 const SMALL = { tenant: SMALL_TENANT } as const;
 const TIMEOUTS = { hasTimeouts: true };
+/** A node replays the missed statuses no sooner than this after a partition or a freeze. */
+const REPLAY_MS = 5_000;
 
 export const ALLOWANCES: readonly Allowance[] = [
   // -- Missing messages ----------------------------------------------------------------------------------------
@@ -745,6 +747,40 @@ export const ALLOWANCES: readonly Allowance[] = [
     },
   },
   {
+    name: 'status-repeat-behind-false-will',
+    manual: [
+      [
+        'races.md#statuses',
+        'If the other nodes publish the will of a client whose DISCONNECT did not reach them, that will can count as older than a status that the client published during the partition. The broker may then repeat that status after the will.',
+      ],
+    ],
+    excuses: {
+      twice: it => {
+        const { history, round, message, previous, before } = it;
+        const { will, end } = message.connection;
+        const others = messagesOf(history, before).filter(one => one !== will);
+        return (
+          end === 'disconnect' &&
+          message.sentAt > round.beganAt &&
+          before.some(({ payload, at }) => payload === will?.payload && at > previous.at) &&
+          isWillOfLostNode(history, will!) &&
+          isLatestOf(history, message, others)
+        );
+      },
+    },
+    counterTest: but => {
+      const scene = new Scene({ ...CLEAN, node: 2, qos: 0 });
+      const will = scene.share();
+      const status = scene.send(SHARED);
+      scene.receive(status).end(but('the connection has broken') ? 'cut' : 'disconnect');
+      if (!but('the will has not come')) scene.receive(will);
+      if (but('a newer message has come'))
+        scene.receive(scene.wait().sendOther({ ...SHARED, retain: false }));
+      if (but('a third copy comes')) scene.receive(status);
+      return scene.receive(status).retain(status).with(lossOf(2));
+    },
+  },
+  {
     name: 'replay-to-returned-subscriber',
     manual: [
       [
@@ -755,7 +791,11 @@ export const ALLOWANCES: readonly Allowance[] = [
     excuses: {
       twice: it => {
         const { node } = connectionAt(it.receiver, it.arrival.at);
-        const wasUnreachable = isSeparated(it.round, node) || it.round.stalledNodes?.includes(node);
+        // The replay can outlast a round.
+        const earlier = roundAt(it.history, Math.max(it.previous.at, it.arrival.at - REPLAY_MS));
+        const wasUnreachable = [it.round, earlier].some(
+          round => isSeparated(round, node) || round.stalledNodes?.includes(node),
+        );
         return isLive(it) && wasUnreachable && followsReconnect(it) && isLatestStatus(it);
       },
     },
@@ -769,7 +809,42 @@ export const ALLOWANCES: readonly Allowance[] = [
         .retain(online)
         .with(but('another node was frozen instead') ? freeze : cut);
       if (!but('the subscriber has stayed connected')) scene.returnTo(1);
+      scene.history.rounds.push({ beganAt: 1_000 });
+      scene.wait(but('the fault has ended long before') ? 6_000 : 5_000);
       return but('a third copy comes') ? scene.receive(online, online) : scene.receive(online);
+    },
+  },
+  {
+    name: 'replay-of-first-status',
+    manual: [
+      [
+        'races.md#statuses',
+        'If the first status of a topic reaches a subscriber across a network partition, but is stored only later, that subscriber can receive the status again after the partition, even if it has stayed connected.',
+      ],
+    ],
+    excuses: {
+      twice: it => {
+        const { round, receiver, message, previous, before } = it;
+        const { acceptedAt = Infinity, connection } = message;
+        return (
+          isLive(it) &&
+          isStatus(message) &&
+          before.length === 1 &&
+          acceptedAt > previous.at &&
+          areSeparated(round, connection.node, connectionAt(receiver, previous.at).node)
+        );
+      },
+    },
+    counterTest: but => {
+      const scene = new Scene({ node: 2, qos: 2 }, CLEAN);
+      scene.leaveWill(SHARED);
+      if (but('the topic has had a status')) scene.receive(scene.send(SHARED));
+      const status = scene.send({ ...SHARED, ...(!but('it was stored at once') && { acceptedAt: 5_000 }) });
+      if (but('a third copy comes')) scene.receive(status);
+      return scene
+        .receive(status, status)
+        .retain(status)
+        .with(cutBetween(but('the cut concerns other nodes') ? 1 : 0, 2));
     },
   },
   {
@@ -826,21 +901,24 @@ export const ALLOWANCES: readonly Allowance[] = [
     excuses: {
       twice: ({ history, round, message, previous, before }) => {
         if (!message.isResent || !isStatus(message) || !round.hasOutage) return false;
-        // The only earlier copy has followed another retained message, so it can have been a repeat.
+        // Each earlier copy has followed another retained message, so it can have been a repeat.
         const since = before.filter(({ at }) => message.sentAt < at && at <= previous.at);
         const earlier = messagesOf(history, since);
-        return earlier.indexOf(message) === earlier.length - 1 && earlier.at(-2)?.retain;
+        return earlier.every(
+          (one, at) => one !== message || (earlier[at - 1] !== message && earlier[at - 1]?.retain),
+        );
       },
     },
     counterTest: but => {
       const scene = new Scene({ qos: 2 });
-      const older = scene.sendOther(SHARED);
-      const isEarly = but('no late message has come');
-      if (isEarly) scene.receive(older);
+      const [oldest, older] = [scene.sendOther(SHARED), scene.sendOther(SHARED)];
+      const isEarly = but('the first copy follows no late message');
+      if (isEarly) scene.receive(oldest);
       scene.leaveWill(SHARED);
       const status = scene.send(SHARED);
-      if (!isEarly) scene.receive(older);
-      if (but('a third copy comes')) scene.receive(status);
+      if (!isEarly) scene.receive(oldest);
+      scene.receive(status, older);
+      if (but('a further copy comes')) scene.receive(status);
       return scene
         .resend(status)
         .receive(status, status)
@@ -1084,7 +1162,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     manual: [
       [
         'races.md#statuses',
-        'If the broker resends an older status at QoS 2 after a reconnect, it cannot know whether the subscriber discards that copy as a duplicate. It therefore repeats the latest status, which the subscriber may already have.',
+        'If the broker resends a status at QoS 2 after a reconnect, it cannot know whether the subscriber discards that copy as a duplicate. It therefore repeats the latest status, which the subscriber may already have.',
       ],
     ],
     excuses: {
@@ -1109,6 +1187,42 @@ export const ALLOWANCES: readonly Allowance[] = [
       const { online } = scene.reconnect().announce();
       if (but('a third copy comes')) scene.receive(online);
       return scene.receive(online, online).retain(online);
+    },
+  },
+  {
+    name: 'repeat-of-resent-qos2-status',
+    manual: [
+      [
+        'races.md#statuses',
+        'If the broker resends a status at QoS 2 after a reconnect, it cannot know whether the subscriber discards that copy as a duplicate.',
+      ],
+    ],
+    excuses: {
+      twice: it => {
+        const { history, receiver, previous, before } = it;
+        // If the subscriber had discarded the resent status, it would be left with this message.
+        const older = before[before.indexOf(previous) - 1];
+        return (
+          previous.qos === 2 &&
+          previous.isDup &&
+          older !== undefined &&
+          messageOf(history, older.payload)!.retain &&
+          !hasReconnected(receiver, older.at, previous.at) &&
+          isLatestStatus(it) &&
+          takeCopy(it)
+        );
+      },
+    },
+    counterTest: but => {
+      const scene = new Scene({ qos: 1 }, { qos: 2 });
+      const { will, online } = scene.announce();
+      const isEarly = but('the previous connection has got the older status');
+      if (isEarly) scene.receive(online);
+      scene.end('cut').returnTo(0);
+      if (!isEarly) scene.receive(online);
+      scene.receive({ ...will, qos: but('it has QoS 1') ? 1 : 2, isDup: !but('it was not resent') });
+      if (but('a third copy comes')) scene.receive(will);
+      return scene.receive(will).retain(will);
     },
   },
   {

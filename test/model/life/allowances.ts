@@ -877,16 +877,22 @@ export const ALLOWANCES: readonly Allowance[] = [
       ],
     ],
     excuses: {
-      twice: it =>
-        !it.receiver.profile.isPersistent &&
-        followsReconnect(it) &&
-        it.round.stalledNodes?.includes(connectionAt(it.receiver, it.arrival.at).node),
+      twice: it => {
+        const { history, round, receiver, message, arrival } = it;
+        const { node, readyAt } = connectionAt(receiver, arrival.at);
+        if (receiver.profile.isPersistent || !round.stalledNodes?.includes(node)) return false;
+        // Each attempt of the publisher has piled up.
+        const resends = readyAt! > message.sentAt ? attemptsOf(history, message).length - 1 : 0;
+        return followsReconnect(it) || takeCopy(it, resends);
+      },
     },
     counterTest: but => {
-      const scene = new Scene({ qos: 0 }, { isPersistent: but('the session is persistent') });
+      const scene = new Scene({}, { isPersistent: but('the session is persistent') });
       const message = scene.send();
-      scene.receive(message).returnTo(1).receive(message);
-      if (but('a third copy comes')) scene.receive(message);
+      scene.resend(message).receive(message, message);
+      if (!but('the subscriber has stayed connected')) scene.returnTo(1);
+      scene.receive(message, message);
+      if (but('a fifth copy comes')) scene.receive(message);
       return scene.with({ hasDelays: true, stalledNodes: [but('another node has stalled') ? 0 : 1] });
     },
   },

@@ -302,8 +302,11 @@ describe('a stored chain', () => {
     await admitted.ping();
     expect((await broker.api.run('chains', 'set', 'login', JSON.stringify(dead), '--force')).code).toBe(0);
     expect(await loginCode(target, ANN)).toBe(0x88);
-    await eventually(async () => expect(await broker.metric('shoalmq_alarms', /auth-servers/)).toBe(1));
-    expect((await define(broker, 'GET')).chains).toMatchObject([{ failures }, { failures: [] }]);
+    // Until the next round, the alarm may still be that of the dead server of the rights above.
+    await eventually(async () => {
+      expect((await define(broker, 'GET')).chains).toMatchObject([{ failures }, { failures: [] }]);
+      expect(await broker.metric('shoalmq_alarms', /auth-servers/)).toBe(1);
+    });
   });
 
   it('outlasts reloads, yields to the file, and is ignored where definitions are off', async () => {

@@ -202,7 +202,8 @@ it('does not go back in time after a crash, and does not run ahead after many', 
   clocks.advance(30_000);
   const watcher = await connect(broker, { version: 5 });
   await watcher.subscribe('state', { qos: 1 });
+  expect(await watcher.receiveTexts(1)).toEqual(['before the power cut']);
   returned.drop();
-  expect(await watcher.receiveTexts(2)).toEqual(['before the power cut', 'offline']);
+  expect(await watcher.receiveTexts(1)).toEqual(['offline']);
   expect(await broker.metric('shoalmq_drops_total', /superseded/)).toBe(0);
 });

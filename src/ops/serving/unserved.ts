@@ -18,9 +18,10 @@ const SILENT_SECONDS = 3;
 interface Unreached {
   readonly span: KeySpan;
   readonly seconds: number;
+  /** How long another node has done better, or has been presumed to because this node is in a minority. */
   readonly betterSeconds: number;
-  /** True if another node has said that it reaches the range. A minority only presumes that. */
-  readonly isReachedElsewhere: boolean;
+  /** How long another node has said that it reaches the range. */
+  readonly reachedElsewhereSeconds: number;
 }
 
 /**
@@ -48,10 +49,15 @@ export class Unserved {
       const before = earlier.get(span.start);
       const isKnown = before !== undefined && before.span.end >= span.end;
       const seconds = isKnown ? before.seconds + 1 : 1;
+      const isSurveyed = isKnown && seconds > REQUEST_SECONDS;
       const isReachedElsewhere = survey.others.some(other => !cover(other, span));
       const isBetter = survey.isInMinority || isReachedElsewhere;
-      const betterSeconds = isKnown && isBetter && seconds > REQUEST_SECONDS ? before.betterSeconds + 1 : 0;
-      return { span, seconds, betterSeconds, isReachedElsewhere };
+      return {
+        span,
+        seconds,
+        betterSeconds: isSurveyed && isBetter ? before.betterSeconds + 1 : 0,
+        reachedElsewhereSeconds: isSurveyed && isReachedElsewhere ? before.reachedElsewhereSeconds + 1 : 0,
+      };
     });
   }
 
@@ -82,7 +88,7 @@ export class Unserved {
    * lose the live messages and the messages that wait here.
    */
   get redirectsPublishers(): boolean {
-    return this.ranges.some(one => one.betterSeconds >= BETTER_SECONDS && one.isReachedElsewhere);
+    return this.ranges.some(one => one.reachedElsewhereSeconds >= BETTER_SECONDS);
   }
 
   /** The keys that are left to other nodes. The subscribers of these sessions are to be disconnected. */

@@ -72,6 +72,12 @@ describe('stored sessions', () => {
     expect(run(60, [LOWER], { isInMinority: true, others: [[LOWER]] }).redirectsPublishers).toBe(false);
   });
 
+  it('keep the publishers of a minority if the quorum returns, and another node finds the leader a little sooner', () => {
+    const unserved = run(60, [LOWER], { isInMinority: true });
+    expect(run(4, [LOWER], { others: [[]] }, unserved).redirectsPublishers).toBe(false);
+    expect(run(1, [LOWER], { others: [[]] }, unserved).redirectsPublishers).toBe(true);
+  });
+
   it('are left if the store thread stands still', () => {
     expect(run(11, undefined, { others: [[]] }).abandoned).toEqual([ALL_SESSIONS]);
   });

@@ -9,6 +9,8 @@ import { ClientSocket } from './socket.js';
 import { DeviceWorld } from './world.js';
 
 const SERVED_MS = 20_000;
+/** A publisher whose next node has a broken link too waits there for up to this long, and then moves again. */
+const FURTHER_MOVE_MS = 7_000;
 const PAUSE_MS = 500;
 const USE_ANOTHER_SERVER = 0x9c;
 /** The ranges of sessions are split between these client ids. */
@@ -119,7 +121,8 @@ class Site {
   }
 
   expectServed(): void {
-    for (const { id, longestWaitMs } of this.publishers) expect(longestWaitMs, id).toBeLessThan(SERVED_MS);
+    for (const { id, longestWaitMs, moves } of this.publishers)
+      expect(longestWaitMs, id).toBeLessThan(SERVED_MS + (moves > 1 ? FURTHER_MOVE_MS : 0));
   }
 
   expectNothingLost(): void {

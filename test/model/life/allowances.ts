@@ -747,6 +747,36 @@ export const ALLOWANCES: readonly Allowance[] = [
     },
   },
   {
+    name: 'status-repeat-behind-refused-status',
+    manual: [
+      [
+        'races.md#statuses',
+        'A status that the broker refuses during an outage can still reach subscribers. Until its publisher sends it again, the topic keeps its previous status, and the broker may repeat that one to these subscribers.',
+      ],
+    ],
+    excuses: {
+      twice: ({ history, round, message, before }) => {
+        const all = messagesOf(history, before);
+        const last = all.at(-1)!;
+        const stored = all.filter(one => one !== last);
+        return round.hasOutage && isStatus(last) && last.isRefused && isLatestOf(history, message, stored);
+      },
+    },
+    counterTest: but => {
+      const scene = new Scene();
+      const { will } = scene.announce();
+      const { online } = scene.reconnect().announce();
+      if (!but('the later status was acknowledged'))
+        Object.assign(online, { acceptedAt: undefined, isRefused: true });
+      scene.receive(will, online, will);
+      if (but('a third copy comes')) scene.receive(will);
+      return scene
+        .receive(scene.send({ topic: online.topic, retain: true }, 'online'))
+        .retain(online)
+        .with({ hasOutage: !but('there was no outage') });
+    },
+  },
+  {
     name: 'status-repeat-behind-false-will',
     manual: [
       [

@@ -217,7 +217,11 @@ describe.skipIf(lacksSmallDisk())('on a small disk', () => {
     await eventually(async () =>
       expect((await api.run('status')).stdout).toMatch(/the archive of node .* full/),
     );
-    expect(await broker.metric('shoalmq_archive_dropped_total')).toBeGreaterThan(0);
+    // The status asks the archive thread, but the metrics are updated once per second.
+    await until(
+      'the drops are counted',
+      async () => (await broker.metric('shoalmq_archive_dropped_total')) > 0,
+    );
     rmSync(filler);
     const found = await publisher.finish(api);
     expect([faultsOf(publisher.ledger, found), reasonsOf(found)]).toEqual([[], ['disk']]);
@@ -294,6 +298,15 @@ describe.skipIf(lacksCommit(TENTH_RELEASE))(`release ${TENTH_RELEASE}`, () => {
     const found = await publisher.finish(api);
     expect(faultsOf(publisher.ledger, found)).toEqual([]);
     expect(found.gaps).toMatchObject([{ reason: 'not-recording', nodes: ['c'] }]);
+  });
+
+  it('is a gap if it stops just after the recording has begun', async () => {
+    const hosts = await startCluster(() => ({}), commandOf(TENTH_RELEASE));
+    const [api, old] = [new ApiClient(hosts[0]!.broker), hosts[2]!.broker];
+    await api.send('PUT /api/v1/archive', { filters: ['#'] });
+    await old.stop();
+    await recordingSince(api, 2);
+    await eventually(async () => expect(reasonsOf(await findAll(api))).toContain('node-left'));
   });
 
   it('starts on a directory with an archive, and its run is a gap afterwards', async () => {

@@ -148,6 +148,8 @@ export class ArchiveRunner {
     this.tell('configure', { plans: this.plans, atMs: time.nowMs() });
     this.timer ??= everyTick(TICK_MS, () => void this.tick());
     this.publish();
+    // Another node may leave before the timer first fires, and its messages must then be named as a gap.
+    void this.tick();
   }
 
   private publish(): void {

@@ -8,6 +8,7 @@ import type { CopyRoom } from './copy-room.js';
 import { type Descriptor, memberOf } from './descriptor.js';
 import { type Frames, ITEM, type ItemKind } from './frames.js';
 import { Install } from './install.js';
+import { peerStores } from './liveness.js';
 import { decodeLogNotice } from './log-retention.js';
 import type { Replica } from './replica.js';
 import type { ReplicaTable } from './replica-table.js';
@@ -179,6 +180,9 @@ export class MessageDispatch {
     const { rangeId, id, descriptor, install, routes, chunksFrom } = replica;
     const { members } = descriptor ?? install?.head?.descriptor ?? { members: [] };
     const stores = new Set([...members.map(({ store }) => store), ...routes.values(), chunksFrom, other]);
+    // An empty replica knows no members, and a restart makes it forget which stores have addressed it.
+    if (members.length === 0)
+      for (const store of peerStores(this.own, this.table.byRange.values())) stores.add(store);
     for (const store of stores) {
       if (store === 0 || store === this.own) continue;
       this.body.reset().number(id);

@@ -173,6 +173,27 @@ describe('a replica without a state', () => {
     cluster.run(12_000);
     expect(second.replica(RANGE)).toBeUndefined();
   });
+
+  it('asks the stores of other ranges if a restart has made it forget its own', () => {
+    const cluster = new Cluster({ stores: 2 });
+    cluster.found(RANGE + 1, 'm', '\x7f');
+    cluster.found(RANGE, '', 'm', cluster.hosts.slice(0, 1));
+    cluster.put(RANGE, 'a', '1');
+    const first = cluster.hosts[0]!.store;
+    const onSecond = () => cluster.hosts[1]!.store.replica(RANGE);
+    const places = cluster.hosts.map(({ store }, at) => ({ store: store.id, role: at }));
+    cluster.filter = (from, _, frame) => from === 1 || frame.length < 120;
+    first.configure(RANGE, 1, 1, places);
+    cluster.until(() => onSecond() !== undefined);
+    cluster.cut(1);
+    first.configure(RANGE, 1, 2, places.slice(0, 1));
+    cluster.run(3000);
+    cluster.restart(1);
+    expect(onSecond()).toMatchObject({ state: undefined });
+    cluster.cuts.clear();
+    cluster.run(12_000);
+    expect(onSecond()).toBeUndefined();
+  });
 });
 
 describe('a range that was never used', () => {

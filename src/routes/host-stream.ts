@@ -82,6 +82,14 @@ export class HostStream {
     return (this.host.modules & MODULE.MQTT) !== 0;
   }
 
+  /**
+   * True if the host's mqtt threads may still use caches that a dead match thread has filled. Its successor begins to send
+   * its filter set only when they have all dropped those caches.
+   */
+  get mayHaveStaleCaches(): boolean {
+    return this.incarnation > 0 && !this.hasFullSet && !this.filters.isReceivingSet;
+  }
+
   get isWindowFull(): boolean {
     return this.parts - this.partsConfirmed >= PARTS_MAX;
   }

@@ -48,6 +48,8 @@ import { RangeSender } from './range-sender.js';
  * - for a host that has announced that it holds all messages until it has all sets, until it is sent the end of ours;
  * - longer than 5 s for any host. That case is counted and logged.
  *
+ * The announcements and confirmations of a replaced match thread count only once it has begun to send its own set.
+ *
  * Skipping a silent host is safe, because its match thread has then been stalled for over a second, and
  * - its mqtt threads trust their caches for only 750 ms after they last checked that it is alive (ROUTES_CONFIRM);
  * - when it resumes, its clock reveals the stall. It sends BEAT to all hosts, and answers none of its mqtt threads
@@ -273,7 +275,8 @@ export class Interest {
   }
 
   private isLacking(stream: HostStream, seq: number): boolean {
-    if (stream.seen >= seq || stream.isHolding || !stream.isReceiver) return false;
+    if (!stream.isReceiver) return false;
+    if ((stream.seen >= seq || stream.isHolding) && !stream.mayHaveStaleCaches) return false;
     return stream.hasAll ? !this.isSilent(stream) : stream.quietTicks < OVERDUE_TICKS;
   }
 
@@ -385,6 +388,7 @@ export class Interest {
       stream.hasFullSet = false;
       stream.filters.begin();
       this.rangeIndex.endRanges(stream.host.number);
+      this.release();
     } else if (!stream.filters.isReceivingSet) return;
     const isLast = (place & PLACE.LAST) !== 0;
     this.apply(stream, reader, isLast ? seq : 0, part);

@@ -36,7 +36,7 @@ class Machine {
   /** Null: at once. */
   unclean: (() => void)[] | null = null;
 
-  constructor(id: number) {
+  constructor(id: number, isSynced = true) {
     this.id = id;
     this.origin = new Origin(id);
     this.routes = new Routes(new ClassTable(KEYS), 1000, this.origin);
@@ -62,7 +62,7 @@ class Machine {
       index: this.index.hosts,
       rangeIndex: { needsRanges: true, takeRange: () => undefined, endRanges: () => undefined },
     });
-    this.interest.onRoutesSynced();
+    if (isSynced) this.interest.onRoutesSynced();
   }
 
   /** `others` are known by their ids as numbers. */
@@ -285,6 +285,26 @@ describe('a subscription', () => {
     expect(asked.isInEffect).toBe(false);
     pass(500, a);
     expect(asked.isInEffect).toBe(true);
+  });
+
+  it.each([
+    ['confirms it', 0],
+    ['holds its messages', 20],
+  ])('waits for the mqtt threads of a replaced match thread that %s', (_, longFilters) => {
+    join();
+    const successor = new Machine(2, false);
+    a.others.set(HOST_PEER + 2, successor);
+    // A full link delays the further parts of a large set, and the successor cannot open without them.
+    a.isFull = longFilters > 0;
+    for (let n = 0; n < longFilters; n++) a.add(shardRoute(`${'x'.repeat(4000)}${n}/${'+/'.repeat(30)}#`, 0));
+    a.interest.reset(HOST_PEER + 2);
+    successor.meet(a);
+    const asked = subscribe('t');
+    carry(a, successor);
+    expect(asked.isInEffect).toBe(false);
+    successor.interest.onRoutesSynced();
+    carry(a, successor);
+    expect([successor.interest.isOpen, asked.isInEffect]).toEqual([!a.isFull, true]);
   });
 
   it('waits for nobody longer than 5 s', () => {

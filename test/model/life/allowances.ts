@@ -604,7 +604,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     ],
     excuses: { retained: ({ history, kept }) => kept && isReadAfterItsWill(history, kept) },
     counterTest: but => {
-      const scene = new Scene({ node: 2, isPersistent: !but('the session is clean') });
+      const scene = new Scene({ node: 2 });
       const will = scene.share();
       const status = scene.send({ ...SHARED, acceptedAt: undefined });
       if (but('the node has read the status before it froze')) scene.see(status);
@@ -1576,13 +1576,12 @@ function isDueAgain(history: History, will: Message, other: Message): boolean {
   return isWillOfLostNode(history, will) && orderOfSender(will, other) === undefined;
 }
 
-/** Returns whether a frozen node has read a persistent client's status after its will and another client's had been published. */
+/** Returns whether a frozen node has read a client's status after its will and another client's had been published. */
 function isReadAfterItsWill(history: History, status: Message): boolean {
   const { from, connection, seenAt = -Infinity } = status;
   const { stalledNodes = [], beganAt } = roundAt(history, status.sentAt);
   return (
     isStatus(status) &&
-    from.isPersistent &&
     stalledNodes.includes(connection.node) &&
     isWillOfLostNode(history, connection.will!) &&
     connection.will!.seenAt! < seenAt &&

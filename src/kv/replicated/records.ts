@@ -67,8 +67,9 @@ export const RECORDS_VERSION = 2;
  *      any retained message yields to a later status (retain/fence.ts),
  *      a shared group's message is stored only for a member that can queue it (inbox/state/subscribers.ts), and
  *      the id of a retained will is kept with the time of its first attempt (retain/retain.ts)
+ *  15  the format of release 0.12.0
  */
-export const RANGE_VERSION = 14;
+export const RANGE_VERSION = 15;
 export const BACKLOG_VERSION = 8;
 export const RETURNS_VERSION = 8;
 export const DELAYED_VERSION = 8;

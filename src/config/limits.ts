@@ -274,10 +274,7 @@ export const FEATURES = {
     true,
     'what a client receives if several of its subscriptions match one message. With true, it receives a separate copy for each subscription that has a subscription identifier. With false, it receives one copy that carries all the identifiers',
   ),
-  queueQos0: flag(
-    false,
-    'also queue QoS 0 messages for persistent sessions whose clients are offline. If a standalone node still has data from a release before 0.8.0, run "shoalmq storage upgrade" before you enable this key',
-  ),
+  queueQos0: flag(false, 'also queue QoS 0 messages for persistent sessions whose clients are offline'),
   sparkplugAware: flag(false, 'retain the latest Sparkplug births under $sparkplug/certificates/'),
 };
 

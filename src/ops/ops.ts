@@ -48,7 +48,6 @@ import { deadLettersFeature } from './dead-letters/feature.js';
 import { definitionsFeature } from './definitions/feature.js';
 import { devicesFeature } from './devices/feature.js';
 import { eventsFeature } from './events/feature.js';
-import { formatFeature } from './format/feature.js';
 import { healthFeature } from './health/feature.js';
 import { maintenanceFeature } from './maintenance/feature.js';
 import { mapFeature } from './map/feature.js';
@@ -79,7 +78,6 @@ export const FEATURES = [
   maintenanceFeature,
   recordsFeature,
   storageFeature,
-  formatFeature,
   mapFeature,
   backupsFeature,
   placesFeature,

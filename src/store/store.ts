@@ -14,7 +14,7 @@ import { ExpiryLimits } from '../inbox/state/expiry-limits.js';
 import { type JournalLimits, QueueJournal } from '../inbox/state/journal.js';
 import { Sessions } from '../inbox/state/sessions.js';
 import type { ClusterView } from '../kv/balance/cluster-view.js';
-import { convertAlone, LONE_VERSION } from '../kv/balance/conversion.js';
+import { convertAlone } from '../kv/balance/conversion.js';
 import { Attempts } from '../kv/client/attempts.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import type { SnapshotEngine } from '../kv/engine/engine.js';
@@ -172,8 +172,6 @@ export class StoreRanges {
   /** The proposal session under which range versions are raised, and its last sequence number. */
   private readonly conversionSession: number;
   private conversionSequence = 0;
-  /** The version to which the store of a lone node raises its ranges. */
-  loneVersion = LONE_VERSION;
 
   /** Opens the store, and throws the same errors as the `RaftStore` constructor. */
   constructor(options: StoreRangesOptions) {
@@ -352,6 +350,7 @@ export class StoreRanges {
     const { inbox, retain, replicated } = this;
     return (
       this.raft.restoredRanges.size === 0 &&
+      !this.awaitsUpgrade &&
       (inbox.isComplete || !replicated.includes(inbox.proposer)) &&
       (retain.proposer.directory.ranges.length > 0 || !replicated.includes(retain.proposer))
     );
@@ -456,16 +455,14 @@ export class StoreRanges {
     this.writeBarrier.tick();
   }
 
-  /** Takes the next step of a lone node's conversion. In a cluster, a balancer does that. */
+  /** Takes the next step of a standalone node's format upgrade. In a cluster, a balancer does that. */
   convert(): void {
-    if (this.options.isLone)
-      convertAlone(this.raft, this.conversionSession, () => ++this.conversionSequence, this.loneVersion);
+    if (this.options.isLone) convertAlone(this.raft, this.conversionSession, () => ++this.conversionSequence);
   }
 
-  /** The lowest version of this store's ranges, or the newest one if it has no range. */
-  get lowestVersion(): number {
-    const versions = Array.from(this.raft.replicas, ({ descriptor }) => descriptor?.version ?? RANGE_VERSION);
-    return Math.min(RANGE_VERSION, ...versions);
+  /** True while a standalone node has a range of an older release. Its clients wait, because they may need the newest format. */
+  private get awaitsUpgrade(): boolean {
+    return this.options.isLone && this.replicated.some(({ directory }) => directory.version < RANGE_VERSION);
   }
 
   private get highestVersion(): number {

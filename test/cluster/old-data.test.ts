@@ -8,7 +8,9 @@
 import { expect, it } from 'vitest';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, useBrokers } from '../e2e/broker.js';
+import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectWhole, startAll } from '../e2e/cluster-host.js';
+import { offline, resume } from '../e2e/protocol/sessions.js';
 import { COPIES, expectEntries, expectStored } from './stored/contents.js';
 import { settings, unpack } from './stored/data.js';
 import { expectAfterStop, STOPPED_SET } from './stored/stopped-node.js';
@@ -30,6 +32,25 @@ for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0']
     await broker.kill9();
     await broker.launch();
     await expectStored(broker, name, 2);
+  });
+
+for (const stores of [1, 3])
+  it(`a standalone node with ${stores} stores has upgraded the format of 0.7.0 when its first client connects`, {
+    tags: stores > 1 ? ['long'] : [],
+  }, async () => {
+    const broker = new Broker({
+      set: { ...SET, 'features.queueQos0': true, 'threads.mqtt': 1, 'threads.apply': stores },
+    });
+    broker.prepare = dataDir => unpack('0.7.0', dataDir);
+    brokers.push(broker);
+    await broker.start();
+    // The format of 0.7.0 cannot queue a message at QoS 0.
+    await offline(broker, 'blind', 'blind/set', 5, 0);
+    const publisher = await connect(broker, { version: 5 });
+    publisher.post('blind/set', 'close');
+    await publisher.ping();
+    await (await resume(broker, 'blind', { expiry: 0 })).receive({ payload: 'close' });
+    await expectStored(broker, '0.7.0', 0);
   });
 
 for (const release of ['0.8.0', '0.9.0', '0.10.0'])

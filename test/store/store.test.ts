@@ -4,9 +4,9 @@ import { ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../src/contract/inbox.js';
 import { writeMessage } from '../../src/contract/message.js';
-import { LONE_VERSION } from '../../src/kv/balance/conversion.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
+import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
 import { RetainCoprocessor } from '../../src/retain/retain.js';
 import {
   acked,
@@ -286,16 +286,19 @@ describe('a store that is opened', () => {
     );
   });
 
-  it('raises the ranges of an older release if it has no cluster', () => {
-    const service = { id: SERVICE.RETAINED, coprocessor: range => new RetainCoprocessor(range, NO_CLOCK) };
-    const oldCluster = new Cluster({ stores: 1, service });
-    const range = {
-      ...oldCluster.descriptor(5, '', '', oldCluster.hosts),
-      boundary: wholeService(SERVICE.RETAINED),
-    };
-    oldCluster.hosts[0].store.bootstrap({ ...range, version: 2 });
-    oldCluster.run(1000);
-    const store = new StoreHarness({ engine: oldCluster.hosts[0].engine });
-    expect(store.ranges.raft.replica(5).descriptor.version).toBe(LONE_VERSION);
-  });
+  it.each([2, 10, RANGE_VERSION - 1])(
+    'serves a range of version %i only after its upgrade if it has no cluster',
+    version => {
+      const service = { id: SERVICE.RETAINED, coprocessor: range => new RetainCoprocessor(range, NO_CLOCK) };
+      const oldCluster = new Cluster({ stores: 1, service });
+      const range = {
+        ...oldCluster.descriptor(5, '', '', oldCluster.hosts),
+        boundary: wholeService(SERVICE.RETAINED),
+      };
+      oldCluster.hosts[0].store.bootstrap({ ...range, version });
+      oldCluster.run(1000);
+      const store = new StoreHarness({ engine: oldCluster.hosts[0].engine });
+      expect(store.ranges.raft.replica(5).descriptor.version).toBe(RANGE_VERSION);
+    },
+  );
 });

@@ -12,7 +12,6 @@ import { BackupWriter } from '../state/backup-file.js';
 import { Contents, countsText, isLastBackup } from '../state/contents.js';
 import { Progress } from '../state/progress.js';
 import { checkRestorable, StreamCheck } from '../state/restorable.js';
-import { addStorageUpgrade } from './storage-upgrade.js';
 
 const COMPACT_HELP = `
   $ shoalmq storage compact --config shoalmq.yaml
@@ -32,10 +31,7 @@ Exit code 0: the file is written, even if something is lost. 1: it is not; a lin
 const WRITE_BYTES = 256 * 1024;
 
 export function addStorageCommands(program: Command): void {
-  const storage = program
-    .command('storage')
-    .description('upgrade, compact or salvage the data directory of a node');
-  addStorageUpgrade(storage);
+  const storage = program.command('storage').description('compact or salvage the data directory of a node');
   withConfig(
     storage.command('compact').description('give the unused space of the data files back to the disk'),
   )

@@ -38,21 +38,10 @@ export const conversion: Balancer = {
 };
 
 /**
- * The version to which a node without a cluster raises its ranges by itself, however many stores it has. A later
- * version would keep it from going back to release 0.6.0 or 0.7.0, so it needs a command (ops/format).
+ * Takes the next step in the format upgrade of a standalone node. It has no other release to wait for, so its ranges rise
+ * straight to {@link RANGE_VERSION}. `next` returns an unused sequence number of `session`.
  */
-export const LONE_VERSION = 10;
-
-/**
- * Takes the next step for a node without a cluster, whose only store runs no balancers. It has no other release to wait for, so its
- * ranges rise to `target`. `next` returns an unused sequence number of `session`.
- */
-export function convertAlone(
-  store: RaftStore,
-  session: number,
-  next: () => number,
-  target = LONE_VERSION,
-): void {
+export function convertAlone(store: RaftStore, session: number, next: () => number): void {
   const all = [...store.replicas].flatMap(({ descriptor }) => descriptor ?? []);
   const led = all.filter(({ id }) => store.replica(id)!.isLeader);
   const cut = all.filter(cutsOldTenant);
@@ -64,9 +53,9 @@ export function convertAlone(
     return;
   }
   for (const { id, epoch, version } of led) {
-    if (version >= target) continue;
+    if (version >= RANGE_VERSION) continue;
     const replica = store.replica(id)!;
-    replica.proposeCommand(session, next(), raiseCommand(epoch, target));
+    replica.proposeCommand(session, next(), raiseCommand(epoch, RANGE_VERSION));
     store.touch(replica);
   }
 }

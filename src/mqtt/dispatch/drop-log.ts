@@ -11,8 +11,6 @@ import { letterBytesMaxOf } from '../../tenants/queue-quota.js';
 import type { Quotas } from '../../tenants/settings.js';
 import type { TenantQuotas } from '../message/tenant.js';
 
-const QOS0_NEEDS_FORMAT =
-  'the storage has the format of an older release; upgrade all nodes of the cluster, or run "shoalmq storage upgrade" on a lone node';
 const WINDOW_MS = 60_000;
 /** The most sessions that are logged per `WINDOW_MS`. The metrics count every drop. */
 const NAMED_MAX = 20;
@@ -53,7 +51,7 @@ export class DropLog {
   qos0Unsupported(): void {
     if (this.hasWarnedOfQos0) return;
     this.hasWarnedOfQos0 = true;
-    this.log.warn({}, `features.queueQos0 has no effect, because ${QOS0_NEEDS_FORMAT}`);
+    this.log.warn({}, 'features.queueQos0 has no effect until the cluster has upgraded its storage format');
   }
 
   /** Reports that a session's full queue has dropped a message. `isRefusal` says that a store has dropped the new one. */

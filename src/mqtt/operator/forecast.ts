@@ -253,7 +253,7 @@ export class Forecaster {
         'not-connected',
         'the client is not connected, and messages at QoS 0 are not queued',
         isOn
-          ? 'Publish and subscribe at QoS 1 or 2. features.queueQos0 applies to a client that has connected since it was set. It also needs the storage format of 0.8.0 or later, which an upgraded lone node gets from "shoalmq storage upgrade".'
+          ? 'Publish and subscribe at QoS 1 or 2. features.queueQos0 applies to a client that has connected since it was set.'
           : 'Publish and subscribe at QoS 1 or 2, or set features.queueQos0.',
       );
     const { account } = this;

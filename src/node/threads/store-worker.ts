@@ -14,19 +14,16 @@ import { OP, type Op } from '../../contract/contract.js';
 import { asksForStatuses } from '../../contract/retain.js';
 import { type Envelope, MainThread } from '../../control/worker.js';
 import { journalLimitsFor } from '../../inbox/state/journal.js';
-import { LONE_VERSION } from '../../kv/balance/conversion.js';
 import { hasReplicatedData, keySpacesOf } from '../../kv/balance/key-spaces.js';
 import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
-import { RANGE_VERSION } from '../../kv/replicated/records.js';
 import { TimeMark } from '../../kv/replicated/time-mark.js';
 import type { LinkPort } from '../../links/io/link-port.js';
 import { RECLAIMABLE_BYTES } from '../../ops/archive/thread-messages.js';
 import { CLIENTS_REQUEST } from '../../ops/clients/thread-messages.js';
 import { sessionEndReporter } from '../../ops/events/session-events.js';
-import { RAISE_FORMAT, READ_FORMAT } from '../../ops/format/thread-messages.js';
 import { ExpiredSessions } from '../../ops/monitor/expired-sessions.js';
 import { FILLING_QUEUES } from '../../ops/monitor/thread.js';
 import { MESSAGES_MAY_WAIT } from '../../ops/records/thread-messages.js';
@@ -168,7 +165,7 @@ class StoreWorker {
     this.main = scope.own(new MainThread(this.port, this.env.log, this.fail));
     this.expired = new ExpiredSessions(this.main);
     this.main.on(CLIENTS_REQUEST, request => this.respond(request));
-    this.serveStopsAndFormat(input);
+    this.serveStops(input);
     const isBehind = () => this.ranges.isBehind;
     const isHeld = () => this.network?.proxy.isBehind === true;
     const siblings = [...(input.siblings?.values() ?? [])];
@@ -189,6 +186,7 @@ class StoreWorker {
     this.main.on(RECLAIMABLE_BYTES, bytes => void (this.reclaimableBytes = bytes));
     for (const envelope of input.state ?? []) void this.main.receive(envelope);
     for (let turns = 0; turns < OPENING_TURNS_MAX && this.ranges.raft.pending; turns++) this.ranges.turn();
+    this.ranges.convert();
     const { storage, node } = config;
     const threads = this.network?.proxy ?? this.mesh;
     if (storage.kind === 'disk') this.diskGuard = new DiskGuard(engine, node.dataDir, this.counters, threads);
@@ -215,17 +213,13 @@ class StoreWorker {
     if (this.availability.migration !== undefined) this.turnSoon();
   }
 
-  private serveStopsAndFormat({ config }: StoreWorkerInput): void {
+  private serveStops({ config }: StoreWorkerInput): void {
     const { main } = this;
     // The sessions of a node without the inbox are attached through the store of another node, which does not stop.
     const isGateway = servicesOf(this.modules).has(SERVICE.SESSIONS);
     main.on(ANNOUNCE_STOP, stop => isGateway && (this.host.announceStop(stop) || !isClustered(config)));
     main.on(HAS_DETACHED_LEFT, () => !isGateway || this.ranges.inbox.hasDetachedEarlier);
     main.on(HOLD_WILLS, ms => this.ranges.inbox.heldWills.holdUntil(this.time.nowMs() + ms));
-    main.on(READ_FORMAT, () => this.ranges.lowestVersion);
-    main.on(RAISE_FORMAT, () => {
-      this.ranges.loneVersion = RANGE_VERSION;
-    });
   }
 
   private openKv(): KvThread {
@@ -362,7 +356,6 @@ class StoreWorker {
       name: `${role}-${index}@${config.node.name}`,
       cores: 1,
       zone: config.node.zone,
-      version: isClustered(config) ? undefined : LONE_VERSION,
       services: services.map(wholeService),
       thread: extra?.number ?? 0,
       isDraining: kept.size === 0 || isRetiring,

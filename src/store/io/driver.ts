@@ -27,8 +27,6 @@ export interface StoreDriverOptions {
   /** The store's number among the stores of its node and group. The default is 0. */
   readonly thread?: number;
   readonly zone?: string;
-  /** The version to which the balancers may raise the store's ranges. The default is the newest. */
-  readonly version?: number | undefined;
   /** The key spans of the services whose ranges the store replicates. */
   readonly services: readonly Boundary[];
   /** True if the node is no longer configured to store data, so its replicas must move to other stores. */
@@ -121,7 +119,7 @@ export class StoreDriver implements Closable, StoreHandler {
         cores,
         draining: options.isDraining === true,
         isFull: false,
-        version: options.version ?? RANGE_VERSION,
+        version: RANGE_VERSION,
         services: services.map(({ start }) => start[0]!),
       },
       loadOf: range => ({ ...this.hintsOf(range), ...attempts.load.of(range) }),

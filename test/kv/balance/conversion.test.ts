@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
-import { convertAlone, LONE_VERSION } from '../../../src/kv/balance/conversion.js';
+import { convertAlone } from '../../../src/kv/balance/conversion.js';
 import { SERVICE } from '../../../src/kv/keys.js';
+import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
 import { StoreCluster } from '../store-cluster.js';
 
 it('a lone node merges a tenant that was split by hand before it raises any range', () => {
@@ -18,5 +19,9 @@ it('a lone node merges a tenant that was split by hand before it raises any rang
     convertAlone(store.ranges.raft, 5, () => ++sequence);
     cluster.pass(1000);
   }
-  expect([...seen]).toEqual([',acme/m,beta: 6666', ',beta: 666', `,beta: ${String(LONE_VERSION).repeat(3)}`]);
+  expect([...seen]).toEqual([
+    ',acme/m,beta: 6666',
+    ',beta: 666',
+    `,beta: ${String(RANGE_VERSION).repeat(3)}`,
+  ]);
 });

@@ -2,7 +2,6 @@ import { CounterBlock } from '../../../src/base/metrics.js';
 import { VarintReader } from '../../../src/base/varint.js';
 import type { Limits } from '../../../src/config/limits.js';
 import { linkIdOf, SOLE_THREAD } from '../../../src/contract/hosts.js';
-import { LONE_VERSION } from '../../../src/kv/balance/conversion.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import type { KvWriter } from '../../../src/kv/engine/engine.js';
 import { SERVICE, TENANT_SERVICES } from '../../../src/kv/keys.js';
@@ -187,7 +186,7 @@ export class StoreThread {
         draining: false,
         isFull: false,
         services,
-        version: standalone ? LONE_VERSION : RANGE_VERSION,
+        version: RANGE_VERSION,
       },
       get services() {
         return world.isFormed || !mayBootstrap ? [] : services.map(wholeService);

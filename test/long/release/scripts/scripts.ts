@@ -82,8 +82,7 @@ export const COMMAND_SCRIPTS: Readonly<Record<string, Script>> = {
       shoalmq queues update crew --attempts 3
       shoalmq dead-letters resend queue/crew
       shoalmq dead-letters delete queue/crew --yes
-      shoalmq queues delete crew --yes
-      shoalmq storage upgrade --yes`);
+      shoalmq queues delete crew --yes`);
     await site.noteColour('at the end');
   },
 

@@ -20,7 +20,7 @@
  * | network namespaces | root on Linux with the right to raise priorities, `ip` and `iptables` |
  * | the state of threads and processes; leaked child processes and descriptors | `/proc` |
  * | the check of committed files | a clone |
- * | old releases | the clone's whole history; the scenes also need `ss` |
+ * | old releases | the clone's whole history |
  * | dashboard | `chromium`. With `SHOALMQ_SCREENSHOTS=FOLDER` the test saves a picture of each page |
  * | the files of the archive | `duckdb` |
  * | alert rules and Grafana board | `promtool` |

@@ -66,7 +66,7 @@ import type { KeyFacts } from './values.js';
  * - A `Config` is plain data that structured clone can carry to threads. The hosts, `node.name`, `cluster.enabled` and
  *   `admin.enabled` are no longer `auto`.
  * - Neither errors nor `withoutSecrets` ever show a secret.
- * - A configuration for an older version keeps working: a key is never renamed or given another meaning.
+ * - A key is removed, renamed or given another meaning only with an upgrade step in the changelog.
  * - Every key is read somewhere, which test/tidy.test.ts checks.
  * - An error names the key, the value, its source and the allowed values, so that nobody has to look them up.
  */

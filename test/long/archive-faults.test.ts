@@ -17,7 +17,6 @@ import { DEADLINE_MS, eventually, until } from '../e2e/deadline.js';
 import { MachineClocks } from '../e2e/machine-clocks.js';
 import { lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
-import { commandOf, lacksCommit, TENTH_RELEASE } from './old-releases.js';
 
 const brokers = useBrokers();
 const [MIB, DAY_MS] = [2 ** 20, 86_400_000];
@@ -253,12 +252,11 @@ it('the deletion of a tenant reaches a stopped node although no configuration na
   await eventually(() => expect(readdirSync(join(hosts[2]!.dataDir, 'archive'))).not.toContain('gone'));
 });
 
-async function startCluster(settingsOf: (name: string) => Settings, oldCli?: string): Promise<ClusterHost[]> {
+async function startCluster(settingsOf: (name: string) => Settings): Promise<ClusterHost[]> {
   const hosts: ClusterHost[] = [];
   for (const name of ['a', 'b', 'c'])
     hosts.push(await ClusterHost.make(name, hosts[0], { 'threads.mqtt': 1, ...settingsOf(name) }));
   brokers.push(...hosts.map(({ broker }) => broker));
-  if (oldCli !== undefined) hosts[2]!.broker.cli = oldCli;
   await startAll(hosts);
   await expectWhole(hosts);
   await expectReplicated(hosts);
@@ -280,50 +278,4 @@ it('a rolling restart under load leaves no gap', async () => {
   }
   const found = await publisher.finish(api);
   expect([faultsOf(publisher.ledger, found, ALWAYS), found.gaps]).toEqual([[], []]);
-});
-
-describe.skipIf(lacksCommit(TENTH_RELEASE))(`release ${TENTH_RELEASE}`, () => {
-  it('is a gap while it runs in the cluster, and for that time after its upgrade', async () => {
-    const hosts = await startCluster(() => ({}), commandOf(TENTH_RELEASE));
-    const [api, old] = [new ApiClient(hosts[0]!.broker), hosts[2]!.broker];
-    expect((await api.send('PUT /api/v1/archive', { filters: ['#'] })).body.pending).toEqual(['c']);
-    await recordingSince(api, 2);
-    const publisher = new SteadyPublisher([old]);
-    await publisher.more(20);
-    const during = await findAll(api, { fromMs: publisher.ledger[0]!.fromMs });
-    expect(during.gaps).toMatchObject([{ reason: 'no-answer', nodes: ['c'] }]);
-    old.cli = hosts[0]!.broker.cli;
-    await old.restart();
-    await recordingSince(api, 3);
-    const found = await publisher.finish(api);
-    expect(faultsOf(publisher.ledger, found)).toEqual([]);
-    expect(found.gaps).toMatchObject([{ reason: 'not-recording', nodes: ['c'] }]);
-  });
-
-  it('is a gap if it stops just after the recording has begun', async () => {
-    const hosts = await startCluster(() => ({}), commandOf(TENTH_RELEASE));
-    const [api, old] = [new ApiClient(hosts[0]!.broker), hosts[2]!.broker];
-    await api.send('PUT /api/v1/archive', { filters: ['#'] });
-    await old.stop();
-    await recordingSince(api, 2);
-    await eventually(async () => expect(reasonsOf(await findAll(api))).toContain('node-left'));
-  });
-
-  it('starts on a directory with an archive, and its run is a gap afterwards', async () => {
-    const { broker, api } = await start({ 'shutdown.timeoutMs': 8000 });
-    await api.send('PUT /api/v1/archive', { filters: ['#'] });
-    await recordingSince(api);
-    const [publisher, present] = [new SteadyPublisher([broker]), broker.cli];
-    await publisher.more(20);
-    const owed = { fromMs: 0, toMs: Date.now() };
-    broker.cli = commandOf(TENTH_RELEASE);
-    await broker.restart();
-    await publisher.more(20);
-    await sleep(8000);
-    broker.cli = present;
-    await broker.restart();
-    await recordingSince(api);
-    const found = await publisher.finish(api);
-    expect([faultsOf(publisher.ledger, found, owed), reasonsOf(found)]).toEqual([[], ['not-recording']]);
-  });
 });

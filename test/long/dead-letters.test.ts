@@ -8,12 +8,12 @@ import { HttpServer } from '../e2e/http-target.js';
 import { Operator } from '../e2e/operator.js';
 import { readWhenThere } from '../e2e/sink-suite.js';
 import { expectConnected } from './bridge-rig.js';
-import { commandOf, FOURTH_RELEASE, lacksCommit } from './old-releases.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
 
 /** This is more than a session holds by default, and takes several slices. */
 const LETTERS = 1_100;
 
-describe.skipIf(lacksCommit(FOURTH_RELEASE))('dead letters during an upgrade', () => {
+describe.skipIf(lacksCommit(PREVIOUS_RELEASE))('dead letters during an upgrade', () => {
   const hosts: ClusterHost[] = [];
   stopAfterAll(() => hosts);
 
@@ -26,7 +26,7 @@ describe.skipIf(lacksCommit(FOURTH_RELEASE))('dead letters during an upgrade', (
     for (const name of ['a', 'b', 'c'])
       hosts.push(await ClusterHost.make(name, hosts[0], name === 'c' ? bridgeSettings({ hook }, true) : {}));
     const [a, b, c] = hosts;
-    a.broker.cli = b.broker.cli = commandOf(FOURTH_RELEASE);
+    a.broker.cli = b.broker.cli = commandOf(PREVIOUS_RELEASE);
     await startAll(hosts);
     await expectReplicated(hosts);
     await expectConnected(c.broker, 1);

@@ -1,10 +1,10 @@
-/** Stored bridges and chains in a cluster, in backups, and beside the release before them. */
+/** Stored bridges and chains in a cluster and in backups. */
 
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { expect, it, onTestFinished } from 'vitest';
 import { ApiClient } from '../e2e/api-client.js';
-import { Broker, type Settings, useBrokers } from '../e2e/broker.js';
+import { type Broker, type Settings, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
@@ -12,7 +12,6 @@ import { ANN, addAnn, alarmsOf, define, expectWritten, loginCode, RULES, USERS }
 import { lacksProgram } from '../requirements.js';
 import { run, scratchFolder } from './backups.js';
 import { Mosquitto } from './bridge-rig.js';
-import { commandOf, lacksCommit, SEVENTH_RELEASE } from './old-releases.js';
 import { lacksPostgres, Postgres } from './sinks/postgres.js';
 
 const SET: Settings = { 'threads.mqtt': 1, 'admin.port': 0 };
@@ -191,42 +190,4 @@ it.each([
   for (const reader of [owner, ann, await connect(a, session)]) await reader.receive({ topic: 'door/last' });
   expect(b.log()).not.toContain('still holds messages');
   await eventually(async () => expect(await alarmsOf(b)).toBe('[]'));
-});
-
-describe.skipIf(lacksCommit(SEVENTH_RELEASE))('release 0.7.0', () => {
-  it('refuses the directory of an upgraded lone node for as long as that has stored logins', async () => {
-    const broker = new Broker({ set: SET });
-    const [today, earlier] = [broker.cli, commandOf(SEVENTH_RELEASE)];
-    const restartWith = (cli: string) => Object.assign(broker, { cli }).restart();
-    brokers.push(broker);
-    await Object.assign(broker, { cli: earlier }).start();
-    await addAnn(broker);
-    await restartWith(today);
-    await define(broker, 'PUT /chains/login', USERS);
-    await expect(restartWith(earlier)).rejects.toThrow(/SHOAL_STORAGE_VERSION/);
-    await restartWith(today);
-    expect([await loginCode(broker, ANN), await loginCode(broker, WRONG)]).toEqual([0, 0x86]);
-    await run(broker, 'chains', 'delete', 'login', '--yes');
-    await restartWith(earlier);
-    expect(await run(broker, 'users', 'list')).toContain('ann');
-  });
-
-  it('keeps definitions out of its cluster until it is upgraded', async () => {
-    const hosts = await makeHosts(2);
-    const [earlier, current] = hosts.map(({ broker }) => broker);
-    earlier.cli = commandOf(SEVENTH_RELEASE);
-    await startAll(hosts);
-    await expectWhole(hosts);
-    const settings = { url: `mqtt://127.0.0.1:${earlier.ports.tcp}`, topics: [{ filter: 'x' }] };
-    expect((await define(current, 'PUT /chains/login', USERS, 409)).error).toMatch(
-      /earlier release.*upgrade node-0/,
-    );
-    await define(current, 'PUT /bridges/a', { settings }, 409);
-    const record = { key: '$records/chain/login', value: btoa(JSON.stringify(USERS)) };
-    expect(await new ApiClient(current).status('POST /api/v1/records/import', record)).toBe(409);
-    earlier.cli = current.cli;
-    await earlier.restart();
-    await eventually(() => define(current, 'PUT /chains/login', USERS));
-    expect(await loginCode(earlier, WRONG)).toBe(0x86);
-  });
 });

@@ -9,18 +9,9 @@ import type { DeviceRanking } from '../../src/clients/devices.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, type Settings, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
-import {
-  BACKEND,
-  ClusterHost,
-  expectReplicated,
-  expectWhole,
-  FRONTEND,
-  startAll,
-  useCluster,
-} from '../e2e/cluster-host.js';
+import { expectWhole, useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { randomFor } from '../seed.js';
-import { commandOf, lacksCommit, NINTH_RELEASE } from './old-releases.js';
 
 /** Returns the gone devices, each also as a text with its id and its state. */
 async function gone(broker: Broker, query = '') {
@@ -141,29 +132,4 @@ describe('other setups', () => {
     await onDisk.stop();
     expect(hasFile(onDisk)).toBe(false);
   });
-
-  it.skipIf(lacksCommit(NINTH_RELEASE))(
-    'a node without clients answers for one that goes back to 0.9.0 and returns',
-    async () => {
-      const store = await ClusterHost.make('store', undefined, BACKEND);
-      const hosts = [store, await ClusterHost.make('front', store, FRONTEND)];
-      brokers.push(...hosts.map(({ broker }) => broker));
-      await startAll(hosts);
-      await expectReplicated([store], 1);
-      const front = hosts[1].broker;
-      const current = front.cli;
-      await lose(front, 'lamp');
-      await expectGone(store.broker, '', { rows: ['lamp lost'] });
-      front.cli = commandOf(NINTH_RELEASE);
-      await front.restart();
-      await expectWhole(hosts);
-      await expectGone(store.broker, '', {
-        missing: ['front'],
-        warnings: [expect.stringContaining('older release')],
-      });
-      front.cli = current;
-      await front.restart();
-      await expectGone(store.broker, '', { rows: ['lamp lost'], missing: [] });
-    },
-  );
 });

@@ -7,7 +7,7 @@ import { useMosquitto } from '../model/mosquitto.js';
 import { lacksProgram } from '../requirements.js';
 import { CASES, randomFor, SEED, sized } from '../seed.js';
 import type { SeededRandom } from '../sim/random.js';
-import { lacksCommit, TENTH_RELEASE } from './old-releases.js';
+import { lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
 
 /** The tests play each action on one topology. The search draws this many actions for any topology. */
 const BRIEF_ACTIONS: Readonly<Record<Topology, readonly Action[]>> = {
@@ -31,7 +31,7 @@ async function live(name: string, topology: Topology, actions: (random: SeededRa
   console.log(await play(plan, random, replay));
 }
 
-describe.skipIf(lacksProgram('cc') || lacksCommit(TENTH_RELEASE))('a busy system', () => {
+describe.skipIf(lacksProgram('cc') || lacksCommit(PREVIOUS_RELEASE))('a busy system', () => {
   it.for(TOPOLOGIES)('keeps its guarantees while it is operated: %s', { tags: ['smoke'] }, topology =>
     live(topology, topology, random =>
       CASES > 1 ? random.sample(ACTIONS, DRAWN_ACTIONS) : BRIEF_ACTIONS[topology],

@@ -1,5 +1,5 @@
 /**
- * Builds earlier commits, so that their nodes can run beside those of this commit. Each is built from the clone's
+ * Builds earlier commits, so that tests can upgrade their nodes to this commit. Each is built from the clone's
  * history on first use and cached in a temporary folder, because a build takes a minute and half a gigabyte.
  */
 import { execFileSync } from 'node:child_process';
@@ -9,26 +9,23 @@ import { join, resolve } from 'node:path';
 import { onTestFinished } from 'vitest';
 import { lacks } from '../requirements.js';
 
-/** Release 0.1.0. It has storage version 2, and the nodes of its clusters forward no messages. */
-export const FIRST_RELEASE = '3897a07';
-/** Release 0.2.0, which keeps sessions and retained messages in the cluster's ranges. */
-export const SECOND_RELEASE = 'a934f5c';
-/** Release 0.3.0, the oldest whose nodes must run beside those of this commit. */
-export const THIRD_RELEASE = 'b3d3f40';
-/** Release 0.4.0. */
-export const FOURTH_RELEASE = '9bcab78';
-/** Release 0.5.0. */
-export const FIFTH_RELEASE = '0a99c09';
-/** Release 0.6.0. */
-export const SIXTH_RELEASE = 'a1bcc2e';
-/** Release 0.7.0. */
-export const SEVENTH_RELEASE = '43aa1a0';
-/** Release 0.8.0. */
-export const EIGHTH_RELEASE = '78d8096';
-/** Release 0.9.0. */
-export const NINTH_RELEASE = '7f839ab';
-/** Release 0.10.0. */
-export const TENTH_RELEASE = 'c992934';
+/** Release 0.11.0, the only one whose nodes must run beside those of this commit. `.ci/run` reads this line. */
+export const PREVIOUS_RELEASE = 'c6048a7';
+
+/** The commit of each release. This commit must open the data that any of them has stored. */
+export const RELEASES = {
+  '0.1.0': '3897a07',
+  '0.2.0': 'a934f5c',
+  '0.3.0': 'b3d3f40',
+  '0.4.0': '9bcab78',
+  '0.5.0': '0a99c09',
+  '0.6.0': 'a1bcc2e',
+  '0.7.0': '43aa1a0',
+  '0.8.0': '78d8096',
+  '0.9.0': '7f839ab',
+  '0.10.0': 'c992934',
+  '0.11.0': 'c6048a7',
+} as const;
 
 /** Returns whether to skip a suite because this clone lacks `commit`. */
 export function lacksCommit(commit: string): boolean {

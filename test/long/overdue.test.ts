@@ -15,7 +15,7 @@ import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/clu
 import { eventually } from '../e2e/deadline.js';
 import { MachineClocks } from '../e2e/machine-clocks.js';
 import { SMOKE } from '../e2e/tiers.js';
-import { commandOf, lacksCommit, TENTH_RELEASE } from './old-releases.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
 
 const HOUR_MS = 3_600_000;
 const PERIOD_SECONDS = 10;
@@ -286,14 +286,14 @@ it.each([false, true])(
   },
 );
 
-it.skipIf(lacksCommit(TENTH_RELEASE))(
-  'rules work beside a node of 0.10.0, and survive a rollback and a restore',
+it.skipIf(lacksCommit(PREVIOUS_RELEASE))(
+  'rules work beside a node of the previous release, and survive a rollback and a restore',
   TIMEOUT,
   async () => {
     const hosts = await cluster(
       { 'admin.port': 0 },
       {},
-      all => (all[2].broker.cli = commandOf(TENTH_RELEASE)),
+      all => (all[2].broker.cli = commandOf(PREVIOUS_RELEASE)),
     );
     const [a, b, old] = hosts.map(({ broker }) => broker);
     await send(a, 'PUT /api/v1/overdue-rules', RULE);

@@ -15,7 +15,7 @@ import { connect, sleep } from '../e2e/client/client.js';
 import { type ClusterHost, LARGE_QUEUES } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { lacksProgram } from '../requirements.js';
-import { commandOf, lacksCommit, NINTH_RELEASE, TENTH_RELEASE } from './old-releases.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
 import { Ledger } from './procedures/ledger.js';
 import { lacksRoot, Site, type SiteOptions, succeed } from './procedures/site.js';
 
@@ -69,25 +69,23 @@ describe.skipIf(lacksRoot())("the manual's procedures", () => {
     await ledger.expectAll();
   });
 
-  // A node of 0.9.0 does not tell the receiver of its snapshot how much disk space the copy needs.
-  for (const release of [NINTH_RELEASE, TENTH_RELEASE])
-    it.skipIf(lacksCommit(release))(
-      `upgrade all nodes from ${release}, although one stays away until it needs a copy`,
-      async () => {
-        const { site, hosts, ledger } = await filledSite({ cli: commandOf(release) });
-        const traffic = await Ledger.open('reader', site);
-        for (const host of hosts) {
-          await succeed(host, 'node', 'drain', '--notice', '0');
-          await host.broker.stop();
-          if (host === hosts[0]) await traffic.pass(MISSED_MIB);
-          host.broker.cli = resolve('dist/cli.js');
-          await host.broker.launch();
-        }
-        expect(hosts[0].broker.log()).toContain('deleted to make room for its copy');
-        await hosts[1].broker.kill9();
-        await ledger.expectAll();
-      },
-    );
+  it.skipIf(lacksCommit(PREVIOUS_RELEASE))(
+    'upgrade all nodes, although one stays away until it needs a copy',
+    async () => {
+      const { site, hosts, ledger } = await filledSite({ cli: commandOf(PREVIOUS_RELEASE) });
+      const traffic = await Ledger.open('reader', site);
+      for (const host of hosts) {
+        await succeed(host, 'node', 'drain', '--notice', '0');
+        await host.broker.stop();
+        if (host === hosts[0]) await traffic.pass(MISSED_MIB);
+        host.broker.cli = resolve('dist/cli.js');
+        await host.broker.launch();
+      }
+      expect(hosts[0].broker.log()).toContain('deleted to make room for its copy');
+      await hosts[1].broker.kill9();
+      await ledger.expectAll();
+    },
+  );
 
   it('add a node and remove another, although the new one fails during its copy', async () => {
     const { site, hosts, ledger } = await filledSite();

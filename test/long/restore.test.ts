@@ -3,16 +3,15 @@ import { join, resolve } from 'node:path';
 import { beforeEach, expect, it, onTestFinished } from 'vitest';
 import { RunningCommand } from '../cli/command.js';
 import { ApiClient } from '../e2e/api-client.js';
-import { Broker, useBrokers } from '../e2e/broker.js';
+import { type Broker, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { eventually } from '../e2e/deadline.js';
 import { lacksProgram } from '../requirements.js';
-import { dataOf, openAlone, openCluster, refused, run, scratchFolder } from './backups.js';
-import { commandOf, EIGHTH_RELEASE, lacksCommit, SEVENTH_RELEASE } from './old-releases.js';
+import { dataOf, openAlone, openCluster, run, scratchFolder } from './backups.js';
 
 const persistent = (clientId: string) => ({ version: 5, clean: false, clientId, expiry: 600 }) as const;
 
-const brokers = useBrokers();
+const _brokers = useBrokers();
 let folder: string;
 let file: string;
 beforeEach(() => {
@@ -46,14 +45,6 @@ async function defineBridge(broker: Broker): Promise<void> {
 async function isPaused(broker: Broker): Promise<boolean> {
   const { body } = await new ApiClient(broker).send('GET /api/v1/definitions');
   return body.bridges[0].settings.paused === true;
-}
-
-function runOld(commit: string, broker: Broker, ...args: string[]) {
-  return new RunningCommand(
-    process.execPath,
-    [commandOf(commit), ...args, '--set', `node.dataDir=${dataOf(broker)}`],
-    folder,
-  ).outcome();
 }
 
 it('a restore loses no new message, publishes wills, pauses bridges, and happens once', {
@@ -176,53 +167,6 @@ it.skipIf(lacksProgram('script'))('the question ends by itself unless a key has 
   attended.child.stdin.write('\r');
   expect((await attended.outcome()).stdout).toContain('are paused until');
 });
-
-it.skipIf(lacksCommit(EIGHTH_RELEASE))(
-  'a file that release 0.8.0 has restored is not restored again',
-  async () => {
-    const [first, second] = await Promise.all([openAlone(), openAlone()]);
-    await leaveSubscribed(first, 'billing', 'meter');
-    await run(first, 'backup', file);
-    expect(await runOld(EIGHTH_RELEASE, second, 'restore', file)).toMatchObject({ code: 0 });
-    expect(await run(second, 'restore', file)).toMatch(/^Nothing has changed.*new data directories/s);
-  },
-);
-
-it.skipIf(lacksCommit(EIGHTH_RELEASE))(
-  'a file with chains is refused by release 0.7.0, and restored by 0.8.0',
-  async () => {
-    const openOld = async (commit: string) => {
-      const broker = new Broker({ set: { 'admin.enabled': true, 'admin.port': 0 } });
-      broker.cli = commandOf(commit);
-      brokers.push(broker);
-      await broker.start();
-      return broker;
-    };
-    const [first, seventh, eighth] = [
-      await openOld(EIGHTH_RELEASE),
-      await openOld(SEVENTH_RELEASE),
-      await openOld(EIGHTH_RELEASE),
-    ];
-    await (await connect(first, { version: 5 })).publish('door/code', '1234', { qos: 1, retain: true });
-    expect(
-      await new ApiClient(first).status('PUT /api/v1/definitions/chains/login', {
-        links: [{ kind: 'users' }],
-      }),
-    ).toBe(200);
-    expect(await run(first, 'backup', file)).toContain('1 retained message and');
-    await first.stop();
-    await run(first, 'storage', 'salvage', `${file}.salvaged`);
-    for (const saved of [file, `${file}.salvaged`])
-      expect(await runOld(SEVENTH_RELEASE, seventh, 'restore', saved)).toMatchObject({
-        code: 1,
-        stderr: expect.stringContaining('cannot read'),
-      });
-    expect(await refused(seventh, 'import', dataOf(first))).toContain('would ignore the stored chains');
-    expect(await run(seventh, 'backup', `${file}.after`)).toContain('has 0 sessions and 0 retained messages');
-    expect(await runOld(EIGHTH_RELEASE, eighth, 'restore', file)).toMatchObject({ code: 0 });
-    await eventually(() => expect(connect(eighth, { version: 5 })).rejects.toThrow());
-  },
-);
 
 it('the state of a bridge neither blocks a restore nor uses a quota', { tags: 'smoke' }, async () => {
   const original = await openAlone();

@@ -1,22 +1,12 @@
-/** The deletion of retained messages by age, after a restore, and beside nodes that do not know it. */
+/** The deletion of retained messages by age, after a restore. */
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { COMMAND, RunningCommand } from '../cli/command.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, useBrokers } from '../e2e/broker.js';
-import {
-  BACKEND,
-  ClusterHost,
-  expectReplicated,
-  expectWhole,
-  FRONTEND,
-  PRODUCTION_TIMING,
-  startAll,
-} from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { DAY_MS, restartBehind, retain } from '../e2e/past-messages.js';
 import { lacksProgram } from '../requirements.js';
-import { commandOf, lacksCommit, NINTH_RELEASE } from './old-releases.js';
 
 const brokers = useBrokers();
 
@@ -68,53 +58,5 @@ it.skipIf(lacksProgram('script'))(
     command.child.stdin.write('y\r');
     expect(await command.outcome()).toMatchObject({ code: 0 });
     expect(await topicsAt(broker)).toEqual(['later']);
-  },
-);
-
-it.skipIf(lacksCommit(NINTH_RELEASE))(
-  'nodes of 0.9.0 refuse an age, but obey it as leader and replicas',
-  async () => {
-    const hosts: ClusterHost[] = [];
-    const modules = { a: {}, b: {}, c: {}, api: { ...FRONTEND, ...BACKEND }, front: FRONTEND };
-    for (const [name, set] of Object.entries(modules))
-      hosts.push(await ClusterHost.make(name, hosts[0], set, PRODUCTION_TIMING));
-    const [a, b, c, api, front] = hosts.map(({ broker }) => broker);
-    brokers.push(a, b, c, api, front);
-    for (const old of [a, b, c]) old.cli = commandOf(NINTH_RELEASE);
-    await startAll(hosts.slice(0, 4));
-    await expectReplicated(hosts.slice(0, 3));
-    const busy = Array.from({ length: 900 }, (_, at) => `busy/${1000 + at}`);
-    await retain(a, [...busy, 'dead']);
-
-    // The node `api` can only pass the request on to an mqtt thread of 0.9.0.
-    await eventually(async () => expect(await topicsAt(api)).toHaveLength(901));
-    for (const asked of [a, api]) expect((await deleteAt(asked, '30d')).code).toBe(1);
-    expect(await new ApiClient(a).status('DELETE /api/v1/retained?filter=%23&olderThanSeconds=9999')).toBe(
-      400,
-    );
-    expect(await topicsAt(a)).toHaveLength(901);
-
-    await front.start();
-    await expectWhole(hosts);
-    // Each round sets the topics while the deletion reads them.
-    for (let round = 0; round < 3; round++) {
-      let beforeMs = 0;
-      await eventually(async () => {
-        beforeMs = (await get(front, 'retained/stale?olderThanSeconds=1')).publishedBeforeMs;
-        expect(await topicsAt(front, `retained/stale?publishedBeforeMs=${beforeMs}`)).toHaveLength(
-          round === 0 ? 901 : 900,
-        );
-      });
-      const deletion = new ApiClient(front).status(
-        `DELETE /api/v1/retained/stale?filter=%23&publishedBeforeMs=${beforeMs}`,
-      );
-      for (let first = 0; first < 20; first++)
-        await retain(
-          b,
-          busy.filter((_, at) => at % 20 === first),
-        );
-      expect(await deletion).toBe(200);
-      for (const replica of [a, b, c]) expect(await topicsAt(replica)).toEqual(busy);
-    }
   },
 );

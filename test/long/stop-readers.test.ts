@@ -1,4 +1,4 @@
-/** Every reader of a data directory takes over what a stop has left, or refuses it. A stale record has no effect. */
+/** Every reader of a data directory takes over what a stop has left. */
 import { renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
@@ -6,7 +6,7 @@ import { Broker, runCli, type Settings, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { until } from '../e2e/deadline.js';
 import { connectFleet, hasStopRecord, slowStop, TOPICS } from '../e2e/stop-fleet.js';
-import { commandOf, EIGHTH_RELEASE, lacksCommit, SEVENTH_RELEASE } from './old-releases.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
 
 const brokers = useBrokers();
 const dirOf = (broker: Broker) => join(broker.dataDir, 'data');
@@ -19,12 +19,6 @@ async function start(release?: string, set: Settings = {}): Promise<Broker> {
   if (release !== undefined) broker.cli = commandOf(release);
   await broker.start();
   return broker;
-}
-
-/** Starts a stopped node with an earlier release, or else with this one. */
-function launch(broker: Broker, release?: string): Promise<void> {
-  broker.cli = release === undefined ? new Broker().cli : commandOf(release);
-  return broker.launch();
 }
 
 async function readerOf(broker: Broker) {
@@ -50,8 +44,8 @@ it('a late will of a stop does not replace what another client has retained sinc
   expect(await (await readerOf(broker)).receiveTexts(TOPICS.length)).toEqual(TOPICS.map(() => 'online'));
 });
 
-describe.skipIf(lacksCommit(EIGHTH_RELEASE))('the sessions that a stop has left', () => {
-  it.each([undefined, EIGHTH_RELEASE])(
+describe.skipIf(lacksCommit(PREVIOUS_RELEASE))('the sessions that a stop has left', () => {
+  it.each([undefined, PREVIOUS_RELEASE])(
     'have their wills imported and salvaged (release %s)',
     async release => {
       const old = await start(release, slowStop());
@@ -74,41 +68,4 @@ describe.skipIf(lacksCommit(EIGHTH_RELEASE))('the sessions that a stop has left'
       expect(await command(old, 'storage', 'salvage', `${file}.2`)).toMatchObject({ code: 0, stdout: loss });
     },
   );
-
-  it('keep 0.7.0 out until this release has been started and stopped once', async () => {
-    const broker = await start(SEVENTH_RELEASE, slowStop());
-    await broker.stop();
-    await launch(broker);
-    await connectFleet(broker, false);
-    await broker.stop();
-    await expect(launch(broker, SEVENTH_RELEASE)).rejects.toThrow();
-    expect(broker.log()).toContain('SHOAL_STORAGE_VERSION');
-    await launch(broker);
-    await broker.stop();
-    await launch(broker, SEVENTH_RELEASE);
-    const reader = await readerOf(broker);
-    await connectFleet(broker, false);
-    await reader.expectNoMore();
-  });
-
-  it('have no wills once 0.7.0 has served the directory of 0.8.0', async () => {
-    const broker = await start(SEVENTH_RELEASE);
-    await broker.stop();
-    await launch(broker, EIGHTH_RELEASE);
-    await connectFleet(broker);
-    await broker.stop();
-    await launch(broker, SEVENTH_RELEASE);
-    await Promise.all(
-      (await connectFleet(broker)).map(async (device, at) => {
-        await device.publish(TOPICS[at], 'asleep', { qos: 1, retain: true });
-        await device.disconnect();
-      }),
-    );
-    await broker.stop();
-    expect(hasStopRecord(broker)).toBe(true);
-    await launch(broker);
-    expect(hasStopRecord(broker)).toBe(false);
-    expect(await broker.metric('shoalmq_wills_published_total')).toBe(0);
-    expect(await (await readerOf(broker)).receiveTexts(TOPICS.length)).toEqual(TOPICS.map(() => 'asleep'));
-  });
 });

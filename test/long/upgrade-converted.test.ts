@@ -22,9 +22,10 @@ import {
 } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { randomFor } from '../seed.js';
-import { commandOf, lacksCommit, SECOND_RELEASE } from './old-releases.js';
+import { commandOf, lacksCommit, RELEASES } from './old-releases.js';
 import { rangesOf } from './spread.js';
 
+const SECOND_RELEASE = RELEASES['0.2.0'];
 /** Four subscribers, two members of a group, two publishers, and the two receivers of the last message. */
 const SESSIONS = 10;
 const brokers = useBrokers();

@@ -1,8 +1,3 @@
-/**
- * Nodes of the first release are upgraded on their data directories. They were independent brokers within one cluster, so
- * each brings its own sessions and retained messages. All of them are killed under load first.
- */
-import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { RoamingClients } from '../cluster/roaming-clients.js';
@@ -13,15 +8,16 @@ import {
   store,
   storeEntries,
 } from '../cluster/stored/contents.js';
-import { settings, unpack } from '../cluster/stored/data.js';
+import { settings } from '../cluster/stored/data.js';
 import { writeBreaker } from '../e2e/breakage.js';
-import { Broker, useBrokers } from '../e2e/broker.js';
+import { useBrokers } from '../e2e/broker.js';
 import { sleep } from '../e2e/client/client.js';
 import { ClusterHost, expectWhole, LARGE_QUEUES, PRODUCTION_TIMING } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { randomFor } from '../seed.js';
-import { commandOf, FIRST_RELEASE, lacksCommit } from './old-releases.js';
+import { commandOf, lacksCommit, RELEASES } from './old-releases.js';
 
+const FIRST_RELEASE = RELEASES['0.1.0'];
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 500);
 /** The processes that migrate the data of node b die one after another, each after one of these numbers of writes. */
 const WRITES = (process.env.SHOALMQ_WRITES ?? '10,6').split(',').map(Number);
@@ -80,20 +76,5 @@ describe.skipIf(lacksCommit(FIRST_RELEASE))(`nodes of release ${FIRST_RELEASE}`,
     expect(await clients.settle()).toEqual([]);
     for (const [i, { name }] of hosts.entries()) await expectStored(brokers[(i + 1) % 3]!, name, 0);
     await expectEntries(join(brokers[1]!.dataDir, 'data'), 'a');
-  });
-
-  it('can be rolled back to the data that they had before the upgrade', async () => {
-    const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
-    brokers.push(broker);
-    broker.prepare = dataDir => unpack('2', dataDir);
-    await broker.start();
-    await broker.stop();
-    broker.cli = previous;
-    await expect(broker.launch()).rejects.toThrow('SHOAL_STORAGE_VERSION');
-    const dataDir = join(broker.dataDir, 'data');
-    rmSync(join(dataDir, 'ranges'), { recursive: true });
-    writeFileSync(join(dataDir, 'version'), '2\n');
-    await broker.launch();
-    await expectStored(broker, '2', 0);
   });
 });

@@ -1,5 +1,5 @@
-/** The configuration with which earlier-tests.test.ts runs vitest in the files of an earlier release. */
-import { existsSync, realpathSync } from 'node:fs';
+/** The configuration with which earlier-tests.test.ts runs vitest in the files of the previous release. */
+import { realpathSync } from 'node:fs';
 import { defineConfig, type Plugin } from 'vitest/config';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 
@@ -21,20 +21,12 @@ const TODAYS_BUILD: Plugin = {
   },
 };
 
-/** The first releases gave tests time limits of their own, which would make the verdict depend on the machine's load. */
-const ONE_DEADLINE: Plugin = {
-  name: 'one-deadline',
-  enforce: 'pre',
-  transform: (code, id) =>
-    id.endsWith('.test.ts') ? code.replace(/^( {0,2}\}), \d+_000\);$/gm, '$1);') : undefined,
-};
-
 export default defineConfig({
-  plugins: [TODAYS_BUILD, ONE_DEADLINE],
+  plugins: [TODAYS_BUILD],
   test: {
     root: process.cwd(),
     cache: false,
-    setupFiles: ['test/leaks.ts', 'test/setup.ts'].filter(existsSync),
+    setupFiles: ['test/leaks.ts', 'test/setup.ts'],
     server: { deps: { external: [/\/dist\//] } },
     env: { NODE_EXTRA_CA_CERTS: '' },
     // Today's tests install and run the same third-party program.

@@ -1,10 +1,9 @@
 /**
- * Runs the tests of each release against today's build. Today's tests change with the product, and these cannot, so they
- * show whether programs that were written for a release still work.
+ * Runs the tests of the previous release against today's build. Today's tests change with the product, and these cannot, so they
+ * show whether programs that were written for that release still work.
  *
  * When one of them fails, fix the product. earlier-tests.ts lists each exception with its reason: a corrected wrong result,
- * a reworded message, or a list that has grown. After a release, add it there, to old-releases.ts, to scenes.test.ts
- * and to scripts.test.ts.
+ * a reworded message, a list that has grown, or a change that has an upgrade step in the changelog.
  */
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -14,18 +13,21 @@ import { expect, it, onTestFinished } from 'vitest';
 import { configMarkdown } from '../../../src/config/keys.js';
 import { RunningCommand } from '../../cli/command.js';
 import { SEED } from '../../seed.js';
-import { lacksCommit } from '../old-releases.js';
-import { RELEASES, type Release } from './earlier-tests.js';
+import { lacksCommit, PREVIOUS_RELEASE } from '../old-releases.js';
+import { EXCEPTIONS, SUITES } from './earlier-tests.js';
 
 /** Returns a folder with the release's files, in which `dist` and the name `shoalmq` lead to today's build. */
-function unpack({ commit, keysPage = 'docs/configuration.md', exceptions }: Release): string {
+function unpack(): string {
   const folder = mkdtempSync(join(tmpdir(), 'shoalmq-earlier-'));
   onTestFinished(() => rmSync(folder, { recursive: true }));
-  execFileSync('sh', ['-c', 'git archive "$1" | tar x -C "$0"', folder, commit]);
+  execFileSync('sh', ['-c', 'git archive "$1" | tar x -C "$0"', folder, PREVIOUS_RELEASE]);
   for (const name of ['dist', 'node_modules']) symlinkSync(resolve(name), join(folder, name));
   copyFileSync('package.json', join(folder, 'package.json'));
-  writeFileSync(join(folder, keysPage), `<!-- config:begin -->\n${configMarkdown()}\n<!-- config:end -->`);
-  for (const { file, was, is } of exceptions) {
+  writeFileSync(
+    join(folder, 'docs/configuration.md'),
+    `<!-- config:begin -->\n${configMarkdown()}\n<!-- config:end -->`,
+  );
+  for (const { file, was, is } of EXCEPTIONS) {
     const path = join(folder, 'test', file);
     const parts = readFileSync(path, 'utf8').split(was);
     expect(parts.length - 1, `occurrences of ${was} in ${file}`).toBe(1);
@@ -34,21 +36,18 @@ function unpack({ commit, keysPage = 'docs/configuration.md', exceptions }: Rele
   return folder;
 }
 
-for (const release of RELEASES)
-  it.skipIf(lacksCommit(release.commit))(`passes the tests of release ${release.version}`, async () => {
-    const files = release.suites.map(name => `test/${name}.test.ts`);
-    const config = resolve('test/long/release/earlier-tests.config.ts');
-    const args = [resolve('node_modules/vitest/vitest.mjs'), 'run', '--config', config, ...files];
-    const folder = unpack(release);
-    // A test of 0.2.0 counts the temporary files, so nothing else may create any meanwhile.
-    const env = {
-      ...process.env,
-      TMPDIR: mkdtempSync(join(folder, 'tmp-')),
-      NO_COLOR: '1',
-      SHOALMQ_CASES: '1',
-      SHOALMQ_SEED: String(SEED),
-    };
-    const { code, stdout, stderr } = await new RunningCommand(process.execPath, args, folder, env).outcome();
-    expect(code, stdout + stderr).toBe(0);
-    expect(stdout).toContain(`Test Files  ${files.length} passed`);
-  });
+it.skipIf(lacksCommit(PREVIOUS_RELEASE))('passes the tests of the previous release', async () => {
+  const files = SUITES.map(name => `test/${name}.test.ts`);
+  const config = resolve('test/long/release/earlier-tests.config.ts');
+  const args = [resolve('node_modules/vitest/vitest.mjs'), 'run', '--config', config, ...files];
+  const folder = unpack();
+  const env = {
+    ...process.env,
+    NO_COLOR: '1',
+    SHOALMQ_CASES: '1',
+    SHOALMQ_SEED: String(SEED),
+  };
+  const { code, stdout, stderr } = await new RunningCommand(process.execPath, args, folder, env).outcome();
+  expect(code, stdout + stderr).toBe(0);
+  expect(stdout).toContain(`Test Files  ${files.length} passed`);
+});

@@ -14,7 +14,7 @@ import {
 import { Operator } from '../../e2e/operator.js';
 import { spreadTestSessions } from '../../e2e/shapes.js';
 import { SlowDisk } from '../../e2e/slow-disk.js';
-import { commandOf, TENTH_RELEASE } from '../../long/old-releases.js';
+import { commandOf, PREVIOUS_RELEASE } from '../../long/old-releases.js';
 import { now } from './client.js';
 import { timeOf } from './evidence.js';
 import { type NodePair, pairsOf } from './history.js';
@@ -127,10 +127,8 @@ export class Site {
 
   /** Chooses the release of a node's next start. */
   install({ broker }: ClusterHost, release: 'previous' | 'today'): void {
-    broker.cli = release === 'today' ? this.todaysCommand : commandOf(TENTH_RELEASE);
-    // SHOALMQ_CLI may name a release that lacks the setting.
-    const hasSetting = release === 'today' && process.env.SHOALMQ_CLI === undefined;
-    broker.changed = hasSetting && this.plan.namesStatusTopics ? { 'wills.deviceTopics': 'status/+' } : {};
+    broker.cli = release === 'today' ? this.todaysCommand : commandOf(PREVIOUS_RELEASE);
+    broker.changed = this.plan.namesStatusTopics ? { 'wills.deviceTopics': 'status/+' } : {};
   }
 
   /** Returns false if the node has killed itself at `shutdown.timeoutMs`, as it may on a slow disk or a busy machine. */

@@ -10,14 +10,18 @@
  * The main thread also writes what is left in the buffer, and flushes it before the process ends. When the buffer is full,
  * lines are dropped and counted until it is empty again, so the report of a gap stands where the lines are missing.
  */
-import { closeSync, constants, fstatSync, openSync, write, writeSync } from 'node:fs';
+import { constants, fstatSync, openSync, write, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ProcessMemory } from '../../base/io/process-memory.js';
 import { monotonicMs } from '../../base/io/steady-clock.js';
 
-/** The indexes of the integers that precede the buffer. GAP counts the dropped lines that are not reported yet. */
-const [LOCK, LENGTH, GAP, DROPPED] = [0, 1, 2, 3];
-const HEADER_BYTES = 16;
+/**
+ * The indexes of the integers that precede the buffer. GAP counts the dropped lines that are not reported yet. DIRECT_FD is
+ * the non-blocking descriptor of the output, or NO_FD. It never changes, so the pool and a thread never write the same line.
+ */
+const [LOCK, LENGTH, GAP, DROPPED, DIRECT_FD] = [0, 1, 2, 3, 4];
+const HEADER_BYTES = 20;
+const NO_FD = -1;
 /** The size of the shared memory. The kernel provides only those pages that a backlog has reached. */
 export const LOG_MEMORY_BYTES = HEADER_BYTES + 1024 * 1024;
 
@@ -33,7 +37,6 @@ export class LogOutput {
   /** The main thread calls this when the output works again, with the number of lines that were dropped. */
   onGap: ((lines: number) => void) | undefined;
   private readonly fd: number;
-  private readonly kind: 'socket' | 'device' | 'file';
   private readonly isOwner: boolean;
   private readonly state: Int32Array;
   private readonly buffer: Buffer;
@@ -44,11 +47,12 @@ export class LogOutput {
   /** The thread that owns `memory` acts as the main thread. */
   constructor(fd: number, { memory, isOwner }: ProcessMemory) {
     this.fd = fd;
-    this.kind = kindOf(fd);
     this.isOwner = isOwner;
     this.state = new Int32Array(memory, 0, HEADER_BYTES / 4);
     this.buffer = Buffer.from(memory, HEADER_BYTES);
-    if (isOwner) void this.drainForWorkers();
+    if (!isOwner) return;
+    Atomics.store(this.state, DIRECT_FD, nonBlockingFdOf(fd));
+    void this.drainForWorkers();
   }
 
   /** The number of lines that all threads have dropped since the start. */
@@ -122,24 +126,10 @@ export class LogOutput {
     if (lines > 0) this.onGap?.(lines);
   }
 
-  /**
-   * Returns the result of {@link writeTo}, or undefined if the output has no non-blocking mode.
-   *
-   * Other processes share the descriptor's mode and may change it, so a pipe or terminal is opened anew. That is not possible
-   * for a socket, which Node.js has made non-blocking.
-   */
+  /** Returns the result of {@link writeTo}, or undefined if the output has no non-blocking mode. */
   private writeWithoutWaiting(): number | undefined {
-    if (this.kind === 'file') return undefined;
-    if (this.kind === 'socket') return this.writeTo(this.fd);
-    let fd: number;
-    try {
-      fd = openSync(`/proc/self/fd/${this.fd}`, NON_BLOCKING);
-    } catch {
-      return undefined;
-    }
-    const written = this.writeTo(fd);
-    closeSync(fd);
-    return written;
+    const fd = Atomics.load(this.state, DIRECT_FD);
+    return fd === NO_FD ? undefined : this.writeTo(fd);
   }
 
   /** Returns the number of bytes that have left the buffer, or FAILED. */
@@ -183,10 +173,19 @@ export class LogOutput {
   }
 }
 
-function kindOf(fd: number): LogOutput['kind'] {
+/**
+ * Other processes share a descriptor's mode and may change it, so a pipe or terminal is opened anew. That is not possible
+ * for a socket, which Node.js has made non-blocking.
+ */
+function nonBlockingFdOf(fd: number): number {
   const stats = fstatSync(fd);
-  if (stats.isSocket()) return 'socket';
-  return stats.isFIFO() || stats.isCharacterDevice() ? 'device' : 'file';
+  if (stats.isSocket()) return fd;
+  if (!stats.isFIFO() && !stats.isCharacterDevice()) return NO_FD;
+  try {
+    return openSync(`/proc/self/fd/${fd}`, NON_BLOCKING);
+  } catch {
+    return NO_FD;
+  }
 }
 
 function pause(ms: number): void {

@@ -113,6 +113,23 @@ describe.skipIf(lacksProc())('standard error', () => {
     expect(await exited).toEqual([7, null]);
   });
 
+  it('as a pipe gets each line once while no descriptor is free', async () => {
+    const { linesUpTo } = run(
+      'pipe',
+      `const { closeSync, openSync } = await import('node:fs');
+       const { execFileSync } = await import('node:child_process');
+       execFileSync('prlimit', ['--pid', String(process.pid), '--nofile=64:64']);
+       const taken = [];
+       try { for (;;) taken.push(openSync('/dev/null')); } catch {}
+       log.info({ at: 0 }, 'line');
+       closeSync(taken.pop());
+       log.info({ at: 1 }, 'line');
+       await new Promise(done => setTimeout(done, 50));
+       log.info({ at: 2 }, 'last');`,
+    );
+    expect(numbersOf(await linesUpTo('last'), 'main')).toEqual([0, 1, 2]);
+  });
+
   const CRASHES = { exception: 'throw new Error()', 'its own signal': `dieBy('SIGKILL')` };
   describe.each(['pipe', 'socket', 'file'] as const)('as a working %s', kind => {
     it.each(Object.keys(CRASHES))('gets all lines of all threads before a crash by %s', async crash => {

@@ -83,6 +83,8 @@ export class PersistentClock implements Closable, NodeClock {
   private readonly timer: Closable;
   private saved: SavedClock;
   private savedSteps: SavedSteps | undefined;
+  /** The last steps that have reached the disk. */
+  private writtenSteps: SavedSteps | undefined;
   private savedWrites = 0;
   /** The count of writes at the last tick, if the node was in contact with others then. */
   private sharedWrites: number | undefined;
@@ -98,7 +100,7 @@ export class PersistentClock implements Closable, NodeClock {
     this.readings = readings;
     const previous = dataDir === undefined ? undefined : savedClockOf(dataDir);
     this.previousRunAtMs = previous?.nowMs ?? 0;
-    this.savedSteps = previous && savedStepsOf(dataDir!);
+    this.savedSteps = this.writtenSteps = previous && savedStepsOf(dataDir!);
     this.origin = originOf(
       previous ? startAfter(previous, this.savedSteps, readings.wallMs()) : readings.wallMs(),
       readings,
@@ -204,22 +206,22 @@ export class PersistentClock implements Closable, NodeClock {
     const steps = { aheadMaxMs, periods: dates.periods, correctedAtMs };
     const hasStepped =
       aheadMaxMs !== undefined || Math.abs(saved.aheadMs) >= DATE_ERROR_MS || dates.aheadMs !== 0;
-    if (
-      this.savedSteps === undefined ? hasStepped : JSON.stringify(steps) !== JSON.stringify(this.savedSteps)
-    ) {
-      this.savedSteps = steps;
-      this.write(STEPS_FILE, steps, () => steps === this.savedSteps);
-    }
-    this.write(FILE, saved, () => saved === this.saved);
+    if (hasStepped || this.savedSteps !== undefined) this.savedSteps = steps;
+    // The stores report a full or missing disk. The previous files are nearly as accurate, and the next save tries again.
+    this.writing = this.writing
+      .then(() => (saved === this.saved ? this.write() : undefined))
+      .catch(() => undefined);
   }
 
-  private write(name: string, json: object, isLatest: () => boolean): void {
-    const { dataDir } = this;
+  private async write(): Promise<void> {
+    const { dataDir, saved, savedSteps } = this;
     if (dataDir === undefined) return;
-    this.writing = this.writing
-      .then(() => (isLatest() ? writeDurably(join(dataDir, name), `${JSON.stringify(json)}\n`) : undefined))
-      // The stores report a full or missing disk, and the previous file is nearly as accurate.
-      .catch(() => undefined);
+    const steps = JSON.stringify(savedSteps);
+    if (steps !== JSON.stringify(this.writtenSteps)) {
+      await writeDurably(join(dataDir, STEPS_FILE), `${steps}\n`);
+      this.writtenSteps = savedSteps;
+    }
+    await writeDurably(join(dataDir, FILE), `${JSON.stringify(saved)}\n`);
   }
 
   /** Resolves when the last change is on the disk. Only tests call it. */

@@ -1,4 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
@@ -56,6 +56,18 @@ describe('time over a restart', () => {
     before.persistent.tick();
     machine.pass(HOUR);
     expect((await start()).now() - began).toBe(HOUR + 2000);
+  });
+
+  it('repeats a failed write of the steps of the wall clock', async () => {
+    const { persistent } = await start();
+    const file = join(dir, 'clock-steps');
+    mkdirSync(file);
+    machine.wall += HOUR;
+    persistent.tick();
+    await allSaved();
+    rmSync(file, { recursive: true });
+    await persistent.close();
+    expect(JSON.parse(readFileSync(file, 'utf8')).periods).toEqual(persistent.dates.periods);
   });
 
   it('is saved each minute only while the node stores something', async () => {

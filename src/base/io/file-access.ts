@@ -1,9 +1,9 @@
 /**
- * Confines a hung file system, such as an NFS mount whose server is down, to one thread of libuv's thread pool.
+ * Keeps a hung file system, such as an NFS mount whose server is down, from occupying all of libuv's thread pool.
  *
  * The pool has four threads for all asynchronous file operations and DNS lookups of the process. Every mqtt thread polls
  * its certificates and password files, so together they would occupy the whole pool. The threads therefore take turns for
- * each directory, and only one operation waits there at a time.
+ * each directory, and only one operation waits there at a time. All directories together take at most three threads.
  */
 import { dirname } from 'node:path';
 import { hashText } from '../hash.js';
@@ -11,12 +11,15 @@ import { processMemory } from './process-memory.js';
 import { monotonicMs } from './steady-clock.js';
 
 const LOCKS = 256;
+/** After the locks of the directories come those of the pool's threads, and a counter that changes when one is freed. */
+const POOL_LOCKS = [LOCKS, LOCKS + 1, LOCKS + 2];
+const RELEASES = LOCKS + POOL_LOCKS.length;
 const FREE = 0;
 const HELD = 1;
 /** An operation that takes this long counts as hung. */
 const HUNG_MS = 10_000;
 
-const locks = new Int32Array(processMemory('directory locks', 4 * LOCKS).memory);
+const locks = new Int32Array(processMemory('directory locks', 4 * (RELEASES + 1)).memory);
 const pending = new Set<{ readonly path: string; readonly sinceMs: number }>();
 
 /** Runs an operation on a file when no other one is under way in its directory. */
@@ -26,11 +29,22 @@ export async function accessFile<T>(path: string, operation: () => Promise<T>): 
   pending.add(access);
   while (Atomics.compareExchange(locks, lock, FREE, HELD) === HELD)
     await Atomics.waitAsync(locks, lock, HELD).value;
+  const poolLock = await lockPoolThread();
   try {
     return await operation();
   } finally {
     pending.delete(access);
+    unlock(poolLock);
     unlock(lock);
+  }
+}
+
+async function lockPoolThread(): Promise<number> {
+  for (;;) {
+    const releases = Atomics.load(locks, RELEASES);
+    const lock = POOL_LOCKS.find(one => Atomics.compareExchange(locks, one, FREE, HELD) === FREE);
+    if (lock !== undefined) return lock;
+    await Atomics.waitAsync(locks, RELEASES, releases).value;
   }
 }
 
@@ -42,10 +56,11 @@ export function hungFiles(): string[] {
 
 /** Frees all directories after a thread has died, because it may have held some. At worst, two operations overlap once. */
 export function releaseDirectories(): void {
-  for (let lock = 0; lock < LOCKS; lock++) unlock(lock);
+  for (let lock = 0; lock < RELEASES; lock++) unlock(lock);
 }
 
 function unlock(lock: number): void {
   Atomics.store(locks, lock, FREE);
-  Atomics.notify(locks, lock);
+  if (lock >= LOCKS) Atomics.add(locks, RELEASES, 1);
+  Atomics.notify(locks, lock < LOCKS ? lock : RELEASES);
 }

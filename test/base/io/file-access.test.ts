@@ -1,9 +1,11 @@
 import { once } from 'node:events';
 import { resolve } from 'node:path';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import { expect, it, onTestFinished } from 'vitest';
 import { accessFile, releaseDirectories } from '../../../src/base/io/file-access.js';
+import { until } from '../../e2e/deadline.js';
 
 /** Starts a thread whose operation on `path` hangs. */
 async function hangOn(path: string): Promise<Worker> {
@@ -35,4 +37,17 @@ it('a directory is free again after a failure, and after the death of the thread
   const waiting = accessFile('/hung/c', async () => 'read');
   releaseDirectories();
   expect(await waiting).toBe('read');
+});
+
+it('operations that hang in many directories leave a thread of the pool free', async () => {
+  const ends: (() => void)[] = [];
+  const all = ['a', 'b', 'c', 'd', 'e'].map(name =>
+    accessFile(`/mount/${name}/file`, () => new Promise<void>(end => ends.push(end))),
+  );
+  await nextTurn();
+  expect(ends).toHaveLength(3);
+  for (const end of ends.splice(0)) end();
+  await until('the other operations have begun', () => ends.length === 2);
+  for (const end of ends) end();
+  await Promise.all(all);
 });

@@ -48,7 +48,10 @@ export class CheckedWriter {
   }
 }
 
-/** Its constructor and its methods throw if the bytes that they read are damaged. */
+/** Shows that a file has wrong bytes, unlike an error of the system or a lack of memory. */
+export class DamagedFileError extends Error {}
+
+/** Its constructor and its methods throw a DamagedFileError if the bytes that they read are damaged. */
 export class CheckedReader {
   readonly footer: Buffer;
   private readonly fd: number;
@@ -61,10 +64,11 @@ export class CheckedReader {
     const footerStart = size - FOOTER_END_BYTES - this.readRaw(size - FOOTER_END_BYTES, 4).readUInt32LE();
     this.bytes = this.readRaw(footerStart - 8, 4).readUInt32LE();
     const tail = this.readRaw(this.bytes, size - this.bytes);
+    if (this.bytes > footerStart - 8) throw new DamagedFileError('the length of the content is wrong');
     this.table = tail.subarray(0, footerStart - this.bytes - 4);
     this.footer = tail.subarray(this.table.length + 4);
     if (crc32(this.footer, crc32(this.table)) !== tail.readUInt32LE(this.table.length))
-      throw new Error('the checksum of the footer is wrong');
+      throw new DamagedFileError('the checksum of the footer is wrong');
   }
 
   read(start: number, length: number): Buffer {
@@ -76,14 +80,16 @@ export class CheckedReader {
         crc32(blocks.subarray(at, at + BLOCK_BYTES)) !==
         this.table.readUInt32LE((4 * (from + at)) / BLOCK_BYTES)
       )
-        throw new Error(`the checksum of the block at ${from + at} is wrong`);
+        throw new DamagedFileError(`the checksum of the block at ${from + at} is wrong`);
     return blocks.subarray(start - from, start - from + length);
   }
 
   private readRaw(start: number, length: number): Buffer {
-    if (start < 0 || length > PART_BYTES_MAX) throw new Error('the file has an invalid offset or length');
+    if (start < 0 || length < 0 || length > PART_BYTES_MAX)
+      throw new DamagedFileError('the file has an invalid offset or length');
     const bytes = Buffer.allocUnsafeSlow(length);
-    if (readSync(this.fd, bytes, 0, length, start) < length) throw new Error('the file ends early');
+    if (readSync(this.fd, bytes, 0, length, start) < length)
+      throw new DamagedFileError('the file ends early');
     return bytes;
   }
 }

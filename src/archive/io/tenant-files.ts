@@ -6,6 +6,7 @@ import { isSystemError } from '../../kv/io/disk.js';
 import { matchesBytes } from '../../topic/topic.js';
 import type { Deletion, TimeRange } from '../archive.js';
 import { RecordView } from '../record.js';
+import { DamagedFileError } from './checked-file.js';
 import { type ArchiveFile, fileNameOf, parseFileName } from './file-names.js';
 import { appendBlock, BLOCK_HEAD_BYTES, readLog } from './log-file.js';
 import { type RowFilter, readParquet, writeParquet } from './parquet-file.js';
@@ -71,8 +72,15 @@ export class TenantFiles {
     return this.all.length - this.logs.size;
   }
 
-  /** Lists the folder, and tidies up after a crash. Calls `onTorn` with the intact part of each log that is not whole. */
-  recover(view: RecordView, onTorn: (log: ArchiveFile) => void): void {
+  /**
+   * Lists the folder, and tidies up after a crash. Calls `onTorn` with the intact part of each log that is not whole. A log
+   * that cannot be read now is kept, and `datesOf` returns the times that it may have.
+   */
+  recover(
+    view: RecordView,
+    onTorn: (log: ArchiveFile) => void,
+    datesOf: (log: ArchiveFile) => TimeRange,
+  ): void {
     // The result of a conversion comes before its source, which has the same serial.
     const found = this.names()
       .flatMap(name => parseFileName(name) ?? [])
@@ -84,7 +92,7 @@ export class TenantFiles {
       const path = this.pathOf(file);
       const key = `${file.serial}-${file.tag}`;
       file.bytes = statSync(path).size;
-      if (!seen.has(key) && file.isLog && !this.scanLog(file, view)) onTorn(file);
+      if (!seen.has(key) && file.isLog && !this.scanLog(file, view, datesOf)) onTorn(file);
       if (seen.has(key) || (file.isLog && file.bytes === 0)) rmSync(path);
       else this.add(file);
       seen.add(key);
@@ -101,8 +109,8 @@ export class TenantFiles {
     }
   }
 
-  /** Finds the dates and the intact size of a log, and returns whether it is whole. */
-  private scanLog(log: ArchiveFile, view: RecordView): boolean {
+  /** Finds the dates and the intact size of a log, and returns false if it is torn. */
+  private scanLog(log: ArchiveFile, view: RecordView, datesOf: (log: ArchiveFile) => TimeRange): boolean {
     const { bytes } = log;
     log.firstMs = Number.POSITIVE_INFINITY;
     try {
@@ -110,9 +118,9 @@ export class TenantFiles {
         log.firstMs = Math.min(log.firstMs, view.timestamp);
         log.lastMs = Math.max(log.lastMs, view.timestamp);
       });
-    } catch (error) {
-      if (!isDamage(error)) throw error;
-      log.bytes = 0;
+    } catch {
+      const { fromMs, toMs } = datesOf(log);
+      [log.firstMs, log.lastMs] = [fromMs, toMs - 1];
     }
     return log.bytes === bytes && bytes > 0;
   }
@@ -166,10 +174,9 @@ export class TenantFiles {
       : this.all.filter(file => file.firstMs < this.deletedBeforeMs(file));
   }
 
-  /** Returns the oldest log that takes no more messages. */
-  get closedLog(): ArchiveFile | undefined {
-    for (const log of this.logs) if (log !== this.open) return log;
-    return undefined;
+  /** The logs that take no more messages, the oldest first. */
+  get closedLogs(): ArchiveFile[] {
+    return [...this.logs].filter(log => log !== this.open);
   }
 
   /** Reads the selected messages of a file into the view's buffer, and returns their offsets. */
@@ -252,9 +259,9 @@ export class TenantFiles {
   }
 }
 
-/** Returns false if a later attempt may be able to read the file, for example when descriptors are free again. */
+/** Returns false if a later attempt may be able to read the file, as after an I/O error or a lack of memory. */
 function isDamage(error: unknown): boolean {
-  return !Object.hasOwn(error as object, 'syscall') || isSystemError(error, 'ENOENT', 'EIO');
+  return error instanceof DamagedFileError || isSystemError(error, 'ENOENT');
 }
 
 function isWanted(

@@ -47,6 +47,8 @@ export class TenantFolder {
   /** The `atMs` of the last deletion that has been applied. */
   private deletedAtMs: number | undefined;
   private convertsFromMs = 0;
+  /** The time of each file's last failed conversion. */
+  private readonly failedAtMs = new WeakMap<ArchiveFile, number>();
   private recordedMessages = 0;
   private droppedMessages = 0;
 
@@ -83,7 +85,11 @@ export class TenantFolder {
       const fromMs = (bytes > 0 ? lastMs : serial + aheadMs) - DISORDER_MS;
       this.addGap({ fromMs, toMs, reason: hasCrashed ? 'crash' : 'damaged' });
     };
-    const isRead = this.attempt('read its folder', () => this.files.recover(view, onTorn));
+    const datesOf = ({ serial }: ArchiveFile): TimeRange => ({
+      fromMs: serial + aheadMs - DISORDER_MS,
+      toMs,
+    });
+    const isRead = this.attempt('read its folder', () => this.files.recover(view, onTorn, datesOf));
     if (!isRead || this.files.parquetFiles < this.state.parquetFiles)
       this.addGap({ fromMs: 0, toMs, reason: 'damaged' });
     this.save();
@@ -214,12 +220,13 @@ export class TenantFolder {
     });
   }
 
-  /** The next file that `convert` should be given. */
+  /** The next file that `convert` should be given. A file that has failed comes last, so that it holds up no other. */
   get due(): ArchiveFile | undefined {
     const { files } = this;
-    return this.context.nowMs() < this.convertsFromMs
-      ? undefined
-      : (files.withDeletedMessages[0] ?? files.closedLog);
+    if (this.context.nowMs() < this.convertsFromMs) return undefined;
+    const failedAtMs = (file: ArchiveFile): number => this.failedAtMs.get(file) ?? 0;
+    const all = [...files.withDeletedMessages, ...files.closedLogs];
+    return all.sort((one, other) => failedAtMs(one) - failedAtMs(other))[0];
   }
 
   async convert(file: ArchiveFile, view: RecordView): Promise<void> {
@@ -233,6 +240,7 @@ export class TenantFolder {
       await this.files.convert(file, this.state.tenant, view, onDamage);
     } catch (error) {
       this.convertsFromMs = this.context.nowMs() + RETRY_MS;
+      this.failedAtMs.set(file, this.context.nowMs());
       this.fail('write a Parquet file', error);
     }
   }

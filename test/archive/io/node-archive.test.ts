@@ -18,6 +18,7 @@ import {
   existsSync,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
   statSync,
   symlinkSync,
@@ -313,20 +314,30 @@ describe('damage', () => {
     expect([(await node.check()).faults, await textsOf(node)]).toEqual([[], [first]]);
   });
 
-  it.skipIf(lacksProc())('of a log that cannot be read does not hold up the later ones', async () => {
-    const node = new TestNode();
-    node.publish();
-    await node.pass();
-    const [log] = node.files('.log') as [string];
-    await node.pass(30 * SECOND_MS);
-    rmSync(log);
-    // Reading the beginning of this file fails with EIO.
-    symlinkSync('/proc/self/mem', log);
-    await node.pass(HOUR_MS);
-    const later = await node.addFile();
-    expect(await node.check()).toEqual({ faults: [], reasons: ['damaged'] });
-    expect([await textsOf(node), node.files('.log')]).toEqual([[later], []]);
-  });
+  it.skipIf(lacksProc()).each([false, true])(
+    'is not assumed of a log that cannot be read, which holds up no later one (at a start: %s)',
+    async isAtStart => {
+      const node = new TestNode();
+      const first = node.publish();
+      await node.pass();
+      await node.pass(30 * SECOND_MS);
+      if (isAtStart) await node.kill();
+      const [log] = node.files('.log') as [string];
+      renameSync(log, `${log}-away`);
+      // Reading either fails, with EISDIR or EIO. A start needs a size, which the files in /proc lack.
+      symlinkSync(isAtStart ? node.dir : '/proc/self/mem', log);
+      if (isAtStart) node.start();
+      await node.pass(HOUR_MS);
+      await node.pass(HOUR_MS);
+      const later = await node.addFile();
+      const { faults, reasons } = await node.check();
+      expect([faults, reasons.includes('damaged'), await textsOf(node)]).toEqual([[], true, [later]]);
+      expect([node.files('.log'), node.files('.parquet').length]).toEqual([[log], 1]);
+      renameSync(`${log}-away`, log);
+      await node.pass(HOUR_MS);
+      expect([await textsOf(node), node.files('.log')]).toEqual([[first, later], []]);
+    },
+  );
 
   it.each(['acme/state.json', 'watermark.bin'])('of %s keeps the messages, and hides no gap', async file => {
     const node = new TestNode();

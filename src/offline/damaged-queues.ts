@@ -9,7 +9,7 @@ import { copyCounters, Tail } from '../inbox/state/tail.js';
 import type { KvReader, KvWriter } from '../kv/engine/engine.js';
 import type { Damage } from '../kv/io/lmdb-check.js';
 import { copyOf, RECORD_RANGE_AT, readOrdered53, recordSpan, SERVICE } from '../kv/keys.js';
-import { wholeService } from '../kv/kv.js';
+import { entriesIn, wholeService } from '../kv/kv.js';
 import { RECORD } from '../kv/replicated/records.js';
 
 /**
@@ -25,6 +25,7 @@ export function repairQueues(
   const openings = failed.flatMap(({ value }) => confirmedOpenings(value ?? NO_BYTES, writer));
   for (const tail of tailsIn(writer, new Map(openings.map(tail => [tail.id, tail])), lost))
     writeTail(tail, writer);
+  for (const [key] of entriesIn(writer, recordSpan(RECORD.JOURNAL))) writer.remove(key);
   const incomplete: Uint8Array[] = [];
   const { start, end } = wholeService(SERVICE.SESSIONS);
   let bytes = 0;

@@ -5,6 +5,7 @@
  * | file | contents |
  * | --- | --- |
  * | stored-ranges.ts | the replicas in a stopped store's database, and the choice of the newest of each range |
+ * | log-tails.ts | applying the entries that are only in the logs after a power cut |
  * | salvage.ts | reading the intact data of a damaged directory, and reporting the losses |
  * | damaged-queues.ts | making the queues of such a directory readable |
  * | offline-store.ts | `OfflineStore`: changing the sessions and retained messages of a stopped standalone node |
@@ -47,6 +48,7 @@ import { cleanWillRecord } from '../store/transfer/clean-wills.js';
 import { recordsOf } from '../store/transfer/export.js';
 import { Notes } from '../store/transfer/notes.js';
 import { CURRENT_LAYOUT, StoredState } from '../store/transfer/reader.js';
+import { applyLogTails } from './log-tails.js';
 import { assertComplete, newestRanges, type StoredRange } from './stored-ranges.js';
 
 /** The data of one store group: for each service, its parts in key order. */
@@ -189,7 +191,8 @@ function hasReadableVersion(dataDir: string): boolean {
 }
 
 function stateOf(engines: readonly LmdbEngine[], where: string): GroupState {
-  // A crash leaves a queue journal. It is applied in a transaction that `close` aborts.
+  // A crash leaves unapplied entries and a queue journal. They are applied in a transaction that `close` aborts.
+  applyLogTails(engines);
   for (const engine of engines) engine.writeUnflushed(applyJournal);
   const sessions = newestRanges(engines, SERVICE.SESSIONS);
   const retained = newestRanges(engines, SERVICE.RETAINED);

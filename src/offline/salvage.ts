@@ -5,6 +5,7 @@ import type { ProgressOf } from '../base/progress.js';
 import { readUtf8 } from '../base/short-text.js';
 import type { StateRecord } from '../contract/state.js';
 import { DATA, holdsEntry, KIND, NUMBER_BYTES } from '../inbox/format/keys.js';
+import { applyJournal } from '../inbox/state/journal.js';
 import type { Damage } from '../kv/io/lmdb-check.js';
 import { LmdbEngine } from '../kv/io/lmdb-engine.js';
 import { logFilesIn } from '../kv/io/redo-log.js';
@@ -17,6 +18,7 @@ import { FileJournal, RECORDS_FILE } from '../records/io/journal.js';
 import { heldRanges } from '../store/transfer/held-ranges.js';
 import { CURRENT_LAYOUT, StoredState } from '../store/transfer/reader.js';
 import { repairQueues } from './damaged-queues.js';
+import { applyLogTails } from './log-tails.js';
 import { databasesOfStopped, type GroupState, leftWillsIn, recordsIn } from './offline.js';
 
 const JOURNAL = recordSpan(RECORD.JOURNAL);
@@ -81,6 +83,10 @@ export async function salvage(
         engine.writeUnflushed(writer =>
           repairQueues(writer, failed, damaged, bytes => onRead?.(bytes, fileBytes)),
         );
+        if (!completeFromLogs(engine, failed))
+          report.damaged(
+            `${name}: its log cannot be applied, so the last changes before the stop may be lost`,
+          );
       }
       const stores = engines.slice(-paths.length);
       groups.push({
@@ -92,6 +98,19 @@ export async function salvage(
     await save(recordsIn(groups, [journal], await leftWillsIn(dataDir, report.damaged)));
   } finally {
     await Promise.all(engines.map(engine => engine.close()));
+  }
+}
+
+/** Applies the rest of a store's logs. Returns false if damage prevents that, and the repaired state is then used. */
+function completeFromLogs(engine: LmdbEngine, failed: readonly Damage[]): boolean {
+  try {
+    applyLogTails([engine]);
+    engine.writeUnflushed(applyJournal);
+    return true;
+  } catch {
+    // A failed write of a read-only engine undoes the earlier ones too.
+    engine.writeUnflushed(writer => repairQueues(writer, failed, () => undefined));
+    return false;
   }
 }
 

@@ -9,6 +9,7 @@
  * | forecast.ts | the response of `shoalmq explain` for a bridge |
  * | topic-map.ts | filters and prefixes |
  * | stored-qos0.ts | lets messages at QoS 0 wait in the queue |
+ * | letters.ts | the dead letters of a bridge, and their return to its queue |
  * | suspects.ts | finds a message on which a broker closes the connection |
  * | retained-sync.ts, replay.ts, crossings.ts, retained-scan.ts, sync-record.ts | the retained messages after an outage |
  * | io/retained-reader.ts | reads this broker's retained messages |
@@ -23,9 +24,9 @@
  * brokers resend what is unacknowledged. A reconnect, a restart and a move to another node are therefore one case.
  *
  * Invariants
- * - A message is acknowledged to its source only after its target has acknowledged or refused it, or if it can never be
- *   passed on. Every dropped message is counted.
- * - No message stops a flow, and neither flow waits for the other or for a SUBACK of the other broker.
+ * - A message is acknowledged to its source only after its target has acknowledged it, or its dead letter is stored. The
+ *   exceptions are counted as drops: see `Flow.drop` and `Flow.onRefused`.
+ * - No message stops a flow while dead letters have room, and neither flow waits for the other or for a SUBACK of the other broker.
  * - The local session is opened first and stays open while the other broker is away, so it does not expire.
  * - The local client id is unique in the cluster and its session needs a majority. A node that was replaced, or is cut
  *   off, therefore cannot keep taking the remote session from its successor.
@@ -66,9 +67,11 @@ import {
   noFlowCounts,
   shownUrl,
 } from '../contract/bridges.js';
+import type { Message as StoredMessage } from '../contract/message.js';
 import { isReserved } from '../topic/topic.js';
 import { Flow, type FlowContext, type Target } from './flow.js';
 import { forecastOf } from './forecast.js';
+import { letterOf, withResentDirection } from './letters.js';
 import type { ReadRetained } from './retained-scan.js';
 import { RetainedSync } from './retained-sync.js';
 import { withOriginalQos } from './stored-qos0.js';
@@ -89,6 +92,10 @@ export interface BridgeOptions {
   /** Returns whether messages wait in the local session's queue behind those that the bridge has received. */
   isBacklogged(): boolean;
   readonly readRetained: ReadRetained;
+  /** Calls `done`, possibly at once, when the dead letter is stored. */
+  keepLetter(letter: StoredMessage, reason: string, done: () => void): void;
+  /** Abandons the dead letters that are not stored yet, because the brokers will send their messages again. */
+  forgetLetters(): void;
   onStateChanged(): void;
 }
 
@@ -214,6 +221,7 @@ export class Bridge {
   close(): void {
     this.remote?.flow.close();
     this.local?.flow.close();
+    this.options.forgetLetters();
     this.retained.onClosed();
     this.publishState('0');
     this.remote?.client.close(true);
@@ -316,7 +324,15 @@ export class Bridge {
   }
 
   private onLocalMessage(flow: Flow, received: Message): void {
-    const message = withOriginalQos(received, this.contexts.out.topics, this.settings.storeQos0);
+    const message = withOriginalQos(
+      withResentDirection(received),
+      this.contexts.out.topics,
+      this.settings.storeQos0,
+    );
+    if (message.resent !== undefined) {
+      if (message.resent === 'out' && message.retain === 1) this.retained.onResent(message);
+      return flow.onMessage({ ...message, retain: 0, wasRetained: message.retain === 1 });
+    }
     const drop = this.dropOf(flow, message.qos);
     if (message.retain === 1) this.retained.onLocalMessage(message, drop !== undefined);
     if (drop === undefined) flow.onMessage(message);
@@ -514,9 +530,18 @@ export class Bridge {
       counts.dropped[reason]++;
       this.reporter.logDrop(direction, reason, topic, detail);
     };
+    const keep = (message: Message, reason: string, done: () => void) => {
+      const hasLocalTopic = direction === 'out' || message.origin === 'letter';
+      const topic = hasLocalTopic ? message.topic : topics.map(message.topic)!.topic;
+      const retain = message.wasRetained ? 1 : message.retain;
+      const letter = letterOf(this.options.name, direction, { ...message, topic, retain }, clock.wallMs());
+      onDropped('dead_letter', message.topic, reason);
+      this.options.keepLetter(letter, reason, done);
+    };
     const retained = this.retained[direction];
     const suspects = new Suspects(clock);
     return {
+      direction,
       clock,
       topics,
       counts,
@@ -525,6 +550,8 @@ export class Bridge {
       unreleased: new Set(),
       orphans: new Set(),
       onDropped,
+      keep,
+      turnBack: letter => this.remote!.flow.onMessage(letter),
     };
   }
 }

@@ -1,7 +1,8 @@
 import type { Clock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
-import { PUBACK, PUBCOMP, PUBREC, PUBREL } from '../codec/codec.js';
+import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../codec/codec.js';
 import type { Client, Loss } from '../connector/client.js';
+import type { Direction } from '../connector/connector.js';
 import { type Connack, encodeAck, encodePublish, type Message, reasonText } from '../connector/packets.js';
 import type { BridgeDrop, FlowCounts } from '../contract/bridges.js';
 import type { Suspects } from './suspects.js';
@@ -22,6 +23,7 @@ export interface RetainedWatcher {
 
 /** The parts of one direction that outlive its connections. */
 export interface FlowContext {
+  readonly direction: Direction;
   readonly clock: Clock;
   readonly topics: TopicMap;
   readonly counts: FlowCounts;
@@ -32,6 +34,10 @@ export interface FlowContext {
   /** The ids that the target may hold and the source will not release. The target would take a new message with one for a repetition. */
   readonly orphans: Set<number>;
   onDropped(reason: BridgeDrop, topic: Buffer, detail?: string): void;
+  /** Makes a dead letter. Calls `done`, possibly at once, when it is stored, unless the connections end first. */
+  keep(message: Message, reason: string, done: () => void): void;
+  /** Gives an incoming dead letter, which has come through the outgoing queue, to the incoming flow. */
+  turnBack(letter: Message): void;
 }
 
 /** The broker that receives a flow's messages, with its limits. */
@@ -62,8 +68,17 @@ const PACKET_IDS = 0xffff;
 /** The search for a free packet id begins at this many places in turn. */
 const OWN_IDS = 1_024;
 
+const LETTER_REASONS: Partial<Record<BridgeDrop, string>> = {
+  too_large: "the message exceeds the other broker's maximum packet size, or the bridge's packetBytesMax",
+  poison: 'the broker closes the connection when it receives the message',
+  unmapped: "no entry of the bridge's topics maps the topic",
+};
+
 const costOf = ({ topic, properties, payload }: Message) =>
   MESSAGE_BYTES + topic.length + properties.length + payload.length;
+
+/** Returns whether a broker's queue has the message until the bridge acknowledges it. */
+const isQueued = ({ packetId, origin }: Message) => packetId !== 0 || origin === 'letter';
 
 /**
  * One direction of a bridge, for the lifetime of one pair of connections. A message keeps its packet id, and each step
@@ -78,7 +93,12 @@ export class Flow {
   waitingBytes = 0;
   /** The messages that the target has not finished, by packet id. An id has null from the target's PUBREC on. */
   private readonly inflight = new Map<number, Sent | null>();
+  /** The bytes of those messages, and of the ones in `keeping`. */
   private inflightBytes = 0;
+  /** The messages whose dead letters are being stored. Each takes the place of a message in flight. */
+  private readonly keeping = new Set<Message>();
+  /** True while one of them is poison. The next message may end the connection too, and the source would repeat both. */
+  private isKeepingPoison = false;
   /** The QoS 0 messages whose arrival matters, because they are retained or on trial. */
   private readonly unconfirmed = new Fifo<Sent>();
   private unconfirmedBytes = 0;
@@ -108,7 +128,11 @@ export class Flow {
 
   /** Returns whether a new message would have to wait although the flow is started. */
   isBusy(qos: number): boolean {
-    return this.waiting.length > 0 || (qos > 0 && this.inflight.size >= this.target!.receiveMax);
+    return this.waiting.length > 0 || (qos > 0 && this.isWindowFull);
+  }
+
+  private get isWindowFull(): boolean {
+    return this.inflight.size + this.keeping.size >= this.target!.receiveMax;
   }
 
   onSourceConnected({ sessionPresent }: Connack): void {
@@ -176,19 +200,29 @@ export class Flow {
       this.inflightBytes -= costOf(message);
       // A refused message must not be sent again [MQTT-4.4.0-2].
       const isRefused = reasonCode >= 0x80;
-      if (isRefused) context.onDropped('refused', message.topic, reasonText(reasonCode));
-      else this.count(message);
+      if (!isRefused) this.count(message);
       if (type === PUBREC && !isRefused) {
         inflight.set(packetId, null);
         source.send(encodeAck(PUBREC, packetId));
       } else {
         inflight.delete(packetId);
         context.unreleased.delete(packetId);
-        this.finish(message);
+        if (isRefused) this.onRefused(message, reasonCode);
+        else this.finish(message);
       }
       this.confirm(sent);
     }
     this.pump();
+  }
+
+  private onRefused(message: Message, reasonCode: number): void {
+    const reason = reasonText(reasonCode);
+    // This broker has counted the drop at a full queue, and its other subscribers have the message.
+    const isDelivered = this.context.direction === 'in' && reasonCode === REASON.quotaExceeded;
+    if (isQueued(message) && !isDelivered)
+      return this.keep(message, `the broker refuses the message: ${reason}`);
+    this.context.onDropped('refused', message.topic, reason);
+    this.finish(message);
   }
 
   /** Handles the target's PINGRESP, which confirms the QoS 0 messages before its ping. */
@@ -218,6 +252,7 @@ export class Flow {
   /** Ends the flow. The source sends the QoS 1 and 2 messages again, and the waiting QoS 0 messages are lost. */
   close(): void {
     const { context } = this;
+    this.keeping.clear();
     for (const { message, watched } of this.allSent())
       if (watched !== undefined) context.retained.onSettled(message, watched, false);
     for (const { qos, origin, topic } of this.waiting.takeAll())
@@ -229,24 +264,29 @@ export class Flow {
     const { target, waiting, inflight, context } = this;
     if (target === undefined) return;
     for (let message = waiting.at(0); message !== undefined; message = waiting.at(0)) {
-      if (context.orphans.size > 0 || context.suspects.isInTrial) return;
+      if (context.orphans.size > 0 || context.suspects.isInTrial || this.isKeepingPoison) return;
       if (target.client.stream.pendingBytes > PENDING_BYTES_MAX) return;
       if (this.unconfirmedBytes > WAITING_BYTES_MAX) return this.pingUnlessPinged();
-      if (message.qos > 0 && inflight.size >= target.receiveMax) return;
+      if (message.qos > 0 && this.isWindowFull) return;
       const other = message.packetId === 0 ? undefined : inflight.get(message.packetId);
       if (other?.message.origin !== undefined) return;
       // Some brokers of MQTT 3.1.1 repeat a message within a connection.
-      if (other === undefined && !this.handle(message, target)) return;
+      if (other === undefined && !this.isKeeping(message) && !this.handle(message, target)) return;
       waiting.shift();
       this.waitingBytes -= costOf(message);
     }
   }
 
-  /** Counts a message and acknowledges it to the source, without passing it on. */
+  /** Acknowledges a message to the source without passing it on. It becomes a dead letter, or is counted as dropped. */
   drop(reason: BridgeDrop, message: Message, detail?: string): void {
     const { context, target } = this;
-    context.onDropped(reason, message.topic, detail);
-    this.finish(message);
+    if (this.needsLetter(reason, message)) {
+      this.isKeepingPoison = reason === 'poison';
+      this.keep(message, LETTER_REASONS[reason]!);
+    } else {
+      context.onDropped(reason, message.topic, detail);
+      this.finish(message);
+    }
     // An earlier connection may have brought the message to the target, unless the target closes on it.
     const { qos, dup, packetId } = message;
     if (qos < 2 || dup === 0 || packetId === 0) return;
@@ -255,12 +295,56 @@ export class Flow {
     target?.client.send(encodeAck(PUBREL, packetId));
   }
 
+  private needsLetter(reason: BridgeDrop, message: Message): boolean {
+    const { direction, topics } = this.context;
+    if (!isQueued(message)) return false;
+    // An incoming message that is too large may have been cut off.
+    if (reason === 'too_large') return direction === 'out' || message.origin === 'letter';
+    if (reason !== 'unmapped') return reason === 'poison';
+    // The queue can have messages that the bridge has collected under earlier settings.
+    return direction === 'out' && (message.resent !== undefined || !topics.selects(message.topic));
+  }
+
+  /** Acknowledges a message to the source when its dead letter is stored. */
+  private keep(message: Message, reason: string): void {
+    const { keeping } = this;
+    keeping.add(message);
+    this.inflightBytes += costOf(message);
+    let isLater = false;
+    this.context.keep(message, reason, () => {
+      if (!keeping.delete(message)) return;
+      this.inflightBytes -= costOf(message);
+      if (keeping.size === 0) this.isKeepingPoison = false;
+      if (message.resent !== undefined) this.context.suspects.forget(message);
+      this.finish(message);
+      if (isLater) this.pump();
+    });
+    isLater = true;
+  }
+
+  private isKeeping({ packetId }: Message): boolean {
+    if (this.keeping.size === 0 || packetId === 0) return false;
+    return [...this.keeping].some(one => one.packetId === packetId);
+  }
+
+  /** Lets the incoming flow publish a dead letter. It stays in the outgoing queue until that is done. */
+  private turnBack(letter: Message): void {
+    const acknowledge = () => {
+      this.inflightBytes -= costOf(letter);
+      this.finish(letter);
+    };
+    this.inflightBytes += costOf(letter);
+    this.context.turnBack({ ...letter, packetId: 0, origin: 'letter', acknowledge });
+  }
+
   /** Sends or drops the next message. Returns false if it has to wait. */
   private handle(message: Message, target: Target): boolean {
-    const { topics, suspects, retained } = this.context;
+    const { direction, topics, suspects, retained } = this.context;
     const isState = message.origin === 'state';
-    const mapping = isState ? { ...OWN_TOPIC, topic: message.topic } : topics.map(message.topic);
-    if (mapping === OWN_TOPIC) this.finish(message);
+    const isMapped = isState || message.origin === 'letter';
+    const mapping = isMapped ? { ...OWN_TOPIC, topic: message.topic } : topics.map(message.topic);
+    if (message.resent === 'in' && direction === 'out') this.turnBack(message);
+    else if (mapping === OWN_TOPIC) this.finish(message);
     else if (mapping === null) this.drop('unmapped', message);
     else if (suspects.mustWait(message, this.hasUnacknowledged)) return false;
     else {
@@ -339,8 +423,8 @@ export class Flow {
   }
 
   /** Acknowledges a message to the source, when the target has nothing more to do with it. */
-  private finish({ qos, packetId }: Message): void {
-    if (packetId === 0) return;
+  private finish({ qos, packetId, acknowledge }: Message): void {
+    if (packetId === 0) return acknowledge?.();
     if (qos === 2) this.completedHere.add(packetId);
     this.source.send(encodeAck(qos === 1 ? PUBACK : PUBREC, packetId));
   }

@@ -167,6 +167,15 @@ export class RetainedSync {
       this.replay.onChanged(topic, crossing.confirmed, value, true);
   }
 
+  /** Notes a retained dead letter that goes out without its flag, because it may be outdated. A pass sends the present value. */
+  onResent(letter: Message): void {
+    const topic = this.mappingOf(letter.topic)?.localTopic;
+    if (topic === undefined) return;
+    // The pass keeps only a deletion that is not older than its request.
+    if (letter.payload.length === 0) this.record.noteDeleted(topic, this.options.clock.wallMs() - 1);
+    this.sendAgain(topic);
+  }
+
   /** Called when the flows have closed, and before the local connection does, so that the record can be saved. */
   onClosed(): void {
     this.save();
@@ -389,6 +398,15 @@ export class RetainedSync {
     else this.replay.needsRepeat = true;
   }
 
+  /** Lets a later pass send the value of a topic, even if it has been sent before. */
+  private sendAgain(topic: string): void {
+    const crossing = this.crossings.of(topic);
+    crossing.forget();
+    crossing.connection = this.connectionNumber;
+    this.record.noteCrossed(topic, undefined, 0);
+    this.doubt(topic);
+  }
+
   private doubt(topic: string): void {
     if (this.doubtful.size < DOUBTFUL_MAX) this.doubtful.add(topic);
     else this.isWholePassDue = true;
@@ -436,13 +454,8 @@ export class RetainedSync {
       : 'new';
     if (!isTwoWay) return 'pass';
     const crossing = this.crossings.of(topic);
-    if (arrival === 'old' || arrival === 'conflict') {
-      // The other broker may have this value instead of ours, so ours is sent even if it has been before.
-      crossing.forget();
-      crossing.connection = this.connectionNumber;
-      this.record.noteCrossed(topic, undefined, 0);
-      this.doubt(topic);
-    }
+    // The other broker may have this value instead of ours.
+    if (arrival === 'old' || arrival === 'conflict') this.sendAgain(topic);
     if (arrival !== 'new')
       return arrival === 'echo' || arrival === 'old' || message.qos === 0 ? 'drop' : 'outdated';
     const value = hashOfPayload(message);

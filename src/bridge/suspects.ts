@@ -94,8 +94,12 @@ export class Suspects {
   }
 
   onConfirmed(message: Message): void {
-    if (this.suspects.size > 0) this.suspects.delete(keyOf(message));
+    this.forget(message);
     if (this.trial?.message === message) this.trial = undefined;
+  }
+
+  forget(message: Message): void {
+    if (this.suspects.size > 0) this.suspects.delete(keyOf(message));
   }
 
   tick(): void {
@@ -148,6 +152,7 @@ export class Suspects {
 }
 
 function keyOf(message: Message): string {
-  const { topic, qos, retain, properties } = message;
-  return `${qos} ${retain} ${properties.length} ${hashOfPayload(message)} ${topic.toString('latin1')}`;
+  // A dead letter that is sent again gets trials of its own, because the broker may have been repaired.
+  const { topic, qos, retain, properties, resent = '' } = message;
+  return `${qos} ${retain} ${resent} ${properties.length} ${hashOfPayload(message)} ${topic.toString('latin1')}`;
 }

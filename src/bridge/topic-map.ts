@@ -73,6 +73,11 @@ export class TopicMap {
     return this.rules.map(({ filter, from, to }) => to + filter.slice(from.length));
   }
 
+  /** Returns whether a subscription of the present settings matches a topic. */
+  selects(topic: Buffer): boolean {
+    return this.rules.some(({ filter }) => matches(filter, topic.toString()));
+  }
+
   /** Returns null if no rule matches, or if the result would be no valid topic. */
   map(topic: Buffer): Mapping | null {
     const key = topic.toString('latin1');

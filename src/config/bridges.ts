@@ -141,7 +141,7 @@ const keys = z.strictObject({
     268_435_460,
     128,
     268_435_460,
-    'maximum size of an outgoing packet; larger messages are dropped',
+    'maximum size of an outgoing packet; larger messages become dead letters, or are dropped at QoS 0',
   ),
   reconnectMinMs: whole(1_000, 10, 3_600_000, 'shortest delay before the bridge reconnects'),
   reconnectMaxMs: whole(30_000, 10, 3_600_000, 'longest delay before the bridge reconnects'),
@@ -169,9 +169,7 @@ const keys = z.strictObject({
     ),
   deadLetterTopic: publishable
     .optional()
-    .describe(
-      'topic on which a sink publishes the messages that its target rejects permanently; by default $dead-letters/NAME',
-    ),
+    .describe('topic on which the bridge or sink publishes its dead letters; by default $dead-letters/NAME'),
   batchMessagesMax: whole(4_000, 1, 65_535, 'maximum number of messages in one batch of a sink'),
   batchBytesMax: whole(
     900_000,
@@ -235,7 +233,6 @@ const SINK_KEYS = [
   'whenFull',
   'sparkplug',
   'sparkplugRebirth',
-  'deadLetterTopic',
   'batchMessagesMax',
   'batchBytesMax',
   'timeoutMs',

@@ -7,6 +7,7 @@ import { FieldReader } from '../codec/field-reader.js';
 import { PROPERTY } from '../codec/properties.js';
 import { BRIDGE_PROPERTY } from '../contract/bridges.js';
 import { hashBytes, hashKeys } from '../topic/hash.js';
+import type { Direction } from './connector.js';
 
 export type Version = 4 | 5;
 
@@ -50,10 +51,16 @@ export interface Message {
   readonly expirySeconds: number;
   /** The monotonic time of that moment. It may be 0 for a message that never expires. */
   readonly receivedAtMs: number;
-  /** Set for the bridge's own messages: a retained message that it has read from the store, or one about its state. */
-  readonly origin?: 'store' | 'state';
+  /** Set for the bridge's own messages: a retained one from the store, one about its state, or an incoming dead letter. */
+  readonly origin?: 'store' | 'state' | 'letter';
   /** True for a message that has QoS 1 only in order to wait in the bridge's queue (bridge/stored-qos0.ts). */
   readonly leavesAtQos0?: true;
+  /** The direction of a dead letter that is sent again (bridge/letters.ts). */
+  readonly resent?: Direction;
+  /** True if that letter has lost its retain flag, which it gets back if it is given up again. */
+  readonly wasRetained?: boolean;
+  /** Replaces the acknowledgement to the source, for a dead letter that the other flow has received. */
+  readonly acknowledge?: () => void;
 }
 
 /** Returns a retained message that the bridge itself publishes. */

@@ -82,6 +82,7 @@ class Rig {
   local!: Side;
   remote!: Side;
   filters = ['a/#'];
+  readonly letters: { readonly topic: string; readonly reason: string; done(): void }[] = [];
   readonly bridge: Bridge;
 
   constructor(given: object = {}) {
@@ -101,6 +102,8 @@ class Rig {
       localFilters: () => this.filters,
       isBacklogged: () => false,
       readRetained: ignore,
+      keepLetter: ({ topic }, reason, done) => this.letters.push({ topic: String(topic), reason, done }),
+      forgetLetters: ignore,
       onStateChanged: ignore,
     });
     this.bridge.tick();
@@ -179,9 +182,9 @@ describe('a bridge', () => {
     expect([rig.local.heard(), rig.remote.heard()]).toEqual([['publish 1'], []]);
   });
 
-  it('keeps to the limits of the other broker, and counts what it cannot pass on', () => {
+  it('keeps to the limits of the other broker, and acknowledges what it cannot pass on when its dead letter is stored', () => {
     const properties = { maximumQoS: 1, retainAvailable: false, maximumPacketSize: 100 };
-    const { local, remote, bridge } = new Rig().open({ properties });
+    const { local, remote, bridge, letters } = new Rig().open({ properties });
     local.publish(1, 2, { retain: true });
     expect(remote.take()).toMatchObject([{ qos: 1, retain: false }]);
     remote.send({ cmd: 'puback', messageId: 1 });
@@ -190,11 +193,31 @@ describe('a bridge', () => {
     local.publish(3, 1, { topic: 'a' });
     local.publish(4, 1);
     remote.send({ cmd: 'puback', messageId: 4, reasonCode: 0x87 });
-    expect(local.heard()).toEqual(['pubrec 1', 'pubcomp 1', 'puback 2', 'puback 3', 'puback 4']);
+    local.publish(5, 1, { topic: 'former/x' });
+    local.publish(0, 0, { payload: 'x'.repeat(100) });
+    expect(local.heard()).toEqual(['pubrec 1', 'pubcomp 1', 'puback 3']);
+    expect(letters.map(({ reason }) => reason)).toEqual(
+      [/packet size/, /not authorized \(0x87\)/, /no entry/].map(text => expect.stringMatching(text)),
+    );
+    for (const { done } of letters) done();
+    expect(local.heard()).toEqual(['puback 2', 'puback 4', 'puback 5']);
     expect(bridge.status.out).toMatchObject({
       forwarded: 1,
-      dropped: { too_large: 1, unmapped: 1, refused: 1 },
+      dropped: { too_large: 1, unmapped: 1, refused: 0, dead_letter: 3 },
     });
+  });
+
+  it('takes no further incoming message while its window is full of dead letters that wait for room', () => {
+    const rig = new Rig({ version: '3.1.1' });
+    rig.local.accept({ properties: { receiveMaximum: 1 } });
+    rig.local.grant();
+    rig.openRemote();
+    const { local, remote, letters } = rig;
+    for (const id of [1, 2]) remote.publish(id, 1, { topic: 'b/x' });
+    local.send({ cmd: 'puback', messageId: 1, reasonCode: 0x90 });
+    expect([local.heard(), remote.heard(), letters]).toMatchObject([['publish 1'], [], [{ topic: 'a/x' }]]);
+    letters[0]!.done();
+    expect([local.heard(), remote.heard()]).toEqual([['publish 2'], ['puback 1']]);
   });
 
   it('skips an incoming message that is too large for this broker', () => {

@@ -49,7 +49,7 @@ describe('messages', () => {
     });
   });
 
-  it('on which a broker closes the connection are named, counted and skipped, and all others arrive', {
+  it('on which a broker closes the connection become dead letters, and all others arrive', {
     tags: 'long',
   }, () => {
     forEachCase('poison', 20, (random, label) => {
@@ -71,7 +71,8 @@ describe('messages', () => {
       expect(new Set(payloads(to)), label).toEqual(new Set(sent.filter(one => !poisons.includes(one))));
       const { state, [direction]: counts } = world.bridge!.status;
       expect(state, label).toBe('connected');
-      if (!isRetained) expect(counts.dropped.poison, label).toBe(poisons.length);
+      if (!isRetained)
+        expect([world.letterPayloads, counts.dropped.dead_letter], label).toEqual([poisons, poisons.length]);
       for (const payload of poisons) expect(world.log.join(), label).toContain(`${direction}/${payload}`);
     });
   });

@@ -1,9 +1,12 @@
 /** A bridge between two small model brokers, on a simulated clock. The bytes between them are real MQTT. */
 import { generate, type IPublishPacket, type Packet, parser } from 'mqtt-packet';
 import { Bridge } from '../../src/bridge/bridge.js';
+import { markResent } from '../../src/bridge/letters.js';
 import type { ReadRetained } from '../../src/bridge/retained-scan.js';
 import { bridges } from '../../src/config/bridges.js';
 import type { Stream, StreamHandler } from '../../src/connector/client.js';
+import type { Message } from '../../src/contract/message.js';
+import { decodeOrigin } from '../../src/contract/origin.js';
 import { matches } from '../../src/topic/topic.js';
 import type { SeededRandom } from '../sim/random.js';
 
@@ -20,6 +23,7 @@ export interface Published {
 
 interface Queued extends Published {
   readonly messageId: number;
+  readonly properties?: object;
   state: 'new' | 'sent' | 'released';
   dup: boolean;
 }
@@ -85,6 +89,8 @@ export class ModelBroker {
   isReachable = true;
   answersSubscribe = true;
   closesOn: (message: Published) => boolean = () => false;
+  /** Returns the reason code with which an MQTT 5 client's message is refused, or 0. */
+  refuses: (message: Published) => number = () => 0;
   readMs: (packet: IPublishPacket) => number = () => 0;
   private readonly world: World;
   private queue: Queued[] = [];
@@ -113,6 +119,12 @@ export class ModelBroker {
     this.retain(message);
     const granted = [...this.subscriptions].filter(([filter]) => matches(filter, topic));
     if (granted.length > 0) this.deliver(message, Math.max(...granted.map(([, qos]) => qos)));
+  }
+
+  /** Adds a message to the bridge's queue alone. */
+  enqueue(message: Published, properties: object): void {
+    this.queue.push({ ...message, properties, messageId: ++this.lastId, state: 'new', dup: false });
+    this.pump();
   }
 
   forgetSession(): void {
@@ -175,6 +187,9 @@ export class ModelBroker {
   private onPublish(wire: Wire, { topic, payload, qos, retain, messageId = 0 }: IPublishPacket): void {
     const message = { topic, payload: String(payload), qos, retain };
     if (this.closesOn(message)) return wire.cut();
+    const reasonCode = this.refuses(message);
+    if (reasonCode !== 0)
+      return void (qos > 0 && wire.send({ cmd: qos === 1 ? 'puback' : 'pubrec', messageId, reasonCode }));
     if (qos < 2 || !this.received.has(messageId)) this.accept(message);
     if (qos === 2) this.received.add(messageId);
     if (qos > 0) wire.send({ cmd: qos === 1 ? 'puback' : 'pubrec', messageId });
@@ -226,6 +241,9 @@ export class World {
   readonly far = new ModelBroker(this);
   readonly standby = new ModelBroker(this);
   readonly log: string[] = [];
+  readonly letters: { readonly message: Message; readonly reason: string }[] = [];
+  /** The time that it takes to store a dead letter. */
+  letterMs = 3 * STEP_MS;
   bridge: Bridge | undefined;
   private readonly random: SeededRandom;
   private readonly settings: object;
@@ -257,6 +275,21 @@ export class World {
   runUntilQuiet(ms: number): this {
     const count = this.near.heard.length;
     return this.run(ms).near.heard.length === count ? this : this.runUntilQuiet(ms);
+  }
+
+  get letterPayloads(): string[] {
+    return this.letters.map(({ message }) => String(message.payload));
+  }
+
+  /** Moves the dead letters, which must have no properties, to the bridge's queue. */
+  resend(): this {
+    for (const { message } of this.letters.splice(0)) {
+      const { topic, payload, retain, properties } = markResent(message, 'b');
+      const { clientId: name, user: value } = decodeOrigin(properties as Buffer);
+      const published = { topic: String(topic), payload: String(payload), qos: 1, retain };
+      this.near.enqueue(published, { userProperties: { [name]: value } });
+    }
+    return this;
   }
 
   /** Ends the bridge, in order or as if its node were killed. */
@@ -291,6 +324,12 @@ export class World {
       localFilters: () => [...near.subscriptions.keys()],
       isBacklogged: () => near.isBacklogged,
       readRetained: this.readRetained,
+      keepLetter: (message, reason, done) =>
+        this.at(this.nowMs + this.letterMs, () => {
+          this.letters.push({ message, reason });
+          done();
+        }),
+      forgetLetters: () => undefined,
       onStateChanged: () => undefined,
     });
   }

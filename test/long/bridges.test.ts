@@ -240,7 +240,7 @@ describe('a bridge', () => {
   });
 
   it.skipIf(lacksProgram('mosquitto'))(
-    'skips a message on which mosquitto disconnects',
+    'makes a dead letter of a message on which mosquitto disconnects',
     async ({ onTestFinished }) => {
       const mosquitto = new Mosquitto();
       onTestFinished(() => mosquitto.remove());
@@ -252,8 +252,10 @@ describe('a bridge', () => {
       await writer.publish('site/large', Buffer.alloc(5_000), { qos: 1, retain: true });
       await writer.publish('site/later', 'passed', { qos: 1 });
       await reader.receive({ payload: 'passed' });
-      await eventually(async () => expect(await near.metric('shoalmq_bridge_drops_total', /poison/)).toBe(1));
-      expect(near.log()).toMatch(/"topic":"site\/large","reason":"poison"/);
+      await eventually(async () =>
+        expect(await near.metric('shoalmq_bridge_drops_total', /dead_letter/)).toBe(1),
+      );
+      expect(near.log()).toMatch(/"topic":"site\/large","reason":"the broker closes the connection/);
     },
   );
 

@@ -48,7 +48,9 @@ export class LetterPublisher extends BrokerPublisher {
     const message = original.toMessage(new Message());
     const { clientId = '' } = original.origin === null ? {} : decodeOrigin(original.origin);
     const start = message.properties.subarray(0, REASON_PREFIX.length);
-    if (clientId.startsWith(BRIDGE_ID_PREFIX) && REASON_PREFIX.equals(start)) return done();
+    // A bridge to a broker does not learn the publisher of a message.
+    const mayBeOwn = original.origin === null || clientId.startsWith(BRIDGE_ID_PREFIX);
+    if (mayBeOwn && REASON_PREFIX.equals(start)) return done();
     message.properties = Buffer.concat([
       encodeUserProperty(REASON_PROPERTY, reason),
       encodeUserProperty('dead-letter-topic', original.topicBytes.toString()),

@@ -179,8 +179,8 @@ function BridgeCard({
           Sent: plural(bridge.out.forwarded, 'message'),
           Received: sinkKindOf(bridge.url) ? undefined : plural(bridge.in.forwarded, 'message'),
           Backlog: backlog ? `${plural(backlog.messages, 'message')}, ${size(backlog.bytes)}` : 'unknown',
-          'Given up': sinkKindOf(bridge.url) && plural(bridge.out.dropped.dead_letter, 'message'),
-          'Dead letters': sinkKindOf(bridge.url) && letters,
+          'Given up': plural(bridge.in.dropped.dead_letter + bridge.out.dropped.dead_letter, 'message'),
+          'Dead letters': letters,
           Dropped: drops.length === 0 ? 'none' : drops,
         }}
       />

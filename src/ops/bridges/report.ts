@@ -220,7 +220,7 @@ function lossFinding({ name, backlog, lastLossMs, ...flows }: BridgeRow, atMs: n
     `The bridge ${name} has ${words.every(([reason]) => reason === 'dead_letter') ? 'given up' : 'lost'} messages within the last minute. In all: ${words.map(([reason, count]) => `${count} ${reason}`).join(', ')}.`,
     full > 0
       ? enlarge
-      : flows.out.dropped.dead_letter > 0
+      : flows.in.dropped.dead_letter + flows.out.dropped.dead_letter > 0
         ? `Dead letters can be read and sent again, in the dashboard or with "shoalmq dead-letters". They are also published, by default to $dead-letters/${name}.`
         : 'docs/bridges.md#state-and-backlog explains each reason, and the log of its node has details.',
   );

@@ -8,11 +8,13 @@ import { retainedReader } from '../../bridge/io/retained-reader.js';
 import { tapsOfBridge } from '../../bridge/stored-qos0.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';
+import { DeadLetters } from '../../connector/io/dead-letters.js';
 import { openLocalStream } from '../../connector/io/local-stream.js';
 import { ownAcceptor } from '../../connector/io/own-session.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus, type TestResult } from '../../contract/bridges.js';
 import type { LocalBridge } from '../../mqtt/connection/connection-socket.js';
 import type { Tap } from '../../mqtt/dispatch/taps.js';
+import { Publication } from '../../mqtt/message/publication.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { SinkBridge, tapsOfDurable } from '../../sink/io/sink-bridge.js';
 import { type SinkPool, SinkThread } from '../../sink/io/sink-thread.js';
@@ -141,8 +143,11 @@ export class BridgeRunner {
   private create(name: string, settings: BridgeSettings): Running {
     const { shard, env, origin } = this.options;
     if (isSink(settings)) return this.createSink(name, settings);
-    const { tenant } = settings;
-    const session = () => shard.sessions.get({ tenant, clientId: BRIDGE_ID_PREFIX + name });
+    const { tenant, deadLetterTopic: topic = `$dead-letters/${name}` } = settings;
+    const clientId = BRIDGE_ID_PREFIX + name;
+    const session = () => shard.sessions.get({ tenant, clientId });
+    const letters = new DeadLetters({ shard, tenant, clientId, topic, waits: true });
+    let lastNumber = 0;
     const local: LocalBridge = {
       ...settings,
       ...ownLimits(settings),
@@ -159,9 +164,21 @@ export class BridgeRunner {
       localFilters: () => [...(session()?.subscriptions.filters() ?? [])],
       isBacklogged: () => session()?.storedQueue?.nextToSend !== undefined,
       readRetained: retainedReader(shard, tenant),
+      keepLetter: (letter, reason, done) =>
+        letters.send({ publication: Publication.of(letter), number: ++lastNumber }, reason, done),
+      forgetLetters: () => letters.forgetStored(),
       onStateChanged: this.report,
     });
-    return bridge;
+    return {
+      get status() {
+        return bridge.status;
+      },
+      tick: () => bridge.tick(),
+      close() {
+        bridge.close();
+        letters.close();
+      },
+    };
   }
 }
 

@@ -1,0 +1,126 @@
+import { describe, expect, it } from 'vitest';
+import { withResentDirection } from '../../src/bridge/letters.js';
+import { ownMessage } from '../../src/connector/packets.js';
+import { droppedOf } from '../../src/contract/bridges.js';
+import { encodeUserProperty } from '../../src/contract/origin.js';
+import { randomFor } from '../seed.js';
+import { type ModelBroker, World } from './world.js';
+
+const TOPICS = ['out', 'in', 'both'].map(direction => ({ filter: `${direction}/#`, direction, qos: 2 }));
+const NOT_AUTHORIZED = 0x87;
+const QUOTA_EXCEEDED = 0x97;
+
+const worldOf = (settings: object = {}) =>
+  new World(randomFor('letters'), { topics: TOPICS, ...settings }).run(3_000);
+const payloads = ({ heard }: ModelBroker) => heard.map(({ payload }) => payload);
+
+describe('the dead letters of a bridge', () => {
+  it.each([1, 2])('keep a backlog at QoS %i that a wrong access rule refuses, and arrive in order', qos => {
+    const world = worldOf({ inflightMax: 3 });
+    const sent = Array.from({ length: 10 }, (_, at) => `${at}`);
+    world.far.refuses = () => NOT_AUTHORIZED;
+    for (const payload of sent) world.near.publish('out/a', payload, qos);
+    expect(world.run(2_000).letterPayloads).toEqual(sent);
+    expect(world.resend().run(2_000).letterPayloads).toEqual(sent);
+    world.far.refuses = () => 0;
+    expect([payloads(world.resend().run(2_000).far), world.letters]).toEqual([sent, []]);
+    world.far.wire!.cut();
+    expect(payloads(world.run(10_000).far)).toEqual(sent);
+  });
+
+  it('leave their messages in the queue until they are stored', () => {
+    const world = worldOf();
+    world.letterMs = 3_600_000;
+    world.far.refuses = () => NOT_AUTHORIZED;
+    world.near.publish('out/a', 'kept', 1);
+    world.run(1_000).stop(true);
+    world.far.refuses = () => 0;
+    world.start();
+    expect(payloads(world.run(3_000).far)).toEqual(['kept']);
+  });
+
+  it('hold up no topic that the other broker takes', () => {
+    const world = worldOf({ inflightMax: 1 });
+    world.far.refuses = ({ topic }) => (topic === 'out/denied' ? NOT_AUTHORIZED : 0);
+    for (const name of ['denied', 'allowed', 'denied', 'allowed']) world.near.publish(`out/${name}`, name, 1);
+    expect(payloads(world.run(1_000).far)).toEqual(['allowed', 'allowed']);
+  });
+
+  it('get new trials when they are sent again soon after they have ended the connection', () => {
+    const world = worldOf();
+    world.far.closesOn = () => true;
+    world.near.publish('out/a', 'poison', 1);
+    const awaitLetter = () => {
+      for (let left = 600; left > 0 && world.letters.length === 0; left--) world.run(100);
+      expect(world.run(1_000).letterPayloads).toEqual(['poison']);
+    };
+    awaitLetter();
+    world.resend();
+    awaitLetter();
+    world.far.closesOn = () => false;
+    expect(payloads(world.resend().run(1_000).far)).toEqual(['poison']);
+  });
+
+  it('wait for the connection even without queueWhileDisconnected', () => {
+    const world = worldOf({ queueWhileDisconnected: false });
+    world.far.refuses = () => NOT_AUTHORIZED;
+    world.near.publish('out/a', 'kept', 1);
+    world.run(1_000).far.isReachable = false;
+    world.far.wire!.cut();
+    world.run(2_000).resend().run(2_000);
+    Object.assign(world.far, { isReachable: true, refuses: () => 0 });
+    expect(payloads(world.run(10_000).far)).toEqual(['kept']);
+  });
+
+  it.each([
+    ['the refused value', 'old', undefined, 'old'],
+    ['a newer value', 'old', 'new', 'new'],
+    ['a newer deletion', 'old', '', undefined],
+    ['the refused deletion', '', undefined, undefined],
+    ['a value after the refused deletion', '', 'new', 'new'],
+  ])('end with %s as the retained message of both brokers', (_, refused, later, expected) => {
+    for (const topic of ['out/a', 'both/a']) {
+      const world = worldOf();
+      const { near, far } = world;
+      near.publish(topic, 'first', 1, true);
+      world.run(2_000).far.refuses = () => NOT_AUTHORIZED;
+      near.publish(topic, refused, 1, true);
+      world.run(10_000).resend().run(10_000).far.refuses = () => 0;
+      if (later !== undefined) near.publish(topic, later, 1, true);
+      world.run(10_000).resend().run(10_000);
+      expect([near.state[topic], far.state[topic]], topic).toEqual([expected, expected]);
+      expect(far.heard).toContainEqual({ topic, payload: refused, qos: 1, retain: false });
+    }
+  });
+
+  it('of incoming messages are published at this broker, and do not go out', () => {
+    const world = worldOf({
+      topics: [{ filter: '#', direction: 'both', localPrefix: 'l/', remotePrefix: 'r/' }],
+    });
+    const { near, far } = world;
+    near.refuses = () => 0x90;
+    far.publish('r/a', 'order', 1);
+    expect(world.run(1_000).resend().run(1_000).letterPayloads).toEqual(['order']);
+    near.refuses = () => 0;
+    world.resend().run(1_000).far.wire!.cut();
+    world.run(10_000);
+    expect([near.heard, far.heard]).toEqual([
+      [{ topic: 'l/a', payload: 'order', qos: 1, retain: false }],
+      [],
+    ]);
+  });
+
+  it('do not copy the incoming messages that one full queue drops', () => {
+    const world = worldOf();
+    world.near.refuses = () => QUOTA_EXCEEDED;
+    world.far.publish('in/a', 'order', 1);
+    const counts = world.run(1_000).bridge!.status.in;
+    expect([world.letters, counts.dropped.refused, droppedOf(counts)]).toEqual([[], 1, 1]);
+  });
+
+  it('lose all their marks at once, so that bridges cannot multiply a forged one', () => {
+    const [mark, other] = [encodeUserProperty('shoalmq-resent', 'in'), encodeUserProperty('k', 'v')];
+    const message = { ...ownMessage('a', 'p', 1), properties: Buffer.concat([mark, mark, mark, other]) };
+    expect(withResentDirection(message)).toMatchObject({ resent: 'in', properties: other });
+  });
+});

@@ -32,10 +32,6 @@ auth:
 limits:
   # A client that sends a larger packet is disconnected.
   #packetBytesMax: 1MiB
-  # A persistent session ends when its client has been away for this long.
-  #sessionExpirySecondsMax: 7d
-  # For this long, an absent client's queue may grow beyond 1,000 messages, while the disk has room.
-  #backlogAwaySecondsMax: 1h
 
 archive:
   # The messages of these topics are recorded for later searches. The files are neither replicated nor backed up.

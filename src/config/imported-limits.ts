@@ -1,5 +1,5 @@
 /** The limits that every import from mosquitto writes, and by which a node recognises an imported configuration. */
-import { LIMITS, type Limits } from './limits.js';
+import { type ConfiguredLimits, LIMITS } from './limits.js';
 
 /** mosquitto has no options for these limits, and accepts more than our defaults. Its topics may have 200 separators. */
 export const WIDER_LIMITS = {
@@ -11,6 +11,8 @@ export const WIDER_LIMITS = {
 };
 
 /** Returns true if an import has written these limits. Their sizes then suit its machine, and no operator has chosen them. */
-export function areImported(limits: Partial<Limits>): boolean {
-  return Object.entries(WIDER_LIMITS).every(([key, value]) => limits[key as keyof Limits] === value);
+export function areImported(limits: Partial<ConfiguredLimits>): boolean {
+  return Object.entries(WIDER_LIMITS).every(
+    ([key, value]) => limits[key as keyof ConfiguredLimits] === value,
+  );
 }

@@ -6,7 +6,8 @@
 export const KIB = 1024;
 export const MIB = 1024 * KIB;
 export const GIB = 1024 * MIB;
-export const SESSION_EXPIRY_SECONDS_DEFAULT = 604_800;
+/** As a number of seconds, this means no limit. */
+export const FOREVER_SECONDS = 0xffff_ffff;
 
 /** The values that a setting takes: a range of whole numbers, some words, or true and false. */
 export type Domain =
@@ -17,6 +18,7 @@ export type Setting = Domain & {
   readonly initial: number | string | boolean;
   readonly meaning: string;
   readonly isFixed?: true;
+  readonly isOptional?: true;
 };
 
 const whole = (initial: number, min: number, max: number, meaning: string) => ({
@@ -35,6 +37,8 @@ const flag = (initial: boolean, meaning: string) => oneOf<boolean>([true, false]
 const fixed = <Key>(key: Key) => ({ ...key, isFixed: true as const });
 /** The limit concerns one client after its login, so a tenant may have its own value. */
 const perTenant = <Key>(key: Key) => ({ ...key, isPerTenant: true as const });
+/** The limit has no default, and is absent from the configuration unless it is set. Threads then work with `initial`. */
+const optional = <Key>(key: Key) => ({ ...key, isOptional: true as const });
 
 export const LIMITS = {
   packetBytesMax: perTenant(whole(MIB, 128, 268_435_460, 'maximum size of an MQTT packet, sent or received')),
@@ -117,11 +121,13 @@ export const LIMITS = {
   ),
   qosMax: perTenant(whole(2, 0, 2, 'highest QoS that the broker supports (Maximum QoS)')),
   sessionExpirySecondsMax: perTenant(
-    whole(
-      SESSION_EXPIRY_SECONDS_DEFAULT,
-      0,
-      0xffff_ffff,
-      'maximum time for which a session is kept after its client has disconnected',
+    optional(
+      whole(
+        FOREVER_SECONDS,
+        0,
+        FOREVER_SECONDS,
+        'maximum time for which a session is kept after its client has disconnected. Without this limit, a session is kept for as long as its client has asked, unless the node runs short of room',
+      ),
     ),
   ),
   queueMessagesMax: perTenant(
@@ -149,11 +155,13 @@ export const LIMITS = {
     64 * GIB,
     'memory that the queues of all connected sessions on the node share. With 0, the queues share no memory, and queueMessagesMax and queueBytesMax limit each queue separately. The default changes to 0 if you set queueMessagesMax, queueBytesMax or queueDropPolicy',
   ),
-  backlogAwaySecondsMax: whole(
-    3600,
-    0,
-    0xffff_ffff,
-    'time after a client disconnects during which the queue of its persistent session may grow on disk beyond queueMessagesMax and queueBytesMax. If you set one of these two keys or queueDropPolicy, the default changes to 0, which allows no such growth',
+  backlogAwaySecondsMax: optional(
+    whole(
+      FOREVER_SECONDS,
+      0,
+      FOREVER_SECONDS,
+      'time after a client disconnects during which the queue of its persistent session may grow on disk beyond its guaranteed size. Without this limit, the queue grows for as long as the disk has room. With 0, it does not grow',
+    ),
   ),
   backlogWhileConnected: flag(
     true,
@@ -282,6 +290,9 @@ type Declared = typeof LIMITS;
 type PerTenant = {
   [Key in keyof Declared]: Declared[Key] extends { isPerTenant: true } ? Key : never;
 }[keyof Declared];
+type Optional = {
+  [Key in keyof Declared]: Declared[Key] extends { isOptional: true } ? Key : never;
+}[keyof Declared];
 /** The node sets these bounds of queues, but a tenant's own queue limits take their place. */
 type OfQueues =
   | 'connectedQueuesBytesMax'
@@ -290,8 +301,10 @@ type OfQueues =
   | 'backlogWhileConnected'
   | 'deadLetterBytesMax';
 
-/** The values of all limits, as the configuration has them. */
+/** The values of all limits, as the threads work with them. */
 export type Limits = { readonly [Key in keyof Declared]: Declared[Key]['initial'] };
+/** The values of all limits, as the configuration has them. */
+export type ConfiguredLimits = Omit<Limits, Optional> & { readonly [Key in Optional]?: number | undefined };
 /** The limits that are the same for all clients. Reading a tenant's limit here does not compile. */
 export type NodeLimits = Omit<Limits, PerTenant>;
 /** The limits in force for the clients of one tenant. Reading a limit of the node here does not compile. */
@@ -299,3 +312,12 @@ export type TenantLimits = Pick<Limits, PerTenant | OfQueues>;
 /** The limits that a tenant may set. */
 export type OwnLimits = Partial<Pick<Limits, PerTenant>>;
 export type Features = { readonly [Key in keyof typeof FEATURES]: boolean };
+
+/** Fills in the optional limits that are not set. */
+export function limitsInForce(configured: ConfiguredLimits): Limits {
+  const values = Object.entries(LIMITS).map(([key, { initial }]) => [
+    key,
+    configured[key as keyof Declared] ?? initial,
+  ]);
+  return Object.fromEntries(values);
+}

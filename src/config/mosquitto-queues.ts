@@ -45,7 +45,7 @@ export function translateQueues(
   settings.set('limits.queueMessagesMax', queueMessagesMax);
   settings.set('limits.queueBytesMax', queueBytesMax);
   settings.set('limits.connectedQueuesBytesMax', defaults.connectedQueuesBytesMax);
-  settings.set('limits.backlogAwaySecondsMax', mayGrow ? defaults.backlogAwaySecondsMax : 0);
+  settings.set('limits.backlogAwaySecondsMax', mayGrow ? 3600 : 0);
   settings.set('limits.backlogWhileConnected', mayGrow);
   if (bytes > 0)
     notes.push('max_queued_bytes becomes limits.queueBytesMax, which also counts topics and properties');

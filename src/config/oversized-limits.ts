@@ -1,6 +1,6 @@
 /** Finds the limits that a node's memory cannot hold. An operator's value gets a warning, and an import's is lowered. */
 import { areImported } from './imported-limits.js';
-import type { Limits } from './limits.js';
+import type { ConfiguredLimits } from './limits.js';
 
 /** A node copies a packet several times, so one with a larger share of its memory can exhaust it. */
 const PACKET_SHARE_MAX = 1 / 4;
@@ -9,7 +9,7 @@ const LOWERED_PACKET_SHARE = 1 / 8;
 const BUDGET_SHARE_MAX = 3 / 4;
 
 /** Returns the packet limit that applies on a node with `usableBytes` of memory. */
-export function packetBytesOn(limits: Limits, usableBytes: number): number {
+export function packetBytesOn(limits: ConfiguredLimits, usableBytes: number): number {
   const isLowered = areImported(limits) && limits.packetBytesMax > PACKET_SHARE_MAX * usableBytes;
   return isLowered ? loweredPacketBytes(usableBytes) : limits.packetBytesMax;
 }
@@ -19,7 +19,7 @@ function loweredPacketBytes(usableBytes: number): number {
 }
 
 /** Takes the limits that apply. */
-export function memoryWarnings(limits: Limits, usableBytes: number): string[] {
+export function memoryWarnings(limits: ConfiguredLimits, usableBytes: number): string[] {
   const { packetBytesMax, connectedQueuesBytesMax } = limits;
   const memory = `the node's memory of ${Math.floor(usableBytes / 2 ** 20)} MiB`;
   const warnings: string[] = [];

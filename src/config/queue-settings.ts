@@ -2,11 +2,13 @@
 import { OWN_BYTES_DEFAULT, OWN_MESSAGES_DEFAULT, QUEUE_LIMITS } from '../base/queue-limits.js';
 import { type QueueSettings, queuePolicyOf } from '../base/queue-policy.js';
 import { areImported } from './imported-limits.js';
-import { LIMITS, type Limits } from './limits.js';
+import { type ConfiguredLimits, LIMITS, type Limits } from './limits.js';
 
-type Resolved = Required<Omit<QueueSettings, 'mayGrow' | 'waitsWhenFull'>> & Pick<Limits, 'burstBytesMax'>;
+type Resolved = Required<Omit<QueueSettings, 'mayGrow' | 'waitsWhenFull' | 'backlogAwaySecondsMax'>> &
+  Pick<Limits, 'burstBytesMax'> &
+  Pick<QueueSettings, 'backlogAwaySecondsMax'>;
 /** The keys of `limits` that the operator has set. */
-export type GivenSettings = Partial<Resolved & Limits>;
+export type GivenSettings = Partial<ConfiguredLimits>;
 
 export interface QueueHost {
   readonly hasDisk: boolean;
@@ -38,8 +40,9 @@ export function resolveQueueSettings(given: GivenSettings, host: QueueHost): Res
     queueDropPolicy: given.queueDropPolicy ?? LIMITS.queueDropPolicy.initial,
     connectedQueuesBytesMax: budget,
     burstBytesMax: given.burstBytesMax ?? (given.connectionBufferBytesMax === undefined ? burstBytes : 0),
-    backlogAwaySecondsMax:
-      given.backlogAwaySecondsMax ?? (mayGrow ? LIMITS.backlogAwaySecondsMax.initial : 0),
+    ...((!mayGrow || given.backlogAwaySecondsMax !== undefined) && {
+      backlogAwaySecondsMax: given.backlogAwaySecondsMax ?? 0,
+    }),
     backlogWhileConnected:
       given.backlogWhileConnected ?? (mayGrow && budget >= Math.min(defaultBudget, BUDGET_BYTES)),
   };
@@ -67,7 +70,10 @@ function givenBudgetOf(given: GivenSettings, host: QueueHost): number | undefine
 
 /** Returns a warning if a cap has taken something from queues, unless the operator has set the key that restores it. */
 export function capWarnings(given: GivenSettings, host: QueueHost): string[] {
-  const [settings, defaults] = [resolveQueueSettings(given, host), resolveQueueSettings({}, host)];
+  const [settings, defaults] = [given, {}].map(one => ({
+    backlogAwaySecondsMax: LIMITS.backlogAwaySecondsMax.initial,
+    ...resolveQueueSettings(one, host),
+  })) as [Resolved, Resolved];
   const losses = [
     ['connectedQueuesBytesMax', 'connected', 'budgetBytes', 'connected sessions share no budget'],
     ['backlogWhileConnected', 'connected', 'growthSeconds', 'connected sessions do not grow on the disk'],

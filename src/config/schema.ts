@@ -352,6 +352,7 @@ const services = z.strictObject({
 /** Converts the declarations of limits.ts. */
 function section<Keys extends Readonly<Record<string, Setting>>>(keys: Keys) {
   const schemaOf = (key: Setting): z.ZodType => {
+    if ('min' in key && key.isOptional) return optionalWhole(key.min, key.max, key.meaning);
     if ('min' in key) return whole(key.initial as number, key.min, key.max, key.meaning);
     if (typeof key.initial === 'boolean') return flag(key.initial, key.meaning);
     return choice(key.choices as readonly string[], key.initial as string, key.meaning);
@@ -360,7 +361,11 @@ function section<Keys extends Readonly<Record<string, Setting>>>(keys: Keys) {
     name,
     withFacts({ isLive: !key.isFixed }, schemaOf(key)),
   ]);
-  type Shape = { -readonly [Name in keyof Keys]: z.ZodDefault<z.ZodType<Keys[Name]['initial']>> };
+  type Shape = {
+    -readonly [Name in keyof Keys]: Keys[Name] extends { isOptional: true }
+      ? z.ZodOptional<z.ZodNumber>
+      : z.ZodDefault<z.ZodType<Keys[Name]['initial']>>;
+  };
   return z.strictObject(Object.fromEntries(shape) as Shape).prefault({} as never);
 }
 

@@ -3,6 +3,7 @@ import type { Env } from '../base/env.js';
 import { ShoalError } from '../base/errors.js';
 import { isAgreedAtConnect } from '../config/agreed.js';
 import type { Config } from '../config/config.js';
+import { limitsInForce } from '../config/limits.js';
 import { authSettingsOf } from '../config/listeners.js';
 import { readClientSecret } from '../config/oidc-checks.js';
 import { copyKey, planReload, type ReloadReport } from '../config/reload.js';
@@ -114,7 +115,7 @@ export class Reloads {
     this.running = config;
     for (const key of applied) copyKey(key, config, node.config);
     setLogLevel(node.env.log, config.log.level);
-    for (const store of node.stores()) store.send({ kind: 'limits', limits: config.limits });
+    for (const store of node.stores()) store.send({ kind: 'limits', limits: limitsInForce(config.limits) });
     await this.end(true);
     features.notify('reload');
     const narrow = node.listeners.tooNarrowFor(config.limits);

@@ -2,6 +2,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { ByteWriter } from '../base/bytes.js';
 import type { Log } from '../base/env.js';
 import type { Config } from '../config/config.js';
+import { limitsInForce } from '../config/limits.js';
 import { Message, writeMessage } from '../contract/message.js';
 import { writeTargetPart } from '../contract/queue-entry.js';
 import { OPTION } from '../contract/subscription.js';
@@ -132,7 +133,9 @@ class Converter {
 
   session(stored: StoredSession): SessionExport {
     const { clientId, expirySeconds, unreleased } = stored;
-    const { topicLevelsMax, topicLevelBytesMax, topicBytesMax, sessionExpirySecondsMax } = this.config.limits;
+    const { topicLevelsMax, topicLevelBytesMax, topicBytesMax, sessionExpirySecondsMax } = limitsInForce(
+      this.config.limits,
+    );
     const topicLimits = { levelsMax: topicLevelsMax, levelBytesMax: topicLevelBytesMax, topicBytesMax };
     const subscriptions = stored.subscriptions.filter(({ filter }) => {
       const isValid = parseFilter(filter, topicLimits).kind !== 'invalid';

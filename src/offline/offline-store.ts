@@ -7,6 +7,7 @@ import { ShoalError } from '../base/errors.js';
 import { Scope } from '../base/scope.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
+import { limitsInForce } from '../config/limits.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { writeAttach } from '../contract/inbox.js';
 import type { Message } from '../contract/message.js';
@@ -66,7 +67,8 @@ export class OfflineStore {
   /** Without `previousStop`, the sessions that a stop has left attached would end as after a crash. */
   private constructor(config: StoreConfig, log: Env['log'], previousStop?: NodeStop) {
     const { scope } = this;
-    const { node, limits } = config;
+    const { node } = config;
+    const limits = limitsInForce(config.limits);
     const clock = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
     const env: Env = { clock, log, random: { u32: () => randomBytes(4).readUInt32LE(0) } };
     this.wallMs = clock.wallMs;

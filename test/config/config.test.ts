@@ -234,18 +234,22 @@ describe('limits that contradict each other', () => {
 });
 
 it.each([
-  ['{}', 3600, true],
+  ['{}', undefined, true],
   ['limits: {queueMessagesMax: 1000}', 0, false],
-  ['limits: {connectedQueuesBytesMax: 5000}', 3600, false],
-  ['limits: {connectedQueuesBytesMax: 268435456}', 3600, true],
-  ['limits: {connectedQueuesBytesMax: 1073741824}', 3600, true],
-  ['limits: {connectedQueuesBytesMax: 1073741824, backlogWhileConnected: false}', 3600, false],
-  ['{node: {memoryBytesMax: 536870912}, limits: {connectedQueuesBytesMax: 134217728}}', 3600, true],
-  ['{node: {memoryBytesMax: 536870912}, limits: {connectedQueuesBytesMax: 134217727}}', 3600, false],
+  ['limits: {connectedQueuesBytesMax: 5000}', undefined, false],
+  ['limits: {connectedQueuesBytesMax: 268435456}', undefined, true],
+  ['limits: {connectedQueuesBytesMax: 1073741824}', undefined, true],
+  ['limits: {connectedQueuesBytesMax: 1073741824, backlogWhileConnected: false}', undefined, false],
+  ['{node: {memoryBytesMax: 536870912}, limits: {connectedQueuesBytesMax: 134217728}}', undefined, true],
+  ['{node: {memoryBytesMax: 536870912}, limits: {connectedQueuesBytesMax: 134217727}}', undefined, false],
   ['limits: {queueMessagesMax: 5, backlogAwaySecondsMax: 60}', 60, false],
   ['storage: {kind: memory}', 0, false],
 ])('backlogs lift no limit that is set: %s', (text, backlogAwaySecondsMax, backlogWhileConnected) => {
-  expect(load(text).limits).toMatchObject({ backlogAwaySecondsMax, backlogWhileConnected });
+  const { limits } = load(text);
+  expect([limits.backlogAwaySecondsMax, limits.backlogWhileConnected]).toEqual([
+    backlogAwaySecondsMax,
+    backlogWhileConnected,
+  ]);
 });
 
 it.each([

@@ -162,7 +162,6 @@ it('the commented configuration works as it is, and with all its lines switched 
     archive: { filters: ['plant/#'] },
     limits: {
       ...load('').limits,
-      backlogAwaySecondsMax: 3_600,
       burstBytesMax: 2 ** 29 / 8,
       connectedQueuesBytesMax: expect.any(Number),
     },

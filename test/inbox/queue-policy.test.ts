@@ -65,8 +65,13 @@ function situationOf(random: SeededRandom): Situation {
   };
 }
 
+const settingsOf = (given: GivenSettings, host: QueueHost) => ({
+  backlogAwaySecondsMax: 0xffff_ffff,
+  ...resolveQueueSettings(given, host),
+});
+
 function policyIn({ given, host, kind, own }: Situation) {
-  return queuePolicyOf(resolveQueueSettings(given, host), kind, own);
+  return queuePolicyOf(settingsOf(given, host), kind, own);
 }
 
 /** Returns the number of messages that the queue takes if it is the only one. */
@@ -93,7 +98,7 @@ forAll(
   'raising a number never shortens a queue, unless it sets a cap for the first time and a warning says so',
   random => {
     const before = situationOf(random);
-    const settings = resolveQueueSettings(before.given, before.host);
+    const settings = settingsOf(before.given, before.host);
     for (const key of NUMBER_KEYS) {
       // With 0 there is no budget, so any other value is the first setting of one.
       if (key === 'connectedQueuesBytesMax' && settings[key] === 0 && before.kind === 'clean') continue;
@@ -177,7 +182,7 @@ forAll(
 
 forAll('the remedy for the bound of a queue lengthens it', random => {
   const before = { ...situationOf(random), own: undefined };
-  const node = resolveQueueSettings(before.given, before.host);
+  const node = settingsOf(before.given, before.host);
   const remedy = remedyFor(boundOf(policyIn(before), before.awayMs), {
     clientId: 'c',
     hasOwnLimits: false,

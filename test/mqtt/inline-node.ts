@@ -12,6 +12,7 @@ import { ShoalError } from '../../src/base/errors.js';
 import { CounterBlock, DROPS } from '../../src/base/metrics.js';
 import { QUEUE_LIMITS } from '../../src/base/queue-limits.js';
 import type { Features, Limits } from '../../src/config/limits.js';
+import { limitsInForce } from '../../src/config/limits.js';
 import { configSchema } from '../../src/config/schema.js';
 import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
 import type { FillingQueue } from '../../src/contract/events.js';
@@ -186,7 +187,7 @@ export class InlineNode {
     this.random = this.storeRandom = options.left?.random ?? 1;
     const hasQueueLimits = QUEUE_LIMITS.some(key => options.limits?.[key] !== undefined);
     this.limits = {
-      ...DEFAULTS.limits,
+      ...limitsInForce(DEFAULTS.limits),
       ...(hasQueueLimits && { connectedQueuesBytesMax: 0 }),
       ...((hasQueueLimits || options.limits?.connectionBufferBytesMax) && { burstBytesMax: 0 }),
       ...((hasQueueLimits || !options.freeDiskBytes) && {

@@ -11,6 +11,7 @@ import { CounterBlock } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
 import { REASON } from '../../codec/codec.js';
 import type { Config } from '../../config/config.js';
+import { limitsInForce } from '../../config/limits.js';
 import { authSettingsOf } from '../../config/listeners.js';
 import { usableMemoryBytesOf } from '../../config/memory.js';
 import type { StopPlan } from '../../contract/stop.js';
@@ -176,7 +177,7 @@ function shardSettingsOf(
   threads: number,
 ): Pick<ShardOptions, 'limits' | 'features' | 'deviceTopics' | 'memoryBytes' | 'serverReference'> {
   return {
-    limits: config.limits,
+    limits: limitsInForce(config.limits),
     features: config.features,
     deviceTopics: config.wills.deviceTopics,
     memoryBytes: usableMemoryBytesOf(config.node.memoryBytesMax) / threads,
@@ -484,7 +485,7 @@ class MqttWorker implements ThreadContext {
     this.config = config;
     this.auth = auth;
     this.shard.hooks.intercept = auth.intercept;
-    this.shard.reconfigure(limits, features, auth.observer, auth.tenantHooks);
+    this.shard.reconfigure(limitsInForce(limits), features, auth.observer, auth.tenantHooks);
     for (const feature of this.features) feature.reload?.();
     this.admission.setLimits({ ...limits, connectionsMax: admission.connectionsMax });
     this.watch.input = admission;

@@ -3,6 +3,7 @@ import type { MessagePort } from 'node:worker_threads';
 import type { Env } from '../../base/env.js';
 import type { SteadyClock, TimeOrigin } from '../../base/io/steady-clock.js';
 import type { Config } from '../../config/config.js';
+import type { Limits } from '../../config/limits.js';
 import type { NodeStop } from '../../contract/stop.js';
 import type { Envelope, ResponseEnvelope } from '../../control/worker.js';
 import type { SharedUsageSlot } from '../../inbox/backlog/backlog-usage.js';
@@ -74,7 +75,7 @@ export type StoreControl =
 /** Gives a store thread the limits of a reload. */
 export interface LimitsControl {
   readonly kind: 'limits';
-  readonly limits: Config['limits'];
+  readonly limits: Limits;
 }
 
 export type StoreReport =

@@ -9,6 +9,7 @@ import { progressEvery } from '../../base/progress.js';
 import { Scope } from '../../base/scope.js';
 import type { StoreKind, ThreadRequest } from '../../clients/requests.js';
 import { isClustered } from '../../config/cluster.js';
+import { limitsInForce } from '../../config/limits.js';
 import { usableMemoryBytesOf } from '../../config/memory.js';
 import { OP, type Op } from '../../contract/contract.js';
 import { asksForStatuses } from '../../contract/retain.js';
@@ -180,7 +181,7 @@ class StoreWorker {
     const metered = new MeteredEngine(engine, this.counters);
     checkStartMemory(input, engine, this.env.log);
     this.ranges = this.openRanges(input, metered);
-    this.ranges.expiryLimits.nodeSeconds = config.limits.sessionExpirySecondsMax;
+    this.ranges.expiryLimits.nodeSeconds = limitsInForce(config.limits).sessionExpirySecondsMax;
     this.main.on(MESSAGES_MAY_WAIT, mayWait => this.setMayWait(mayWait));
     this.main.on(EXPIRY_LIMITS, changes => this.ranges.expiryLimits.apply(changes));
     this.main.on(RECLAIMABLE_BYTES, bytes => void (this.reclaimableBytes = bytes));
@@ -278,7 +279,8 @@ class StoreWorker {
   private openRanges(input: StoreWorkerInput, engine: SnapshotEngine): StoreRanges {
     const { mesh, env, time, network, kv, modules } = this;
     const { wire, proxy } = network ?? {};
-    const { limits, storage } = input.config;
+    const { storage } = input.config;
+    const limits = limitsInForce(input.config.limits);
     const { mqttPeers, matchPeer, standalone } = input;
     const services = servicesOf(modules);
     const keys = hashKeys(input.hashSeed);

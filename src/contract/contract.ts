@@ -77,6 +77,8 @@ export const OP = {
   INBOX_READ: 36,
   /** One of a node's several stores tells an mqtt thread which keys it serves. The body is Spans (contract/spans.ts). */
   INBOX_SERVED: 37,
+  /** An mqtt thread asks whose session a client id has. */
+  INBOX_OWNER: 38,
   /** An mqtt thread asks whether a queue that makes publishers wait can take messages again. */
   INBOX_HAS_CAPACITY: 39,
 
@@ -164,6 +166,7 @@ export function isInboxRequest(op: Op): boolean {
   return (
     (op >= OP.INBOX_ATTACH && op <= OP.INBOX_DELAYED_DELETE) ||
     op === OP.INBOX_READ ||
+    op === OP.INBOX_OWNER ||
     op === OP.INBOX_HAS_CAPACITY
   );
 }
@@ -189,6 +192,10 @@ export const STATUS = {
    * (contract/remote.ts).
    */
   NAMED: 6,
+  /** The session belongs to another user, whose text Owner follows (contract/owner.ts). Nothing was changed. */
+  OWNED: 7,
+  /** The client id is held for another user whose connection is just opening or closing. Nothing was changed. */
+  CONTESTED: 8,
 } as const;
 export type Status = (typeof STATUS)[keyof typeof STATUS];
 

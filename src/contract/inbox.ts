@@ -12,7 +12,7 @@
  * ten seconds.
  *
  * INBOX_ATTACH
- *   request: tenant, client id, u8 START, u32 expirySeconds (0xFFFFFFFF never), u53 nowMs, u8 hasWill, [Will]
+ *   request: tenant, client id, u8 START, u32 expirySeconds (0xFFFFFFFF never), u53 nowMs, u8 PARTS, [text Owner], [Will]
  *   reply:   u8 STATUS, u53 attachment, u8 sessionPresent, u32 n, n × Subscription (now in force),
  *            u32 r, r × u16 packet id (QoS 2 received from the client and not released), u53 nextSeq, u53 sentSeq,
  *            u32 p, p × u53 seq (pending PUBRELs, ascending), [u53 lastQueuedSeq]
@@ -21,11 +21,19 @@
  * - An expirySeconds of 0 never creates a session. With cleanStart it ends the old session. Without cleanStart it
  *   attaches an existing session, which ends at DETACH. If no session exists, the reply has attachment 0 and nothing is
  *   stored. An expired session counts as absent.
+ * - The reply is OWNED if the Owner may not take the stored session (owner.ts), which otherwise passes to that Owner. A
+ *   request without an Owner, such as an operator's, takes any session and leaves it to its owner. The gateway removes the
+ *   Owner for ranges below version 15.
  * - In a cluster, nowMs is the time of the CONNECT. The reply is GONE if a newer connection has attached (fence.ts).
  * - The owner sends PULL next. It stays attached until DETACH, or until another connection's ATTACH replaces it, by
  *   which time session-dict has kicked it.
  * - A node without a cluster skips the request if expirySeconds is 0 and the client has nothing stored
  *   (stored-clients.ts).
+ *
+ * INBOX_OWNER
+ *   request: tenant, client id
+ *   reply:   u8 STATUS, text Owner, which is NOBODY if the client has no stored session
+ * - The reply is current, or else NO_QUORUM.
  *
  * INBOX_DETACH
  *   request: u53 attachment, u32 expirySeconds, u53 nowMs, u8 WILL, u53 sentSeq (the highest seq ever sent to the client)
@@ -134,8 +142,9 @@
  * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery), u8 s, s × u32 subscription id |
  */
 
-import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import { ByteReader, ByteWriter } from '../base/bytes.js';
 import type { QueueLimits } from '../base/queue-limits.js';
+import type { Owner } from './owner.js';
 import { readSubscriptions, type StoredSubscription, writeSubscriptions } from './subscription.js';
 import { type StoredWill, writeStoredWill } from './will.js';
 
@@ -171,6 +180,9 @@ export const WILL = {
 /** The ways in which INBOX_ATTACH starts. Releases up to 0.7.0 read the last as RESUME. */
 const START = { RESUME: 0, CLEAN: 1, RESUME_FOLLOWING_LIMIT: 2 } as const;
 
+/** The flags of the optional parts of INBOX_ATTACH. */
+const PARTS = { WILL: 1, OWNER: 2 } as const;
+
 export interface AttachRequest {
   readonly tenant: string;
   readonly clientId: string;
@@ -181,11 +193,12 @@ export interface AttachRequest {
   readonly nowMs: number;
   /** True if a Will follows the request ({@link writeWill}). */
   readonly hasWill: boolean;
+  readonly owner?: Owner | undefined;
 }
 
 /** Writes the body of INBOX_ATTACH, up to the optional Will. */
 export function writeAttach(writer: ByteWriter, request: AttachRequest): void {
-  const { tenant, clientId, cleanStart, expirySeconds, nowMs, hasWill } = request;
+  const { tenant, clientId, cleanStart, expirySeconds, nowMs, hasWill, owner } = request;
   const resume = request.followsLimit ? START.RESUME_FOLLOWING_LIMIT : START.RESUME;
   writer
     .text(tenant)
@@ -194,22 +207,44 @@ export function writeAttach(writer: ByteWriter, request: AttachRequest): void {
   writer
     .u32(expirySeconds)
     .u53(nowMs)
-    .u8(hasWill ? 1 : 0);
+    .u8((hasWill ? PARTS.WILL : 0) | (owner === undefined ? 0 : PARTS.OWNER));
+  if (owner !== undefined) writer.text(owner);
 }
 
 export function readAttach(reader: ByteReader): AttachRequest {
   const tenant = reader.text();
   const clientId = reader.text();
   const start = reader.u8();
+  const expirySeconds = reader.u32();
+  const nowMs = reader.u53();
+  const parts = reader.u8();
   return {
     tenant,
     clientId,
     cleanStart: start === START.CLEAN,
     followsLimit: start === START.RESUME_FOLLOWING_LIMIT,
-    expirySeconds: reader.u32(),
-    nowMs: reader.u53(),
-    hasWill: reader.u8() === 1,
+    expirySeconds,
+    nowMs,
+    hasWill: (parts & PARTS.WILL) !== 0,
+    owner: (parts & PARTS.OWNER) === 0 ? undefined : reader.text(),
   };
+}
+
+/** Returns the body of an INBOX_ATTACH in the form that release 0.11.0 reads. */
+export function attachWithoutOwner(body: Uint8Array): Uint8Array {
+  const reader = new ByteReader(body);
+  const writer = new ByteWriter(body.length);
+  writeAttach(writer, { ...readAttach(reader), owner: undefined });
+  return writer.raw(reader.raw(reader.remaining)).view();
+}
+
+/** Writes the body of INBOX_OWNER. */
+export function writeOwnerRequest(writer: ByteWriter, tenant: string, clientId: string): void {
+  writer.text(tenant).text(clientId);
+}
+
+export function readOwnerRequest(reader: ByteReader): Pick<AttachRequest, 'tenant' | 'clientId'> {
+  return { tenant: reader.text(), clientId: reader.text() };
 }
 
 export function writeWill(

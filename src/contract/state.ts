@@ -93,7 +93,7 @@ function endOf(bytes: Uint8Array, at: number): number {
  *
  * READ returns the next piece of an export. With a tenant, it exports only that tenant during the LEAVING phase of its
  * move.
- *   request: u53 reader (0 starts a new export), [text tenant, u32 move, [u8 takesReferences, [u8 takesStamps]]]
+ *   request: u53 reader (0 starts a new export), [text tenant, u32 move, [u8 takesReferences, [u8 takesStamps, [u8 takesOwners]]]]
  *   answer:  u8 STATE, u53 reader, u8 PAGE, [blob next key], piece
  * READ_FROM starts an export like READ, of as many keys from `from` on as the store has replicas for. The last page
  * names the key at which another export must continue.
@@ -145,6 +145,8 @@ export interface Leaving extends Pick<Placement, 'tenant' | 'move'> {
   readonly takesReferences: boolean;
   /** True if they have version 12. Otherwise wills lack their origins and statuses their setters, which an older store may reject. */
   readonly takesStamps?: boolean | undefined;
+  /** True if they have version 15. Otherwise sessions lack their owners. */
+  readonly takesOwners?: boolean | undefined;
 }
 
 export interface ImportRequest {
@@ -177,6 +179,7 @@ export function encodeStateRequest(request: StateRequest): Uint8Array {
           .u32(request.leaving.move)
           .u8(Number(request.leaving.takesReferences));
       if (request.leaving?.takesStamps) writer.u8(1);
+      if (request.leaving?.takesOwners) writer.u8(1);
       return writer.view();
     case STATE_REQUEST.IMPORT:
       return writer.u53(request.source).u53(request.at).raw(request.piece).view();
@@ -216,6 +219,7 @@ function readLeaving(reader: ByteReader): Leaving {
     move: reader.u32(),
     takesReferences: reader.remaining > 0 && reader.u8() === 1,
     takesStamps: reader.remaining > 0 ? reader.u8() === 1 : undefined,
+    takesOwners: reader.remaining > 0 ? reader.u8() === 1 : undefined,
   };
 }
 

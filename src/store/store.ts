@@ -368,9 +368,10 @@ export class StoreRanges {
   stateOf(services: ReadonlySet<number>): number {
     const [sessions, retained] = this.proposers;
     const proposer = services.has(SERVICE.SESSIONS) ? sessions! : retained!;
-    if (proposer.directory.ranges.length === 0) return 0;
+    if (proposer.directory.ranges.length === 0) return BACKEND_STATE.KNOWS_OWNERS;
     const isStored = proposer !== sessions || this.inbox.isComplete;
-    return (isStored ? BACKEND_STATE.STORED : 0) | (proposer.isLed ? BACKEND_STATE.LED : 0);
+    const { KNOWS_OWNERS, STORED, LED } = BACKEND_STATE;
+    return KNOWS_OWNERS | (isStored ? STORED : 0) | (proposer.isLed ? LED : 0);
   }
 
   /** True while any proposal is unapplied, so the store needs ticks for retries and time-outs. */

@@ -13,6 +13,7 @@ import {
   writeAttach,
   writeAttachment,
   writeDetach,
+  writeOwnerRequest,
   writeQueueLimits,
   writeWill,
 } from '../../src/contract/inbox.js';
@@ -29,6 +30,7 @@ import {
 } from '../../src/contract/inbox-messages.js';
 import { writePull } from '../../src/contract/inbox-push.js';
 import { type Message, writeMessage } from '../../src/contract/message.js';
+import { overriding, ownerOf, withList } from '../../src/contract/owner.js';
 import { PHASE } from '../../src/contract/placement.js';
 import { QOS0_MODE, writeQos0Change } from '../../src/contract/qos0.js';
 import { writeTargetPart } from '../../src/contract/queue-entry.js';
@@ -955,3 +957,17 @@ world.step(
     }
   },
 );
+
+// -- Range version 15 --------------------------------------------------------------------------------------------
+
+world.step('a session gets an owner, is refused to another user, and is exported', () => {
+  startAnew(0xc7, 15);
+  gateway = world.add(0xc8, { services: new Set([SERVICE.SESSIONS]) });
+  world.gossip();
+  world.pass(2000);
+  attach('owned', { owner: withList(ownerOf(TENANT, 'ann', 'owned'), 'users'), willDelaySeconds: 41 });
+  gateway.call(OP.INBOX_ATTACH, attachRequest('owned', { owner: ownerOf(TENANT, 'bob', 'owned') }));
+  gateway.call(OP.INBOX_OWNER, writer => writeOwnerRequest(writer, TENANT, 'owned'));
+  attach('owned', { owner: overriding(ownerOf(TENANT, 'owned', 'owned')) });
+  noteRecords(exportOf(SERVICE.SESSIONS));
+});

@@ -1,22 +1,26 @@
 import { BoundedWait } from '../../base/bounded-wait.js';
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import { TIMINGS } from '../../base/timings.js';
 import { STATUS } from '../../contract/contract.js';
 import { isNewer, SKEW_MS } from '../../contract/fence.js';
 import {
   type AttachRequest,
+  attachWithoutOwner,
   NOT_ATTACHED,
   readAttach,
+  readOwnerRequest,
   WILL,
   writeAttach,
   writeAttached,
 } from '../../contract/inbox.js';
+import { NOBODY } from '../../contract/owner.js';
 import type { StoredSubscription } from '../../contract/subscription.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { onlyKey } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads, ReadRequest, ReadResponse, ServedRead } from '../../kv/propose/range-reads.js';
-import { FENCE_VERSION } from '../../kv/replicated/records.js';
+import { FENCE_VERSION, OWNER_VERSION } from '../../kv/replicated/records.js';
 import type { RangeFilters } from '../announce/range-filters.js';
 import { type Client, InboxKeys, nameOf } from '../format/keys.js';
 import { READ } from '../format/read-kinds.js';
@@ -60,7 +64,7 @@ const SUPERSEDED_RETRY_MS = 1000;
 const PARKED_MS = 2000;
 
 /**
- * Handles INBOX_ATTACH. A connection that asks for no session costs no command unless its client has something stored,
+ * Handles INBOX_ATTACH and INBOX_OWNER. A connection that asks for no session costs no command unless its client has something stored,
  * which `ClientLookups` finds out.
  */
 export class Claims {
@@ -88,6 +92,11 @@ export class Claims {
       const { tenant, clientId } = readAttach(new ByteReader(read.body));
       this.parked.push({ name: nameOf(tenant, clientId), read, dueMs: context.monotonicMs() + PARKED_MS });
     });
+    context.reads.serve(READ.OWNER, ({ body, respond }) => {
+      const { tenant, clientId } = readOwnerRequest(new ByteReader(body));
+      const owner = context.sessions().load(tenant, clientId, context.engine)?.owner ?? NOBODY;
+      respond(new ByteWriter(32).u8(STATUS.OK).text(owner).view());
+    });
   }
 
   /** `body` need only be valid during the call. */
@@ -96,12 +105,14 @@ export class Claims {
     const request = readAttach(body);
     const wantsSession = request.expirySeconds > 0 || request.hasWill;
     if (wantsSession && this.refusesSessions) return this.context.reply(peer, callId, NO_QUORUM);
-    if (wantsSession) return this.claim(peer, callId, request, bytes);
+    if (wantsSession && (this.version > 0 || request.owner === undefined))
+      return this.claim(peer, callId, request, bytes);
     const kept = Buffer.from(bytes);
+    if (wantsSession) return this.claimOnceKnown(peer, callId, request, kept);
     const deaths = this.deaths.get(peer);
     this.lookups.request(request, (newest, hasResponse) => {
       if (this.deaths.get(peer) !== deaths) return;
-      const isFenced = this.context.proposer.directory.version >= FENCE_VERSION;
+      const isFenced = this.version >= FENCE_VERSION;
       if (!hasResponse && request.cleanStart && isFenced) this.missed.add(request);
       if (newest === undefined) return this.context.reply(peer, callId, NOT_ATTACHED_REPLY);
       this.context.attachments.heard(request, newest);
@@ -109,7 +120,34 @@ export class Claims {
     });
   }
 
-  /** Applies a missed Clean Start. It is dated back, so that it ends only a session that is certainly older. */
+  /** The lowest version of the ranges, or 0 while none is known. */
+  private get version(): number {
+    return this.context.proposer.directory.version;
+  }
+
+  /** Waits for any answer of the client's range, because only its version says whether the command may name an owner. */
+  private claimOnceKnown(peer: number, callId: number, client: Client, body: Uint8Array): void {
+    this.request(peer, client, { kind: READ.CLIENTS, body: NO_BYTES }, response =>
+      response === undefined
+        ? this.context.reply(peer, callId, NO_QUORUM)
+        : this.claim(peer, callId, client, body),
+    );
+  }
+
+  /** Handles INBOX_OWNER. */
+  findOwner(peer: number, callId: number, body: ByteReader): void {
+    if (this.version < OWNER_VERSION) return this.context.reply(peer, callId, NO_QUORUM);
+    const kept = Buffer.from(body.bytes.subarray(body.position, body.end));
+    const read = { kind: READ.OWNER, body: kept, timeoutMs: TIMINGS.claimWaitMs };
+    this.request(peer, readOwnerRequest(body), read, response =>
+      this.context.reply(peer, callId, response?.body ?? NO_QUORUM),
+    );
+  }
+
+  /**
+   * Applies a missed Clean Start. It is dated back, so that it ends only a session that is certainly older. It keeps its
+   * owner, so it ends no session of another user.
+   */
   private endEarlierSession(request: AttachRequest, newest: number): void {
     const body = new ByteWriter(64);
     writeAttach(body, { ...request, nowMs: request.nowMs - 2 * SKEW_MS });
@@ -142,7 +180,8 @@ export class Claims {
     const { proposer, numbers, store } = this.context;
     this.lastClaim = (this.lastClaim + 1) >>> 0;
     const id = { store: store(), storeIncarnation: proposer.incarnation, claim: this.lastClaim };
-    const command = writeClaim(this.command.reset(), id, newest).raw(body);
+    const command = writeClaim(this.command.reset(), id, newest);
+    command.raw(this.version >= OWNER_VERSION ? body : attachWithoutOwner(body));
     numbers.route(new RangeRequest(peer, callId, command.copy()));
   }
 

@@ -7,6 +7,7 @@ import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import type { QueueLimits } from '../../base/queue-limits.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { readQueueLimits, writeQueueLimits } from '../../contract/inbox.js';
+import { NOBODY, type Owner } from '../../contract/owner.js';
 import type { StoredSubscription } from '../../contract/subscription.js';
 import { readSubscriptions, writeSubscriptions } from '../../contract/subscription.js';
 import { STEP_END } from '../../kv/coprocessor/import-progress.js';
@@ -41,9 +42,11 @@ export interface SessionExport {
   readonly partlyDelivered?: ReadonlyMap<number, DeliveredSet>;
   /** The session's own limits. Only ranges from version 9 on can read them. */
   readonly queueLimits?: QueueLimits | undefined;
+  /** Only ranges from version 15 on can read it. */
+  readonly owner?: Owner | undefined;
 }
 
-/** Takes the place of a packet id in `partlyDelivered`, and is followed by the QueueLimits. */
+/** Takes the place of a packet id in `partlyDelivered`, and is followed by the session's last fields. */
 const LIMITS_TAG = 0;
 
 export interface WillExport {
@@ -57,7 +60,8 @@ export interface WillExport {
 /**
  * The body of ADD: tenant, client id, u32 expirySeconds, u53 detachedAtMs, u53 nextSeq, u53 sentSeq, u8 hasWill, [u32
  * delaySeconds, u53 dueMs, blob value], u32 n, n × Subscription, u32 r, r × u16 packet id, u32 p, p × u53 seq, the
- * entries as in ADD_QUEUED, any number of (u16 packet id, blob DeliveredSet), [u16 LIMITS_TAG, QueueLimits].
+ * entries as in ADD_QUEUED, any number of (u16 packet id, blob DeliveredSet), [u16 LIMITS_TAG, QueueLimits,
+ * [text Owner]].
  */
 export function writeSessionExport(writer: ByteWriter, session: SessionExport): void {
   const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq, will, received, pendingPubrels } =
@@ -74,7 +78,9 @@ export function writeSessionExport(writer: ByteWriter, session: SessionExport): 
   writeEntries(writer, session.queue);
   for (const [packetId, delivered] of session.partlyDelivered ?? [])
     writer.u16(packetId).blob(bytesOf(delivered));
-  if (session.queueLimits !== undefined) writeQueueLimits(writer.u16(LIMITS_TAG), session.queueLimits);
+  const { queueLimits, owner = NOBODY } = session;
+  if (queueLimits !== undefined || owner !== NOBODY) writeQueueLimits(writer.u16(LIMITS_TAG), queueLimits);
+  if (owner !== NOBODY) writer.text(owner);
 }
 
 /** Reads only the first fields of a session. */
@@ -101,10 +107,13 @@ export function readSessionExport(input: ByteReader): SessionExport {
   const queue = readEntries(input);
   const partlyDelivered = new Map<number, DeliveredSet>();
   let queueLimits: QueueLimits | undefined;
+  let owner: Owner | undefined;
   while (input.remaining > 0) {
     const packetId = input.u16();
-    if (packetId === LIMITS_TAG) queueLimits = readQueueLimits(input);
-    else partlyDelivered.set(packetId, readDeliveredSet(input.blob()));
+    if (packetId === LIMITS_TAG) {
+      queueLimits = readQueueLimits(input);
+      if (input.remaining > 0) owner = input.text();
+    } else partlyDelivered.set(packetId, readDeliveredSet(input.blob()));
   }
   return {
     ...head,
@@ -116,6 +125,7 @@ export function readSessionExport(input: ByteReader): SessionExport {
     queue,
     partlyDelivered,
     queueLimits,
+    owner,
   };
 }
 

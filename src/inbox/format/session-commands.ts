@@ -11,6 +11,7 @@ import {
   writeAttachment,
   writeDetach,
 } from '../../contract/inbox.js';
+import type { Owner } from '../../contract/owner.js';
 import type { Placement } from '../../contract/placement.js';
 import { readPlacement, writePlacement } from '../../contract/placement.js';
 import { readDeduplicationId } from '../../contract/will.js';
@@ -72,6 +73,11 @@ export function writeAttachDone(
 /** If no session was attached, the reply ends before those three numbers. */
 export function writeNotAttached(output: ByteWriter, status: Status): void {
   writeAttached(output.u8(ATTACH.DONE).u8(status), NOT_ATTACHED);
+}
+
+/** Refuses an ATTACH because the session belongs to another user. */
+export function writeOwned(output: ByteWriter, owner: Owner): void {
+  output.u8(ATTACH.DONE).u8(STATUS.OWNED).text(owner);
 }
 
 export function readAttachDone(output: ByteReader) {

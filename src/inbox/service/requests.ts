@@ -131,6 +131,7 @@ export class InboxRequests implements RangeProposerOwner {
     if (op === OP.INBOX_PULL) return this.attachments.grant(peer, this.pull.over(body));
     if (op === OP.INBOX_READ) return this.messageReads.handle(peer, callId, body.raw(body.remaining));
     if (op === OP.INBOX_HAS_CAPACITY) return this.requestHasCapacity(peer, callId, body);
+    if (op === OP.INBOX_OWNER) return this.claims.findOwner(peer, callId, body);
     if (op === OP.INBOX_INSERT) return this.handleInsert(peer, callId, body);
     const kind = COMMAND_OF[op]!;
     if (kind === INBOX_COMMAND.DELAYED_DELETE && this.proposer.directory.version < DELAYED_VERSION)

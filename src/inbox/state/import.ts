@@ -1,6 +1,7 @@
 import { ByteReader, NO_BYTES } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { Message, readMessage } from '../../contract/message.js';
+import { NOBODY } from '../../contract/owner.js';
 import { QOS0_MODE } from '../../contract/qos0.js';
 import { groupOfEntry } from '../../contract/queue-entry.js';
 import { OPTION, type StoredSubscription } from '../../contract/subscription.js';
@@ -75,6 +76,7 @@ export class SessionImporter {
     const session = known ?? this.sessions.create(tenant, clientId, this.meta);
     if (known === undefined) {
       Object.assign(session, { expirySeconds, detachedAtMs, nextSeq, sentSeq, queueLimits, source });
+      session.owner = exported.owner ?? NOBODY;
       this.begin(session, exported, writer);
     } else if (session.source !== 0) {
       for (const subscription of exported.subscriptions) this.subscribe(session, subscription, writer);

@@ -5,6 +5,7 @@ import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { isNewer } from '../../contract/fence.js';
 import { type AttachRequest, readAttach, readDetach, readWillDelay, WILL } from '../../contract/inbox.js';
 import { remainingSeconds } from '../../contract/message.js';
+import { mayTake, withoutOverride } from '../../contract/owner.js';
 import { PHASE } from '../../contract/placement.js';
 import { QOS0_MODE } from '../../contract/qos0.js';
 import { lifetimeOf } from '../../contract/queue-entry.js';
@@ -32,6 +33,7 @@ import {
   SEEN_ALL,
   writeAttachDone,
   writeNotAttached,
+  writeOwned,
   writeSuperseded,
 } from '../format/session-commands.js';
 import { deadlineValue, deduplicationIdOfWill, readDeadlineValue, willValue } from '../format/values.js';
@@ -64,16 +66,17 @@ export class SessionLifecycle {
 
   /** Applies an ATTACH. `given` is the gateway's number for the attachment. Without it, the counter gives one. */
   attach(input: ByteReader, writer: KvWriter, output: ByteWriter, given?: number): void {
-    const { id: owner, seen } = readClaim(input);
+    const { id: claim, seen } = readClaim(input);
     const request = readAttach(input);
-    const { tenant, clientId, cleanStart, nowMs } = request;
+    const { tenant, clientId, cleanStart, nowMs, owner } = request;
     if (this.meta.placements.isMovedOut(tenant)) return writeNotAttached(output, STATUS.NO_QUORUM);
     let session = this.sessions.load(tenant, clientId, writer);
-    if (session?.isAttached && isSame(session, owner)) {
+    if (session?.isAttached && isSame(session, claim)) {
       // The same ATTACH was proposed again because its first output was lost.
       this.respond(output, session, !session.isNew, nowMs, writer);
       return;
     }
+    if (session !== undefined && belongsToOther(session, request)) return writeOwned(output, session.owner);
     if (session !== undefined && isSuperseded(session, seen, nowMs))
       return writeSuperseded(output, this.meta.newest, session.connectedMs);
     if (session?.isAttached) this.lose(session, nowMs, writer);
@@ -93,8 +96,9 @@ export class SessionLifecycle {
     if (session === undefined) session = this.sessions.create(tenant, clientId, this.meta);
     else this.resume(session, writer);
     const lastAttachment = this.meta.nextNumber();
-    Object.assign(session, owner, { isNew: !isPresent, attachment: given ?? lastAttachment, lastAttachment });
+    Object.assign(session, claim, { isNew: !isPresent, attachment: given ?? lastAttachment, lastAttachment });
     if (this.meta.version >= FENCE_VERSION) session.connectedMs = nowMs;
+    if (owner !== undefined) session.owner = withoutOverride(owner);
     this.sessions.addAttached(session);
     this.storeRequest(session, request, input, writer);
     this.respond(output, session, isPresent, nowMs, writer);
@@ -460,14 +464,20 @@ function dueMsOfWill({ isAttached, willDueMs, detachedAtMs }: SessionRecord): nu
   return isAttached ? undefined : willDueMs || detachedAtMs;
 }
 
+function belongsToOther(session: SessionRecord, { owner, nowMs }: AttachRequest): boolean {
+  if (owner === undefined || mayTake(owner, session.owner)) return false;
+  // Another user's request does not say whether a raised limit extends the expiry, so the sweeper decides that.
+  return session.followsLimit || !session.isExpired(nowMs, 0);
+}
+
 function isSuperseded(session: SessionRecord, seen: number, connectedMs: number): boolean {
   return seen !== SEEN_ALL && (session.lastAttachment > seen || isNewer(session.connectedMs, connectedMs));
 }
 
-function isSame(session: SessionRecord, owner: ClaimId): boolean {
+function isSame(session: SessionRecord, id: ClaimId): boolean {
   return (
-    session.store === owner.store &&
-    session.storeIncarnation === owner.storeIncarnation &&
-    session.claim === owner.claim
+    session.store === id.store &&
+    session.storeIncarnation === id.storeIncarnation &&
+    session.claim === id.claim
   );
 }

@@ -3,6 +3,7 @@ import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX } from '../../contract/dead-letters.js';
 import { type QueueLimits, readQueueLimits, writeQueueLimits } from '../../contract/inbox.js';
 import { recipientOf } from '../../contract/inbox-push.js';
+import { NOBODY, type Owner } from '../../contract/owner.js';
 import { QOS0_MODE, type Qos0Mode } from '../../contract/qos0.js';
 import type { Tail } from './tail.js';
 
@@ -33,6 +34,8 @@ export class SessionRecord {
   lastAttachment = 0;
   /** The time of the CONNECT that attached the session last, or 0 if its range was below version 9 then. */
   connectedMs = 0;
+  /** The user to whom the session belongs. From range version 15 on. */
+  owner: Owner = NOBODY;
   /** These three identify the ATTACH request: the store that proposed it, its incarnation, and its request counter. */
   store = 0;
   storeIncarnation = 0;
@@ -142,7 +145,8 @@ export class SessionRecord {
    * Layout: u8 flags, u53 instance, u53 attachment, [u53 store, u53 storeIncarnation, u32 claim, if attached], u53
    * lastAttachment, u32 expirySeconds, u32 willDelaySeconds, u53 detachedAtMs, u53 willDueMs, u53 nextSeq, u53 sentSeq, u32
    * queueMessages, u53 queueBytes, then as the flags say [u53 source], [QueueLimits], [u53 connectedMs], and last
-   * [u53 grownFromBytes], [u8 further flags, unless they are 0].
+   * [u53 grownFromBytes], [u8 further flags, unless they are 0], and as those say [text owner]. A record with such a
+   * field always has grownFromBytes, because the reader could not tell otherwise.
    */
   read(reader: ByteReader): this {
     const flags = reader.u8();
@@ -170,11 +174,13 @@ export class SessionRecord {
     if ((flags & IS_IMPORTED) !== 0) this.source = reader.u53();
     this.queueLimits = (flags & HAS_QUEUE_LIMITS) === 0 ? undefined : readQueueLimits(reader);
     this.connectedMs = (flags & HAS_CONNECTED_MS) === 0 ? 0 : reader.u53();
-    this.grownFromBytes = reader.remaining > 1 ? reader.u53() : NOT_GROWN;
+    const grownFromBytes = reader.remaining > 1 ? reader.u53() : STORED_NOT_GROWN;
+    this.grownFromBytes = grownFromBytes === STORED_NOT_GROWN ? NOT_GROWN : grownFromBytes;
     const further = reader.remaining > 0 ? reader.u8() : 0;
     this.followsLimit = (further & FOLLOWS_LIMIT) !== 0;
     this.mayHaveQos0 = (further & MAY_HAVE_QOS0) !== 0;
     this.qos0Mode = ((further >> QOS0_MODE_SHIFT) & 3) as Qos0Mode;
+    this.owner = (further & HAS_OWNER) === 0 ? NOBODY : reader.text();
     return this;
   }
 
@@ -197,17 +203,22 @@ export class SessionRecord {
     if (this.source !== 0) writer.u53(this.source);
     if (this.queueLimits !== undefined) writeQueueLimits(writer, this.queueLimits);
     if (this.connectedMs !== 0) writer.u53(this.connectedMs);
+    const furtherFields = this.owner === NOBODY ? 0 : HAS_OWNER;
     if (this.grownFromBytes !== NOT_GROWN) writer.u53(this.grownFromBytes);
+    else if (furtherFields !== 0) writer.u53(STORED_NOT_GROWN);
     const further =
+      furtherFields |
       (this.followsLimit ? FOLLOWS_LIMIT : 0) |
       (this.mayHaveQos0 ? MAY_HAVE_QOS0 : 0) |
       (this.qos0Mode << QOS0_MODE_SHIFT);
     if (further !== 0) writer.u8(further);
+    if (this.owner !== NOBODY) writer.text(this.owner);
   }
 }
 
 export const NEVER_EXPIRES = 0xffff_ffff;
 export const NOT_GROWN = -1;
+const STORED_NOT_GROWN = Number.MAX_SAFE_INTEGER;
 const IS_NEW = 1;
 const HAS_WILL = 2;
 const WILL_DEFERRED = 4;
@@ -220,3 +231,4 @@ const HAS_QUEUE_LIMITS = 128;
 const FOLLOWS_LIMIT = 1;
 const MAY_HAVE_QOS0 = 2;
 const QOS0_MODE_SHIFT = 2;
+const HAS_OWNER = 16;

@@ -93,6 +93,8 @@ export const STOP_VERSION = 12;
 export const DEFINITIONS_VERSION = 12;
 export const EXPIRY_LIMIT_VERSION = 12;
 export const QOS0_VERSION = 12;
+/** A session's record names the user to whom it belongs (contract/owner.ts). */
+export const OWNER_VERSION = 15;
 /** No older release can open a store with a range of this version, so its redo log may have segments (io/log-segments.ts). */
 export const SEGMENTS_VERSION = 12;
 /** Likewise, its redo log may be stepped (io/logged-file.ts). */

@@ -10,7 +10,7 @@ import {
   STATE_REQUEST,
 } from '../../contract/state.js';
 import { SERVICE } from '../../kv/keys.js';
-import { BODIES_VERSION, SUCCESSOR_VERSION } from '../../kv/replicated/records.js';
+import { BODIES_VERSION, OWNER_VERSION, SUCCESSOR_VERSION } from '../../kv/replicated/records.js';
 import { PIECE_BYTES_MAX } from '../backups/commands.js';
 import {
   EXPORT_START,
@@ -143,6 +143,7 @@ export class TenantMove {
       ...this.plan,
       takesReferences: has(BODIES_VERSION),
       takesStamps: has(SUCCESSOR_VERSION),
+      takesOwners: has(OWNER_VERSION),
     };
     for (let position: ExportPosition | undefined = EXPORT_START; position !== undefined; ) {
       const step = await readExport(this.from, { service, leaving }, position);

@@ -43,7 +43,7 @@ const WORK_MS = 5;
 export function* recordsOf(
   state: StoredState,
   service: number,
-  move?: Pick<Leaving, 'takesReferences' | 'takesStamps'>,
+  move?: Pick<Leaving, 'takesReferences' | 'takesStamps' | 'takesOwners'>,
 ): Generator<StateRecord> {
   const writer = new ByteWriter(4096);
   if (service === SERVICE.RETAINED) {
@@ -61,6 +61,7 @@ export function* recordsOf(
       ...(move && !move.takesStamps ? withoutWillOrigin(session) : session),
       queue: encoded(session.queue),
       queueLimits: move?.takesReferences === false ? undefined : session.queueLimits,
+      owner: move && !move.takesOwners ? undefined : session.owner,
     });
     yield { kind: RECORD.SESSION, body: writer.view() };
     for (const entries of more) {

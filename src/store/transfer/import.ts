@@ -29,6 +29,7 @@ import {
   BODIES_VERSION,
   CAPACITY_VERSION,
   DELAYED_VERSION,
+  OWNER_VERSION,
   RETURNS_VERSION,
 } from '../../kv/replicated/records.js';
 import type { StoreRanges } from '../store.js';
@@ -142,6 +143,7 @@ export class StateImport {
       ...session,
       queue,
       queueLimits: this.limitsOf(session),
+      owner: this.ranges.inbox.proposer.directory.version >= OWNER_VERSION ? session.owner : undefined,
       detachedAtMs,
       will: will && willFrom({ ...will, value: willUntil(nowMs, will.value) }, expirySeconds, nowMs),
     };

@@ -48,7 +48,10 @@ export interface StateLayout {
 
 /** The fields of a session's record, without its subscriptions, queue and will message. */
 export interface StoredSession
-  extends Pick<SessionExport, 'expirySeconds' | 'detachedAtMs' | 'nextSeq' | 'sentSeq' | 'queueLimits'> {
+  extends Pick<
+    SessionExport,
+    'expirySeconds' | 'detachedAtMs' | 'nextSeq' | 'sentSeq' | 'queueLimits' | 'owner'
+  > {
   readonly instance: number;
   readonly isAttached: boolean;
   readonly hasWill: boolean;
@@ -254,6 +257,7 @@ export class StoredState {
       expirySeconds,
       nextSeq,
       queueLimits: this.part?.omitsLimits ? undefined : stored.queueLimits,
+      owner: stored.owner,
       ...data,
       queue: more.next().value ?? [],
       received: [...marks.keys()].filter(packetId => marks.get(packetId) === undefined),

@@ -3,7 +3,7 @@ import { beforeEach, describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../../src/contract/hosts.js';
-import { WAITS } from '../../../src/contract/inbox.js';
+import { readAttach, WAITS, writeAttach } from '../../../src/contract/inbox.js';
 import { writeInsert } from '../../../src/contract/inbox-messages.js';
 import { Message } from '../../../src/contract/message.js';
 import { BACKEND_STATE } from '../../../src/contract/store-proxy.js';
@@ -13,7 +13,7 @@ import { QUIET_LOG } from '../../kv/replicated/cluster.js';
 
 const MQTT = 1;
 const MATCH = 2;
-const STORED = BACKEND_STATE.STORED | BACKEND_STATE.LED;
+const STORED = BACKEND_STATE.STORED | BACKEND_STATE.LED | BACKEND_STATE.KNOWS_OWNERS;
 const STORE_MODULES = MODULE.INBOX | MODULE.RETAIN | MODULE.STORE_PROXY;
 const REFUSE_AFTER_MS = 10_000;
 
@@ -41,6 +41,7 @@ class Backend {
   readonly matchPeers = new Set<number>();
   readonly out: Buffer[] = [];
   isBehind = false;
+  state: number = STORED;
   readonly frontends = new StoreProxyServer({
     wire: {
       send: (_host, bytes, start, end) => {
@@ -50,7 +51,7 @@ class Backend {
       congested: () => false,
     },
     has: () => true,
-    stateOf: () => STORED,
+    stateOf: () => this.state,
     joins: peer => void this.matchPeers.add(peer),
     leaves: peer => void this.matchPeers.delete(peer),
     handle: (peer, bytes, start, end) => void this.asked.push(read(peer, bytes, start, end)),
@@ -272,6 +273,7 @@ describe('a frontend without a backend', () => {
       [6, STATUS.NO_QUORUM],
     ]);
     proxyClient.hosts(list(2));
+    pass(200);
     expect(backendNow().asked).toMatchObject([
       { op: OP.INBOX_INSERT, callId: 4 },
       { op: OP.INBOX_DETACH, callId: 0 },
@@ -297,4 +299,24 @@ describe('a backend that is behind', () => {
     expect(backend.asked.map(({ callId }) => callId)).toEqual([1, 2, 3, 4, 5, 6, 7, 8]);
     expect(proxyClient.isBehind).toBe(false);
   });
+});
+
+it.each([
+  ['passes the owner of a session to its backend', STORED, 'ann'],
+  ['leaves out the owner of a session for a backend of release 0.11.0', BACKEND_STATE.STORED, undefined],
+])('a frontend %s', (_name, state, owner) => {
+  for (const backend of backends.values()) backend.state = state;
+  proxyClient.hosts(list(2));
+  const request = { tenant: 't', clientId: 'c', cleanStart: false, expirySeconds: 9, nowMs, hasWill: true };
+  const frame = new ByteWriter(64).u8(OP.INBOX_ATTACH).u32(1);
+  writeAttach(frame, { ...request, owner: 'ann' });
+  frame.text('the will');
+  proxyClient.take(MQTT, frame.bytes, 0, frame.length);
+  ask(OP.INBOX_OWNER, 2);
+  pass(200);
+  const [attach, ...lookups] = backendNow().asked;
+  const body = new ByteReader(attach!.body);
+  expect([readAttach(body), body.text()]).toEqual([{ ...request, followsLimit: false, owner }, 'the will']);
+  const refusals = received.filter(({ op, callId }) => op === OP.REPLY && callId === 2);
+  expect([lookups.length, refusals.length]).toEqual(owner === undefined ? [0, 1] : [1, 0]);
 });

@@ -1,0 +1,69 @@
+import { shortDigestOf } from '../base/digest.js';
+
+/**
+ * A session belongs to the user who authenticated for it, and so does its client id while the session lasts.
+ *
+ * | session | is protected by | which knows |
+ * | --- | --- | --- |
+ * | connected, in a cluster | session-dict/session-dict.ts and registrar.ts | the owner of each claim |
+ * | connected, on a standalone node | mqtt/session/standalone-ids.ts | the owner of each claim |
+ * | stored | inbox/state/lifecycle.ts | the owner in the session's record |
+ *
+ * All three decide by {@link mayTake}, before anything happens to the session. mqtt/server/session-opener.ts joins their
+ * answers.
+ *
+ * An owner is one short text, because each connection keeps one: `[!]USER[:LIST]`.
+ * - USER is {@link NOBODY}, {@link NAMED_AS_ID}, or a digest of the user's name, which may be a secret token.
+ * - `!` marks a request that succeeds whoever has the session. It is never stored.
+ * - LIST names the list of users that had the user at the login (auth/user-lists.ts). Only stored sessions have it.
+ */
+export type Owner = string;
+
+/** The owner of a session whose client has no verified user name. Any client may take such a session. */
+export const NOBODY: Owner = '';
+/** The user whose name equals the client id. This user may always take the session. */
+export const NAMED_AS_ID: Owner = '=';
+
+const OVERRIDES = '!';
+const LIST_SEPARATOR = ':';
+
+/** The owner of a request that takes any session, and leaves it to any other client. */
+export const UNCHECKED: Owner = OVERRIDES + NOBODY;
+
+/** Returns the owner for a verified user name. */
+export function ownerOf(tenant: string, user: string, clientId: string): Owner {
+  if (user === '') return NOBODY;
+  return user === clientId ? NAMED_AS_ID : userDigestOf(tenant, user);
+}
+
+export function userDigestOf(tenant: string, user: string): string {
+  return shortDigestOf(tenant, user);
+}
+
+/** Returns whether a request of `newcomer` may take over, resume or discard a session of `holder`. */
+export function mayTake(newcomer: Owner, holder: Owner): boolean {
+  if (newcomer === holder || newcomer.startsWith(OVERRIDES)) return true;
+  const [user, holdingUser] = [userOf(newcomer), userOf(holder)];
+  return holdingUser === NOBODY || user === NAMED_AS_ID || user === holdingUser;
+}
+
+export function overriding(owner: Owner): Owner {
+  return OVERRIDES + withoutOverride(owner);
+}
+
+export function withoutOverride(owner: Owner): Owner {
+  return owner.startsWith(OVERRIDES) ? owner.slice(OVERRIDES.length) : owner;
+}
+
+export function withList(owner: Owner, list: string | undefined): Owner {
+  return list === undefined ? owner : owner + LIST_SEPARATOR + list;
+}
+
+export function userOf(owner: Owner): string {
+  const end = owner.indexOf(LIST_SEPARATOR);
+  return withoutOverride(end < 0 ? owner : owner.slice(0, end));
+}
+
+export function listOf(owner: Owner): string | undefined {
+  return owner.split(LIST_SEPARATOR)[1];
+}

@@ -137,18 +137,19 @@ export interface Matched {
   readonly signature: readonly number[];
   readonly routes: readonly Route[];
   readonly hosts: readonly HostRoute[];
-  /** False while the filters of some stored sessions are unknown, so that a shared group may be missing. */
-  readonly hasAllGroups: boolean;
+  /** The store threads, as mesh peers, in which the tenant may have stored sessions whose filters are still unknown. */
+  readonly unknownStores: readonly number[];
 }
 
-export function writeMatched(writer: ByteWriter, { signature, routes, hosts, hasAllGroups }: Matched): void {
+export function writeMatched(writer: ByteWriter, { signature, routes, hosts, unknownStores }: Matched): void {
   writer.u32(signature.length);
   for (const number of signature) writer.u32(number);
   writer.u32(routes.length);
   for (const route of routes) writeRoute(writer, route);
   writer.u32(hosts.length);
   for (const host of hosts) writeHostRoute(writer, host);
-  writer.u8(hasAllGroups ? 1 : 0);
+  writer.u32(unknownStores.length);
+  for (const peer of unknownStores) writer.u32(peer);
 }
 
 export function readMatched(reader: ByteReader): Matched {
@@ -156,7 +157,7 @@ export function readMatched(reader: ByteReader): Matched {
     signature: Array.from({ length: reader.u32() }, () => reader.u32()),
     routes: Array.from({ length: reader.u32() }, () => readRoute(reader)),
     hosts: Array.from({ length: reader.u32() }, () => readHostRoute(reader)),
-    hasAllGroups: reader.u8() === 1,
+    unknownStores: Array.from({ length: reader.u32() }, () => reader.u32()),
   };
 }
 

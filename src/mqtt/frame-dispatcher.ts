@@ -75,7 +75,8 @@ export class FrameDispatcher {
       case OP.INBOX_SERVED:
         return this.router.stores.onReport(peer, reader);
       case OP.ROUTES_CHANGED:
-        return this.router.cache.onChanged(callId, reader);
+        this.router.cache.onChanged(callId, reader);
+        return this.sessions.dispatcher.unknownGroups.advance();
       case OP.SHARD_SHARED:
         return this.sessions.dispatcher.shared.onOffer(peer, callId, reader);
       case OP.SHARD_EVICT:

@@ -261,6 +261,7 @@ export class Shard {
     this.sessions.tick();
     this.drops.losses.tick(nowMs);
     this.dispatcher.gates.tick();
+    this.dispatcher.unknownGroups.tick(nowMs);
     this.turns.endTurn();
   }
 

@@ -88,6 +88,11 @@ export class RangeSets {
     this.spaceOf(genesis);
   }
 
+  /** Returns the keys of one key space for which no set was ever complete. */
+  unknownIn(genesis: number): readonly Boundary[] {
+    return this.spaces.get(genesis)?.unknown ?? [ALL_SESSIONS];
+  }
+
   private spaceOf(genesis: number): KeySpace {
     let space = this.spaces.get(genesis);
     if (space !== undefined) return space;

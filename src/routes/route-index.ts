@@ -41,7 +41,7 @@ export class RouteIndex {
     const hosts: HostRoute[] = [];
     if (!isLocal(topic)) this.hosts.match(tenant, signature, hosts);
     if (!isReserved(topic)) this.stored.match(tenant, signature, hosts);
-    writeMatched(reply, { signature, routes, hosts, hasAllGroups: this.stored.knowsAllOf(tenant) });
+    writeMatched(reply, { signature, routes, hosts, unknownStores: this.stored.unknownStoresOf(tenant) });
   }
 
   /** True while `sweep` has work. */

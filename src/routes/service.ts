@@ -25,7 +25,10 @@ export interface RoutesOptions extends IndexOptions {
 
 export type RoutesCluster = Omit<InterestOptions, 'caches' | 'index' | 'rangeIndex'>;
 
-/** The listeners of a starting node wait at most this long for the filters of stored sessions. */
+/**
+ * The listeners of a starting node wait at most this long for the filters of stored sessions. From then on live messages
+ * flow, and none is acknowledged until those filters are known (mqtt/dispatch/unknown-groups.ts).
+ */
 const STORED_SECONDS_MAX = 10;
 
 /** A ROUTES_MATCH or ROUTES_CONFIRM that cannot be answered yet. */

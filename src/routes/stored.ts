@@ -41,9 +41,12 @@ export class StoredSubscriptions {
     return this.unknown.length === 0;
   }
 
-  /** Returns whether the filters of all stored sessions of a tenant are known. */
-  knowsAllOf(tenant: string): boolean {
-    return !this.unknown.some(keys => overlap(keys, keysOf(tenant)));
+  /** Returns the stores in which a tenant may have sessions with unknown filters. Only an mqtt thread knows the tenant's store. */
+  unknownStoresOf(tenant: string): number[] {
+    if (this.isKnown) return [];
+    const isUnknown = (genesis: number) =>
+      genesis === 0 || this.ranges.unknownIn(genesis).some(keys => overlap(keys, keysOf(tenant)));
+    return [...this.geneses].flatMap(([store, genesis]) => (isUnknown(genesis) ? store : []));
   }
 
   setKeySpace(store: number, genesis: number): boolean {
@@ -57,9 +60,9 @@ export class StoredSubscriptions {
 
   /** Applies a RangePart from `source`, which is a host number or OWN_NODE. */
   takeRange(source: number, part: ByteReader): boolean {
-    const { unknown } = this;
+    const { unknown } = this.ranges;
     if (this.ranges.take(source, part) !== 0) this.dropUnused();
-    return this.unknown !== unknown;
+    return this.ranges.unknown !== unknown;
   }
 
   /** Records that the range sets of a host get no more changes. */

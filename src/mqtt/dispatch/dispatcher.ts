@@ -9,7 +9,6 @@ import type { Source } from '../message/source.js';
 import type { Subscription } from '../message/subscription.js';
 import { assertSameTenant, type Tenant } from '../message/tenant.js';
 import type { Topic } from '../message/topic.js';
-import type { TopicGroup } from '../message/topic-group.js';
 import { STORE_LOSS } from '../peers/store-loss.js';
 import type { StorePeers } from '../peers/thread-peers.js';
 import type { Router } from '../routing/router.js';
@@ -25,6 +24,7 @@ import { Retains } from './retains.js';
 import { SharedRouter } from './shared-router.js';
 import { StatusWrites, type StatusWritesOptions } from './status-writes.js';
 import { Taps } from './taps.js';
+import { UnknownGroups } from './unknown-groups.js';
 
 /** The part of a cluster through which a message leaves this thread. */
 export interface ClusterOutput {
@@ -67,6 +67,7 @@ export class Dispatcher {
   readonly retains: Retains;
   readonly statusWrites: StatusWrites;
   readonly shared: SharedRouter;
+  readonly unknownGroups: UnknownGroups;
   /** Null on a standalone node. */
   cluster: ClusterOutput | null = null;
   /** Null unless the archive records some tenant. */
@@ -109,6 +110,9 @@ export class Dispatcher {
       wallMs,
       () => this.cluster!.egress,
     );
+    this.unknownGroups = new UnknownGroups(router, drops, (publication, source) =>
+      publication.group === null ? this.toGroups(publication, source) : this.toGroup(publication, source),
+    );
     this.forwarder = new Forwarder(router);
   }
 
@@ -127,7 +131,7 @@ export class Dispatcher {
         return this.toSubscribers(publication, source, isBehind);
       case TARGET.GROUP:
       case TARGET.PROBE:
-        return this.toGroup(publication, source);
+        return this.awaitsGroup(publication, source) ? undefined : this.toGroup(publication, source);
       case TARGET.DELAYED:
         return this.inserts.insertDelayed(publication, source, isBehind);
       case TARGET.RETAINED:
@@ -138,7 +142,7 @@ export class Dispatcher {
   private toSubscribers(publication: Publication, source: Source, isBehind: boolean): void {
     const topic = publication.topic!;
     if (publication.isRemote) return this.toThisNode(publication, topic, source);
-    const { hosts, spans, groups } = topic.receivers;
+    const { hosts, spans } = topic.receivers;
     const { threadFilters } = this.router;
     if (this.recorder !== null) this.recorder.record(publication, source);
     if (!this.taps.isEmpty) this.toTaps(publication, source);
@@ -150,8 +154,7 @@ export class Dispatcher {
     }
     this.toThisNode(publication, topic, source);
     if (hosts.length > 0 && !topic.isLocal) this.cluster!.egress.forward(publication, source);
-    const served = this.taps.isEmpty ? groups : this.taps.servedGroups(topic, source);
-    if (served.length > 0) this.toGroups(publication, served, source);
+    const awaitsGroups = topic.mayHaveGroups && this.toGroupsWhenKnown(publication, source);
     if (retainsNow && threadFilters === null) this.retain(publication, source);
     if (topic.isReserved) return;
     if (publication.retain && publication.stamp !== null) this.statuses.onPublished(publication);
@@ -168,7 +171,8 @@ export class Dispatcher {
     }
     if (spans !== null && publication.qos === 0 && topic.tenant.queuesQos0)
       this.qos0Inserts.insert(publication, source);
-    if (publication.receivers === 0 && spans === null) this.drops.drop('no_receiver', publication, source);
+    if (publication.receivers === 0 && spans === null && !awaitsGroups)
+      this.drops.drop('no_receiver', publication, source);
   }
 
   private toThisNode(publication: Publication, topic: Topic, source: Source): void {
@@ -193,21 +197,36 @@ export class Dispatcher {
     else deliverBurst(publication, receivers, source, this.parts);
   }
 
-  /** Lets each group choose a member. A QoS 2 message is inserted for all of them, and marked, in one transaction. */
-  private toGroups(publication: Publication, groups: readonly TopicGroup[], source: Source): void {
+  /**
+   * Returns true if the groups get the message later. A QoS 2 message is inserted for all of them, and marked, in one
+   * transaction. If it has to wait, so does that insert, which the chosen members then join.
+   */
+  private toGroupsWhenKnown(publication: Publication, source: Source): boolean {
+    if (this.unknownGroups.holds(publication, source)) return true;
     const isMarked = publication.markAttachment !== 0;
     if (isMarked) this.inserts.gathering = publication;
-    for (const group of groups) this.shared.deliver(publication, group, source);
+    this.toGroups(publication, source);
     if (isMarked) this.inserts.gathering = null;
+    return false;
+  }
+
+  /** Lets each group choose a member. */
+  private toGroups(publication: Publication, source: Source): void {
+    const topic = publication.topic!;
+    const groups = this.taps.isEmpty ? topic.receivers.groups : this.taps.servedGroups(topic, source);
+    for (const group of groups) this.shared.deliver(publication, group, source);
+  }
+
+  /** Returns true if a message that a member has left waits until this node knows whether its group has other members. */
+  private awaitsGroup(publication: Publication, source: Source): boolean {
+    return !publication.isRemote && !publication.isOffered && this.unknownGroups.holds(publication, source);
   }
 
   private toGroup(publication: Publication, source: Source): void {
-    const { groups, hasAllGroups } = publication.topic!.receivers;
+    const { groups } = publication.topic!.receivers;
     const group = groups.find(({ key }) => key === publication.group!.key);
     if (group !== undefined) this.shared.deliver(publication, group, source);
     else if (publication.isOffered) publication.refuse(FAILURE.NO_MEMBER);
-    // A store keeps its returned message until this node knows whether the group has ended.
-    else if (publication.kind.isRepeatedBySource && !hasAllGroups) publication.refuse(FAILURE.UNAVAILABLE);
   }
 
   /** Applies the matching taps to a message that was published on this thread, before it goes to any receiver. */

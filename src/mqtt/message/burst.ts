@@ -25,11 +25,11 @@ const PLAIN_PUBLISH = 0x30;
  * burst apart. It must be the only receiver, at QoS 0, and no offer may keep a message.
  */
 export function allowsBursts(
-  { shards, hosts, groups }: Receivers,
+  { shards, hosts, groups, unknownStores }: Receivers,
   subscribers: readonly Subscription[],
   qos: number,
 ): boolean {
-  if (qos === 2) return false;
+  if (qos === 2 || (qos === 1 && unknownStores.length > 0)) return false;
   if (groups.length > 0) {
     const receivers = groups.length + subscribers.length + shards.length + hosts.length;
     return qos === 0 && receivers === 1 && !groups[0]!.isOnOtherShard;

@@ -113,7 +113,7 @@ export class Publication extends MessageContent {
    * later, because then nothing refers to the bytes after it is finished.
    */
   holdIn(memory: ReceiveMemory): void {
-    if (this.waits > 0 && this.topic?.receivers.groups.length === 0) this.loan = memory.lend(this.buffer);
+    if (this.waits > 0 && this.topic?.mayHaveGroups === false) this.loan = memory.lend(this.buffer);
     else memory.keep();
   }
 

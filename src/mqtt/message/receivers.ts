@@ -29,8 +29,8 @@ export interface Receivers {
    */
   readonly spans: EncodedSpans | null;
   readonly groups: readonly TopicGroup[];
-  /** False if a group whose members are all offline may be missing. */
-  readonly hasAllGroups: boolean;
+  /** The store threads whose sessions may belong to groups that are missing here. */
+  readonly unknownStores: readonly number[];
 }
 
 export const NO_RECEIVERS: Receivers = {
@@ -39,5 +39,5 @@ export const NO_RECEIVERS: Receivers = {
   hosts: NONE,
   spans: null,
   groups: NONE,
-  hasAllGroups: false,
+  unknownStores: NONE,
 };

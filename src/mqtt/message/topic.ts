@@ -69,6 +69,17 @@ export class Topic {
     return (this.text ??= this.topicBytes.toString('utf8'));
   }
 
+  /** False if `receivers` may lack a shared group, or the offline members of one. No store gets a reserved topic. */
+  get hasAllGroups(): boolean {
+    const { unknownStores } = this.receivers;
+    return unknownStores.length === 0 || this.isReserved || !unknownStores.includes(this.tenant.retainStore);
+  }
+
+  /** True if a shared group may take the topic's messages. */
+  get mayHaveGroups(): boolean {
+    return this.receivers.groups.length > 0 || !this.hasAllGroups;
+  }
+
   /** True for the topic of a Sparkplug NBIRTH or DBIRTH. Other names are not decoded for this. */
   get isBirth(): boolean {
     const { topicBytes } = this;

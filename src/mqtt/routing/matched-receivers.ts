@@ -15,7 +15,7 @@ const SPANS_BYTES = 200;
 
 /** Returns the receivers in a reply of the match thread. `nextTurn` varies the first destination of new groups. */
 export function receiversOf(
-  { routes, hosts, hasAllGroups }: Matched,
+  { routes, hosts, unknownStores }: Matched,
   links: Links,
   nextTurn: () => number,
 ): Receivers {
@@ -51,7 +51,7 @@ export function receiversOf(
     hosts: compact(targets),
     spans,
     groups: compact([...groups.values()]),
-    hasAllGroups,
+    unknownStores: compact([...unknownStores]),
   };
 }
 

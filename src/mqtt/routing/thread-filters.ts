@@ -127,8 +127,8 @@ export class ThreadFilters implements TableLog {
     const liveShards = this.union(registered.liveShards, this.foundLive);
     const shards = this.union(this.union(registered.shards, this.foundLive), this.foundForInbox);
     if (shards === receivers.shards && liveShards === receivers.liveShards) return;
-    const { hosts, spans, groups, hasAllGroups } = receivers;
-    topic.receivers = { shards, liveShards, hosts, spans, groups, hasAllGroups };
+    const { hosts, spans, groups, unknownStores } = receivers;
+    topic.receivers = { shards, liveShards, hosts, spans, groups, unknownStores };
   }
 
   /**

@@ -291,4 +291,4 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The dead letters of {{ $labels.source }} of the tenant {{ $labels.tenant }} are running out of space."
-          description: Send them again, delete them, or raise limits.deadLetterBytesMax.
+          description: Send them again, delete them, or enlarge the disk. Raise limits.deadLetterBytesMax if it is set.

@@ -200,23 +200,41 @@ export const LIMITS = {
     whole(4 * GIB, 0, 1024 * GIB, 'maximum total size of the retained messages in the whole cluster'),
   ),
   delayedMessagesMax: perTenant(
-    whole(100_000, 0, 100_000_000, 'maximum number of delayed messages per tenant, in the whole cluster'),
-  ),
-  delayedBytesMax: perTenant(
-    whole(
-      64 * MIB,
-      0,
-      64 * GIB,
-      'maximum total size of the delayed messages per tenant, in the whole cluster',
+    optional(
+      whole(
+        Number.POSITIVE_INFINITY,
+        0,
+        100_000_000,
+        'maximum number of delayed messages per tenant, in the whole cluster. Without this limit, they grow while the disk has room',
+      ),
     ),
   ),
-  deadLetterBytesMax: whole(
-    256 * MIB,
-    0,
-    64 * GIB,
-    'maximum total size of the dead letters that one sink or job queue keeps; 0 keeps none',
+  delayedBytesMax: perTenant(
+    optional(
+      whole(
+        Number.POSITIVE_INFINITY,
+        0,
+        64 * GIB,
+        'maximum total size of the delayed messages per tenant, in the whole cluster. Without this limit, they grow while the disk has room',
+      ),
+    ),
   ),
-  deadLetterSecondsMax: whole(1_209_600, 1, 315_360_000, 'time for which a dead letter is kept'),
+  deadLetterBytesMax: optional(
+    whole(
+      Number.POSITIVE_INFINITY,
+      0,
+      64 * GIB,
+      'maximum total size of the dead letters that one bridge, sink or job queue keeps; 0 keeps none. Without this limit, they grow while the disk has room',
+    ),
+  ),
+  deadLetterSecondsMax: optional(
+    whole(
+      Number.POSITIVE_INFINITY,
+      1,
+      315_360_000,
+      'age at which a dead letter is deleted. Without this limit, it is kept until you resend or delete it',
+    ),
+  ),
   willBytesMax: perTenant(whole(65_535, 0, 65_535, 'maximum payload size of a last will')),
   clientMessagesPerSecondMax: perTenant(
     whole(0, 0, 1_000_000_000, 'maximum number of messages per second from one client; 0 means no limit'),

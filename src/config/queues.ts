@@ -19,23 +19,28 @@ export const queueKeys = {
   messagesMax: optionalWhole(
     1,
     10_000_000,
-    'maximum number of jobs in the queue. By default, the queue can always hold a million jobs or 1 GiB, and grows further while the disk has room. Setting this key or bytesMax stops that growth',
+    'maximum number of jobs in the queue; by default, the queue grows while the disk has room',
   ),
   bytesMax: optionalWhole(
     1024,
     2 ** 36,
-    'maximum total size of the jobs in the queue. By default, the queue can always hold 1 GiB or a million jobs, and grows further while the disk has room. Setting this key or messagesMax stops that growth',
+    'maximum total size of the jobs in the queue; by default, the queue grows while the disk has room',
   ),
   whenFull: choice(
     WHEN_FULL,
-    'refuse',
-    'what the queue does when it is full. With "refuse", the queue drops new jobs. With "wait", the broker does not acknowledge a new job until the queue has room, so the publisher has to wait (backpressure)',
+    'wait',
+    'what the queue does when it is full. With "wait", the broker does not acknowledge a new job until the queue has room, so the publisher has to wait (backpressure). With "refuse", the queue drops new jobs',
   ),
-  ageSecondsMax: whole(604_800, 1, 0xffff_ffff, 'age at which an unfinished job becomes a dead letter'),
-  attemptsMax: optionalWhole(
+  ageSecondsMax: optionalWhole(
+    1,
+    0xffff_ffff,
+    'age at which an unfinished job becomes a dead letter; by default, a job waits for any length of time',
+  ),
+  attemptsMax: whole(
+    5,
     1,
     1_000_000,
-    'number of failed attempts after which a job becomes a dead letter; by default 5',
+    'number of failed attempts after which a job becomes a dead letter; an outage of all workers does not use them up',
   ),
   ackTimeoutSeconds: whole(30, 1, 86_400, 'time within which a worker must acknowledge a job'),
   inflightMax: whole(10, 1, 10_000, 'maximum number of unacknowledged jobs per worker'),
@@ -49,10 +54,14 @@ export const queueKeys = {
 
 export type QueueSettings = z.infer<z.ZodObject<typeof queueKeys>>;
 
+/** The default `deadLetterTopic` is this prefix and the name of the queue. */
+export const DEAD_LETTER_TOPIC_PREFIX = '$dead-letters/queue/';
+
 export const OWN_DEAD_LETTERS = 'needs a deadLetterTopic that its filter does not match';
 
-export function hasOtherDeadLetterTopic({ filter, deadLetterTopic }: QueueSettings): boolean {
-  return deadLetterTopic === undefined || !matches(filter, deadLetterTopic);
+/** The default topic is always allowed, so that a queue may collect the dead letters of all other queues. */
+export function hasOtherDeadLetterTopic({ filter, deadLetterTopic: topic }: QueueSettings): boolean {
+  return topic === undefined || topic.startsWith(DEAD_LETTER_TOPIC_PREFIX) || !matches(filter, topic);
 }
 
 const queue = z

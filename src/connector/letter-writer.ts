@@ -17,23 +17,30 @@ export interface Letter {
 
 export interface LetterWriterOptions {
   readonly clock: Pick<Clock, 'monotonicMs'>;
-  /** True if a letter waits for room. Otherwise it displaces the oldest. */
-  readonly waits: boolean;
+  /** It is infinite if only the disk limits the letters. */
   bytesMax(): number;
   /** Creates the session or renews it, and resolves with false if that has failed. */
   renew(limits: QueueLimits): Promise<boolean>;
   append(letter: Letter): Promise<Appended>;
-  onDropped(result: Appended): void;
+  /** Called for each letter that only memory has, and that the store has failed to take. */
+  onDropped(): void;
+  /** Called when letters begin to wait for room. */
+  onFull(): void;
   /** Resolves when a failed attempt is to be repeated. */
   pause(): Promise<void>;
 }
 
+/** Letters without a limit may always take this much, and grow beyond it while the queues have room. */
+const GUARANTEED_BYTES = 256 * 1024 * 1024;
 const BATCH_LETTERS_MAX = 256;
 const BATCH_BYTES_MAX = 1024 * 1024;
 /** A sink without a stored queue must work without a store, so its letters are dropped after this many failures in a row. */
 const UNSTORED_FAILURES_MAX = 5;
 
-/** The waiting letters are bounded by their source, which counts each as held until it is done. */
+/**
+ * A letter waits for room, and never replaces another. The waiting letters are bounded by their source, which counts each as
+ * held until it is done.
+ */
 export class LetterWriter {
   private readonly options: LetterWriterOptions;
   private readonly waiting = new Fifo<Letter>();
@@ -41,6 +48,7 @@ export class LetterWriter {
   private readonly batch = new Set<Letter>();
   private renewed: { readonly bytesMax: number; readonly untilMs: number } | undefined;
   private failures = 0;
+  private isFull = false;
   private isRunning = false;
 
   constructor(options: LetterWriterOptions) {
@@ -64,6 +72,8 @@ export class LetterWriter {
     while (this.waiting.length > 0) {
       const problem = await this.storeBatch();
       this.failures = problem === 'failed' ? this.failures + 1 : 0;
+      if (problem === 'full' && !this.isFull) this.options.onFull();
+      this.isFull = problem === 'full';
       if (problem === undefined) continue;
       // The session may have been ended, or may have lost its limits in a move.
       this.renewed = undefined;
@@ -84,9 +94,7 @@ export class LetterWriter {
     let problem: Appended | undefined;
     for (const [at, letter] of letters.entries()) {
       const result = results[at]!;
-      const isTooLarge = result === 'full' && isDue && !options.waits;
-      if (isTooLarge) options.onDropped(result);
-      if (!isTooLarge && !isQueued(result)) problem = result;
+      if (!isQueued(result)) problem = result;
       else if (batch.delete(letter)) letter.done();
     }
     this.waiting.prepend([...batch]);
@@ -98,10 +106,15 @@ export class LetterWriter {
     const { options } = this;
     const bytesMax = options.bytesMax();
     this.renewed = { bytesMax, untilMs: options.clock.monotonicMs() + RENEW_SECONDS * 1_000 };
-    const queueDropPolicy = options.waits ? 'newest' : 'oldest';
+    const mayGrow = bytesMax === Number.POSITIVE_INFINITY;
     // A letter that is larger than the whole space would wait for ever.
-    const queueBytesMax = options.waits ? Math.max(bytesMax, bytesOf(this.waiting.at(0)!)) : bytesMax;
-    return options.renew({ queueMessagesMax: bytesMax, queueBytesMax, queueDropPolicy });
+    const queueBytesMax = Math.max(mayGrow ? GUARANTEED_BYTES : bytesMax, bytesOf(this.waiting.at(0)!));
+    return options.renew({
+      queueMessagesMax: queueBytesMax,
+      queueBytesMax,
+      queueDropPolicy: 'newest',
+      mayGrow,
+    });
   }
 
   private takeBatch(countMax: number): Letter[] {
@@ -118,7 +131,7 @@ export class LetterWriter {
     for (const letter of this.waiting.takeAll()) {
       if (letter.isStored) this.waiting.push(letter);
       else {
-        this.options.onDropped('failed');
+        this.options.onDropped();
         letter.done();
       }
     }

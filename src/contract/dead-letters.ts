@@ -26,9 +26,15 @@ export interface DeadLetter {
   readonly givenUpAtMs: number;
 }
 
-/** The session outlives its newest letter, and takes the letters of a source that is gone with it. */
-export function expirySecondsFor(limits: { readonly deadLetterSecondsMax: number }): number {
-  return limits.deadLetterSecondsMax + 2 * RENEW_SECONDS;
+export interface LetterAge {
+  readonly deadLetterSecondsMax?: number | undefined;
+}
+
+const NEVER = 0xffff_ffff;
+
+/** With an age limit, the session outlives its newest letter, and takes the letters of a source that is gone with it. */
+export function expirySecondsFor({ deadLetterSecondsMax = NEVER }: LetterAge): number {
+  return Math.min(NEVER, deadLetterSecondsMax + 2 * RENEW_SECONDS);
 }
 
 export function wrapLetter({ message, reason, givenUpAtMs }: DeadLetter): Message {

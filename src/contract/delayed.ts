@@ -4,7 +4,7 @@
  *
  * An mqtt thread stores one with an INBOX_INSERT whose only target is that address, and whose payload is an Envelope. The
  * message thus has the order, the retries and the QoS 2 mark of any stored message. The target's result is QUEUED,
- * DROPPED_NEWEST at a limit, or GONE from a range below version 8, which finds no session with that id.
+ * DROPPED_NEWEST at a limit or without room, or GONE from a range below version 8, which finds no session with that id.
  *
  * INBOX_DELAYED_DUE
  *   push: tenant, any number of (blob DelayedMessage)
@@ -38,6 +38,11 @@ export interface DelayedMessage extends DelayedId {
   readonly message: Message;
   readonly origin: WillOrigin | undefined;
 }
+
+/** A limit that is not set has this value. Only the room of the queues then bounds the messages. */
+export const NO_DELAYED_LIMIT = Number.MAX_SAFE_INTEGER;
+/** Without a limit, a tenant can always store this much. All replicas must decide alike, so a change needs a new range version. */
+export const DELAYED_GUARANTEE = { messages: 100_000, bytes: 64 * 1024 * 1024 } as const;
 
 export interface DelayedLimits {
   readonly delayedMessagesMax: number;

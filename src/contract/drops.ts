@@ -17,7 +17,8 @@ export const DROP_TEXTS = {
   queue_quota: 'no stored session gets the message, because the tenant has reached quotas.queuedBytesMax',
   rate_quota: 'the tenant is over quotas.messagesOutPerSecondMax or quotas.bytesOutPerSecondMax',
   delay_invalid: 'the topic begins with $delayed/, and is not valid as that of a delayed message',
-  delayed_limit: 'the tenant has reached limits.delayedMessagesMax or limits.delayedBytesMax',
+  delayed_limit:
+    "the tenant's delayed messages have no room on the disk, or have reached limits.delayedMessagesMax, limits.delayedBytesMax or their share of quotas.queuedBytesMax",
   delay_unsupported: 'delayed messages need all nodes that store sessions to be upgraded from 0.3.0',
   store_unavailable: 'the store did not take the message: it has no quorum, its disk is full, or it restarts',
   store_behind: 'absent sessions miss the message, because QoS 0 arrives faster than the store can queue it',
@@ -47,7 +48,8 @@ export const LOSS_REMEDIES: Readonly<Record<DropReason, string | null>> = {
   queue_quota: "End unused sessions, or raise the tenant's quotas.queuedBytesMax.",
   rate_quota: "Raise the tenant's outgoing rates, or use QoS 1, whose messages wait.",
   delay_invalid: 'Publish to $delayed/SECONDS/TOPIC, or set features.delayedMessages to false.',
-  delayed_limit: 'Raise limits.delayedMessagesMax or limits.delayedBytesMax.',
+  delayed_limit:
+    'Delete delayed messages, enlarge the disk, or raise limits.delayedMessagesMax, limits.delayedBytesMax or quotas.queuedBytesMax if one is set.',
   delay_unsupported: 'Upgrade the remaining nodes.',
   store_unavailable: 'Start the missing nodes or free disk space; "shoalmq cluster doctor" names the cause.',
   store_behind: 'Publish more slowly or at QoS 1, add stores, or set features.queueQos0 to false.',

@@ -28,19 +28,15 @@ export interface QueueName {
   readonly name: string;
 }
 
-export const ATTEMPTS_DEFAULT = 5;
-
 /** config/queues.ts describes the settings. */
 export interface Queue extends QueueName {
   readonly filter: string;
-  /** These two are absent unless the operator has set them. */
+  /** These three are absent if there is no such limit. */
   readonly messagesMax?: number | undefined;
   readonly bytesMax?: number | undefined;
-  /** A node of release 0.4.0 leaves it out. */
-  readonly whenFull?: WhenFull;
-  readonly ageSecondsMax: number;
-  /** Absent unless the operator has set it. A job then has `ATTEMPTS_DEFAULT`, which an outage does not use up. */
-  readonly attemptsMax?: number | undefined;
+  readonly ageSecondsMax?: number | undefined;
+  readonly whenFull: WhenFull;
+  readonly attemptsMax: number;
   readonly ackTimeoutSeconds: number;
   readonly inflightMax: number;
   readonly deadLetterTopic: string;

@@ -26,8 +26,8 @@
  * - At most one attempt of a job is open. An acknowledgement still counts after its attempt has timed out.
  * - A member that gives a job back unsent, for lack of rights or capacity, uses up none of its attempts.
  * - A job loses an attempt only if its worker may have begun it. A response renews the time-outs of the jobs sent after it.
- * - Without `attemptsMax`, a job loses one attempt at most while the crew is failing, and pauses grow. Its last attempt
- *   waits until another job has passed, the crew is failing, or no member holds a job that has not failed.
+ * - A job loses one attempt at most while the crew is failing, and its pauses grow. Its last attempt waits
+ *   until another job has passed, the crew is failing, or no member holds a job that has not failed.
  * - A job is a suspect if its member has died or hung. A member holds one suspect at a time, so a job that kills its
  *   workers does not use up the attempts of those that were sent with it.
  * - A member that has missed a time-out is stalled until it answers. It holds one job at a time, and gets a job that has
@@ -35,7 +35,6 @@
  */
 import type { Clock, Env } from '../base/env.js';
 import {
-  ATTEMPTS_DEFAULT,
   type MemberReport,
   type OldestJob,
   OUTCOME,
@@ -250,7 +249,8 @@ export class JobQueue<J extends Job, Address> {
     const mayBeOutage = this.mayBeOutage();
     for (const entry of this.entries.values()) {
       if (entry.attempt !== undefined || this.endIfOld(entry, wallMs) || entry.paused === undefined) continue;
-      const isHeld = mayBeOutage && entry.failures === ATTEMPTS_DEFAULT - 1 && this.hasFailedSincePass(entry);
+      const isLast = entry.failures === this.rules.attemptsMax - 1;
+      const isHeld = mayBeOutage && isLast && this.hasFailedSincePass(entry);
       if (entry.retryDueMs <= nowMs && !isHeld) entry.retryDueMs = 0;
       for (const [id, untilMs] of entry.paused) if (untilMs <= nowMs) entry.paused.delete(id);
     }
@@ -284,7 +284,7 @@ export class JobQueue<J extends Job, Address> {
     if (attempt === undefined) return;
     if (outcome !== OUTCOME.REFUSED)
       return this.giveBack(attempt, outcome === OUTCOME.UNFIT ? UNFIT_PAUSE_MS : 0);
-    if (this.rules.attemptsMax === undefined) member.refusals++;
+    member.refusals++;
     const reason = `the member refused it with reason code 0x${reasonCode.toString(16)}`;
     this.fail(attempt, { reason, isSuspect: false, isBlameless: reasonCode === QUOTA_EXCEEDED });
   }
@@ -319,11 +319,10 @@ export class JobQueue<J extends Job, Address> {
 
   private fail(attempt: Attempt<J, Address>, { reason, isSuspect, isBlameless }: Failure): void {
     const { entry } = attempt;
-    const { attemptsMax } = this.rules;
     this.options.counts.failedAttempts++;
     this.retry(attempt, isSuspect);
-    const isCounted = attemptsMax !== undefined || this.judge(entry, isBlameless || attempt.isFree);
-    if (isCounted && ++entry.failures >= (attemptsMax ?? ATTEMPTS_DEFAULT))
+    const isCounted = this.judge(entry, isBlameless || attempt.isFree);
+    if (isCounted && ++entry.failures >= this.rules.attemptsMax)
       this.finish(entry, 'deadLettered', `attempt ${entry.failures} was the last, and ${reason}`);
   }
 
@@ -361,7 +360,7 @@ export class JobQueue<J extends Job, Address> {
   }
 
   private endIfOld(entry: Entry<J, Address>, wallMs = this.clock.wallMs()): boolean {
-    const { ageSecondsMax } = this.rules;
+    const { ageSecondsMax = Number.POSITIVE_INFINITY } = this.rules;
     if (wallMs >= entry.job.expiresAtMs) this.finish(entry, 'expired');
     else if (wallMs - entry.job.publishedAtMs > ageSecondsMax * 1_000)
       this.finish(

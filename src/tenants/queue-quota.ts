@@ -61,7 +61,7 @@ export function noCapacityOf(statistics: Statistics, quota: number | undefined):
   return flags;
 }
 
-/** Returns the bytes of dead letters that one sink or queue may keep. */
+/** Returns the bytes of dead letters that one source may keep. It is infinite if only the disk limits them. */
 export function letterBytesMaxOf(deadLetterBytesMax: number, quota = Number.POSITIVE_INFINITY): number {
   return Math.min(deadLetterBytesMax, Math.ceil(quota * SOURCE_SHARE));
 }

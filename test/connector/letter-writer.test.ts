@@ -1,19 +1,20 @@
 import { setImmediate as settled } from 'node:timers/promises';
 import { expect, it } from 'vitest';
+import type { QueueLimits } from '../../src/base/queue-limits.js';
 import type { Appended } from '../../src/clients/raw-entries.js';
 import { LetterWriter } from '../../src/connector/letter-writer.js';
 import { Message } from '../../src/contract/message.js';
 
 /** A writer before a store that gives every letter the same answer. */
-function rigOf(answer: Appended, waits = false) {
+function rigOf(answer: Appended, bytesMax = 1_000) {
   let resume = (): void => undefined;
   const writer = new LetterWriter({
     clock: { monotonicMs: () => rig.nowMs },
-    waits,
-    bytesMax: () => 1_000,
-    renew: async ({ queueDropPolicy }) => rig.renewals.push(queueDropPolicy) > 0,
+    bytesMax: () => bytesMax,
+    renew: async limits => rig.renewals.push(limits) > 0,
     append: async () => rig.answer,
-    onDropped: result => rig.dropped.push(result),
+    onDropped: () => rig.reports.push('dropped'),
+    onFull: () => rig.reports.push('full'),
     pause: () => new Promise(done => (resume = done)),
   });
   const rig = {
@@ -21,8 +22,8 @@ function rigOf(answer: Appended, waits = false) {
     answer,
     nowMs: 0,
     done: [] as string[],
-    dropped: [] as string[],
-    renewals: [] as string[],
+    reports: [] as string[],
+    renewals: [] as QueueLimits[],
     keep(name: string, isStored = true): Promise<void> {
       writer.keep({ message: new Message(), id: [], isStored, done: () => rig.done.push(name) });
       return settled();
@@ -38,23 +39,22 @@ function rigOf(answer: Appended, waits = false) {
 it.each(['failed', 'gone', 'full'] as const)(
   'finishes no stored letter while the answer is %s',
   async answer => {
-    const rig = rigOf(answer, true);
+    const rig = rigOf(answer);
     await Promise.all([rig.keep('a'), rig.keep('b')]);
     await rig.retry(20, answer);
     expect(rig.done).toEqual([]);
     await rig.retry(1, 'queued');
-    expect([rig.done, rig.dropped, rig.renewals[0]]).toEqual([['a', 'b'], [], 'newest']);
+    expect([rig.done, rig.reports]).toEqual([['a', 'b'], answer === 'full' ? ['full'] : []]);
   },
 );
 
-it('drops a letter that does not fit only after it has renewed the limits', async () => {
-  const rig = rigOf('queued');
-  await rig.keep('small');
-  rig.answer = 'full';
-  await rig.keep('large');
-  expect(rig.dropped).toEqual([]);
-  await rig.retry(1, 'full');
-  expect([rig.done, rig.dropped, rig.renewals]).toEqual([['small', 'large'], ['full'], ['oldest', 'oldest']]);
+it.each([
+  [Number.POSITIVE_INFINITY, { mayGrow: true }],
+  [1_000, { mayGrow: false, queueBytesMax: 1_000 }],
+])('replaces no letter with the limit %d', async (bytesMax, limits) => {
+  const rig = rigOf('queued', bytesMax);
+  await rig.keep('a');
+  expect(rig.renewals).toMatchObject([{ ...limits, queueDropPolicy: 'newest' }]);
 });
 
 it('renews the session once a minute, so that it outlives its letters', async () => {
@@ -69,5 +69,5 @@ it('gives up letters that only memory has when the store stays away, and never f
   await rig.retry(5, 'failed');
   rig.writer.forget(({ isStored }) => isStored);
   await rig.retry(1, 'queued');
-  expect([rig.done, rig.dropped]).toEqual([['unstored'], ['failed']]);
+  expect([rig.done, rig.reports]).toEqual([['unstored'], ['dropped']]);
 });

@@ -232,38 +232,32 @@ it('keeps the messages in memory through reloads', LONG, async () => {
 });
 
 it(
-  'drops the oldest dead letters or waits when their space is full, and deletes old ones',
+  'keeps failed messages in their queue while the dead letters have no room, and deletes old letters if a limit is set',
   LONG,
   async () => {
-    const sinks = { drops: {}, waits: { whenFull: 'wait' } };
+    const sinks = { hook: {} };
     const site = await new Site().start(sinks, { limits: { deadLetterBytesMax: 4_000 } });
+    const session = 'clients/$bridge%2Fdead%2Fhook';
     await site.publish(numbered(5, 1_000));
-    await site.sees('dead-letters', {
-      items: [
-        { messages: 3, dropped: 2 },
-        { messages: 3, dropped: 0 },
-      ],
-    });
-    await site.sees('dead-letters/messages?source=drops', { items: [3, 4, 5].map(number => ({ number })) });
+    await site.sees('dead-letters/messages?source=hook', { items: [1, 2, 3].map(number => ({ number })) });
     await site.sees('bridges', {
-      items: [0, 2].map(messages => ({ backlog: { messages }, out: { dropped: { dead_letter: 5 } } })),
+      items: [{ backlog: { messages: 2 }, out: { dropped: { dead_letter: 5 } } }],
     });
-    await site.finds('wrong', /sink drops .* displace the oldest\. It has dropped 2 older ones/);
-    await site.finds('wrong', /sink waits .* hold up its backlog/);
-    await site.measures(/^shoalmq_alarms\{name="full-queues".* 1$/m);
+    await site.finds('wrong', /sink hook .* hold up its backlog/);
+    await site.sees(session, { expirySeconds: 0xffff_ffff });
     site.status = 200;
-    await site.api.send(RESEND, { source: 'waits' });
-    await site.sees('dead-letters', { items: [{ messages: 3 }, { messages: 2 }] });
-    await site.api.send(RESEND, { source: 'waits' });
-    expect(await site.payloadsAt('waits', 5)).toEqual(numbered(5, 1_000));
+    await site.api.send(RESEND, { source: 'hook' });
+    await site.sees('dead-letters', { items: [{ messages: 2 }] });
+    await site.api.send(RESEND, { source: 'hook' });
+    expect(await site.payloadsAt('hook', 5)).toEqual(numbered(5, 1_000));
     site.status = 422;
     await site.publish(numbered(1, 5_000));
-    await site.sees('dead-letters', { items: [{ messages: 3 }, { messages: 1, isFull: true }] });
+    await site.sees('dead-letters', { items: [{ messages: 1, isFull: true }] });
     await site.reload(sinks, { limits: { deadLetterSecondsMax: 1 } });
     await site.sees('dead-letters', { items: [] });
-    await site.measures(/^shoalmq_drops_total\{reason="expired".* 4$/m);
+    await site.measures(/^shoalmq_drops_total\{reason="expired".* 1$/m);
     await site.reload(sinks, { limits: { deadLetterSecondsMax: 2 } });
-    await site.sees('clients/$bridge%2Fdead%2Fdrops', { expirySeconds: 122 });
+    await site.sees(session, { expirySeconds: 122 });
   },
 );
 

@@ -174,12 +174,12 @@ async function changeByCommands(site: Site): Promise<void> {
   };
   expect(await queues('show', 'scan')).toMatch(/^--attempts +2$.*^scan\/1 .* b$/ms);
   await queues('update', 'scan', '--ack-timeout', '10m');
-  await site.sees('scan', { attemptsMax: 2, hasDefaultAttempts: false, ackTimeoutSeconds: 600 });
+  await site.sees('scan', { attemptsMax: 2, ackTimeoutSeconds: 600 });
   expect(await queues('set', 'scan', 'scan/#', '--inflight', '3')).toContain(
     ': --attempts 2 --ack-timeout 600s;',
   );
   await queues('update', 'scan', '--age', '1h');
-  await site.sees('scan', { attemptsMax: 5, hasDefaultAttempts: true, inflightMax: 3, ageSecondsMax: 3_600 });
+  await site.sees('scan', { attemptsMax: 5, inflightMax: 3, ageSecondsMax: 3_600 });
   await queues('delete', 'scan');
 }
 

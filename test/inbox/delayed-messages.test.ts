@@ -160,6 +160,79 @@ describe('a delayed message', () => {
     },
   );
 
+  it.each([
+    [1, true],
+    [1, false],
+    [2, true],
+    [2, false],
+  ] as const)('of MQTT 3 at QoS %i is acknowledged only when it is stored (clean: %s)', (qos, clean) => {
+    const broker = new Broker({ limits: { delayedMessagesMax: 1 } });
+    const receiver = listen(broker);
+    broker.connect().publish('$delayed/1/t', 'first', { qos: 1 });
+    const send = () => {
+      const device = broker.connect({ version: 4, clientId: 'device', clean });
+      device.sendPublish('$delayed/1/t', 'second', { qos, id: 7 });
+      broker.pump();
+      return device;
+    };
+    const refused = send();
+    refused.expectNothing();
+    expect(refused.closed).toBe(true);
+    broker.advance(1000);
+    send().take(qos === 1 ? 'puback' : 'pubrec');
+    broker.advance(1000);
+    expect(receiver.receive()).toEqual(['first', 'second']);
+    broker.close();
+  });
+
+  it('at QoS 2 is stored when it is resent, if its client left before the refusal', () => {
+    const broker = new Broker({ limits: { delayedMessagesMax: 1 } });
+    broker.connect().publish('$delayed/1/first', 'x', { qos: 1 });
+    for (const leaves of [true, false]) {
+      const device = broker.connect(stored('device'));
+      device.sendPublish('$delayed/9/second', 'x', { qos: 2, id: 7 });
+      if (leaves) device.cut();
+      broker.advance(1000);
+    }
+    expect(topicsOf(broker)).toEqual(['second']);
+    broker.close();
+  });
+
+  it.each([{ delayedMessagesMax: 0 }, { delayedBytesMax: 500 }])(
+    'of MQTT 3 that can never fit into %j is acknowledged, so that it is not resent for ever',
+    limits => {
+      const broker = new Broker({ limits });
+      const device = broker.connect({ version: 4 });
+      expect(device.publish('$delayed/1/t', 'x'.repeat(1000), { qos: 1 }).cmd).toBe('puback');
+      expect([device.closed, topicsOf(broker)]).toEqual([false, []]);
+      broker.close();
+    },
+  );
+
+  it("grows beyond 64 MiB while the disk and the tenant's quota have room", { tags: 'slow' }, () => {
+    let freeBytes = 0;
+    const broker = new Broker({ freeDiskBytes: () => freeBytes });
+    const publisher = broker.connect();
+    const image = 'x'.repeat(1_000_000);
+    const isAccepted = () => !publisher.publish('$delayed/600/t', image, { qos: 1 }).reasonCode;
+    const isAcceptedWith = (bytes: number) => {
+      freeBytes = bytes;
+      broker.advance(2000);
+      return isAccepted();
+    };
+    for (let count = 0; count < 67; count++) expect(isAccepted()).toBe(true);
+    // The messages themselves count against the half of the disk that queues may take.
+    expect([isAcceptedWith(0), isAcceptedWith(70_000_000), isAcceptedWith(2 ** 30)]).toEqual([
+      false,
+      false,
+      true,
+    ]);
+    const record = { name: 'default', state: 'active', changedAtMs: 0, quotas: { queuedBytesMax: 1000 } };
+    broker.shards[0].tenants.apply([['$records/tenant/default', JSON.stringify(record)]]);
+    expect(isAcceptedWith(2 ** 30)).toBe(false);
+    broker.close();
+  });
+
   it('is refused by a range of release 0.3.0, which stores nothing', () => {
     const broker = new Broker();
     for (const range of broker.store.inbox.proposer.coprocessors) range.setVersion(7);

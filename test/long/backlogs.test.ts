@@ -180,7 +180,7 @@ it('a restored queue takes its overdue jobs', async () => {
   for (let n = 0; n < 100; n++) await device.expect('puback');
   expect(await old.command('backup', file)).toMatchObject({ code: 0 });
   const { get, command } = await start({ limits: { queueMessagesMax: 1000 } });
-  const whole = { mayGrow: true, whenFull: 'wait', depth: { messages: 1600, dropped: 0 } };
+  const whole = { whenFull: 'wait', depth: { messages: 1600, dropped: 0 } };
   await eventually(async () => expect(await old.get('/queues/crew')).toMatchObject(whole));
   expect(await command('restore', file)).toMatchObject({ code: 0 });
   await eventually(async () => expect(await get('/queues/crew')).toMatchObject(whole));

@@ -295,8 +295,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     expect((await api.send('GET /api/v1/queues/print')).body).toMatchObject({
       ageSecondsMax: 99,
       ackTimeoutSeconds: 77,
-      mayGrow: true,
-      hasDefaultAttempts: true,
+      attemptsMax: 5,
     });
     await api.send('DELETE /api/v1/queues/print');
   });

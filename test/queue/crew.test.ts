@@ -1,10 +1,11 @@
 /** Which failures cost a job an attempt: chosen cases, and generated histories of workers with outages and bad jobs. */
 import { describe, expect, it } from 'vitest';
-import { ATTEMPTS_DEFAULT, OUTCOME } from '../../src/contract/queues.js';
+import { OUTCOME } from '../../src/contract/queues.js';
 import type { Job, Rules } from '../../src/queue/queue.js';
 import { cases, randomFor } from '../seed.js';
 import { Bench, type Sent, TICK_MS } from './bench.js';
 
+const ATTEMPTS_DEFAULT = 5;
 const BAD = 'jobs/bad';
 type Reaction = 'acknowledge' | 'refuse' | 'throttle' | 'ignore' | 'crash' | 'acknowledge and exit';
 
@@ -17,8 +18,8 @@ class Workshop extends Bench {
 
   constructor(rules: Partial<Rules> = {}) {
     super({
-      ageSecondsMax: 604_800,
-      attemptsMax: undefined,
+      ageSecondsMax: undefined,
+      attemptsMax: ATTEMPTS_DEFAULT,
       ackTimeoutSeconds: 30,
       inflightMax: 10,
       ...rules,
@@ -178,12 +179,14 @@ describe('workers that fail every job', () => {
     expect(shop.sent.length - before).toBe(10);
   });
 
-  it('use up the attempts that the operator has set', () => {
-    const shop = new Workshop({ attemptsMax: ATTEMPTS_DEFAULT });
+  it.each([3, 20])('do not use up %i attempts, but the age limit ends the jobs', attemptsMax => {
+    const shop = new Workshop({ attemptsMax, ageSecondsMax: 300 });
     shop.addMany(20, BAD);
     shop.hire();
-    shop.work(30_000);
-    expect(shop.counts).toMatchObject({ failedAttempts: 100, deadLettered: 20 });
+    shop.work(290_000);
+    expect([shop.finished.size, shop.queue.workerProblem]).toEqual([0, 'failing']);
+    shop.work(20_000);
+    expect(shop.counts.deadLettered).toBe(20);
   });
 
   it('do not blame even a lone job while they are throttled', () => {
@@ -195,6 +198,16 @@ describe('workers that fail every job', () => {
     expect(shop.runs.get(job)).toBeGreaterThan(ATTEMPTS_DEFAULT);
     expect(shop.finished.size).toBe(0);
   });
+});
+
+it('a job waits a year for its worker', () => {
+  const shop = new Workshop();
+  const job = shop.add();
+  shop.nowMs += 365 * 86_400_000;
+  shop.work(2_000);
+  shop.hire();
+  shop.work(1_000);
+  expect(shop.finished.get(job)).toBe('acknowledged');
 });
 
 it('a queue says when jobs have waited five minutes without a worker', () => {

@@ -60,6 +60,7 @@ describe('a queue', () => {
       for (; next < bench.sent.length && bench.sent[next]!.job !== poison; next++)
         bench.answer(bench.sent[next]!);
       bench.leave(member);
+      bench.wait(3_000);
     }
     expect(bench.finished.get(poison!)).toMatch(/disconnected/);
     expect(others.map(job => bench.finished.get(job))).toEqual(others.map(() => 'acknowledged'));
@@ -150,11 +151,12 @@ class Schedule {
   /** The attempts that are not answered yet. */
   readonly unanswered: Sent[] = [];
   private readonly random: SeededRandom;
-  private readonly rules: Rules & { readonly attemptsMax: number };
+  private readonly rules: Rules;
   /** The number of a job's attempts that its members have not given back unsent. */
   private readonly attempts = new Map<Job, number>();
-  /** The attempts of each job that a worker has refused in time, and that must therefore count. */
+  /** The attempts of each job that a worker has refused in time and outside an outage, and that must therefore count. */
   private readonly refusals = new Map<Job, number>();
+  private readonly sentInOutage = new Set<Sent>();
   /** The time from which a member may have been forgotten. */
   private readonly goneMs = new Map<number, number>();
   private lastMember = 0;
@@ -184,6 +186,7 @@ class Schedule {
     expect(held).toBeLessThan(Math.min(window, this.rules.inflightMax));
     this.count(sent.job, 1);
     expect(this.refusals.get(sent.job) ?? 0).toBeLessThan(this.rules.attemptsMax);
+    if (this.bench.queue.workerProblem === 'failing') this.sentInOutage.add(sent);
     this.unanswered.push(sent);
   }
 
@@ -211,11 +214,12 @@ class Schedule {
     if (sent === undefined || !this.bench.members.has(sent.member)) return;
     // A member gives a job back at once, so never after a time-out.
     const outcome = (wanted < OUTCOME.BUSY || this.isOpen(sent) ? wanted : OUTCOME.REFUSED) as Outcome;
-    if (outcome === OUTCOME.REFUSED && this.isOpen(sent))
-      this.refusals.set(sent.job, (this.refusals.get(sent.job) ?? 0) + 1);
     if (outcome >= OUTCOME.BUSY) this.count(sent.job, -1);
     if (outcome === OUTCOME.ACKNOWLEDGED) this.acknowledged.add(sent.job);
     this.bench.answer(sent, outcome);
+    const isOutage = this.sentInOutage.has(sent) || this.bench.queue.workerProblem === 'failing';
+    if (outcome === OUTCOME.REFUSED && this.isOpen(sent) && !isOutage)
+      this.refusals.set(sent.job, (this.refusals.get(sent.job) ?? 0) + 1);
     if (outcome === OUTCOME.ACKNOWLEDGED) expect(this.bench.finished.has(sent.job)).toBe(true);
   }
 

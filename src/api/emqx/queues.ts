@@ -10,7 +10,6 @@ import {
   noSuchQueue,
   type QueueSources,
 } from '../../ops/queues/commands.js';
-import type { ShownQueue } from '../../ops/queues/record.js';
 import { queueName } from '../../ops/queues/record.js';
 import { reportQueues } from '../../ops/queues/report.js';
 import { CHANGING, tenantOf, VIEWING } from './conventions.js';
@@ -30,13 +29,16 @@ function amount(units: Readonly<Record<string, number>>) {
   });
 }
 
-/** A queue is always bounded, so EMQX's `infinity` stands for the default. */
-const unlimited = z.literal('infinity').transform(() => undefined);
+const NO_LIMIT = 'infinity';
+const unlimited = z.literal(NO_LIMIT).transform(() => undefined);
+const limit = z.union([z.number(), z.literal(NO_LIMIT)]);
 
 const settings = z.object({
   is_lastvalue: z.literal(false, 'must be false, because a queue keeps every message').optional(),
   dispatch_strategy: z.string().optional().describe('It is ignored, because jobs go to the members in turn.'),
-  data_retention_period: amount(SECONDS).pipe(queueKeys.ageSecondsMax.unwrap()).optional(),
+  data_retention_period: z
+    .union([unlimited, amount(SECONDS).pipe(queueKeys.ageSecondsMax.unwrap())])
+    .optional(),
   limits: z
     .object({
       max_shard_message_count: z.union([unlimited, queueKeys.messagesMax.unwrap()]).optional(),
@@ -52,8 +54,8 @@ const row = z.object({
   topic_filter: z.string(),
   is_lastvalue: z.boolean(),
   dispatch_strategy: z.string(),
-  data_retention_period: z.number().describe('In milliseconds.'),
-  limits: z.object({ max_shard_message_count: z.number(), max_shard_message_bytes: z.number() }),
+  data_retention_period: limit.describe('In milliseconds.'),
+  limits: z.object({ max_shard_message_count: limit, max_shard_message_bytes: limit }),
 });
 
 export function emqxQueueRoutes(sources: QueueSources) {
@@ -129,19 +131,22 @@ function settingsOf(
   });
 }
 
-function converted(response: Response<ShownQueue>): Response<z.infer<typeof row>> {
+function converted(response: Response<Queue>): Response<z.infer<typeof row>> {
   return 'error' in response.body
     ? { status: response.status, body: response.body }
     : ok(rowOf(response.body));
 }
 
-function rowOf({ name, filter, ageSecondsMax, messagesMax, bytesMax }: ShownQueue): z.infer<typeof row> {
+function rowOf({ name, filter, ageSecondsMax, messagesMax, bytesMax }: Queue): z.infer<typeof row> {
   return {
     name,
     topic_filter: filter,
     is_lastvalue: false,
     dispatch_strategy: 'round_robin',
-    data_retention_period: ageSecondsMax * 1_000,
-    limits: { max_shard_message_count: messagesMax, max_shard_message_bytes: bytesMax },
+    data_retention_period: ageSecondsMax === undefined ? NO_LIMIT : ageSecondsMax * 1_000,
+    limits: {
+      max_shard_message_count: messagesMax ?? NO_LIMIT,
+      max_shard_message_bytes: bytesMax ?? NO_LIMIT,
+    },
   };
 }

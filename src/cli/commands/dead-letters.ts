@@ -140,12 +140,8 @@ async function confirmDeletion(source: string, count: () => Promise<number>): Pr
 
 function sourcesText({ items }: LettersReport): string {
   if (items.length === 0) return NONE;
-  const rows = items.map(one => [one.source, one.tenant, one.messages, one.bytes, one.dropped].map(String));
-  return alignedTable(
-    [['SOURCE', 'TENANT', 'DEAD LETTERS', 'BYTES', 'DROPPED'], ...rows],
-    new Set([2, 3, 4]),
-    CELL_MAX,
-  );
+  const rows = items.map(one => [one.source, one.tenant, one.messages, one.bytes].map(String));
+  return alignedTable([['SOURCE', 'TENANT', 'DEAD LETTERS', 'BYTES'], ...rows], new Set([2, 3]), CELL_MAX);
 }
 
 function lettersText({ items }: Page<LetterView>): string {

@@ -7,7 +7,6 @@ import { QUEUE_SOURCE_PREFIX } from '../../contract/dead-letters.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { clean } from '../../control/finding.js';
 import { type QueueRow, type QueuesReport, queueFindings } from '../../ops/queues/report.js';
-import { declarationOf } from '../../ops/queues/settings.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { byteCount, durationSeconds, wholeNumber } from '../arguments.js';
 import { DRY_RUN, printDryRun } from '../dry-run.js';
@@ -123,19 +122,19 @@ function withSettings(command: Command): Command {
   return command
     .option(
       '--messages <number>',
-      'jobs that the queue holds; default: 1000000, or more with neither limit',
+      'jobs that the queue holds; default: as many as the disk has room for',
       wholeNumber,
     )
     .option(
       '--bytes <size>',
-      'bytes that the queue holds; default: 1 GiB, or more with neither limit',
+      'bytes that the queue holds; default: as many as the disk has room for',
       byteCount,
     )
-    .option('--when-full <policy>', 'refuse new jobs, or let their publishers wait; default: refuse')
-    .option('--age <duration>', 'an older job becomes a dead letter; default: 7d', durationSeconds)
+    .option('--when-full <policy>', 'let the publishers of new jobs wait, or refuse the jobs; default: wait')
+    .option('--age <duration>', 'an older job becomes a dead letter; default: no limit', durationSeconds)
     .option(
       '--attempts <number>',
-      'failed attempts after which a job becomes a dead letter; default: 5, not counting outages',
+      'failed attempts after which a job becomes a dead letter; outages do not count; default: 5',
       wholeNumber,
     )
     .option(
@@ -153,11 +152,7 @@ async function showQueue(name: string, options: Options): Promise<void> {
   const row = await call(port, 'GET /api/v1/queues/:name', { name, tenant: options.tenant });
   const oldest = { id: QUEUE_ID_PREFIX + name, tenant: row.tenant, limit: JOBS_SHOWN };
   const jobs = row.depth?.messages ? await call(port, 'GET /api/v1/clients/:id/queue', oldest) : undefined;
-  const declared = declarationOf(row);
-  const settings = SETTINGS.map(([key, , flag]) => [
-    flag,
-    valueText(row, key) + (declared[key] === undefined ? ' (not set)' : ''),
-  ]);
+  const settings = SETTINGS.map(([key, , flag]) => [flag, valueText(row, key)]);
   printReport(options, { ...row, jobs: jobs?.items ?? [] }, () =>
     [
       queuesText({ items: [row], leftovers: [], missing: [] }),
@@ -168,6 +163,7 @@ async function showQueue(name: string, options: Options): Promise<void> {
 }
 
 function valueText(row: QueueRow, key: (typeof SETTINGS)[number][0]): string {
+  if (row[key] === undefined) return 'no limit';
   return clean(String(row[key])) + (key.includes('Seconds') ? 's' : '');
 }
 
@@ -178,8 +174,7 @@ async function setQueue(name: string, filter: string, options: Options): Promise
   const before = items.find(one => one.name === name && one.tenant === row.tenant);
   if (before === undefined) return;
   const resets = SETTINGS.filter(
-    ([key, option]) =>
-      options[option] === undefined && declarationOf(before)[key] !== declarationOf(row)[key],
+    ([key, option]) => options[option] === undefined && before[key] !== row[key],
   ).map(([key, , flag]) => `${flag} ${valueText(before, key)}`);
   if (resets.length > 0)
     complain(
@@ -194,10 +189,7 @@ async function updateQueue(name: string, options: Options): Promise<void> {
 
 /** Stores the settings and prints the queue. The options that are left out come from `kept`, or get their defaults. */
 async function putQueue(name: string, filter: string, options: Options, kept?: QueueRow): Promise<QueueRow> {
-  const settings = SETTINGS.map(([key, option]) => [
-    key,
-    options[option] ?? (kept && declarationOf(kept)[key]),
-  ]);
+  const settings = SETTINGS.map(([key, option]) => [key, options[option] ?? kept?.[key]]);
   const body = { filter, ...Object.fromEntries(settings) };
   const row = await call(portOf(options), 'PUT /api/v1/queues/:name', { name, tenant: options.tenant, body });
   printReport(options, row, () => queuesText({ items: [row], leftovers: [], missing: [] }));

@@ -4,7 +4,7 @@ import { WaitGroup } from '../../base/wait-group.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX, expirySecondsFor, wrapLetter } from '../../contract/dead-letters.js';
 import { Message } from '../../contract/message.js';
-import { append, countFull, editQueue } from '../../mqtt/operator/stored-queues.js';
+import { append, editQueue } from '../../mqtt/operator/stored-queues.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { letterBytesMaxOf } from '../../tenants/queue-quota.js';
 import { LetterWriter } from '../letter-writer.js';
@@ -17,8 +17,7 @@ export interface DeadLettersOptions {
   /** The client id of the sink or the queue. */
   readonly clientId: string;
   readonly topic: string;
-  /** True if a letter waits for room. Otherwise it displaces the oldest. */
-  readonly waits: boolean;
+  readonly waits?: true;
 }
 
 const REASON_LENGTH_MAX = 500;
@@ -32,24 +31,21 @@ export class DeadLetters {
   private readonly publisher: LetterPublisher;
 
   constructor(options: DeadLettersOptions) {
-    const { shard, tenant, clientId, topic, waits } = options;
+    const { shard, tenant, clientId, topic } = options;
     this.options = options;
     this.source = clientId.slice(BRIDGE_ID_PREFIX.length);
     const session = { tenant, clientId: DEAD_LETTERS_ID_PREFIX + this.source };
     this.publisher = new LetterPublisher(shard, tenant, clientId, topic);
     this.writer = new LetterWriter({
       clock: shard.turns,
-      waits,
       bytesMax: () => this.bytesMax,
       async renew(limits) {
         const expirySeconds = expirySecondsFor(shard.io.limits);
         return (await editQueue(shard, { ...session, expirySeconds, limits })).kind === 'ok';
       },
       append: ({ message, id }) => append(shard, session, message, id),
-      onDropped(result) {
-        if (result === 'full') countFull(shard, session);
-        else shard.drops.count('store_unavailable');
-      },
+      onDropped: () => shard.drops.count('store_unavailable'),
+      onFull: () => shard.dispatcher.dropLog.lettersWait(tenant, session.clientId),
       pause: () => sleep(RETRY_MS, undefined, { ref: false }),
     });
   }

@@ -78,7 +78,6 @@ function Sources(): VNode {
                   ),
                   isNumber: true,
                 },
-                { title: 'Dropped', cell: ({ dropped }) => count(dropped), isNumber: true },
                 { title: '', cell: row => <Actions {...row} onChanged={loaded.reload} /> },
               ]}
               empty={<NoLetters />}

@@ -76,6 +76,15 @@ interface CardProps {
   readonly onChanged: () => void;
 }
 
+function limitsText({ messagesMax, bytesMax, ageSecondsMax }: Queue): string {
+  const limits = [
+    messagesMax && plural(messagesMax, 'job'),
+    bytesMax ? size(bytesMax) : 'a share of the disk',
+    ageSecondsMax && duration(ageSecondsMax * 1_000),
+  ];
+  return limits.filter(Boolean).join(', ');
+}
+
 function QueueCard({ queue, letters, onChanged }: CardProps): VNode {
   const { name, tenant, state, problem, depth, oldest, counts } = queue;
   const edit = async (values: Values) => {
@@ -122,7 +131,7 @@ function QueueCard({ queue, letters, onChanged }: CardProps): VNode {
           ),
           'Dead letters': letters,
           'Refused while full': depth && count(depth.dropped),
-          Limits: `${queue.mayGrow ? 'a share of the disk' : `${plural(queue.messagesMax, 'job')}, ${size(queue.bytesMax)}`}, ${duration(queue.ageSecondsMax * 1_000)}`,
+          Limits: limitsText(queue),
           Attempts: `${count(queue.attemptsMax)} of ${duration(queue.ackTimeoutSeconds * 1_000)} each`,
         }}
       />
@@ -189,15 +198,10 @@ function NewQueue(props: { readonly tenant: string | undefined; readonly onAdded
 }
 
 function Settings({ queue }: { readonly queue?: Queue }): VNode {
-  const { attemptsMax, ackTimeoutSeconds = 30, inflightMax = 10 } = queue ? declarationOf(queue) : {};
+  const { attemptsMax = 5, ackTimeoutSeconds = 30, inflightMax = 10 } = queue ?? {};
   return (
     <>
-      <Amount
-        label="Attempts per job"
-        name="attemptsMax"
-        value={attemptsMax}
-        placeholder="5, not counting outages"
-      />
+      <Amount label="Attempts per job" name="attemptsMax" value={attemptsMax} min={1} required />
       <Amount
         label="Time for an acknowledgement"
         name="ackTimeoutSeconds"

@@ -104,7 +104,10 @@ export class CapacityGrants {
     const held = new Tally();
     for (const { state } of proposer.directory.replicas)
       held.add((state!.coprocessor as InboxCoprocessor).tally.total);
-    return diskBytesOf(held.messages, Math.max(0, held.bytes - memory.journal.bodies.savedBytes));
+    let diskBytes = diskBytesOf(held.messages, Math.max(0, held.bytes - memory.journal.bodies.savedBytes));
+    for (const { messages, bytes } of memory.delayed.totals.values())
+      diskBytes += diskBytesOf(messages, bytes);
+    return diskBytes;
   }
 
   private measureNode(diskBytes: number): void {

@@ -19,6 +19,8 @@ export const QOS0_SIZE_PER_CAPACITY = 1;
 /** A session's record counts its messages in 32 bits. */
 const MESSAGES_MAX = 2 ** 31;
 
+export type BacklogSize = Pick<SessionRecord, 'queueMessages' | 'queueBytes'>;
+
 /** Estimates the disk space of queued messages. */
 export function diskBytesOf(messages: number, bytes: number): number {
   return bytes + messages * OVERHEAD_BYTES;
@@ -26,7 +28,7 @@ export function diskBytesOf(messages: number, bytes: number): number {
 
 /** Returns the size of the largest entry that a backlog may still take. It is negative beyond the backlog's bound. */
 export function growthBytesOf(
-  { queueMessages, queueBytes }: SessionRecord,
+  { queueMessages, queueBytes }: BacklogSize,
   capacityBytes: number,
   sizePerCapacity = SIZE_PER_CAPACITY,
 ): number {
@@ -70,9 +72,9 @@ export class BacklogCapacity {
     return spentBytes < grant.creditBytes ? grant.capacityBytes - spentBytes : 0;
   }
 
-  /** Charges an entry that takes `bytes`, or returns false if the session's backlog has reached its bound. */
-  take(session: SessionRecord, bytes: number, sizePerCapacity: number): boolean {
-    if (bytes > growthBytesOf(session, this.leftBytes, sizePerCapacity)) return false;
+  /** Charges an entry that takes `bytes`, or returns false if the backlog has reached its bound. */
+  take(backlog: BacklogSize, bytes: number, sizePerCapacity: number): boolean {
+    if (bytes > growthBytesOf(backlog, this.leftBytes, sizePerCapacity)) return false;
     this.chargedBytes += diskBytesOf(1, bytes);
     this.isDirty = true;
     return true;

@@ -1,12 +1,21 @@
 import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
-import { type DelayedId, readDelayedDeletion, readDelayedId, readEnvelope } from '../../contract/delayed.js';
+import {
+  DELAYED_GUARANTEE,
+  type DelayedId,
+  NO_DELAYED_LIMIT,
+  readDelayedDeletion,
+  readDelayedId,
+  readEnvelope,
+} from '../../contract/delayed.js';
 import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { entriesIn } from '../../kv/kv.js';
+import { DELAYED_GROWTH_VERSION } from '../../kv/replicated/records.js';
 import { dueMsOf, InboxKeys } from '../format/keys.js';
 import type { DelayedTotals } from '../format/values.js';
 import { delayedTotalsValue, readDelayedTotalsValue } from '../format/values.js';
+import { SIZE_PER_CAPACITY } from './backlog-capacity.js';
 import type { RangeMeta } from './range-meta.js';
 
 const NO_TOTALS: DelayedTotals = { messages: 0, bytes: 0, firstDueMs: Number.POSITIVE_INFINITY };
@@ -27,11 +36,21 @@ export class DelayedMessages {
     this.totals.set(tenant, readDelayedTotalsValue(value));
   }
 
-  /** Stores the message in an Envelope unless it would exceed the limits. */
-  insert(tenant: string, envelope: Uint8Array, writer: KvWriter): InsertResult {
+  /** Stores the message in an Envelope, unless it would exceed the limits or the room. The messages grow as one backlog. */
+  insert(tenant: string, envelope: Uint8Array, meta: RangeMeta, writer: KvWriter): InsertResult {
     const { delayedMessagesMax, delayedBytesMax, delayed } = readEnvelope(envelope);
     const { messages, bytes } = this.totals.get(tenant) ?? NO_TOTALS;
     if (messages >= delayedMessagesMax || bytes + delayed.length > delayedBytesMax)
+      return INSERT_RESULT.DROPPED_NEWEST;
+    const grows =
+      (delayedMessagesMax === NO_DELAYED_LIMIT && messages >= DELAYED_GUARANTEE.messages) ||
+      (delayedBytesMax === NO_DELAYED_LIMIT && bytes + delayed.length > DELAYED_GUARANTEE.bytes);
+    const backlog = { queueMessages: messages, queueBytes: bytes };
+    if (
+      grows &&
+      meta.version >= DELAYED_GROWTH_VERSION &&
+      !meta.capacity.take(backlog, delayed.length, SIZE_PER_CAPACITY)
+    )
       return INSERT_RESULT.DROPPED_NEWEST;
     this.add(tenant, delayed, writer);
     return INSERT_RESULT.QUEUED;

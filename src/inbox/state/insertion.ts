@@ -248,7 +248,8 @@ export class Insertion {
     if (one.clientId !== DELAYED_ADDRESS || this.meta.version < DELAYED_VERSION)
       return this.toClient(tenant, one, writer);
     const { payloadStart, payloadEnd } = request.message;
-    return this.sessions.delayed.insert(tenant, request.bytes.subarray(payloadStart, payloadEnd), writer);
+    const envelope = request.bytes.subarray(payloadStart, payloadEnd);
+    return this.sessions.delayed.insert(tenant, envelope, this.meta, writer);
   }
 
   private toClient(tenant: string, one: InsertTarget, writer: KvWriter): InsertResult {

@@ -73,6 +73,7 @@ export const RANGE_VERSION = 15;
 export const BACKLOG_VERSION = 8;
 export const RETURNS_VERSION = 8;
 export const DELAYED_VERSION = 8;
+export const DELAYED_GROWTH_VERSION = 15;
 export const BODIES_VERSION = 9;
 /** From this version on, a stored user may have a hash of another system (auth/foreign-hashes.ts). */
 export const FOREIGN_HASHES_VERSION = 9;

@@ -3,7 +3,6 @@ import type { QueueLimits } from '../../base/queue-limits.js';
 import { boundOf, type QueueBound, type QueueSettings, queuePolicyOf } from '../../base/queue-policy.js';
 import type { Features } from '../../config/limits.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
-import { DEAD_LETTERS_ID_PREFIX } from '../../contract/dead-letters.js';
 import type { FullQueue } from '../../contract/events.js';
 import { NO_CAPACITY } from '../../contract/message.js';
 import { remedyFor } from '../../contract/queue-remedies.js';
@@ -54,6 +53,15 @@ export class DropLog {
     this.log.warn({}, 'features.queueQos0 has no effect until the cluster has upgraded its storage format');
   }
 
+  /** Reports that a session of dead letters has no room for the next one. */
+  lettersWait(tenant: string, clientId: string): void {
+    const remedy = letterRemedyFor(clientId, this.accountOf(tenant));
+    this.log.warn(
+      { tenant, clientId, remedy },
+      'failed messages wait, because their dead letters have no room',
+    );
+  }
+
   /** Reports that a session's full queue has dropped a message. `isRefusal` says that a store has dropped the new one. */
   queueFull(tenant: string, clientId: string, bound: DropBound, isRefusal = false): void {
     const nowMs = this.nowMs();
@@ -84,14 +92,17 @@ export class DropLog {
 }
 
 /** This thread does not know whether the queue of a bridge or of jobs may grow. */
-function ownRemedyFor(clientId: string, { policy: { limits, quotas }, noCapacity }: Account): string {
+function ownRemedyFor(clientId: string, { policy: { limits }, noCapacity }: Account): string {
   const lift = (bound: QueueBound) => remedyFor(bound, { clientId, hasOwnLimits: true, node: limits });
-  if (!clientId.startsWith(DEAD_LETTERS_ID_PREFIX))
-    return `${lift('limits')}, or ${lift(noCapacity & NO_CAPACITY.OTHERS ? 'quota' : 'disk')} if neither is set`;
-  const isByQuota =
-    (noCapacity & NO_CAPACITY.LETTERS) !== 0 ||
-    letterBytesMaxOf(limits.deadLetterBytesMax, quotas.queuedBytesMax) < limits.deadLetterBytesMax;
-  return `send the dead letters again, or ${lift(isByQuota ? 'quota' : 'limits')}`;
+  return `${lift('limits')}, or ${lift(noCapacity & NO_CAPACITY.OTHERS ? 'quota' : 'disk')} if neither is set`;
+}
+
+function letterRemedyFor(clientId: string, { policy: { limits, quotas }, noCapacity }: Account): string {
+  const bytesMax = letterBytesMaxOf(limits.deadLetterBytesMax, quotas.queuedBytesMax);
+  let bound: QueueBound = bytesMax === limits.deadLetterBytesMax ? 'limits' : 'quota';
+  if (bytesMax === Number.POSITIVE_INFINITY) bound = 'disk';
+  else if (noCapacity & NO_CAPACITY.LETTERS) bound = 'quota';
+  return `send the dead letters again, or ${remedyFor(bound, { clientId, hasOwnLimits: true, node: limits })}`;
 }
 
 /** A store's refusal does not say for how long a client has been away. */

@@ -1,6 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { STATUS, type Status } from '../../contract/contract.js';
-import { DELAYED_ADDRESS } from '../../contract/delayed.js';
+import { DELAYED_ADDRESS, readEnvelope } from '../../contract/delayed.js';
 import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
 import { hasInserted, type Inserted, insertTarget, readInserted } from '../../contract/inbox-messages.js';
@@ -8,7 +8,7 @@ import type { EncodedSpans } from '../../contract/spans.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { partOf } from '../message/burst.js';
 import type { Drops } from '../message/drops.js';
-import { FAILURE, overQuota } from '../message/failure.js';
+import { FAILURE, noRoomYet, overQuota } from '../message/failure.js';
 import type { DeferredInsert, Publication } from '../message/publication.js';
 import type { Source, StoreRoute } from '../message/source.js';
 import type { InboxTarget } from '../message/subscriber.js';
@@ -115,7 +115,8 @@ export class InsertCall extends AckCall implements DeferredInsert {
     this.spans = null;
     for (let left = publication.count; left > 0; left--) this.tenant.account!.countRefusal();
     this.drops.drop('queue_quota', publication, publisher);
-    publication.refuse(overQuota(quotaReached('queuedBytes')));
+    const isAwaited = publication.qos > 0 && this.sender.gates.closeAll(publication.topic!);
+    publication.refuse((isAwaited ? noRoomYet : overQuota)(quotaReached('queuedBytes')));
   }
 
   /** Stops counting the message as pending for the chosen members. It counts as in flight once the inbox pushes it. */
@@ -200,6 +201,15 @@ export class DelayedCall extends InsertCall {
   protected override onDropped(_dropped: number, named: Inserted['named']): void {
     const reason = named[0]!.result === INSERT_RESULT.GONE ? 'delay_unsupported' : 'delayed_limit';
     this.drops.drop(reason, this.publication, this.publisher);
-    this.publication.refuse(overQuota(DROP_TEXTS[reason]));
+    this.publication.refuse((this.canEverFit ? noRoomYet : overQuota)(DROP_TEXTS[reason]));
+  }
+
+  /** False if the limits would refuse even the tenant's only delayed message. */
+  private get canEverFit(): boolean {
+    const { buffer, payloadStart, payloadEnd } = this.publication;
+    const { delayedMessagesMax, delayedBytesMax, delayed } = readEnvelope(
+      buffer.subarray(payloadStart, payloadEnd),
+    );
+    return delayedMessagesMax > 0 && delayed.length <= delayedBytesMax;
   }
 }

@@ -1,4 +1,5 @@
 import { OP, STATUS } from '../../contract/contract.js';
+import { AMOUNT } from '../../tenants/tenants.js';
 import type { Publication } from '../message/publication.js';
 import type { Source } from '../message/source.js';
 import type { Topic, Waiter } from '../message/topic.js';
@@ -50,11 +51,12 @@ export class Gate {
  * Such a queue stores the messages that are under way when it becomes full, and its reply closes the thread's gate. Later
  * QoS 1 and 2 messages to its topics stay in their `Publisher`, before any receiver has them. So nothing is repeated or
  * reordered, and `limits.pendingPublishBytesMax` bounds each client's memory. The thread asks the store in each tick
- * whether the gate may open. Other topics, other clients and the store never wait. Neither do the queue's own members,
+ * whether the gate may open. A tenant's quota of queued bytes closes gates too. Other topics,
+ * other clients and the store never wait. Neither do the queue's own members,
  * because they may finish a job only when its follow-up job is acknowledged.
  */
 export class QueueGates {
-  private readonly router: Pick<Router, 'caller' | 'storeOf'>;
+  private readonly router: Pick<Router, 'caller' | 'storeOf' | 'tenant'>;
   private readonly taps: Taps;
   private closed: readonly Gate[] = [];
 
@@ -76,6 +78,13 @@ export class QueueGates {
     let gate = this.find(tenant, clientId);
     if (gate === undefined) this.closed = [...this.closed, (gate = new Gate(tenant, clientId))];
     return gate;
+  }
+
+  /** Closes the gates of a topic, because its tenant's quota has no room. Returns false if the topic has none. */
+  closeAll(topic: Topic): boolean {
+    const awaited = this.taps.of(topic).filter(({ waitsWhenFull }) => waitsWhenFull);
+    for (const { tenant, clientId } of awaited) this.close(tenant, clientId);
+    return awaited.length > 0;
   }
 
   /** Returns a closed gate in the way of a publisher's messages to a topic, if there is one. */
@@ -115,7 +124,11 @@ export class QueueGates {
   tick(): void {
     for (const gate of this.closed)
       if (!this.has(gate.tenant, gate.clientId)) this.open(gate);
-      else if (!gate.isRequesting) this.request(gate);
+      else if (!gate.isRequesting && this.hasQuota(gate)) this.request(gate);
+  }
+
+  private hasQuota({ tenant }: Gate): boolean {
+    return this.router.tenant(tenant).account?.hasCapacityFor(AMOUNT.QUEUED_BYTES) !== false;
   }
 
   private request(gate: Gate): void {

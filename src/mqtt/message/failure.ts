@@ -9,6 +9,8 @@ export interface Failure {
   readonly reasonCode: number | null;
   /** Names the quota or the limit that has refused the message. */
   readonly reasonString: string | null;
+  /** True if the message would be accepted later. A client that cannot be given the reason code must send it again. */
+  readonly isTemporary: boolean;
 }
 
 function failure(
@@ -16,7 +18,7 @@ function failure(
   reasonCode: number | null = null,
   reasonString: string | null = null,
 ): Failure {
-  return { status, reasonCode, reasonString };
+  return { status, reasonCode, reasonString, isTemporary: false };
 }
 
 export const FAILURE = {
@@ -37,6 +39,11 @@ export const FAILURE = {
 /** Returns the failure of a message that a quota or a limit has refused. */
 export function overQuota(reasonString: string): Failure {
   return failure(STATUS.FULL, REASON.quotaExceeded, reasonString);
+}
+
+/** Like `overQuota`, for a message that must not be acknowledged because there will be room for it later. */
+export function noRoomYet(reasonString: string): Failure {
+  return { ...overQuota(reasonString), isTemporary: true };
 }
 
 /** Returns the failure of a PUBLISH that is refused before it is routed. */

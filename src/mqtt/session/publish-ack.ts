@@ -13,7 +13,7 @@ interface Acknowledging {
   readonly inflightIn: InflightIn | null;
 }
 
-/** Sends PUBACK or PUBREC for a finished publication, or closes the connection if a store failed to take it. */
+/** Sends PUBACK or PUBREC for a finished publication, or closes the connection if the client must send it again. */
 export function acknowledgePublish(session: Acknowledging, publication: Publication): void {
   const { failure } = publication;
   if (publication.mustBeResent) {
@@ -21,6 +21,10 @@ export function acknowledgePublish(session: Acknowledging, publication: Publicat
     return;
   }
   const isV5 = session.connection.version === 5;
+  if (!isV5 && failure?.isTemporary) {
+    session.connection.fail(REASON.quotaExceeded, '4.13', failure.reasonString!);
+    return;
+  }
   let reasonCode = isV5 && failure !== null ? failure.reasonCode! : 0;
   if (isV5 && failure === null && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
   const lacking = isV5 ? publication.queueFullIndexes : null;

@@ -284,13 +284,15 @@ export class Session extends Publisher implements WatchedSession {
   /**
    * Handles a reply for a message that may have been refused. A client that is told of a refused QoS 2 message may
    * reuse its packet id, so the store must first forget the id [MQTT-4.3.3-4]. A client that cannot be told may resend
-   * the message, so the store must keep its record of which sessions received it.
+   * the message, so the store must keep its record of which sessions received it, unless the resend is to be stored.
    */
   override settle(publication: Publication): void {
     const { markAttachment } = publication;
     if (publication.status !== STATUS.FULL) return super.settle(publication);
-    if (this.connection.version < 5 && !this.ended) countOverQuota(this.connection, publication);
-    if (this.connection.version < 5 || this.ended) publication.failure = null;
+    if ((this.connection.version < 5 || this.ended) && !publication.failure!.isTemporary) {
+      if (!this.ended) countOverQuota(this.connection, publication);
+      publication.failure = null;
+    }
     if (
       publication.failure === null ||
       publication.waits > 1 ||

@@ -1,7 +1,12 @@
 /** Turns a message for `$delayed/SECONDS/TOPIC` into the request that stores it (contract/delayed.ts). */
 
 import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
-import { writeEnvelope } from '../../contract/delayed.js';
+import {
+  DELAYED_GUARANTEE,
+  type DelayedLimits,
+  NO_DELAYED_LIMIT,
+  writeEnvelope,
+} from '../../contract/delayed.js';
 import { Message } from '../../contract/message.js';
 import type { WillOrigin } from '../../contract/will.js';
 import { type Delay, type InvalidDelay, parseDelay } from '../../topic/delay.js';
@@ -25,6 +30,21 @@ export function finalTopicOf(tenants: ShardTenants, tenant: string, name: string
   return delay?.kind === 'valid' ? delay.topic : name;
 }
 
+/** Delayed messages do not count against `quotas.queuedBytesMax`, so they get this share of it, as dead letters do. */
+const QUOTA_SHARE = 1 / 4;
+
+function delayedLimitsOf(tenants: ShardTenants, tenant: string): DelayedLimits {
+  const { limits, quotas } = tenants.policyOf(tenant);
+  const quotaBytes =
+    quotas.queuedBytesMax === undefined
+      ? NO_DELAYED_LIMIT
+      : Math.max(DELAYED_GUARANTEE.bytes, Math.ceil(quotas.queuedBytesMax * QUOTA_SHARE));
+  return {
+    delayedMessagesMax: Math.min(limits.delayedMessagesMax, NO_DELAYED_LIMIT),
+    delayedBytesMax: Number.isFinite(limits.delayedBytesMax) ? limits.delayedBytesMax : quotaBytes,
+  };
+}
+
 /**
  * Puts a publication into an Envelope if its topic has a valid delay, so that it is only stored. `originOf`
  * describes the client whose rights are checked when the message is due.
@@ -45,7 +65,7 @@ export function wrapIfDelayed(
     message,
     origin: originOf(),
   };
-  const { limits } = tenants.policyOf(tenant);
+  const limits = delayedLimitsOf(tenants, tenant);
   const envelope = writeEnvelope(new ByteWriter(publication.costBytes), limits, delayed);
   publication.target = TARGET.DELAYED;
   publication.retain = false;

@@ -58,8 +58,8 @@ const FAILURES = {
 } as const;
 
 const NOT_DELAYED =
-  'the message may not be stored: limits.delayedMessagesMax, limits.delayedBytesMax or another setting forbids it, ' +
-  'a node of 0.3.0 still stores sessions, or the store has no majority';
+  'the message may not be stored: the disk has no room, limits.delayedMessagesMax, limits.delayedBytesMax or another ' +
+  'setting forbids it, or the store has no majority';
 
 function publishRoutes(clients: Clients) {
   return [

@@ -17,6 +17,7 @@ import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import {
   DEAD_LETTERS_ID_PREFIX,
   expirySecondsFor,
+  type LetterAge,
   QUEUE_SOURCE_PREFIX,
   unwrapLetter,
 } from '../../contract/dead-letters.js';
@@ -36,7 +37,7 @@ import type { SourceName } from './report.js';
 export interface LetterSources {
   readonly access: ClusterAccess;
   readonly dates: Dates;
-  readonly limits: { readonly deadLetterSecondsMax: number };
+  readonly limits: LetterAge;
   /** Returns whether any node has this sink or queue. */
   exists(name: SourceName): Promise<boolean>;
   /** Returns the filters of a queue and of its members' subscriptions. A worker gets no job with another topic. */
@@ -131,14 +132,15 @@ export async function removeLetters(
 }
 
 /**
- * Deletes the letters that are too old, and prolongs the sessions if the limit has been raised. A source whose store does not
- * answer is left for the next call.
+ * Deletes the letters that are too old, and gives the sessions the expiry that suits the limit. A source whose store does
+ * not answer is left for the next call.
  */
 export async function expireLetters(
   sources: LetterSources,
   onExpired: (name: SourceName, count: number) => void,
 ): Promise<void> {
-  const oldestMs = sources.access.clock.wallMs() - sources.limits.deadLetterSecondsMax * 1_000;
+  const { deadLetterSecondsMax } = sources.limits;
+  const oldestMs = sources.access.clock.wallMs() - (deadLetterSecondsMax ?? Number.POSITIVE_INFINITY) * 1_000;
   const endsAt = (entry: RawEntry) => unwrapLetter(messageIn(entry)).givenUpAtMs > oldestMs;
   const expire = async (name: SourceName, from?: string): Promise<void> => {
     const { count, cursor } = await removeLetters(sources, { ...name, cursor: from }, { endsAt });
@@ -149,8 +151,8 @@ export async function expireLetters(
   const sweep = async ({ tenant, clientId, expirySeconds }: OwnSession) => {
     const name = { tenant, source: clientId.slice(DEAD_LETTERS_ID_PREFIX.length) };
     const wanted = sessionOf(sources, name);
-    if (expirySeconds < wanted.expirySeconds) await context.requestAny('editQueue', wanted);
-    await expire(name);
+    if (expirySeconds !== wanted.expirySeconds) await context.requestAny('editQueue', wanted);
+    if (deadLetterSecondsMax !== undefined) await expire(name);
   };
   for (const session of await ownSessions(context, { tenant: undefined, prefix: DEAD_LETTERS_ID_PREFIX }))
     await sweep(session).catch(error => {

@@ -107,7 +107,7 @@ export class DeadLetterControl implements Hooks, LetterSources {
 
   open(): void {
     this.close();
-    const seconds = Math.min(SWEEP_SECONDS, this.limits.deadLetterSecondsMax);
+    const seconds = Math.min(SWEEP_SECONDS, this.limits.deadLetterSecondsMax ?? SWEEP_SECONDS);
     this.ticking = everyTick(seconds * 1_000, () => void this.sweep());
   }
 

@@ -16,7 +16,7 @@ export function deadLetterMetrics(letters: DeadLetterControl): CollectedMetric[]
   let reading: Promise<readonly SourceRow[]> | undefined;
   const family = (short: string, help: string, of: (row: SourceRow) => number): CollectedMetric => {
     const name = `shoalmq_dead_letters_${short}`;
-    const type = short.endsWith('_total') ? 'counter' : 'gauge';
+    const type = 'gauge';
     const get = async () => {
       const rows = await (reading ??= readRows().finally(() => (reading = undefined)));
       return collected(type, name, help, LABEL_NAMES, () =>
@@ -31,6 +31,5 @@ export function deadLetterMetrics(letters: DeadLetterControl): CollectedMetric[]
     family('full', '1 while the space for dead letters is nearly or completely full.', row =>
       Number(row.isFull),
     ),
-    family('dropped_total', 'Dead letters that were dropped for lack of space.', row => row.dropped),
   ];
 }

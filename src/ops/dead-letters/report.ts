@@ -14,10 +14,9 @@ export interface SourceName {
 export interface SourceRow extends SourceName {
   readonly messages: number;
   readonly bytes: number;
+  /** The size that the letters can reach, with the room that the disk has now. */
   readonly bytesMax: number;
   readonly isFull: boolean;
-  readonly waits: boolean;
-  readonly dropped: number;
 }
 
 export interface LettersReport {
@@ -35,29 +34,30 @@ export async function reportLetters(access: ClusterAccess, tenant?: string): Pro
 }
 
 function rowOf(session: OwnSession): SourceRow {
-  const { tenant, clientId, queuedMessages: messages, queuedBytes: bytes, queueDropped, queue } = session;
-  const bytesMax = queue?.limits.queueBytesMax ?? 0;
-  const waits = queue?.limits.queueDropPolicy === 'newest';
+  const { tenant, clientId, queuedMessages: messages, queuedBytes: bytes, queue } = session;
+  const roomBytes = Math.floor(Math.max(0, queue?.growthBytes ?? 0));
+  const bytesMax = Math.max(
+    queue?.limits.queueBytesMax ?? 0,
+    queue?.growthBytes === undefined ? 0 : bytes + roomBytes,
+  );
   const isFull = bytesMax > 0 && bytes + bytes / messages > bytesMax * FULL_SHARE;
   const source = clientId.slice(DEAD_LETTERS_ID_PREFIX.length);
-  // A source that waits repeats each letter that was refused.
-  return { tenant, source, messages, bytes, bytesMax, isFull, waits, dropped: waits ? 0 : queueDropped };
+  return { tenant, source, messages, bytes, bytesMax, isFull };
 }
 
 export function letterFindings(rows: readonly SourceRow[]): Finding[] {
-  return rows.map(({ tenant, source, messages, isFull, waits, dropped }) => {
+  return rows.map(({ tenant, source, messages, isFull }) => {
     const isDefault = tenant === DEFAULT_TENANT;
     const title = source.startsWith(QUEUE_SOURCE_PREFIX) ? source.replace('/', ' ') : `sink ${source}`;
     const has = clean(
       `The ${title}${isDefault ? '' : ` of the tenant ${tenant}`} has ${counted(messages, 'dead letter')}.`,
     );
-    const lost = dropped === 0 ? '' : ` It has dropped ${counted(dropped, 'older one')} for lack of space.`;
     const command = clean(`shoalmq dead-letters list ${source}${isDefault ? '' : ` --tenant ${tenant}`}`);
     const remedy = `Read the reasons in the dashboard or with "${command}". Repair the cause and send them again, or delete them.`;
-    if (!isFull) return note(has + lost, remedy);
+    if (!isFull) return note(has, remedy);
     return wrong(
-      `${has} Their space is nearly or wholly used, and further ones ${waits ? 'hold up its backlog' : 'displace the oldest'}.${lost}`,
-      `${remedy} limits.deadLetterBytesMax sets their space, within a quarter of the tenant's quotas.queuedBytesMax.`,
+      `${has} Their space is nearly or wholly used, and further failed messages hold up its backlog.`,
+      `${remedy} The disk limits their space, and so do limits.deadLetterBytesMax and the tenant's quotas.queuedBytesMax if they are set.`,
     );
   });
 }

@@ -27,12 +27,10 @@ const sourceRow = model('DeadLetterSource', {
   source,
   messages: z.int(),
   bytes: z.int(),
-  bytesMax: z.int(),
+  bytesMax: z
+    .int()
+    .describe('The limit, or the size that the letters can reach with the room that the disk has now.'),
   isFull: z.boolean().describe('True from nine tenths of bytesMax on.'),
-  waits: z
-    .boolean()
-    .describe('True if a further dead letter waits for room. Otherwise it displaces the oldest.'),
-  dropped: z.int().describe('The dead letters that were displaced since the store started.'),
 });
 
 const letter = model('DeadLetter', {

@@ -37,7 +37,7 @@ const DELAYED_LIMITS = [
 /** Returns the tenant's cumulative limits that count data stored on this node, so that not every node reports them. */
 export function tenantLimits(
   { tenant, settings, ofNode, ofCluster }: TenantReading,
-  node: Readonly<Record<(typeof DELAYED_LIMITS)[number][0], number>>,
+  node: { readonly [Key in (typeof DELAYED_LIMITS)[number][0]]?: number | undefined },
 ): LimitReading[] {
   const readings: LimitReading[] = [];
   const add = (key: string, at: number, max: number | undefined) => {
@@ -67,7 +67,7 @@ const DROP_EFFECTS = {
   retain_limit:
     'Messages were not retained, and their topics lost their retained message (retainedMessagesMax or retainedBytesMax, in limits or quotas).',
   queue_quota: 'Stored sessions have missed messages (quotas.queuedBytesMax).',
-  delayed_limit: 'Delayed messages were refused (limits.delayedMessagesMax or limits.delayedBytesMax).',
+  delayed_limit: 'Delayed messages were refused, because they have no room or have reached a limit.',
 } as const;
 
 type LimitDrop = keyof typeof DROP_EFFECTS;

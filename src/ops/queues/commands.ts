@@ -4,18 +4,13 @@ import type { Clock } from '../../base/env.js';
 import { ClientsError } from '../../clients/clients.js';
 import { hasOtherDeadLetterTopic, OWN_DEAD_LETTERS, type QueueSettings } from '../../config/queues.js';
 import { DEAD_LETTERS_ID_PREFIX, QUEUE_SOURCE_PREFIX } from '../../contract/dead-letters.js';
-import {
-  limitsOfQueue,
-  QUEUE_ID_PREFIX,
-  type Queue,
-  type QueueName,
-  queueKey,
-} from '../../contract/queues.js';
+import { QUEUE_ID_PREFIX, type Queue, type QueueName, queueKey } from '../../contract/queues.js';
 import { ok, type Refusal, type Response, refusal } from '../../control/response.js';
 import type { Records } from '../../records/records.js';
 import type { Timers } from '../storage/ranges-commands.js';
-import { QUEUE, queueOf, shown } from './record.js';
-import { type NodeQueue, type QueueRow, type ReportSources, reportQueues } from './report.js';
+import { QUEUE, queueOf } from './record.js';
+import { type NodeQueue, type QueueRow, queueIn, type ReportSources, reportQueues } from './report.js';
+import { declarationOf } from './settings.js';
 
 export interface QueueSources extends ReportSources {
   readonly records: Records;
@@ -55,16 +50,9 @@ export async function declareQueue(
     return 'status' in result ? present : result;
   });
   if ('status' in result) return result;
-  const declared = shown(result);
-  const isDefault = result.attemptsMax === undefined;
-  const limits = limitsOfQueue(result);
+  const declared = declarationOf(result);
   const isCurrent = (copies: readonly NodeQueue[]) =>
-    copies.some(
-      ({ queue, hasDefaultAttempts = isDefault, mayGrow = limits.mayGrow }) =>
-        hasDefaultAttempts === isDefault &&
-        mayGrow === limits.mayGrow &&
-        isDeepStrictEqual({ whenFull: declared.whenFull, ...queue }, declared),
-    );
+    copies.some(copy => isDeepStrictEqual(declarationOf(queueIn(copy)), declared));
   const isRunning = ({ status }: NodeQueue) => status?.state === 'running';
   await settle(sources, name, nodes => nodes.every(isCurrent) && nodes.flat().some(isRunning));
   return getQueue(sources, name);

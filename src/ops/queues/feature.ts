@@ -1,13 +1,7 @@
 import { z } from 'zod';
 import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
-import {
-  type AssignedQueue,
-  limitsOfQueue,
-  type Queue,
-  type QueueStatus,
-  queueKey,
-} from '../../contract/queues.js';
+import { type AssignedQueue, type Queue, type QueueStatus, queueKey } from '../../contract/queues.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
 import { nodeRequest, objectOf } from '../../control/nodes.js';
@@ -16,7 +10,7 @@ import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
 import { TIMERS } from '../storage/timers.js';
 import type { QueueSources } from './commands.js';
-import { QUEUE, queueOf, shown } from './record.js';
+import { QUEUE, queueOf } from './record.js';
 import type { NodeQueue } from './report.js';
 import { ASSIGNED_QUEUES, QUEUE_STATUSES } from './thread.js';
 
@@ -106,10 +100,8 @@ export class QueueControl implements Hooks, QueueSources {
     const statuses = this.context.threads.mqtt.flatMap(({ ended }) => this.reports.get(ended) ?? []);
     const byKey = new Map(statuses.map(status => [queueKey(status), status]));
     return Array.from(this.declared, ([key, { queue, source }]) => ({
-      queue: shown(queue),
+      queue,
       source,
-      hasDefaultAttempts: queue.attemptsMax === undefined,
-      mayGrow: limitsOfQueue(queue).mayGrow,
       status: byKey.get(key),
     }));
   }

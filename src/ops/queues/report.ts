@@ -1,5 +1,4 @@
 /** Joins the nodes' reports on queues with their sessions, and finds what is wrong with them. */
-import type { WhenFull } from '../../base/queue-limits.js';
 import { type Client, type Clients, ClientsError, PAGE_ITEMS_MAX } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import type { Backlog } from '../../contract/bridges.js';
@@ -7,6 +6,7 @@ import {
   noQueueCounts,
   QUEUE_ID_PREFIX,
   QUEUE_STATES,
+  type Queue,
   type QueueName,
   type QueueStatus,
   queueKey,
@@ -15,22 +15,17 @@ import { clean, type Finding, note, wrong } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { matches } from '../../topic/topic.js';
-import type { ShownQueue } from './record.js';
 
 /** A queue as one node knows it. Only the node that runs it has its status. */
 export interface NodeQueue {
-  readonly queue: ShownQueue;
-  /** A node of release 0.4.0 leaves these two out. */
-  readonly hasDefaultAttempts?: boolean;
-  readonly mayGrow?: boolean | undefined;
+  readonly queue: Queue;
+  /** A node of release 0.11.0 sets it for a queue without limits, and reports numbers for them nevertheless. */
+  readonly mayGrow?: boolean;
   readonly source: 'file' | 'api';
   readonly status?: QueueStatus | undefined;
 }
 
-export interface QueueRow extends ShownQueue, QueueStatus {
-  readonly hasDefaultAttempts: boolean;
-  readonly mayGrow: boolean;
-  readonly whenFull: WhenFull;
+export interface QueueRow extends Queue, QueueStatus {
   readonly source: NodeQueue['source'];
   readonly node?: string | undefined;
   /** Absent while the store does not answer. */
@@ -69,11 +64,13 @@ export async function reportQueues(
   return { items, leftovers, missing };
 }
 
-export function rowOf(
-  { queue, source, hasDefaultAttempts = false, mayGrow = false, status }: NodeQueue,
-  node: string,
-): QueueRow {
-  const settings = { ...queue, whenFull: queue.whenFull ?? 'refuse', source, hasDefaultAttempts, mayGrow };
+export function queueIn({ queue, mayGrow }: NodeQueue): Queue {
+  return mayGrow ? { ...queue, messagesMax: undefined, bytesMax: undefined } : queue;
+}
+
+export function rowOf(copy: NodeQueue, node: string): QueueRow {
+  const { source, status } = copy;
+  const settings = { ...queueIn(copy), source };
   if (status !== undefined) return { ...settings, ...status, node };
   return { ...settings, state: 'unassigned', members: 0, inflight: 0, counts: noQueueCounts() };
 }
@@ -126,11 +123,12 @@ function keepsDeadLetters({ tenant, filter }: QueueRow, all: readonly QueueRow[]
 function findingsOf(row: QueueRow, all: readonly QueueRow[]): Finding[] {
   const { state, problem, workerProblem, depth, oldest, counts } = row;
   const title = titleOf(row);
-  const enlarge = `Start more workers, or ${row.mayGrow ? 'enlarge the disk' : "raise the queue's messagesMax and bytesMax"}.`;
+  const { messagesMax = Number.POSITIVE_INFINITY, bytesMax = Number.POSITIVE_INFINITY } = row;
+  const limits = (['messagesMax', 'bytesMax'] as const).filter(key => row[key] !== undefined).join(' and ');
+  const enlarge = `Start more workers, or ${limits === '' ? 'enlarge the disk' : `raise the queue's ${limits}`}.`;
   const effect = row.whenFull === 'wait' ? 'its publishers wait' : 'refuses new ones';
-  // Only its store knows the bound of a queue that may grow, and reports it in the alarm `backlogs`.
-  const isFull =
-    !row.mayGrow && depth && (depth.messages >= row.messagesMax || depth.bytes >= row.bytesMax * FULL_SHARE);
+  // Only its store knows the room that a queue has on the disk, and reports it in the alarm `backlogs`.
+  const isFull = depth && (depth.messages >= messagesMax || depth.bytes >= bytesMax * FULL_SHARE);
   const found = [
     state === 'unassigned' &&
       wrong(
@@ -155,7 +153,7 @@ function findingsOf(row: QueueRow, all: readonly QueueRow[]): Finding[] {
     workerProblem === 'failing' &&
       wrong(
         `The workers of the ${title} fail every job, so the jobs wait.`,
-        "Repair the workers or what they depend on. If the jobs themselves are bad, set the queue's attemptsMax to give them up.",
+        "Repair the workers or what they depend on. If the jobs themselves are bad, set the queue's ageSecondsMax to give them up.",
       ),
     row.filter.startsWith('$delayed/') &&
       oldest === undefined &&

@@ -16,22 +16,18 @@ const depth = z
     'The stored jobs, including those in flight, and the jobs that were refused because the queue was full.',
   );
 
+const limit = z.number().optional().describe('Absent if the queue has no such limit.');
+
 const queue = model('Queue', {
   tenant: z.string(),
   name: z.string(),
   source: z.enum(['file', 'api']),
   filter: z.string(),
-  messagesMax: z.number(),
-  bytesMax: z.number(),
-  mayGrow: z
-    .boolean()
-    .describe('True if neither limit is set, so that the queue exceeds them while the disk has room.'),
+  messagesMax: limit,
+  bytesMax: limit,
   whenFull: z.enum(WHEN_FULL),
-  ageSecondsMax: z.number(),
+  ageSecondsMax: limit,
   attemptsMax: z.number(),
-  hasDefaultAttempts: z
-    .boolean()
-    .describe('True if attemptsMax is not set, so that an outage of all workers does not use it up.'),
   ackTimeoutSeconds: z.number(),
   inflightMax: z.number(),
   deadLetterTopic: z.string(),

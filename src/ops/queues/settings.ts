@@ -1,22 +1,18 @@
-/** Tells the settings of a queue from its defaults. The dashboard loads this file too. */
-import type { QueueRow } from './report.js';
+/** The dashboard loads this file too. */
+import type { QueueSettings } from '../../config/queues.js';
+import type { Queue } from '../../contract/queues.js';
 
-export function defaultDeadLetterTopic(name: string): string {
-  return `$dead-letters/queue/${name}`;
-}
-
-/** Returns the settings that declare a queue as it is. It omits the defaults that would mean more, or be refused, if they were set. */
-export function declarationOf(row: QueueRow) {
-  const { name, filter, whenFull, ageSecondsMax, ackTimeoutSeconds, inflightMax, deadLetterTopic } = row;
+/** Returns the settings that declare a queue as it is. */
+export function declarationOf(queue: Queue): QueueSettings {
   return {
-    filter,
-    messagesMax: row.mayGrow ? undefined : row.messagesMax,
-    bytesMax: row.mayGrow ? undefined : row.bytesMax,
-    whenFull,
-    ageSecondsMax,
-    attemptsMax: row.hasDefaultAttempts ? undefined : row.attemptsMax,
-    ackTimeoutSeconds,
-    inflightMax,
-    deadLetterTopic: deadLetterTopic === defaultDeadLetterTopic(name) ? undefined : deadLetterTopic,
+    filter: queue.filter,
+    messagesMax: queue.messagesMax,
+    bytesMax: queue.bytesMax,
+    whenFull: queue.whenFull,
+    ageSecondsMax: queue.ageSecondsMax,
+    attemptsMax: queue.attemptsMax,
+    ackTimeoutSeconds: queue.ackTimeoutSeconds,
+    inflightMax: queue.inflightMax,
+    deadLetterTopic: queue.deadLetterTopic,
   };
 }

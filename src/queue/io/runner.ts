@@ -167,7 +167,6 @@ export class QueueRunner {
       tenant,
       clientId: QUEUE_ID_PREFIX + name,
       topic: deadLetterTopic,
-      waits: this.queue.whenFull === 'wait',
     });
   }
 

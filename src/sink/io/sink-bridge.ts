@@ -93,7 +93,6 @@ export class SinkBridge {
       tenant,
       clientId,
       topic: deadLetterTopic,
-      waits: settings.whenFull === 'wait',
     });
     this.qos0Filters = qos0FiltersOf(settings);
     this.sink = new Sink({

@@ -68,6 +68,33 @@ it.each([
   },
 );
 
+it.each([1, 2] as const)(
+  "MQTT 3 loses no message at QoS %i to the tenant's quota, and does not loop",
+  qos => {
+    const sink = open();
+    const record = { name: 'default', state: 'active', changedAtMs: 0, quotas: { queuedBytesMax: 1 } };
+    broker.shards[0].tenants.apply([['$records/tenant/default', JSON.stringify(record)]]);
+    const backend = broker.connect({ clientId: 'backend', clean: false, expiry: 600 });
+    backend.subscribe('other', { qos: 1 });
+    send(broker.connect(), 'a');
+    broker.advance(1000);
+    // A session that has no room stops nobody.
+    expect(broker.connect({ version: 4 }).publish('other', '-', { qos: 1 }).cmd).toBe('puback');
+
+    const attempt = () => {
+      const device = broker.connect({ clientId: 'device', version: 4, clean: false });
+      device.sendPublish('t', 'b', { qos, id: 7 });
+      broker.advance(1000);
+      device.expectNothing();
+      return device;
+    };
+    const [first, second] = [attempt().closed, attempt()];
+    expect([first, second.closed]).toEqual([true, false]);
+    expect(drain(sink) + drain(sink)).toBe('ab');
+    expectAnswers(second, 1, qos === 1 ? 'puback' : 'pubrec');
+  },
+);
+
 it('a client that reconnects and resends adds nothing to the queue, and its will does not wait', () => {
   const sink = open();
   const options = { clientId: 'device', version: 4, clean: false } as const;

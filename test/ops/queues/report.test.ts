@@ -1,6 +1,9 @@
 import { expect, it } from 'vitest';
-import { QUEUE, shown } from '../../../src/ops/queues/record.js';
+import { hasOtherDeadLetterTopic } from '../../../src/config/queues.js';
+import { limitsOfQueue } from '../../../src/contract/queues.js';
+import { QUEUE } from '../../../src/ops/queues/record.js';
 import { queueFindings, rowOf } from '../../../src/ops/queues/report.js';
+import { declarationOf } from '../../../src/ops/queues/settings.js';
 
 it.each([
   ['jobs/#', 'absent', ['wrong']],
@@ -9,9 +12,30 @@ it.each([
   ['$delayed/#', undefined, ['note']],
   ['$dead-letters/#', 'absent', []],
 ] as const)('a queue for %s whose workers are %s has the findings %j', (filter, workerProblem, expected) => {
-  const queue = shown(QUEUE.read({ tenant: 'default', name: 'crew', filter })!);
+  const queue = QUEUE.read({ tenant: 'default', name: 'crew', filter })!;
   const row = { ...rowOf({ queue, source: 'api' }, 'a'), state: 'running', workerProblem } as const;
   expect(queueFindings({ items: [row], leftovers: [], missing: [] }).map(({ severity }) => severity)).toEqual(
     expected,
   );
+});
+
+const CREW = { tenant: 'default', name: 'crew', filter: '$dead-letters/#' };
+
+it('a queue has no limits by default, and makes its publishers wait', () => {
+  const queue = QUEUE.read(CREW)!;
+  expect([queue.messagesMax, queue.bytesMax, queue.ageSecondsMax]).toEqual([undefined, undefined, undefined]);
+  expect(limitsOfQueue(queue)).toMatchObject({ mayGrow: true, waitsWhenFull: true });
+});
+
+it('the reported settings of a queue declare the same queue', () => {
+  const queue = QUEUE.read(CREW)!;
+  const row = rowOf({ queue, source: 'api' }, 'a');
+  expect(QUEUE.read(row)).toEqual(queue);
+  expect(hasOtherDeadLetterTopic(declarationOf(row))).toBe(true);
+});
+
+it('a queue that a node of release 0.11.0 reports gains no limits', () => {
+  const queue = QUEUE.read(CREW)!;
+  const reported = { ...queue, messagesMax: 1_000_000, bytesMax: 2 ** 30 };
+  expect(QUEUE.read(rowOf({ queue: reported, source: 'api', mayGrow: true }, 'a'))).toEqual(queue);
 });

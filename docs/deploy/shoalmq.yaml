@@ -17,6 +17,7 @@ listeners:
   ws:
     port: 8080
   # TLS needs "enabled" as well as the certificate. Renewed files are read without a restart.
+  # To let other machines connect only by TLS, also delete the sections tcp and ws above.
   #tls:
   #  enabled: true
   #  port: 8883

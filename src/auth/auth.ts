@@ -45,6 +45,8 @@ export interface LoginSources {
   readonly first: { readonly link: string; readonly source: string };
   /** The source of the clients that `first` admits without a user name. */
   readonly anonymous: string;
+  /** True if a client needs no credentials in its CONNECT. */
+  readonly admitsAnybody?: boolean;
 }
 
 /**

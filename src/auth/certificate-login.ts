@@ -25,7 +25,7 @@ export type CertificateLogin = 'fallback' | 'always' | 'never';
 /** The settings of a listener that decide whom it admits without a source of logins. */
 interface OpenListener {
   readonly anonymous?: boolean | undefined;
-  readonly certificateLogin?: CertificateLogin;
+  readonly certificateLogin?: CertificateLogin | undefined;
   readonly requiresCertificates?: boolean;
   readonly tenant?: string | undefined;
 }

@@ -1,4 +1,4 @@
-import type { Grant, Identity } from '../plugin/plugin.js';
+import type { Identity } from '../plugin/plugin.js';
 import type { RightsRequest } from './chain/rights-chain.js';
 import { ClientRules } from './chain/topic-rules.js';
 
@@ -74,12 +74,10 @@ export function savedStampOf(text: string): Stamp | null {
 export function restoreLogin(names: Names, text: string): RestoredIdentity | undefined {
   if (text === UNSAVED) return undefined;
   const { attributes = {}, grant, permit }: SavedLogin = text === '' ? {} : JSON.parse(text);
-  // Each thread counts the versions of the users by itself, so a saved login holds for as long as its user exists.
-  const timeless: Partial<Grant> = { source: SAVED_SOURCE, usersVersion: Number.MAX_SAFE_INTEGER };
   return {
     ...names,
     attributes,
     ...(permit && { permit }),
-    ...(grant && { grant: { ...grant, ...timeless } }),
+    ...(grant && { grant: { ...grant, source: SAVED_SOURCE } }),
   };
 }

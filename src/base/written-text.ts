@@ -98,6 +98,21 @@ export function* writtenLines(text: string, hasComments = true): Generator<Writt
   }
 }
 
+/**
+ * Returns whether a file ends in the middle of a line of its `previous` text, as it does while it is rewritten. The rest
+ * of such a line may pass for a shorter hash or key.
+ */
+export function isCutShort(text: string, previous: string): boolean {
+  const last = text.slice(text.lastIndexOf('\n') + 1);
+  if (last.trim() === '' || last.startsWith('#')) return false;
+  const at = `\n${previous}`.indexOf(`\n${last}`);
+  return at >= 0 && /\S/.test(previous.charAt(at + last.length));
+}
+
+/** The error message for a file that {@link isCutShort}. */
+export const CUT_SHORT_ERROR =
+  'ends in the middle of a line: finish writing it, and end it with a line break';
+
 /** Removes a comment behind a value that cannot contain blanks, such as a hash. */
 export function withoutComment(text: string): string {
   return text.replace(/\s+#.*$/s, '');

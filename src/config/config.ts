@@ -171,7 +171,7 @@ function parseConfig(input: ConfigInput, text: string): Config {
 
   const config = configSchema.parse(nest(effective));
   if (config.node.name === 'auto') config.node.name = hostname();
-  resolveHosts(config);
+  resolveHosts(config, name => [...effective.keys()].some(key => key.startsWith(`listeners.${name}.`)));
   resolveCluster(config, key => effective.get(key)?.source, errors);
   resolveServices(config, key => effective.get(key)?.source, errors);
   crossCheck(config, key => effective.get(key)?.source ?? 'the default', errors);

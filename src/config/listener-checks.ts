@@ -57,6 +57,7 @@ export function checkListeners(config: Config, sourceOf: (key: string) => string
       checkTlsVersions(listener, sourceOf, errors);
     }
     checkProxies(listener, sourceOf, errors);
+    checkCertificateLogin(config, listener, errors);
     if (listener.kind === 'unix' && Buffer.byteLength(listener.socketFile) > SOCKET_PATH_BYTES_MAX)
       errors.push(
         `${key}.socketFile (from ${sourceOf(`${key}.socketFile`)}) is too long, allowed are ${SOCKET_PATH_BYTES_MAX} bytes`,
@@ -103,6 +104,17 @@ function checkRanges(
     errors.push(
       `${key} has "${proxy}" (from ${sourceOf(key)}), allowed are IP addresses and ranges such as 10.0.0.0/24`,
     );
+}
+
+/** Either guess could be wrong: one admits a client without its password, and the other locks a fleet out. */
+function checkCertificateLogin(config: Config, listener: ListenerSettings, errors: string[]): void {
+  const { passwordFile, login, certificateLogin, loginSection } = authOf(config, listener);
+  if (passwordFile === undefined || !takesCertificates(listener)) return;
+  if (certificateLogin !== undefined || login.some(({ kind }) => kind === 'certificate')) return;
+  const key = `listeners.${listener.name}`;
+  errors.push(
+    `${key} takes client certificates or pre-shared keys, and also has ${loginSection}.passwordFile: set ${key}.auth.certificateLogin to "never" if every client needs a password too, or to "fallback" if a client that sends no user name may log in by its certificate or key alone`,
+  );
 }
 
 function admitsNobody(config: Config, listener: ListenerSettings): boolean {

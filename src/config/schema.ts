@@ -45,7 +45,9 @@ const groupNames = z
 
 const host = address
   .default('auto')
-  .describe('address to bind; auto is 0.0.0.0 when authentication is configured, 127.0.0.1 otherwise');
+  .describe(
+    'address to bind; auto is 0.0.0.0 when authentication is configured, and 127.0.0.1 otherwise. While a TLS listener is enabled, auto is also 127.0.0.1 for a plain listener of which you have set no key',
+  );
 const port = (initial: number) => whole(initial, 0, 65_535, 'port; 0 takes any free one');
 const enabled = (initial: boolean) => live(flag(initial, 'open this listener'));
 
@@ -134,7 +136,9 @@ const web = {
     .array(text)
     .max(1000)
     .default([])
-    .describe('allowed values of the Origin header; an empty list allows all origins'),
+    .describe(
+      'allowed values of the Origin header, or "*" for all. An empty list allows all origins, except that a listener on loopback that admits clients without credentials then serves only web pages of its own machine',
+    ),
 };
 
 const certificateLogin = z.enum(['fallback', 'always', 'never']);
@@ -494,9 +498,9 @@ export const configSchema = z.strictObject({
       ),
       passwordFile: file('file with user names and password hashes, as written by "shoalmq passwd"'),
       certificateLogin: certificateLogin
-        .default('fallback')
+        .optional()
         .describe(
-          'whether the broker accepts the common name (CN) of a client certificate as the client\'s user name, without a password. With "always", the certificate is enough. With "never", the client also needs a password. With "fallback", the certificate is enough, but a client that sends a user name is checked against the password file instead, if there is one. An authenticator in auth.plugin ignores this key',
+          'whether the broker accepts the common name (CN) of a client certificate as the client\'s user name, without a password. With "always", the certificate is enough. With "never", the client also needs a password. With "fallback", the certificate is enough, but a client that sends a user name is checked against the password file instead, if there is one. A listener that has both certificates and a password file needs this key, unless its list "login" has the source "certificate". Other listeners behave as with "fallback" by default. An authenticator in auth.plugin ignores this key',
         ),
       aclFile: file(
         'access control list (ACL) file, which says who may publish and subscribe to which topics',

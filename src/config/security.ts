@@ -2,6 +2,7 @@ import { ShoalError } from '../base/errors.js';
 import {
   authOf,
   isAuthenticated,
+  isTls,
   listenersOf,
   requiresCertificates,
   takesCertificates,
@@ -15,14 +16,17 @@ import type { Config } from './schema.js';
 
 /**
  * Replaces the host `auto` of each listener, in place. A listener that makes an exception for anonymous clients stays
- * on loopback, like one without authentication.
+ * on loopback, like one without authentication. So does a plain listener beside a TLS listener, unless `isNamed` says
+ * that the operator has set one of its keys.
  */
-export function resolveHosts(config: Config): void {
+export function resolveHosts(config: Config, isNamed: (listener: string) => boolean): void {
+  const hasTls = listenersOf(config).some(isTls);
   for (const [name, listener] of Object.entries(config.listeners)) {
     if (listener.kind === 'unix' || listener.host !== 'auto') continue;
     const auth = authOf(config, { ...listener, name });
     const isException = listener.auth.anonymous === true && auth.loginSection === 'auth';
-    listener.host = isAuthenticated(auth) && !isException ? '0.0.0.0' : '127.0.0.1';
+    const bypassesTls = hasTls && !isTls({ ...listener, name }) && !isNamed(name);
+    listener.host = isAuthenticated(auth) && !isException && !bypassesTls ? '0.0.0.0' : '127.0.0.1';
   }
 }
 
@@ -43,6 +47,20 @@ export function assertSecure(config: Config): void {
       `listeners.${listener.name} would serve other machines on ${listener.host}:${listener.port} without any authentication`,
     );
   }
+}
+
+/**
+ * Returns whether a web page of this host may use a WebSocket listener that lists no origins. The only protection of a
+ * listener on loopback that admits anybody is its address, and a browser on its machine would lend that to every site.
+ */
+export function servesPagesOf(
+  pageHost: string,
+  listener: { readonly host: string; readonly admitsAnybody: boolean },
+  dashboardHosts: readonly string[],
+): boolean {
+  if (!listener.admitsAnybody || !isLoopback(listener.host)) return true;
+  const isDashboard = dashboardHosts.some(host => host.toLowerCase() === pageHost);
+  return isLoopback(pageHost) || pageHost.endsWith('.localhost') || isDashboard;
 }
 
 /** Returns whether only this machine can reach the address. Any name other than localhost counts as reachable. */

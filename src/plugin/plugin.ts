@@ -119,8 +119,6 @@ export interface Terms {
   readonly isSuperuser?: boolean;
   /** These rules are tried before all others. */
   readonly rules?: readonly TopicRule[] | undefined;
-  /** The version of the stored users against which the password was checked. */
-  readonly usersVersion?: number;
 }
 
 export interface Grant extends Terms {

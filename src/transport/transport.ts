@@ -173,6 +173,11 @@ export interface Listener {
    * SHOAL_TLS_CERTIFICATE, the listener keeps its previous certificate.
    */
   renewTls?(files: TlsFiles): Promise<void>;
+  /**
+   * Returns whether the present files revoke the `certificate` of one of this listener's sockets: a list names it or one
+   * of its authorities, or its pre-shared key was removed or replaced.
+   */
+  isRevoked?(certificate: ClientCertificate): boolean;
   /** Stops accepting; connections already accepted live on. Idempotent. */
   close(): Promise<void>;
   /** `close`, then destroys every connection; resolves when all their `onClose` were called. Idempotent. */

@@ -25,6 +25,7 @@ const broker = useBroker({
     'listeners.tls.pskFile': pskFile,
     'listeners.tls.auth.aclFile': aclFile,
     'listeners.tls.auth.passwordFile': passwordFile,
+    'listeners.tls.auth.certificateLogin': 'fallback',
     'admin.enabled': true,
     'admin.port': 0,
     'admin.tls.certFile': admin.certFile,

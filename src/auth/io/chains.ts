@@ -21,7 +21,7 @@ import { pluginError, type Sources } from './sources.js';
 export interface AccessSettings {
   readonly anonymous?: boolean | undefined;
   readonly passwordFile?: string | undefined;
-  readonly certificateLogin?: CertificateLogin;
+  readonly certificateLogin?: CertificateLogin | undefined;
   readonly aclFile?: string | undefined;
   readonly widerSubscriptions?: 'refuse' | 'filter';
   readonly deniedWills?: 'refuse' | 'drop';
@@ -89,7 +89,11 @@ async function loginSources(
   };
   const chainOf = (chain: LoginSource[], ...more: string[]) => {
     const all = new Set([...chain.map(source => source.id), ...more]);
-    return { chain, logins: { all, first: { link: first.name, source: id }, anonymous: ofAnonymous } };
+    const admitsAnybody = !plugin && all.has(ofAnonymous);
+    return {
+      chain,
+      logins: { all, first: { link: first.name, source: id }, anonymous: ofAnonymous, admitsAnybody },
+    };
   };
   if (login.length === 0)
     return chainOf([{ ...first, isFinal: true }], (anonymous ?? key === 'anonymous') ? ofAnonymous : id);
@@ -160,8 +164,8 @@ async function openLogin(
     case 'passwordFile':
       return sources.passwordFile(settings.file);
     case 'users': {
-      const { StoredUsers } = await import('./stored-users.js');
-      return (stored.users ??= new StoredUsers(sources.passwordOptions(), env.clock));
+      const { PasswordAuthenticator } = await import('./password.js');
+      return (stored.users ??= new PasswordAuthenticator(new Map(), sources.passwordOptions(), env.clock));
     }
     case 'jwt': {
       const { openJwt } = await import('./jwt.js');

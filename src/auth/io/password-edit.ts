@@ -6,6 +6,7 @@ import { writeDurably } from '../../base/io/durable-file.js';
 import { readWritten } from '../../base/io/written-file.js';
 import { UNREAD_REMEDY } from '../../base/written-text.js';
 import { formatScram, loginError, type PasswordLine, parsePasswords, passwordLine } from '../credentials.js';
+import { isPasswordOf } from './password-hash.js';
 import { deriveScramKeys } from './scram.js';
 
 const PASSWORD_FILE_BYTES_MAX = 256 * 1024 * 1024;
@@ -16,7 +17,9 @@ const PASSWORD_BYTES_MAX = 65_535;
 export type PasswordKind = 'argon2' | 'scram';
 
 /**
- * Sets the password of `login`, replacing its line of that kind or adding one; makes the file if there is none.
+ * Sets the password of `login`, replacing its line of that kind or adding one; makes the file if there is none. A line
+ * that already has this password stays, so that its clients stay connected. If the password changes, it changes in the
+ * line of the other kind too, through which the old one would still work.
  *
  * @throws ShoalError SHOAL_AUTH_FILE when the name or password cannot be used, or the file is not a password file.
  */
@@ -29,13 +32,22 @@ export async function setPassword(
   const error = loginError(login) ?? passwordError(password);
   if (error !== undefined)
     throw new ShoalError('SHOAL_AUTH_FILE', error, { remedy: 'Choose another name or password.' });
-  const secret = await secretOf(password, kind);
   const lines = await readLines(file, 'may be missing');
-  const fresh = `${login}:${secret}`;
-  const at = lines.findIndex(line => isOf(line, login, kind === 'argon2' ? 'hash' : kind));
-  if (at >= 0) lines[at] = fresh;
-  else lines.push(fresh);
+  const lineOf = (one: PasswordKind) =>
+    lines.findIndex(line => isOf(line, login, one === 'argon2' ? 'hash' : one));
+  if (lineOf(kind) < 0) lines.push(`${login}:${await secretOf(password, kind)}`);
+  else if (await hasThisPassword(lines[lineOf(kind)]!, login, password)) return;
+  else
+    for (const one of ['argon2', 'scram'] as const)
+      if (lineOf(one) >= 0 && !(await hasThisPassword(lines[lineOf(one)]!, login, password)))
+        lines[lineOf(one)] = `${login}:${await secretOf(password, one)}`;
   await replaceFile(file, lines);
+}
+
+async function hasThisPassword(line: string, login: string, password: string): Promise<boolean> {
+  const { hash, scram } = parsePasswords(line, '').get(login)!;
+  if (scram === undefined) return isPasswordOf(hash!, password);
+  return (await deriveScramKeys(password, scram.salt, scram.iterations)).storedKey.equals(scram.storedKey);
 }
 
 /** Returns the text that is stored in place of a password. */
@@ -52,7 +64,8 @@ export async function deletePassword(file: string, login: string): Promise<boole
   const lines = await readLines(file, 'must exist');
   const kept = lines.filter(line => !isOf(line, login));
   if (kept.length === lines.length) return false;
-  await replaceFile(file, kept);
+  // A broker takes an empty file for one that is being rewritten, and would not disconnect the last user.
+  await replaceFile(file, kept.length > 0 ? kept : ['']);
   return true;
 }
 

@@ -1,9 +1,8 @@
-import { createHash, pbkdf2Sync, timingSafeEqual } from 'node:crypto';
+import { createHash, pbkdf2, pbkdf2Sync, timingSafeEqual } from 'node:crypto';
 import { createRequire } from 'node:module';
-import { verifySync } from '@node-rs/argon2';
+import { promisify } from 'node:util';
+import { verify, verifySync } from '@node-rs/argon2';
 import { type ForeignHash, parseForeignHash } from '../foreign-hashes.js';
-
-const SHA512_BYTES = 64;
 
 /** Runs {@link isPasswordOfSync}, usually on another thread. */
 export type PasswordCheck = (hash: string, password: Uint8Array) => boolean | Promise<boolean>;
@@ -13,31 +12,42 @@ export type PasswordCheck = (hash: string, password: Uint8Array) => boolean | Pr
  * `$7$ITERATIONS$SALT$HASH` (PBKDF2 with SHA-512) and up to mosquitto 1.6 `$6$SALT$HASH` (SHA-512 of password and salt).
  * A stored user may also have a hash of foreign-hashes.ts.
  */
-export function isPasswordOfSync(hash: string, password: Uint8Array): boolean {
-  const foreign = parseForeignHash(hash);
-  if (foreign !== undefined) return isPasswordOfForeign(hash, foreign, password);
-  const [, kind, ...parts] = hash.split('$') as [string, string, ...string[]];
-  if (kind !== '7' && kind !== '6') return verifySync(hash, password);
-  const wanted = Buffer.from(parts.at(-1)!, 'base64');
-  const salt = Buffer.from(parts.at(-2)!, 'base64');
-  const found =
-    kind === '7'
-      ? pbkdf2Sync(password, salt, Number(parts[0]), SHA512_BYTES, 'sha512')
-      : createHash('sha512').update(password).update(salt).digest();
-  return timingSafeEqual(found, wanted);
-}
-
-function isPasswordOfForeign(text: string, hash: ForeignHash, password: Uint8Array): boolean {
-  if (hash.kind === 'bcrypt') {
-    // Only a thread that meets such a hash loads the library.
-    const bcrypt: { compareSync(password: string, hash: string): boolean } = createRequire(import.meta.url)(
-      'bcryptjs',
-    );
-    return bcrypt.compareSync(Buffer.from(password).toString(), text);
-  }
+export function isPasswordOfSync(text: string, password: Uint8Array): boolean {
+  const hash = parseHash(text);
+  if (hash === undefined) return verifySync(text, password);
+  if (hash.kind === 'bcrypt') return bcrypt().compareSync(Buffer.from(password).toString(), text);
   const { digest, salt, wanted } = hash;
   if (hash.kind === 'pbkdf2')
     return timingSafeEqual(pbkdf2Sync(password, salt, hash.iterations, wanted.length, digest), wanted);
   const salted = Buffer.concat(hash.kind === 'prefix' ? [salt, password] : [password, salt]);
   return timingSafeEqual(createHash(digest).update(salted).digest(), wanted);
+}
+
+/** Like {@link isPasswordOfSync}, for the main thread, which a costly hash must not block. */
+export async function isPasswordOf(text: string, password: string): Promise<boolean> {
+  const hash = parseHash(text);
+  if (hash === undefined) return verify(text, password).catch(() => false);
+  if (hash.kind === 'bcrypt') return bcrypt().compare(password, text);
+  if (hash.kind !== 'pbkdf2') return isPasswordOfSync(text, Buffer.from(password));
+  const { digest, salt, iterations, wanted } = hash;
+  return timingSafeEqual(await promisify(pbkdf2)(password, salt, iterations, wanted.length, digest), wanted);
+}
+
+/** Returns undefined for argon2id, whose library reads the text itself. */
+function parseHash(text: string): ForeignHash | undefined {
+  const [, kind, ...parts] = text.split('$');
+  if (kind !== '7' && kind !== '6') return parseForeignHash(text);
+  const [salt, wanted] = [Buffer.from(parts.at(-2)!, 'base64'), Buffer.from(parts.at(-1)!, 'base64')];
+  const common = { digest: 'sha512', salt, wanted } as const;
+  return kind === '7'
+    ? { kind: 'pbkdf2', iterations: Number(parts[0]), ...common }
+    : { kind: 'suffix', ...common };
+}
+
+/** Only a thread that meets such a hash loads the library. */
+function bcrypt(): {
+  compareSync(password: string, hash: string): boolean;
+  compare(password: string, hash: string): Promise<boolean>;
+} {
+  return createRequire(import.meta.url)('bcryptjs');
 }

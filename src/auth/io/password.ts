@@ -18,12 +18,14 @@ import { prepared } from './prepared.js';
 import { parseClientFirst, SCRAM_ITERATIONS, ScramExchange } from './scram.js';
 
 /**
- * Authenticates users against a password file. A node gives it a `check` that hashes on other threads.
+ * Authenticates users against a password file, or against one thread's copy of the stored users.
+ * A node gives it a `check` that hashes on other threads.
  *
  * - An unknown user takes the same time as a wrong password, and gets the same refusal. SCRAM gives it a salt derived
  *   from its name, which is the same in every thread.
  * - A client without user name and password is identified by its verified certificate, if it has one. Otherwise it is
  *   anonymous, and is accepted only if `anonymous` is true.
+ * - A login holds until the hash or the SCRAM keys that it has matched are removed or replaced.
  */
 export interface PasswordOptions extends VerifierOptions {
   readonly anonymous: boolean;
@@ -31,6 +33,22 @@ export interface PasswordOptions extends VerifierOptions {
 
 const WRONG = refuse(REFUSE.BAD_USER_NAME_OR_PASSWORD, 'bad user name or password');
 const NOT_PROVED = refuse(REFUSE.NOT_AUTHORIZED, 'the exchange does not prove the password');
+
+/** The key of a login's {@link Proof} among its attributes. A symbol is copied with them, but is never saved or shown. */
+const PROOF = Symbol('proof');
+
+/** The secret that a login has matched. The field is private, because plugins see the identity. */
+class Proof {
+  readonly #secret: string | ScramKeys;
+
+  constructor(secret: string | ScramKeys) {
+    this.#secret = secret;
+  }
+
+  holdsFor({ hash, scram }: Credentials): boolean {
+    return typeof this.#secret === 'string' ? this.#secret === hash : isSameScram(this.#secret, scram);
+  }
+}
 
 export class PasswordAuthenticator implements Authenticator {
   version = 0;
@@ -46,6 +64,7 @@ export class PasswordAuthenticator implements Authenticator {
    */
   private decoyHash: string | undefined;
   private decoyKeys: ScramKeys | undefined;
+  private revokesLogins = true;
 
   constructor(users: ReadonlyMap<string, Credentials>, options: PasswordOptions, clock: Clock) {
     this.options = options;
@@ -53,8 +72,9 @@ export class PasswordAuthenticator implements Authenticator {
     this.replace(users);
   }
 
-  /** Takes the users of a changed file. Exchanges in progress finish with the keys that they began with. */
-  replace(users: ReadonlyMap<string, Credentials>): void {
+  /** Takes the users of a changed file. Unless `revokesLogins`, they decide only on new clients. */
+  replace(users: ReadonlyMap<string, Credentials>, revokesLogins = true): void {
+    this.revokesLogins = revokesLogins;
     this.users = new Map();
     this.version += 1;
     this.decoyHash = undefined;
@@ -65,7 +85,10 @@ export class PasswordAuthenticator implements Authenticator {
 
   /** Replaces the credentials of one login, or deletes them if `credentials` is undefined. */
   set(login: string, credentials: Credentials | undefined): void {
-    if (this.users.get(login)?.scram && this.scramLogins.get(prepared(login)) === login)
+    const previous = this.users.get(login);
+    // A new user ends no login, so the connected clients need not be checked.
+    if (previous !== undefined) this.version += 1;
+    if (previous?.scram && this.scramLogins.get(prepared(login)) === login)
       this.scramLogins.delete(prepared(login));
     if (credentials === undefined) return void this.users.delete(login);
     this.users.set(login, credentials);
@@ -98,15 +121,19 @@ export class PasswordAuthenticator implements Authenticator {
 
   isKnown({ tenant, user, attributes }: Identity): boolean {
     const needsNoPassword = user === '' || attributes.proof === BY_CERTIFICATE.proof;
-    return needsNoPassword || this.users.has(joinLogin(tenant, user));
+    if (needsNoPassword || !this.revokesLogins) return true;
+    const credentials = this.users.get(joinLogin(tenant, user));
+    // A login that was saved with a will has no proof, and holds for as long as its user exists.
+    const { [PROOF]: proof }: { readonly [PROOF]?: Proof } = attributes;
+    return credentials !== undefined && (proof?.holdsFor(credentials) ?? true);
   }
 
   continue(exchange: object, data: Uint8Array | undefined): AuthDecision {
     if (!(exchange instanceof ScramExchange)) return NOT_PROVED;
     const final = exchange.finish(data);
-    const { login } = exchange;
-    if (!final || !this.users.get(login)?.scram) return NOT_PROVED;
-    return { ...acceptLogin(login), data: final };
+    const { login, keys } = exchange;
+    if (!final || !isSameScram(keys, this.users.get(login)?.scram)) return NOT_PROVED;
+    return { ...acceptProved(login, keys), data: final };
   }
 
   private checkPassword(
@@ -119,7 +146,7 @@ export class PasswordAuthenticator implements Authenticator {
     if (against === undefined) return WRONG;
     // The user may get another password, or be deleted, while the hash is computed.
     const decide = (isRight: boolean) =>
-      isRight && this.users.get(login)?.hash === hash ? acceptLogin(login) : WRONG;
+      isRight && this.users.get(login)?.hash === hash ? acceptProved(login, against) : WRONG;
     return this.verifier.verify(
       { login, password, hash: against, isDecoy: hash === undefined, waiter },
       decide,
@@ -156,6 +183,15 @@ export class PasswordAuthenticator implements Authenticator {
       serverKey: unknowable,
     };
   }
+}
+
+function acceptProved(login: string, secret: string | ScramKeys): AuthDecision & { kind: 'accept' } {
+  const attributes: object = { [PROOF]: new Proof(secret) };
+  return { ...acceptLogin(login), attributes: attributes as Identity['attributes'] };
+}
+
+function isSameScram(keys: ScramKeys, other: ScramKeys | undefined): boolean {
+  return other?.storedKey.equals(keys.storedKey) === true;
 }
 
 /** Marks clients that a certificate authenticated, because they need not be in the password file. */

@@ -21,7 +21,7 @@ const sha256 = (bytes: Buffer) => createHash('sha256').update(bytes).digest();
 /** Derives the stored keys from a password, on a libuv thread. */
 export async function deriveScramKeys(
   password: string,
-  salt = randomBytes(SALT_BYTES),
+  salt: Buffer = randomBytes(SALT_BYTES),
   iterations = SCRAM_ITERATIONS,
 ): Promise<ScramKeys> {
   const salted = await derive(prepared(password), salt, iterations, 32, 'sha256');
@@ -69,7 +69,7 @@ export class ScramExchange {
   /** The server's first message, to be sent. */
   readonly serverFirst: Buffer;
   private readonly first: ClientFirst;
-  private readonly keys: ScramKeys;
+  readonly keys: ScramKeys;
   private readonly nonce: string;
   private finished = false;
 

@@ -8,6 +8,7 @@ import { type FileState, type Watch, WatchedFile } from '../../base/io/watched-f
 import { withHome } from '../../base/io/written-file.js';
 import type { OutsideServer } from '../../base/outside-server.js';
 import { type Closable, Scope } from '../../base/scope.js';
+import { CUT_SHORT_ERROR, isCutShort } from '../../base/written-text.js';
 import { closeHooks, guardHooks, OBSERVER_EVENTS } from '../../plugin/guard.js';
 import type { Hooks } from '../../plugin/plugin.js';
 import { AclAuthorizer } from '../acl.js';
@@ -17,14 +18,13 @@ import { parsePasswords } from '../credentials.js';
 import { type PluginHooks, withPermits } from '../permits.js';
 import type { PasswordAuthenticator, PasswordOptions } from './password.js';
 import type { PasswordCheck } from './password-hash.js';
-import type { StoredUsers } from './stored-users.js';
 
 /** The digest of a plugin is stored with each will, and only has to tell a few files apart. */
 const DIGEST_BYTES = 6;
 
 /** The thread's copies of the users and rules that are stored in the cluster. Each exists once a chain has used it. */
 export interface StoredAccess {
-  users?: StoredUsers;
+  users?: PasswordAuthenticator;
   rules?: StoredRules;
 }
 
@@ -142,7 +142,13 @@ export class Sources implements Closable {
     return this.shared(['passwordFile', file, anonymous], async ({ watch }) => {
       const { PasswordAuthenticator } = await import('./password.js');
       const passwords = new PasswordAuthenticator(new Map(), this.passwordOptions(anonymous), this.env.clock);
-      await watch(file, text => passwords.replace(parsePasswords(text, file)));
+      let inForce = '';
+      await watch(file, text => {
+        if (isCutShort(text, inForce)) throw new ShoalError('SHOAL_AUTH_FILE', `${file} ${CUT_SHORT_ERROR}`);
+        // A file is empty while it is rewritten.
+        passwords.replace(parsePasswords(text, file), text !== '');
+        inForce = text;
+      });
       return passwords;
     });
   }

@@ -33,8 +33,9 @@ export function hungFileStates(): FileState[] {
 
 /**
  * A file that may change while it is in use. It is polled every `pollMs`. New content replaces the old only if it parses, so
- * a half-edited file locks no user out. Unlike change notifications, polling works on every file system and with every way
- * of replacing a file.
+ * a half-edited file locks no user out. A file that is rewritten in place must also have stayed the same for half that
+ * time, because its first lines alone parse too. Unlike change notifications, polling works on every file system and with
+ * every way of replacing a file.
  */
 export class WatchedFile implements Closable {
   /** If this is set, a deleted file does not stay in force, and this is called instead. */
@@ -49,6 +50,7 @@ export class WatchedFile implements Closable {
   /** The files that `apply` reads, which include this one. */
   private group: readonly WatchedFile[] = [this];
   private polling: Promise<void> | undefined;
+  private isSettling = false;
   private isClosed = false;
 
   private constructor(path: string, seen: string, apply: Apply, log: Log) {
@@ -79,7 +81,7 @@ export class WatchedFile implements Closable {
     }
     await apply(text);
     const file = new WatchedFile(path, seen, apply, log);
-    file.timer = setInterval(() => void file.poll(), pollMs);
+    file.timer = setInterval(() => void file.pollIfSettled(pollMs / 2), pollMs);
     file.timer.unref();
     return file;
   }
@@ -110,13 +112,28 @@ export class WatchedFile implements Closable {
     return this.polling;
   }
 
+  private async pollIfSettled(settleMs: number): Promise<void> {
+    if (this.isSettling) return;
+    this.isSettling = true;
+    const version = () => fileVersion(this.path).catch(() => UNREADABLE);
+    const first = await version();
+    const isRewritten = first !== this.seen && inodeOf(first) === inodeOf(this.seen);
+    if (isRewritten) await new Promise(resolve => setTimeout(resolve, settleMs).unref());
+    const isSettled = !isRewritten || first === (await version());
+    this.isSettling = false;
+    if (isSettled && !this.isClosed) await this.poll();
+  }
+
   private async reread(): Promise<void> {
     try {
       const now = await fileVersion(this.path);
       if (now === this.seen) return;
+      const { seen } = this;
       this.seen = now;
       const text = await readWritten(this.path, FILE_BYTES_MAX);
-      if (this.isClosed) return;
+      const after = await fileVersion(this.path);
+      if (after !== now && inodeOf(after) === inodeOf(now)) this.seen = seen;
+      if (this.isClosed || this.seen !== now) return;
       await this.apply(text);
       for (const file of this.group) {
         file.applied = file.seen;
@@ -157,4 +174,8 @@ const DELETED = 'deleted';
 export async function fileVersion(path: string): Promise<string> {
   const { mtimeNs, size, ino } = await accessFile(path, () => stat(path, { bigint: true }));
   return `${mtimeNs}:${size}:${ino}`;
+}
+
+function inodeOf(version: string): string | undefined {
+  return version.split(':')[2];
 }

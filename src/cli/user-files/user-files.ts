@@ -16,7 +16,8 @@ export type ImportOptions = Scheme & { readonly tenant?: string | undefined };
 type UserName = Pick<User, 'tenant' | 'name'>;
 
 export interface ImportedUsers {
-  readonly users: Pick<User, 'tenant' | 'name' | 'hash'>[];
+  /** A plain-text password comes with its hash, so that the node can tell whether it is the present one. */
+  readonly users: (Pick<User, 'tenant' | 'name' | 'hash'> & { readonly password?: string })[];
   readonly warnings: readonly string[];
 }
 
@@ -42,7 +43,7 @@ export async function readUsers(path: string, options: ImportOptions): Promise<I
     checked.map(async ({ tenant, name, secret: { kind, text } }) => ({
       tenant,
       name,
-      hash: kind === 'hash' ? text : await secretOf(text, 'argon2'),
+      ...(kind === 'hash' ? { hash: text } : { hash: await secretOf(text, 'argon2'), password: text }),
     })),
   );
   return { users, warnings: [...file.warnings, ...leftOut, ...warningsOf(rows, options)] };

@@ -46,7 +46,7 @@ async function warningFor({ tenant, name }: Values): Promise<string | false> {
   const { items } = await readList('GET /api/v1/users', { tenant });
   return (
     items.some(user => user.name === name) &&
-    'This user exists. The new password replaces the old one, and the clients of the user are disconnected.'
+    'This user exists. The new password replaces the old one, and the clients of the user are disconnected if the two differ.'
   );
 }
 

@@ -21,8 +21,6 @@ export function isHost(text: string): boolean {
 export const TLS_LINES = `auth:
   requireLogins: true
 listeners:
-  tcp: { host: 127.0.0.1 }
-  ws: { host: 127.0.0.1 }
   tls: { enabled: true, certFile: host.pem, keyFile: host.key }`;
 
 const listenersOf = (nodes: Nodes) => nodes.flatMap(({ listeners }) => listeners);

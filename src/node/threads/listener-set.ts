@@ -1,6 +1,7 @@
 import type { Auth } from '../../auth/io/open-auth.js';
 import type { Log } from '../../base/env.js';
 import type { FileState } from '../../base/io/watched-file.js';
+import { REASON } from '../../codec/codec.js';
 import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { isTls, type ListenerSettings, listenersOf } from '../../config/listeners.js';
@@ -63,10 +64,17 @@ export class ListenerSet {
       onWarning:
         shard.links.shard === 0 ? (text: string) => this.log.warn({ listener: name }, text) : undefined,
     };
+    const admitsAnybody = () => access.versions.hooks.logins?.admitsAnybody === true;
     try {
-      const listener = await openListener(settings, config, shared, shard.server.acceptorOf(access), about);
+      const accept = shard.server.acceptorOf(access);
+      const listener = await openListener(settings, config, shared, accept, admitsAnybody, about);
       access.port = listener.port;
-      this.entries.set(name, { listener, access, slots, renewal: this.renewalOf(settings, listener) });
+      this.entries.set(name, {
+        listener,
+        access,
+        slots,
+        renewal: this.renewalOf(settings, listener, access),
+      });
       return listener;
     } catch (error) {
       shard.server.removeListener(access, 'keep-will');
@@ -74,14 +82,34 @@ export class ListenerSet {
     }
   }
 
-  /** Reloads the certificate of a TLS listener whenever its files change. */
-  private renewalOf(settings: ListenerSettings, listener: Listener): TlsRenewal | undefined {
+  /** Reloads the certificate of a TLS listener whenever its files change, and ends the clients that they revoke. */
+  private renewalOf(
+    settings: ListenerSettings,
+    listener: Listener,
+    access: ListenerAccess,
+  ): TlsRenewal | undefined {
     if (!isTls(settings)) return undefined;
     const { name, certFile, keyFile, caFile, crlFile, passphraseFile, pskFile } = settings;
     const paths = [certFile, keyFile, caFile, crlFile, passphraseFile, pskFile].filter(
       path => path !== undefined,
     );
-    return new TlsRenewal(name, listener, () => tlsFiles(settings), paths, this.log);
+    const apply = async () => {
+      await listener.renewTls?.(await tlsFiles(settings));
+      this.disconnectRevoked(listener, access);
+    };
+    return new TlsRenewal(name, listener, apply, paths, this.log);
+  }
+
+  /** A client that has not sent its CONNECT yet is closed too, because its handshake was judged by the former files. */
+  private disconnectRevoked(listener: Listener, access: ListenerAccess): void {
+    const { turns, server } = this.shard;
+    turns.beginTurn();
+    for (const connection of server.connections.of(access)) {
+      const { certificate } = connection.socket;
+      if (certificate !== undefined && listener.isRevoked?.(certificate))
+        connection.fail(REASON.notAuthorized, 'rights', 'the certificate or pre-shared key has been revoked');
+    }
+    turns.endTurn();
   }
 
   /** Gives the open listeners their hooks and limits from a configuration, and closes those that it does not have. */

@@ -12,6 +12,7 @@ import {
   type TlsListenerSettings,
 } from '../../config/listeners.js';
 import { memoryBytesOf } from '../../config/memory.js';
+import { servesPagesOf } from '../../config/security.js';
 import type { SocketFile } from '../../transport/io/socket-file.js';
 import { listenTcp, type TcpImplementation, type TcpListenOptions } from '../../transport/io/tcp/tcp.js';
 import { listenTls } from '../../transport/io/tls/tls.js';
@@ -91,9 +92,10 @@ export function messageBytesFor({ packetBytesMax, connectBytesMax }: Config['lim
 
 export async function openListener(
   settings: ListenerSettings,
-  { limits, node }: Config,
+  { limits, node, admin }: Config,
   { host, port, fd, batchFds, isBound, library, implementation, reusePort }: SharedListener,
   accept: Accept,
+  admitsAnybody: () => boolean,
   about: Pick<TcpListenOptions, 'slots' | 'onRejected' | 'handshakeTimeoutMs'> &
     Pick<TlsOptions, 'resumption' | 'onWarning'>,
 ): Promise<Listener> {
@@ -124,6 +126,8 @@ export async function openListener(
       heldBytesMax: Math.max(WS_HELD_BYTES, limits.packetBytesMax),
       heldTotalBytesMax: Math.min(WS_HELD_TOTAL_BYTES, memoryBytesOf(node.memoryBytesMax) / 2),
       origins: settings.origins,
+      servesPagesOf: page =>
+        servesPagesOf(page, { host, admitsAnybody: admitsAnybody() }, admin.allowedHosts),
       trustForwardedFor: settings.trustForwardedFor,
       trustedProxies: settings.trustedProxies.flatMap(text => parseRange(text) ?? []),
       pingMs: settings.pingSeconds * 1000,

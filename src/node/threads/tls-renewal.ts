@@ -1,19 +1,18 @@
 import type { Log } from '../../base/env.js';
 import { type FileState, fileVersion } from '../../base/io/watched-file.js';
 import type { Closable } from '../../base/scope.js';
-import type { TlsFiles } from '../../transport/io/tls/tls-files.js';
 import type { Listener } from '../../transport/transport.js';
 
 const CHECK_MS = 1000;
 
 /**
- * Reloads a listener's certificate when its files change, so that a renewal closes no connection. A key and its
+ * Reloads a listener's certificate when its files change, so that a renewal needs no restart. A key and its
  * certificate are written one after the other, so a change is applied only when two checks in a row see the same files.
  */
 export class TlsRenewal implements Closable {
   private readonly name: string;
   private readonly listener: Listener;
-  private readonly read: () => Promise<TlsFiles>;
+  private readonly apply: () => Promise<void>;
   private readonly paths: readonly string[];
   private readonly log: Log;
   private readonly timer: NodeJS.Timeout;
@@ -24,17 +23,17 @@ export class TlsRenewal implements Closable {
   private seen: string | undefined;
   private isChecking = false;
 
-  /** `paths` are all files that `read` and the listener read. */
+  /** `paths` are all files that `apply` reads. */
   constructor(
     name: string,
     listener: Listener,
-    read: () => Promise<TlsFiles>,
+    apply: () => Promise<void>,
     paths: readonly string[],
     log: Log,
   ) {
     this.name = name;
     this.listener = listener;
-    this.read = read;
+    this.apply = apply;
     this.paths = paths;
     this.log = log;
     this.timer = setInterval(() => void this.check(), CHECK_MS);
@@ -69,7 +68,7 @@ export class TlsRenewal implements Closable {
       listener: { port },
     } = this;
     try {
-      await this.listener.renewTls?.(await this.read());
+      await this.apply();
       this.applied = versions;
       this.fault = undefined;
       this.log.info(

@@ -7,6 +7,7 @@
  */
 import { z } from 'zod';
 import { isUserHash, parseForeignHash } from '../../auth/foreign-hashes.js';
+import { Semaphore } from '../../auth/semaphore.js';
 import { type Data, model, warnings } from '../../base/data.js';
 import { type Refusal, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
@@ -18,6 +19,8 @@ import { type AccessSources, warningsOf } from './routes.js';
 const BODY_BYTES_MAX = 64 * 2 ** 20;
 /** This many users are written at once, so that they share entries of the map's log. */
 const WRITES_MAX = 64;
+/** This many passwords are verified at once, so that half of libuv's threads stay free for files and DNS. */
+const VERIFICATIONS_MAX = 2;
 
 const outcome = model('UserImport', {
   added: z.int(),
@@ -38,17 +41,35 @@ export function importRoute(sources: AccessSources, isUpgraded: () => boolean) {
     bodyBytesMax: BODY_BYTES_MAX,
     body: z.strictObject({
       users: z
-        .array(z.strictObject({ tenant: z.string().min(1), name: z.string(), hash: z.string().max(1_024) }))
+        .array(
+          z.strictObject({
+            tenant: z.string().min(1),
+            name: z.string(),
+            hash: z.string().max(1_024),
+            password: z
+              .string()
+              .max(65_535)
+              .optional()
+              .describe(
+                'The password of the hash. A user that already has it stays unchanged, and connected.',
+              ),
+          }),
+        )
         .max(RECORDS_MAX),
     }),
+    hasSecretBody: true,
     response: outcome,
     isStream: true,
     handle: ({ body }) => {
       const changedAtMs = Math.round(sources.env.clock.wallMs());
-      const users = body.users.map(user => ({ ...user, changedAtMs }));
+      const users = body.users.map(({ tenant, name, hash }) => ({ tenant, name, hash, changedAtMs }));
       const refused = refusalOf(sources.records, users, isUpgraded());
       if (refused !== undefined) return refused;
-      const storing = store(sources.records, users);
+      const storing = store(
+        sources.records,
+        users,
+        body.users.map(({ password }) => password),
+      );
       async function* items(): AsyncIterable<Data<typeof outcome>> {
         yield { ...(await storing), warnings: warningsOf(sources, 'users') };
       }
@@ -71,22 +92,37 @@ function refusalOf(records: Records, users: readonly User[], isUpgraded: boolean
   return lack === undefined ? undefined : refusal(409, `not all users would fit, because then ${lack}`);
 }
 
-async function store(records: Records, users: readonly User[]): Promise<Data<typeof outcome>> {
+async function store(
+  records: Records,
+  users: readonly User[],
+  passwords: readonly (string | undefined)[],
+): Promise<Data<typeof outcome>> {
+  const { isPasswordOf } = await import('../../auth/io/password-hash.js');
   const counts = { added: 0, replaced: 0, unchanged: 0 };
+  const verifications = new Semaphore(VERIFICATIONS_MAX, WRITES_MAX);
   let failure: string | undefined;
-  const storeOne = async (user: User): Promise<void> => {
+  /** Returns the stored hash if it is one of the same password, with another salt. */
+  const equivalentHash = async (user: User, password: string | undefined): Promise<string | undefined> => {
+    const hash = records.get(USER, userId(user))?.hash;
+    if (hash === undefined || password === undefined) return undefined;
+    await verifications.enter();
+    return (await isPasswordOf(hash, password).finally(() => verifications.leave())) ? hash : undefined;
+  };
+  const storeOne = async (user: User, password: string | undefined): Promise<void> => {
     try {
-      const previous = await records.update(USER, userId(user), old =>
-        old?.hash === user.hash ? old : user,
-      );
+      const equivalent = await equivalentHash(user, password);
+      const isSame = ({ hash }: User) => hash === user.hash || hash === equivalent;
+      const previous = await records.update(USER, userId(user), old => (old && isSame(old) ? old : user));
       if (previous === undefined) counts.added++;
-      else counts[previous.hash === user.hash ? 'unchanged' : 'replaced']++;
+      else counts[isSame(previous) ? 'unchanged' : 'replaced']++;
     } catch (error) {
       if (!(error instanceof RecordsError)) throw error;
       failure ??= error.message;
     }
   };
   for (let at = 0; at < users.length && failure === undefined; at += WRITES_MAX)
-    await Promise.all(users.slice(at, at + WRITES_MAX).map(storeOne));
+    await Promise.all(
+      users.slice(at, at + WRITES_MAX).map((user, offset) => storeOne(user, passwords[at + offset])),
+    );
   return { ...counts, failure };
 }

@@ -114,7 +114,8 @@ export function userRoutes(sources: AccessSources) {
     route({
       method: 'PUT',
       path: '/api/v1/users/:name',
-      summary: 'Add a user, or set its password and disconnect its clients',
+      summary:
+        'Add a user, or set its password; another password than the present one disconnects its clients',
       role: 'administrator',
       scope: 'tenant',
       params: z.object({ name }),
@@ -129,11 +130,7 @@ export function userRoutes(sources: AccessSources) {
         const id = userId({ tenant, name });
         const refused = invalid(userError(tenant, name)) ?? overLimit(sources.records, USER, id, request);
         if (refused !== undefined) return refused;
-        const { secretOf } = await import('../../auth/io/password-edit.js');
-        const hash = await secretOf(body.password, 'argon2');
-        const scram = body.scram ? await secretOf(body.password, 'scram') : undefined;
-        const stored = { tenant, name, hash, scram, changedAtMs: Math.round(sources.env.clock.wallMs()) };
-        await sources.records.update(USER, id, () => stored);
+        const stored = await storeUser(sources, { tenant, name }, body);
         return ok({ ...shown(stored), warnings: warningsOf(sources, 'users') });
       },
     }),
@@ -153,6 +150,27 @@ export function userRoutes(sources: AccessSources) {
       },
     }),
   ];
+}
+
+/** A new salt would disconnect the user's clients, so the secrets of an unchanged password are kept. */
+async function storeUser(
+  { records, env }: AccessSources,
+  user: UserName,
+  { password, scram }: { readonly password: string; readonly scram: boolean },
+): Promise<User> {
+  const { secretOf } = await import('../../auth/io/password-edit.js');
+  const { isPasswordOf } = await import('../../auth/io/password-hash.js');
+  const present = await records.getLatest(USER, userId(user));
+  const kept = present !== undefined && (await isPasswordOf(present.hash, password)) ? present : undefined;
+  if (kept !== undefined && scram === (kept.scram !== undefined)) return kept;
+  const stored = {
+    ...user,
+    hash: kept?.hash ?? (await secretOf(password, 'argon2')),
+    scram: scram ? await secretOf(password, 'scram') : undefined,
+    changedAtMs: Math.round(env.clock.wallMs()),
+  };
+  await records.update(USER, userId(user), () => stored);
+  return stored;
 }
 
 export function ruleRoutes(sources: AccessSources) {

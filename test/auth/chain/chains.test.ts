@@ -62,7 +62,7 @@ describe('the login chain', () => {
       await scram(rig, 'sue', 'x'),
       await scram(rig, 'eve', 's'),
     ]).toEqual([0, 0x87, 0x87]);
-    writeFileSync(file, '');
+    writeFileSync(file, '# nobody\n');
     await rig.auth.reload();
     rig.broker.advance(SOON_MS);
     expect([ann.closed, bob.closed]).toEqual([false, true]);

@@ -169,7 +169,7 @@ describe('openAuth', () => {
 });
 
 describe('setPassword and deletePassword', () => {
-  it('keep comments and other lines, replace one kind, and protect the file', async () => {
+  it('keep comments and other lines, replace both lines of a user, and protect the file', async () => {
     const file = join(directory, 'edited');
     await setPassword(file, 'alice', 'x', 'argon2');
     expect(statSync(file).mode & 0o777).toBe(0o600);
@@ -186,7 +186,8 @@ describe('setPassword and deletePassword', () => {
       'alice:SCRAM-',
       '',
     ]);
-    expect([after[0], after[2], after[3]]).toEqual([before[0], before[2], before[3]]);
+    expect([after[0], after[2]]).toEqual([before[0], before[2]]);
+    expect(after[3]).not.toBe(before[3]);
     expect(after[1]).not.toBe(before[1]);
     expect(await deletePassword(file, 'nobody')).toBe(false);
     expect(await deletePassword(file, 'alice')).toBe(true);

@@ -43,12 +43,16 @@ const wrong = { kind: 'refuse', reasonCode: 0x86, reason: 'bad user name or pass
 describe('PasswordAuthenticator', () => {
   it('accepts the right password, into the tenant of the login', async () => {
     const auth = authenticator();
-    expect(await login(auth, 'alice', 'wonder')).toEqual({
+    expect(await login(auth, 'alice', 'wonder')).toMatchObject({
       kind: 'accept',
       tenant: 'default',
       user: 'alice',
     });
-    expect(await login(auth, 'acme/bob', 'builder')).toEqual({ kind: 'accept', tenant: 'acme', user: 'bob' });
+    expect(await login(auth, 'acme/bob', 'builder')).toMatchObject({
+      kind: 'accept',
+      tenant: 'acme',
+      user: 'bob',
+    });
   });
 
   it('refuses everything else in the same words', async () => {

@@ -50,7 +50,7 @@ it.each([
   ['~tenant=plant', ['plant', '']],
   ['auth.anonymous=false', 'refused'],
   ['auth.certificateLogin=always', 'refused'],
-  [`auth.passwordFile=${EMPTY}`, 'refused'],
+  [`auth.passwordFile=${EMPTY} auth.certificateLogin=fallback`, 'refused'],
   ['auth.certificateLogin=never', ['default', 'admin']],
 ])('lets a certificate without a name choose its user only on request, with "%s"', async (set, who) => {
   expect(await (await listenerWith(set)).logIn('', 'admin')).toEqual(who);
@@ -60,7 +60,7 @@ it.each([
   '',
   'auth.anonymous=false',
   'auth.certificateLogin=always',
-  `auth.passwordFile=${EMPTY}`,
+  `auth.passwordFile=${EMPTY} auth.certificateLogin=fallback`,
   'auth.login=[{"kind":"certificate"}]',
   'auth.login=[{"kind":"users"}] auth.certificateLogin=always',
 ])('takes tenant and user from a proved name, with "%s"', async set => {

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { StoredRules } from '../../../src/auth/chain/stored-rules.js';
 import { ruleRoutes, userRoutes } from '../../../src/ops/access/routes.js';
-import { applyAccess } from '../../../src/records/access.js';
+import { applyAccess, USER } from '../../../src/records/access.js';
 import { Records } from '../../../src/records/records.js';
 import { TENANT } from '../../../src/records/tenants.js';
 import { NO_SETTINGS } from '../../../src/tenants/settings.js';
@@ -86,4 +86,17 @@ describe('rules for site/pump', () => {
     await put({ caller: { name: 'key', role: 'administrator', tenant: 'site' } });
     expect([verdicts('site'), verdicts()]).toEqual(['pass deny', 'pass pass']);
   });
+});
+
+it('keeps the hash of a user whose present password is stored again', async () => {
+  const store = async (password: string, scram: boolean) => {
+    await send('PUT /api/v1/users/:name', { body: { password, scram } });
+    return records.get(USER, 'site/pump')!;
+  };
+  const { hash } = await store('secret', false);
+  const withScram = await store('secret', true);
+  expect(withScram).toMatchObject({ hash, scram: expect.any(String) });
+  expect(await store('secret', true)).toEqual(withScram);
+  const changed = await store('other', true);
+  expect([changed.hash === hash, changed.scram === withScram.scram]).toEqual([false, false]);
 });

@@ -175,6 +175,25 @@ describe('the route', () => {
     expect(records.stored.size).toBe(0);
   });
 
+  it('keeps the record of a user whose plain-text password is the present one', async () => {
+    const records = new Records(undefined, SILENT);
+    const load = async (rows: string) =>
+      send(records, (await read(`username,password\n${rows}`, { hash: 'plain' })).users);
+    await send(records, [
+      {
+        ...user('foreign'),
+        hash: '$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW',
+      },
+    ]);
+    await load('same,one\nother,two');
+    const textOf = (name: string) => records.stored.get(`$records/user/default/${name}`)!.text;
+    const before = [textOf('same'), textOf('foreign')];
+    const outcome = await load('same,one\nforeign,U*U\nother,changed\nnew,secret');
+    expect(outcome).toMatchObject({ added: 1, replaced: 1, unchanged: 2 });
+    expect([textOf('same'), textOf('foreign')]).toEqual(before);
+    expect(textOf('new')).not.toContain('secret');
+  });
+
   it('stores nobody unless all fit', { tags: 'long' }, async () => {
     const records = new Records(undefined, SILENT);
     for (let at = 1; at < RECORDS_MAX; at++) records.cache(`$records/user/other/${at}`, '{}');

@@ -31,7 +31,7 @@ describe.each(IMPLEMENTATIONS.filter(isWeb))('the log of %s', name => {
   it('has the reason of a refused upgrade', async () => {
     const { refusal } = await open(name, { origins: ['https://a.example'] });
     expect(await refusal({ headers: { origin: 'https://b.example' } })).toBe(
-      '127.0.0.1: the WebSocket handshake failed: This origin is not allowed.',
+      "127.0.0.1: the WebSocket handshake failed: The origin https://b.example is not allowed. To allow it, add it to the listener's key origins.",
     );
   });
 

@@ -10,7 +10,8 @@ import { tlsGroups } from '../../../base/io/tls-groups.js';
 import type { ClientCertificate } from '../../transport.js';
 import { checkTlsFiles, type TlsFiles } from './tls-files.js';
 import { cipherWarnings, protocolOptions, type TlsProtocol } from './tls-protocol.js';
-import { PreSharedKeys, readPskFile } from './tls-psk.js';
+import { PreSharedKeys } from './tls-psk.js';
+import { Revocations } from './tls-revocations.js';
 import { type NativeContext, TICKET_SECONDS, TicketKeys, type TicketSecrets } from './tls-tickets.js';
 
 export interface Resumption {
@@ -45,6 +46,7 @@ export class TlsContext {
   readonly requestsCertificate: boolean;
   readonly requiresCertificate: boolean;
   readonly preSharedKeys: PreSharedKeys | undefined;
+  readonly #revocations: Revocations | undefined;
   readonly #mode: string;
   readonly #protocol: SecureContextOptions;
   readonly #resumption: Resumption;
@@ -62,6 +64,7 @@ export class TlsContext {
   }: TlsOptions) {
     this.#onWarning = onWarning;
     this.preSharedKeys = tls.pskFile === undefined ? undefined : new PreSharedKeys();
+    this.#revocations = tls.revocationFile === undefined ? undefined : new Revocations();
     this.#protocol = protocolOptions(protocol, tls);
     this.#mode = mode;
     this.requestsCertificate = mode !== 'off';
@@ -99,7 +102,7 @@ export class TlsContext {
   async renew(files: TlsFiles): Promise<void> {
     const identity = await checkTlsFiles(files);
     const { preSharedKeys } = this;
-    if (preSharedKeys !== undefined) preSharedKeys.keys = await readPskFile(files.pskFile!, this.#onWarning);
+    await preSharedKeys?.read(files.pskFile!, this.#onWarning);
     this.server.setSecureContext({
       ...identity,
       ...this.#protocol,
@@ -110,9 +113,17 @@ export class TlsContext {
       sessionIdContext: 'shoalmq',
       sessionTimeout: TICKET_SECONDS,
     });
+    this.#revocations?.replace(String(identity.crl ?? ''), Date.now());
     if (preSharedKeys !== undefined) return;
     const keys = new TicketKeys(this.#resumption.secrets, this.#scopeOf(identity), this.requestsCertificate);
     this.#singleKey = keys.install(this.native) ? undefined : keys;
+  }
+
+  /** Implements `Listener.isRevoked`. */
+  isRevoked(certificate: ClientCertificate): boolean {
+    return (
+      this.#revocations?.has(certificate) === true || this.preSharedKeys?.isRevoked(certificate) === true
+    );
   }
 
   /** Must be called before each handshake. */
@@ -137,9 +148,10 @@ export class TlsContext {
    * `verifyError` is OpenSSL's verdict, which for a resumed session dates from the first handshake.
    */
   identify(
-    certificate: Partial<NodeCertificate> | null | undefined,
+    peer: { getPeerCertificate(withChain: boolean): Partial<NodeCertificate> | null | undefined },
     verifyError: string | undefined,
   ): ClientCertificate | undefined | string {
+    const certificate = peer.getPeerCertificate(this.#revocations !== undefined);
     // Node gives null for a closed socket, and an empty object if the client sent no certificate.
     if (certificate?.fingerprint256 === undefined)
       return this.requiresCertificate ? 'the client has no certificate' : undefined;
@@ -147,7 +159,10 @@ export class TlsContext {
     const error = verifyError ?? (Date.parse(validTo) < Date.now() ? 'CERT_HAS_EXPIRED' : undefined);
     if (error !== undefined) return certificateRefusal(error);
     const name: string | string[] | undefined = subject?.CN;
-    return { commonName: (Array.isArray(name) ? name[0] : name) ?? '', fingerprint256, serialNumber };
+    const client = { commonName: (Array.isArray(name) ? name[0] : name) ?? '', fingerprint256, serialNumber };
+    this.#revocations?.follow(client, certificate);
+    // OpenSSL has judged a handshake by the lists with which it began.
+    return this.isRevoked(client) ? certificateRefusal('CERT_REVOKED') : client;
   }
 }
 

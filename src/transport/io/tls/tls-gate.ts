@@ -4,7 +4,7 @@
  */
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
-import { certificateNaming } from '../../transport.js';
+import type { ClientCertificate } from '../../transport.js';
 import type { NetListener, Origin, TakeSocket } from '../net-listener.js';
 import type { TcpListenOptions } from '../tcp/tcp.js';
 import { certificateRefusal, TlsContext, type TlsOptions } from './tls-context.js';
@@ -51,6 +51,11 @@ export class TlsGate {
   /** Implements `Listener.renewTls`. */
   renew(files: TlsFiles): Promise<void> {
     return this.#context.renew(files);
+  }
+
+  /** Implements `Listener.isRevoked`. */
+  isRevoked(certificate: ClientCertificate): boolean {
+    return this.#context.isRevoked(certificate);
   }
 
   /** Returns the function to which one `NetListener` passes its sockets for the TLS handshake. */
@@ -149,10 +154,10 @@ export class TlsGate {
 
   #identify(socket: TLSSocket): ReturnType<TlsContext['identify']> {
     const identity = this.#context.preSharedKeys?.provedBy(socket);
-    if (identity !== undefined) return certificateNaming(identity);
+    if (identity !== undefined) return identity;
     if (!this.#context.requestsCertificate) return undefined;
     const verifyError = socket.authorized ? undefined : String(socket.authorizationError);
-    return this.#context.identify(socket.getPeerCertificate(), verifyError);
+    return this.#context.identify(socket, verifyError);
   }
 }
 

@@ -1,5 +1,5 @@
 /** TLS on Node's own handles, without `tls.TLSSocket`; see `tls.ts` for why. */
-import type { Accept, Listener, Slot, TransportName } from '../../transport.js';
+import type { Accept, ClientCertificate, Listener, Slot, TransportName } from '../../transport.js';
 import type { ProxiedTls } from '../proxy-protocol.js';
 import type { TcpListenOptions } from '../tcp/tcp.js';
 import type { TcpHandle } from '../tcp/tcp-binding.js';
@@ -67,7 +67,7 @@ class TlsHandleSocket extends HandleSocket implements TlsStreamOwner {
     const { context } = this.listener;
     if (!context.requestsCertificate) return;
     const error = tls.verifyError();
-    const identity = context.identify(tls.getPeerCertificate(false), error ? String(error.code) : undefined);
+    const identity = context.identify(tls, error ? String(error.code) : undefined);
     if (typeof identity === 'string') this.onTlsFailure(identity);
     else if (!this.#isProxied) this.certificate = identity;
   }
@@ -126,6 +126,10 @@ class TlsHandleListener extends HandleListener {
 
   renewTls(files: TlsFiles): Promise<void> {
     return this.context.renew(files);
+  }
+
+  isRevoked(certificate: ClientCertificate): boolean {
+    return this.context.isRevoked(certificate);
   }
 
   protected override newSocket(client: TcpHandle, slot: Slot): HandleSocket {

@@ -1,4 +1,4 @@
-/** Reads the lifetimes of the certificates and revocation lists in a PEM text. Node.js has no parser for the lists. */
+/** Reads the lifetimes and serial numbers in certificates and revocation lists. Node.js has no parser for the lists. */
 import { createHash, X509Certificate } from 'node:crypto';
 
 export interface Lifetime {
@@ -19,19 +19,42 @@ interface Field {
   readonly body: Buffer;
 }
 
-const [INTEGER, UTC_TIME, GENERALIZED_TIME, VERSION] = [0x02, 0x17, 0x18, 0xa0];
+const [INTEGER, UTC_TIME, GENERALIZED_TIME, SEQUENCE, VERSION] = [0x02, 0x17, 0x18, 0x30, 0xa0];
 const [LIST_EXTENSIONS, CERTIFICATE_EXTENSIONS, KEY_ID] = [0xa0, 0xa3, 0x80];
 /** The object identifiers of two extensions, as DER in hexadecimal. */
 const [SUBJECT_KEY_ID, AUTHORITY_KEY_ID] = ['551d0e', '551d23'];
 
 /** Returns the entries in their order, without those that cannot be parsed. */
 export function lifetimesIn(pem: string): Lifetime[] {
+  return readBlocks(pem, (label, base64, block) =>
+    label === 'CERTIFICATE' ? [certificateLifetime(block)] : [listLifetime(base64)],
+  );
+}
+
+/** Returns the {@link issueOf} each certificate that a list of this text revokes, unless that list has expired. */
+export function revokedIn(pem: string, nowMs: number): string[] {
+  return readBlocks(pem, (_, base64) => {
+    const { owner, validToMs } = listLifetime(base64);
+    const [, , ...rest] = signedFields(Buffer.from(base64, 'base64'), INTEGER);
+    const entries = rest.find(({ tag }) => tag === SEQUENCE);
+    if (entries === undefined || validToMs < nowMs) return [];
+    return fieldsOf(entries.body).map(({ body }) => `${owner} ${fieldsOf(body)[0]!.body.toString('hex')}`);
+  });
+}
+
+/** Returns the issuer and the serial number of a certificate, because each authority counts by itself. */
+export function issueOf(der: Buffer): string {
+  const [serialNumber, , issuer] = signedFields(der, VERSION);
+  return `${issuer!.body.toString('hex')} ${serialNumber!.body.toString('hex')}`;
+}
+
+function readBlocks<T>(pem: string, read: (label: string, base64: string, block: string) => T[]): T[] {
   const blocks = pem.matchAll(
     /-----BEGIN (?:TRUSTED )?(CERTIFICATE|X509 CRL)-----([^-]*)-----END [^-]*-----/g,
   );
   return [...blocks].flatMap(([block, label, base64]) => {
     try {
-      return label === 'CERTIFICATE' ? certificateLifetime(block) : listLifetime(base64!);
+      return read(label!, base64!, block);
     } catch {
       return [];
     }

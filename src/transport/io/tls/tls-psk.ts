@@ -10,11 +10,14 @@ import { ShoalError } from '../../../base/errors.js';
 import { readWritten } from '../../../base/io/written-file.js';
 import {
   addPlainNames,
+  CUT_SHORT_ERROR,
+  isCutShort,
   UNREADABLE,
   UNREADABLE_ERROR,
   withoutComment,
   writtenLines,
 } from '../../../base/written-text.js';
+import { type ClientCertificate, certificateNaming } from '../../transport.js';
 
 const FILE_BYTES_MAX = 256 * 1024 * 1024;
 /** These are the limits of OpenSSL. */
@@ -23,15 +26,24 @@ const KEY_BYTES_MAX = 512;
 
 /** Returns the keys in hexadecimal by identity. Throws SHOAL_TLS_CERTIFICATE with a line's number, but never its text. */
 export async function readPskFile(file: string, warn?: (text: string) => void): Promise<Map<string, string>> {
-  const fail = (message: string, cause?: unknown) =>
-    new ShoalError('SHOAL_TLS_CERTIFICATE', `tls: ${message}`, {
-      cause,
-      remedy:
-        'Give pskFile a readable file with one line "identity:key" for each device, and the key in hexadecimal.',
-    });
-  const text = await readWritten(file, FILE_BYTES_MAX).catch((error: NodeJS.ErrnoException) => {
+  return parseKeys(await readText(file), file, warn);
+}
+
+function fail(message: string, cause?: unknown): ShoalError {
+  return new ShoalError('SHOAL_TLS_CERTIFICATE', `tls: ${message}`, {
+    cause,
+    remedy:
+      'Give pskFile a readable file with one line "identity:key" for each device, and the key in hexadecimal.',
+  });
+}
+
+function readText(file: string): Promise<string> {
+  return readWritten(file, FILE_BYTES_MAX).catch((error: NodeJS.ErrnoException) => {
     throw fail(`cannot read the file of pre-shared keys ${file} (${error.code ?? error.message})`, error);
   });
+}
+
+function parseKeys(text: string, file: string, warn?: (text: string) => void): Map<string, string> {
   const keys = new Map<string, string>();
   const unreadable: number[] = [];
   for (const { line, number } of writtenLines(text)) {
@@ -75,26 +87,50 @@ function errorOf(identity: string, key: string): string | undefined {
 
 /** The keys of one listener, and the identities that its clients have named. */
 export class PreSharedKeys {
-  keys: ReadonlyMap<string, string> = new Map();
+  #text = '';
+  #keys: ReadonlyMap<string, string> = new Map();
   /** OpenSSL stops at the identity that it uses, so only the last one of a client is kept. */
-  readonly #named = new WeakMap<TLSSocket, { readonly identity: string; readonly isKnown: boolean }>();
+  readonly #named = new WeakMap<TLSSocket, { readonly identity: string; readonly key: string | undefined }>();
+  /** The key that each connected client has proved. */
+  readonly #proved = new WeakMap<ClientCertificate, string>();
+
+  /** Takes the keys of a file. Throws like {@link readPskFile}. */
+  async read(file: string, warn?: (text: string) => void): Promise<void> {
+    const text = await readText(file);
+    if (isCutShort(text, this.#text)) throw fail(`${file} ${CUT_SHORT_ERROR}`);
+    this.#keys = parseKeys(text, file, warn);
+    this.#text = text;
+  }
 
   /** Implements Node's `pskCallback`. */
   readonly find = (socket: TLSSocket, identity: string): Buffer | null => {
-    const key = this.keys.get(identity);
-    this.#named.set(socket, { identity, isKnown: key !== undefined });
+    const key = this.#keys.get(identity);
+    this.#named.set(socket, { identity, key });
     return key === undefined ? null : Buffer.from(key, 'hex');
   };
 
-  /** Returns the identity whose key a client has proved in its finished handshake, if any. */
-  provedBy(socket: TLSSocket): string | undefined {
+  /**
+   * Returns the identity whose key a client has proved in its finished handshake, if any, or the reason why the client
+   * is refused.
+   */
+  provedBy(socket: TLSSocket): ClientCertificate | string | undefined {
     const named = this.#named.get(socket);
-    if (!named?.isKnown) return undefined;
+    if (named?.key === undefined) return undefined;
     const hasUsedKey =
       socket.getProtocol() === 'TLSv1.3'
         ? socket.isSessionReused()
         : socket.getCipher()?.name.includes('PSK');
-    return hasUsedKey ? named.identity : undefined;
+    if (!hasUsedKey) return undefined;
+    const client = certificateNaming(named.identity);
+    this.#proved.set(client, named.key);
+    return this.isRevoked(client) ? 'the pre-shared key was removed during the handshake' : client;
+  }
+
+  /** A file is empty while it is rewritten, so an empty one revokes no key. */
+  isRevoked(client: ClientCertificate): boolean {
+    const key = this.#proved.get(client);
+    if (key === undefined || this.#text === '') return false;
+    return this.#keys.get(client.commonName)?.toLowerCase() !== key.toLowerCase();
   }
 
   /** Adds the identity that a client has named to the reason why its handshake has failed. */
@@ -102,7 +138,7 @@ export class PreSharedKeys {
     const named = this.#named.get(socket);
     if (named === undefined) return reason;
     const identity = JSON.stringify(named.identity);
-    return named.isKnown
+    return named.key !== undefined
       ? `${reason}; the client may have a wrong key for the identity ${identity}`
       : `${reason}; pskFile does not have the identity ${identity}`;
   }

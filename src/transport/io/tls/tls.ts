@@ -8,13 +8,14 @@
  * | file | purpose |
  * | --- | --- |
  * | tls-files.ts, tls-context.ts | the certificates of a listener, and its verdict on a client's certificate |
+ * | tls-revocations.ts, tls-lifetimes.ts | the certificates that its lists revoke; the contents of certificates and lists |
  * | tls-protocol.ts, tls-ciphers.ts, tls-psk.ts | its versions and ciphers; its pre-shared keys, which imply `node:tls` |
  * | tls-slices.ts | how much a connection encrypts at once, and thus the size of its records |
  * | tls-tickets.ts | the keys with which sessions resume on every thread and node |
  * | tls-pacer.ts | the queue before the handshake, and the limit on handshakes in progress |
  * | tls-handle.ts, tls-stream.ts, tls-binding.ts, tls-probe.ts | the listener and connection on Node's handles, and their probe |
  */
-import type { Accept, Listener } from '../../transport.js';
+import type { Accept, ClientCertificate, Listener } from '../../transport.js';
 import { NetListener } from '../net-listener.js';
 import { NetSocket } from '../net-socket.js';
 import type { TcpImplementation, TcpListenOptions } from '../tcp/tcp.js';
@@ -39,6 +40,10 @@ class TlsListener extends NetListener {
 
   renewTls(files: TlsFiles): Promise<void> {
     return this.#gate.renew(files);
+  }
+
+  isRevoked(certificate: ClientCertificate): boolean {
+    return this.#gate.isRevoked(certificate);
   }
 }
 

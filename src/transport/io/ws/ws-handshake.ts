@@ -7,13 +7,18 @@ import { RECORD_BYTES_MAX } from '../tls/tls-slices.js';
 /** The limit on a request's headers, in bytes. It is generous because a browser sends all of the site's cookies. */
 export const HEADER_BYTES_MAX = 64 * 1024;
 
-const LOGGED_PATH_LENGTH_MAX = 200;
+const LOGGED_LENGTH_MAX = 200;
 /** A longer chain of proxies is followed only this far. */
 const PROXIES_MAX = 16;
 
 export interface HandshakeRules {
-  /** The allowed origins, compared exactly. An empty list allows all. */
+  /** The allowed origins, compared exactly, or `*` for all. */
   readonly origins: readonly string[];
+  /**
+   * Decides on the host of a web page if `origins` is empty. The host is empty for a page that hides it. Without this
+   * function, all pages are served.
+   */
+  readonly servesPagesOf?: ((host: string) => boolean) | undefined;
 }
 
 /** Returns all lines of a request's header, joined by commas, or '' if it has none. The name is in lower case. */
@@ -27,20 +32,34 @@ export interface HttpRefusal {
   readonly reason?: string;
 }
 
-/**
- * Returns the sub-protocol to use, or the refusal. `offer` holds all of the client's Sec-WebSocket-Protocol lines,
- * joined by commas because they form one list (RFC 6455, 11.3.4).
- */
-export function handshakeResponse(
-  { origins }: HandshakeRules,
-  offer: string,
-  origin: string,
-): string | HttpRefusal {
-  const protocol = chosenProtocol(offer);
+/** Returns the sub-protocol to use, or the refusal. All Sec-WebSocket-Protocol lines form one list (RFC 6455, 11.3.4). */
+export function handshakeResponse(rules: HandshakeRules, header: HeaderOf): string | HttpRefusal {
+  const protocol = chosenProtocol(header('sec-websocket-protocol'));
   if (protocol === undefined) return REFUSALS.protocol;
+  return allowsOrigin(rules, header) ? protocol : wrongOrigin(header('origin'));
+}
+
+function allowsOrigin({ origins, servesPagesOf }: HandshakeRules, header: HeaderOf): boolean {
+  const origin = header('origin');
   // A request without Origin is not a browser's.
-  if (origin !== '' && origins.length > 0 && !origins.includes(origin)) return REFUSALS.origin;
-  return protocol;
+  if (origin === '') return true;
+  if (origins.length > 0) return origins.includes(origin) || origins.includes('*');
+  const url = URL.parse(origin);
+  // An installed application has a scheme of its own, which no web site can use.
+  if (url !== null && !['http:', 'https:'].includes(url.protocol)) return true;
+  // Paho sends the broker's address as its Origin. So does a page after DNS rebinding, but only from a browser.
+  if (url !== null && !isBrowser(header) && url.hostname === URL.parse(`http://${header('host')}`)?.hostname)
+    return true;
+  return servesPagesOf?.(url?.hostname ?? '') ?? true;
+}
+
+function wrongOrigin(origin: string): HttpRefusal {
+  const reason = `The origin ${shownInLog(origin)} is not allowed. To allow it, add it to the listener's key origins.`;
+  return { status: '403 Forbidden', text: 'This origin is not allowed.', reason };
+}
+
+function shownInLog(text: string): string {
+  return text.slice(0, LOGGED_LENGTH_MAX).replace(/[^!-~]/g, '?');
 }
 
 /**
@@ -78,7 +97,6 @@ function isBrowser(header: HeaderOf): boolean {
 
 export const REFUSALS = {
   protocol: { status: '400 Bad Request', text: 'Sec-WebSocket-Protocol must offer mqtt or mqttv3.1.' },
-  origin: { status: '403 Forbidden', text: 'This origin is not allowed.' },
   noHttp: {
     status: '400 Bad Request',
     text: 'This port is for MQTT over WebSocket, but the request is not HTTP.',
@@ -100,8 +118,7 @@ export function servedPaths(path: string): ReadonlySet<string> | undefined {
 /** `requested` must come without its query, which may hold a token. */
 export function wrongPath(path: string, requested: string): HttpRefusal {
   const text = `MQTT over WebSocket is at ${path}.`;
-  const shown = requested.slice(0, LOGGED_PATH_LENGTH_MAX).replace(/[^!-~]/g, '?');
-  return { status: '404 Not Found', text, reason: `The path ${shown} is unknown. ${text}` };
+  return { status: '404 Not Found', text, reason: `The path ${shownInLog(requested)} is unknown. ${text}` };
 }
 
 /** The first sub-protocol offered that we speak ([MQTT-6.0.0-3], [MQTT-6.0.0-4]). */

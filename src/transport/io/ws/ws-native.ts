@@ -461,8 +461,7 @@ class NativeListener implements Listener, WsSocketOwner {
 
   #upgrade(response: HttpResponse, request: HttpRequest, context: us_socket_context_t): void {
     const header = headersOf(request);
-    const offer = header('sec-websocket-protocol');
-    const result = handshakeResponse(this.options, offer, request.getHeader('origin'));
+    const result = handshakeResponse(this.options, header);
     if (typeof result !== 'string') {
       this.#report(addressOf(response), result);
       refuse(response, result);

@@ -33,6 +33,7 @@ import {
   failsAtPing,
   forwardedAddress,
   HEADER_BYTES_MAX,
+  type HeaderOf,
   type HttpRefusal,
   handshakeResponse,
   needsSinglePackets,
@@ -265,6 +266,10 @@ class NodeListener implements Listener, WsSocketOwner {
     await this.#gate?.renew(files);
   }
 
+  isRevoked(certificate: ClientCertificate): boolean {
+    return this.#gate?.isRevoked(certificate) === true;
+  }
+
   listen(): Promise<void> {
     return this.#net.listen();
   }
@@ -335,9 +340,7 @@ class NodeListener implements Listener, WsSocketOwner {
 
   #upgrade(request: IncomingMessage, socket: UpgradeSocket, head: Buffer): void {
     const { headers } = request;
-    const offer = headers['sec-websocket-protocol'] ?? '';
-    const response =
-      this.#pathRefusal(request) ?? handshakeResponse(this.options, offer, headers.origin ?? '');
+    const response = this.#pathRefusal(request) ?? handshakeResponse(this.options, headersOf(headers));
     if (typeof response !== 'string') {
       this.#refuse(socket, response);
       return;
@@ -351,7 +354,7 @@ class NodeListener implements Listener, WsSocketOwner {
     const { origin, timer } = socket[PENDING_UPGRADE]!;
     clearTimeout(timer);
     const { onePacketPerMessage } = this.options;
-    const header = (name: string) => String(headers[name] ?? '');
+    const header = headersOf(headers);
     const peerAddress = () => origin.source?.address ?? origin.raw.remoteAddress ?? '';
     const address = forwardedAddress(this.options, peerAddress, header);
     const recordBytes = recordBytesFor(this.options.recordBytes, header);
@@ -422,4 +425,8 @@ export async function listenWsNode(options: WsListenOptions, accept: Accept): Pr
   const listener = new NodeListener(options, accept, gate);
   await listener.listen();
   return listener;
+}
+
+function headersOf(headers: IncomingHttpHeaders): HeaderOf {
+  return name => String(headers[name] ?? '');
 }

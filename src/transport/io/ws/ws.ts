@@ -6,8 +6,8 @@
  * Both libraries:
  * - Handshake: the path must be the configured one, with or without a trailing slash, or `/`; else the response is 404. The
  *   setting `*` takes every path. The client must offer the sub-protocol `mqtt` or `mqttv3.1` ([MQTT-6.0.0-3]), or the response
- *   is 400; the first of these that it offers is echoed ([MQTT-6.0.0-4]). If origins are configured, a browser's Origin must
- *   be among them, or the response is 403. Each refused upgrade is counted and logged.
+ *   is 400; the first of these that it offers is echoed ([MQTT-6.0.0-4]). A browser's Origin must be allowed by the
+ *   `HandshakeRules`, or the response is 403. Each refused upgrade is counted and logged.
  * - Frames: a client may split and join MQTT packets across frames as it likes, so messages are passed up as bytes. A
  *   text frame closes the connection with 1003 ([MQTT-6.0.0-1]). The library closes it for a message above
  *   `messageBytesMax`, answers pings and handles fragmentation. Compression is off, because it costs memory per
@@ -64,9 +64,13 @@ import type { Accept, Listener } from '../../transport.js';
 import type { TcpListenOptions } from '../tcp/tcp.js';
 import type { TlsOptions } from '../tls/tls-context.js';
 import type { TlsFiles } from '../tls/tls-files.js';
-import { HEADER_BYTES_MAX, type ProxyTrust } from './ws-handshake.js';
+import { type HandshakeRules, HEADER_BYTES_MAX, type ProxyTrust } from './ws-handshake.js';
 
-export interface WsListenOptions extends TcpListenOptions, Omit<TlsOptions, 'tls'>, ProxyTrust {
+export interface WsListenOptions
+  extends TcpListenOptions,
+    Omit<TlsOptions, 'tls'>,
+    ProxyTrust,
+    HandshakeRules {
   /** The URL's path, such as `/mqtt`, or `*` for all; otherwise literal, without uWS's pattern signs. */
   readonly path: string;
   /** Largest WebSocket message; at least the largest MQTT packet, as most clients send one packet a message. */
@@ -75,11 +79,6 @@ export interface WsListenOptions extends TcpListenOptions, Omit<TlsOptions, 'tls
   readonly heldBytesMax: number;
   /** Bytes held for all paused sockets of this listener together. */
   readonly heldTotalBytesMax: number;
-  /**
-   * The allowed origins, compared exactly. An empty list allows all. A request without Origin is not a browser's, and
-   * passes.
-   */
-  readonly origins: readonly string[];
   /** Sends each packet whole as a message of its own to all clients, some of which wrongly expect that [MQTT-6.0.0-2]. */
   readonly onePacketPerMessage?: boolean;
   /** The interval of WebSocket pings to each client, which keep a proxy from cutting idle connections. 0 sends none. */

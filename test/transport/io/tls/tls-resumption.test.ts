@@ -128,6 +128,36 @@ for (const { by, maxVersion } of VARIANTS)
       }
     });
 
+    it('are revoked by a current list of their own issuer, also after a resumption', async () => {
+      const middle = issue('middle', IS_AUTHORITY, authority);
+      const below = issue('below', IS_CLIENT, middle).identity;
+      const authorityFile = write('both.pem', ca + middle.identity.cert);
+      const withLists = (ofRoot: string, ofMiddle = revoke(middle)) => ({
+        ...files,
+        authorityFile,
+        revocationFile: write('lists.pem', ofRoot + ofMiddle),
+      });
+      const listener = await open({ tls: withLists(revoke(authority)) });
+      const connected: ClientCertificate[] = [];
+      for (const identity of [client, below]) {
+        const { session } = await dial(listener, identity);
+        connected.push(seen!);
+        expect((await dial(listener, { session })).isResumed).toBe(true);
+        connected.push(seen!);
+      }
+      const revokedBy = async (...lists: Parameters<typeof withLists>) => {
+        await listener.renewTls!(withLists(...lists));
+        return connected.map(certificate => Number(listener.isRevoked!(certificate))).join('');
+      };
+      expect(await revokedBy(revoke(authority, client))).toBe('1100');
+      expect(await revokedBy(revoke(authority, middle.identity))).toBe('0011');
+      expect(await revokedBy(revoke(authority, below), revoke(middle, client))).toBe('0000');
+      await expect(revokedBy(revoke(authority, client).slice(0, -40), '')).rejects.toThrow('no valid PEM');
+      const list = revoke(authority, client);
+      mockHours()(25);
+      expect(await revokedBy(list)).toBe('0000');
+    });
+
     it('end with a change of the authority', async () => {
       const listener = await open();
       const ticket = await ticketOf(listener);

@@ -195,10 +195,24 @@ describe.each([
     server.socket.write(Buffer.of(0xd0, 0));
     await answered;
     const session = (client.socket as TLSSocket).getSession();
-    await expect(listener.renewTls!({ pskFile: write('renewed', 'lock') })).rejects.toThrow('line 1');
+    await expect(listener.renewTls!({ pskFile: write('renewed', 'lock\n') })).rejects.toThrow('line 1');
     await pair(as('lamp', KEY));
     await listener.renewTls!({ pskFile: write('renewed', `lock:${OTHER_KEY}`) });
     expect(await refusal(as('lamp', KEY, { session }))).toMatch(/does not have the identity "lamp"/);
     await pair(as('lock', OTHER_KEY));
+  });
+
+  it('are revoked when they are removed or replaced, but not by a file that is being written', async () => {
+    const { pair, listener } = await open(name, { tls: { pskFile: write('revoked', `lamp:${KEY}\n`) } });
+    const { certificate } = (await pair(as('lamp', KEY))).server.socket;
+    const isRevokedBy = async (text: string) => {
+      await listener.renewTls!({ pskFile: write('revoked', text) });
+      return listener.isRevoked!(certificate!);
+    };
+    await expect(isRevokedBy(`lamp:${KEY.slice(0, 4)}`)).rejects.toThrow('in the middle of a line');
+    expect(await isRevokedBy('')).toBe(false);
+    expect(await isRevokedBy(`lock:${OTHER_KEY}\nlamp:${KEY.toUpperCase()}`)).toBe(false);
+    expect(await isRevokedBy(`lamp:${OTHER_KEY}`)).toBe(true);
+    expect(await isRevokedBy('# no keys')).toBe(true);
   });
 });

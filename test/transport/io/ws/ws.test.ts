@@ -198,6 +198,18 @@ describe.each(available)('ws by %s', library => {
     }
   });
 
+  it('asks about the pages of web sites unless origins are listed, and about no other client', async () => {
+    const servesPagesOf = (host: string) => host === 'own.example';
+    const port = await open({ servesPagesOf });
+    const paho = { origin: `https://localhost:${port}` };
+    for (const headers of [{}, { origin: 'http://own.example:3000' }, { origin: 'file://' }, paho])
+      await connect({ port, headers });
+    const rebound = { ...paho, 'user-agent': 'Mozilla/5.0' };
+    for (const headers of [{ origin: 'https://other.example' }, { origin: 'null' }, rebound])
+      await expect(connect({ port, headers })).rejects.toMatchObject({ status: 403 });
+    await connect({ port: await open({ servesPagesOf, origins: ['*'] }), headers: rebound });
+  });
+
   it('believes a proxy about the client only when told to', async () => {
     const headers = { 'x-forwarded-for': '6.6.6.6, ::ffff:203.0.113.9' };
     await connect({ port: await open(), headers });

@@ -82,8 +82,8 @@ import { TopicMap } from './topic-map.js';
 export interface BridgeOptions {
   readonly name: string;
   readonly settings: BridgeSettings;
-  /** The client id at the other broker, if the settings name none. */
-  readonly defaultClientId: string;
+  /** The client id at the other broker. */
+  readonly clientId: string;
   readonly env: Env;
   openLocal(handler: StreamHandler): Stream;
   openRemote(url: string, handler: StreamHandler): Stream;
@@ -92,6 +92,8 @@ export interface BridgeOptions {
   /** Returns whether messages wait in the local session's queue behind those that the bridge has received. */
   isBacklogged(): boolean;
   readonly readRetained: ReadRetained;
+  /** Returns whether the node is still reading the records, which may pause the bridge. */
+  isReadingRecords(): boolean;
   /** Calls `done`, possibly at once, when the dead letter is stored. */
   keepLetter(letter: StoredMessage, reason: string, done: () => void): void;
   /** Abandons the dead letters that are not stored yet, because the brokers will send their messages again. */
@@ -148,7 +150,7 @@ export class Bridge {
     const { settings, env, name } = options;
     this.options = options;
     this.settings = settings;
-    this.clientId = settings.clientId ?? options.defaultClientId;
+    this.clientId = options.clientId;
     if (settings.notifications !== 'off')
       this.stateTopic = settings.notificationTopic ?? `$SYS/broker/connection/${this.clientId}/state`;
     const url = () => shownUrl(settings.url[this.urlIndex]!);
@@ -181,8 +183,14 @@ export class Bridge {
   }
 
   get status(): BridgeStatus {
-    const { reporter, settings, contexts } = this;
-    return { ...reporter.status, tenant: settings.tenant, in: contexts.in.counts, out: contexts.out.counts };
+    const { reporter, settings, contexts, clientId } = this;
+    return {
+      ...reporter.status,
+      tenant: settings.tenant,
+      clientId,
+      in: contexts.in.counts,
+      out: contexts.out.counts,
+    };
   }
 
   /** Says what the bridge would do with an outgoing message that it got now. */
@@ -237,7 +245,7 @@ export class Bridge {
 
   private connectIfDue(): void {
     if (this.local === undefined && this.nowMs >= this.localDueMs) this.connectLocal();
-    if (this.settings.paused) return;
+    if (this.settings.paused || (this.reporter.connects === 0 && this.options.isReadingRecords())) return;
     if (this.isLocalReady && this.remote === undefined && this.backoff.isDue) this.connectRemote();
   }
 

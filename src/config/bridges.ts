@@ -79,7 +79,7 @@ const keys = z.strictObject({
     .default('5')
     .describe('version of MQTT; by default 5'),
   clientId: optional(
-    'client id that the bridge uses at the remote broker. On a standalone node, the default is node.name, a dot and the name of the bridge, such as "plant7.cloud". In a cluster, cluster.env takes the place of node.name',
+    'client id that the bridge uses at the remote broker. By default the broker chooses one when the bridge first starts, and stores it (docs/bridges.md)',
   ),
   username: optional('user name at the target'),
   password: secret(optional('password at the target')),

@@ -49,6 +49,8 @@ export interface BridgeStatus {
   readonly tenant: string;
   /** The URL in use, without its query. */
   readonly url: string;
+  /** The client id at the other broker. A sink has none. */
+  readonly clientId?: string | undefined;
   readonly state: BridgeState;
   readonly sinceMs: number;
   /** The reason why the bridge is not connected, or why a topic does not work although it is. */

@@ -46,3 +46,24 @@ export const SINK_PERIODS: RecordKind<readonly Period[]> = {
   name: 'dates',
   read: json => Dates.from(json)?.periods,
 };
+
+/** The client id of a bridge whose settings name none (ops/bridges/client-ids.ts), by the bridge's name. */
+export const CLIENT_ID: RecordKind<string> = {
+  name: 'clientid',
+  read: json => (typeof json === 'string' ? json : undefined),
+};
+
+/** While this record exists, all other bridges and sinks are paused, also those that a configuration adds later. */
+export interface RestorePause {
+  readonly except: readonly string[];
+}
+
+export const RESTORE_PAUSE: RecordKind<RestorePause> = {
+  name: 'pause',
+  read: json => (Array.isArray((json as RestorePause).except) ? (json as RestorePause) : undefined),
+};
+export const RESTORE_PAUSE_ID = 'restore';
+
+export function isPausedByRestore(pause: RestorePause | undefined, bridge: string): boolean {
+  return pause !== undefined && !pause.except.includes(bridge);
+}

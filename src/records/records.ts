@@ -13,7 +13,7 @@
  * | bans.ts, address.ts | the kind `ban`, and the matching of clients against bans |
  * | access.ts | the kinds `user` and `rules`, for logins and rights |
  * | tenants.ts | the kind `tenant`: a tenant's state and settings |
- * | definitions.ts | the kinds `bridge` and `chain`: settings that need no configuration file; the kind `dates` of a sink |
+ * | definitions.ts | the kinds `bridge` and `chain`: settings that need no configuration file; the kinds `dates`, `clientid` and `pause` of bridges |
  * | io/journal.ts | the file in the data directory that holds the copy |
  *
  * A record is a JSON value with a kind and an id. In a cluster, the map (kv/map) is the authority, and has the record

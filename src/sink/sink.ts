@@ -360,6 +360,8 @@ export class Sink {
   private get isWriteDue(): boolean {
     const { underWay, waiting, nowMs } = this;
     if (this.isHeld || this.settings.paused || nowMs < this.loneDueMs) return false;
+    // The records that a starting node has yet to read may pause the sink.
+    if (!this.hasProgressed && this.options.savedDates.isReading()) return false;
     const isRecovering = this.isFailing || this.limits.isBisecting || this.triage.hasSuspects;
     if (!isRecovering && this.isLingering) return false;
     if (underWay.length === 0) return this.backoff.isDue && (waiting.length > 0 || nowMs >= this.checkDueMs);

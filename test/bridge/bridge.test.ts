@@ -91,7 +91,8 @@ class Rig {
     this.bridge = new Bridge({
       name: 'b',
       settings,
-      defaultClientId: 'near.b',
+      clientId: 'near.b',
+      isReadingRecords: () => false,
       env: {
         clock: { wallMs: () => this.nowMs, monotonicMs: () => this.nowMs },
         random: randomFor('bridge'),

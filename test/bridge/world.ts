@@ -244,6 +244,7 @@ export class World {
   readonly letters: { readonly message: Message; readonly reason: string }[] = [];
   /** The time that it takes to store a dead letter. */
   letterMs = 3 * STEP_MS;
+  isReadingRecords = false;
   bridge: Bridge | undefined;
   private readonly random: SeededRandom;
   private readonly settings: object;
@@ -313,7 +314,8 @@ export class World {
     this.bridge = new Bridge({
       name: 'b',
       settings: bridges.parse({ b: settings }).b!,
-      defaultClientId: 'near.b',
+      clientId: 'near.b',
+      isReadingRecords: () => this.isReadingRecords,
       env: {
         clock: { wallMs: () => EPOCH_MS + this.nowMs, monotonicMs: () => this.nowMs },
         random: this.random,

@@ -106,7 +106,7 @@ it.skipIf(lacksPostgres() || lacksProgram('mosquitto'))(
     await Promise.all([a, b, c].map(broker => broker.kill9()));
     await expectWritten(postgres, 'archive', sent.slice(0, -1));
     const [d, e, f] = (await startThree()).map(({ broker }) => broker);
-    await run(d, 'restore', file);
+    await run(d, 'restore', '--no-pause-bridges', file);
     await eventually(async () => expect(await define(e, 'GET')).toEqual(before));
     await define(e, 'POST /bridges/archive/pause', { paused: false });
     expect(await loginCode(f, WRONG)).toBe(0x86);

@@ -1,12 +1,10 @@
 /** A backup is older than its clients, and its original may still run. Its restore must harm neither. */
-import { join, resolve } from 'node:path';
+import { join } from 'node:path';
 import { beforeEach, expect, it, onTestFinished } from 'vitest';
-import { RunningCommand } from '../cli/command.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { type Broker, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { eventually } from '../e2e/deadline.js';
-import { lacksProgram } from '../requirements.js';
 import { dataOf, openAlone, openCluster, run, scratchFolder } from './backups.js';
 
 const persistent = (clientId: string) => ({ version: 5, clean: false, clientId, expiry: 600 }) as const;
@@ -34,17 +32,19 @@ function connectDevice(broker: Broker, clientId: string, payload = 'offline', re
 }
 
 /** The target of the bridge is the broker itself. */
-async function defineBridge(broker: Broker): Promise<void> {
+async function defineBridge(broker: Broker, name = 'cloud'): Promise<void> {
   const settings = {
     url: `mqtt://127.0.0.1:${broker.settings()['listeners.tcp.port']}`,
     topics: [{ filter: 'orders/#', direction: 'in', qos: 1 }],
   };
-  expect(await new ApiClient(broker).status('PUT /api/v1/definitions/bridges/cloud', { settings })).toBe(200);
+  expect(await new ApiClient(broker).status(`PUT /api/v1/definitions/bridges/${name}`, { settings })).toBe(
+    200,
+  );
 }
 
 async function isPaused(broker: Broker): Promise<boolean> {
   const { body } = await new ApiClient(broker).send('GET /api/v1/definitions');
-  return body.bridges[0].settings.paused === true;
+  return body.bridges[0].isPausedByRestore === true;
 }
 
 it('a restore loses no new message, publishes wills, pauses bridges, and happens once', {
@@ -69,9 +69,9 @@ it('a restore loses no new message, publishes wills, pauses bridges, and happens
   });
 
   const output = await run(second, 'restore', '--pause-bridges', file);
-  expect(output).toContain('1 will of a clean session and 2 entries of the map of');
+  expect(output).toContain('1 will of a clean session and 3 entries of the map of');
   expect(output).toContain('already had 1 entry of the map');
-  expect(output).toMatch(/are paused.*: cloud/);
+  expect(output).toMatch(/are paused.*bridges resume --all/);
   expect(await isPaused(second)).toBe(true);
   await (await connect(second, persistent('monitor'))).receive({ topic: 'state/pump', payload: 'offline' });
   expect((await connect(second, persistent('pump'))).connack.sessionPresent).toBe(false);
@@ -116,56 +116,30 @@ it.each(['restore', 'import'])(
   },
 );
 
-it.skipIf(lacksProgram('script'))(
-  'a terminal asks whether bridges start, and a script starts them',
-  async () => {
-    const first = await openAlone();
-    await defineBridge(first);
-    await run(first, 'backup', file);
-    for (const answer of ['', 'y']) {
-      const copy = await openAlone();
-      const line = `"${process.execPath}" "${resolve('dist/cli.js')}" restore backup --set "node.dataDir=${dataOf(copy)}"`;
-      const command = new RunningCommand('script', ['-qec', line, '/dev/null'], folder);
-      await command.waitFor(/Start them now/);
-      command.child.stdin.write(`${answer}\r`);
-      expect(await command.outcome()).toMatchObject({ code: 0 });
-      expect(await isPaused(copy)).toBe(answer === '');
-    }
-    const copy = await openAlone();
-    expect(await run(copy, 'restore', file)).toContain('now connect to their targets: cloud');
-    expect(await isPaused(copy)).toBe(false);
-  },
-);
-
-it.skipIf(lacksProgram('script'))('the question ends by itself unless a key has been pressed', async () => {
-  const first = await openAlone();
+it('a restore pauses no bridge if it is told so, or if the backup has none', async () => {
+  const [first, told, bare] = await Promise.all([openAlone(), openAlone(), openAlone()]);
+  await run(first, 'backup', `${file}-bare`);
   await defineBridge(first);
   await run(first, 'backup', file);
-  const restore = async (prefix = '') => {
-    const copy = await openAlone();
-    const line = `${prefix}"${process.execPath}" "${resolve('dist/cli.js')}" restore backup --set "node.dataDir=${dataOf(copy)}"; exit $?`;
-    const command = new RunningCommand('script', ['-qec', line, '/dev/null'], folder, {
-      SHOALMQ_TIME_SCALE: '0.2',
-    });
-    onTestFinished(() => command.kill());
-    return command;
-  };
-  const attended = await restore();
-  attended.child.stdin.write('n');
-  await attended.waitFor(/Start them now/);
-  const [silent, inBackground, withoutInput] = [
-    await restore(),
-    await restore('timeout 600 '),
-    await restore(),
-  ];
-  withoutInput.child.stdin.end();
-  for (const command of [silent, inBackground, withoutInput])
-    expect(await command.outcome()).toMatchObject({
-      code: 0,
-      stdout: expect.stringContaining('now connect'),
-    });
-  attended.child.stdin.write('\r');
-  expect((await attended.outcome()).stdout).toContain('are paused until');
+  expect(await run(told, 'restore', '--no-pause-bridges', file)).not.toContain('paused');
+  expect(await isPaused(told)).toBe(false);
+  expect(await run(bare, 'restore', `${file}-bare`)).not.toContain('paused');
+});
+
+it('an import pauses the bridges that it brings, also across a restart, and not those of the cluster', async () => {
+  const [first, second] = await Promise.all([openAlone(), openAlone()]);
+  await defineBridge(first);
+  await first.stop();
+  await defineBridge(second, 'own');
+  expect(await run(second, 'import', dataOf(first))).toContain('bridges resume --all');
+  await second.stop();
+  await second.launch();
+  await eventually(async () =>
+    expect((await new ApiClient(second).send('GET /api/v1/bridges')).body.items).toMatchObject([
+      { name: 'cloud', state: 'paused' },
+      { name: 'own', state: 'connected' },
+    ]),
+  );
 });
 
 it('the state of a bridge neither blocks a restore nor uses a quota', { tags: 'smoke' }, async () => {

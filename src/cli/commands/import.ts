@@ -80,7 +80,7 @@ async function importDirectories(
   try {
     const read = () => dataDir.records();
     const contents = await Progress.during(async progress => checkRecords(where, read(), progress));
-    const source = { id: dataDir.source, contents, read };
+    const source = { id: dataDir.source, contents, isMerged: true, read };
     const target = await examineTarget(port, source);
     if (target.earlier === 'finished')
       return print(`Nothing was changed, because the cluster has imported ${where} before.`);

@@ -20,9 +20,9 @@ import { checkRestorable } from '../state/restorable.js';
 import { printLacks } from './backup.js';
 
 const HELP = `
-  $ shoalmq restore shoalmq.backup                  # on a node of an empty cluster
-  $ shoalmq restore --pause-bridges shoalmq.backup  # a trial while the original runs
-  $ shoalmq restore --check shoalmq.backup          # needs no node
+  $ shoalmq restore shoalmq.backup          # on a node of an empty cluster
+  $ shoalmq bridges resume --all            # afterwards, unless the original still runs
+  $ shoalmq restore --check shoalmq.backup  # needs no node
 
 The command checks every record of the file before it changes anything. Elapsed time counts: what has expired since the backup
 is gone. If a restore is interrupted, run it again: it continues. Once it has finished, the same file changes nothing.
@@ -52,6 +52,7 @@ async function restore(file: string, port: AdminPort, options: LoadOptions): Pro
   const source: Source = {
     id: head.source,
     contents,
+    isMerged: false,
     async *read() {
       for await (const record of readBackup(file)) yield withoutPacketIds(record);
     },

@@ -22,6 +22,7 @@ name stay as they are, but a new target needs its secrets again.`;
 const PATH = '/api/v1/definitions/bridges/:name';
 
 type Options = NodeRequestOptions & {
+  all?: true;
   dryRun?: true;
   json?: true;
   yes?: true;
@@ -57,7 +58,13 @@ export function addStoredBridgeCommands(bridges: Command): void {
   define('pause <name>', 'stop sending, and go on collecting').action((name, options) =>
     pause(name, true, options),
   );
-  define('resume <name>', 'send again after a pause').action((name, options) => pause(name, false, options));
+  define('resume [name]', 'send again after a pause or a restore')
+    .option('--all', 'resume all bridges and sinks that a restore has paused')
+    .action((name: string | undefined, options: Options, command: Command) => {
+      if ((name === undefined) === (options.all === undefined))
+        command.error('error: name a bridge, or pass --all');
+      return name === undefined ? resumeAll(options) : pause(name, false, options);
+    });
   define('delete <name>', 'delete a stored bridge with its backlog')
     .option('-y, --yes', 'do not ask before messages are dropped')
     .option(...DRY_RUN)
@@ -120,6 +127,15 @@ async function test(name: string, assignments: string[], options: Options): Prom
 async function pause(name: string, paused: boolean, options: Options): Promise<void> {
   const bridge = await call(portOf(options), `POST ${PATH}/pause`, { name, body: { paused } });
   printReport(options, bridge, () => `the bridge is ${paused ? 'paused' : 'resumed'}`);
+}
+
+async function resumeAll(options: Options): Promise<void> {
+  const result = await call(portOf(options), 'DELETE /api/v1/definitions/restore-pause');
+  printReport(
+    options,
+    result,
+    () => 'no bridge or sink is paused by a restore; "shoalmq bridges" shows their states',
+  );
 }
 
 async function remove(name: string, options: Options): Promise<void> {

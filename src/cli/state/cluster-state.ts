@@ -161,8 +161,6 @@ export interface ImportOutcome {
   readonly expired: Counts;
   /** The records for which the cluster has kept its own. */
   readonly present: Counts;
-  /** The keys of the queues and bridges that were declared. */
-  readonly connectors: readonly string[];
 }
 
 /**
@@ -231,7 +229,7 @@ function settleCounts(counts: Counts, feeds: readonly Feed[], entries: EntryImpo
   }
   counts.entries += entries.taken;
   present.entries = entries.present;
-  return { expired, present, connectors: entries.connectors.map(({ key }) => key) };
+  return { expired, present };
 }
 
 /** Restores rules, except for any that an operator has already changed in this cluster. */

@@ -1,9 +1,10 @@
 /** Counts and describes the records of a backup or a data directory. */
 import { ByteReader } from '../../base/bytes.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { RECORD, type StateRecord } from '../../contract/state.js';
 import { LAST_BACKUP_KEY } from '../../ops/backups/last-backup.js';
-import { BRIDGE, type BridgeRecord, CHAIN, SINK_PERIODS } from '../../records/definitions.js';
-import { prefixOf, readRecord } from '../../records/records.js';
+import { BRIDGE, CHAIN, CLIENT_ID, RESTORE_PAUSE, SINK_PERIODS } from '../../records/definitions.js';
+import { prefixOf, type RecordKind } from '../../records/records.js';
 import { isChainGuard } from '../../store/transfer/chain-guard.js';
 import { isCleanWill } from '../../store/transfer/clean-wills.js';
 import { type Counts, FILE_RECORD } from './backup-file.js';
@@ -16,16 +17,15 @@ export class Contents {
   /** The number of records that go to the ranges of sessions and of retained messages. */
   steps = 0;
   hasChains = false;
-  /** The names of the stored bridges and sinks that are not paused. */
-  readonly activeBridges = new Set<string>();
+  /** True if there is a stored bridge or sink, or the session of one from a configuration file. */
+  hasBridges = false;
 
   add(record: StateRecord): void {
     count(this.counts, record);
     this.bytes += record.body.length;
     if (record.kind !== RECORD.ENTRY && record.kind < FILE_RECORD.HEAD) this.steps++;
-    if (entryKeyOf(record)?.startsWith(prefixOf(CHAIN))) this.hasChains = true;
-    const bridge = bridgeIn(record);
-    if (bridge !== undefined && bridge.value.settings.paused !== true) this.activeBridges.add(bridge.name);
+    if (isOfKind(record, CHAIN)) this.hasChains = true;
+    if (isOfKind(record, BRIDGE) || isBridgeSession(record)) this.hasBridges = true;
   }
 }
 
@@ -37,18 +37,26 @@ export function isLastBackup(record: StateRecord): boolean {
   return entryKeyOf(record) === LAST_BACKUP_KEY;
 }
 
-export function isSinkDates(record: StateRecord): boolean {
-  return entryKeyOf(record)?.startsWith(prefixOf(SINK_PERIODS)) === true;
+/** Returns true for the pause of a cluster that was itself restored. Each restore decides anew. */
+export function isRestorePause(record: StateRecord): boolean {
+  return isOfKind(record, RESTORE_PAUSE);
 }
 
-export function bridgeIn(
-  record: StateRecord,
-): { readonly name: string; readonly value: BridgeRecord } | undefined {
-  if (!entryKeyOf(record)?.startsWith(prefixOf(BRIDGE))) return undefined;
-  const reader = new ByteReader(record.body);
-  const name = reader.text().slice(prefixOf(BRIDGE).length);
-  const value = readRecord(BRIDGE, Buffer.from(reader.blob()).toString());
-  return value && { name, value };
+/** Returns true for the entries that the broker writes for its bridges and sinks. */
+export function isBridgeState(record: StateRecord): boolean {
+  return [SINK_PERIODS, CLIENT_ID, RESTORE_PAUSE].some(kind => isOfKind(record, kind));
+}
+
+function isOfKind(record: StateRecord, kind: RecordKind<unknown>): boolean {
+  return entryKeyOf(record)?.startsWith(prefixOf(kind)) === true;
+}
+
+/** The broker's other sessions have a slash in their names. */
+function isBridgeSession({ kind, body }: StateRecord): boolean {
+  if (kind !== RECORD.SESSION) return false;
+  const reader = new ByteReader(body);
+  const [, clientId] = [reader.text(), reader.text()];
+  return clientId.startsWith(BRIDGE_ID_PREFIX) && !clientId.includes('/', BRIDGE_ID_PREFIX.length);
 }
 
 export function noCounts(): Counts {

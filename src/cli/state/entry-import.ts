@@ -20,7 +20,7 @@ export class EntryImport {
   taken = 0;
   present = 0;
   /** The records of queues and bridges, which wait for `finish`. A cluster has about a thousand at most. */
-  readonly connectors: ImportedRecord[] = [];
+  private readonly connectors: ImportedRecord[] = [];
   private readonly port: AdminPort;
   private readonly remark: Remark;
   private readonly records: RecordImport;

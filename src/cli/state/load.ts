@@ -9,21 +9,17 @@ import { type AdminPort, call } from '../../api/io/client.js';
 import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { RECORD, type StateRecord } from '../../contract/state.js';
-import { clean } from '../../control/finding.js';
 import { writeQueueExport } from '../../inbox/format/import-commands.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { BRIDGE } from '../../records/definitions.js';
-import { prefixOf } from '../../records/records.js';
 import { ofGroup } from '../node-requests.js';
 import { complain } from '../report.js';
 import type { Counts } from './backup-file.js';
-import { asksForPause } from './bridge-question.js';
 import { Feed, importRecords, importStatus } from './cluster-state.js';
 import {
-  bridgeIn,
   type Contents,
   countsText,
   isLastBackup,
+  isRestorePause,
   noCounts,
   type RecordStream,
 } from './contents.js';
@@ -35,6 +31,8 @@ import { isUnknownRoute } from './record-import.js';
 export interface Source {
   readonly id: number;
   readonly contents: Contents;
+  /** True if the cluster may be in use already, so that its own bridges must go on. */
+  readonly isMerged: boolean;
   read(): RecordStream;
 }
 
@@ -44,10 +42,10 @@ export interface LoadOptions {
 
 export function withLoadOptions(command: Command): Command {
   return command
-    .option('--pause-bridges', 'leave the stored bridges and sinks paused, for a trial beside the original')
+    .option('--pause-bridges', 'leave all bridges and sinks paused; this is the default')
     .option(
       '--no-pause-bridges',
-      'start them without asking, as is the default without a terminal or an answer',
+      'let them connect to their targets at once, because the original no longer runs',
     );
 }
 
@@ -102,15 +100,15 @@ export async function load(
 ): Promise<{ readonly taken: Counts; readonly notes: readonly string[] }> {
   const { contents } = source;
   if (contents.hasChains) await checkChainsApply(port);
-  const pauses = options.pauseBridges ?? (await asksForPause([...contents.activeBridges]));
+  const isPaused = options.pauseBridges !== false && (await pauseBridges(port, source));
   const taken = noCounts();
   await setMark(port, source, MARK.BEGUN);
-  const { expired, present, connectors } = await Progress.during(progress => {
+  const { expired, present } = await Progress.during(progress => {
     let passes = 0;
     async function* read(): AsyncGenerator<StateRecord> {
       progress.begin(passes++ === 0 ? 'loading' : 'loading the wills and delayed messages', contents.bytes);
       for await (const record of source.read()) {
-        if (!isLastBackup(record)) yield pauses ? withPausedBridge(record) : record;
+        if (!isLastBackup(record) && !isRestorePause(record)) yield record;
         progress.add(record.body.length);
       }
     }
@@ -118,22 +116,34 @@ export async function load(
   });
   await setMark(port, source, MARK.FINISHED);
   const [gone, kept] = [countsText(expired, []), countsText(present, [])];
-  const bridges = clean(
-    [...contents.activeBridges].filter(name => connectors.includes(prefixOf(BRIDGE) + name)).join(', '),
-  );
   const notes: string[] = [];
   if (earlier === 'interrupted') notes.push('These numbers include the work of an interrupted run.');
   if (gone !== '') notes.push(`${gone} had expired.`);
   if (kept !== '') notes.push(`The cluster already had ${kept}, and keeps its own.`);
   if (present.sessions > 0)
     notes.push('Its sessions gain the queued messages that match their subscriptions.');
-  if (bridges !== '')
+  if (isPaused)
     notes.push(
-      pauses
-        ? `These bridges and sinks are paused until "shoalmq bridges resume NAME": ${bridges}.`
-        : `These bridges and sinks now connect to their targets: ${bridges}. If the original still runs, stop each with "shoalmq bridges pause NAME".`,
+      `${source.isMerged ? 'The new bridges' : 'Bridges'} and sinks are paused, also those that you add to the configuration file. Unless the original still runs, resume them with "shoalmq bridges resume --all".`,
     );
   return { taken, notes };
+}
+
+/** Returns false if there is nothing to pause. A sink that is not durable has no session, so the cluster may have one. */
+async function pauseBridges(port: AdminPort, { contents, isMerged }: Source): Promise<boolean> {
+  const own = (await call(port, 'GET /api/v1/bridges')).items.map(({ name }) => name);
+  if (!contents.hasBridges && (isMerged || own.length === 0)) return false;
+  try {
+    const body = { except: isMerged ? own : [] };
+    const { warnings = [] } = await call(port, 'PUT /api/v1/definitions/restore-pause', { body });
+    for (const warning of warnings) complain(`pausing the bridges: ${warning}`);
+    return true;
+  } catch (error) {
+    if (!isUnknownRoute(error)) throw error;
+    throw new ShoalError('SHOAL_STORAGE_VERSION', 'the node cannot pause the bridges and sinks', {
+      remedy: 'Nothing was changed. Upgrade the node first, or pass --no-pause-bridges.',
+    });
+  }
 }
 
 async function checkChainsApply(port: AdminPort): Promise<void> {
@@ -152,18 +162,4 @@ async function checkChainsApply(port: AdminPort): Promise<void> {
       },
     );
   }
-}
-
-function withPausedBridge(record: StateRecord): StateRecord {
-  const bridge = bridgeIn(record);
-  if (bridge === undefined) return record;
-  const { name, value } = bridge;
-  const paused = JSON.stringify({ ...value, settings: { ...value.settings, paused: true } });
-  return {
-    ...record,
-    body: new ByteWriter()
-      .text(prefixOf(BRIDGE) + name)
-      .blob(Buffer.from(paused))
-      .view(),
-  };
 }

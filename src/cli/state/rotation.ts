@@ -11,7 +11,7 @@ import { isSys } from '../../retain/sys-topics.js';
 import { isCleanWill } from '../../store/transfer/clean-wills.js';
 import { readChecked } from '../../store/transfer/record-check.js';
 import { FILE_RECORD, readBackup } from './backup-file.js';
-import { isLastBackup, isSinkDates } from './contents.js';
+import { isBridgeState, isLastBackup } from './contents.js';
 
 const DATED_NAME = /^shoalmq-\d{8}T\d{6}\.\d{3}Z\.backup(\.part)?$/;
 
@@ -91,7 +91,7 @@ async function rankOf(file: string): Promise<number> {
 /** Returns false for the records that even an empty node makes, such as the idle session of a configured bridge. */
 function isUsersData(record: StateRecord): boolean {
   if (record.kind >= FILE_RECORD.HEAD || isCleanWill(record)) return false;
-  if (record.kind === RECORD.ENTRY) return !isLastBackup(record) && !isSinkDates(record);
+  if (record.kind === RECORD.ENTRY) return !isLastBackup(record) && !isBridgeState(record);
   const checked = readChecked(record);
   if ('queue' in checked) return checked.queue.length > 0 || !checked.clientId.startsWith(BRIDGE_ID_PREFIX);
   const { topic } = checked.message;

@@ -175,7 +175,7 @@ function Topics({
 
 export function BridgeActions(props: Editing & { readonly bridge: BridgeDefinition }): VNode {
   const { name, settings } = props.bridge;
-  const paused = !settings?.paused;
+  const paused = !settings?.paused && !props.bridge.isPausedByRestore;
   const verb = paused ? 'Pause' : 'Resume';
   const pause = async () => {
     const { warnings = [] } = await call(`POST ${PATH}/pause`, { name, body: { paused } }).finally(

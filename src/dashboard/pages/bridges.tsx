@@ -165,6 +165,7 @@ function BridgeCard({
       <Facts
         facts={{
           Target: <Name text={bridge.url} />,
+          'Client id': bridge.clientId && <Name text={bridge.clientId} />,
           Topics: bridge.topics?.map(({ filter, direction, qos }) => (
             <div key={direction + filter}>
               <Name text={filter} />{' '}

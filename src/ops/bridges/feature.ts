@@ -1,8 +1,9 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
-import type { Bridges } from '../../config/bridges.js';
+import type { BridgeSettings, Bridges } from '../../config/bridges.js';
 import { isClustered } from '../../config/cluster.js';
 import {
   BRIDGE_ID_PREFIX,
@@ -11,18 +12,21 @@ import {
   type BridgesReport,
   isCollecting,
   type Leftover,
+  NO_LOCAL_SESSION,
   noFlowCounts,
   shownUrl,
 } from '../../contract/bridges.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
 import { NOTHING, nodeRequest, objectOf } from '../../control/nodes.js';
-import { BRIDGE, type BridgeRecord } from '../../records/definitions.js';
+import { BRIDGE, type BridgeRecord, RESTORE_PAUSE, RESTORE_PAUSE_ID } from '../../records/definitions.js';
 import { prefixOf } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import { clientsFeature } from '../clients/feature.js';
 import { checkBridge } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
+import { ClientIds } from './client-ids.js';
+import { knowsBridgeRecords } from './format.js';
 import type { HandOver, HandOverStep, Reorderings } from './hand-over.js';
 import { findLeftovers, type Owner } from './leftovers.js';
 import {
@@ -35,9 +39,10 @@ import {
   withLosses,
 } from './report.js';
 import { keepSinkDates } from './sink-dates.js';
-import { ASSIGNED_BRIDGES, BRIDGE_STATUSES, LEFTOVERS } from './thread.js';
+import { ASSIGNED_BRIDGES, BRIDGE_STATUSES, LEFTOVERS, originOf } from './thread.js';
 
 const TICK_MS = 250;
+const CLIENT_ID_RETRY_MS = 1_000;
 /** A node looks this often whether the bridges that it runs have lost messages. */
 const LOSSES_EACH_MS = 5_000;
 /** A node looks this often whether a bridge that it lacks has been removed from all nodes, or has returned. */
@@ -77,7 +82,10 @@ export class BridgeControl implements Hooks {
   readonly problems = new Map<string, string>();
   private isOpen = false;
   private readonly election: Election;
-  /** The names of the bridges that each thread was last given, as JSON. */
+  private readonly clientIds: ClientIds;
+  /** The bridges that this node has won, and cannot run before their client ids are chosen. */
+  private withoutClientId: readonly string[] = [];
+  /** The names and client ids of the bridges that each thread was last given, as JSON. */
   private assigned = '';
   private readonly losses = new Map<string, Losses | undefined>();
   private lossesDueMs = 0;
@@ -108,7 +116,20 @@ export class BridgeControl implements Hooks {
     });
     if (config.admin.definitions)
       context.use(recordsFeature).records.watch(BRIDGE, (key, record) => this.onRecord(key, record));
+    context.use(recordsFeature).records.watch(RESTORE_PAUSE, () => this.isOpen && this.configure(this.all));
     keepSinkDates(context);
+    this.clientIds = new ClientIds({
+      records: context.use(recordsFeature).records,
+      random: context.env.random,
+      origin: originOf(config),
+      keepsRandomId: () => config.storage.kind === 'disk' && knowsBridgeRecords(context),
+      async hasSession(name, tenant) {
+        const query = { tenant, clientIds: [BRIDGE_ID_PREFIX + name], limit: 1, mustBeComplete: true };
+        return (await context.use(clientsFeature).clients.list(query)).items.length > 0;
+      },
+      pause: () => sleep(CLIENT_ID_RETRY_MS, undefined, { ref: false }),
+      onChosen: () => this.update(),
+    });
     this.election = new Election(context, 'bridges', () => Object.keys(this.all).length > 0);
     threads.onReport(BRIDGE_STATUSES, (statuses, { ended }) => {
       const { dates } = context.time;
@@ -220,13 +241,23 @@ export class BridgeControl implements Hooks {
           name,
           tenant,
           url: shownUrl(url[0]!),
-          state: 'unassigned',
+          ...this.stateWithoutThread(name),
           sinceMs: this.configuredAtMs,
           connects: 0,
           in: noFlowCounts(),
           out: noFlowCounts(),
         },
     );
+  }
+
+  private stateWithoutThread(name: string): Pick<BridgeStatus, 'state' | 'problem'> {
+    if (!this.withoutClientId.includes(name)) return { state: 'unassigned' };
+    const problem = this.clientIds.problems.get(name);
+    if (problem === undefined) return { state: 'starting' };
+    return {
+      state: 'disconnected',
+      problem: `${NO_LOCAL_SESSION}, because the client id cannot be stored: ${problem}`,
+    };
   }
 
   get running(): BridgeStatus[] {
@@ -268,12 +299,25 @@ export class BridgeControl implements Hooks {
   private update(): void {
     const { configured, stored } = this;
     // Every mqtt thread runs the bridges that are not durable by itself.
-    const assigned = this.election.assign(Object.keys(configured).filter(name => configured[name]!.durable));
-    const text = JSON.stringify(assigned);
+    const won = this.election.assign(Object.keys(configured).filter(name => configured[name]!.durable));
+    const assigned = won.map(names => names.flatMap(name => this.entryOf(name)));
+    this.withoutClientId = won.flat().filter(name => !assigned.flat().some(([other]) => other === name));
+    const text = JSON.stringify(
+      assigned.map(entries => entries.map(([name, { clientId }]) => [name, clientId])),
+    );
     if (text === this.assigned) return;
     this.assigned = text;
-    const byThread = assigned.map(names => Object.fromEntries(names.map(name => [name, configured[name]!])));
-    this.context.threads.publish(ASSIGNED_BRIDGES, { byThread, stored });
+    const byThread = assigned.map(entries => Object.fromEntries(entries));
+    const pause = this.context.use(recordsFeature).records.get(RESTORE_PAUSE, RESTORE_PAUSE_ID);
+    this.context.threads.publish(ASSIGNED_BRIDGES, { byThread, stored, pause });
+  }
+
+  /** Returns a bridge with its client id, or nothing while that is being chosen. */
+  private entryOf(name: string): [name: string, settings: BridgeSettings][] {
+    const settings = this.configured[name]!;
+    if (sinkKindOf(settings.url[0]!) !== undefined) return [[name, settings]];
+    const clientId = settings.clientId ?? this.clientIds.of(name, settings.tenant);
+    return clientId === undefined ? [] : [[name, { ...settings, clientId }]];
   }
 
   /** Stops the bridges, so that another node takes over while this one shuts down. */

@@ -19,6 +19,7 @@ const bridge = z.object({
   name: z.string(),
   tenant: z.string(),
   url: z.string(),
+  clientId: z.string().optional().describe('The client id at the other broker.'),
   node: z
     .string()
     .optional()

@@ -27,10 +27,11 @@ const TICKS_PER_REPORT = 10;
 export interface RunnerOptions {
   readonly shard: Shard;
   readonly env: Env;
-  /** The name of the cluster, or of a standalone node. It is part of the default client id. */
+  /** The name of the cluster, or of a standalone node. It is part of the client id of a test. */
   readonly origin: string;
   openSinkPool(): Promise<SinkPool>;
   savedDatesOf(sink: string): SavedDates;
+  isReadingRecords(): boolean;
   /** Receives the status of all bridges once a second, and at each change of state. */
   report(statuses: readonly BridgeStatus[]): void;
 }
@@ -141,7 +142,7 @@ export class BridgeRunner {
   }
 
   private create(name: string, settings: BridgeSettings): Running {
-    const { shard, env, origin } = this.options;
+    const { shard, env, isReadingRecords } = this.options;
     if (isSink(settings)) return this.createSink(name, settings);
     const { tenant, deadLetterTopic: topic = `$dead-letters/${name}` } = settings;
     const clientId = BRIDGE_ID_PREFIX + name;
@@ -157,7 +158,9 @@ export class BridgeRunner {
     const bridge = new Bridge({
       name,
       settings,
-      defaultClientId: `${origin}.${name}`,
+      // The main thread has added the stored id, if the settings named none.
+      clientId: settings.clientId!,
+      isReadingRecords,
       env,
       openLocal: handler => openLocalStream(ownAcceptor(shard), local, handler),
       openRemote: (url, handler) => new RemoteStream({ name, settings, url }, handler),

@@ -1,8 +1,10 @@
 import { Dates, type Period } from '../../base/dates.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';
 import { isClustered } from '../../config/cluster.js';
+import type { Config } from '../../config/config.js';
 import type { BridgeStatus, TestResult } from '../../contract/bridges.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
+import { isPausedByRestore, type RestorePause } from '../../records/definitions.js';
 import type { SavedDates } from '../../sink/sink-dates.js';
 import type { BridgeRunner } from './runner.js';
 
@@ -11,10 +13,11 @@ export interface BridgeTest {
   readonly settings: BridgeSettings;
 }
 
-/** The bridges that each mqtt thread runs, by its index, and all stored bridges. */
+/** The bridges that each mqtt thread runs, by its index, all stored bridges, and the pause after a restore. */
 export const ASSIGNED_BRIDGES = threadMessage<{
   readonly byThread: readonly Bridges[];
   readonly stored: Bridges;
+  readonly pause: RestorePause | undefined;
 }>('assigned-bridges');
 /** A thread answers when it has applied and reported the assignments so far. */
 export const AWAIT_BRIDGES = threadMessage<undefined>('await-bridges');
@@ -25,33 +28,50 @@ export const LEFTOVERS = threadMessage<readonly string[]>('leftover-bridges');
 export const SINK_DATES = threadMessage<ReadonlyMap<string, readonly Period[]>>('sink-dates');
 export const SAVE_SINK_DATES = threadMessage<readonly [sink: string, readonly Period[]]>('save-sink-dates');
 
+/** Returns the name of the cluster, or of a standalone node. */
+export function originOf(config: Config): string {
+  return isClustered(config) ? config.cluster.env : config.node.name;
+}
+
+function withPause(bridges: Bridges, pause: RestorePause | undefined): Bridges {
+  return Object.fromEntries(
+    Object.entries(bridges).map(([name, one]) => [
+      name,
+      isPausedByRestore(pause, name) ? { ...one, paused: true } : one,
+    ]),
+  );
+}
+
 /** The code of bridges is loaded for the first one. */
 export const bridgesInThread: ThreadFeature = context => {
   const { main, shard, env, config, openSinkPool } = context;
-  const origin = isClustered(config) ? config.cluster.env : config.node.name;
+  const origin = originOf(config);
   const report = (statuses: readonly BridgeStatus[]) => main.report(BRIDGE_STATUSES, statuses);
   let runner: Promise<BridgeRunner> | undefined;
   let assigned: Bridges = {};
   let stored: Bridges = {};
+  let pause: RestorePause | undefined;
   let isClosed = false;
+  const isReadingRecords = () => shard.server.records.gate?.state === 'reading';
   let sinkDates: ReadonlyMap<string, readonly Period[]> = new Map();
   const savedDatesOf = (sink: string): SavedDates => ({
     read: () => (sinkDates.has(sink) ? new Dates(sinkDates.get(sink)) : undefined),
-    isReading: () => shard.server.records.gate?.state === 'reading',
+    isReading: isReadingRecords,
     save: ({ periods }) => main.report(SAVE_SINK_DATES, [sink, periods]),
   });
   const load = () =>
     (runner ??= import('./runner.js').then(
-      loaded => new loaded.BridgeRunner({ shard, env, origin, report, openSinkPool, savedDatesOf }),
+      loaded =>
+        new loaded.BridgeRunner({ shard, env, origin, report, openSinkPool, savedDatesOf, isReadingRecords }),
     ));
   const all = () => ({ ...stored, ...context.config.bridges });
   const update = async () => {
     const loaded = await (Object.keys({ ...all(), ...assigned }).length > 0 ? load() : runner);
-    if (!isClosed) loaded?.assign(assigned, all());
+    if (!isClosed) loaded?.assign(withPause(assigned, pause), withPause(all(), pause));
   };
   main.on(ASSIGNED_BRIDGES, assignment => {
     assigned = assignment.byThread[shard.links.shard]!;
-    stored = assignment.stored;
+    ({ stored, pause } = assignment);
     return update();
   });
   main.on(SINK_DATES, all => {

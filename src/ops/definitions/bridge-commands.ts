@@ -27,6 +27,7 @@ import {
   settle,
 } from './preconditions.js';
 import { type BridgeDefinition, describeBridge } from './report.js';
+import { exceptFromRestorePause } from './restore-pause.js';
 import { droppedSecrets, hiddenKeyError, withKeptSecrets } from './secrets.js';
 import { checkBridge, storedBridgeNames } from './stored.js';
 
@@ -76,6 +77,8 @@ export async function setBridge(
   const { written, settings } = await resolve(name, edit, present?.settings);
   const before = checkBridge(name, present?.settings);
   if (typeof before !== 'string') await requireKeptBacklog(definitions, name, before, settings);
+  // A bridge that the operator adds is none of the restored ones.
+  if (present === undefined) await exceptFromRestorePause(records, name);
   await records.update(BRIDGE, name, latest => {
     if (JSON.stringify(latest) !== JSON.stringify(present))
       throw new RecordsError(
@@ -95,7 +98,19 @@ export async function setBridge(
   };
 }
 
-export function pauseBridge(definitions: Definitions, name: string, isPaused: boolean): Promise<Saved> {
+/** A bridge of a configuration file can be resumed only from the pause after a restore. */
+export async function pauseBridge(definitions: Definitions, name: string, isPaused: boolean): Promise<Saved> {
+  const { records, requests } = definitions;
+  if (!isPaused) {
+    const before = await requests.state.requestAll({});
+    const { source, isStored, isPausedByRestore } = describeBridge(records, before, name);
+    const isPausedInFile = nodesWith(before, ({ pausedBridges = [] }) => pausedBridges.includes(name)) !== '';
+    if (isPausedByRestore && (source === 'file' || isStored)) await exceptFromRestorePause(records, name);
+    if (isPausedByRestore && source === 'file' && !isPausedInFile) {
+      const { states, warnings } = await settle(definitions);
+      return { ...describeBridge(records, states, name), warnings };
+    }
+  }
   return setBridge(definitions, name, stored => {
     if (stored === undefined) throw noSuchBridge(name);
     return { ...stored, paused: isPaused || null };
@@ -127,7 +142,7 @@ async function requireKeptBacklog(
   const backlog = waiting === undefined ? 'its backlog' : `its backlog of ${counted(waiting, 'message')}`;
   throw new RecordsError(
     'conflict',
-    `the bridge would drop the messages to ${removed.join('/')} from ${backlog}; keep that topic until they are sent, or delete the bridge`,
+    `the bridge would make dead letters of the messages to ${removed.join('/')} in ${backlog}; keep that topic until they are sent, or delete the bridge`,
   );
 }
 
@@ -200,7 +215,7 @@ export async function deleteBridge(
   const letters = sources.find(({ source }) => source === name);
   if (!isInFile && letters !== undefined)
     warnings.push(
-      `The broker keeps its ${counted(letters.messages, 'dead letter')}, which you can send to another sink or delete, in the dashboard or with "shoalmq dead-letters".`,
+      `The broker keeps its ${counted(letters.messages, 'dead letter')}, which you can send to another bridge or sink, or delete, in the dashboard or with "shoalmq dead-letters".`,
     );
   return { dropped, warnings };
 }

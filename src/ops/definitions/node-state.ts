@@ -6,7 +6,7 @@ import { isLoopback } from '../../config/security.js';
 import { CHAIN_NAMES, type ChainName, withChains } from '../../config/stored-chains.js';
 import { isCollecting } from '../../contract/bridges.js';
 import type { FeatureContext } from '../../control/control.js';
-import { BRIDGE, CHAIN } from '../../records/definitions.js';
+import { BRIDGE, CHAIN, RESTORE_PAUSE } from '../../records/definitions.js';
 import { prefixOf, type Records } from '../../records/records.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { AWAIT_BRIDGES } from '../bridges/thread.js';
@@ -25,6 +25,8 @@ export interface NodeState extends ChainStatus {
   /** The digest of the definitions that the node has saved and applied. */
   readonly digest: string;
   readonly configuredBridges: readonly string[];
+  /** Those of them that have `paused: true`. Nodes of release 0.11.0 leave this out. */
+  readonly pausedBridges?: readonly string[];
   /** The bridges that the node runs, and whether each collects its messages already. */
   readonly running: Readonly<Record<string, boolean>>;
   /** The listeners that have sources of their own. */
@@ -42,7 +44,7 @@ export interface NodeState extends ChainStatus {
 }
 
 export function digestOf(records: Records): string {
-  const keys = [...records.keys(prefixOf(BRIDGE)), ...records.keys(prefixOf(CHAIN))];
+  const keys = [BRIDGE, CHAIN, RESTORE_PAUSE].flatMap(kind => [...records.keys(prefixOf(kind))]);
   const entries = keys.map(key => [key, records.stored.get(key)!.text]);
   return createHash('sha256').update(JSON.stringify(entries)).digest('base64');
 }
@@ -83,6 +85,7 @@ export async function readNodeState(
     configured,
     problem: statuses.find(({ problem }) => problem !== undefined)?.problem,
     configuredBridges: Object.keys(config.bridges),
+    pausedBridges: Object.keys(config.bridges).filter(name => config.bridges[name]!.paused),
     running: Object.fromEntries(use(bridgesFeature).running.map(one => [one.name, isCollecting(one)])),
     exempt: { login: exemptFrom('login'), rights: exemptFrom('rights') },
     anonymous: namesOf(listeners.filter(one => authOf(config, one).anonymous)),

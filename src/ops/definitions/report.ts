@@ -3,7 +3,13 @@ import { z } from 'zod';
 import { type Data, model } from '../../base/data.js';
 import { CHAIN_NAMES, type ChainName } from '../../config/stored-chains.js';
 import { clean, type Finding, list, note, wrong } from '../../control/finding.js';
-import { BRIDGE, CHAIN } from '../../records/definitions.js';
+import {
+  BRIDGE,
+  CHAIN,
+  isPausedByRestore,
+  RESTORE_PAUSE,
+  RESTORE_PAUSE_ID,
+} from '../../records/definitions.js';
 import type { Records } from '../../records/records.js';
 import type { SourceFailure } from '../servers/words.js';
 import type { Definitions } from './feature.js';
@@ -24,6 +30,7 @@ export const bridgeRow = model('BridgeDefinition', {
   name: z.string(),
   source: z.enum(['stored', 'file']),
   settings: settingsSchema.optional().describe('The stored keys, with "(not shown)" for each secret.'),
+  isPausedByRestore: z.literal(true).optional(),
   ...common,
 });
 
@@ -76,8 +83,14 @@ export async function reportDefinitions({
   };
 }
 
-/** Settings that fail the schema are left out, because a secret may be anywhere in them. */
 export function describeBridge(records: Records, states: States, name: string): BridgeDefinition {
+  const row = describeSettings(records, states, name);
+  const isPaused = isPausedByRestore(records.get(RESTORE_PAUSE, RESTORE_PAUSE_ID), name);
+  return isPaused ? { ...row, isPausedByRestore: true } : row;
+}
+
+/** Settings that fail the schema are left out, because a secret may be anywhere in them. */
+function describeSettings(records: Records, states: States, name: string): BridgeDefinition {
   const isStored = storedBridgeNames(records).includes(name);
   if (nodesWith(states, ({ configuredBridges }) => configuredBridges.includes(name)))
     return { name, source: 'file', isStored };

@@ -17,10 +17,12 @@ import {
   reportSchema,
   settingsSchema,
 } from './report.js';
+import { beginRestorePause, endRestorePause } from './restore-pause.js';
 import { BRIDGE_NAME } from './stored.js';
 
 const ACCESS = { role: 'administrator', scope: 'cluster' } as const;
 const KEYS_MAX = 64;
+const EXCEPTIONS_MAX = 1_024;
 const SECRETS =
   'A secret that is left out or is "(not shown)" is kept while the target stays the same; null removes it.';
 
@@ -116,6 +118,23 @@ function bridgeRoutes(definitions: Definitions) {
       body: z.strictObject({ paused: z.boolean().default(true) }),
       response,
       handle: async ({ params, body }) => ok(await pauseBridge(definitions, params.name, body.paused)),
+    }),
+    route({
+      ...ACCESS,
+      method: 'PUT',
+      path: '/api/v1/definitions/restore-pause',
+      summary: 'Pause all present and future bridges and sinks before a restore',
+      body: z.strictObject({ except: z.array(name).max(EXCEPTIONS_MAX).default([]) }),
+      response: z.object({ warnings }),
+      handle: async ({ body }) => ok({ warnings: await beginRestorePause(definitions, body.except) }),
+    }),
+    route({
+      ...ACCESS,
+      method: 'DELETE',
+      path: '/api/v1/definitions/restore-pause',
+      summary: 'Resume all bridges and sinks that a restore has paused',
+      response: z.object({ warnings }),
+      handle: async () => ok({ warnings: await endRestorePause(definitions) }),
     }),
     route({
       ...common,

@@ -65,7 +65,7 @@ export class Site {
       for (const { dataDir } of this.hosts) rmSync(dataDir, { recursive: true });
       this.write({});
     });
-    await this.run('restore', backup);
+    await this.run('restore', '--no-pause-bridges', backup);
     await this.reload(this.config);
     this.group = 'default';
     rmSync(backup);

@@ -53,14 +53,14 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
     await site.run(host, 'backup', file);
     await site.onAll(one => site.kill(one));
     await site.launchEmpty();
-    await site.run(host, 'restore', file);
+    await site.run(host, 'restore', '--no-pause-bridges', file);
     return continueFromCopy(context, from);
   },
 
   async import(context) {
     const { site, host } = context;
     await site.onAll(one => site.stop(one));
-    await site.run(host, 'import', ...(await site.launchEmpty()));
+    await site.run(host, 'import', '--no-pause-bridges', ...(await site.launchEmpty()));
     return continueFromCopy(context, now());
   },
 
@@ -70,7 +70,7 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
     await site.onAll(one => site.kill(one));
     await site.run(host, 'storage', 'salvage', file);
     await site.launchEmpty();
-    await site.run(host, 'restore', file);
+    await site.run(host, 'restore', '--no-pause-bridges', file);
     // One node of a cluster may lack the latest writes.
     return continueFromCopy(context, site.isCluster ? beganAt : now());
   },

@@ -36,6 +36,17 @@ export interface Access {
   readonly dropsDeniedWills?: boolean;
 }
 
+/** The stored users, or the users of a password file. */
+export interface UserList {
+  /** It changes when a user is removed. */
+  readonly version: number;
+  /** The keys are the logins. It is undefined while the list may be incomplete. */
+  readonly logins: ReadonlyMap<string, unknown> | undefined;
+}
+
+/** The name of the list of stored users. The owners of sessions are stored with the names of their lists. */
+export const STORED_USERS = 'users';
+
 export interface LoginSources {
   readonly all: ReadonlySet<string>;
   /**

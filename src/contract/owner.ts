@@ -47,6 +47,11 @@ export function mayTake(newcomer: Owner, holder: Owner): boolean {
   return holdingUser === NOBODY || user === NAMED_AS_ID || user === holdingUser;
 }
 
+/** Returns which of two connections with one client id stays. The younger one does, unless it may not take the id. */
+export function prevails(one: Owner, other: Owner, isYounger: boolean): boolean {
+  return isYounger ? mayTake(one, other) : !mayTake(other, one);
+}
+
 export function overriding(owner: Owner): Owner {
   return OVERRIDES + withoutOverride(owner);
 }

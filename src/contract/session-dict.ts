@@ -1,15 +1,18 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import { type Owner, UNCHECKED } from './owner.js';
 
 /**
  * Defines the requests that ensure at most one live connection per tenant and client id in the whole cluster.
  *
  * DICT_CLAIM
  *   request: Ownership, [u8 1 | Message, WillOrigin, ConnectionStamp]
- *   reply:   u8 STATUS
+ *   reply:   u8 STATUS, [text Owner]
  * - The single byte says that the session queues QoS 0, so the claim waits for up to `TIMINGS.refuseAfterMs`.
  * - The Message is the will of a client without a stored session, and is sent only in a cluster.
  * - The status is OK once the previous owner, if any, has released the id. It is GONE if another connection has claimed
  *   the id in the meantime, and nothing of this claim then remains.
+ * - The status is OWNED if an open connection of another user has the id (owner.ts), and CONTESTED if that connection is
+ *   not known to be open. Its Owner follows, and the claim has had no effect.
  *
  * DICT_RELEASE
  *   request (no reply): Ownership, [u8 1]
@@ -34,7 +37,7 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  *
  * SHARD_EVICT
  *   request: Eviction
- *   reply:   u8 STATUS, which is GONE if the thread has a newer claim, and OK once it has released all older ones
+ *   reply:   as for DICT_CLAIM; GONE if the thread has a newer claim, and OK once it has released all others
  */
 export interface Ownership {
   tenant: string;
@@ -43,6 +46,8 @@ export interface Ownership {
   connection: number;
   /** The cluster time of the CONNECT. Without it, or with 0, a claim counts from its arrival. */
   connectedMs?: number;
+  /** The user who claims the id. Without it, the claim is UNCHECKED. */
+  owner?: Owner;
   /** It may be true only in a release. */
   defersWill?: boolean;
   /** It may be true only in a claim without a will. */
@@ -54,6 +59,7 @@ export interface Eviction {
   readonly clientId: string;
   /** The position of the claim among all claims of the node. */
   readonly ticket: number;
+  readonly owner: Owner;
 }
 
 /**
@@ -74,25 +80,26 @@ export const KICK = {
 
 export function writeOwnership(
   writer: ByteWriter,
-  { tenant, clientId, connection, connectedMs = 0, defersWill, queuesQos0 }: Ownership,
+  { tenant, clientId, connection, connectedMs = 0, owner = UNCHECKED, defersWill, queuesQos0 }: Ownership,
 ): void {
-  writer.text(tenant).text(clientId).u32(connection).u53(connectedMs);
+  writer.text(tenant).text(clientId).u32(connection).u53(connectedMs).text(owner);
   if (defersWill || queuesQos0) writer.u8(1);
 }
 
-export function readOwnership(reader: ByteReader): Ownership & { connectedMs: number } {
+export function readOwnership(reader: ByteReader): Ownership & { connectedMs: number; owner: Owner } {
   return {
     tenant: reader.text(),
     clientId: reader.text(),
     connection: reader.u32(),
     connectedMs: reader.u53(),
+    owner: reader.text(),
   };
 }
 
-export function writeEviction(writer: ByteWriter, { tenant, clientId, ticket }: Eviction): void {
-  writer.text(tenant).text(clientId).u53(ticket);
+export function writeEviction(writer: ByteWriter, { tenant, clientId, ticket, owner }: Eviction): void {
+  writer.text(tenant).text(clientId).u53(ticket).text(owner);
 }
 
 export function readEviction(reader: ByteReader): Eviction {
-  return { tenant: reader.text(), clientId: reader.text(), ticket: reader.u53() };
+  return { tenant: reader.text(), clientId: reader.text(), ticket: reader.u53(), owner: reader.text() };
 }

@@ -178,6 +178,7 @@ export class Shard {
       links,
       keys,
       takeOver,
+      isOpen: id => Boolean(this.server.connections.get(id)?.session),
       schedule: () => this.turns.endTurn(),
     });
   }

@@ -170,13 +170,14 @@ function shortened(text: string): string {
 }
 
 function acceptanceOf(response: Readonly<Record<string, unknown>>, isEnhanced: boolean): AuthDecision {
-  const { tenant, user, attributes, responseInformation, data } = response;
+  const { tenant, user, attributes, responseInformation, data, isUnverified } = response;
   if (tenant === '') throw wrongField('tenant', 'a name, such as DEFAULT_TENANT');
   if (isGiven(attributes) && !isObject(attributes)) throw wrongField('attributes', 'an object');
   return {
     kind: 'accept',
     tenant: textOf('tenant', tenant),
     user: textOf('user', user),
+    ...(isUnverified === true && { isUnverified }),
     ...(isGiven(attributes) && { attributes: attributes as Record<string, string> }),
     ...(isGiven(responseInformation) && {
       responseInformation: textOf('responseInformation', responseInformation),

@@ -136,7 +136,10 @@ export type AuthDecision =
   | {
       readonly kind: 'accept';
       readonly tenant: string;
+      /** Sessions belong to this user, so it must stay the same when the client's password or token changes. */
       readonly user: string;
+      /** True if the client has not proved that it is `user`. Any other client may then take over its session. */
+      readonly isUnverified?: boolean;
       readonly attributes?: Readonly<Record<string, string>>;
       /** Sent in CONNACK when the client asked for it [MQTT-3.1.2-28]. */
       readonly responseInformation?: string;
@@ -340,13 +343,13 @@ export interface Hooks {
 
 /**
  * Accepts every client. One with a certificate logs in as its common name, which may be `tenant/user`, or anonymously if
- * it has none. Any other joins the default tenant under the user name that it gave.
+ * it has none. Any other joins the default tenant under the user name that it gave, which owns no session.
  */
 export const acceptAll: Authenticator = {
   authenticate(request) {
     if (request.authMethod !== undefined) return unknownMethod(request.authMethod);
     if (request.certificate) return acceptLogin(request.certificate.commonName);
-    return { kind: 'accept', tenant: DEFAULT_TENANT, user: request.userName ?? '' };
+    return { kind: 'accept', tenant: DEFAULT_TENANT, user: request.userName ?? '', isUnverified: true };
   },
   continue() {
     return refuse(REFUSE.NOT_AUTHORIZED, 'no exchange is in progress');

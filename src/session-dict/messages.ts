@@ -1,5 +1,6 @@
 import { bufferOf } from '../base/bytes.js';
 import { VarintReader, VarintWriter } from '../base/varint.js';
+import type { Owner } from '../contract/owner.js';
 
 /**
  * The messages that hosts exchange about client ids. The owner is the host of a connection, the registrar is the host
@@ -10,12 +11,13 @@ import { VarintReader, VarintWriter } from '../base/varint.js';
  *
  * | message | from → to | fields | meaning |
  * | --- | --- | --- | --- |
- * | CLAIM | owner → registrar | key, claim, age in ms | A new connection waits for GRANTED. |
- * | REGISTER | owner → registrar | key, claim, age in ms | The connection is already open. |
+ * | CLAIM | owner → registrar | key, claim, age in ms, [user] | A new connection waits for GRANTED. |
+ * | REGISTER | owner → registrar | key, claim, age in ms, [user] | The connection is already open. |
  * | WILL | owner → backup | key, will (contract/message.ts), connection's age | Sets the will. An empty one deletes it. |
  * | WILL with a wait | any → registrar | the same, and the ms until it is due | Hands over a deferred will (deferred-wills.ts). |
  * | RELEASE | owner → registrar | key, claim | The connection has ended. |
  * | GRANTED | registrar → owner | claim | All other connections with the id are closed. |
+ * | REFUSED | registrar → owner | key, claim, user | That other user's connection keeps the id. |
  * | CLOSE | registrar → owner | key, claim, close id | The id's connections up to this claim must end. |
  * | CLOSED | owner → registrar | close id | They have ended, and their wills are published. |
  * | WILLS_PUBLISHED | backup → owner | epoch | The owner was declared dead, and that epoch's wills are published. |
@@ -24,7 +26,8 @@ import { VarintReader, VarintWriter } from '../base/varint.js';
  * | STOPPING | owner → all | ms for which unretained wills wait | The backups take over the wills that remain when the owner is gone. |
  *
  * A key is the tenant, a zero byte and the client id. A claim is a number that the owner increments for each
- * connection.
+ * connection. A user is the text of contract/owner.ts, and sets the highest bit of the message's kind. Release 0.11.0
+ * neither sends nor reads users, so a claim without one is UNCHECKED.
  */
 export const MESSAGE = {
   CLAIM: 0,
@@ -39,6 +42,7 @@ export const MESSAGE = {
   SUPERSEDED: 9,
   NOT_SUPERSEDED: 10,
   STOPPING: 11,
+  REFUSED: 12,
 } as const;
 
 export const RESPONSE = {
@@ -55,7 +59,7 @@ type Of<Name extends keyof typeof MESSAGE, Fields> = Readonly<{ kind: (typeof ME
 /** `sinceMs` is the time at which the connection began, on the local clock. A RELEASE travels without it. */
 export type ClaimMessage = Of<
   'CLAIM' | 'REGISTER' | 'RELEASE',
-  { key: string; claim: number; sinceMs: number }
+  { key: string; claim: number; sinceMs: number; user?: Owner | undefined }
 >;
 
 /**
@@ -68,6 +72,7 @@ export type OwnerMessage = ClaimMessage | WillMessage;
 
 type ControlMessage =
   | Of<'GRANTED', { claim: number }>
+  | Of<'REFUSED', { key: string; claim: number; user: Owner }>
   | Of<'CLOSE', { key: string; claim: number; closeId: number }>
   | Of<'CLOSED', { closeId: number }>
   | Of<'WILLS_PUBLISHED', { epoch: number }>
@@ -96,6 +101,7 @@ export interface BatchResponse {
 }
 
 const KEY_BYTES_MAX = 2 * 65_535 + 1;
+const HAS_USER = 0x80;
 const MESSAGES_MAX = 4_096;
 const MESSAGE_BYTES_MIN = 2;
 
@@ -134,7 +140,11 @@ export function decodeResponse(bytes: Uint8Array): BatchResponse | undefined {
 
 function writeMessages(writer: VarintWriter, messages: readonly DictMessage[], nowMs: number): void {
   writer.number(messages.length);
-  for (const message of messages) writeFields(writer.byte(message.kind), message, nowMs);
+  for (const message of messages) {
+    const user = 'user' in message ? message.user : undefined;
+    writeFields(writer.byte(message.kind | (user === undefined ? 0 : HAS_USER)), message, nowMs);
+    if (user !== undefined) writeKey(writer, user);
+  }
 }
 
 function writeFields(writer: VarintWriter, message: DictMessage, nowMs: number): VarintWriter {
@@ -146,6 +156,7 @@ function writeFields(writer: VarintWriter, message: DictMessage, nowMs: number):
       writeKey(writer.number(message.waitMs), message.key);
       return writer.blob(Buffer.from(message.will, 'latin1')).number(ageOf(message, nowMs));
     case MESSAGE.RELEASE:
+    case MESSAGE.REFUSED:
       return writeKey(writer.number(message.claim), message.key);
     case MESSAGE.GRANTED:
       return writer.number(message.claim);
@@ -183,12 +194,18 @@ function readMessages(reader: VarintReader): DictMessage[] {
 
 /** Returns undefined for an unknown kind. */
 function readMessage(reader: VarintReader): DictMessage | undefined {
-  const kind = reader.byte();
+  const head = reader.byte();
+  const kind = head & ~HAS_USER;
   const first = reader.number();
   switch (kind) {
     case MESSAGE.CLAIM:
-    case MESSAGE.REGISTER:
-      return { kind, key: readKey(reader), claim: first, sinceMs: reader.number() };
+    case MESSAGE.REGISTER: {
+      const key = readKey(reader);
+      const sinceMs = reader.number();
+      return { kind, key, claim: first, sinceMs, user: head === kind ? undefined : readKey(reader) };
+    }
+    case MESSAGE.REFUSED:
+      return { kind, key: readKey(reader), claim: first, user: readKey(reader) };
     case MESSAGE.WILL: {
       const key = readKey(reader);
       const will = bufferOf(reader.blob()).toString('latin1');

@@ -1,12 +1,12 @@
 import { renewedMap } from '../base/renewed-map.js';
+import { mayTake, type Owner, prevails, UNCHECKED } from '../contract/owner.js';
 import type { InboundLink } from './links.js';
 import { type ClaimMessage, type DictMessage, MESSAGE } from './messages.js';
 
-/** Identifies a connection on some host, and says when it began. */
+/** Identifies a connection on some host. */
 interface Claimant {
   readonly inbound: InboundLink;
   readonly claim: number;
-  readonly sinceMs: number;
 }
 
 /** The registrar's state for one client id. */
@@ -14,6 +14,7 @@ class Registration {
   owner: InboundLink | null = null;
   claim = 0;
   sinceMs = 0;
+  user: Owner = UNCHECKED;
   /** True while the owner waits for GRANTED. */
   awaitsGrant = false;
   /** The number of CLOSE messages that have not been answered. */
@@ -29,8 +30,9 @@ interface Close {
 
 /**
  * Records which host has the connection of each client id for which this host is the registrar. The youngest connection
- * wins: all others are sent CLOSE, and the youngest is granted when they have ended. Owners choose the registrar, so
- * this class does not need the membership view.
+ * wins: all others are sent CLOSE, and the youngest is granted when they have ended. The exception is a connection that
+ * may not take the id from another user (contract/owner.ts): it is sent REFUSED, or CLOSE if it is open already. Owners
+ * choose the registrar, so this class does not need the membership view.
  */
 export class Registrar {
   private entries = new Map<string, Registration>();
@@ -55,17 +57,20 @@ export class Registrar {
     return this.entries.get(key)?.owner?.isClosed === false;
   }
 
-  /** Handles CLAIM, REGISTER or RELEASE from an owner. */
-  onOwnerMessage(inbound: InboundLink, { kind, key, claim, sinceMs }: ClaimMessage): void {
+  /** Handles CLAIM, REGISTER or RELEASE from an owner. Returns false if the id stays with another user. */
+  onOwnerMessage(inbound: InboundLink, message: ClaimMessage): boolean {
+    const { kind, key, claim } = message;
     const known = this.entries.get(key);
-    if (kind === MESSAGE.RELEASE && known === undefined) return;
+    if (kind === MESSAGE.RELEASE && known === undefined) return true;
     const entry = known ?? this.add(key);
-    if (kind <= MESSAGE.REGISTER) this.claim(key, entry, { inbound, claim, sinceMs }, kind === MESSAGE.CLAIM);
+    let isAllowed = true;
+    if (kind <= MESSAGE.REGISTER) isAllowed = this.claim(entry, inbound, message);
     else if (entry.owner === inbound && entry.claim <= claim) {
       entry.owner = null;
       entry.awaitsGrant = false;
     }
     this.settle(key, entry);
+    return isAllowed;
   }
 
   private add(key: string): Registration {
@@ -75,20 +80,28 @@ export class Registrar {
     return entry;
   }
 
-  private claim(key: string, entry: Registration, claimant: Claimant, isNew: boolean): void {
-    const { inbound, claim, sinceMs } = claimant;
+  private claim(entry: Registration, inbound: InboundLink, message: ClaimMessage): boolean {
+    const { key, claim, sinceMs, user = UNCHECKED } = message;
+    const isNew = message.kind === MESSAGE.CLAIM;
     const owner = liveOwnerOf(entry);
     if (owner !== null && owner !== inbound) {
-      if (sinceMs < entry.sinceMs) {
-        this.close(key, entry, claimant);
-        return;
+      const isAllowed = mayTake(user, entry.user);
+      if (isNew && !isAllowed) {
+        this.send(inbound.host, { kind: MESSAGE.REFUSED, key, claim, user: entry.user });
+        return false;
       }
-      this.close(key, entry, { inbound: owner, claim: entry.claim, sinceMs: 0 });
+      if (!prevails(user, entry.user, sinceMs >= entry.sinceMs)) {
+        this.close(key, entry, { inbound, claim });
+        return isAllowed;
+      }
+      this.close(key, entry, { inbound: owner, claim: entry.claim });
     }
     entry.owner = inbound;
     entry.claim = claim;
     entry.sinceMs = sinceMs;
+    entry.user = user;
     entry.awaitsGrant = isNew;
+    return true;
   }
 
   private close(key: string, entry: Registration, { inbound, claim }: Claimant): void {

@@ -283,6 +283,7 @@ const FIELDS: Record<keyof typeof MESSAGE, object> = {
   CHECK: { key, checkId: 20, connectedMs: AGE_MS },
   SUPERSEDED: { checkId: 20 },
   NOT_SUPERSEDED: { checkId: 20 },
+  REFUSED: { key, claim: 20, user: 'digest' },
   STOPPING: { waitMs: 20 },
 };
 
@@ -296,6 +297,14 @@ for (const [name, kind] of Object.entries(MESSAGE)) {
     messages: [message],
   });
 }
+
+golden.format('registry: claim of a user', batches, {
+  from: 13,
+  epoch: 14,
+  sequence: 15,
+  sentMs: 16,
+  messages: [{ kind: MESSAGE.CLAIM, key, claim: 20, sinceMs: AGE_MS, user: 'digest' }],
+});
 
 golden.codes('status of the registry', RESPONSE);
 

@@ -7,8 +7,13 @@ const certificate = { commonName: 'meter-7', fingerprint256: 'AA', serialNumber:
 describe('defaults', () => {
   it('let everybody in, under the name of the certificate before the one that is claimed', () => {
     const decide = (request: Partial<AuthRequest>) => acceptAll.authenticate(requestOf(request));
-    expect(decide({})).toEqual({ kind: 'accept', tenant: 'default', user: '' });
-    expect(decide({ userName: 'a/b' })).toEqual({ kind: 'accept', tenant: 'default', user: 'a/b' });
+    expect(decide({})).toEqual({ kind: 'accept', tenant: 'default', user: '', isUnverified: true });
+    expect(decide({ userName: 'a/b' })).toEqual({
+      kind: 'accept',
+      tenant: 'default',
+      user: 'a/b',
+      isUnverified: true,
+    });
     expect(decide({ userName: 'a', certificate })).toEqual({
       kind: 'accept',
       tenant: 'default',

@@ -1,5 +1,5 @@
 import { type Authenticator, type Authorizer, type Hooks, pass, permitAll } from '../../plugin/plugin.js';
-import type { Access, LoginSources } from '../auth.js';
+import { type Access, type LoginSources, STORED_USERS } from '../auth.js';
 import { type CertificateLogin, withCertificateLogin, withoutPasswords } from '../certificate-login.js';
 import { decisiveSettings } from '../chain/decisive-settings.js';
 import {
@@ -165,7 +165,9 @@ async function openLogin(
       return sources.passwordFile(settings.file);
     case 'users': {
       const { PasswordAuthenticator } = await import('./password.js');
-      return (stored.users ??= new PasswordAuthenticator(new Map(), sources.passwordOptions(), env.clock));
+      stored.users ??= new PasswordAuthenticator(new Map(), sources.passwordOptions(), env.clock);
+      sources.userLists.set(STORED_USERS, stored.users);
+      return stored.users;
     }
     case 'jwt': {
       const { openJwt } = await import('./jwt.js');

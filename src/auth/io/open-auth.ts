@@ -3,7 +3,7 @@ import type { FileState } from '../../base/io/watched-file.js';
 import type { Closable } from '../../base/scope.js';
 import type { GuardedHooks, GuardedIntercept } from '../../plugin/guard.js';
 import type { Hooks, Observer } from '../../plugin/plugin.js';
-import type { Access } from '../auth.js';
+import type { Access, UserList } from '../auth.js';
 import type { PermitIssuer } from '../permits.js';
 import { type AccessSettings, isShared, openAccess } from './chains.js';
 import type { PasswordCheck } from './password-hash.js';
@@ -26,6 +26,8 @@ export interface Auth extends Access, Closable {
   /** Says for each chain whether `auth.plugin` or an embedding program has a hook in its place. */
   readonly hasOwnHook: { readonly login: boolean; readonly rights: boolean };
   readonly stored: StoredAccess;
+  /** The lists of users that the listeners' sources use, by their names. */
+  readonly userLists: ReadonlyMap<string, UserList>;
   /** The servers that the sources ask, by a digest of their settings. */
   readonly servers: ReadonlyMap<string, NamedServer>;
   fileStates(): FileState[];
@@ -67,6 +69,7 @@ export async function openAuth(
       tenantHooks: hooks,
       hasOwnHook: { login: Boolean(hooks.authenticator), rights: Boolean(hooks.authorizer) },
       stored: sources.stored,
+      userLists: sources.userLists,
       servers: sources.servers,
       fileStates: () => sources.fileStates,
       reload: () => sources.reload(),

@@ -97,6 +97,11 @@ export class PasswordAuthenticator implements Authenticator {
     if (credentials.scram) this.scramLogins.set(prepared(login), login);
   }
 
+  /** See `UserList`. */
+  get logins(): ReadonlyMap<string, unknown> | undefined {
+    return this.revokesLogins ? this.users : undefined;
+  }
+
   /** Returns whether the request names one of these users, for a password or for SCRAM. */
   hasUser({ authMethod, authData, userName }: AuthRequest): boolean {
     if (authMethod === undefined) return userName !== undefined && this.users.has(userName);

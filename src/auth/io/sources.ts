@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { shortDigestOf } from '../../base/digest.js';
 import type { Env } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { type FileState, type Watch, WatchedFile } from '../../base/io/watched-file.js';
@@ -13,6 +14,7 @@ import { closeHooks, guardHooks, OBSERVER_EVENTS } from '../../plugin/guard.js';
 import type { Hooks } from '../../plugin/plugin.js';
 import { AclAuthorizer } from '../acl.js';
 import { parseAcl } from '../acl-file.js';
+import type { UserList } from '../auth.js';
 import type { StoredRules } from '../chain/stored-rules.js';
 import { parsePasswords } from '../credentials.js';
 import { type PluginHooks, withPermits } from '../permits.js';
@@ -62,6 +64,7 @@ export class Sources implements Closable {
   readonly env: Env;
   readonly stored: StoredAccess;
   readonly servers = new Map<string, NamedServer>();
+  readonly userLists = new Map<string, UserList>();
   private readonly limits: AuthLimits;
   private readonly check: PasswordCheck | undefined;
   private readonly all: Map<string, Shared>;
@@ -138,8 +141,8 @@ export class Sources implements Closable {
     };
   }
 
-  passwordFile(file: string, anonymous = false): Promise<PasswordAuthenticator> {
-    return this.shared(['passwordFile', file, anonymous], async ({ watch }) => {
+  async passwordFile(file: string, anonymous = false): Promise<PasswordAuthenticator> {
+    const opened = await this.shared(['passwordFile', file, anonymous], async ({ watch }) => {
       const { PasswordAuthenticator } = await import('./password.js');
       const passwords = new PasswordAuthenticator(new Map(), this.passwordOptions(anonymous), this.env.clock);
       let inForce = '';
@@ -151,6 +154,8 @@ export class Sources implements Closable {
       });
       return passwords;
     });
+    this.userLists.set(shortDigestOf('passwordFile', file), opened);
+    return opened;
   }
 
   aclFile(file: string, takesWider = false): Promise<AclAuthorizer> {

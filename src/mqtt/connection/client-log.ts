@@ -77,10 +77,11 @@ export class ClientLog {
     this.warnings = new LimitedLog((fields, message) => log.warn(fields, message), 1, nowMs);
   }
 
-  /** Logs a refused CONNECT. */
-  refused(connection: Logged, fields: Fields, reason: string): void {
-    this.refusals.write(() => ({ ...fields, ...nameOf(connection) }), `a client is refused: ${reason}`);
-    this.count(connection, 'connection', fields.reasonCode, reason);
+  /** Logs a refused CONNECT. `because` differs between clients with the same reason. */
+  refused(connection: Logged, fields: Fields, reason: string, because?: string): void {
+    const fieldsOf = () => ({ ...fields, ...(because && { because }), ...nameOf(connection) });
+    this.refusals.write(fieldsOf, `a client is refused: ${reason}`);
+    this.count(connection, 'connection', fields.reasonCode, reason, undefined, () => because);
   }
 
   /** Logs a connection that the broker ends. */

@@ -107,7 +107,10 @@ export async function withClientId<T>(
   shard.sessions.closing.begin(ownership.connection);
   try {
     const isClaimed = await new Promise<boolean>(resolve => {
-      shard.sessions.clientIds.claim(ownership, { onClaimed: resolve, onClaimLost: () => resolve(false) });
+      shard.sessions.clientIds.claim(ownership, {
+        onClaimed: outcome => resolve(outcome === true),
+        onClaimLost: () => resolve(false),
+      });
       shard.turns.endTurn();
     });
     if (isClaimed) return await change();

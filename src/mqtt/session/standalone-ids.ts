@@ -4,12 +4,13 @@ import { renewedMap } from '../../base/renewed-map.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { bucketOf, type ClientPresence } from '../../contract/client-presence.js';
 import { OP, STATUS } from '../../contract/contract.js';
+import { mayTake, type Owner, prevails, UNCHECKED } from '../../contract/owner.js';
 import { type Eviction, type Ownership, readEviction, writeEviction } from '../../contract/session-dict.js';
 import { type HashKeys, hashBytes, mix } from '../../topic/hash.js';
 import { TextScratch } from '../../topic/level-key.js';
 import { type Caller, callback } from '../peers/caller.js';
 import type { Links } from '../peers/thread-peers.js';
-import type { Claimant, ClientIds } from './client-ids.js';
+import { type Claimant, type ClaimOutcome, type ClientIds, readClaimOutcome } from './client-ids.js';
 
 export interface StandaloneIdsOptions {
   readonly presence: ClientPresence;
@@ -18,6 +19,8 @@ export interface StandaloneIdsOptions {
   readonly keys: HashKeys;
   /** Disconnects a connection that has lost its client id, if it is still open. */
   readonly takeOver: (connection: number) => void;
+  /** Returns whether a connection has got its CONNACK and has not closed. */
+  readonly isOpen: (connection: number) => boolean;
   /** Asks for a call of `turn`. */
   readonly schedule: () => void;
 }
@@ -28,6 +31,7 @@ class Claim implements Eviction {
   readonly clientId: string;
   readonly connection: number;
   readonly ticket: number;
+  readonly owner: Owner;
   /** The next claim of this thread in the same bucket. */
   next: Claim | undefined;
   /** Null once the claimant has the outcome. */
@@ -40,16 +44,13 @@ class Claim implements Eviction {
     this.clientId = ownership.clientId;
     this.connection = ownership.connection;
     this.ticket = ticket;
+    this.owner = ownership.owner ?? UNCHECKED;
     this.next = next;
     this.claimant = claimant;
   }
-
-  decide(isGranted: boolean): void {
-    const { claimant } = this;
-    this.claimant = null;
-    claimant?.onClaimed(isGranted);
-  }
 }
+
+type Respond = (outcome: ClaimOutcome) => void;
 
 /**
  * Decides the client ids of a standalone node among its mqtt threads, without a directory.
@@ -63,6 +64,9 @@ class Claim implements Eviction {
  * release, and if it is the older one, it is refused. A request cannot arrive ahead of an older claim that it should end,
  * because a thread takes a ticket and records its claim in one step.
  *
+ * A claim ends none that it may not take (contract/owner.ts). If that one is older and still undecided, the eviction waits
+ * for its outcome, so that a claim which is about to be refused does not hold up the owner's next connection.
+ *
  * The claims of a thread die with it, as its connections do, and the main thread clears its bits.
  */
 export class StandaloneIds implements ClientIds {
@@ -72,6 +76,8 @@ export class StandaloneIds implements ClientIds {
   /** The newest claim of each bucket in which this thread's bit is set. */
   private buckets = new Map<number, Claim>();
   private claims = 0;
+  /** The evictions that wait for the outcome of a claim. */
+  private readonly onDecided = new Map<Claim, (() => void)[]>();
   /** The steps that wait for the end of the turn, so that no connection opens or closes within the handling of another. */
   private readonly deferred: (() => void)[] = [];
 
@@ -86,11 +92,11 @@ export class StandaloneIds implements ClientIds {
     this.buckets = renewedMap(this.buckets, ++this.claims).set(bucket, claim);
     this.size++;
     const isShared = presence.enter(bucket);
-    if (!isShared && claim.next === undefined) return claim.decide(true);
-    const all = new WaitGroup(() => claim.decide(true));
-    const respond = () => {
+    if (!isShared && claim.next === undefined) return this.decide(claim, true);
+    const all = new WaitGroup(() => this.decide(claim, true));
+    const respond = (): Respond => {
       const agreed = all.add();
-      return (isAgreed: boolean) => (isAgreed ? agreed() : claim.decide(false));
+      return outcome => (outcome === true ? agreed() : this.decide(claim, outcome));
     };
     if (claim.next !== undefined) this.requestFromSelf(claim, respond());
     for (let shard = 0; isShared && shard < links.shards.length; shard++)
@@ -98,15 +104,25 @@ export class StandaloneIds implements ClientIds {
     all.close();
   }
 
-  private requestFromSelf(claim: Claim, done: (isAgreed: boolean) => void): void {
-    this.defer(() => this.evict(claim, isAgreed => this.defer(() => done(isAgreed))));
+  private decide(claim: Claim, outcome: ClaimOutcome): void {
+    const { claimant } = claim;
+    claim.claimant = null;
+    if (this.onDecided.size > 0) {
+      for (const step of this.onDecided.get(claim) ?? []) this.defer(step);
+      this.onDecided.delete(claim);
+    }
+    claimant?.onClaimed(outcome);
   }
 
-  private request(shard: number, bucket: number, claim: Claim, done: (isAgreed: boolean) => void): void {
+  private requestFromSelf(claim: Claim, done: Respond): void {
+    this.defer(() => this.evict(claim, outcome => this.defer(() => done(outcome))));
+  }
+
+  private request(shard: number, bucket: number, claim: Claim, done: Respond): void {
     const { presence, caller, links } = this.options;
     if (!presence.has(bucket, shard)) return done(true);
     const call = callback(
-      status => done(status === STATUS.OK),
+      (status, body) => done(readClaimOutcome(status, body)),
       // The successor of a dead thread may have granted the id before this thread has heard of the death.
       () => this.request(shard, bucket, claim, done),
     );
@@ -118,26 +134,41 @@ export class StandaloneIds implements ClientIds {
   onEvict(peer: number, callId: number, body: ByteReader): void {
     const { caller } = this.options;
     const incarnation = caller.incarnationOf(peer);
-    this.evict(readEviction(body), isAgreed =>
-      caller.reply(peer, incarnation, callId, isAgreed ? STATUS.OK : STATUS.GONE),
-    );
+    this.evict(readEviction(body), outcome => {
+      if (typeof outcome === 'boolean')
+        return caller.reply(peer, incarnation, callId, outcome ? STATUS.OK : STATUS.GONE);
+      if (caller.incarnationOf(peer) !== incarnation) return;
+      caller.beginReply(callId, outcome.isOpen ? STATUS.OWNED : STATUS.CONTESTED).text(outcome.owner);
+      caller.send(peer);
+    });
   }
 
-  private evict(eviction: Eviction, done: (isAgreed: boolean) => void): void {
-    const { tenant, clientId, ticket } = eviction;
-    const older: Claim[] = [];
+  private evict(eviction: Eviction, done: Respond): void {
+    const { tenant, clientId, ticket, owner } = eviction;
+    const losers: Claim[] = [];
     for (let claim = this.buckets.get(this.bucketOf(eviction)); claim !== undefined; claim = claim.next) {
-      if (claim.clientId !== clientId || claim.tenant !== tenant) continue;
-      if (claim.ticket > ticket) return done(false);
-      if (claim.ticket < ticket) older.push(claim);
+      if (claim.clientId !== clientId || claim.tenant !== tenant || claim.ticket === ticket) continue;
+      const mayEnd = claim.claimant !== null || mayTake(owner, claim.owner);
+      if (mayEnd && prevails(owner, claim.owner, ticket > claim.ticket)) losers.push(claim);
+      else return this.yieldTo(claim, eviction, done);
     }
     const all = new WaitGroup(() => done(true));
-    for (const claim of older) {
+    for (const claim of losers) {
       if ((claim.onReleased ??= []).push(all.add()) > 1) continue;
       if (claim.claimant === null) this.options.takeOver(claim.connection);
-      else claim.decide(false);
+      else this.decide(claim, mayTake(claim.owner, owner) ? false : { owner, isOpen: false });
     }
     all.close();
+  }
+
+  /** Answers an eviction that cannot end a claim. */
+  private yieldTo(claim: Claim, eviction: Eviction, done: Respond): void {
+    if (mayTake(eviction.owner, claim.owner)) return done(false);
+    if (claim.claimant === null || claim.ticket > eviction.ticket)
+      return done({ owner: claim.owner, isOpen: this.options.isOpen(claim.connection) });
+    const steps = this.onDecided.get(claim) ?? [];
+    steps.push(() => this.evict(eviction, done));
+    this.onDecided.set(claim, steps);
   }
 
   release(ownership: Ownership): void {

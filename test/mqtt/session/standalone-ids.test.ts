@@ -68,6 +68,7 @@ class Node {
       links: { shard, shards },
       keys,
       takeOver: connection => this.evicted(this.clients[connection]!),
+      isOpen: () => true,
       schedule: () => undefined,
     });
     return { ids, caller, links };

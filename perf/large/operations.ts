@@ -17,7 +17,7 @@ const ABSENCE_MS = 10_000;
 const ROUND_TRIP_MS = 30;
 
 /** The queues grow for as long as the run takes. */
-export const SETTINGS = ['threads.apply=1', 'limits.backlogAwaySecondsMax=604800'];
+export const SETTINGS = ['threads.apply=1'];
 
 export interface Scene {
   readonly nodes: Nodes;

@@ -2,7 +2,7 @@
  * Decides how long a queue may grow. The store, Explain, the log, the alarms and the check of the configuration all ask
  * `queuePolicyOf`. Replicas apply their logs with it, so a change of its results needs a new range version.
  */
-import type { QueueLimits } from './queue-limits.js';
+import { type QueueLimits, STRICT } from './queue-limits.js';
 
 /** The keys of `limits` that concern queues, with their defaults resolved (config/queue-settings.ts). */
 export interface QueueSettings extends QueueLimits {
@@ -13,11 +13,11 @@ export interface QueueSettings extends QueueLimits {
   readonly backlogWhileConnected?: boolean;
 }
 
-/** A queue is that of a clean session, or that of a stored session whose client is connected or away. */
-export type QueueKind = 'clean' | 'connected' | 'away';
+/** A queue is that of a clean session, of a stored session whose client is connected or away, or the broker's own. */
+export type QueueKind = 'clean' | 'connected' | 'away' | 'own';
 
 export interface QueuePolicy {
-  /** The queue always holds this much. */
+  /** The queue always holds this much, unless it is a clean session's within the budget. */
   readonly limits: QueueLimits;
   /** Beyond that, it shares this many bytes with the node's other connected sessions. */
   readonly budgetBytes: number;
@@ -27,25 +27,28 @@ export interface QueuePolicy {
   readonly displaces: boolean;
 }
 
-const NOTHING: QueueLimits = { queueMessagesMax: 0, queueBytesMax: 0, queueDropPolicy: 'newest' };
-
-/** `own` has the limits of the queue's tenant, bridge or job queue, which replace all settings of the node. */
+/** `own` has the limits of the queue's tenant, bridge or job queue, which replace those of the node. */
 export function queuePolicyOf(node: QueueSettings, kind: QueueKind, own?: QueueLimits): QueuePolicy {
   const limits = own ?? node;
-  const budgetBytes = own === undefined && kind !== 'away' ? (node.connectedQueuesBytesMax ?? 0) : 0;
+  const dropsOldest = limits.queueDropPolicy === 'oldest';
+  if (own !== undefined && (kind === 'own' || own.strictLimits === undefined)) {
+    const mayGrow = own.strictLimits === undefined ? own.mayGrow : own.strictLimits !== STRICT.BOTH;
+    const growthSeconds = mayGrow && kind !== 'clean' ? Number.POSITIVE_INFINITY : 0;
+    return { limits, budgetBytes: 0, growthSeconds, displaces: dropsOldest };
+  }
+  const budgetBytes = kind === 'away' ? 0 : (node.connectedQueuesBytesMax ?? 0);
+  // Below range version 15, a queue that displaces messages cannot keep a size beyond its limits.
+  const cannotDisplaceGrown = dropsOldest && limits.strictLimits === undefined;
   return {
-    limits: kind === 'clean' && budgetBytes > 0 ? NOTHING : limits,
+    limits,
     budgetBytes,
-    growthSeconds: growthSecondsOf(node, kind, own),
-    displaces: budgetBytes === 0 && limits.queueDropPolicy === 'oldest',
+    growthSeconds: cannotDisplaceGrown ? 0 : growthSecondsOf(node, kind),
+    displaces: dropsOldest && !(cannotDisplaceGrown && budgetBytes > 0),
   };
 }
 
-function growthSecondsOf(node: QueueSettings, kind: QueueKind, own: QueueLimits | undefined): number {
+function growthSecondsOf(node: QueueSettings, kind: QueueKind): number {
   if (kind === 'clean') return 0;
-  if (own !== undefined) return own.mayGrow ? Number.POSITIVE_INFINITY : 0;
-  // At its bound, such a queue would drop its whole backlog down to the limits.
-  if (node.queueDropPolicy === 'oldest') return 0;
   if (kind === 'away') return node.backlogAwaySecondsMax ?? 0;
   return node.backlogWhileConnected ? Number.POSITIVE_INFINITY : 0;
 }
@@ -53,7 +56,7 @@ function growthSecondsOf(node: QueueSettings, kind: QueueKind, own: QueueLimits 
 /** Names what ends the growth of a queue. With `absence`, its client has been away for too long. */
 export type QueueBound = 'limits' | 'budget' | 'disk' | 'absence' | 'quota';
 
-/** Returns the bound of a queue whose client has been away for `awayMs`, if its tenant's quota has room. */
+/** Returns the bound of a queue whose client has been away for `awayMs`, apart from its strict limits and its tenant's quota. */
 export function boundOf({ budgetBytes, growthSeconds }: QueuePolicy, awayMs: number): QueueBound {
   if (growthSeconds > 0) return awayMs < growthSeconds * 1000 ? 'disk' : 'absence';
   return budgetBytes > 0 ? 'budget' : 'limits';

@@ -129,12 +129,12 @@ const keys = z.strictObject({
   queueMessagesMax: optionalWhole(
     1,
     10_000_000,
-    "maximum number of outgoing messages in the bridge's queue. By default, the queue can always hold a million messages or 1 GiB, and grows further while the disk has room. Setting this key or queueBytesMax stops that growth",
+    "maximum number of outgoing messages in the bridge's queue. By default, the queue grows while the disk has room",
   ),
   queueBytesMax: optionalWhole(
     1024,
     2 ** 36,
-    "maximum total size of the outgoing messages in the bridge's queue. By default, the queue can always hold 1 GiB or a million messages, and grows further while the disk has room. Setting this key or queueMessagesMax stops that growth",
+    "maximum total size of the outgoing messages in the bridge's queue. By default, the queue grows while the disk has room",
   ),
   queueDropPolicy: choice(['newest', 'oldest'], 'newest', 'which message is dropped when the queue is full'),
   packetBytesMax: whole(

@@ -7,18 +7,12 @@ import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_ERROR, unquoted } from '../base/w
 import { sourceErrors } from './auth-sources.js';
 import { bridgeErrors } from './bridges.js';
 import { resolveCluster } from './cluster.js';
-import { queueBytesFor } from './contradictions.js';
 import { allowedText, type ConfigLeaf, factsOf, leafOf, unknownKeyText } from './keys.js';
+import { queueBytesFor } from './limits.js';
 import { checkListenerKeys, checkListeners } from './listener-checks.js';
 import { memoryBytesOf, usableMemoryBytesOf } from './memory.js';
 import { packetBytesOn } from './oversized-limits.js';
-import {
-  capWarnings,
-  type GivenSettings,
-  ownCapWarnings,
-  type QueueHost,
-  resolveQueueSettings,
-} from './queue-settings.js';
+import { type GivenSettings, type QueueHost, resolveQueueSettings } from './queue-settings.js';
 import { queueErrors } from './queues.js';
 import { withAmounts, withReadFields } from './readings.js';
 import { HIDDEN, shownUrl, shownValue } from './redaction.js';
@@ -319,21 +313,6 @@ export function sectionsLeftOff(input: ConfigInput, config: Config): string[] {
     new Set(given.keys()),
     changed.map(({ key }) => key),
   );
-}
-
-/** Returns a warning for each setting that ends the growth of queues. */
-export function queueCaps(input: ConfigInput, config: Config): string[] {
-  const keys = givenByKey(input);
-  const warnings = capWarnings(
-    givenLimitsOf(config, key => keys.has(key)),
-    queueHostOf(config),
-  );
-  if (config.storage.kind !== 'disk') return warnings;
-  for (const [name, { queueMessagesMax, queueBytesMax }] of Object.entries(config.bridges))
-    warnings.push(...ownCapWarnings(`bridges.${name}`, queueMessagesMax, queueBytesMax));
-  for (const [name, { messagesMax, bytesMax }] of Object.entries(config.queues))
-    warnings.push(...ownCapWarnings(`queues.${name}`, messagesMax, bytesMax));
-  return warnings;
 }
 
 /** Checks the rules that involve several keys. */

@@ -1,15 +1,7 @@
 import { areImported } from './imported-limits.js';
-import { LIMITS } from './limits.js';
+import { LIMITS, queueBytesFor } from './limits.js';
 import { loginWarnings } from './login-warnings.js';
 import type { Config } from './schema.js';
-
-/** The most bytes that a queued message needs beyond its packet, for subscription identifiers and timestamps. */
-const QUEUED_OVERHEAD_BYTES = 4096;
-
-/** Returns the smallest `limits.queueBytesMax` with which a session can queue a message of any allowed size. */
-export function queueBytesFor(packetBytesMax: number): number {
-  return packetBytesMax + QUEUED_OVERHEAD_BYTES;
-}
 
 /** Returns a warning for each pair of valid settings of which one defeats the other, and names the consequence. */
 export function contradictions(config: Config): string[] {
@@ -22,9 +14,9 @@ export function contradictions(config: Config): string[] {
   const expectedBytes = areImported(limits)
     ? Math.min(packetBytesMax, LIMITS.packetBytesMax.initial)
     : packetBytesMax;
-  if (queueBytesMax < queueBytesFor(expectedBytes))
+  if (queueBytesMax !== undefined && queueBytesMax < queueBytesFor(expectedBytes))
     found.push(
-      `limits.queueBytesMax (${queueBytesMax}) is too small for a message of ${packets}: a session that is not online cannot get it, and its publisher is refused (0x97)`,
+      `limits.queueBytesMax (${queueBytesMax}) is too small for a message of ${packets}: no queue can hold it, and its publisher is refused (0x97)`,
     );
   if (retainedBytesMax < packetBytesMax)
     found.push(

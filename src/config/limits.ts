@@ -2,6 +2,7 @@
  * Declares the keys of `limits` and `features`. They are plain data, because the threads that check the settings of
  * tenants do not load zod. schema.ts makes them part of the configuration.
  */
+import { strictLimitsOf } from '../base/queue-limits.js';
 
 export const KIB = 1024;
 export const MIB = 1024 * KIB;
@@ -131,19 +132,23 @@ export const LIMITS = {
     ),
   ),
   queueMessagesMax: perTenant(
-    whole(
-      1000,
-      1,
-      10_000_000,
-      'maximum number of messages in the queue of one session. By default, this limit is not strict, and a queue may grow beyond it. The limit becomes strict when you set this key, queueBytesMax or queueDropPolicy',
+    optional(
+      whole(
+        1000,
+        1,
+        10_000_000,
+        'maximum number of messages in the queue of one session. Without this limit, a queue grows beyond its guaranteed size of 1,000 messages while the node has room',
+      ),
     ),
   ),
   queueBytesMax: perTenant(
-    whole(
-      16 * MIB,
-      KIB,
-      64 * GIB,
-      'maximum total size of the messages in the queue of one session. If you allow packets that would not fit into the default size (see limits.packetBytesMax), the node raises the default so that one such packet fits',
+    optional(
+      whole(
+        16 * MIB,
+        KIB,
+        64 * GIB,
+        'maximum total size of the messages in the queue of one session. Without this limit, a queue grows beyond its guaranteed size of 16 MiB while the node has room',
+      ),
     ),
   ),
   queueDropPolicy: perTenant(
@@ -153,7 +158,7 @@ export const LIMITS = {
     256 * MIB,
     0,
     64 * GIB,
-    'memory that the queues of all connected sessions on the node share. With 0, the queues share no memory, and queueMessagesMax and queueBytesMax limit each queue separately. The default changes to 0 if you set queueMessagesMax, queueBytesMax or queueDropPolicy',
+    'memory that the queues of all connected sessions on the node share. With 0, the queues share no memory, and the queue of a clean session holds only its guaranteed size',
   ),
   backlogAwaySecondsMax: optional(
     whole(
@@ -165,7 +170,7 @@ export const LIMITS = {
   ),
   backlogWhileConnected: flag(
     true,
-    'let the queue of a persistent session grow on disk beyond queueMessagesMax and queueBytesMax while its client is connected. The default changes to false if you set one of these two keys or queueDropPolicy. It also changes to false if you lower connectedQueuesBytesMax from its default',
+    'let the queue of a persistent session grow on disk beyond its guaranteed size while its client is connected',
   ),
   connectionBufferBytesMax: perTenant(
     whole(
@@ -179,7 +184,7 @@ export const LIMITS = {
     128 * MIB,
     0,
     64 * GIB,
-    "extra memory for bursts of QoS 0 messages. When a subscriber's output buffer is full, the node keeps further QoS 0 messages in this memory for up to ten seconds. The default is half of connectedQueuesBytesMax. However, if you set connectionBufferBytesMax, the default is 0, and the node keeps no such messages",
+    "extra memory for bursts of QoS 0 messages. When a subscriber's output buffer is full, the node keeps further QoS 0 messages in this memory for up to ten seconds. The default is half of connectedQueuesBytesMax. With 0, the node keeps no such messages",
   ),
   pendingPublishMax: whole(
     1024,
@@ -314,15 +319,17 @@ type Optional = {
 /** The node sets these bounds of queues, but a tenant's own queue limits take their place. */
 type OfQueues =
   | 'connectedQueuesBytesMax'
+  | 'strictLimits'
   | 'burstBytesMax'
   | 'backlogAwaySecondsMax'
   | 'backlogWhileConnected'
   | 'deadLetterBytesMax';
 
-/** The values of all limits, as the threads work with them. */
-export type Limits = { readonly [Key in keyof Declared]: Declared[Key]['initial'] };
+type Values = { readonly [Key in keyof Declared]: Declared[Key]['initial'] };
+/** The values of all limits, as the threads work with them. `strictLimits` is that of base/queue-limits.ts. */
+export type Limits = Values & { readonly strictLimits: number };
 /** The values of all limits, as the configuration has them. */
-export type ConfiguredLimits = Omit<Limits, Optional> & { readonly [Key in Optional]?: number | undefined };
+export type ConfiguredLimits = Omit<Values, Optional> & { readonly [Key in Optional]?: number | undefined };
 /** The limits that are the same for all clients. Reading a tenant's limit here does not compile. */
 export type NodeLimits = Omit<Limits, PerTenant>;
 /** The limits in force for the clients of one tenant. Reading a limit of the node here does not compile. */
@@ -337,5 +344,18 @@ export function limitsInForce(configured: ConfiguredLimits): Limits {
     key,
     configured[key as keyof Declared] ?? initial,
   ]);
-  return Object.fromEntries(values);
+  const { packetBytesMax, queueBytesMax } = configured;
+  return {
+    ...Object.fromEntries(values),
+    queueBytesMax: queueBytesMax ?? Math.max(LIMITS.queueBytesMax.initial, queueBytesFor(packetBytesMax)),
+    strictLimits: strictLimitsOf(configured),
+  };
+}
+
+/** The most bytes that a queued message needs beyond its packet, for subscription identifiers and timestamps. */
+const QUEUED_OVERHEAD_BYTES = 4096;
+
+/** Returns the smallest `limits.queueBytesMax` with which a session can queue a message of any allowed size. */
+export function queueBytesFor(packetBytesMax: number): number {
+  return packetBytesMax + QUEUED_OVERHEAD_BYTES;
 }

@@ -1,4 +1,5 @@
 import { WIDER_LIMITS } from './imported-limits.js';
+import { FOREVER_SECONDS } from './limits.js';
 import { translateBridges } from './mosquitto-bridges.js';
 import {
   type Directive,
@@ -44,7 +45,6 @@ const PACKET_BYTES_MIN = 128;
 const PACKET_BYTES_MAX = 268_435_460;
 /** mosquitto's `message_size_limit` counts only the payload, so the packet gets this space for topic and properties. */
 const HEADER_BYTES = 65_536;
-const FOREVER_SECONDS = 0xffff_ffff;
 /** mosquitto's default of `max_inflight_messages`. With a wider window, a slow device waits long for each response. */
 const INFLIGHT_DEFAULT = 20;
 
@@ -108,7 +108,6 @@ export function translate(conf: MosquittoConf, files: AccessFiles, machine: Mach
   const listeners = conf.listeners.map(listener => withAddress(listener, machine, notes));
   translateListeners(listeners, obstacles.length > 0, files, result);
   settings.set('auth.deniedWills', 'drop');
-  settings.set('limits.sessionExpirySecondsMax', FOREVER_SECONDS);
   for (const [key, value] of Object.entries(WIDER_LIMITS)) settings.set(`limits.${key}`, value);
   for (const [name, [key, convert]] of KEYS) {
     const line = lastOf(conf.general, name);
@@ -136,7 +135,7 @@ export function translate(conf: MosquittoConf, files: AccessFiles, machine: Mach
       `packets may have ${Math.floor(bytes / 2 ** 20)} MiB, a hundredth of this machine's memory: lower limits.packetBytesMax for a smaller machine`,
     );
   }
-  translateQueues(conf.general, machine.memoryBytes, result);
+  translateQueues(conf.general, result);
   notes.push(OTHER_DIFFERENCES);
   return result;
 }

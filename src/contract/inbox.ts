@@ -136,7 +136,7 @@
  * | type | layout |
  * | --- | --- |
  * | QueueLimits | u8 0 for those of the node, or u8 1 (drop the newest) or 2 (the oldest) plus QueueFlags, u53 messages, u53 bytes |
- * | QueueFlags | 4 for `mayGrow`, plus 8 for `waitsWhenFull` |
+ * | QueueFlags | 4 for `mayGrow`, plus 8 for `waitsWhenFull`; from range version 15 on, plus 16 + 32 × `strictLimits` |
  * | Subscription | text filter (as subscribed), u8 options, u32 subscription id (0 none) |
  * | Will | u32 delaySeconds, Message, [WillOrigin, [ConnectionStamp]] |
  * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery), u8 s, s × u32 subscription id |
@@ -329,9 +329,13 @@ const DROPS_NEWEST = 1;
 const DROPS_OLDEST = 2;
 const MAY_GROW = 4;
 const WAITS_WHEN_FULL = 8;
+const HAS_STRICT_LIMITS = 16;
+const STRICT_LIMITS_SHIFT = 5;
 
 export function queueFlagsOf(limits: QueueLimits | undefined): number {
-  return (limits?.mayGrow ? MAY_GROW : 0) | (limits?.waitsWhenFull ? WAITS_WHEN_FULL : 0);
+  const strict =
+    limits?.strictLimits === undefined ? 0 : HAS_STRICT_LIMITS | (limits.strictLimits << STRICT_LIMITS_SHIFT);
+  return (limits?.mayGrow ? MAY_GROW : 0) | (limits?.waitsWhenFull ? WAITS_WHEN_FULL : 0) | strict;
 }
 
 /** Takes the reply to INBOX_SUBSCRIBE from behind its status. */
@@ -340,7 +344,12 @@ export function hasStoredFlags(reply: ByteReader): boolean {
 }
 
 export function withQueueFlags(limits: QueueLimits, flags: number): QueueLimits {
-  return { ...limits, mayGrow: (flags & MAY_GROW) !== 0, waitsWhenFull: (flags & WAITS_WHEN_FULL) !== 0 };
+  return {
+    ...limits,
+    mayGrow: (flags & MAY_GROW) !== 0,
+    waitsWhenFull: (flags & WAITS_WHEN_FULL) !== 0,
+    ...((flags & HAS_STRICT_LIMITS) !== 0 && { strictLimits: flags >> STRICT_LIMITS_SHIFT }),
+  };
 }
 
 export function writeQueueLimits(

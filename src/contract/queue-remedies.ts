@@ -1,4 +1,5 @@
 /** Names the settings behind the bound of a queue, and the change that lifts it, for the log, the alarms and Explain. */
+import { STRICT } from '../base/queue-limits.js';
 import type { QueueBound, QueueSettings } from '../base/queue-policy.js';
 import { BRIDGE_ID_PREFIX } from './bridges.js';
 import { DEAD_LETTERS_ID_PREFIX } from './dead-letters.js';
@@ -11,12 +12,14 @@ export interface BoundedQueue {
   readonly node: QueueSettings;
 }
 
-export function limitKeysOf({ clientId, hasOwnLimits }: BoundedQueue): string {
+export function limitKeysOf({ clientId, hasOwnLimits, node }: BoundedQueue): string {
   if (clientId.startsWith(DEAD_LETTERS_ID_PREFIX)) return 'limits.deadLetterBytesMax';
   if (clientId.startsWith(QUEUE_ID_PREFIX)) return "the queue's messagesMax and bytesMax";
   if (clientId.startsWith(BRIDGE_ID_PREFIX)) return "the bridge's queueMessagesMax and queueBytesMax";
   const keys = 'limits.queueMessagesMax and limits.queueBytesMax';
-  return hasOwnLimits ? `${keys} in the settings of its tenant` : keys;
+  if (hasOwnLimits) return `${keys} in the settings of its tenant`;
+  if (node.strictLimits === STRICT.MESSAGES) return 'limits.queueMessagesMax';
+  return node.strictLimits === STRICT.BYTES ? 'limits.queueBytesMax' : keys;
 }
 
 const REMEDIES = {
@@ -26,14 +29,13 @@ const REMEDIES = {
   quota: "raise the tenant's quotas.queuedBytesMax",
 };
 
-/** Returns a clause. It avoids the first setting of a limit, which would end the growth of other queues. */
+/** Returns a clause. */
 export function remedyFor(bound: QueueBound, queue: BoundedQueue): string {
   if (bound !== 'limits') return REMEDIES[bound];
   const { clientId, hasOwnLimits, node } = queue;
   const raise = `raise ${limitKeysOf(queue)}`;
   if (clientId.startsWith(BRIDGE_ID_PREFIX)) return raise;
   if (hasOwnLimits) return `${raise} (an absent client must then connect once)`;
-  if (!node.connectedQueuesBytesMax) return raise;
-  if (node.backlogWhileConnected && node.queueDropPolicy === 'newest') return REMEDIES.absence;
-  return `${raise}, and set limits.connectedQueuesBytesMax so that connected sessions keep their budget`;
+  const growsWhileConnected = node.backlogWhileConnected && node.connectedQueuesBytesMax;
+  return !node.strictLimits && growsWhileConnected ? REMEDIES.absence : raise;
 }

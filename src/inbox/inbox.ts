@@ -27,6 +27,7 @@ import { readLimits } from './format/queue-commands.js';
 import { readDetachLost, readDue, readNumbers, readRekey } from './format/session-commands.js';
 import { readSubscriptionValue, subscriptionValue } from './format/values.js';
 import { BodyPins } from './state/body-pins.js';
+import { limitsAt } from './state/growth.js';
 import { SessionImporter } from './state/import.js';
 import { Insertion } from './state/insertion.js';
 import { SessionLifecycle } from './state/lifecycle.js';
@@ -247,7 +248,7 @@ export class InboxCoprocessor implements Coprocessor {
     session.queueLimits = limits;
     if (isStalled !== undefined && this.meta.version >= BACKLOG_VERSION) session.isStalled = isStalled;
     if (flags !== undefined && this.meta.version >= CAPACITY_VERSION) {
-      session.queueLimits &&= withQueueFlags(session.queueLimits, flags);
+      session.queueLimits &&= limitsAt(this.meta.version, withQueueFlags(session.queueLimits, flags));
       output.u8(1);
     }
     const qos0Change = this.meta.version >= QOS0_VERSION ? readQos0Change(input) : undefined;

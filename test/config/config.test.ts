@@ -3,15 +3,10 @@ import { hostname, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ShoalError } from '../../src/base/errors.js';
-import {
-  type Config,
-  defaultConfig,
-  loadConfig,
-  overriddenDataDir,
-  queueCaps,
-} from '../../src/config/config.js';
+import { type Config, defaultConfig, loadConfig, overriddenDataDir } from '../../src/config/config.js';
 import { contradictions } from '../../src/config/contradictions.js';
 import { configLeaves, configTable } from '../../src/config/keys.js';
+import { limitsInForce } from '../../src/config/limits.js';
 import { variableOf } from '../../src/config/sources.js';
 
 let directory: string;
@@ -202,9 +197,9 @@ describe('the budget for the queues of connected sessions', () => {
   const budgetOf = (limits: string) => load(`limits: {${limits}}`).limits.connectedQueuesBytesMax;
 
   it.each(['queueMessagesMax: 1000', 'queueBytesMax: 99999999', 'queueDropPolicy: oldest'])(
-    'gives way to %s, unless it is set too',
+    'is not changed by %s',
     limit => {
-      expect(budgetOf(limit)).toBe(0);
+      expect(budgetOf(limit)).toBe(budgetOf(''));
       expect(budgetOf(`${limit}, connectedQueuesBytesMax: 5000`)).toBe(5000);
     },
   );
@@ -229,50 +224,33 @@ describe('limits that contradict each other', () => {
     expect(contradictions(load(''))).toEqual([]);
     const config = load('limits: {packetBytesMax: 50000000}');
     expect(contradictions(config)).toEqual([]);
-    expect(config.limits.queueBytesMax).toBeGreaterThan(50_000_000);
+    expect(limitsInForce(config.limits).queueBytesMax).toBeGreaterThan(50_000_000);
   });
 });
 
 it.each([
   ['{}', undefined, true],
-  ['limits: {queueMessagesMax: 1000}', 0, false],
-  ['limits: {connectedQueuesBytesMax: 5000}', undefined, false],
-  ['limits: {connectedQueuesBytesMax: 268435456}', undefined, true],
-  ['limits: {connectedQueuesBytesMax: 1073741824}', undefined, true],
-  ['limits: {connectedQueuesBytesMax: 1073741824, backlogWhileConnected: false}', undefined, false],
-  ['{node: {memoryBytesMax: 536870912}, limits: {connectedQueuesBytesMax: 134217728}}', undefined, true],
-  ['{node: {memoryBytesMax: 536870912}, limits: {connectedQueuesBytesMax: 134217727}}', undefined, false],
-  ['limits: {queueMessagesMax: 5, backlogAwaySecondsMax: 60}', 60, false],
+  ['limits: {queueMessagesMax: 1000, queueDropPolicy: oldest}', undefined, true],
+  ['limits: {connectedQueuesBytesMax: 5000}', undefined, true],
+  ['limits: {backlogAwaySecondsMax: 60, backlogWhileConnected: false}', 60, false],
   ['storage: {kind: memory}', 0, false],
-])('backlogs lift no limit that is set: %s', (text, backlogAwaySecondsMax, backlogWhileConnected) => {
+])('only their own keys and the lack of a disk end the growth of queues: %s', (text, ...expected) => {
   const { limits } = load(text);
-  expect([limits.backlogAwaySecondsMax, limits.backlogWhileConnected]).toEqual([
-    backlogAwaySecondsMax,
-    backlogWhileConnected,
-  ]);
+  expect([limits.backlogAwaySecondsMax, limits.backlogWhileConnected]).toEqual(expected);
+});
+
+it('a default of limits means the same when it is written down', () => {
+  const { limits } = load('');
+  for (const [key, value] of Object.entries(limits))
+    expect(load(`limits: {${key}: ${value}}`).limits, key).toEqual(limits);
 });
 
 it.each([
   ['node: {memoryBytesMax: 256MiB}', 32 * 2 ** 20],
   ['limits: {connectedQueuesBytesMax: 5000}', 2500],
-  ['limits: {connectionBufferBytesMax: 1MiB}', 0],
-  ['limits: {queueMessagesMax: 1000}', 0],
+  ['limits: {connectionBufferBytesMax: 1MiB}', 128 * 2 ** 20],
+  ['limits: {queueMessagesMax: 1000}', 128 * 2 ** 20],
   ['limits: {connectionBufferBytesMax: 1MiB, burstBytesMax: 5000}', 5000],
-])('bursts lift no limit that is set: %s', (text, burstBytesMax) => {
+])('the memory for bursts follows the budget: %s', (text, burstBytesMax) => {
   expect(load(text).limits).toMatchObject({ burstBytesMax });
-});
-
-it.each([
-  [[], []],
-  [['limits.connectedQueuesBytesMax=1073741824'], []],
-  [
-    ['limits.connectedQueuesBytesMax=5000'],
-    [/connectedQueuesBytesMax \(5000\) is below.*backlogWhileConnected/],
-  ],
-  [['limits.connectedQueuesBytesMax=5000', 'limits.backlogWhileConnected=false'], []],
-  [['limits.queueMessagesMax=5000'], [/queueMessagesMax ends the growth.*no budget.*absent sessions/]],
-  [['queues.crew.filter=jobs', 'queues.crew.messagesMax=2000000'], [/queues.crew ends the growth/]],
-])('a setting that ends the growth of queues is reported: %j', (set, warnings) => {
-  const input = { set, env: {} };
-  expect(queueCaps(input, loadConfig(input))).toEqual(warnings.map(text => expect.stringMatching(text)));
 });

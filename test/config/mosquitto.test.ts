@@ -1,6 +1,8 @@
 import { describe, expect, it } from 'vitest';
+import { STRICT } from '../../src/base/queue-limits.js';
 import { queuePolicyOf } from '../../src/base/queue-policy.js';
 import { loadConfig } from '../../src/config/config.js';
+import { limitsInForce } from '../../src/config/limits.js';
 import { authOf, listenersOf } from '../../src/config/listeners.js';
 import { translate } from '../../src/config/mosquitto.js';
 import { isSessionOf, parseMosquittoConf } from '../../src/config/mosquitto-conf.js';
@@ -39,7 +41,7 @@ describe('a mosquitto.conf', () => {
   });
 
   it("without a size limit takes the packets that the machine's memory allows, also into queues", () => {
-    const { packetBytesMax, queueBytesMax } = limitsOf('');
+    const { packetBytesMax, queueBytesMax } = limitsInForce(limitsOf(''));
     expect(packetBytesMax).toBe(40 * 2 ** 20);
     expect(queueBytesMax).toBeGreaterThan(packetBytesMax);
     expect(read('').notes).toContainEqual(expect.stringContaining('packets may have 40 MiB'));
@@ -81,7 +83,7 @@ describe('a mosquitto.conf', () => {
   ])('has no shorter queues with "%s" than without', text => {
     const boundsOf = (node: ReturnType<typeof limitsOf>) =>
       (['clean', 'connected', 'away'] as const).flatMap(kind => {
-        const { limits, budgetBytes, growthSeconds } = queuePolicyOf(node, kind);
+        const { limits, budgetBytes, growthSeconds } = queuePolicyOf(limitsInForce(node), kind);
         return [
           limits.queueMessagesMax,
           limits.queueBytesMax,
@@ -95,12 +97,13 @@ describe('a mosquitto.conf', () => {
   });
 
   it.each([
-    ['max_queued_messages 100', { queueMessagesMax: 100, queueBytesMax: 2 ** 36, backlogAwaySecondsMax: 0 }],
-    ['max_queued_bytes 50000', { queueMessagesMax: 1000, queueBytesMax: 50_000, backlogAwaySecondsMax: 0 }],
+    ['max_queued_messages 100', { queueMessagesMax: 100, strictLimits: STRICT.MESSAGES }],
+    ['max_queued_bytes 50000', { queueBytesMax: 50_000, strictLimits: STRICT.BYTES }],
+    ['max_queued_messages 1000', { strictLimits: 0 }],
     ['persistent_client_expiration 0d', { sessionExpirySecondsMax: 0xffff_ffff }],
     ['allow_anonymous true; listener 1; max_topic_alias 0; listener 2', { topicAliasMax: 10 }],
   ])('keeps and accepts what mosquitto does with "%s"', (text, limits) => {
-    expect(limitsOf(text)).toMatchObject(limits);
+    expect(limitsInForce(limitsOf(text))).toMatchObject(limits);
   });
 
   it('may name an interface for WebSocket', () => {
@@ -129,7 +132,6 @@ describe('a mosquitto.conf', () => {
       'auth.widerSubscriptions': 'filter',
       'limits.inflightOutboundMax': 40,
       'limits.packetBytesMax': 100_000,
-      'limits.backlogAwaySecondsMax': 0xffff_ffff,
       'limits.clientIdBytesMax': 65_535,
       'limits.subscriptionsPerSessionMax': 1_000_000,
       'limits.topicBytesMax': 65_535,
@@ -158,13 +160,13 @@ describe('a mosquitto.conf', () => {
     });
     expect([problems, notes]).toEqual([
       [],
-      ['clean sessions', 'unlimited queues', 'wills'].map(text => expect.stringContaining(text)),
+      ['clean sessions', 'wills'].map(text => expect.stringContaining(text)),
     ]);
     expect(parse(text).database).toBe('/var/lib/mosquitto/mosquitto.db');
   });
 
   it.each([
-    ['', ['tcp 127.0.0.1:1883'], { 'auth.anonymous': true, 'limits.sessionExpirySecondsMax': 0xffff_ffff }],
+    ['', ['tcp 127.0.0.1:1883'], { 'auth.anonymous': true }],
     ['password_file p', ['tcp 127.0.0.1:1883'], { 'auth.anonymous': true }],
     ['password_file p; allow_anonymous false', ['tcp 127.0.0.1:1883'], { 'auth.anonymous': false }],
     ['bind_address 127.0.0.1; password_file p', ['tcp 127.0.0.1:1883'], { 'auth.anonymous': false }],

@@ -1,6 +1,6 @@
 /** A configuration runs on a node with less memory than the machine for which it was written. */
 import { describe, expect, it } from 'vitest';
-import { loadConfig, queueCaps } from '../../src/config/config.js';
+import { loadConfig } from '../../src/config/config.js';
 import { contradictions } from '../../src/config/contradictions.js';
 import { memoryWarnings } from '../../src/config/oversized-limits.js';
 
@@ -29,11 +29,7 @@ function loadWith(memoryMib: number, limits: object) {
   const values = Object.fromEntries(Object.entries(limits).map(([key, value]) => [`limits.${key}`, value]));
   const input = { set: [`node.memoryBytesMax=${memoryMib * MIB}`], env: {}, values };
   const config = loadConfig(input);
-  const warnings = [
-    ...contradictions(config),
-    ...queueCaps(input, config),
-    ...memoryWarnings(config.limits, memoryMib * MIB),
-  ];
+  const warnings = [...contradictions(config), ...memoryWarnings(config.limits, memoryMib * MIB)];
   return { ...config.limits, warnings };
 }
 

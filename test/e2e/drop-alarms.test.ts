@@ -8,6 +8,7 @@ const broker = useBroker({
   set: {
     'admin.port': 0,
     'limits.connectionBufferBytesMax': 16_384,
+    'limits.burstBytesMax': 0,
     'limits.retainedBytesMax': 10_000,
     'limits.sessionExpirySecondsMax': 1,
   },

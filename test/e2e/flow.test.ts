@@ -10,6 +10,7 @@ const broker = useBroker({
   set: {
     'limits.inflightInboundMax': 10,
     'limits.connectionBufferBytesMax': 65_536,
+    'limits.burstBytesMax': 0,
     'limits.queueMessagesMax': 100_000,
   },
 });

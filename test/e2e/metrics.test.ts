@@ -16,6 +16,7 @@ const broker = useBroker({
     'limits.queueMessagesMax': QUEUE_MAX,
     'limits.packetBytesMax': 100_000,
     'limits.connectionBufferBytesMax': 16_384,
+    'limits.burstBytesMax': 0,
   },
 });
 

@@ -10,6 +10,7 @@ import { usualShape } from './shapes.js';
 const set = {
   'limits.packetBytesMax': 1_000_000,
   'limits.connectionBufferBytesMax': 65_536,
+  'limits.burstBytesMax': 0,
 };
 
 describeSuites(useBroker({ transports: TRANSPORTS, set, shape: usualShape(8) }), {

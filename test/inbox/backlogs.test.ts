@@ -94,13 +94,6 @@ describe('on one node', () => {
     expect(accepted('b', 40)).toBe(40);
   });
 
-  it('a queue that drops its oldest messages keeps its limits', () => {
-    open(2 ** 30, { queueDropPolicy: 'oldest' });
-    leave('a');
-    accepted('a', 5);
-    expect(resume('a').receive()).toHaveLength(2);
-  });
-
   it('the backlog of an ended session is deleted within seconds', () => {
     open(2 ** 30);
     leave('a');

@@ -1,13 +1,10 @@
 /** The properties of the policy for the length of queues, over generated settings, quotas, stores and sessions. */
 import { expect, it } from 'vitest';
-import { ownLimits, type QueueLimits } from '../../src/base/queue-limits.js';
+import { ownLimits, type QueueLimits, STRICT } from '../../src/base/queue-limits.js';
 import { boundOf, type QueueKind, queuePolicyOf } from '../../src/base/queue-policy.js';
-import {
-  capWarnings,
-  type GivenSettings,
-  type QueueHost,
-  resolveQueueSettings,
-} from '../../src/config/queue-settings.js';
+import { defaultConfig } from '../../src/config/config.js';
+import { limitsInForce } from '../../src/config/limits.js';
+import { type GivenSettings, type QueueHost, resolveQueueSettings } from '../../src/config/queue-settings.js';
 import { NO_CAPACITY } from '../../src/contract/message.js';
 import { remedyFor } from '../../src/contract/queue-remedies.js';
 import {
@@ -45,7 +42,7 @@ function situationOf(random: SeededRandom): Situation {
   for (const key of NUMBER_KEYS) if (random.chance(0.3)) given[key] = random.pick(NUMBERS[key]);
   if (random.chance(0.15)) given.queueDropPolicy = random.pick(['newest', 'oldest']);
   if (random.chance(0.15)) given.backlogWhileConnected = random.chance(0.5);
-  const kind = random.pick<QueueKind>(['clean', 'connected', 'away']);
+  const kind = random.pick<QueueKind>(['clean', 'connected', 'away', 'own']);
   const own = ownLimits(
     random.chance(0.5) ? {} : { queueMessagesMax: random.pick(NUMBERS.queueMessagesMax) },
   );
@@ -58,17 +55,16 @@ function situationOf(random: SeededRandom): Situation {
       entryBytesMax: random.pick([MIB, 200 * MIB]),
     },
     kind,
-    own: kind === 'connected' && random.chance(0.3) ? own : undefined,
+    own: kind === 'own' ? own : undefined,
     awayMs: kind === 'away' ? random.pick([0, 600_000, 7_200_000]) : 0,
     messageBytes: random.pick([100, 10_000, 500_000]),
     diskBytes: hasDisk ? random.pick([50 * MIB, 50_000 * MIB]) : 0,
   };
 }
 
-const settingsOf = (given: GivenSettings, host: QueueHost) => ({
-  backlogAwaySecondsMax: 0xffff_ffff,
-  ...resolveQueueSettings(given, host),
-});
+const DEFAULTS = defaultConfig().limits;
+const settingsOf = (given: GivenSettings, host: QueueHost) =>
+  limitsInForce({ ...DEFAULTS, ...given, ...resolveQueueSettings(given, host) });
 
 function policyIn({ given, host, kind, own }: Situation) {
   return queuePolicyOf(settingsOf(given, host), kind, own);
@@ -78,9 +74,17 @@ function policyIn({ given, host, kind, own }: Situation) {
 function lengthIn(situation: Situation): number {
   const { messageBytes, diskBytes, awayMs } = situation;
   const policy = policyIn(situation);
-  const always = Math.min(policy.limits.queueMessagesMax, policy.limits.queueBytesMax / messageBytes);
+  const { queueMessagesMax, queueBytesMax, strictLimits = 0 } = policy.limits;
+  const isInBudget = situation.kind === 'clean' && policy.budgetBytes > 0;
+  const always = isInBudget ? 0 : Math.min(queueMessagesMax, queueBytesMax / messageBytes);
   const grownBytes = Math.max(policy.budgetBytes, boundOf(policy, awayMs) === 'disk' ? diskBytes : 0);
-  return Math.floor(Math.max(always, grownBytes / messageBytes));
+  return Math.floor(
+    Math.min(
+      Math.max(always, grownBytes / messageBytes),
+      strictLimits & STRICT.MESSAGES ? queueMessagesMax : Number.POSITIVE_INFINITY,
+      strictLimits & STRICT.BYTES ? queueBytesMax / messageBytes : Number.POSITIVE_INFINITY,
+    ),
+  );
 }
 
 const withGiven = (situation: Situation, more: GivenSettings) => ({
@@ -94,43 +98,32 @@ function forAll(name: string, check: (random: SeededRandom) => void): void {
   });
 }
 
-forAll(
-  'raising a number never shortens a queue, unless it sets a cap for the first time and a warning says so',
-  random => {
-    const before = situationOf(random);
-    const settings = settingsOf(before.given, before.host);
-    for (const key of NUMBER_KEYS) {
-      // With 0 there is no budget, so any other value is the first setting of one.
-      if (key === 'connectedQueuesBytesMax' && settings[key] === 0 && before.kind === 'clean') continue;
-      const after = withGiven(before, { [key]: settings[key] + random.pick([1, MIB, 2000 * MIB]) });
-      const isFirstCap = key.startsWith('queue') && before.given[key] === undefined;
-      if (isFirstCap && capWarnings(after.given, after.host).length > 0) continue;
-      expect(lengthIn(after), `${key} in ${JSON.stringify(before)}`).toBeGreaterThanOrEqual(lengthIn(before));
-    }
-  },
-);
+forAll('raising a number that is set never shortens a queue', random => {
+  const before = situationOf(random);
+  for (const key of NUMBER_KEYS) {
+    const value = before.given[key];
+    // With 0 there is no budget, so any other value is the first setting of one.
+    if (value === undefined || (key === 'connectedQueuesBytesMax' && value === 0 && before.kind === 'clean'))
+      continue;
+    const after = withGiven(before, { [key]: value + random.pick([1, MIB, 2000 * MIB]) });
+    expect(lengthIn(after), `${key} in ${JSON.stringify(before)}`).toBeGreaterThanOrEqual(lengthIn(before));
+  }
+});
 
-forAll(
-  'a budget at or above its default ends no growth, and a lower one is a cap of which a warning tells',
-  random => {
-    const usual: Situation = {
-      ...situationOf(random),
-      given: {},
-      kind: 'connected',
-      own: undefined,
-      awayMs: 0,
-    };
-    const budget = resolveQueueSettings({}, usual.host).connectedQueuesBytesMax;
-    const raised = withGiven(usual, { connectedQueuesBytesMax: budget + random.pick([0, MIB]) });
-    expect([policyIn(raised).growthSeconds, capWarnings(raised.given, raised.host)]).toEqual([
-      policyIn(usual).growthSeconds,
-      [],
-    ]);
-    const capped = withGiven(usual, { connectedQueuesBytesMax: 20 * MIB });
-    expect(policyIn(capped)).toMatchObject({ budgetBytes: 20 * MIB, growthSeconds: 0 });
-    expect(capWarnings(capped.given, capped.host)).toHaveLength(usual.host.hasDisk ? 1 : 0);
-  },
-);
+forAll('the first setting of a limit shortens a queue only to that limit', random => {
+  const before = situationOf(random);
+  const messagesMax = random.pick([1000, 1_000_000]);
+  const bytesMax = random.pick([16 * MIB, 4096 * MIB]);
+  for (const [more, length] of [
+    [{ queueMessagesMax: messagesMax }, messagesMax],
+    [{ queueBytesMax: bytesMax }, Math.floor(bytesMax / before.messageBytes)],
+    [{ queueDropPolicy: 'oldest' }, Number.POSITIVE_INFINITY],
+  ] as const)
+    if (!(Object.keys(more)[0] in before.given))
+      expect(lengthIn(withGiven(before, more)), JSON.stringify([more, before])).toBeGreaterThanOrEqual(
+        Math.min(length, lengthIn(before)),
+      );
+});
 
 forAll('every store of a node sees the usage that a single store would', random => {
   const stores = 1 + random.below(8);
@@ -181,14 +174,17 @@ forAll(
 );
 
 forAll('the remedy for the bound of a queue lengthens it', random => {
-  const before = { ...situationOf(random), own: undefined };
+  const before = situationOf(random);
+  if (before.kind === 'own') return;
   const node = settingsOf(before.given, before.host);
+  // The other tests cover the strict limits, and a node without a disk has no remedy but them.
+  if (node.strictLimits !== 0 || !before.host.hasDisk) return;
   const remedy = remedyFor(boundOf(policyIn(before), before.awayMs), {
     clientId: 'c',
     hasOwnLimits: false,
     node,
   });
-  const raised = NUMBER_KEYS.filter(key => remedy.split(', and set')[0].includes(key));
+  const raised = NUMBER_KEYS.filter(key => remedy.includes(key));
   const after = withGiven(before, Object.fromEntries(raised.map(key => [key, 1000 * node[key] + 1_000_000])));
   // The remedy `absence` helps only as far as the disk does, and the next remedy then names the disk.
   const needsDisk = remedy === 'enlarge the disk' || raised.includes('backlogAwaySecondsMax');

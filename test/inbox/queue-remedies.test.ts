@@ -2,6 +2,7 @@
 
 import { afterEach, expect, it } from 'vitest';
 import { DROP } from '../../src/base/metrics.js';
+import { STRICT } from '../../src/base/queue-limits.js';
 import { BRIDGE_ID_PREFIX } from '../../src/contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX } from '../../src/contract/dead-letters.js';
 import { QUEUE_ID_PREFIX } from '../../src/contract/queues.js';
@@ -19,6 +20,7 @@ const GROWING = {
   connectedQueuesBytesMax: 30_000,
 };
 const FIRM = { queueMessagesMax: 6, inflightOutboundMax: 1 };
+const CAPPED = { ...GROWING, ...FIRM, connectedQueuesBytesMax: 2 ** 20, strictLimits: STRICT.MESSAGES };
 const BUDGET = { queueMessagesMax: 2, connectedQueuesBytesMax: 100_000, inflightOutboundMax: 1 };
 
 let broker: Broker;
@@ -38,6 +40,7 @@ const resume = () => broker.connect({ clientId: 'c', expiry: 100_000, clean: fal
 
 const FOLLOW = {
   'raise limits.queueMessagesMax and limits.queueBytesMax': () => raise({ queueMessagesMax: 100 }),
+  'raise limits.queueMessagesMax': () => raise({ queueMessagesMax: 100 }),
   'raise limits.connectedQueuesBytesMax': () => raise({ connectedQueuesBytesMax: 10_000_000 }),
   'raise limits.backlogAwaySecondsMax': () => raise({ backlogAwaySecondsMax: 3600 }),
   'enlarge the disk': () => (freeBytes = 2 ** 30),
@@ -47,7 +50,9 @@ const FOLLOW = {
     resume().cut();
   },
 };
-const [LIMITS, BUDGET_KEY, ABSENCE, DISK, QUOTA, TENANT] = Object.keys(FOLLOW) as (keyof typeof FOLLOW)[];
+const [LIMITS, COUNT, BUDGET_KEY, ABSENCE, DISK, QUOTA, TENANT] = Object.keys(
+  FOLLOW,
+) as (keyof typeof FOLLOW)[];
 
 interface Row {
   readonly limits: BrokerOptions['limits'];
@@ -58,6 +63,9 @@ interface Row {
 /** The third column has the setting that Explain must name as the bound. */
 const ROWS: [string, keyof typeof FOLLOW, string, Row][] = [
   ['clean', LIMITS, 'may hold 6 messages', { limits: FIRM }],
+  ['clean', COUNT, 'may hold 6 messages (limits.queueMessagesMax)', { limits: CAPPED }],
+  ['connected', COUNT, 'may hold 6 messages (limits.queueMessagesMax)', { limits: CAPPED }],
+  ['away', COUNT, 'may hold 6 messages (limits.queueMessagesMax)', { limits: CAPPED }],
   ['clean', BUDGET_KEY, 'connectedQueuesBytesMax', { limits: BUDGET }],
   ['connected', LIMITS, 'may hold 6 messages', { limits: FIRM }],
   ['connected', BUDGET_KEY, 'connectedQueuesBytesMax', { limits: BUDGET }],

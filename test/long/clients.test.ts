@@ -21,7 +21,12 @@ function operatorOf(broker: Broker): Operator {
 
 describe('one node', () => {
   const broker = useBroker({
-    set: { ...NODE, 'limits.queueMessagesMax': 5, 'limits.connectionBufferBytesMax': 65_536 },
+    set: {
+      ...NODE,
+      'limits.queueMessagesMax': 5,
+      'limits.connectionBufferBytesMax': 65_536,
+      'limits.burstBytesMax': 0,
+    },
   });
   const client = (options: ConnectOptions = {}) => connect(broker, { version: 5, ...options });
   const run = (line: string, input = '') => runCli([...line.split(' '), '--set', dataDirOf(broker)], input);

@@ -28,10 +28,7 @@ it('nodes that differ in limits or in the contents of access files are named', a
   await eventually(async () => {
     const differences = (await a.findings()).filter(({ what }) => what.startsWith('The nodes'));
     expect(differences.map(({ what }) => what)).toEqual([
-      // A limit that the operator has set also keeps backlogs and bursts from growing.
-      'The nodes have different limits: limits.queueMessagesMax is 1000 on a and 7 on b; ' +
-        'limits.backlogAwaySecondsMax is 3600 on a and 0 on b; limits.backlogWhileConnected is true on a and false on b; ' +
-        'limits.burstBytesMax is 134217728 on a and 0 on b.',
+      'The nodes have different limits: limits.queueMessagesMax is not set on a and 7 on b.',
     ]);
   });
   writeFileSync(aclOf(b), 'topic read #\n');

@@ -88,18 +88,13 @@ describe('three nodes with default settings', () => {
   fleetSuite(() => hosts.map(({ broker }) => broker));
 });
 
-describe.each([
-  ['clean', {}],
-  ['persistent', PERSISTENT],
-])('1,000 %s subscribers stop reading under load', (_, options) => {
+describe('1,000 clean subscribers stop reading under load', () => {
   const broker = useBroker({
     set: {
       'admin.enabled': true,
       'admin.port': 0,
       'threads.mqtt': 2,
       'limits.connectedQueuesBytesMax': BUDGET_BYTES,
-      // A stored queue may always reach this limit, which would hide the budget at this size.
-      'limits.queueMessagesMax': 2,
     },
   });
 
@@ -108,10 +103,8 @@ describe.each([
     const stalled = await connectMany(STALLED, async n => {
       const properties = { receiveMaximum: 1 };
       const client = await connect(broker, {
-        ...options,
         clientId: `stalled-${n}`,
         version: 5,
-        expiry: options === PERSISTENT ? 600 : 0,
         keepalive: 0,
         properties,
       });
@@ -120,7 +113,7 @@ describe.each([
       return client;
     });
     const received: string[] = [];
-    const backend = await reader(broker, 'load/#', { ...options, clientId: 'reader' }, received);
+    const backend = await reader(broker, 'load/#', { clientId: 'reader' }, received);
     const publisher = await connect(broker, { keepalive: 0 });
     const publishRound = async (round: number) => {
       for (const n of stalled.keys())
@@ -136,21 +129,20 @@ describe.each([
     expect(new Set(received).size).toBe(rounds * STALLED);
     // The load is four times the budget. A thread may exceed its part until its next tick.
     expect(peakBytes).toBeLessThan(BUDGET_BYTES * 1.5);
-    if (options !== PERSISTENT) expect(peakBytes).toBeGreaterThan(BUDGET_BYTES / 2);
+    expect(peakBytes).toBeGreaterThan(BUDGET_BYTES / 2);
 
     const config = loadConfig({ set: [`node.dataDir=${join(broker.dataDir, 'data')}`], env: {} });
     const operator = new Operator({ port: findAdmin(config, {}) });
     await operator.sees('reader', { queueDropped: 0 });
     backend.handler = undefined;
     await backend.unsubscribe('load/#');
-    // The queues stop growing. Stored queues drop one message for each new one. Queues in memory also take room from
+    // The queues stop growing. They also take room from
     // each other, for many messages at once, so their drops in one round vary around the number of its messages.
     await eventually(async () => {
       const before = await queueDrops(broker);
       await publishRound(0);
       const dropped = (await queueDrops(broker)) - before;
-      if (options === PERSISTENT) expect(dropped).toBe(STALLED);
-      else expect(dropped).toBeGreaterThanOrEqual(STALLED);
+      expect(dropped).toBeGreaterThanOrEqual(STALLED);
     });
     expect(await broker.metric('shoalmq_queue_budget_bytes')).toBeLessThan(BUDGET_BYTES * 1.5);
     const setting = 'raise limits.connectedQueuesBytesMax';

@@ -46,6 +46,7 @@ const hosts = useCluster({
   'auth.plugin': join(directory, 'plugin.mjs'),
   'listeners.tcp.host': '127.0.0.1',
   'metrics.tenantsMax': 3,
+  'limits.burstBytesMax': 0,
 });
 const [A, B, C] = [0, 1, 2];
 const api = (node = A) => new ApiClient(hosts[node].broker);

@@ -8,7 +8,6 @@ import {
   ignoredValues,
   overriddenDataDir,
   pointedThousands,
-  queueCaps,
   sectionsLeftOff,
   withoutSecrets,
 } from '../../config/config.js';
@@ -56,7 +55,6 @@ export function warningsOf({ config: file, set }: ConfigOptions, config: Config)
     ...contradictions(config),
     ...memoryWarnings(config.limits, usableMemoryBytesOf(config.node.memoryBytesMax)),
     ...sectionsLeftOff({ file, set, env: process.env }, config),
-    ...queueCaps({ file, set, env: process.env }, config),
   ];
 }
 

@@ -1,5 +1,5 @@
 import { ByteReader } from '../../base/bytes.js';
-import { admissionOf } from '../../base/queue-limits.js';
+import { admissionOf, exceedsStrictLimit, STRICT } from '../../base/queue-limits.js';
 import { boundOf } from '../../base/queue-policy.js';
 import type { StoredQueue } from '../../clients/forecast.js';
 import { STATUS } from '../../contract/contract.js';
@@ -56,8 +56,15 @@ export class Backlogs {
   describe(session: SessionRecord): Omit<StoredQueue, 'isUnavailable'> {
     const { limits, replicaOf, nowMs } = this.context;
     const policy = policyOf(session, limits.settings);
-    const { queueMessagesMax, queueBytesMax, queueDropPolicy, waitsWhenFull = false } = policy.limits;
-    const bound = boundOf(policy, awayMsOf(session, nowMs()));
+    const {
+      queueMessagesMax,
+      queueBytesMax,
+      queueDropPolicy,
+      strictLimits,
+      waitsWhenFull = false,
+    } = policy.limits;
+    const isAtLimit = exceedsStrictLimit(policy.limits, session.queueMessages, session.queueBytes, 1);
+    const bound = isAtLimit ? 'limits' : boundOf(policy, awayMsOf(session, nowMs()));
     const replica = replicaOf(session);
     const capacity = replica && capacityOf(replica);
     const shares = capacity?.grant.shares ?? WHOLE_BUDGET;
@@ -66,7 +73,7 @@ export class Backlogs {
     return {
       messages: session.queueMessages,
       bytes: session.queueBytes,
-      limits: { queueMessagesMax, queueBytesMax, queueDropPolicy, waitsWhenFull },
+      limits: { queueMessagesMax, queueBytesMax, queueDropPolicy, strictLimits, waitsWhenFull },
       bound,
       hasOwnLimits: session.queueLimits !== undefined,
       allowanceBytes: policy.budgetBytes > 0 ? budgetPartOf(session, policy.budgetBytes, shares) : undefined,
@@ -148,11 +155,13 @@ export class Backlogs {
     if (filling.length > 0) context.onFillingQueues?.(filling.slice(0, REPORTED_MAX));
   }
 
-  /** A queue that will stop at its limits may have a part of the budget, or be past the time in which it could grow. */
+  /** Without a strict limit, a queue that stops at its limits has a part of the budget, or is past its time of growth. */
   private remedyFor(session: SessionRecord, bound: FillingQueue['bound']): string {
     const node = this.context.limits.settings;
+    const policy = policyOf(session, node);
     const queue = { clientId: session.clientId, hasOwnLimits: session.queueLimits !== undefined, node };
-    return remedyFor(bound === 'limits' ? boundOf(policyOf(session, node), Number.MAX_VALUE) : bound, queue);
+    const isByGrowth = bound === 'limits' && !policy.limits.strictLimits;
+    return remedyFor(isByGrowth ? boundOf(policy, Number.MAX_VALUE) : bound, queue);
   }
 
   private takeCandidates(): SessionRecord[] {
@@ -170,8 +179,11 @@ export class Backlogs {
     const { limits, grants, nowMs, monotonicMs } = this.context;
     const { queueMessages, queueBytes } = session;
     const { limits: queueLimits, budgetBytes, growthSeconds } = policyOf(session, limits.settings);
+    const strictLimits = queueLimits.strictLimits ?? 0;
     return {
       atMs: monotonicMs(),
+      areMessagesStrict: (strictLimits & STRICT.MESSAGES) !== 0,
+      areBytesStrict: (strictLimits & STRICT.BYTES) !== 0,
       messages: queueMessages,
       dropped: session.dropped,
       leftMessages: queueLimits.queueMessagesMax - queueMessages,

@@ -7,6 +7,9 @@ export interface FillSample {
   readonly dropped: number;
   readonly leftMessages: number;
   readonly leftBytes: number;
+  /** These two say whether the queue stops at that limit even if it has room to grow. */
+  readonly areMessagesStrict?: boolean;
+  readonly areBytesStrict?: boolean;
   readonly leftBudgetBytes: number;
   readonly leftDiskBytes: number;
   /** The time for which the queue may still grow into the capacity on the disk. */
@@ -49,12 +52,17 @@ export class FillForecast {
   get warning(): Pick<FillingQueue, 'leftMs' | 'bound'> | undefined {
     const { first, last } = this;
     const windowMs = last.atMs - first.atMs;
-    const lasts = (key: keyof FillSample) =>
+    const lasts = (key: Extract<keyof FillSample, `left${string}`>) =>
       last[key] <= 0 ? 0 : (last[key] * Math.max(1, windowMs)) / Math.max(0, first[key] - last[key]);
     const limitsMs = Math.max(Math.min(lasts('leftMessages'), lasts('leftBytes')), lasts('leftBudgetBytes'));
     const diskMs = lasts('leftDiskBytes');
-    const leftMs = Math.max(limitsMs, Math.min(diskMs, last.leftGrowthMs));
-    const bound = last.leftGrowthMs <= limitsMs ? 'limits' : diskMs < last.leftGrowthMs ? 'disk' : 'absence';
+    const strictMs = Math.min(
+      last.areMessagesStrict ? lasts('leftMessages') : Number.POSITIVE_INFINITY,
+      last.areBytesStrict ? lasts('leftBytes') : Number.POSITIVE_INFINITY,
+    );
+    const leftMs = Math.min(strictMs, Math.max(limitsMs, Math.min(diskMs, last.leftGrowthMs)));
+    const isByLimits = leftMs === strictMs || last.leftGrowthMs <= limitsMs;
+    const bound = isByLimits ? 'limits' : diskMs < last.leftGrowthMs ? 'disk' : 'absence';
     if (leftMs === 0) return { leftMs, bound };
     const grown = last.messages - first.messages;
     if (grown <= 0 || windowMs < WINDOW_MS_MIN) return undefined;

@@ -2,7 +2,7 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { QueueSettings } from '../../base/queue-policy.js';
 import { readSeqList, writeSeqList } from '../../contract/inbox-messages.js';
-import { BACKLOG_VERSION, CAPACITY_VERSION } from '../../kv/replicated/records.js';
+import { BACKLOG_VERSION, CAPACITY_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
 import { INBOX_COMMAND } from './commands.js';
 import type { Client } from './keys.js';
 
@@ -14,20 +14,35 @@ export interface EntryLimits extends QueueSettings {
 /**
  * LIMITS gives the proposing node's settings to the commands that follow in its log entry: u53 messages, u53 bytes, u8
  * drops the oldest, from range version 8 on u53 budget, u53 stalledBytes, and from version 9 on u32
- * backlogAwaySecondsMax, u8 backlogWhileConnected. The writer adds all fields, and an older range ignores the newer ones.
+ * backlogAwaySecondsMax, u8 backlogWhileConnected. From version 15 on, u8 strictLimits may follow, and then u53 budget, u32
+ * backlogAwaySecondsMax and u8 backlogWhileConnected in place of the earlier ones. An older range ignores the newer fields.
  */
 export function limitsCommand(limits: EntryLimits): Buffer {
-  const { connectedQueuesBytesMax = 0, backlogAwaySecondsMax = 0, backlogWhileConnected = false } = limits;
-  return new ByteWriter(64)
+  const {
+    strictLimits,
+    connectedQueuesBytesMax = 0,
+    backlogAwaySecondsMax = 0,
+    backlogWhileConnected = false,
+  } = limits;
+  // An older range keeps to a limit, and displaces messages, only if its queues do not grow at all.
+  const growsInOlder =
+    strictLimits === undefined || (strictLimits === 0 && limits.queueDropPolicy === 'newest');
+  const writer = new ByteWriter(64)
     .u8(INBOX_COMMAND.LIMITS)
     .u53(limits.queueMessagesMax)
     .u53(limits.queueBytesMax)
     .u8(limits.queueDropPolicy === 'newest' ? 0 : 1)
-    .u53(connectedQueuesBytesMax)
+    .u53(growsInOlder ? connectedQueuesBytesMax : 0)
     .u53(limits.stalledBytes)
-    .u32(backlogAwaySecondsMax)
-    .u8(Number(backlogWhileConnected))
-    .copy();
+    .u32(growsInOlder ? backlogAwaySecondsMax : 0)
+    .u8(Number(growsInOlder && backlogWhileConnected));
+  if (strictLimits !== undefined)
+    writer
+      .u8(strictLimits)
+      .u53(connectedQueuesBytesMax)
+      .u32(backlogAwaySecondsMax)
+      .u8(Number(backlogWhileConnected));
+  return writer.copy();
 }
 
 export function readLimits(reader: ByteReader, version: number): EntryLimits {
@@ -35,17 +50,21 @@ export function readLimits(reader: ByteReader, version: number): EntryLimits {
   const queueBytesMax = reader.u53();
   const queueDropPolicy = reader.u8() === 0 ? 'newest' : 'oldest';
   const hasBudget = reader.remaining > 0 && version >= BACKLOG_VERSION;
-  const connectedQueuesBytesMax = hasBudget ? reader.u53() : 0;
+  const budgetBytes = hasBudget ? reader.u53() : 0;
   const stalledBytes = hasBudget ? reader.u53() : 0;
   const hasGrowth = reader.remaining > 0 && version >= CAPACITY_VERSION;
+  const awaySeconds = hasGrowth ? reader.u32() : 0;
+  const growsWhileConnected = hasGrowth && reader.u8() === 1;
+  const hasStrictLimits = reader.remaining > 0 && version >= ROOM_VERSION;
   return {
     queueMessagesMax,
     queueBytesMax,
     queueDropPolicy,
-    connectedQueuesBytesMax,
     stalledBytes,
-    backlogAwaySecondsMax: hasGrowth ? reader.u32() : 0,
-    backlogWhileConnected: hasGrowth && reader.u8() === 1,
+    strictLimits: hasStrictLimits ? reader.u8() : undefined,
+    connectedQueuesBytesMax: hasStrictLimits ? reader.u53() : budgetBytes,
+    backlogAwaySecondsMax: hasStrictLimits ? reader.u32() : awaySeconds,
+    backlogWhileConnected: hasStrictLimits ? reader.u8() === 1 : growsWhileConnected,
   };
 }
 

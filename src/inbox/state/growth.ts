@@ -1,4 +1,4 @@
-import type { QueueLimits } from '../../base/queue-limits.js';
+import { exceedsStrictLimit, type QueueLimits } from '../../base/queue-limits.js';
 import {
   boundOf,
   type QueueBound,
@@ -8,7 +8,7 @@ import {
 } from '../../base/queue-policy.js';
 import { type MessageHead, NO_CAPACITY } from '../../contract/message.js';
 import { entryBytes } from '../../contract/queue-entry.js';
-import { POLICY_VERSION } from '../../kv/replicated/records.js';
+import { POLICY_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
 import type { BudgetShares, EntryLimits } from '../format/queue-commands.js';
 import { SIZE_PER_CAPACITY } from './backlog-capacity.js';
 import type { RangeMeta } from './range-meta.js';
@@ -19,7 +19,16 @@ import type { Sessions } from './sessions.js';
 export const STALLED_SHARE = 1 / 2;
 
 export function policyOf(session: SessionRecord, node: QueueSettings): QueuePolicy {
-  return queuePolicyOf(node, session.isAttached ? 'connected' : 'away', session.queueLimits);
+  const { queueLimits } = session;
+  if (queueLimits !== undefined && session.isOwn) return queuePolicyOf(node, 'own', queueLimits);
+  return queuePolicyOf(node, session.isAttached ? 'connected' : 'away', queueLimits);
+}
+
+/** Returns a session's limits as all replicas of a range with that version read them. */
+export function limitsAt(version: number, limits: QueueLimits | undefined): QueueLimits | undefined {
+  if (limits === undefined || version >= ROOM_VERSION) return limits;
+  const { strictLimits: _, ...known } = limits;
+  return known;
 }
 
 export function awayMsOf(session: SessionRecord, nowMs: number): number {
@@ -79,9 +88,10 @@ export class Growth {
   ): QueueBound | undefined {
     const { capacity } = this.meta;
     const bound = boundOf(policy, awayMsOf(session, this.message?.publishedAtMs ?? 0));
+    const bytes = entryBytes(entry);
+    if (exceedsStrictLimit(policy.limits, session.queueMessages, session.queueBytes, bytes)) return 'limits';
     if (bound === 'limits' || bound === 'absence') return bound;
     if (!this.hasQuota(session)) return 'quota';
-    const bytes = entryBytes(entry);
     const { budgetBytes } = policy;
     if (budgetBytes > 0) this.sessions.backlogged.add(session);
     if (

@@ -16,6 +16,7 @@ import { DATA } from '../format/keys.js';
 import { subscriptionValue } from '../format/values.js';
 import { messageOf } from './bodies.js';
 import type { BodyPins } from './body-pins.js';
+import { limitsAt } from './growth.js';
 import type { SessionLifecycle } from './lifecycle.js';
 import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
@@ -70,7 +71,8 @@ export class SessionImporter {
     const source = peekSource(input);
     const exported = peekStepBody(input, readSessionExport);
     if (!this.accept(input, exported?.queue ?? [], writer) || exported === undefined) return;
-    const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq, queueLimits } = exported;
+    const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq } = exported;
+    const queueLimits = limitsAt(this.meta.version, exported.queueLimits);
     if (!this.meta.placements.admits(tenant, source)) return;
     const known = this.sessions.load(tenant, clientId, writer);
     const session = known ?? this.sessions.create(tenant, clientId, this.meta);

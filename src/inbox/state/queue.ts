@@ -1,6 +1,6 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { DROP } from '../../base/metrics.js';
-import { admissionOf } from '../../base/queue-limits.js';
+import { admissionOf, fullSizeOf, STRICT } from '../../base/queue-limits.js';
 import type { QueuePolicy } from '../../base/queue-policy.js';
 import { STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT, type InsertResult, type QueueLimits, readAttachment } from '../../contract/inbox.js';
@@ -140,9 +140,17 @@ export class Queue {
     // Nobody waits for a QoS 0 message.
     if (limits.waitsWhenFull && this.request?.message.qos !== 0)
       return this.overflow(policy, session, entry, writer);
-    if (policy.displaces) return this.displace(limits, session, entry, writer);
+    if (policy.displaces)
+      return this.displace(
+        fullSizeOf(limits, session.queueMessages, session.queueBytes),
+        session,
+        entry,
+        writer,
+      );
     session.dropped++;
-    return policy.budgetBytes > 0 ? INSERT_RESULT.OVER_BUDGET : INSERT_RESULT.DROPPED_NEWEST;
+    return policy.budgetBytes > 0 && bound !== 'limits'
+      ? INSERT_RESULT.OVER_BUDGET
+      : INSERT_RESULT.DROPPED_NEWEST;
   }
 
   /** Drops the oldest messages of a full queue until the entry fits. */
@@ -175,10 +183,13 @@ export class Queue {
     // The repeat of a message that is marked as received would be ignored.
     const isLastChance = session.isAttached && (this.request?.packetId ?? 0) !== 0;
     const fits = session.queueBytes < policy.limits.queueBytesMax + OVERFLOW_BYTES_MAX;
+    // The messages that are under way may also exceed a limit on their number.
+    const strictLimits = (policy.limits.strictLimits ?? 0) & STRICT.BYTES;
+    const lenient = { ...policy, limits: { ...policy.limits, strictLimits } };
     if (
       !fits &&
       !isLastChance &&
-      this.growth.grow(session, policy, entry, 2 * SIZE_PER_CAPACITY) !== undefined
+      this.growth.grow(session, lenient, entry, 2 * SIZE_PER_CAPACITY) !== undefined
     ) {
       session.dropped++;
       return INSERT_RESULT.OVER_BUDGET;

@@ -96,6 +96,11 @@ export const EXPIRY_LIMIT_VERSION = 12;
 export const QOS0_VERSION = 12;
 /** A session's record names the user to whom it belongs (contract/owner.ts). */
 export const OWNER_VERSION = 15;
+/**
+ * From this version on, a queue may be strict in one limit only, the sessions that have been offline for long have a part of
+ * the queues' room (inbox/state/backlog-capacity.ts), and abandoned ones can be ended (inbox/background/evictions.ts).
+ */
+export const ROOM_VERSION = 15;
 /** No older release can open a store with a range of this version, so its redo log may have segments (io/log-segments.ts). */
 export const SEGMENTS_VERSION = 12;
 /** Likewise, its redo log may be stepped (io/logged-file.ts). */

@@ -1,5 +1,5 @@
 import { assert } from '../../base/assert.js';
-import { admissionOf } from '../../base/queue-limits.js';
+import { admissionOf, exceedsStrictLimit } from '../../base/queue-limits.js';
 import { BURST_BYTES_MAX } from '../message/burst.js';
 import type { LocalGroup } from '../message/local-group.js';
 import type { Publication } from '../message/publication.js';
@@ -66,9 +66,13 @@ export class MemoryQueue extends SessionQueue {
 
   hasSpareCapacity(costBytes: number, heldCount: number): boolean {
     const { limits } = this.session.connection.policy;
-    if (limits.connectedQueuesBytesMax > 0) return this.all.budget.hasSpareCapacity(costBytes);
+    const messages = 2 * (this.queuedCount + heldCount);
+    const bytes = 2 * this.queuedBytes;
+    if (limits.connectedQueuesBytesMax === 0)
+      return admissionOf(limits, messages, bytes, 2 * costBytes) === 'fits';
     return (
-      admissionOf(limits, 2 * (this.queuedCount + heldCount), 2 * this.queuedBytes, 2 * costBytes) === 'fits'
+      !exceedsStrictLimit(limits, messages, bytes, 2 * costBytes) &&
+      this.all.budget.hasSpareCapacity(costBytes)
     );
   }
 
@@ -122,16 +126,15 @@ export class MemoryQueue extends SessionQueue {
     const budget = limits.connectedQueuesBytesMax > 0 ? this.all.budget : null;
     waiting.useBudget(budget);
     if (budget === null || budget.isFilling) session.io.outbox.hurry(session.connection);
-    if (budget === null) {
-      const cost = queued.publication.costBytes;
-      for (;;) {
-        const admission = admissionOf(limits, waiting.count, waiting.bytes, cost);
-        if (admission === 'fits') break;
-        const dropped = admission === 'displaces' ? waiting.shift() : queued;
-        countQueueDrop(session, dropped.publication, 'limits');
-        if (dropped === queued) return false;
-      }
-    } else if (!budget.admit(waiting, queued.publication)) {
+    const cost = queued.publication.costBytes;
+    while (budget === null || exceedsStrictLimit(limits, waiting.count, waiting.bytes, cost)) {
+      const admission = admissionOf(limits, waiting.count, waiting.bytes, cost);
+      if (admission === 'fits') break;
+      const dropped = admission === 'displaces' ? waiting.shift() : queued;
+      countQueueDrop(session, dropped.publication, 'limits');
+      if (dropped === queued) return false;
+    }
+    if (budget !== null && !budget.admit(waiting, queued.publication)) {
       countQueueDrop(session, queued.publication, 'budget');
       return false;
     }

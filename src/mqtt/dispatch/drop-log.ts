@@ -1,7 +1,7 @@
 import type { Log } from '../../base/env.js';
-import type { QueueLimits } from '../../base/queue-limits.js';
+import { type QueueLimits, STRICT } from '../../base/queue-limits.js';
 import { boundOf, type QueueBound, type QueueSettings, queuePolicyOf } from '../../base/queue-policy.js';
-import type { Features } from '../../config/limits.js';
+import { type Features, FOREVER_SECONDS } from '../../config/limits.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { FullQueue } from '../../contract/events.js';
 import { NO_CAPACITY } from '../../contract/message.js';
@@ -94,7 +94,7 @@ export class DropLog {
 /** This thread does not know whether the queue of a bridge or of jobs may grow. */
 function ownRemedyFor(clientId: string, { policy: { limits }, noCapacity }: Account): string {
   const lift = (bound: QueueBound) => remedyFor(bound, { clientId, hasOwnLimits: true, node: limits });
-  return `${lift('limits')}, or ${lift(noCapacity & NO_CAPACITY.OTHERS ? 'quota' : 'disk')} if neither is set`;
+  return `${lift('limits')}, or ${lift(noCapacity & NO_CAPACITY.OTHERS ? 'quota' : 'disk')} if the queue is below those limits`;
 }
 
 function letterRemedyFor(clientId: string, { policy: { limits, quotas }, noCapacity }: Account): string {
@@ -105,7 +105,7 @@ function letterRemedyFor(clientId: string, { policy: { limits, quotas }, noCapac
   return `send the dead letters again, or ${remedyFor(bound, { clientId, hasOwnLimits: true, node: limits })}`;
 }
 
-/** A store's refusal does not say for how long a client has been away. */
+/** A store's refusal does not say which bound the queue has reached. */
 function clientRemedyFor(
   clientId: string,
   { policy, noCapacity, hasCapacityForQos0 }: Account,
@@ -119,11 +119,17 @@ function clientRemedyFor(
   if (dropBound !== 'qos0' && !isRefusal) return lift(dropBound);
   const isConnected = dropBound === 'budget';
   const bound = boundOf(queuePolicyOf(node, isConnected ? 'connected' : 'away', queueLimits), 0);
-  if (bound === 'limits') return lift(bound);
+  const { strictLimits } = queueLimits ?? node;
+  if (bound === 'limits' || strictLimits === STRICT.BOTH) return lift('limits');
   const remedy = lift(
     noCapacity & (isConnected ? NO_CAPACITY.CONNECTED : NO_CAPACITY.OTHERS) ? 'quota' : bound,
   );
-  return isConnected
-    ? remedy
-    : `${lift('absence')} if its client has been away for longer, and otherwise ${remedy}`;
+  if (isConnected) return remedy;
+  const clauses = [
+    ...(strictLimits ? [`${lift('limits')} if the queue has reached it`] : []),
+    ...(node.backlogAwaySecondsMax === FOREVER_SECONDS
+      ? []
+      : [`${lift('absence')} if its client has been away for longer`]),
+  ];
+  return clauses.length === 0 ? remedy : `${clauses.join(', ')}, and otherwise ${remedy}`;
 }

@@ -311,7 +311,8 @@ export class Forecaster {
   private inMemory({ session: { connection }, waiting }: MemoryQueue, rivals: number): Forecast | undefined {
     const bytes = costOf(this.topicBytes.length + this.probe.payloadBytes);
     const queue = this.queueForecast()!;
-    if (connection.policy.limits.connectedQueuesBytesMax === 0) return queue.take(bytes, rivals);
+    const hasBudget = connection.policy.limits.connectedQueuesBytesMax > 0;
+    if (!hasBudget || queue.reachesStrictLimit(rivals, bytes)) return queue.take(bytes, rivals);
     return this.shard.sessions.memoryQueues.budget.wouldAdmit(waiting, bytes) ? undefined : queue.refusal();
   }
 

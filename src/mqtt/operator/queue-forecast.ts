@@ -1,11 +1,18 @@
 /** Tells Explain how long the queue of a session may get now, and whether it would take a message. */
 
 import { duration } from '../../base/duration.js';
-import { type Admission, admissionOf } from '../../base/queue-limits.js';
+import {
+  type Admission,
+  admissionOf,
+  exceedsStrictLimit,
+  fullSizeOf,
+  STRICT,
+} from '../../base/queue-limits.js';
 import { boundOf, type QueueBound, queuePolicyOf } from '../../base/queue-policy.js';
 import type { Forecast } from '../../clients/clients.js';
 import { dropped, later, maybe, type StoredQueue } from '../../clients/forecast.js';
 import { counted } from '../../clients/words.js';
+import { FOREVER_SECONDS } from '../../config/limits.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { NO_CAPACITY } from '../../contract/message.js';
 import { type BoundedQueue, limitKeysOf, remedyFor } from '../../contract/queue-remedies.js';
@@ -20,7 +27,8 @@ export class QueueForecast {
   private readonly held: Held;
   private readonly queue: BoundedQueue;
   private readonly session: Session | undefined;
-  private readonly bound: QueueBound;
+  /** It becomes `limits` once a message has turned out to exceed a strict limit. */
+  private bound: QueueBound;
   /** The size of the largest entry that the queue may take beyond its limits, apart from its tenant's quota. */
   private readonly growthBytes: number;
   /** The room that the quota has for that growth. */
@@ -52,12 +60,22 @@ export class QueueForecast {
   describe(): string {
     const { held, queue } = this;
     const { queueMessagesMax, queueBytesMax } = held.limits;
-    const limits = `${counted(queueMessagesMax, 'message')} or ${queueBytesMax} bytes (${limitKeysOf(queue)})`;
+    const [messages, bytes] = [counted(queueMessagesMax, 'message'), `${queueBytesMax} bytes`];
+    const strict = { [STRICT.MESSAGES]: messages, [STRICT.BYTES]: bytes }[held.limits.strictLimits ?? 0];
+    const limits = `${messages} or ${bytes}`;
+    if (this.bound === 'limits' || held.limits.strictLimits === STRICT.BOTH)
+      return `Its queue may hold ${strict ?? limits} (${limitKeysOf(queue)}).`;
+    const growth = this.describeGrowth(this.bound, limits);
+    return strict === undefined
+      ? growth
+      : `${growth} It never holds more than ${strict} (${limitKeysOf(queue)}).`;
+  }
+
+  private describeGrowth(bound: Exclude<QueueBound, 'limits'>, limits: string): string {
+    const { held } = this;
     const grownBytes = held.bytes + Math.floor(Math.max(0, Math.min(this.growthBytes, this.quotaBytes)));
     const grows = `Its queue always holds ${limits}, and may now grow to about ${grownBytes} bytes`;
-    switch (this.bound) {
-      case 'limits':
-        return `Its queue may hold ${limits}.`;
+    switch (bound) {
       case 'absence':
         return `Its queue has stopped growing beyond ${limits}, because the client has been away for longer than limits.backlogAwaySecondsMax.`;
       case 'quota':
@@ -72,9 +90,10 @@ export class QueueForecast {
   }
 
   private growthCondition(): string {
-    const { hasOwnLimits, node } = this.queue;
-    if (hasOwnLimits) return '';
+    const { clientId, node } = this.queue;
+    if (clientId.startsWith(BRIDGE_ID_PREFIX)) return '';
     if (this.session !== undefined) return ' (limits.backlogWhileConnected)';
+    if (node.backlogAwaySecondsMax === FOREVER_SECONDS) return '';
     return `, until the client has been away for ${duration((node.backlogAwaySecondsMax ?? 0) * 1000)} (limits.backlogAwaySecondsMax)`;
   }
 
@@ -114,11 +133,20 @@ export class QueueForecast {
     );
   }
 
+  /** Returns true if a copy of `bytes` behind `others` of the same size would exceed a limit that the operator has set. */
+  reachesStrictLimit(others: number, bytes: number): boolean {
+    const { held } = this;
+    return exceedsStrictLimit(held.limits, held.messages + others, held.bytes + others * bytes, bytes);
+  }
+
   private admissionBehind(others: number, bytes: number): Admission {
-    const { messages, limits, allowanceBytes } = this.held;
-    if (this.quotaBytes > 0 && bytes * (others + 1) <= this.growthBytes) return 'fits';
-    const admission = admissionOf(limits, messages + others, this.held.bytes + others * bytes, bytes);
-    return admission === 'displaces' && allowanceBytes !== undefined ? 'refused' : admission;
+    const { messages, limits } = this.held;
+    const [count, queuedBytes] = [messages + others, this.held.bytes + others * bytes];
+    if (this.reachesStrictLimit(others, bytes)) this.bound = 'limits';
+    else if (this.quotaBytes > 0 && bytes * (others + 1) <= this.growthBytes) return 'fits';
+    else if (admissionOf(limits, count, queuedBytes, bytes) === 'fits') return 'fits';
+    const admission = admissionOf(fullSizeOf(limits, count, queuedBytes), count, queuedBytes, bytes);
+    return admission !== 'refused' && limits.queueDropPolicy === 'oldest' ? 'displaces' : 'refused';
   }
 
   refusal(): Forecast {
@@ -150,11 +178,12 @@ export class QueueForecast {
 
 function heldInMemory({ connection, queue }: Session): Held {
   const policy = queuePolicyOf(connection.policy.limits, 'clean', connection.policy.queueLimits);
+  const isAtLimit = exceedsStrictLimit(policy.limits, queue.queuedCount, queue.queuedBytes, 1);
   return {
     messages: queue.queuedCount,
     bytes: queue.queuedBytes,
     limits: policy.limits,
-    bound: boundOf(policy, 0),
+    bound: isAtLimit ? 'limits' : boundOf(policy, 0),
     allowanceBytes: policy.budgetBytes || undefined,
   };
 }

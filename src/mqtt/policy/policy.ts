@@ -1,4 +1,4 @@
-import { QUEUE_LIMITS } from '../../base/queue-limits.js';
+import { QUEUE_LIMITS, strictLimitsOf } from '../../base/queue-limits.js';
 import type { DecoderLimits } from '../../codec/decoder.js';
 import { AGREED_FEATURES, AGREED_LIMITS } from '../../config/agreed.js';
 import type { Features, Limits, TenantLimits } from '../../config/limits.js';
@@ -98,9 +98,7 @@ export function policyOver(node: NodeSettings, own: Settings, refusal: string | 
   const limits = { ...node.limits, ...own.limits };
   for (const key of CAPPED_LIMITS) limits[key] = Math.min(limits[key], node.limits[key]);
   const hasQueueLimits = QUEUE_LIMITS.some(key => key in own.limits);
-  // A tenant's own queue limits hold for its connected sessions too.
-  if (hasQueueLimits) limits.connectedQueuesBytesMax = 0;
-  if (hasQueueLimits || 'connectionBufferBytesMax' in own.limits) limits.burstBytesMax = 0;
+  limits.strictLimits |= strictLimitsOf(own.limits);
   const { topicLevelsMax: levelsMax, topicLevelBytesMax: levelBytesMax, topicBytesMax } = limits;
   const lowersTopics =
     levelsMax < node.limits.topicLevelsMax ||
@@ -121,7 +119,9 @@ export function policyOver(node: NodeSettings, own: Settings, refusal: string | 
 }
 
 export function haveSameQueueLimits(one: Policy, other: Policy): boolean {
-  return QUEUE_LIMITS.every(key => one.queueLimits?.[key] === other.queueLimits?.[key]);
+  return [...QUEUE_LIMITS, 'strictLimits' as const].every(
+    key => one.queueLimits?.[key] === other.queueLimits?.[key],
+  );
 }
 
 export function servesVersion({ mqtt31, mqtt311, mqtt5 }: Features, version: number): boolean {

@@ -55,6 +55,7 @@ export function drawLimits(random: SeededRandom): { limits: Record<string, numbe
         queueMessagesMax: [4, 32],
         connectedQueuesBytesMax: [0, 65_536],
         connectionBufferBytesMax: [16_384],
+        burstBytesMax: [0],
       })
     : [['queueMessagesMax', 1_000_000]];
   return { limits: Object.fromEntries([...waits, ...queues]), mayOverflow };

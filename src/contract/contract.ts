@@ -26,7 +26,7 @@
  * | ROUTES_RANGE | inbox ↔ match | see contract/range-sets.ts | |
  * | ROUTES_CONFIRM | mqtt → match | | u8 STATUS |
  * | INBOX_ATTACH … | mqtt → inbox | see contract/inbox.ts | |
- * | RETAIN_SET, RETAIN_LOOKUP | mqtt → retain | see contract/retain.ts | |
+ * | RETAIN_SET … | mqtt → retain | see contract/retain.ts | |
  * | DICT_CLAIM, DICT_RELEASE | mqtt → main | see contract/session-dict.ts | |
  * | SHARD_PUBLISH … | mqtt, main → mqtt | see contract/shard.ts | |
  * | QUEUE | mqtt → mqtt | see contract/queues.ts | |
@@ -84,6 +84,7 @@ export const OP = {
 
   RETAIN_SET: 40,
   RETAIN_LOOKUP: 42,
+  RETAIN_WILL: 43,
 
   DICT_CLAIM: 50,
   DICT_RELEASE: 51,

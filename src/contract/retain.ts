@@ -43,6 +43,11 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  * - Releases up to 0.7.0 send their ordinary reply, in which d is never 0.
  *
  * Both replies end with u8 2 if the store's wait for earlier writes has timed out. Releases up to 0.7.0 ignore that.
+ *
+ * RETAIN_WILL, which only a standalone node sends (retain/open-wills.ts)
+ *   request: u53 deduplication id of a will, [LeftWill (contract/stop.ts)]
+ *   reply:   u8 STATUS
+ * - The request stores the will, or deletes it if only the id is given. The change may be flushed a second after its reply.
  */
 
 /** No client can send this filter. In a lookup it matches every topic, including those that begin with `$`. */

@@ -26,8 +26,10 @@ import { type Owner, UNCHECKED } from './owner.js';
  * - The reply is sent once the connection is closed, its will is published and its session is detached.
  *
  * DICT_CHECK
- *   request: Ownership, whose connection is 0
+ *   request: Ownership, whose connection is 0 for a will
  *   reply:   u8 STATUS, which is GONE if any node has a newer connection of the client (fence.ts)
+ * - For an open connection, which asks after a pause of its thread, a newer one counts even if it has ended.
+ * - If another node has published the connection's will, DICT_KICK precedes the reply.
  *
  * DICT_PROBE
  *   push to the owner: u32 connection, u53 connectedMs of a will

@@ -122,6 +122,7 @@ export class FrameDispatcher {
     const { closing } = this.sessions;
     if (connection !== undefined) closing.begin(id);
     closing.whenGone(id, done);
+    if (reason === KICK.HELD_FOR_DEAD) closing.onWillPublishedElsewhere(id);
     closing.hurry(id);
     if (connection === undefined) return;
     if (reason === KICK.TAKEN_OVER) connection.yieldClientId();

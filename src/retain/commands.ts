@@ -7,7 +7,7 @@ import { writeRetain } from '../contract/retain.js';
 import { writeStep } from '../kv/coprocessor/import-progress.js';
 import { readSetter } from './setter.js';
 
-export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3, PLACE: 4 } as const;
+export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3, PLACE: 4, WILL: 5 } as const;
 
 export interface RetainLimits {
   readonly messagesMax: number;
@@ -44,6 +44,11 @@ export function writeAdd(
   const setter = readSetter(reader, message.publishedAtMs);
   const fence = setter && { stamp: setter.stamp, setBy: setter.setBy, sentMs: setter.decidedMs };
   writeRetain(writer, tenant, message, 0, undefined, fence);
+}
+
+/** WILL stores or deletes the will of an open connection (open-wills.ts), from range version 15 on. The body of RETAIN_WILL follows. */
+export function beginWill(writer: ByteWriter): ByteWriter {
+  return writer.u8(RETAIN_COMMAND.WILL);
 }
 
 export interface Due {

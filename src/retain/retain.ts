@@ -54,6 +54,7 @@ import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
 import { CLUSTER_CLOCKS, type ClockBounds, decide, LONE_CLOCK, precedesStored } from './fence.js';
 import { LateWills } from './late-wills.js';
+import { OpenWills } from './open-wills.js';
 import { OvertakenNotes } from './overtaken-notes.js';
 import { Scan } from './scan.js';
 import { messageBytesOf, type Setter, setterOf, writeSetter } from './setter.js';
@@ -73,6 +74,7 @@ import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
  * | `t tenant 0 t topic` | Message (contract/message.ts), [its connection (setter.ts)]; 0x00 separates the levels of the topic in the key |
  * | `t tenant 0 x due topic` | empty; marks an expiry time, if the key lies in the message's range (otherwise see expiry.ts) |
  * | `L t range 0x63` | u53 messages, u53 bytes: the range's totals, written once per transaction |
+ * | `L t range 0x77 id` | the retained will of a standalone node's open connection (open-wills.ts) |
  *
  * commands.ts encodes the commands. The only query has the body and the reply of RETAIN_LOOKUP. A lookup continues from
  * one range into the next, because all of them are in the local engine.
@@ -113,6 +115,7 @@ export class RetainCoprocessor implements Coprocessor {
   private readonly isLone: boolean;
   readonly importProgress: ImportProgress;
   readonly placements: Placements;
+  readonly openWills: OpenWills;
   private readonly seenIds: SeenIds;
   /** All ranges of a store share these, because a lookup continues from one range into the next. */
   private readonly lateWills: LateWills;
@@ -147,6 +150,7 @@ export class RetainCoprocessor implements Coprocessor {
     this.tenants = new TenantTotals(prefixes);
     this.importProgress = new ImportProgress(SERVICE.RETAINED, rangeId);
     this.placements = new Placements(SERVICE.RETAINED, rangeId);
+    this.openWills = new OpenWills(rangeId);
     this.seenIds = new SeenIds(SERVICE.RETAINED, rangeId);
     this.clock = clock;
   }
@@ -163,12 +167,14 @@ export class RetainCoprocessor implements Coprocessor {
       if (status === STATUS.OK && firstMs !== undefined) output.u53(firstMs);
     } else if (command === RETAIN_COMMAND.ADD) output.u8(this.add(input, writer));
     else if (command === RETAIN_COMMAND.PLACE) this.applyPlacement(readPlacement(input), writer);
+    else if (command === RETAIN_COMMAND.WILL) this.openWills.apply(input, writer);
     else for (const { tenant, key } of readExpire(input)) this.expire(tenant, key, writer);
   }
 
   /** A message at QoS 0 gets no acknowledgement. An operator waits for a deletion, and a store for its will. */
   needsFlush(command: ByteReader): boolean {
-    if (command.u8() !== RETAIN_COMMAND.SET) return true;
+    const kind = command.u8();
+    if (kind !== RETAIN_COMMAND.SET) return kind !== RETAIN_COMMAND.WILL;
     command.skip(SET_HEAD_BYTES - 1);
     const { message, deduplicationId } = this.request.over(command);
     return message.qos > 0 || message.payload.length === 0 || deduplicationId !== 0;
@@ -442,6 +448,7 @@ export class RetainCoprocessor implements Coprocessor {
       return true;
     });
     this.writeCounts(child, taken, writer);
+    this.openWills.split(child, writer);
     this.count(-taken.messages, -taken.bytes);
     this.finish(writer);
   }

@@ -39,6 +39,7 @@ import { Admissions, type Refusal, UNLIMITED } from './admission.js';
 import type { RetainLimits } from './commands.js';
 import {
   beginSet,
+  beginWill,
   placeCommand,
   RETAIN_COMMAND,
   readSetLimits,
@@ -133,6 +134,8 @@ export class RetainService implements RangeProposerOwner {
   private readonly reader = new ByteReader();
   private readonly request = new RetainReader();
   private hasCopiedStates = false;
+  /** The ids of the wills that `listOpenWills` has returned. */
+  private listedWills: readonly number[] = [];
 
   constructor(options: RetainServiceOptions) {
     this.options = options;
@@ -198,7 +201,7 @@ export class RetainService implements RangeProposerOwner {
   }
 
   owns(op: Op): boolean {
-    return op === OP.RETAIN_SET || op === OP.RETAIN_LOOKUP;
+    return op === OP.RETAIN_SET || op === OP.RETAIN_LOOKUP || op === OP.RETAIN_WILL;
   }
 
   /** Returns true if a request concerns a topic that each node stores for itself. */
@@ -223,10 +226,8 @@ export class RetainService implements RangeProposerOwner {
 
   /** Handles a request from an mqtt thread. `body` need only be valid during the call. */
   handle(peer: number, op: Op, callId: number, body: ByteReader): void {
-    if (op === OP.RETAIN_SET) {
-      this.set(peer, callId, body);
-      return;
-    }
+    if (op === OP.RETAIN_SET) return this.set(peer, callId, body);
+    if (op === OP.RETAIN_WILL) return this.changeWill(peer, callId, body);
     const dueMs = this.options.clock.monotonicMs() + TIMINGS.retainedLookupMs;
     const isEarly = this.range === undefined;
     const bytes = Buffer.from(body.raw(body.remaining));
@@ -243,6 +244,13 @@ export class RetainService implements RangeProposerOwner {
   }
 
   // -- Writes --------------------------------------------------------------------------------------------------
+
+  /** A change that nobody awaits shares the commit of the will's status, unless that may belong to another range. */
+  private changeWill(peer: number, callId: number, body: ByteReader): void {
+    const { proposer } = this;
+    beginWill(proposer.begin(peer, callId)).raw(body.bytes, body.position, body.end);
+    proposer.end(callId === 0 && proposer.ranges.length === 1);
+  }
 
   private set(peer: number, callId: number, body: ByteReader): void {
     const at = body.position;
@@ -331,7 +339,8 @@ export class RetainService implements RangeProposerOwner {
       proposer.scatter(rangeRequest, all, (writer, _, range) =>
         writer.raw(command, 0, contains(range, key) ? command.length : STEP_END),
       );
-    } else proposer.scatter(rangeRequest, all, writer => writer.raw(command));
+    } else if (command[0] === RETAIN_COMMAND.WILL) proposer.forward(rangeRequest, all.start);
+    else proposer.scatter(rangeRequest, all, writer => writer.raw(command));
   }
 
   /**
@@ -369,6 +378,7 @@ export class RetainService implements RangeProposerOwner {
   applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
     if (peer === SELF) return;
     const { bytes, position, end } = command;
+    if (bytes[position] === RETAIN_COMMAND.WILL) return this.reply(peer, callId, STATUS.OK);
     const status = output === undefined ? this.inferStatus(command) : (output.u8() as Status);
     if (status === STATUS.NO_QUORUM) this.refuseLater(peer, callId, TIMINGS.refuseAfterMs);
     else if (status !== STATUS.OK || callId === 0) this.reply(peer, callId, status);
@@ -405,11 +415,11 @@ export class RetainService implements RangeProposerOwner {
     return isMovedOutInAny(this.proposer.coprocessors, tenant) ? STATUS.NO_QUORUM : STATUS.OK;
   }
 
-  /** Refuses a command that has timed out. Nobody repeats an import step or a bridge's state, so those must still be applied. */
+  /** Refuses a command that has timed out. Nobody repeats an import step, a will or a bridge's state, so those must still be applied. */
   timedOut(peer: number, callId: number, command: ByteReader): boolean {
     if (peer !== SELF) this.reply(peer, callId, STATUS.NO_QUORUM);
     const kind = command.u8();
-    if (kind !== RETAIN_COMMAND.SET) return kind === RETAIN_COMMAND.ADD;
+    if (kind !== RETAIN_COMMAND.SET) return kind === RETAIN_COMMAND.ADD || kind === RETAIN_COMMAND.WILL;
     command.skip(SET_HEAD_BYTES - 1);
     return isBridgeState(this.request.over(command).message.topic);
   }
@@ -442,6 +452,19 @@ export class RetainService implements RangeProposerOwner {
   /** Returns the number of import steps from the source `store` that all ranges have applied. */
   importedSteps(store: number): number {
     return stepsInAll(this.proposer.coprocessors, store, this.options.engine);
+  }
+
+  /** Returns the stored wills of open connections, as a sequence of LeftWill. Before clients are admitted, a crash has left them. */
+  listOpenWills(): Uint8Array {
+    const wills = this.range?.openWills.list(this.options.engine) ?? new Map<number, Uint8Array>();
+    this.listedWills = [...wills.keys()];
+    return Buffer.concat([...wills.values()]);
+  }
+
+  /** Deletes the wills that were listed, because they have been published. */
+  deleteListedWills(): void {
+    for (const id of this.listedWills) this.submit(command => beginWill(command).u53(id));
+    this.listedWills = [];
   }
 
   // -- Lookups -------------------------------------------------------------------------------------------------

@@ -9,9 +9,13 @@ export interface DeferredWill {
   readonly dueMs: number;
 }
 
+export function isRetained(message: string): boolean {
+  return (message.charCodeAt(0) & FLAG_RETAIN) !== 0;
+}
+
 /** Returns for how long a stop defers a will. A retained will does not wait, so that no device stays "online". */
 export function waitAtStopMs(message: string, unretainedMs: number): number {
-  return (message.charCodeAt(0) & FLAG_RETAIN) === 0 ? unretainedMs : 0;
+  return isRetained(message) ? 0 : unretainedMs;
 }
 
 /** Returns a will with the cluster time at which its connection has ended. */

@@ -46,6 +46,8 @@ export interface LinkEvents {
   onOwnerMessage(inbound: InboundLink, message: OwnerMessage): void;
   /** Handles a message that needs no order: GRANTED and all later kinds. */
   onControlMessage(host: number, message: DictMessage): void;
+  /** Reports the first batch of an epoch. Its response carries the replies of the handler. */
+  onInboundOpened(inbound: InboundLink): void;
   /** Reports that everything received over the link is void, because the sender left or began a new epoch. */
   onInboundClosed(inbound: InboundLink): void;
   /** Reports a new link. Messages that the handler queues are the first to be sent over it. */
@@ -73,6 +75,12 @@ const RETRY_MS = 50;
 const RETRY_MS_MAX = 1_000;
 /** Claims stop waiting for a host whose batch has been unanswered for this long. */
 const SILENCE_MS = 1_000;
+/**
+ * A host is asked for a sign of life after this silence. In a large cluster the time grows, so that a host sends no more
+ * heartbeats than it would to `HEARTBEAT_HOSTS` others.
+ */
+const HEARTBEAT_MS = 200;
+const HEARTBEAT_HOSTS = 8;
 /** The rate at which the clocks of two hosts may drift apart. Quartz clocks drift by about a tenth of it. */
 const DRIFT = 0.0002;
 
@@ -93,6 +101,8 @@ export class OutboundLink {
   /** The sequence number of the last answered batch. An empty batch is sent if it is below `probeSequence`. */
   respondedSequence = 0;
   probeSequence = 1;
+  /** True if a batch is to be sent even if it is empty. */
+  needsHeartbeat = false;
   retryAtMs = 0;
   /** Releases alone are not sent before this time. */
   releasesWaitUntilMs = 0;
@@ -112,6 +122,8 @@ export class InboundLink {
   isClosed = false;
   sequence = 0;
   response: Uint8Array = NO_BYTES;
+  /** The latest time at which the host is known to have been alive. */
+  aliveMs = Number.NEGATIVE_INFINITY;
   /** The earliest time at which the host is known to have stopped serving its clients. */
   endedMs = Number.POSITIVE_INFINITY;
   /** The local clock minus the sender's clock, plus the shortest transit time seen. */
@@ -241,6 +253,17 @@ export class HostLinks {
     for (const link of this.links.values()) this.probe(link);
   }
 
+  /** Keeps `aliveMs` of each host recent. */
+  heartbeat(nowMs: number): void {
+    const silenceMs = HEARTBEAT_MS * Math.max(1, this.links.size / HEARTBEAT_HOSTS);
+    for (const { host, aliveMs } of this.inboundLinks.values()) {
+      const link = this.links.get(host);
+      if (link?.inFlight !== null || nowMs - aliveMs < silenceMs) continue;
+      link.needsHeartbeat = true;
+      this.busy.add(link);
+    }
+  }
+
   private probe(link: OutboundLink): void {
     link.probeSequence = link.sequence + 1;
     this.busy.add(link);
@@ -263,13 +286,14 @@ export class HostLinks {
   private send(link: OutboundLink): void {
     if (link.inFlight === null) {
       // The first batch is sent even if it is empty, because it tells the receiver that earlier epochs are void.
-      if (link.queued.length === 0 && link.respondedSequence >= link.probeSequence) {
+      const isProbe = link.needsHeartbeat || link.respondedSequence < link.probeSequence;
+      if (link.queued.length === 0 && !isProbe) {
         this.busy.delete(link);
         return;
       }
       const { queued } = link;
-      const mayWait = link.hasOnlyReleases && link.respondedSequence >= link.probeSequence;
-      if (mayWait && this.nowMs < link.releasesWaitUntilMs) return;
+      if (link.hasOnlyReleases && !isProbe && this.nowMs < link.releasesWaitUntilMs) return;
+      link.needsHeartbeat = false;
       const count = countFitting(queued, link.sequence === 0);
       if (count === queued.length) link.hasOnlyReleases = true;
       link.inFlight = count === queued.length ? queued : queued.slice(0, count);
@@ -304,6 +328,8 @@ export class HostLinks {
     }
     link.inFlight = null;
     link.respondedSequence = link.sequence;
+    const inbound = this.inboundLinks.get(link.host);
+    if (inbound !== undefined) inbound.aliveMs = Math.max(inbound.aliveMs, link.firstSentMs);
     for (const message of response.messages) this.events.onControlMessage(link.host, message);
   }
 
@@ -325,7 +351,9 @@ export class HostLinks {
     if (inbound !== previous) this.probe(link);
     inbound.sequence = batch.sequence;
     const lateMs = inbound.lateMs(batch.sentMs, nowMs);
+    inbound.aliveMs = Math.max(inbound.aliveMs, nowMs - lateMs);
     this.applyingHost = inbound.host;
+    if (inbound !== previous) this.events.onInboundOpened(inbound);
     for (const message of batch.messages) {
       if (!isOwnerMessage(message)) this.events.onControlMessage(inbound.host, message);
       else this.events.onOwnerMessage(inbound, { ...message, sinceMs: nowMs - lateMs - message.sinceMs });

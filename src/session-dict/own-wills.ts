@@ -144,6 +144,11 @@ export class OwnWills {
     return true;
   }
 
+  /** Reports a will that was published elsewhere, without waiting for its turn. */
+  checkPublished(key: string): void {
+    if (this.publishedEpochs.size > 0) this.checkBackup(key);
+  }
+
   private checkBackup(key: string): void {
     const will = this.wills.get(key);
     if (will === undefined) return;

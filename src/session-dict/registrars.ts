@@ -98,12 +98,14 @@ export class Registrars {
     this.links = new HostLinks(self, sendAndDrain, {
       onOwnerMessage: (inbound, message) => this.onOwnerMessage(inbound, message),
       onControlMessage: (host, message) => this.onControlMessage(host, message),
+      // A host that has returned learns this before the answer to any of its checks.
+      onInboundOpened: ({ host }) => this.reportPublishedWills(host),
       onInboundClosed: inbound => {
         this.local.onInboundClosed(inbound);
         this.willBackup.onInboundClosed(inbound, this.links.linkTo(inbound.host) === undefined);
       },
       onLinkOpened: link => {
-        this.reportPublishedWills(link);
+        this.reportPublishedWills(link.host);
         this.reportStop(link);
       },
       onLinkClosed: (link, unconfirmed, unsent) => {
@@ -276,9 +278,9 @@ export class Registrars {
   }
 
   /** Notifies a host that was wrongly declared dead that the wills of its clients were published. */
-  private reportPublishedWills(link: OutboundLink): void {
-    const epoch = this.willBackup.publishedEpochOf(link.host);
-    if (epoch !== undefined) this.links.enqueue(link, { kind: MESSAGE.WILLS_PUBLISHED, epoch });
+  private reportPublishedWills(host: number): void {
+    const epoch = this.willBackup.publishedEpochOf(host);
+    if (epoch !== undefined) this.links.reply(host, { kind: MESSAGE.WILLS_PUBLISHED, epoch });
   }
 
   private onControlMessage(host: number, message: DictMessage): void {
@@ -313,6 +315,7 @@ export class Registrars {
   }
 
   tick(): void {
+    if (this.willBackup.retainedCount > 0) this.links.heartbeat(this.nowMs);
     if (!this.willBackup.isDue(this.nowMs)) return;
     const { responsive, silent } = this.links.countResponsive();
     this.willBackup.decide(responsive, silent, this.nowMs);

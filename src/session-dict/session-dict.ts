@@ -16,6 +16,7 @@
  * | own-wills.ts, will-backup.ts | wills without a stored session: this node's own, and copies from other nodes |
  * | deferred-wills.ts | such wills of clients that a stop has disconnected, until they had time to return |
  * | will-checks.ts | asks all hosts whether a newer connection has superseded a will |
+ * | recent-claims.ts | the connections that a paused host may have missed |
  * | host-stop.ts | leaves this node's wills to the others when it stops |
  * | pending-wills.ts, will-quota.ts | wills of dead nodes that are being published; the memory limit for wills |
  *
@@ -68,8 +69,9 @@ import type { DictHost, OutboundLink } from './links.js';
 import { type ClaimMessage, type DictMessage, MESSAGE } from './messages.js';
 import { OwnWills } from './own-wills.js';
 import { PendingWills, WILL_PEER } from './pending-wills.js';
+import { RecentClaims } from './recent-claims.js';
 import { type DictCluster, Registrars } from './registrars.js';
-import { WillChecks } from './will-checks.js';
+import { INCLUDES_ENDED, WillChecks } from './will-checks.js';
 import { WillQuota } from './will-quota.js';
 
 type Send = (peer: number, bytes: Uint8Array, start: number, end: number) => void;
@@ -99,6 +101,8 @@ interface PendingClaim {
   readonly key: string;
   readonly owner: Owner;
   readonly callId: number;
+  /** The cluster time of the CONNECT. A will has none. */
+  readonly connectedMs?: number;
   readonly dueMs: number;
   /** True if the wait is longer than `TIMINGS.claimWaitMs`, so that later claims may be due earlier. */
   readonly waitsLonger: boolean;
@@ -144,6 +148,7 @@ export class SessionDict {
   private readonly evictions = new Map<string, Eviction>();
   private readonly kicks = new Map<number, Kick>();
   private readonly probes = new Map<number, Probe>();
+  private readonly recentClaims = new RecentClaims();
   private readonly send: Send;
   private willChecks: WillChecks | undefined;
   private registrars: Registrars | undefined;
@@ -226,10 +231,10 @@ export class SessionDict {
       this.onKickResponse(callId);
     } else {
       const ownership = readOwnership(reader);
-      const { tenant, clientId, connection, connectedMs } = ownership;
+      const { tenant, clientId, connection } = ownership;
       const key = `${tenant}\0${clientId}`;
       if (op === OP.DICT_CLAIM) this.claim(key, peer, ownership, callId, reader);
-      else if (op === OP.DICT_CHECK) this.checkWill(key, connectedMs, peer, callId);
+      else if (op === OP.DICT_CHECK) this.check(key, ownership, peer, callId);
       else {
         const owner = this.entries.get(key);
         if (owner?.peer === peer && owner.connection === connection)
@@ -263,22 +268,32 @@ export class SessionDict {
     if (previous !== undefined && previous.registeredAt !== registrar)
       this.notify(key, previous, MESSAGE.RELEASE);
     const awaitsRegistrar = registrar !== null && !registrars!.isSilent(registrar.host);
-    if (registrar !== null && !awaitsRegistrar) this.claimTimeouts++;
+    if (registrar !== null && !awaitsRegistrar) this.countTimeout();
     const dueMs = (registrars?.nowMs ?? 0) + (queuesQos0 ? TIMINGS.refuseAfterMs : TIMINGS.claimWaitMs);
-    this.grantOrQueue({ key, owner, callId, dueMs, waitsLonger: queuesQos0, awaitsRegistrar }, registrar);
+    this.grantOrQueue(
+      { key, owner, callId, connectedMs, dueMs, waitsLonger: queuesQos0, awaitsRegistrar },
+      registrar,
+    );
   }
 
   /** Grants the claim at once if possible, and otherwise queues it until no other connection has the id. */
   private grantOrQueue(waiting: PendingClaim, registrar: OutboundLink | null): void {
-    const { key, owner, callId, awaitsRegistrar } = waiting;
-    if (registrar === null && !this.evictions.has(key)) {
-      this.response(owner, callId, STATUS.OK);
-      return;
-    }
+    const { key, owner, awaitsRegistrar } = waiting;
+    if (registrar === null && !this.evictions.has(key)) return this.grant(waiting);
     this.waiting.set(owner.claim, waiting);
     owner.registeredAt = registrar;
     this.notify(key, owner, MESSAGE.CLAIM);
     if (!awaitsRegistrar) this.settle(owner);
+  }
+
+  private grant({ key, owner, callId, connectedMs }: PendingClaim): void {
+    if (connectedMs !== undefined) this.recentClaims.onGranted(key, connectedMs, owner.sinceMs);
+    this.response(owner, callId, STATUS.OK);
+  }
+
+  private countTimeout(): void {
+    this.claimTimeouts++;
+    this.recentClaims.onMissed(this.registrars!.nowMs);
   }
 
   private response(owner: Owner, callId: number, status: Status): void {
@@ -302,7 +317,7 @@ export class SessionDict {
     )
       return;
     this.waiting.delete(owner.claim);
-    this.response(owner, waiting.callId, STATUS.OK);
+    this.grant(waiting);
   }
 
   /** Removes the entry of a connection that has ended. With `willWaitMs`, its will is deferred for that time. */
@@ -394,6 +409,7 @@ export class SessionDict {
   /** Records that a host has left the cluster: by failure if `isDead`, and otherwise gracefully. */
   gone(host: number, isDead: boolean): void {
     this.registrars?.gone(host, isDead);
+    if (isDead && this.registrars !== undefined) this.recentClaims.onMissed(this.registrars.nowMs);
   }
 
   /** Announces that this host stops. Returns whether its threads may leave the wills of clean sessions unpublished. */
@@ -495,15 +511,27 @@ export class SessionDict {
 
   // -- superseded wills --------------------------------------------------------------------------------------
 
-  private checkWill(key: string, connectedMs: number, peer: number, callId: number): void {
-    const done = (isSuperseded: boolean) => this.reply(peer, callId, isSuperseded ? STATUS.GONE : STATUS.OK);
+  /** Handles DICT_CHECK. */
+  private check(
+    key: string,
+    { connection, connectedMs }: ReturnType<typeof readOwnership>,
+    peer: number,
+    callId: number,
+  ): void {
+    const done = (isSuperseded: boolean) => {
+      // If another host has published the will, the kick must precede the reply.
+      this.wills?.checkPublished(key);
+      this.reply(peer, callId, isSuperseded ? STATUS.GONE : STATUS.OK);
+    };
     if (this.willChecks === undefined) return done(false);
-    this.willChecks.add({ key, connectedMs, done });
+    this.willChecks.add({ key, connectedMs, includesEnded: connection !== 0, done });
     this.registrars!.wake();
   }
 
   /** Handles CHECK. An owner may be waiting for this very will, and only its thread knows whether it has been accepted. */
   private probe(key: string, connectedMs: number, host: number, checkId: number): void {
+    if (checkId >= INCLUDES_ENDED && this.recentClaims.hasNewer(key, connectedMs))
+      return this.respondToCheck(host, checkId, true);
     const owner = this.entries.get(key);
     if (!owner?.isOpen || owner.peer === WILL_PEER) return this.respondToCheck(host, checkId, false);
     const callId = this.nextCall();
@@ -613,7 +641,8 @@ export class SessionDict {
     for (const waiting of this.waiting.values()) {
       if (waiting.dueMs > nowMs && waiting.waitsLonger) continue;
       if (waiting.dueMs > nowMs) break;
-      if (waiting.awaitsRegistrar) this.claimTimeouts++;
+      if (waiting.awaitsRegistrar) this.countTimeout();
+      else this.recentClaims.onMissed(nowMs);
       waiting.awaitsRegistrar = false;
       this.settle(waiting.owner, nowMs < waiting.dueMs + EVICTION_WAIT_MS);
     }

@@ -1,7 +1,7 @@
 import type { Clock } from '../base/env.js';
 import { type GraceSettings, graceEndMs } from '../base/reconnect-grace.js';
 import { TIMINGS } from '../base/timings.js';
-import { dueSince, waitAtStopMs } from './deferred-wills.js';
+import { dueSince, isRetained, waitAtStopMs } from './deferred-wills.js';
 import { InboundLink } from './links.js';
 import type { WillMessage } from './messages.js';
 import type { WillQuota } from './will-quota.js';
@@ -30,6 +30,8 @@ type Defer = (key: string, message: string, sinceMs: number, waitMs: number) => 
  */
 export class WillBackup {
   private readonly wills = new Map<string, WillCopy>();
+  /** The number of retained wills. Their date is the last sign of life of their host. */
+  retainedCount = 0;
   private readonly quota: WillQuota;
   private readonly clock: Clock;
   private readonly grace: GraceSettings;
@@ -93,12 +95,15 @@ export class WillBackup {
     const other = this.wills.get(key);
     if (other !== undefined && other.inbound !== will.inbound && other.sinceMs > will.sinceMs) return;
     if (other !== undefined) this.drop(key, other);
-    if (this.quota.reserve(key, will.message)) this.wills.set(key, will);
+    if (!this.quota.reserve(key, will.message)) return;
+    this.wills.set(key, will);
+    if (isRetained(will.message)) this.retainedCount++;
   }
 
   private drop(key: string, { message }: WillCopy): void {
     this.wills.delete(key);
     this.quota.release(key, message);
+    if (isRetained(message)) this.retainedCount--;
   }
 
   /** Drops the will that a client left on another host before it connected to `host`. */
@@ -242,10 +247,14 @@ export class WillBackup {
     return true;
   }
 
-  /** A will was due when its host went away, and must not replace what has been retained since. */
+  /**
+   * A will must not replace what has been retained since its host went away. The clients notice that before any other host
+   * does, so only the host's last sign of life is sure to precede their new statuses.
+   */
   private dated({ inbound, message }: WillCopy): string {
     const { clock } = this;
-    return dueSince(message, clock.wallMs() - Math.max(0, clock.monotonicMs() - inbound.endedMs));
+    const goneMs = inbound === this.unstored ? inbound.endedMs : Math.min(inbound.endedMs, inbound.aliveMs);
+    return dueSince(message, clock.wallMs() - Math.max(0, clock.monotonicMs() - goneMs));
   }
 
   /** Keeps a will whose publication failed for one more attempt. */

@@ -1,10 +1,12 @@
 import { Fifo } from '../base/fifo.js';
 import { TIMINGS } from '../base/timings.js';
 
-/** The question whether a client has a newer connection than the one that has left a will. */
+/** The question whether a client has a newer connection than one that has left a will, or that has waited through a pause. */
 export interface WillCheck {
   readonly key: string;
   readonly connectedMs: number;
+  /** True if a newer connection counts even if it has ended (recent-claims.ts). */
+  readonly includesEnded?: boolean;
   done(isSuperseded: boolean): void;
 }
 
@@ -31,6 +33,9 @@ interface Round {
   readonly outstanding: Map<number, number>;
   readonly responded: Set<number>;
 }
+
+/** This is added to the id of a check that includes ended connections. A host of the previous release only returns the id. */
+export const INCLUDES_ENDED = 2 ** 48;
 
 const ROUND_CHECKS_MAX = 1_000; // @tiny 1 2
 /** Two rounds fit into the wait of a claim, so a third node that is slow does not cost a takeover its will. */
@@ -92,7 +97,8 @@ export class WillChecks {
     this.gathered.push({ check, dueMs: this.runningMs + TIMINGS.refuseAfterMs });
   }
 
-  onResponse(host: number, id: number, isSuperseded: boolean): void {
+  onResponse(host: number, checkId: number, isSuperseded: boolean): void {
+    const id = checkId % INCLUDES_ENDED;
     const { round } = this;
     const outstanding = round?.outstanding.get(host);
     if (round === undefined || outstanding === undefined || id < round.firstId) return;
@@ -155,7 +161,9 @@ export class WillChecks {
     const requested = this.hostIds.filter(host => !context.isSilent(host));
     const outstanding = new Map(requested.map(host => [host, open.size]));
     this.round = { firstId, beganMs: this.runningMs, open, outstanding, responded: new Set() };
-    for (const host of requested) for (const [id, { check }] of open) context.request(host, id, check);
+    for (const host of requested)
+      for (const [id, { check }] of open)
+        context.request(host, check.includesEnded ? id + INCLUDES_ENDED : id, check);
   }
 
   private end({ open, responded }: Round): void {

@@ -143,7 +143,7 @@ export const hooks = {
 });
 
 describe('the wills of connected clients at a stop', () => {
-  for (const publishWills of [true, false]) {
+  for (const publishWills of ['auto', true, false]) {
     const outcome = publishWills ? 'reach an offline session' : 'are dropped';
     it(`${outcome} with shutdown.publishWills=${publishWills}`, async () => {
       const broker = await start({ set: { 'shutdown.publishWills': publishWills } });
@@ -156,6 +156,31 @@ describe('the wills of connected clients at a stop', () => {
       else await back.expectNoMore();
     });
   }
+});
+
+it('publishes the retained wills of clean sessions after a crash, once', async () => {
+  const broker = await start();
+  await offline(broker, 'monitor', 'state/#', 5, 1);
+  const announce = async (topic: string) => {
+    const device = await connect(broker, {
+      will: { topic, payload: `${topic} offline`, qos: 1, retain: true },
+    });
+    await device.publish(topic, 'online', { qos: 1, retain: true });
+    return device;
+  };
+  await (await announce('state/asleep')).disconnect();
+  await announce('state/dead');
+  await broker.kill9();
+  await broker.launch();
+  const monitor = await resume(broker, 'monitor');
+  expect(await monitor.receiveTexts(3)).toEqual(['online', 'online', 'state/dead offline']);
+  await monitor.expectNoMore();
+  await monitor.publish('state/dead', 'replaced', { qos: 1, retain: true });
+  await broker.restart();
+  const reader = await connect(broker);
+  await reader.subscribe('state/+');
+  expect(await reader.receiveTexts(2)).toEqual(['online', 'replaced']);
+  expect(await broker.metric('shoalmq_wills_published_total')).toBe(0);
 });
 
 describe('a stop with many clients', () => {

@@ -54,6 +54,7 @@ import {
   type StateRequest,
   writeRecord,
 } from '../../src/contract/state.js';
+import { writeLeftWill } from '../../src/contract/stop.js';
 import { writeFilters, writeSubscriptions } from '../../src/contract/subscription.js';
 import { WILL_ID_MIN } from '../../src/contract/will.js';
 import { INBOX_COMMAND } from '../../src/inbox/format/commands.js';
@@ -970,4 +971,11 @@ world.step('a session gets an owner, is refused to another user, and is exported
   gateway.call(OP.INBOX_OWNER, writer => writeOwnerRequest(writer, TENANT, 'owned'));
   attach('owned', { owner: overriding(ownerOf(TENANT, 'owned', 'owned')) });
   noteRecords(exportOf(SERVICE.SESSIONS));
+});
+
+world.step('the will of an open connection is stored, and another is deleted again', () => {
+  startAnew(0xd7, 15);
+  for (const id of [WILL_ID_MIN + 21, WILL_ID_MIN + 22])
+    holder.call(OP.RETAIN_WILL, writer => writeLeftWill(writer.u53(id), `${TENANT}\0pump`, utf8('will')));
+  holder.call(OP.RETAIN_WILL, writer => writer.u53(WILL_ID_MIN + 21));
 });

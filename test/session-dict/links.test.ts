@@ -34,7 +34,11 @@ describe('the batches to another host', () => {
 
   it('tell the true age of a connection although the first one is delayed', () => {
     const [calls, beginnings] = [[], []];
-    const events = { onLinkOpened: () => {}, onOwnerMessage: (_, { sinceMs }) => beginnings.push(sinceMs) };
+    const events = {
+      onInboundOpened: () => {},
+      onLinkOpened: () => {},
+      onOwnerMessage: (_, { sinceMs }) => beginnings.push(sinceMs),
+    };
     const owner = new HostLinks(1, (_, batch, done) => calls.push({ batch, done }), events);
     const registrar = new HostLinks(2, () => {}, events);
     owner.hosts([{ id: 2 }]);

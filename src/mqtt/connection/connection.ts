@@ -28,11 +28,13 @@ export const PAUSE = {
   MEMORY: 256,
   /** The thread has reached its limit of requests to stores, and the client waits for a slot. */
   SLOT: 512,
+  /** The thread has paused, and asks whether the connection is outdated (server/pause-checks.ts). */
+  CHECKING: 1024,
 } as const;
 /** The next packet cannot be handled before the authorizer has answered. */
 const AUTHORIZING = PAUSE.DECIDING | PAUSE.REDECIDING;
 /** The pauses that only slow a client down. A dismissed connection skips them (server/dismissals.ts). */
-const PACING = ~(AUTHORIZING | PAUSE.CONNECTING);
+const PACING = ~(AUTHORIZING | PAUSE.CONNECTING | PAUSE.CHECKING);
 /** SUBSCRIBE and UNSUBSCRIBE packets that may wait for their routes before reading stops. */
 const CONTROLS_MAX = 64; // @tiny 1 2
 /** Deliveries stop at connectionBufferBytesMax; answers to the client's own packets may add as much again. */
@@ -57,7 +59,7 @@ export type WillPolicy =
   | 'defer-will'
   /**
    * The same holds for the will of a clean session, which another node of the cluster keeps meanwhile. A client with an
-   * assigned id returns under another one, so its will is dropped.
+   * assigned id returns under another one, so its will is dropped. A standalone node publishes such wills at once.
    */
   | 'defer-any-will';
 
@@ -147,10 +149,16 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
   ): void;
   /** Like `disconnect`, but first handles the input that has arrived. A DISCONNECT in it ends the connection instead. */
   abstract dismiss(...ending: Parameters<Connection['disconnect']>): void;
+  /** Returns for how long the client of a connection that ends now may have been gone unnoticed. */
+  abstract unnoticedMs(): number;
   /** Disconnects the client at once, because another connection has its client id [MQTT-3.1.4-3]. */
   abstract takenOver(): void;
   /** Reads the socket although the connection is paused. Call it about once a second during a long pause. */
   abstract readWhilePaused(nowMs: number): void;
+  /** Precedes the handling of input, and may pause the connection. */
+  protected abstract beforeInput(nowMs: number): void;
+  /** Calls `run` at once, or when the input that waits for a check after a pause of the thread has been handled. */
+  abstract afterCheck(run: () => void): void;
   /** True if no pause of `PACING` may begin. */
   protected abstract get skipsPacing(): boolean;
   /** Flushes the output and closes. With `afterDetach`, the socket stays open until the session has left the shard. */
@@ -187,6 +195,7 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     if (this.identity !== null) this.lastReceivedMs = nowMs;
     else if (this.stopped) this.openSocket.pause(); // `watchForClose` has resumed the socket.
     this.receivedBytes += end - start;
+    this.beforeInput(nowMs);
     const { input } = this.turns;
     input.begin(this);
     try {
@@ -264,6 +273,7 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
 
   /** Handles the input that has waited during a pause, and reads the socket again. */
   handleKeptInput(): void {
+    if (!this.stopped && this.hasKeptInput) this.beforeInput(this.turns.monotonicMs());
     if (this.stopped) return;
     if (this.readAhead === null) {
       this.openSocket!.resume();
@@ -330,9 +340,9 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     return (this.pauseReasons & ~PAUSE.OUTPUT) !== 0;
   }
 
-  /** True if the client waits only for a rate or for a slot. Such a wait always ends, and must cost it nothing. */
+  /** True if the client waits only for a rate, a slot or a check. Such a wait always ends, and must cost it nothing. */
   get isOnlyThrottled(): boolean {
-    return this.pauseReasons !== 0 && (this.pauseReasons & ~(PAUSE.RATE | PAUSE.SLOT)) === 0;
+    return this.pauseReasons !== 0 && (this.pauseReasons & ~(PAUSE.RATE | PAUSE.SLOT | PAUSE.CHECKING)) === 0;
   }
 
   get awaitsAuthorizer(): boolean {
@@ -351,6 +361,14 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
   /** Resumes reading after CONNACK or an AUTH challenge was sent. */
   resumeAfterConnect(): void {
     this.resume(PAUSE.CONNECTING);
+  }
+
+  pauseForCheck(): void {
+    this.pause(PAUSE.CHECKING);
+  }
+
+  resumeAfterCheck(): void {
+    this.resume(PAUSE.CHECKING);
   }
 
   pauseForConnect(): void {

@@ -81,7 +81,8 @@ export class InboxQueues {
     const { attachment, count } = readPushHead(body);
     const queue = this.receiverOf(store, attachment, recipient);
     if (queue === undefined) return;
-    if (count === 0) return queue.session.onStoreLost(STORE_LOSS.DETACHED);
+    const { session } = queue;
+    if (count === 0) return session.connection.afterCheck(() => session.onStoreLost(STORE_LOSS.DETACHED));
     for (let left = count; left > 0; left--) {
       const [seq, head, message] = [body.u53(), new EntryHead(body, false), this.cache.readWhole(body)];
       queue.add(seq, { head, message, credit: creditFor(message.bytes) });

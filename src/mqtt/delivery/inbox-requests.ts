@@ -13,7 +13,7 @@ import { type Qos0Change, readQos0Reply, writeQos0Change } from '../../contract/
 import { type StoredSubscription, writeFilters, writeSubscriptions } from '../../contract/subscription.js';
 import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
 import { type Call, callback } from '../peers/caller.js';
-import { lossOf, type StoreLoss } from '../peers/store-loss.js';
+import { lossOf, STORE_LOSS, type StoreLoss } from '../peers/store-loss.js';
 import type { QueueOwner } from './session-queue.js';
 
 /** The requests about a persistent session that concern no queued message (contract/inbox.ts). */
@@ -102,6 +102,11 @@ export function releaseReceived(
   const call = callback(status => done(status === STATUS.OK ? undefined : lossOf(status)), done);
   writeReleased(caller.begin(OP.INBOX_RELEASED, call), attachment, packetId);
   caller.send(store);
+}
+
+/** Asks a majority whether the connection has lost its session. The request changes nothing, because no packet has the id 0. */
+export function checkAttached(to: Attachment, done: (isLost: boolean) => void): void {
+  releaseReceived(to, 0, loss => done(loss === STORE_LOSS.DETACHED));
 }
 
 function send({ session, store }: Attachment, op: Op, call: Call, write: (frame: ByteWriter) => void): void {

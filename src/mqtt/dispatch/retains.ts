@@ -1,4 +1,4 @@
-import type { ByteReader } from '../../base/bytes.js';
+import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { DROP_TEXTS } from '../../contract/drops.js';
 import { type ConnectionStamp, isNewer } from '../../contract/fence.js';
@@ -109,6 +109,14 @@ export class Retains {
     const message = Object.assign(new Message(), { topic: Buffer.from(topic) });
     writeRetain(caller.begin(OP.RETAIN_SET, call), tenant.name, message, 0, undefined, departureFence(stamp));
     caller.sendAhead(tenant.retainStore);
+  }
+
+  /** Sends RETAIN_WILL, which stores the will that `write` appends, or else deletes it. */
+  sendWill(store: number, willId: number, call: Call | null, write?: (frame: ByteWriter) => void): void {
+    const { caller } = this.router;
+    const frame = caller.begin(OP.RETAIN_WILL, call).u53(willId);
+    write?.(frame);
+    caller.send(store);
   }
 
   isDeviceTopic(topic: string): boolean {

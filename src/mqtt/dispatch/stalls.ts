@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/env.js';
 
 /** A longer gap between two ticks is a stall. */
-const STALL_MS = 500;
+export const STALL_MS = 500;
 /** The connections that the kernel has accepted during a stall are read within this many ticks. */
 const BACKLOG_TICKS = 5;
 /** A thread remembers this many stalls, because a will may be published long after its client's last packet was read. */

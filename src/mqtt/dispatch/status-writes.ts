@@ -73,6 +73,15 @@ export class StatusWrites {
     this.sendWithRetries(topic.length, send, () => undefined);
   }
 
+  /** Deletes the copy that a store has kept of a will. A later start would otherwise publish it. */
+  deleteWill(store: number, willId: number): void {
+    const send = (call: Call) => {
+      this.retains.sendWill(store, willId, call);
+      return true;
+    };
+    this.sendWithRetries(0, send, () => undefined);
+  }
+
   private retainWithRetries(status: Publication, key: Source | number, done: (result: Status) => void): void {
     assert(status.stamp !== null, 'a status names its connection');
     const isLatest = () => this.unstored.get(key) === status;

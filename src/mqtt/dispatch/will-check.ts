@@ -1,6 +1,6 @@
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
-import { writeOwnership } from '../../contract/session-dict.js';
+import { type Ownership, writeOwnership } from '../../contract/session-dict.js';
 import type { Drops } from '../message/drops.js';
 import { callback } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
@@ -35,10 +35,15 @@ export class WillCheck {
     { connectedMs }: ConnectionStamp,
     proceed: (isFound: boolean) => void,
   ): void {
+    this.findSuccessor({ tenant, clientId, connection: 0, connectedMs }, proceed);
+  }
+
+  /** Sends DICT_CHECK. If it names an open connection, a newer one counts even if that has ended since. */
+  findSuccessor(ownership: Ownership, proceed: (isFound: boolean) => void): void {
     const { caller, links } = this.router;
     const onReply = (status: Status) => proceed(status === STATUS.GONE);
     const call = callback(onReply, () => proceed(false));
-    writeOwnership(caller.begin(OP.DICT_CHECK, call), { tenant, clientId, connection: 0, connectedMs });
+    writeOwnership(caller.begin(OP.DICT_CHECK, call), ownership);
     caller.send(links.main);
   }
 }

@@ -107,6 +107,20 @@ export class ClientConnection extends Connection implements WorkWaiter {
 
   // -- packets -----------------------------------------------------------------------------------------------
 
+  protected beforeInput(nowMs: number): void {
+    if (this.session !== null) this.server.pauseChecks?.beforeInput(this.session, nowMs);
+  }
+
+  afterCheck(run: () => void): void {
+    const { pauseChecks } = this.server;
+    if (pauseChecks === null) run();
+    else pauseChecks.afterCheck(this, run);
+  }
+
+  unnoticedMs(): number {
+    return this.server.pauseChecks?.unnoticedMs(this, this.turns.monotonicMs()) ?? 0;
+  }
+
   postpones(buffer: Buffer, start: number, bodyStart: number, end: number): boolean {
     return this.io.workLimits.storeRequests.isReached && this.waitsForSlot(buffer, start, bodyStart, end);
   }

@@ -28,6 +28,7 @@ import { REDIRECTED, redirectionCode } from '../tenants/shard-tenants.js';
 import type { ClientConnection } from './client-connection.js';
 import { checkConnect, KEEP_ALIVE_NEVER, negotiateKeepAlive, successConnack } from './negotiation.js';
 import { refusalKind } from './refusal-kind.js';
+import { keepCleanWill } from './session-end.js';
 import { type OpeningHandshake, SessionOpener } from './session-opener.js';
 
 const NO_ATTRIBUTES = {};
@@ -237,6 +238,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     io.counters.values[connectsCounterOf(connection)]! += 1;
     connection.lastReceivedMs = turns.monotonicMs();
     session.opened = true;
+    keepCleanWill(session);
     sessions.count(session, 1);
     const { storedQueue } = session;
     io.clientLog.lifecycle(connection, 'a client is connected');

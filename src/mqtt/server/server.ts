@@ -18,6 +18,7 @@ import { closeIfExpired, recheck, recheckRights } from '../subscriptions/recheck
 import type { Turns } from '../thread/turns.js';
 import { ClientConnection } from './client-connection.js';
 import { Dismissals } from './dismissals.js';
+import { PauseChecks } from './pause-checks.js';
 import { ThreadStop } from './thread-stop.js';
 
 /** A faster CONNECT is answered even if its client has closed its half of the socket, as a probe with netcat does. */
@@ -49,6 +50,8 @@ export class Server implements Sweeper<ClientConnection> {
   readonly connections: ConnectionTable<ClientConnection>;
   readonly disconnects: DisconnectLog;
   readonly dismissals: Dismissals;
+  /** Null on a standalone node. */
+  readonly pauseChecks: PauseChecks | null;
   private readonly io: Io;
   private readonly turns: Turns;
   private readonly random: Env['random'];
@@ -68,6 +71,7 @@ export class Server implements Sweeper<ClientConnection> {
     this.connections = new ConnectionTable(this.io.counters, this);
     this.disconnects = new DisconnectLog(options.limits);
     this.dismissals = new Dismissals(this.io);
+    this.pauseChecks = sessions.cluster && new PauseChecks(sessions.cluster.willCheck);
     sessions.tenants.onAwarenessChanged = tenant => this.recheckCertificateReaders(tenant);
   }
 
@@ -148,6 +152,7 @@ export class Server implements Sweeper<ClientConnection> {
 
   /** Checks a tenth of the connections, and returns the number of that part. */
   tick(nowMs: number): number {
+    this.pauseChecks?.observe(nowMs);
     for (const access of this.listeners) if (access.refresh()) this.connections.wakeAll();
     return this.connections.finishPart(nowMs);
   }

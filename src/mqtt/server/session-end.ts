@@ -40,8 +40,24 @@ export function isCoveredIfOpen(session: Session, willPolicy: WillPolicy, plan: 
     for (const filter of session.subscriptions.filters()) if (filter.startsWith('$')) return false;
   const end = new SessionEnd(session, willPolicy);
   const dropsWill =
-    !queue.isStored && will?.retain === false && willPolicy !== 'keep-will' && !end.defersWill;
+    !queue.isStored && will?.retain === false && withholdsCleanWill(session, willPolicy) && !end.defersWill;
   return dropsWill ? session.sessions.cluster === null : end.isCoveredBy(plan);
+}
+
+/** Returns whether an unretained will without a stored session is not published now. No other node can keep that of a standalone node. */
+export function withholdsCleanWill({ sessions }: Session, willPolicy: WillPolicy): boolean {
+  return willPolicy === 'defer-any-will' ? sessions.cluster !== null : willPolicy !== 'keep-will';
+}
+
+/** Has the store of a standalone node keep the retained will of a new clean session, in case the node crashes. */
+export function keepCleanWill(session: Session): void {
+  const { sessions, dispatcher, tenant, queue, will } = session;
+  if (!will?.retain || queue.isStored || sessions.cluster !== null) return;
+  will.identify(dispatcher.deduplicationIds);
+  will.keptBy = tenant.retainStore;
+  dispatcher.retains.sendWill(will.keptBy, will.deduplicationId, null, frame =>
+    writeCleanWill(frame, session, false),
+  );
 }
 
 /**
@@ -58,11 +74,15 @@ class SessionEnd implements UnfinishedEnd {
   private fate: Fate | undefined;
   /** The delay of the will and the expiry of the session count from this time. */
   private readonly closedMs: number;
+  /** A retained will does not replace a message that is later than this. */
+  private readonly dueMs: number;
+  private isWillPublishedElsewhere = false;
   readonly defersWill: boolean;
 
   constructor(session: Session, willPolicy: WillPolicy) {
     this.session = session;
     this.closedMs = session.turns.wallMs();
+    this.dueMs = session.will?.retain ? this.closedMs - session.connection.unnoticedMs() : this.closedMs;
     this.defersWill =
       willPolicy === 'defer-any-will' &&
       session.will?.retain === false &&
@@ -111,6 +131,10 @@ class SessionEnd implements UnfinishedEnd {
     writeCleanWill(writer, this.session, this.fate === 'publish', this.closedMs);
   }
 
+  onWillPublishedElsewhere(): void {
+    this.isWillPublishedElsewhere = true;
+  }
+
   onSlot(): void {
     const { session } = this;
     const fate = this.fate!;
@@ -119,15 +143,18 @@ class SessionEnd implements UnfinishedEnd {
     const { sessions, tenant, clientId, stamp } = session;
     const ticket = session.io.workLimits.endings.begin();
     if (fate !== 'publish' || sessions.cluster === null) return this.carryOut(session, fate, ticket);
-    sessions.cluster.willCheck.checkWill(tenant.name, clientId, stamp!, isSuperseded =>
-      this.carryOut(session, isSuperseded ? WILL.DISCARD : fate, ticket),
-    );
+    sessions.cluster.willCheck.checkWill(tenant.name, clientId, stamp!, isSuperseded => {
+      if (this.isWillPublishedElsewhere && !isSuperseded) retainWillAgain(session);
+      this.carryOut(session, isSuperseded || this.isWillPublishedElsewhere ? WILL.DISCARD : fate, ticket);
+    });
   }
 
   private carryOut(session: Session, fate: Fate, ticket: number): void {
     const { closedMs } = this;
     const all = new WaitGroup(() => {
+      const { will, dispatcher } = session;
       this.isComplete = true;
+      if (will?.keptBy !== undefined) dispatcher.statusWrites.deleteWill(will.keptBy, will.deduplicationId);
       this.releaseClientId();
     });
     const detached = all.add();
@@ -147,7 +174,7 @@ class SessionEnd implements UnfinishedEnd {
   private publishWill(proceed: (fate: number) => void): void {
     const { session } = this;
     const { cluster, closing } = session.sessions;
-    const will = beginWill(session, this.closedMs);
+    const will = beginWill(session, this.closedMs, this.dueMs);
     // The client's next connection needs no majority, so it waits for a fenced will only as for the other messages.
     // During a stop the end waits until the will is stored, so that the report counts it as left otherwise.
     if (cluster !== null && will.retain && !session.queue.isStored && closing.stopPlan === null) {
@@ -204,7 +231,7 @@ function decideWill(session: Session, willPolicy: WillPolicy, proceed: (fate: Fa
   if (persists && (will.delaySeconds > 0 || isPutOff) && sessions.willRights.mayWait(session, will))
     return proceed(isPutOff ? WILL.DEFER : WILL.KEEP);
   // Without a stored session a will is put off only in memory, so a retained will, whose effect lasts, is published now.
-  if (isPutOff && !persists && !will.retain) return proceed(WILL.DISCARD);
+  if (!persists && !will.retain && withholdsCleanWill(session, willPolicy)) return proceed(WILL.DISCARD);
   sessions.willRights.judge(session, will, decision => {
     if (decision) return proceed('publish');
     // The store repeats its request until the authorizer has answered.
@@ -215,7 +242,7 @@ function decideWill(session: Session, willPolicy: WillPolicy, proceed: (fate: Fa
 }
 
 /** Counts the will as published, and returns the message to submit. */
-function beginWill(session: Session, closedMs: number): Publication {
+function beginWill(session: Session, closedMs: number, dueMs: number): Publication {
   const { turns, io, hooks, sessions, tenant, will } = session;
   io.counters.values[WILLS]! += 1;
   // A stop may begin at any time and leave this will to the next start, which must not queue it again.
@@ -228,7 +255,7 @@ function beginWill(session: Session, closedMs: number): Publication {
   );
   if (publication.retain) {
     const silentMs = turns.monotonicMs() - session.connection.lastReceivedMs;
-    publication.stamp = session.stampAt(turns.wallMs() - silentMs, closedMs);
+    publication.stamp = session.stampAt(turns.wallMs() - silentMs, dueMs);
     // The wait for a slot must not make the will newer than later statuses, nor use up its lifetime.
     if (publication.expirySeconds < 0) publication.publishedAtMs = closedMs;
   }
@@ -237,8 +264,12 @@ function beginWill(session: Session, closedMs: number): Publication {
 
 /** Ends a session whose will another node has published, because it took this node for dead. */
 export function endAfterWill(session: Session): void {
-  const { will, stamp, tenant, turns, sessions } = session;
   session.connection.declaredDead('drop-will');
+  retainWillAgain(session);
+}
+
+function retainWillAgain(session: Session): void {
+  const { will, stamp, tenant, turns, sessions } = session;
   if (!will?.retain || stamp === null) return;
   session.whenDispatched(() => {
     const publication = will.toPublication(turns.wallMs());

@@ -3,7 +3,7 @@ import type { StopPlan, StopReport } from '../../contract/stop.js';
 import type { Connection, WillPolicy } from '../connection/connection.js';
 import type { Session } from '../session/session.js';
 import type { ShardSessions } from '../session/sessions.js';
-import { isCoveredIfOpen, writeCleanWill } from './session-end.js';
+import { isCoveredIfOpen, withholdsCleanWill, writeCleanWill } from './session-end.js';
 
 /** A stop dismisses this many connections between two polls, so that the thread keeps responding. */
 export const STOP_SLICE = 1024;
@@ -88,7 +88,7 @@ export function listWills({ sessions, connections }: StoppingServer, willPolicy:
   const writer = new ByteWriter(256);
   sessions.closing.writeWills(writer);
   for (const { session } of connections.all())
-    if (session !== null && (session.will?.retain || willPolicy === 'keep-will'))
+    if (session !== null && (session.will?.retain || !withholdsCleanWill(session, willPolicy)))
       writeCleanWill(writer, session, false);
   return writer.copy();
 }

@@ -21,6 +21,8 @@ export interface UnfinishedEnd extends WorkWaiter {
   isCoveredBy(plan: StopPlan): boolean;
   /** Appends a LeftWill if only this thread has the will. */
   writeWill(writer: ByteWriter): void;
+  /** Keeps the will from being published again, if it still waits. */
+  onWillPublishedElsewhere(): void;
 }
 
 interface Closing {
@@ -104,6 +106,11 @@ export class ClosingSessions {
     if (closing === undefined) return;
     closing.isUrgent = true;
     closing.postponed?.onSlot();
+  }
+
+  /** Notes that another node has published the will of a connection that has closed. */
+  onWillPublishedElsewhere(connection: number): void {
+    this.byConnection.get(connection)?.end?.onWillPublishedElsewhere();
   }
 
   /** Calls `done` when the connection's session has left this shard, or at once if it already has. */

@@ -16,7 +16,9 @@ export class Will {
   readonly retain: boolean;
   readonly delaySeconds: number;
   /** Lets receivers drop repeats (contract/will.ts). The will of a clean session has 0 until it needs an id. */
-  private deduplicationId: number;
+  deduplicationId: number;
+  /** The store that keeps the retained will of a standalone node's clean session (retain/open-wills.ts). */
+  keptBy: number | undefined;
   private readonly kind: Kind;
   private readonly expirySeconds: number;
   private readonly payload: string;

@@ -2,7 +2,7 @@ import { assert } from '../../base/assert.js';
 import { Fifo } from '../../base/fifo.js';
 import { STATUS_REPEATS } from '../../base/metrics.js';
 import type { WaitOutcome } from '../../base/wait-group.js';
-import { isNewer } from '../../contract/fence.js';
+import { isNewer, ORDER_SKEW_MS } from '../../contract/fence.js';
 import { hashOfPayload } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
 import { type StatusBounds, TICK_MS, TICKS } from './bounds.js';
@@ -50,6 +50,8 @@ class Check implements Copies {
   state: State = 'waiting';
   /** The latest time of publication among the messages. */
   newestMs = 0;
+  /** The time of publication of the last message. */
+  lastMs = 0;
   /** The payloads that were sent with that time, which does not order them. A full list stands for any payload. */
   newestHashes: number[] = [];
   /** The hash of the last payload that the client has taken. It is 'ambiguous' if the client may have taken either of two. */
@@ -81,6 +83,7 @@ class Check implements Copies {
       this.newestHashes = this.newestHashes.concat(hash);
     this.hash = mayBeDiscarded && this.hasCertainMessage && hash !== this.hash ? 'ambiguous' : hash;
     this.liveDigest = isLive ? toDigest(hash, publishedAtMs) : undefined;
+    this.lastMs = publishedAtMs;
     this.expectedTick = 0;
     this.hasCertainMessage ||= !mayBeDiscarded;
     this.sentTick = sentTick;
@@ -99,7 +102,8 @@ type Mismatch = readonly [Check, DeviceStatus];
  * Compares the last message with RETAIN that a session was sent on a topic with the store, once the topic is quiet. It
  * sends the stored message behind it if all of this holds:
  *
- * - The stored message is a status, has another payload, and is not concurrent with the others (retain/fence.ts).
+ * - The stored message is a status, and has another payload. If it is concurrent with others (retain/fence.ts), the last
+ *   message was also published before it.
  * - The store has decided on a message at least as recent as those that were sent. A replica that lags, or a write that
  *   has failed, therefore brings no old status back.
  * - The topic has had no later message without RETAIN.
@@ -252,7 +256,8 @@ export class StatusChecks {
     if (hashOfPayload(publication) === check.hash) return 'close';
     if (check.hash === 'none' && this.isSettled(session, check, publication)) return 'close';
     // The session has a message that is as recent, or more so.
-    if (isConcurrent && check.liveDigest !== undefined) return 'close';
+    const isAsRecent = check.lastMs + ORDER_SKEW_MS >= publication.publishedAtMs;
+    if (isConcurrent && check.liveDigest !== undefined && isAsRecent) return 'close';
     if (isOutdated(check.topic, publication)) return 'close';
     // The status was overtaken or missed.
     if (!isStillToCome(publication, check)) return 'repeat';

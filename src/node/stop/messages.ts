@@ -10,5 +10,8 @@ export const LIST_WILLS = threadMessage<undefined, Uint8Array>('list-wills');
 export const REPORT_STOP = threadMessage<undefined, StopReport>('report-stop');
 /** A store holds the deferred wills for this many milliseconds, because their clients cannot connect yet. */
 export const HOLD_WILLS = threadMessage<number>('hold-wills');
+/** A store lists the wills of the connections that were open at a crash, and deletes them when they are published. */
+export const LIST_OPEN_WILLS = threadMessage<undefined, Uint8Array>('list-open-wills');
+export const DELETE_LISTED_WILLS = threadMessage<undefined>('delete-listed-wills');
 /** A store responds whether it has detached the sessions that the previous stop has left. */
 export const HAS_DETACHED_LEFT = threadMessage<undefined, boolean>('has-detached-left');

@@ -5,9 +5,9 @@ import { STOP_ABANDONED } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
 import { STOP_GRACE_MS } from '../../contract/session-dict.js';
 import { type LeftWill, readLeftWills } from '../../contract/stop.js';
-import { dueSince } from '../../session-dict/deferred-wills.js';
+import { dueSince, isRetained } from '../../session-dict/deferred-wills.js';
 import type { ControlPlane } from '../control-plane.js';
-import { HOLD_WILLS } from './messages.js';
+import { DELETE_LISTED_WILLS, HOLD_WILLS, LIST_OPEN_WILLS } from './messages.js';
 import type { StopFile, StopRecord } from './stop-file.js';
 
 export interface StartContext {
@@ -25,52 +25,67 @@ const POLL_MS = 50;
 const RETAINED_WAIT_MS = 5000;
 const UNRETAINED_WAIT_MS = 60_000;
 
-/** Publishes the wills that the node's previous stop has left, and resolves when the listeners may open. */
+/** Publishes the wills that the node's previous stop or crash has left, and resolves when the listeners may open. */
 export async function finishPreviousStop(
   record: StopRecord | undefined,
   context: StartContext,
 ): Promise<void> {
-  const { control, env, file } = context;
+  const { control, env } = context;
   const { threads, cluster, dict } = control;
-  const wills = record === undefined ? [] : dueWillsOf(record);
+  // The wills of the record come first, because the first will of a client id is kept.
+  const wills = [
+    ...(record === undefined ? [] : dueWillsOf(record.wills, record.stop.atMs)),
+    ...(await listOpenWills(context)),
+  ];
   threads.block.values[STOP_ABANDONED] = record?.abandoned ?? 0;
-  if (record === undefined || wills.length === 0) return file.remove({ mustFlush: true });
+  if (wills.length === 0) return forgetWills(context);
   if (threads.mqtt.length === 0) {
     threads.block.values[STOP_ABANDONED] += wills.length;
     env.log.warn(
       { wills: wills.length },
       'the wills that the last stop has left are lost; drain a node before you turn off services.mqtt',
     );
-    return file.remove({ mustFlush: true });
+    return forgetWills(context);
   }
   env.log.info({ wills: wills.length }, 'the node publishes the wills that its last stop has left');
   if (cluster !== undefined) {
     // The clients may have moved to other nodes, which need a moment to register them with this one.
     dict.adopt(wills, TIMINGS.reconnectGraceMs);
-    return file.remove({ mustFlush: true });
+    return forgetWills(context);
   }
-  const waitMs = record.stop.defersWills ? RETAINED_WAIT_MS : UNRETAINED_WAIT_MS;
+  const waitMs = wills.every(({ message }) => isRetained(message)) ? RETAINED_WAIT_MS : UNRETAINED_WAIT_MS;
+  const graceMs = record === undefined ? TIMINGS.reconnectGraceMs : STOP_GRACE_MS;
+  // The grace period of the persistent sessions begins when the listeners open.
+  for (const store of threads.stores) threads.send(store, HOLD_WILLS, waitMs + graceMs);
   await Promise.race([publishAlone(wills, context), sleep(waitMs, undefined, { ref: false })]);
-  // The minute of the persistent sessions begins when the listeners open.
-  for (const store of threads.stores) threads.send(store, HOLD_WILLS, STOP_GRACE_MS);
+  for (const store of threads.stores) threads.send(store, HOLD_WILLS, graceMs);
 }
 
-/** The wills were due at the stop, so a late one does not replace a message that has been retained since. */
-function dueWillsOf({ stop, wills }: StopRecord): LeftWill[] {
+/** Returns the wills that a standalone node has stored for its connections. Nothing has been retained since they ended. */
+async function listOpenWills({ control: { threads }, env }: StartContext): Promise<LeftWill[]> {
+  const lists = threads.stores.map(store => threads.request(store, LIST_OPEN_WILLS, undefined));
+  return (await Promise.all(lists)).flatMap(wills => dueWillsOf(wills, env.clock.wallMs()));
+}
+
+/** A will that is published late must not replace a message that has been retained since `dueMs`. */
+function dueWillsOf(wills: Uint8Array, dueMs: number): LeftWill[] {
   return readLeftWills(new ByteReader(wills)).map(({ key, message }) => ({
     key,
-    message: dueSince(message, stop.atMs),
+    message: dueSince(message, dueMs),
   }));
+}
+
+function forgetWills({ control: { threads }, file }: StartContext): Promise<void> {
+  for (const store of threads.stores) threads.send(store, DELETE_LISTED_WILLS, undefined);
+  return file.remove({ mustFlush: true });
 }
 
 /**
  * The session dictionary of a lone node is otherwise unused, and acts as a cluster of one while it publishes the
  * wills. If the node stops meanwhile, that stop records the remaining ones.
  */
-async function publishAlone(
-  wills: readonly LeftWill[],
-  { control, env, file, isStopping }: StartContext,
-): Promise<void> {
+async function publishAlone(wills: readonly LeftWill[], context: StartContext): Promise<void> {
+  const { control, env, isStopping } = context;
   const { dict, threads, loop } = control;
   dict.join({
     self: 0,
@@ -85,5 +100,5 @@ async function publishAlone(
   while (dict.unpublishedCount > 0 && !isStopping()) await sleep(POLL_MS);
   if (isStopping()) return;
   dict.part();
-  await file.remove({ mustFlush: true });
+  await forgetWills(context);
 }

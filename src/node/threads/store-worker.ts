@@ -44,7 +44,13 @@ import { startVitals } from '../metrics/vitals.js';
 import { groupsOf, modulesOf, servicesOf } from '../modules.js';
 import { YoungBuffers } from '../process/garbage.js';
 import { MemoryWatch } from '../process/memory-watch.js';
-import { ANNOUNCE_STOP, HAS_DETACHED_LEFT, HOLD_WILLS } from '../stop/messages.js';
+import {
+  ANNOUNCE_STOP,
+  DELETE_LISTED_WILLS,
+  HAS_DETACHED_LEFT,
+  HOLD_WILLS,
+  LIST_OPEN_WILLS,
+} from '../stop/messages.js';
 import { markRetired } from '../store-folders.js';
 import { listenForLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
@@ -220,6 +226,8 @@ class StoreWorker {
     const isGateway = servicesOf(this.modules).has(SERVICE.SESSIONS);
     main.on(ANNOUNCE_STOP, stop => isGateway && (this.host.announceStop(stop) || !isClustered(config)));
     main.on(HAS_DETACHED_LEFT, () => !isGateway || this.ranges.inbox.hasDetachedEarlier);
+    main.on(LIST_OPEN_WILLS, () => this.ranges.retain.listOpenWills());
+    main.on(DELETE_LISTED_WILLS, () => this.ranges.retain.deleteListedWills());
     main.on(HOLD_WILLS, ms => this.ranges.inbox.heldWills.holdUntil(this.time.nowMs() + ms));
   }
 

@@ -74,6 +74,14 @@ describe.each([
     expect(outcome(pump)).toEqual(['RUN second first', 'second']);
   });
 
+  it('the last of two wills is repeated behind an older command that they have passed', () => {
+    const pump = open({ ...options, properties: { receiveMaximum: 1 } });
+    const panels = [panel({}, { payload: 'first', qos: 0 }), panel({}, { payload: 'second', qos: 0 })];
+    run(run(panels[0]));
+    for (const one of panels) one.cut();
+    expect(outcome(pump)).toEqual(['RUN first second RUN second', 'second']);
+  });
+
   it('a command is repeated behind an older will that it has passed', () => {
     const pump = open({ ...options, properties: { receiveMaximum: 1 } });
     run(panel()).cut();

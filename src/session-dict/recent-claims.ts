@@ -1,0 +1,32 @@
+import { RecentMap } from '../base/recent-map.js';
+import { isNewer } from '../contract/fence.js';
+
+const BYTES_MAX = 8 * 1024 * 1024;
+/** The approximate memory of an entry without its key. */
+const ENTRY_BYTES = 100;
+/** Claims are noted for this long after another host was last missed. */
+const NOTED_MS = 24 * 3_600_000;
+
+/**
+ * Remembers the claims that this host has granted since another host was missed. That host may only be paused, and may still
+ * have unread input of older connections, even when the newer ones have ended (mqtt/server/pause-checks.ts).
+ * At the bound, the older half is forgotten.
+ */
+export class RecentClaims {
+  private readonly connectedMsByKey = new RecentMap<number>(BYTES_MAX / 2, key => ENTRY_BYTES + key.length);
+  private notesUntilMs = Number.NEGATIVE_INFINITY;
+
+  /** Call it when a host has failed, or a claim has stopped waiting. */
+  onMissed(nowMs: number): void {
+    this.notesUntilMs = nowMs + NOTED_MS;
+  }
+
+  onGranted(key: string, connectedMs: number, nowMs: number): void {
+    if (nowMs < this.notesUntilMs) this.connectedMsByKey.set(key, connectedMs);
+  }
+
+  /** Returns whether a client id has had a newer connection than that of a cluster time. */
+  hasNewer(key: string, connectedMs: number): boolean {
+    return isNewer(this.connectedMsByKey.get(key) ?? 0, connectedMs);
+  }
+}

@@ -1,6 +1,7 @@
 import type { Env } from '../../../src/base/env.js';
 import { CounterBlock } from '../../../src/base/metrics.js';
 import { TIMINGS } from '../../../src/base/timings.js';
+import { limitsInForce } from '../../../src/config/limits.js';
 import { configSchema } from '../../../src/config/schema.js';
 import {
   FRAME_VERSION,
@@ -40,7 +41,8 @@ const TICK_MS = 100;
 const BYTES_MAX = 1 << 26;
 /** The overlay brings a host's ports and services within this time after the underlay has listed it. */
 const ANNOUNCED_MS_MAX = 500;
-const { limits, features } = configSchema.parse({});
+const { features, limits: configured } = configSchema.parse({});
+const limits = limitsInForce(configured);
 
 /** The numbers of a node's mqtt threads and stores. */
 export interface Shape {

@@ -2,6 +2,7 @@ import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { Env } from '../../../src/base/env.js';
 import { CounterBlock } from '../../../src/base/metrics.js';
 import { REASON } from '../../../src/codec/codec.js';
+import { limitsInForce } from '../../../src/config/limits.js';
 import { configSchema } from '../../../src/config/schema.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { Message, readMessage } from '../../../src/contract/message.js';
@@ -26,7 +27,8 @@ export const TENANT = 'default';
  */
 export const PEER = { MAIN: 0, MQTT: 1, MATCH: 2, STORE: 3, LOOKS: 4 } as const;
 const PAGE = { messagesMax: 50, bytesMax: 1 << 20 };
-const { limits, features } = configSchema.parse({});
+const { features, limits: configured } = configSchema.parse({});
+const limits = limitsInForce(configured);
 
 type Look = Extract<Packet, { kind: 'look' }>;
 

@@ -11,6 +11,7 @@ import { Broker, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectWhole, startAll } from '../e2e/cluster-host.js';
 import { offline, resume } from '../e2e/protocol/sessions.js';
+import { ARCHIVE_SET, expectArchive } from './stored/archive.js';
 import { COPIES, expectEntries, expectStored } from './stored/contents.js';
 import { settings, unpack } from './stored/data.js';
 import { expectAfterStop, STOPPED_SET } from './stored/stopped-node.js';
@@ -20,7 +21,7 @@ const SET = await settings();
 
 const brokers = useBrokers();
 
-for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0'])
+for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0', '0.11.0'])
   it(`a single node serves the directory ${name}, also after a stop and a kill`, async () => {
     const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
     broker.prepare = dataDir => unpack(name, dataDir);
@@ -53,7 +54,7 @@ for (const stores of [1, 3])
     await expectStored(broker, '0.7.0', 0);
   });
 
-for (const release of ['0.8.0', '0.9.0', '0.10.0'])
+for (const release of ['0.8.0', '0.9.0', '0.10.0', '0.11.0'])
   it(`a single node finishes a stop of ${release}, and has its logins and its queue at QoS 0`, async () => {
     const broker = new Broker({ set: STOPPED_SET });
     broker.prepare = dataDir => unpack(`${release}-stopped`, dataDir);
@@ -69,6 +70,14 @@ it('a single node has the records of devices that 0.10.0 has saved', async () =>
   await broker.start();
   const { body } = await new ApiClient(broker).send('GET /api/v1/devices/status%2F7');
   expect(body).toMatchObject({ connections: [{ user: 'ann', by: 'server' }] });
+});
+
+it('a single node has the archive of 0.11.0, with its open log and its gaps', async () => {
+  const broker = new Broker({ set: ARCHIVE_SET });
+  broker.prepare = dataDir => unpack('0.11.0-archive', dataDir);
+  brokers.push(broker);
+  await broker.start();
+  await expectArchive(broker);
 });
 
 it('a single node serves a directory of 0.10.0 that was killed during a write-back', async () => {

@@ -1,4 +1,4 @@
-/** Rules and events for overdue devices on real nodes that restart, die, stay down for an hour, or run release 0.10.0. */
+/** Rules and events for overdue devices on real nodes that restart, die, stay down for an hour, or run the previous release. */
 import { once } from 'node:events';
 import { statSync } from 'node:fs';
 import { createServer } from 'node:http';

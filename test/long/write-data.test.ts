@@ -2,20 +2,20 @@
  * Writes a data directory with everything in cluster/stored/contents.ts, and reads it back after a restart.
  *
  * With E2E_STORE=NAME it instead saves the directory as test/data/storage/NAME.tar.gz, and a backup as NAME.backup.gz.
- * NAME-stopped.tar.gz gets the contents of cluster/stored/stopped-node.ts, and NAME-write-back.tar.gz those of
- * cluster/stored/write-back.ts.
+ * Further files get the contents that the other modules of cluster/stored list: NAME-stopped, NAME-write-back, NAME-archive and
+ * NAME-cluster.
  * Use the build of the release whose format is to be kept:
  *
  *   SHOALMQ_CLI=../release/dist/cli.js E2E_STORE=NAME npx vitest run --config test/vitest.config.ts write-data
  *
  * For measurements, E2E_STORE_MANY=N adds N sessions and 5 N retained messages, and leaves the directory at the path NAME.
  *
- * After a release that has raised STORAGE_VERSION (kv/io/data-dir.ts) or RANGE_VERSION, save its directory, and add the
- * name to the lists in cluster/old-data.test.ts and long/backup.test.ts.
+ * After a release, save its directories, and add its name to the lists in cluster/old-data.test.ts and long/backup.test.ts.
  */
 import { cpSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
+import { ARCHIVE_SET, expectArchive, storeArchive } from '../cluster/stored/archive.js';
 import {
   expectEntries,
   expectStored,
@@ -24,6 +24,7 @@ import {
   storeEntries,
 } from '../cluster/stored/contents.js';
 import { pack, packBackup, settings } from '../cluster/stored/data.js';
+import { expectFlow, killUnderLoad, makeHosts, packCluster } from '../cluster/stored/killed-cluster.js';
 import { addMany } from '../cluster/stored/many.js';
 import { expectAfterStop, STOPPED_SET, storeBeforeStop } from '../cluster/stored/stopped-node.js';
 import {
@@ -35,7 +36,7 @@ import {
 } from '../cluster/stored/write-back.js';
 import { Broker, runCli, useBrokers } from '../e2e/broker.js';
 import { sleep } from '../e2e/client/client.js';
-import { ClusterHost } from '../e2e/cluster-host.js';
+import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
 import { until } from '../e2e/deadline.js';
 
 const NAME = process.env.E2E_STORE;
@@ -105,4 +106,31 @@ if (MANY === 0)
     await broker.launch();
     await expectLastStates(broker);
     await expectStored(broker, name, 0);
+  });
+
+if (MANY === 0)
+  it('writes the archive of a standalone node that was killed', async () => {
+    const broker = new Broker({ set: ARCHIVE_SET });
+    brokers.push(broker);
+    await storeArchive(broker);
+    if (NAME !== undefined) pack(join(broker.dataDir, 'data'), `${NAME}-archive`);
+    await broker.launch();
+    await expectArchive(broker);
+  });
+
+if (MANY === 0)
+  it('writes the directories of a cluster that was killed under load', async () => {
+    const name = `${NAME ?? 'current'}-cluster`;
+    const hosts = await makeHosts(SET);
+    brokers.push(...hosts.map(({ broker }) => broker));
+    await startAll(hosts);
+    await expectWhole(hosts);
+    await expectReplicated(hosts);
+    await store(brokers[0], name);
+    await storeEntries(hosts[0].dataDir, name);
+    await sleep(SHORT_EXPIRY_MS);
+    const acknowledged = await killUnderLoad(brokers);
+    if (NAME !== undefined) return packCluster(hosts, name, acknowledged);
+    await Promise.all(brokers.map(broker => broker.launch()));
+    await expectFlow(brokers[2], acknowledged);
   });

@@ -124,17 +124,15 @@ export const VIOLATION = {
   MALFORMED: 0,
   PROTOCOL_ERROR: 1,
   PACKET_TOO_LARGE: 2,
-  /** Such a client is only slowed down. The label stays for the queries that name it. */
-  RECEIVE_MAXIMUM: 3,
-  TOPIC_INVALID: 4,
-  TOPIC_ALIAS: 5,
-  KEEP_ALIVE: 6,
-  CONNECT_TIMEOUT: 7,
-  UNSUPPORTED_VERSION: 8,
-  QOS_NOT_SUPPORTED: 9,
-  RETAIN_NOT_SUPPORTED: 10,
-  QUOTA: 11,
-  TRANSPORT: 12,
+  TOPIC_INVALID: 3,
+  TOPIC_ALIAS: 4,
+  KEEP_ALIVE: 5,
+  CONNECT_TIMEOUT: 6,
+  UNSUPPORTED_VERSION: 7,
+  QOS_NOT_SUPPORTED: 8,
+  RETAIN_NOT_SUPPORTED: 9,
+  QUOTA: 10,
+  TRANSPORT: 11,
 } as const;
 
 /** How an authentication ended: the offsets within {@link AUTH_RESULTS}. */

@@ -25,7 +25,7 @@ export interface HostPorts {
   /** The store threads for groups of tenants (`storage.groups`). */
   readonly groups: readonly StoreGroup[];
   readonly extra: readonly StorePort[];
-  /** The names of the stored chains in the node's copy of the records. Release 0.8.0 announces none. */
+  /** The names of the stored chains in the node's copy of the records. */
   readonly chains?: readonly string[];
 }
 
@@ -33,12 +33,12 @@ export interface HostPorts {
 export const NODE_AGENT = { STORES: 'kv', LINKS: 'links' } as const;
 
 /** The oldest release whose nodes can run in one cluster with this one. */
-export const OLDEST_PEER_RELEASE = '0.3.0';
-export const TOO_OLD_REMEDY = `To upgrade node by node, pass through release ${OLDEST_PEER_RELEASE}: install that on all nodes first. Or stop all nodes, and start them all with this release.`;
+export const OLDEST_PEER_RELEASE = '0.11.0';
+export const TOO_OLD_REMEDY = `Stop all nodes, and start them all with this release. Or upgrade the cluster node by node to release ${OLDEST_PEER_RELEASE} first.`;
 
 /** Returns true for a host whose release precedes {@link OLDEST_PEER_RELEASE}. */
 export function isTooOld({ version }: { readonly version: string }): boolean {
-  return /^0\.[12]\./.test(version);
+  return /^0\.(\d|10)\./.test(version);
 }
 
 export function writeHostPorts(writer: ByteWriter, ports: HostPorts): void {

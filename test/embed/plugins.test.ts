@@ -31,12 +31,11 @@ function startWith(name: string, source: string) {
   return start({ settings: { 'auth.plugin': join(project, name) } });
 }
 
-it('the helpers can be imported by their documented path, and by that of 0.1.0', () => {
-  const program = `import * as today from 'shoalmq/plugin';
-    import { acceptAll, REFUSE, refuse } from 'shoalmq/dist/src/plugin/plugin.js';
-    console.log(today.acceptAll === acceptAll, refuse(REFUSE.NOT_AUTHORIZED, '').reasonCode);`;
+it('the helpers can be imported by their documented path', () => {
+  const program = `import { REFUSE, refuse } from 'shoalmq/plugin';
+    console.log(refuse(REFUSE.NOT_AUTHORIZED, '').reasonCode);`;
   const output = execFileSync(process.execPath, ['--input-type=module', '-e', program], { cwd: project });
-  expect(String(output)).toBe('true 135\n');
+  expect(String(output)).toBe('135\n');
 });
 
 it('the example of the manual admits devices, each to its own topics', async () => {

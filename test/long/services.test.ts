@@ -28,7 +28,7 @@ beforeAll(async () => {
 stopAfterAll(() => all);
 
 const SERVICES =
-  'archive backups bridges clients clock definitions devices health kv maintenance members messages node overdue places queues refusals requests serving session-dict stats'.split(
+  'archive backups bridges clients clock definitions devices health kv maintenance members messages overdue places queues refusals requests serving session-dict stats'.split(
     ' ',
   );
 
@@ -119,9 +119,7 @@ describe('traffic directives', () => {
     });
     expect(await a.traffic('set', 'x', 'canary=1', '--service', 'nobody')).toMatchObject({
       code: 1,
-      stderr: expect.stringContaining(
-        `neither serves nor calls nobody; it knows ${SERVICES.filter(name => name !== 'node').join(', ')}`,
-      ),
+      stderr: expect.stringContaining(`neither serves nor calls nobody; it knows ${SERVICES.join(', ')}`),
     });
   });
 });

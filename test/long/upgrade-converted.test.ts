@@ -99,7 +99,7 @@ describe.skipIf(lacksCommit(SECOND_RELEASE))(`a cluster of release ${SECOND_RELE
     // From here on, node c lacks entries that the others apply with the old release.
     await c.broker.stop();
     c.broker.cli = current;
-    await expect(c.broker.launch()).rejects.toThrow(/SHOAL_RELEASE_TOO_OLD.*through release 0\.3\.0/s);
+    await expect(c.broker.launch()).rejects.toThrow(/SHOAL_RELEASE_TOO_OLD.*Stop all nodes/s);
     await clients.expectProgress();
     await Promise.all([a, b].map(({ broker }) => broker.kill9()));
 

@@ -3,7 +3,6 @@ import { type Command, InvalidArgumentError, Option } from 'commander';
 import { type AdminPort, call } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
 import { clean } from '../../control/finding.js';
-import { CHAIN_GUARD } from '../../store/transfer/chain-guard.js';
 import { configOf, type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { BackupWriter, FILE_RECORD } from '../state/backup-file.js';
@@ -12,7 +11,6 @@ import { readRules } from '../state/cluster-state.js';
 import { countsText } from '../state/contents.js';
 import { PlacementSnapshot } from '../state/placement-snapshot.js';
 import { Progress } from '../state/progress.js';
-import { isUnknownRoute } from '../state/record-import.js';
 import { checkRestorable } from '../state/restorable.js';
 import {
   datedFileIn,
@@ -163,7 +161,6 @@ async function fill(
   // that become due meanwhile. A restore needs the opposite order.
   for (const pieces of [reader.stored('sessions'), reader.stored('map'), reader.cleanWills()])
     for await (const bytes of pieces) await writer.defer(bytes);
-  if (reader.contents.hasChains) await writer.record(CHAIN_GUARD);
   for await (const bytes of reader.stored('retained')) await writer.write(bytes);
   await placements.confirm();
   const rules = await readRules(port);
@@ -190,8 +187,7 @@ async function recordInCluster(
     await call(port, 'PUT /api/v1/backups/last', { body: { file: resolve(file), bytes } });
   } catch (error) {
     if (!(error instanceof ShoalError)) throw error;
-    if (!isUnknownRoute(error))
-      complain(`the file is complete, but the cluster has not recorded it: ${clean(error.message)}`);
+    complain(`the file is complete, but the cluster has not recorded it: ${clean(error.message)}`);
   }
 }
 

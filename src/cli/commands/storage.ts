@@ -6,7 +6,6 @@ import type { Config } from '../../config/config.js';
 import { type StateRecord, writeRecord } from '../../contract/state.js';
 import { clean } from '../../control/finding.js';
 import { PAGE_BYTES } from '../../kv/io/page-size.js';
-import { CHAIN_GUARD } from '../../store/transfer/chain-guard.js';
 import { type ConfigOptions, configOf, print, withConfig } from '../node-requests.js';
 import { BackupWriter } from '../state/backup-file.js';
 import { Contents, countsText, isLastBackup } from '../state/contents.js';
@@ -92,7 +91,6 @@ async function salvageInto(file: string, dataDir: string): Promise<void> {
           await writer.defer(piece);
       };
       await salvage(dataDir, work, report, save, progress.of);
-      if (contents.hasChains) await writer.record(CHAIN_GUARD);
       await writer.writeDeferred(progress);
       const lacks = isDamaged ? [`what was damaged in ${dataDir}`] : [];
       await writer.finish(contents.counts, lacks, part => checkRestorable(part, progress));

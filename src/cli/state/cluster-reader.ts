@@ -12,7 +12,6 @@ import { readState, type Service } from './cluster-state.js';
 import { Contents, isLastBackup } from './contents.js';
 import type { PlacementSnapshot } from './placement-snapshot.js';
 import type { Progress } from './progress.js';
-import { isUnknownRoute } from './record-import.js';
 import { StreamCheck } from './restorable.js';
 
 /**
@@ -54,20 +53,15 @@ export class ClusterReader {
   /** A node that does not give its wills is only reported, because the stored data matters more. */
   async *cleanWills(): AsyncGenerator<Buffer> {
     let from: WillsPosition | undefined;
-    try {
-      do {
-        const page: WillsPage = await call(this.port, 'POST /api/v1/backups/wills', { body: { from } });
-        if (page.incomplete !== undefined)
-          this.lacks.add(`wills of clean sessions on the node ${page.incomplete}`);
-        yield this.pieceOf(
-          readLeftWills(new ByteReader(Buffer.from(page.wills, 'base64'))).map(cleanWillRecord),
-        );
-        from = page.next;
-      } while (from !== undefined);
-    } catch (error) {
-      if (!isUnknownRoute(error)) throw error;
-      this.lacks.add('the wills of clean sessions, because the node has an earlier release');
-    }
+    do {
+      const page: WillsPage = await call(this.port, 'POST /api/v1/backups/wills', { body: { from } });
+      if (page.incomplete !== undefined)
+        this.lacks.add(`wills of clean sessions on the node ${page.incomplete}`);
+      yield this.pieceOf(
+        readLeftWills(new ByteReader(Buffer.from(page.wills, 'base64'))).map(cleanWillRecord),
+      );
+      from = page.next;
+    } while (from !== undefined);
   }
 
   private pieceOf(records: readonly StateRecord[]): Buffer {

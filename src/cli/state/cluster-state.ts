@@ -90,15 +90,13 @@ export async function importStatus(
 /** Streams the records of one service to a node for import. */
 export class Feed {
   readonly service: ImportedService;
-  /** The records that the cluster has not taken. A node of release 0.8.0 or earlier does not report them. */
+  /** The records that the cluster has not taken. */
   skipped: SkippedRecords = { expired: 0, present: 0 };
   private readonly port: AdminPort;
   private readonly source: number;
   private readonly backoff = new Backoff();
   private readonly gathered = new ByteWriter();
   private readonly size = new PieceSize();
-  /** Nodes up to release 0.8.0 take only small pieces in Base64. */
-  private takesRaw = false;
   private records = 0;
   private at = 0;
   private steps = 0;
@@ -132,19 +130,13 @@ export class Feed {
   }
 
   private async request(piece: Buffer): Promise<StateImported> {
-    const { port, service, source, store, at, takesRaw } = this;
-    const body = { service, source, store, at, piece: takesRaw ? '' : piece.toString('base64') };
-    const [imported] = await callWithBytes(
-      port,
-      'POST /kv/state/adopt',
-      { body },
-      takesRaw ? piece : undefined,
-    );
+    const { port, service, source, store, at } = this;
+    const body = { service, source, store, at, piece: '' };
+    const [imported] = await callWithBytes(port, 'POST /kv/state/adopt', { body }, piece);
     if (imported.store > 0) this.store = imported.store;
     if (imported.steps > this.steps || imported.taken > this.at) this.backoff.reset();
     this.steps = Math.max(this.steps, imported.steps);
     this.skipped = imported.skipped ?? this.skipped;
-    this.takesRaw = imported.rawBytesMax !== undefined;
     this.size.bytesMax = imported.rawBytesMax ?? this.size.bytesMax;
     return imported;
   }

@@ -25,7 +25,6 @@ import {
 } from './contents.js';
 import { PlacementSnapshot } from './placement-snapshot.js';
 import { Progress } from './progress.js';
-import { isUnknownRoute } from './record-import.js';
 
 /** A backup or some data directories whose records have been checked. */
 export interface Source {
@@ -139,7 +138,8 @@ async function pauseBridges(port: AdminPort, { contents, isMerged }: Source): Pr
     for (const warning of warnings) complain(`pausing the bridges: ${warning}`);
     return true;
   } catch (error) {
-    if (!isUnknownRoute(error)) throw error;
+    // A node of the previous release lacks the route.
+    if (!(error instanceof ShoalError && error.message.startsWith('no such route'))) throw error;
     throw new ShoalError('SHOAL_STORAGE_VERSION', 'the node cannot pause the bridges and sinks', {
       remedy: 'Nothing was changed. Upgrade the node first, or pass --no-pause-bridges.',
     });
@@ -147,19 +147,6 @@ async function pauseBridges(port: AdminPort, { contents, isMerged }: Source): Pr
 }
 
 async function checkChainsApply(port: AdminPort): Promise<void> {
-  try {
-    if (!(await call(port, 'GET /api/v1/definitions')).isEnabled)
-      complain(
-        'a node has admin.definitions: false, so it will ignore the stored chains of logins and rights',
-      );
-  } catch (error) {
-    if (!isUnknownRoute(error)) throw error;
-    throw new ShoalError(
-      'SHOAL_STORAGE_VERSION',
-      'the node would ignore the stored chains of logins and rights',
-      {
-        remedy: 'Nothing was changed. Upgrade the node first.',
-      },
-    );
-  }
+  if (!(await call(port, 'GET /api/v1/definitions')).isEnabled)
+    complain('a node has admin.definitions: false, so it will ignore the stored chains of logins and rights');
 }

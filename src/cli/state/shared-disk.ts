@@ -5,7 +5,6 @@ import { announcedUrl } from '../../api/io/token.js';
 import { ShoalError } from '../../base/errors.js';
 import { diskOf, freeBytesOf, reserveBytesOf } from '../../kv/io/disk.js';
 import type { Room } from './backup-file.js';
-import { isUnknownRoute } from './record-import.js';
 
 /** A backlog stops growing when the free space falls to 1.25 times the queues (inbox/backlog/capacity-grants.ts). */
 const FREE_BYTES_PER_QUEUED = 1.25;
@@ -58,7 +57,11 @@ export class SharedDisk implements Room {
 
   private async measure(): Promise<Demand> {
     if (performance.now() - this.measuredMs < MEASURE_EACH_MS) return this.demand;
-    const { queuedDiskBytes = 0, hasBacklogs = true, reservedDiskBytes = 0 } = await queuesOf(this.port);
+    const {
+      queuedDiskBytes = 0,
+      hasBacklogs = true,
+      reservedDiskBytes = 0,
+    } = await call(this.port, 'GET /api/v1/backups');
     // A node of a large cluster has only a part of the queues, and stores a message for many sessions once.
     const queuedBytes = Math.min(queuedDiskBytes, bytesIn(this.dataDir));
     const reserveBytes = 2 * reserveBytesOf(this.dataDir);
@@ -84,20 +87,6 @@ function poolOf(path: string): string | undefined {
   const disk = diskOf(path);
   if (disk?.type === 'zfs') return disk.device.split('/')[0];
   return disk?.type === 'btrfs' ? disk.device : undefined;
-}
-
-/** Releases up to 0.9.0 report none of these fields, and 0.10.0 only the first. */
-async function queuesOf(port: AdminPort): Promise<{
-  queuedDiskBytes?: number | undefined;
-  hasBacklogs?: boolean | undefined;
-  reservedDiskBytes?: number | undefined;
-}> {
-  try {
-    return await call(port, 'GET /api/v1/backups');
-  } catch (error) {
-    if (isUnknownRoute(error)) return {};
-    throw error;
-  }
 }
 
 /** Returns the size of the files in a folder and below it, or Infinity if this user cannot list them all. */

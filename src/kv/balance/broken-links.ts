@@ -8,9 +8,6 @@
  *
  * The transfers end, because each one shrinks the set of nodes that do not reach the leader. A link that has recovered
  * stays listed for a while, and twice as long after each further failure, so a flapping link soon stays listed throughout.
- *
- * A store of release 0.10.0 or older publishes no list, and its balancer ignores those of others. It therefore gets no
- * range while any link is listed, because it might pass the range back.
  */
 import { type ClusterView, type StoreStatus, statusOf } from './cluster-view.js';
 
@@ -88,16 +85,15 @@ function follow(known: Link | undefined, isUp: boolean): Link {
 }
 
 /** Returns whether a balancer may make the store a leader, as far as the links are concerned. */
-export function isReachedByAll(view: ClusterView, { node, brokenLinks }: StoreStatus): boolean {
-  const cuts = cutsOf(view);
-  return brokenLinks === undefined ? cuts.size === 0 : !cuts.has(node);
+export function isReachedByAll(view: ClusterView, { node }: StoreStatus): boolean {
+  return !cutsOf(view).has(node);
 }
 
 /** Returns whether all nodes that reach `other` also reach `one`, and some further node does. */
 function isBetterReached(view: ClusterView, one: StoreStatus, other: StoreStatus): boolean {
   const cuts = cutsOf(view);
   const worse = cuts.get(other.node);
-  if (worse === undefined || !one.alive || one.brokenLinks === undefined) return false;
+  if (worse === undefined || !one.alive) return false;
   const better = [...(cuts.get(one.node) ?? [])];
   return better.length < worse.size && better.every(node => worse.has(node));
 }

@@ -35,11 +35,6 @@ import { type ServicesReport, servicesReport } from './services.js';
 import { changeTraffic, type TrafficChange, type TrafficReport, trafficReport } from './traffic.js';
 
 const SERVICE = 'members';
-/**
- * The name of this service in 0.3.0, which reports still list and commands still take. The service cannot be announced
- * under it, because the doctor of a 0.3.0 node would ask in its own encoding, and would report this node as unreachable.
- */
-const FORMER_SERVICE = 'node';
 /** The doctor probes at most this many hosts that do not answer calls. */
 const UNRESPONSIVE_MAX = 32;
 /** A node's report lists at most this many of its problems. */
@@ -122,13 +117,12 @@ export class Members {
   async servicesReport(): Promise<ServicesReport> {
     const responses = await this.collectReports();
     const hosts = hostsInView(this.cluster.machine, this.cluster.standing);
-    const report = servicesReport({ report: this.view(), hosts, rpc: this.rpc, answers: responses });
-    return { ...report, services: withFormerName(report.services) };
+    return servicesReport({ report: this.view(), hosts, rpc: this.rpc, answers: responses });
   }
 
   traffic(): TrafficReport {
     const { rpc } = this;
-    return { services: rpc === undefined ? [] : withFormerName(trafficReport(rpc).services) };
+    return { services: rpc === undefined ? [] : trafficReport(rpc).services };
   }
 
   /** Sets or removes a directive. Call it only on a member, because no other node can share directives. */
@@ -139,9 +133,7 @@ export class Members {
   ): TrafficChange {
     const { rpc } = this;
     assert(rpc !== undefined, 'a member has services');
-    const change = changeTraffic(rpc, service === FORMER_SERVICE ? SERVICE : service, prefix, weights);
-    const namesBoth = change.kind === 'changed' && (service === undefined || service === FORMER_SERVICE);
-    return namesBoth ? { ...change, services: [...change.services, FORMER_SERVICE].sort() } : change;
+    return changeTraffic(rpc, service, prefix, weights);
   }
 
   evict(wanted: WantedHost): Evicted {
@@ -226,11 +218,4 @@ export class Members {
       settings,
     };
   }
-}
-
-/** Repeats the row of this service under its former name, unless nodes of 0.3.0 still serve that. */
-function withFormerName<Row extends { readonly name: string }>(rows: readonly Row[]): readonly Row[] {
-  const own = rows.find(({ name }) => name === SERVICE);
-  if (own === undefined || rows.some(({ name }) => name === FORMER_SERVICE)) return rows;
-  return [...rows, { ...own, name: FORMER_SERVICE }].sort((one, other) => (one.name < other.name ? -1 : 1));
 }

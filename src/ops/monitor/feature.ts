@@ -27,7 +27,6 @@ import type { Closable } from '../../base/scope.js';
 import { hasDataFiles } from '../../config/cluster.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { NOTHING, nodeRequest, objectOf, type Responses } from '../../control/nodes.js';
-import { bridgesFeature } from '../bridges/feature.js';
 import { tenantsFeature } from '../tenants/feature.js';
 import { isWindow, type Series, windowOf } from './history.js';
 import { HistoryFile } from './history-file.js';
@@ -125,10 +124,8 @@ export class ClusterStats implements StatsSource, Hooks {
     this.context = context;
     this.name = nodes.self.name;
     this.sampler = new Sampler(context, () => use(tenantsFeature).exchange.total);
-    // Nodes of release 0.3.0 read the bridges here. Without them they would report that no node runs a bridge.
-    const read = () => ({ ...this.own(), bridges: use(bridgesFeature).statuses });
     this.requests = nodes.serve('stats', {
-      read: nodeRequest({ request: NOTHING, response: nodeStats, handle: read }),
+      read: nodeRequest({ request: NOTHING, response: nodeStats, handle: () => this.own() }),
       history: nodeRequest({
         request: historyWindow,
         response: series,

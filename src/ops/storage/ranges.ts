@@ -63,7 +63,6 @@ export type RangeState = (typeof RANGE_STATES)[number];
 const rangeRow = model('Range', {
   ...keysSchema.shape,
   id: z.string(),
-  sole: z.boolean().describe('Always false. The field stays for scripts of earlier releases.'),
   state: z.enum(RANGE_STATES),
   epoch: z.int(),
   level: z.int().describe('The format version that all replicas support.'),
@@ -97,7 +96,6 @@ const storeRow = model('Store', {
   services: texts.describe('The services whose ranges the store accepts.'),
   leads: z.int(),
   replicas: z.int(),
-  sole: z.int().describe('Always 0. The field stays for scripts of earlier releases.'),
   bytes: z.number(),
   zone: z.string(),
   sessions: z.int(),
@@ -199,7 +197,6 @@ function partsOf(replica: ReplicaStatus): Omit<RangeRow, 'state' | 'leader' | 'm
   return {
     id: formatRange(range),
     ...keysRow(boundary),
-    sole: false,
     epoch,
     level: version,
     genesis: genesis.toString(36),
@@ -284,7 +281,6 @@ export function storesReport(view: ClusterView, ownStores: readonly number[], no
       services: services.map(serviceWords),
       leads: alive ? replicas.filter(({ leads }) => leads).length : 0,
       replicas: replicas.length,
-      sole: 0,
       bytes: replicas.reduce((sum, { load }) => sum + load.bytes, 0),
       zone,
       sessions: replicas.reduce((sum, { load }) => sum + load.sessions, 0),

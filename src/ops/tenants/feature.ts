@@ -45,7 +45,6 @@ export const tenantsFeature = feature({
       use(recordsFeature).records,
       config.metrics.tenantsMax,
     ),
-  findings: async ({ exchange }) => (await import('./padded-names.js')).paddedTenantFindings(exchange),
 });
 
 function publishExpiryLimits({ threads, use }: FeatureContext): void {

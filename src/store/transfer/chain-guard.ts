@@ -1,7 +1,6 @@
 /**
- * Releases before 0.8.0 ignore stored chains, and would serve a restored backup to everybody. A backup with a chain therefore
- * begins with a record that their nodes refuse: a retained message with a setter. Later nodes skip it, because it has expired.
- * A higher format of the file would also shut out release 0.8.0, which does apply the chains.
+ * A backup of releases 0.9.0 to 0.11.0 that has a stored chain begins with this record, an expired retained message. A restore
+ * neither counts nor imports it.
  */
 import { ByteWriter } from '../../base/bytes.js';
 import { writeConnectionStamp } from '../../contract/fence.js';

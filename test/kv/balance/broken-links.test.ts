@@ -5,8 +5,8 @@ import { StoreManagers } from './store-managers.js';
 
 const OTHER = 2;
 
-/** Returns a view in which store N runs on node N. A store without a list stands for an older release. */
-function viewOf(lists: Readonly<Record<number, readonly number[] | undefined>>): ClusterView {
+/** Returns a view in which store N runs on node N. */
+function viewOf(lists: Readonly<Record<number, readonly number[]>>): ClusterView {
   const stores = Object.entries(lists).map(([id, brokenLinks]) => ({
     store: Number(id),
     node: Number(id),
@@ -69,7 +69,6 @@ describe('the successors of store 1', () => {
     ['nobody reaches one node', { 1: [3], 2: [3], 3: [] }, []],
     ['nobody reaches one node, and a link is broken besides', { 1: [2, 4], 2: [4], 3: [4], 4: [] }, [3]],
     ['each would leave another node unserved', { 1: [4, 5], 2: [6], 3: [4, 5] }, []],
-    ['the third runs an older release', { 1: [2], 2: [1], 3: undefined }, []],
   ])('if %s', (_, lists, wanted) => {
     expect(successors(3, viewOf(lists))).toEqual(wanted);
   });
@@ -89,18 +88,18 @@ describe('the successors of store 1', () => {
   });
 });
 
-it('a balancer may choose neither end of a broken link, nor an older release while a link is broken', () => {
+it('a balancer may choose neither end of a broken link', () => {
   const chosen = (view: ClusterView) =>
     view.stores.flatMap(one => (isReachedByAll(view, one) ? one.store : []));
-  expect(chosen(viewOf({ 1: [2], 2: [], 3: [], 4: undefined }))).toEqual([3]);
-  expect(chosen(viewOf({ 1: [], 2: undefined }))).toEqual([1, 2]);
+  expect(chosen(viewOf({ 1: [2], 2: [], 3: [] }))).toEqual([3]);
+  expect(chosen(viewOf({ 1: [], 2: [] }))).toEqual([1, 2]);
 });
 
 describe('three stores that lead one range each', () => {
   const RANGES = [1, 2, 3];
 
-  /** Only the stores in `watching` sample their links. The samples call the link between stores 0 and 1 down. */
-  function open(watching: readonly number[]) {
+  /** The samples of the links call the link between stores 0 and 1 down. */
+  function open() {
     const world = new StoreManagers();
     world.cluster.found(1, '', 'g');
     world.cluster.found(2, 'g', 'p');
@@ -113,7 +112,7 @@ describe('three stores that lead one range each', () => {
     }
     const run = (seconds: number, isBroken: boolean) => {
       for (let second = 0; second < seconds; second++) {
-        for (const at of watching) {
+        for (const at of [0, 1, 2]) {
           const others = [0, 1, 2].filter(other => other !== at);
           const states = others.map(other => [100 + other, !isBroken || at + other !== 1] as const);
           world.managers[at]!.watchLinks(new Map(states));
@@ -128,15 +127,9 @@ describe('three stores that lead one range each', () => {
   }
 
   it('give all to the one that both others reach, and share them again some time after the repair', () => {
-    const run = open([0, 1, 2]);
+    const run = open();
     expect(run(8, true)).toEqual([2, 2, 2]);
     expect(run(25, false)).toEqual([2, 2, 2]);
     expect(run(15, false).toSorted()).toEqual([0, 1, 2]);
-  });
-
-  it('keep them if that one runs an older release, whose balancer would give them back', () => {
-    const run = open([0, 1]);
-    const before = run(1, false);
-    for (let second = 0; second < 15; second++) expect(run(1, true)).toEqual(before);
   });
 });

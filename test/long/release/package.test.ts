@@ -20,7 +20,7 @@ const FREE_PORTS = ['listeners.tcp.port=0', 'listeners.ws.port=0', 'metrics.port
 
 const PROGRAM = `
 import { type Broker, type BrokerOptions, startBroker } from 'shoalmq';
-import { acceptAll } from 'shoalmq/dist/src/plugin/plugin.js';
+import { acceptAll } from 'shoalmq/plugin';
 import { type Hooks, permitAll } from 'shoalmq/plugin';
 
 export const hooks: Hooks = { authenticator: acceptAll, authorizer: permitAll };

@@ -17,7 +17,6 @@ const NO_DIRECTIVES = {
   services: [
     { name: 'kv', directives: [] },
     { name: 'members', directives: [] },
-    { name: 'node', directives: [] },
     { name: 'session-dict', directives: [] },
   ],
 };
@@ -46,12 +45,11 @@ describe('services of a node that is alone', () => {
     expect([status, self.name, services.map(({ name }) => name)]).toEqual([
       200,
       'alone',
-      ['kv', 'members', 'node', 'session-dict'],
+      ['kv', 'members', 'session-dict'],
     ]);
     expect(services[0]!.servers).toEqual([]);
     const own = services[1]!;
     expect(own).toMatchObject({ name: 'members', isFollowed: true, hosts: ['alone'], traffic: [] });
-    expect(services[2]).toEqual({ ...own, name: 'node' });
     expect(own.servers).toMatchObject([
       {
         host: 'alone',
@@ -103,25 +101,17 @@ describe('a report over a connection of its own', () => {
 });
 
 describe('traffic', () => {
-  it('takes the name that a service had in 0.3.0', async () => {
-    const target = { prefix: 'eu', service: 'node' };
-    const changed = { status: 200, body: { services: ['members', 'node'] } };
-    expect(await ask('POST /traffic/set', { ...target, weights: { canary: 1 } })).toEqual(changed);
-    expect(await ask('POST /traffic/unset', target)).toEqual(changed);
-  });
-
   it('is set, shown and unset', async () => {
     const weights = { canary: 10, '': 0 };
     expect(await ask('POST /traffic/set', { prefix: '', weights })).toEqual({
       status: 200,
-      body: { services: ['kv', 'members', 'node', 'session-dict'] },
+      body: { services: ['kv', 'members', 'session-dict'] },
     });
     const directives = [{ prefix: '', weights }];
     expect((await ask('GET /traffic')).body).toEqual({
       services: [
         { name: 'kv', directives },
         { name: 'members', directives },
-        { name: 'node', directives },
         { name: 'session-dict', directives },
       ],
     });
@@ -130,7 +120,6 @@ describe('traffic', () => {
       services: [
         { name: 'kv', directives },
         { name: 'members', directives: [] },
-        { name: 'node', directives: [] },
         { name: 'session-dict', directives },
       ],
     });

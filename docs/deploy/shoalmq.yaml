@@ -27,7 +27,7 @@ listeners:
 auth:
   # With a source of logins, the listeners serve other machines too. Add users with "shoalmq users set NAME".
   #login: [{ kind: users }]
-  # With a source of rights, all that no rule allows is denied. Add rules with "shoalmq acl set".
+  # The rules of "shoalmq acl set" apply at once. This line also denies everything in the tenants that have no allow rule.
   #rights: [{ kind: rules }]
 
 limits:

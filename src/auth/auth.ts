@@ -32,6 +32,8 @@ export interface Access {
   readonly authorizer: Authorizer;
   /** The sources that admit clients, each as in `Grant.source`. Hooks that no reload replaces need none. */
   readonly logins?: LoginSources;
+  /** True if no source of rights is configured, so that the stored rules decide as soon as there are any. */
+  readonly hasOnlyStoredRules?: boolean;
   /** True if a client whose will is denied is admitted without it. */
   readonly dropsDeniedWills?: boolean;
 }

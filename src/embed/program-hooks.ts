@@ -54,8 +54,9 @@ export class ProgramHooks implements Embedder {
 
   hooks(configured: Auth): Auth {
     const { login, rights } = configured.hasOwnHook;
-    const over = ({ authenticator, authorizer, logins, dropsDeniedWills = false }: Access): Access => ({
-      dropsDeniedWills,
+    const over = ({ authenticator, authorizer, logins, ...flags }: Access): Access => ({
+      dropsDeniedWills: flags.dropsDeniedWills === true,
+      hasOnlyStoredRules: flags.hasOnlyStoredRules === true,
       ...(logins && !this.options.authenticate && { logins }),
       authenticator: this.authenticatorOver(authenticator),
       authorizer: this.authorizerOver(authorizer),

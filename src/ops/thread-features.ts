@@ -1,4 +1,5 @@
 import type { ThreadFeature } from '../control/worker.js';
+import { accessInThread } from './access/thread.js';
 import { archiveInThread } from './archive/thread.js';
 import { backupsInThread } from './backups/thread.js';
 import { bridgesInThread } from './bridges/thread.js';
@@ -21,6 +22,7 @@ import { tracesInThread } from './traces/thread.js';
 
 /** The parts that features have in each mqtt thread. The list is apart from ops.ts, because a worker must not load zod. */
 export const THREAD_FEATURES: readonly ThreadFeature[] = [
+  accessInThread,
   archiveInThread,
   backupsInThread,
   bridgesInThread,

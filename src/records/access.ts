@@ -6,9 +6,9 @@ import type { StoredAccess } from '../auth/io/sources.js';
 import { mapKeyError } from '../kv/map/map-codec.js';
 import { joinLogin } from '../plugin/login-name.js';
 import { DEFAULT_TENANT, type TopicRule } from '../plugin/plugin.js';
-import { prefixOf, type RecordChange, type RecordKind, readRecord } from './records.js';
+import { prefixOf, type RecordChange, type RecordKind, type Records, readRecord } from './records.js';
 
-/** The kinds `user` and `rules`, which the links `users` and `rules` of the chains use. */
+/** The kinds `user`, `rules` and `unmatched`, which the sources of logins and rights use. */
 
 /** The API takes no longer name of a user or client. */
 export const NAME_LENGTH_MAX = 400;
@@ -52,6 +52,20 @@ export const RULE_LIST: RecordKind<RuleList> = {
   },
 };
 
+/**
+ * Marks a tenant, whose name is the id, that denies the topics which no rule allows even if no chain names the stored
+ * rules. Only the deletion of the tenant removes it. The kind sorts after `rules`, so a listing or a restore brings the
+ * rules first.
+ */
+export const UNMATCHED_DENIAL: RecordKind<{ readonly changedAtMs: number }> = {
+  name: 'unmatched',
+  read: json => json as { changedAtMs: number },
+};
+
+export function hasStoredRules(records: Pick<Records, 'keys'>): boolean {
+  return [prefixOf(RULE_LIST), prefixOf(UNMATCHED_DENIAL)].some(prefix => !records.keys(prefix).next().done);
+}
+
 export function userId({ tenant, name }: Pick<User, 'tenant' | 'name'>): string {
   return `${tenant}/${name}`;
 }
@@ -85,7 +99,9 @@ export function applyAccess({ users, rules }: StoredAccess, changes: readonly Re
       const name = rest.join('/');
       if (userError(tenant, name) === undefined)
         users.set(joinLogin(tenant, name), credentialsOf(readRecord(USER, text)));
-    } else if (rules !== undefined && key.startsWith(prefixOf(RULE_LIST))) {
+    } else if (key.startsWith(prefixOf(UNMATCHED_DENIAL)))
+      rules.setDeniesUnmatched(tenant, text !== undefined);
+    else if (key.startsWith(prefixOf(RULE_LIST))) {
       const subject = { tenant, kind: rest[0] as Subject['kind'], name: rest.slice(1).join('/') };
       const list = readRecord(RULE_LIST, text);
       rules.set(subject, list?.rules, list?.wholeNameTenant);

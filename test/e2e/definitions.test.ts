@@ -219,6 +219,7 @@ describe('a stored chain', () => {
     const ann = await connect(target, ANN);
     await broker.api.send('PUT /api/v1/access-rules/users/ann', {
       rules: [{ permission: 'allow', action: 'subscribe', topic: 'a' }],
+      force: true,
     });
     const { verdicts } = await define(broker, 'POST /chains/rights/test', {
       ...RULES,

@@ -213,15 +213,16 @@ describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPo
     });
 
     it('enforces the first rule, on the screen of a phone', async () => {
+      const other = await connect(broker, ANN);
+      await other.subscribe('other', { qos: 1 });
       await open('Users');
       await page.setViewportSize({ width: 390, height: 800 });
       await press('Add rules', page);
       await fill({ Name: ANN.username });
       await dialog().getByLabel('Rules, one').fill('allow all sensors/#');
-      await submit('Add rules');
-      await press('Enforce rules', page);
-      await sees('Queued messages that the rules deny are dropped', dialog());
-      await submit('Enforce rules');
+      await press('Add rules');
+      await sees('That would lock out', dialog());
+      await submit('Save anyway');
       expect(await (await connect(broker, ANN)).subscribe(['sensors/1', 'other'], { qos: 1 })).toEqual([
         1, 0x87,
       ]);

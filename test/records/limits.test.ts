@@ -4,6 +4,7 @@ import { banId } from '../../src/records/bans.js';
 import { RECORDS_BYTES_MAX, RECORDS_MAX } from '../../src/records/budgets.js';
 import { Records } from '../../src/records/records.js';
 import { call, SILENT } from '../api/calls.js';
+import { ruleSources } from '../ops/access/sources.js';
 
 const MIB = 2 ** 20;
 
@@ -58,11 +59,7 @@ describe('the size of records', () => {
 
   it("is limited for a tenant's own keys, but not for other tenants and for the operator", async () => {
     const records = filled('$records/rules/acme/user/', 8);
-    const routes = ruleRoutes({
-      records,
-      unusedSource: () => undefined,
-      env: { clock: { wallMs: () => 0 } },
-    });
+    const routes = ruleRoutes(ruleSources(records));
     const put = async (name: string, tenant?: string) => {
       const caller = { name: 'key', role: 'administrator', tenant };
       const request = { caller, params: { name }, query: { tenant: tenant ?? 'acme' }, body: { rules: [] } };

@@ -5,6 +5,7 @@ import { readState } from '../../src/ops/backups/commands.js';
 import { BAN, banId } from '../../src/records/bans.js';
 import { type RecordKind, Records } from '../../src/records/records.js';
 import { call, SILENT } from '../api/calls.js';
+import { ruleSources } from '../ops/access/sources.js';
 import { randomFor } from '../seed.js';
 
 const NAME: RecordKind<string> = { name: 'name', read: json => json as string };
@@ -51,11 +52,7 @@ describe('among many records', () => {
     forbidScans(records);
     const page = await readState({} as never, records, { service: 'map', after: '' } as never, {} as never);
     expect(page).toMatchObject({ body: { after: '$records/name/a', last: true } });
-    const routes = ruleRoutes({
-      records,
-      unusedSource: () => undefined,
-      env: { clock: { wallMs: () => 0 } },
-    });
+    const routes = ruleRoutes(ruleSources(records));
     const caller = { name: 'key', role: 'administrator', tenant: 'acme' };
     const request = { caller, query: { tenant: 'acme' }, body: { rules: [] } };
     expect((await call(routes, 'PUT /api/v1/access-rules/all', request)).status).toBe(200);

@@ -1,9 +1,10 @@
 import type { Authorizer, Identity } from '../../plugin/plugin.js';
 import type { AclAuthorizer } from '../acl.js';
 import type { RightsRequest, RightsSource } from './rights-chain.js';
+import type { StoredRules } from './stored-rules.js';
 import { ClientRules, ruleText } from './topic-rules.js';
 
-/** Presents the rights of a login, an ACL file and a plugin as sources of a chain. */
+/** Presents the rights of a login, the stored rules, an ACL file and a plugin as sources of a chain. */
 
 /**
  * Applies the rights that came with a client's login. If `isAlone`, no other source is configured, and a client whose
@@ -28,6 +29,27 @@ export function loginRights(isAlone: boolean): RightsSource {
     },
     allowsPart: request => rulesOf(request.identity).allowsPart(request),
     explain: request => ruleText(find(request)!),
+  };
+}
+
+/**
+ * Applies the stored rules to a chain that does not name them. Their denials always count. If `isAlone`, they also decide
+ * the rest: everything else is allowed, until the tenant denies the topics that no rule allows.
+ */
+export function defaultRights(rules: StoredRules, isAlone: boolean): RightsSource {
+  return {
+    get version() {
+      return rules.version;
+    },
+    check(request) {
+      const { tenant, grant } = request.identity;
+      const verdict = rules.check(request);
+      if (verdict === 'deny' || (isAlone && rules.deniesUnmatched(tenant))) return verdict;
+      // A login that has rules of its own is denied what they do not allow.
+      return isAlone && grant?.rules === undefined ? 'allow' : 'pass';
+    },
+    explain: request => rules.explain(request),
+    changedFor: (identity, since) => rules.changedFor(identity, since),
   };
 }
 

@@ -28,6 +28,9 @@ interface List {
 /** The versions of this many deletions are kept. All clients that were last checked before those are checked again. */
 const DELETIONS_MAX = 4096; // @tiny 1 2
 
+/** An empty list under this key marks a tenant that denies the topics which no rule allows. */
+const UNMATCHED = 'unmatched';
+
 /** One thread's copy of the rules that are stored in the cluster. */
 export class StoredRules implements RightsSource {
   version = 0;
@@ -53,6 +56,18 @@ export class StoredRules implements RightsSource {
     for (const other of [tenant, DEFAULT_TENANT])
       if (other === wholeNameTenant) this.setList(other, key, rules);
       else this.setList(other, key, undefined);
+  }
+
+  get isEmpty(): boolean {
+    return this.tenants.size === 0;
+  }
+
+  setDeniesUnmatched(tenant: string, denies: boolean): void {
+    this.setList(tenant, UNMATCHED, denies ? [] : undefined);
+  }
+
+  deniesUnmatched(tenant: string): boolean {
+    return this.tenants.get(tenant)?.has(UNMATCHED) === true;
   }
 
   changedFor(identity: Identity, since: number): boolean {
@@ -119,7 +134,7 @@ export class StoredRules implements RightsSource {
   }
 }
 
-/** Returns the keys of the lists that apply to a client: those of its id, its user and all clients, and its denials. */
+/** Returns the keys of the lists that apply to a client: those of its id, its user and all clients, its denials, and the mark. */
 function keysOf({ clientId, user }: Identity): string[] {
-  return [`client/${clientId}`, `user/${user}`, 'all/', `denials/${user}`];
+  return [`client/${clientId}`, `user/${user}`, 'all/', `denials/${user}`, UNMATCHED];
 }

@@ -12,9 +12,8 @@ import {
   showsNothing,
 } from '../chain/login-chain.js';
 import { type NamedRights, RightsChain, type RightsSource } from '../chain/rights-chain.js';
-import { aclFileRights, loginRights, pluginRights } from '../chain/rights-sources.js';
+import { aclFileRights, defaultRights, loginRights, pluginRights } from '../chain/rights-sources.js';
 import type { LoginSettings, RightsSettings } from '../chain/settings.js';
-import { StoredRules } from '../chain/stored-rules.js';
 import { pluginError, type Sources } from './sources.js';
 
 /** The keys of `auth`, or those that apply to one listener (`authOf` in config/listeners.ts). */
@@ -52,7 +51,13 @@ export async function openAccess(
 ): Promise<Access> {
   const own = (section: string | undefined) => (isShared(section) ? plugin : {});
   const { chain, logins } = await loginSources(auth, own(auth.loginSection).authenticator, sources);
-  const authorizer = await rightsChain(auth, own(auth.rightsSection).authorizer, sources);
+  const { aclFile, rights = [], rightsSection } = auth;
+  const hook = own(rightsSection).authorizer;
+  const hasOnlyStoredRules = isShared(rightsSection) && !hook && aclFile === undefined && rights.length === 0;
+  // A broker without stored rules pays nothing for them. Its hooks are opened again when it gets the first.
+  const addsStoredRules =
+    isShared(rightsSection) && !sources.stored.rules.isEmpty && rights.every(({ kind }) => kind !== 'rules');
+  const authorizer = await rightsChain(auth, hook, addsStoredRules, sources);
   // A source that decides alone needs no chain around it, unless a tenant or a chain of rights depends on its
   // grants.
   const isAlone = chain[0]!.isFinal && auth.tenant === undefined && !(authorizer instanceof RightsChain);
@@ -60,7 +65,13 @@ export async function openAccess(
     ? chain[0]!.authenticator
     : new LoginChain(chain.map(source => ({ ...source, tenant: auth.tenant })));
   const dropsDeniedWills = auth.deniedWills === 'drop';
-  return sources.shared(['access', auth], () => ({ authenticator, authorizer, logins, dropsDeniedWills }));
+  return sources.shared(['access', auth, addsStoredRules], () => ({
+    authenticator,
+    authorizer,
+    logins,
+    hasOnlyStoredRules,
+    dropsDeniedWills,
+  }));
 }
 
 /** The sources that `passwordFile`, `plugin` and `certificateLogin` name come first. */
@@ -123,17 +134,18 @@ async function loginSources(
   return chainOf(chain);
 }
 
-/** The rights that come with a login are the first source, and those of `aclFile` or `plugin` the second. */
+/** The rights that come with a login are the first source. The added stored rules follow, and then `aclFile` or `plugin`. */
 async function rightsChain(
   auth: AccessSettings,
   hook: Authorizer | undefined,
+  addsStoredRules: boolean,
   sources: Sources,
 ): Promise<Authorizer> {
   const { login = [], rights = [], aclFile, plugin, rightsSection: section = 'auth' } = auth;
   const isFiltered = auth.widerSubscriptions === 'filter';
   const acl = aclFile === undefined ? undefined : await sources.aclFile(aclFile, isFiltered);
   const bringsRights = login.some(({ kind }) => ['jwt', 'http', 'postgres'].includes(kind));
-  if (rights.length === 0 && !bringsRights) return acl ?? hook ?? permitAll;
+  if (rights.length === 0 && !bringsRights && !addsStoredRules) return acl ?? hook ?? permitAll;
   const chain: NamedRights[] = [];
   if (acl) chain.push({ name: `${section}.aclFile`, rights: aclFileRights(acl) });
   else if (hook) {
@@ -145,10 +157,15 @@ async function rightsChain(
     const name = `${section}.rights[${at}] (${settings.kind})`;
     chain.push({ name, rights: await openRights(name, settings, sources) });
   }
+  if (addsStoredRules)
+    chain.unshift({
+      name: 'the stored rules',
+      rights: defaultRights(sources.stored.rules, chain.length === 0),
+    });
   if (bringsRights) chain.unshift({ name: "the client's login", rights: loginRights(chain.length === 0) });
   const takesWider = isFiltered || (acl ?? hook)?.takesWider === true;
   // A chain remembers the filters that a server has allowed, so a reload keeps it if its settings are the same.
-  const settings = ['rights', section, rights, aclFile, plugin, bringsRights, takesWider];
+  const settings = ['rights', section, rights, aclFile, plugin, bringsRights, addsStoredRules, takesWider];
   return sources.shared(settings, () => new RightsChain(chain, takesWider));
 }
 
@@ -199,7 +216,7 @@ async function openRights(name: string, settings: RightsSettings, sources: Sourc
     case 'aclFile':
       return aclFileRights(await sources.aclFile(settings.file));
     case 'rules':
-      return (sources.stored.rules ??= new StoredRules());
+      return sources.stored.rules;
     case 'http': {
       const { openHttpRights } = await import('./http-sources.js');
       return sources.withServer(name, ['rights', settings], ({ scope }) =>

@@ -15,7 +15,7 @@ import type { Hooks } from '../../plugin/plugin.js';
 import { AclAuthorizer } from '../acl.js';
 import { parseAcl } from '../acl-file.js';
 import type { UserList } from '../auth.js';
-import type { StoredRules } from '../chain/stored-rules.js';
+import { StoredRules } from '../chain/stored-rules.js';
 import { parsePasswords } from '../credentials.js';
 import { type PluginHooks, withPermits } from '../permits.js';
 import type { PasswordAuthenticator, PasswordOptions } from './password.js';
@@ -24,10 +24,10 @@ import type { PasswordCheck } from './password-hash.js';
 /** The digest of a plugin is stored with each will, and only has to tell a few files apart. */
 const DIGEST_BYTES = 6;
 
-/** The thread's copies of the users and rules that are stored in the cluster. Each exists once a chain has used it. */
+/** The thread's copies of the users and rules that are stored in the cluster. The users exist once a chain has used them. */
 export interface StoredAccess {
   users?: PasswordAuthenticator;
-  rules?: StoredRules;
+  readonly rules: StoredRules;
 }
 
 export interface AuthLimits {
@@ -75,7 +75,7 @@ export class Sources implements Closable {
     this.limits = limits;
     this.env = env;
     this.all = previous?.all ?? new Map();
-    this.stored = previous?.stored ?? {};
+    this.stored = previous?.stored ?? { rules: new StoredRules() };
   }
 
   /** Returns the source that `settings` identify, and calls `open` if it is not open yet. */

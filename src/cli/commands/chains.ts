@@ -20,7 +20,7 @@ const HELP = `
   $ shoalmq chains test login users --user alice    # tries her password, and counts the clients that would be refused
   $ shoalmq chains set login users                  # requires logins on all nodes
   $ shoalmq chains set login users '{kind: jwt, jwksUrl: "https://id.example.com/keys"}'
-  $ shoalmq chains set rights rules                 # denies all that "shoalmq acl" does not allow
+  $ shoalmq chains set rights rules                 # denies all that "shoalmq acl" does not allow, in every tenant
   $ shoalmq chains undo login
 
 The sources are those of auth.login and auth.rights (docs/logins.md), except for files and plugins.

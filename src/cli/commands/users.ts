@@ -40,14 +40,15 @@ const ACL_HELP = `
 A rule is allow or deny, then publish, subscribe or all, then optionally qos=0,1 and retain=true, then one filter. The
 filter may have +, #, \${clientid} and \${username}; *, %c and %u are literal.
 
-The first rule that matches decides: those of the client id, then those of the user, then those for all. They apply
-where auth.rights has the link { kind: rules }, or after "shoalmq chains set rights rules".`;
+The first rule that matches decides: those of the client id, then those of the user, then those for all. Rules apply
+at once. From its first allow rule on, a tenant denies every topic that no rule allows, also after its rules are deleted.`;
 
 type Options = NodeRequestOptions & {
   dryRun?: true;
   json?: true;
   tenant?: string;
   stdin?: true;
+  force?: true;
   scram?: true;
   user?: string;
   client?: string;
@@ -98,9 +99,13 @@ function addAclCommands(program: Command): void {
       );
   targeted(define('set', 'replace the rules of a user, a client id or all clients'))
     .argument('<rules...>', 'rules such as "allow publish home/#"', withRule)
+    .option('--force', "store the tenant's first allow rule although it may lock clients out")
     .action(async (rules: TypedRule[], options: Options) => {
       const [path, subject] = subjectOf(options);
-      const list = await call(portOf(options), `PUT ${path}`, { ...subject, body: { rules } });
+      const list = await call(portOf(options), `PUT ${path}`, {
+        ...subject,
+        body: { rules, force: options.force },
+      });
       printReport(options, list, () => rulesText([list]));
     });
   define('list', 'list the rules')

@@ -14,7 +14,7 @@ import { Notice } from '../widgets/layout.js';
 
 export const CHAIN_PATH = '/api/v1/definitions/chains/:name';
 /** The kind of link that uses the records of the page Users. */
-export const STORED_KINDS = { login: 'users', rights: 'rules' } as const;
+const STORED_KINDS = { login: 'users', rights: 'rules' } as const;
 
 interface LinkKind {
   readonly title: string;

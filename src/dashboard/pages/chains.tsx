@@ -1,7 +1,6 @@
 import type { VNode } from 'preact';
-import type { ChainName } from '../../config/stored-chains.js';
 import type { ChainDefinition } from '../../ops/definitions/report.js';
-import { effectText, rightsEffectText, WITHOUT_CHAIN } from '../../ops/definitions/words.js';
+import { effectText, WITHOUT_CHAIN } from '../../ops/definitions/words.js';
 import type { Settings } from '../../records/definitions.js';
 import { NEVER, useLoad } from '../loading.js';
 import { call, messageOf } from '../requests.js';
@@ -10,26 +9,18 @@ import { visible } from '../values/format.js';
 import { type FieldsByKind, FilesOnly, useDefinitions, useFields } from '../widgets/definitions.js';
 import { Dialog } from '../widgets/forms.js';
 import { Await, Badge, Card, Heading, Link, Name, Notice, When } from '../widgets/layout.js';
-import { CHAIN_PATH, ChainDialog, linkKindOf, problemsOf, STORED_KINDS } from './chain-form.js';
+import { CHAIN_PATH, ChainDialog, linkKindOf, problemsOf } from './chain-form.js';
 
 const TEXTS = {
   login: {
     title: 'Authentication',
     about: 'The first source that knows a client decides whether it may connect.',
     otherwise: 'All other clients are refused.',
-    unused: 'Authentication is not required, so a client with a wrong password is admitted too.',
-    action: 'Require authentication',
-    effect: 'All nodes will admit only the stored users.',
-    done: 'Authentication is required now.',
   },
   rights: {
     title: 'Permissions',
     about: 'The first source with a matching rule decides whether a client may use a topic.',
     otherwise: 'Everything else is denied.',
-    unused: 'The rules are not enforced, so they restrict nobody.',
-    action: 'Enforce rules',
-    effect: 'In all tenants, clients may then publish and subscribe only where a rule allows it.',
-    done: 'The rules are enforced now.',
   },
 } as const;
 
@@ -137,7 +128,9 @@ function ChainState({ chain }: { readonly chain: ChainDefinition }): VNode {
           {text}
         </Notice>
       ))}
-      {isOpen(chain) && <Notice tone="warn">{messageOf(WITHOUT_CHAIN[name])}</Notice>}
+      {isOpen(chain) && (
+        <Notice tone={name === 'login' ? 'warn' : 'plain'}>{messageOf(WITHOUT_CHAIN[name])}</Notice>
+      )}
       {links.length > 0 && (
         <>
           <ol class="chain">
@@ -155,7 +148,12 @@ function badgeOf(chain: ChainDefinition): VNode {
   if (chain.failures?.length) return <Badge tone="bad">failing</Badge>;
   if (chain.source === 'file') return <Badge tone="plain">read-only</Badge>;
   if (chain.problem) return <Badge tone="bad">not applied</Badge>;
-  if (isOpen(chain)) return <Badge tone="warn">open</Badge>;
+  if (isOpen(chain))
+    return chain.name === 'login' ? (
+      <Badge tone="warn">open</Badge>
+    ) : (
+      <Badge tone="plain">stored rules</Badge>
+    );
   return anonymousListenersOf(chain) ? (
     <Badge tone="warn">admits anonymous clients</Badge>
   ) : (
@@ -174,42 +172,39 @@ function linkItem({ kind, jwksUrl, url = jwksUrl, query }: Settings, at: number)
   );
 }
 
+const STORED_USERS = { name: 'login', body: { links: [{ kind: 'users' }] } } as const;
+
 /**
- * Returns the offer to put the stored users or rules in force while the broker has no chain, or null if there are no records
+ * Returns the offer to put the stored users in force while the broker has no chain of logins, or null if there are no users
  * yet. It returns undefined if the caller cannot take such an offer.
  */
-export function useOffer(
-  name: ChainName,
-  recordCount: number,
-  onChanged: () => void,
-): VNode | null | undefined {
+export function useLoginOffer(recordCount: number, onChanged: () => void): VNode | null | undefined {
   const { data, error, reload } = useDefinitions();
   const { caller } = useSession();
   const isLoading = administersCluster(caller) && !data && !error;
   if (isLoading) return null;
-  const chain = data?.chains.find(one => one.name === name);
+  const chain = data?.chains.find(one => one.name === 'login');
   if (!data?.isEnabled || chain === undefined || !isOpen(chain)) return undefined;
   if (recordCount === 0) return null;
-  const { unused, action, effect, done } = TEXTS[name];
   const anonymous = anonymousListenersOf(chain);
   const accept = async () => {
-    const { warnings = [], notes } = await call(`PUT ${CHAIN_PATH}`, {
-      name,
-      body: { links: [{ kind: STORED_KINDS[name] }] },
-    });
+    const { warnings = [], notes } = await call(`PUT ${CHAIN_PATH}`, STORED_USERS);
     reload();
     onChanged();
-    return [anonymous ? 'Passwords are checked now.' : done, ...warnings, ...notes].join(' ');
+    return [
+      anonymous ? 'Passwords are checked now.' : 'Authentication is required now.',
+      ...warnings,
+      ...notes,
+    ].join(' ');
   };
-  const refused = name === 'login' && <Forecast name={name} key={recordCount} />;
   return (
     <Notice tone="warn">
       <div class="row">
         <div class="offer">
-          <strong>{unused}</strong>
-          {refused}
+          <strong>Authentication is not required, so a client with a wrong password is admitted too.</strong>
+          <Forecast key={recordCount} />
         </div>
-        <Dialog action={action} title={`${action}?`} onSubmit={accept} isPrimary>
+        <Dialog action="Require authentication" title="Require authentication?" onSubmit={accept} isPrimary>
           {anonymous ? (
             <Notice tone="warn">
               Passwords will be checked, but these listeners will still admit every client that sends no user
@@ -217,21 +212,17 @@ export function useOffer(
               <code>auth.requireLogins</code> in the configuration of each node.
             </Notice>
           ) : (
-            <p>{effect}</p>
+            <p>All nodes will admit only the stored users.</p>
           )}
-          <Forecast name={name} />
+          <Forecast />
         </Dialog>
       </div>
     </Notice>
   );
 }
 
-function Forecast({ name }: { readonly name: ChainName }): VNode {
-  const { data, error } = useLoad(
-    `POST ${CHAIN_PATH}/test`,
-    { name, body: { links: [{ kind: STORED_KINDS[name] }] } },
-    NEVER,
-  );
-  if (data) return <p>{name === 'login' ? effectText(data) : rightsEffectText(data.subscriptions)}</p>;
+function Forecast(): VNode {
+  const { data, error } = useLoad(`POST ${CHAIN_PATH}/test`, STORED_USERS, NEVER);
+  if (data) return <p>{effectText(data)}</p>;
   return <p>{error ? visible(messageOf(error)) : 'Counting the connected clients…'}</p>;
 }

@@ -1,4 +1,5 @@
 import type { ComponentChildren, VNode } from 'preact';
+import { useRef } from 'preact/hooks';
 import type { ItemOf } from '../../api/calls.js';
 import { ruleLine, typoWarning } from '../../auth/chain/rule-lines.js';
 import { usePages } from '../loading.js';
@@ -11,7 +12,6 @@ import { Dialog, Input, Select, TextArea, type Values } from '../widgets/forms.j
 import { Badge, Card, Empty, Name } from '../widgets/layout.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
-import { useOffer } from './chains.js';
 
 type RuleList = ItemOf<'GET /api/v1/access-rules'>;
 type Subject = Pick<RuleList, 'tenant' | 'kind' | 'name'>;
@@ -32,12 +32,11 @@ function subjectOf({ tenant = '', kind, name = '' }: Values): Subject {
   return { tenant, kind: kind as RuleList['kind'], name };
 }
 
-async function store({ tenant, kind, name }: Subject, text = ''): Promise<string> {
-  const body = { rules: parseRules(text) };
-  const { warnings = [] } = await (kind === 'all'
-    ? call('PUT /api/v1/access-rules/all', { tenant, body })
-    : call(`PUT /api/v1/access-rules/${kind}s/:name`, { tenant, name, body }));
-  return [`The rules are stored in the tenant ${tenant}.`, ...warnings].join(' ');
+function put({ tenant, kind, name }: Subject, text = '', { force = false, dryRun = false }) {
+  const body = { rules: parseRules(text), force };
+  return kind === 'all'
+    ? call('PUT /api/v1/access-rules/all', { tenant, dryRun, body })
+    : call(`PUT /api/v1/access-rules/${kind}s/:name`, { tenant, name, dryRun, body });
 }
 
 async function remove({ tenant, kind, name }: Subject): Promise<string> {
@@ -103,8 +102,24 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
   const { tenant, mayChange } = useSession();
   const firstTenant = useOneTenant();
   const paged = usePages('GET /api/v1/access-rules', { tenant, nameContains }, PER_PAGE);
-  const offer = useOffer('rights', paged.data?.items.length ?? 0, paged.reload);
-  const set = (subject: Subject, { rules }: Values) => store(subject, rules).finally(paged.reload);
+  /** True once the operator has been warned of a lock-out. */
+  const force = useRef(false);
+  const set = async (subject: Subject, { rules }: Values) => {
+    const { warnings = [] } = await put(subject, rules, { force: force.current }).finally(paged.reload);
+    return [`The rules are stored in the tenant ${subject.tenant}.`, ...warnings].join(' ');
+  };
+  const withLockOut = async (subject: Subject, { rules }: Values, warning: ComponentChildren) => {
+    const { lockOut } = await put(subject, rules, { dryRun: true });
+    force.current = lockOut !== undefined;
+    return lockOut === undefined ? (
+      warning
+    ) : (
+      <>
+        <p>{visible(lockOut)}</p>
+        {warning}
+      </>
+    );
+  };
   const actions = (list: RuleList) => (
     <>
       <Dialog
@@ -113,7 +128,7 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
         mainField="rules"
         tenant={list.tenant}
         onSubmit={values => set(list, values)}
-        warningFor={typosIn}
+        warningFor={async values => withLockOut(list, values, await typosIn(values))}
         warnedAction="Save anyway"
       >
         {subjectCell(list)}
@@ -138,7 +153,7 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
       title="New rules"
       mainField="rules"
       onSubmit={values => set(subjectOf(values), values)}
-      warningFor={warningFor}
+      warningFor={async values => withLockOut(subjectOf(values), values, await warningFor(values))}
       warnedAction="Save anyway"
       isPrimary
     >
@@ -152,7 +167,6 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
     <Card title="Access rules" aside={addition}>
       <PagedTable<RuleList>
         paged={paged}
-        notice={offer}
         keyOf={list => `${list.tenant}/${list.kind}/${list.name}`}
         columns={[
           { title: 'For', cell: subjectCell },

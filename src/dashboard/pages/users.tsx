@@ -10,7 +10,7 @@ import { Checkbox, Dialog, Form, Input, type Values } from '../widgets/forms.js'
 import { Card, Empty, Heading, Name, When } from '../widgets/layout.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
-import { useOffer } from './chains.js';
+import { useLoginOffer } from './chains.js';
 import { Rules } from './rules.js';
 
 type User = ItemOf<'GET /api/v1/users'>;
@@ -79,7 +79,7 @@ function NewUser({ onSubmit }: { readonly onSubmit: (values: Values) => unknown 
 function Users({ nameContains }: { readonly nameContains: string | undefined }): VNode {
   const { tenant, mayChange } = useSession();
   const paged = usePages('GET /api/v1/users', { tenant, nameContains }, PER_PAGE);
-  const offer = useOffer('login', paged.data?.items.length ?? 0, paged.reload);
+  const offer = useLoginOffer(paged.data?.items.length ?? 0, paged.reload);
   const set = async ({ tenant, name = '', password = '', scram }: Values) => {
     const body = { password, scram: scram !== undefined };
     const user = await call('PUT /api/v1/users/:name', { tenant, name, body });

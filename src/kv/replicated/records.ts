@@ -105,5 +105,7 @@ export const ROOM_VERSION = 15;
 export const SEGMENTS_VERSION = 12;
 /** Likewise, its redo log may be stepped (io/logged-file.ts). */
 export const WRITE_BACK_VERSION = 14;
+/** All nodes apply the stored access rules even if no chain names them (records/access.ts). */
+export const DEFAULT_RULES_VERSION = 15;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

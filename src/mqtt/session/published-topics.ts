@@ -30,6 +30,11 @@ export class PublishedTopics {
     this.session = session;
   }
 
+  /** The client's latest topic, if it has published more than once. */
+  get last(): Topic | null {
+    return this.lastTopic;
+  }
+
   /** Returns the packet's topic. Returns null if the topic has closed the connection, or if `beyondLimits` is set. */
   of(view: PublishView): Topic | null {
     this.beyondLimits = false;

@@ -1,13 +1,18 @@
 import type { Config } from '../../config/config.js';
-import { authSettingsOf } from '../../config/listeners.js';
+import { authSettingsOf, listenersUsing } from '../../config/listeners.js';
 import { configuredSources } from '../../config/stored-chains.js';
-import { type Finding, note } from '../../control/finding.js';
-import { RULE_LIST, USER } from '../../records/access.js';
+import { clean, type Finding, list, note } from '../../control/finding.js';
+import { RULE_LIST, UNMATCHED_DENIAL, USER } from '../../records/access.js';
 import { prefixOf, type Records } from '../../records/records.js';
 
 /** The sources of the chains that consult stored records, each with the key that takes it. */
 const SOURCES = { users: { key: 'login', kind: USER }, rules: { key: 'rights', kind: RULE_LIST } } as const;
 export type StoredSource = keyof typeof SOURCES;
+
+/** Returns whether a listener has no source of rights, so that the stored rules decide. */
+export function usesRulesByDefault(config: Config): boolean {
+  return config.services.mqtt.enabled && listenersUsing(config, ['rights']).length > 0;
+}
 
 /**
  * Returns a finding if this node serves clients, and none of its listeners has the source. It is only a note, because
@@ -18,6 +23,12 @@ export function unusedSource(config: Config, source: StoredSource): Finding | un
   const listeners = config.services.mqtt.enabled ? [...authSettingsOf(config).byListener.values()] : [];
   if (listeners.length === 0 || listeners.some(auth => auth[key].some(({ kind }) => kind === source)))
     return undefined;
+  if (source === 'rules' && usesRulesByDefault(config)) return undefined;
+  if (source === 'rules' && listeners.some(({ rightsSection }) => rightsSection === 'auth'))
+    return note(
+      `Only the denials of the stored rules apply on node ${config.node.name}, because other sources decide what is allowed.`,
+      'Add the source { kind: rules } to the chain of rights.',
+    );
   const command = ` "shoalmq chains set ${key} ${source}" does that for all nodes.`;
   return note(
     `The stored ${source} have no effect on node ${config.node.name}, because none of its listeners consults them.`,
@@ -25,8 +36,32 @@ export function unusedSource(config: Config, source: StoredSource): Finding | un
   );
 }
 
+/** Describes tenants whose allow rules come from a release in which they had no effect without a chain. */
+export function unrestrictedTenants(tenants: readonly string[]): Finding {
+  return note(
+    `The allow rules of these tenants restrict nobody, because they were stored without taking effect: ${clean(list(tenants))}.`,
+    'Check the rules with "shoalmq acl list". To deny all other topics, set one of these lists again with "shoalmq acl set --force".',
+  );
+}
+
+export function accessFindings(config: Config, records: Records): Finding[] {
+  const tenants = usesRulesByDefault(config) ? tenantsWithIdleRules(records) : [];
+  return [...unusedRecords(config, records), ...(tenants.length > 0 ? [unrestrictedTenants(tenants)] : [])];
+}
+
+/** It searches the texts, because parsing all lists for each status would keep the main thread busy. */
+function tenantsWithIdleRules(records: Records): string[] {
+  const hasAllow = (key: string) => records.stored.get(key)!.text.includes('"permission":"allow"');
+  return [...records.usageByPrefix.keys()].flatMap(prefix => {
+    const tenant = prefix.slice(prefixOf(RULE_LIST).length, -1);
+    if (!prefix.startsWith(prefixOf(RULE_LIST)) || records.get(UNMATCHED_DENIAL, tenant)) return [];
+    for (const key of records.keys(prefix)) if (hasAllow(key)) return tenant;
+    return [];
+  });
+}
+
 /** Returns the findings about the stored users and rules that exist, and that no listener consults. */
-export function accessFindings(config: Config, records: Pick<Records, 'keys'>): Finding[] {
+function unusedRecords(config: Config, records: Records): Finding[] {
   return (['users', 'rules'] as const).flatMap(source => {
     const [finding, prefix] = [unusedSource(config, source), prefixOf(SOURCES[source].kind as typeof USER)];
     return finding !== undefined && !records.keys(prefix).next().done ? [finding] : [];

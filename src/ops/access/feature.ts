@@ -2,10 +2,11 @@
 import { isAdminExposed } from '../../config/cluster.js';
 import { type FeatureContext, feature } from '../../control/control.js';
 import { note } from '../../control/finding.js';
-import { FOREIGN_HASHES_VERSION } from '../../kv/replicated/records.js';
+import { DEFAULT_RULES_VERSION, FOREIGN_HASHES_VERSION } from '../../kv/replicated/records.js';
 import { withStoredChains } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
 import { ApiKeys } from './keys.js';
+import { serveLockOuts } from './lock-outs.js';
 import type { AccessSources } from './routes.js';
 
 const UNENCRYPTED = note(
@@ -15,13 +16,13 @@ const UNENCRYPTED = note(
 
 export const accessFeature = feature({
   name: 'access',
-  start({ use }) {
-    const { records } = use(recordsFeature);
-    return { records, keys: new ApiKeys(records) };
+  start(context) {
+    const { records } = context.use(recordsFeature);
+    return { records, keys: new ApiKeys(records), forecastLockOuts: serveLockOuts(context, records) };
   },
-  async routes({ records, keys }, context) {
+  async routes({ records, keys, forecastLockOuts }, context) {
     const { config, env } = context;
-    const { unusedSource } = await import('./doctor.js');
+    const { unusedSource, usesRulesByDefault } = await import('./doctor.js');
     const sources: AccessSources = {
       records,
       env,
@@ -32,8 +33,15 @@ export const accessFeature = feature({
       ...(await import('./key-routes.js')).keyRoutes(keys, env),
       ...(await import('./ban-routes.js')).banRoutes(sources),
       ...userRoutes(sources),
-      (await import('./import-route.js')).importRoute(sources, () => takesForeignHashes(context)),
-      ...ruleRoutes(sources),
+      (await import('./import-route.js')).importRoute(sources, () =>
+        hasVersion(context, FOREIGN_HASHES_VERSION),
+      ),
+      ...ruleRoutes({
+        ...sources,
+        forecastLockOuts,
+        usesRulesByDefault: () => usesRulesByDefault(withStoredChains(config, records)),
+        isUpgraded: () => hasVersion(context, DEFAULT_RULES_VERSION),
+      }),
     ];
   },
   findings: async ({ records }, { config }) => [
@@ -43,8 +51,8 @@ export const accessFeature = feature({
   ],
 });
 
-function takesForeignHashes({ cluster, groups }: FeatureContext): boolean {
+function hasVersion({ cluster, groups }: FeatureContext, wanted: number): boolean {
   if (cluster === undefined) return true;
   const { stores } = groups.all[0]!.statuses.view();
-  return stores.some(({ replicas }) => replicas.some(({ version }) => version >= FOREIGN_HASHES_VERSION));
+  return stores.some(({ replicas }) => replicas.some(({ version }) => version >= wanted));
 }

@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import { DELAYED_RULE_NOTE } from '../../auth/acl-file.js';
 import { SUBJECT_KINDS, type Subject } from '../../auth/chain/stored-rules.js';
@@ -17,6 +18,7 @@ import {
   type RuleList,
   ruleListId,
   tenantError,
+  UNMATCHED_DENIAL,
   USER,
   type User,
   userError,
@@ -26,7 +28,8 @@ import { bytesOf } from '../../records/budgets.js';
 import { prefixOf, type RecordKind, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import { DELAYED_PREFIX } from '../../topic/delay.js';
-import type { StoredSource } from './doctor.js';
+import { type StoredSource, unrestrictedTenants } from './doctor.js';
+import type { LockOutForecast } from './lock-outs.js';
 import { typoWarnings } from './typos.js';
 import { type UserName, userNamed } from './user-names.js';
 
@@ -41,6 +44,18 @@ export interface AccessSources {
   /** Returns a finding if no listener of this node consults the stored users, or the stored rules. */
   readonly unusedSource: (source: StoredSource) => Finding | undefined;
 }
+
+export interface RuleSources extends AccessSources {
+  readonly forecastLockOuts: (added: RuleList) => Promise<LockOutForecast>;
+  /** Returns whether a listener of this node has no source of rights, so that the stored rules decide. */
+  readonly usesRulesByDefault: () => boolean;
+  /** Returns whether all nodes apply the stored rules without a chain. */
+  readonly isUpgraded: () => boolean;
+}
+
+const LOCK_OUT_REMEDY = `To add the rules of all clients first, begin with the rule "allow all #" for all clients, and delete it last. Or store the rules anyway with --force ("force": true).`;
+const NOT_UPGRADED =
+  'Nodes of release 0.11.0 ignore the stored rules. Finish the upgrade of the cluster, or run "shoalmq chains set rights rules".';
 
 /** A key that is bound to a tenant can store this many users, and as many lists, so that it cannot use up the records. */
 const TENANT_RECORDS_MAX = 10_000;
@@ -173,7 +188,7 @@ async function storeUser(
   return stored;
 }
 
-export function ruleRoutes(sources: AccessSources) {
+export function ruleRoutes(sources: RuleSources) {
   return [
     route({
       method: 'GET',
@@ -185,7 +200,15 @@ export function ruleRoutes(sources: AccessSources) {
       response: pageOf(ruleList),
       handle: request => {
         const page = search(sources.records, RULE_LIST, ruleListId, request);
-        return ok({ ...page, warnings: warningsOf(sources, 'rules', ...typoWarnings(page.items)) });
+        return ok({
+          ...page,
+          warnings: warningsOf(
+            sources,
+            'rules',
+            ...effectWarnings(sources, page.items),
+            ...typoWarnings(page.items),
+          ),
+        });
       },
     }),
     ...subjectRoutes(sources, 'client', 'clients/:name', z.object({ name }), 'a client id'),
@@ -195,7 +218,7 @@ export function ruleRoutes(sources: AccessSources) {
 }
 
 function subjectRoutes<Path extends string, Params extends object>(
-  sources: AccessSources,
+  sources: RuleSources,
   kind: Subject['kind'],
   path: Path,
   params: z.ZodType<Params>,
@@ -219,8 +242,20 @@ function subjectRoutes<Path extends string, Params extends object>(
       summary: `Replace the access rules of ${whom}`,
       body: z.strictObject({
         rules: z.array(rule).max(RULES_MAX).describe('The first rule that matches decides.'),
+        force: z
+          .boolean()
+          .optional()
+          .describe(
+            'If the list has an allow rule, let the tenant deny unmatched topics although that may lock clients out.',
+          ),
       }),
-      response: ruleList.extend({ warnings }),
+      query: z.object({
+        dryRun: z.stringbool().default(false).describe('Store nothing, and only look for a lock-out.'),
+      }),
+      response: ruleList.extend({
+        lockOut: z.string().optional().describe('The reason why a dry run would be refused without force.'),
+        warnings,
+      }),
       handle: async request => {
         const subject = subjectOf(request);
         const id = ruleListId(subject);
@@ -237,12 +272,26 @@ function subjectRoutes<Path extends string, Params extends object>(
           wholeNameTenant,
           changedAtMs: Math.round(sources.env.clock.wallMs()),
         };
+        const { force = false } = request.body;
+        const begins = await beginsDenyingUnmatched(sources.records, stored, force);
+        const forecast = begins && !force ? await sources.forecastLockOuts(stored) : undefined;
+        const lockOut = forecast?.lockOut;
+        if (request.query.dryRun) return ok({ ...stored, lockOut });
+        if (lockOut !== undefined) return refusal(409, `${lockOut} ${LOCK_OUT_REMEDY}`);
         await sources.records.update(RULE_LIST, id, () => stored);
-        const warning = splitNameWarning(stored) ?? literalNameWarning(subject);
-        return ok({
-          ...stored,
-          warnings: warningsOf(sources, 'rules', warning, delayWarning(stored), ...typoWarnings([stored])),
-        });
+        // The list comes first, so that the clients which it allows are never denied.
+        const { tenant, changedAtMs } = stored;
+        if (begins) await sources.records.update(UNMATCHED_DENIAL, tenant, mark => mark ?? { changedAtMs });
+        const others = [
+          forecast?.isAffected
+            ? `The tenant ${tenant} now denies every topic that no rule allows.`
+            : undefined,
+          ...effectWarnings(sources, [stored]),
+          splitNameWarning(stored) ?? literalNameWarning(subject),
+          delayWarning(stored),
+          ...typoWarnings([stored]),
+        ];
+        return ok({ ...stored, warnings: warningsOf(sources, 'rules', ...others) });
       },
     }),
     route({
@@ -257,6 +306,31 @@ function subjectRoutes<Path extends string, Params extends object>(
         return previous ? NO_CONTENT : refusal(404, 'this tenant has no such rules');
       },
     }),
+  ];
+}
+
+/**
+ * A tenant begins to deny unmatched topics with its first new `allow`. One that the list already has may come from a
+ * release in which it had no effect, so neither a repeated script nor an added `deny` locks anybody out.
+ */
+async function beginsDenyingUnmatched(records: Records, list: RuleList, force: boolean): Promise<boolean> {
+  const allowing = list.rules.filter(({ permission }) => permission === 'allow');
+  if (allowing.length === 0 || (await records.getLatest(UNMATCHED_DENIAL, list.tenant))) return false;
+  const present = force ? [] : ((await records.getLatest(RULE_LIST, ruleListId(list)))?.rules ?? []);
+  return allowing.some(rule => !present.some(other => isDeepStrictEqual(rule, other)));
+}
+
+/** Says why these lists do less than they seem to. */
+function effectWarnings(sources: RuleSources, lists: readonly RuleList[]): string[] {
+  if (lists.length === 0 || !sources.usesRulesByDefault()) return [];
+  const allowing = lists.filter(({ rules }) => rules.some(({ permission }) => permission === 'allow'));
+  const tenants = [...new Set(allowing.map(({ tenant }) => tenant))].filter(
+    tenant => sources.records.get(UNMATCHED_DENIAL, tenant) === undefined,
+  );
+  const { what, remedy } = unrestrictedTenants(tenants);
+  return [
+    ...(tenants.length > 0 ? [`${what} ${remedy}`] : []),
+    ...(sources.isUpgraded() ? [] : [NOT_UPGRADED]),
   ];
 }
 

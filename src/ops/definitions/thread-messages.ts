@@ -10,7 +10,7 @@ export const CHAIN_STATUS = threadMessage<undefined, ChainStatus>('chain-status'
 /** A thread reports after each change why the stored chains are not in force, or that they are. */
 export const CHAIN_PROBLEM = threadMessage<string | undefined>('chain-problem');
 export const TRY_CHAINS = threadMessage<ChainTrial, TrialResult>('try-chains');
-/** A thread keeps no users or rules until a chain needs them. It then reports the first message, and gets the second. */
+/** A thread keeps no users until a chain needs them. It then reports the first message, and gets the second. */
 export const RECORDS_NEEDED = threadMessage<undefined>('records-needed');
 export const ALL_RECORDS = threadMessage<readonly RecordChange[]>('all-records');
 

@@ -11,9 +11,9 @@ import {
   withChains,
 } from '../../config/stored-chains.js';
 import type { ThreadContext, ThreadFeature, ThreadHooks } from '../../control/worker.js';
-import { RecordsGate } from '../../mqtt/auth/records-gate.js';
 import { permitAll, REFUSE, refuse, UnavailableError } from '../../plugin/plugin.js';
 import { applyAccess } from '../../records/access.js';
+import { renewAuthBehindGate } from '../records/renew-auth.js';
 import {
   ALL_RECORDS,
   CHAIN_PROBLEM,
@@ -42,8 +42,8 @@ class ThreadChains implements ThreadHooks {
   private chains: StoredChains = {};
   private applied: Promise<void> = Promise.resolve();
   private readonly problems = new WeakMap<Auth, string>();
-  /** The copies of the users and of the rules that have received all records. */
-  private readonly filled = new WeakSet<object>();
+  /** True once the thread's copy of the users has received all records. */
+  private hasAllUsers = false;
   private readonly awaitingRecords: (() => void)[] = [];
 
   constructor(context: ThreadContext) {
@@ -66,13 +66,9 @@ class ThreadChains implements ThreadHooks {
     });
   }
 
-  /** The gate closes before this returns, and so before the thread can learn that its records are current. */
   private async apply(chains: StoredChains): Promise<void> {
-    const gate = (this.context.shard.server.records.gate ??= RecordsGate.standalone());
     this.chains = chains;
-    gate.hold();
-    await this.context.renewAuth();
-    gate.release();
+    await renewAuthBehindGate(this.context);
     this.reload();
   }
 
@@ -98,17 +94,16 @@ class ThreadChains implements ThreadHooks {
 
   /** Returns the hooks, or a problem. */
   private async open(config: Config, chains: StoredChains): Promise<Auth | string> {
-    const { context, filled } = this;
+    const { context } = this;
     const auth =
       chains.login?.problem ??
       chains.rights?.problem ??
       (await context.openAuth(withChains(config, chains)).catch(({ message }: Error) => message));
     if (typeof auth === 'string') return auth;
-    const empty: object[] = Object.values(auth.stored).filter(copy => !filled.has(copy));
-    if (empty.length === 0) return auth;
+    if (auth.stored.users === undefined || this.hasAllUsers) return auth;
     context.main.report(RECORDS_NEEDED, undefined);
     await new Promise<void>(resolve => this.awaitingRecords.push(resolve));
-    for (const copy of empty) filled.add(copy);
+    this.hasAllUsers = true;
     return auth;
   }
 

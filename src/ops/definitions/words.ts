@@ -5,7 +5,8 @@ import type { ClientCounts, SubscriptionCounts } from './thread-messages.js';
 
 export const WITHOUT_CHAIN = {
   login: 'no password is checked, so every client that reaches a listener is admitted',
-  rights: 'every client may use all topics of its tenant, unless its authentication source returns rules',
+  rights:
+    'the stored rules decide, and a tenant denies the topics that no rule allows only after it has got an allow rule',
 } as const;
 
 export function effectText({ connected, disconnected, refused }: Readonly<ClientCounts>): string {

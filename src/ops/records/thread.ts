@@ -4,6 +4,7 @@ import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 import { RecordsGate, type RecordsStatus } from '../../mqtt/auth/records-gate.js';
 import { applyAccess } from '../../records/access.js';
 import type { RecordChange } from '../../records/records.js';
+import { renewAuthBehindGate } from './renew-auth.js';
 import { END_UNCHECKED_CLIENTS } from './thread-messages.js';
 import { endUncheckedClients } from './unchecked-clients.js';
 
@@ -20,7 +21,10 @@ export const recordsInThread: ThreadFeature = context => {
   main.on(RECORD_CHANGES, changes => {
     shard.server.records.bans.apply(changes);
     shard.tenants.apply(changes);
-    applyAccess(context.auth.stored, changes);
+    const { stored } = context.auth;
+    const wasEmpty = stored.rules.isEmpty;
+    applyAccess(stored, changes);
+    return stored.rules.isEmpty === wasEmpty ? undefined : renewAuthBehindGate(context);
   });
   main.on(RECORDS_STATUS, status => shard.server.records.gate?.setStatus(status));
   main.on(END_UNCHECKED_CLIENTS, listeners => endUncheckedClients(context, listeners));

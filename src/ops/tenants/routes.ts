@@ -6,7 +6,7 @@ import { tenantId } from '../../control/invoke.js';
 import { pageOf, paging, readPage } from '../../control/paging.js';
 import { ok, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
-import { RULE_LIST, USER } from '../../records/access.js';
+import { RULE_LIST, UNMATCHED_DENIAL, USER } from '../../records/access.js';
 import { prefixOf, RecordsError } from '../../records/records.js';
 import { TENANT, TENANT_STATES, type TenantRecord } from '../../records/tenants.js';
 import type { UsageExchange } from '../../tenants/exchange.js';
@@ -172,7 +172,8 @@ function deletionRoute(sources: TenantSources) {
 /** Returns the tenants that have a record, stored users or rules, a connection or stored data. */
 function knownTenants({ records, usage }: TenantSources): Set<string> {
   const names = new Set([...usage.tenants].filter(name => holdsAnything(usage.ofCluster(name))));
-  for (const key of records.keys(prefixOf(TENANT))) names.add(key.slice(prefixOf(TENANT).length));
+  for (const prefix of [prefixOf(TENANT), prefixOf(UNMATCHED_DENIAL)])
+    for (const key of records.keys(prefix)) names.add(key.slice(prefix.length));
   const [users, rules] = [prefixOf(USER), prefixOf(RULE_LIST)];
   for (const prefix of records.usageByPrefix.keys())
     if (prefix.startsWith(users) || prefix.startsWith(rules)) names.add(prefix.split('/', 3)[2]!);

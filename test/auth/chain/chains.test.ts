@@ -10,6 +10,7 @@ import { permitAll } from '../../../src/plugin/plugin.js';
 import { applyAccess } from '../../../src/records/access.js';
 import { Records } from '../../../src/records/records.js';
 import { call, SILENT } from '../../api/calls.js';
+import { ruleSources } from '../../ops/access/sources.js';
 import { requestOf } from '../request.js';
 import { $, configWith, fileWith, SOON_MS, startRig } from './rig.js';
 
@@ -129,11 +130,7 @@ describe('stored users and rules', () => {
     const rig = await startRig({ login: [{ kind: 'users' }], ...more });
     const records = new Records(undefined, SILENT);
     records.onChange = change => applyAccess(rig.auth.stored, [change]);
-    const sources = {
-      records,
-      unusedSource: findUnused,
-      env: { clock: { wallMs: () => 0, monotonicMs: () => 0 } },
-    };
+    const sources = ruleSources(records, { unusedSource: findUnused });
     const routes = [...userRoutes(sources), ...ruleRoutes(sources)];
     const send = (
       method: string,
@@ -168,7 +165,9 @@ describe('stored users and rules', () => {
 
   it('come with a warning if they cannot take effect', async () => {
     let isUsed = true;
-    const rig = await start({}, link => (isUsed ? undefined : unusedSource(configWith({}), link)));
+    const rig = await start({}, link =>
+      isUsed ? undefined : unusedSource(configWith({ aclFile: 'acl' }), link),
+    );
     const warnings = async (name: string, query?: object) => {
       const { body } = await rig.send('PUT', 'access-rules/users/:name', name, { rules: [] }, query);
       return (body as { warnings?: string[] }).warnings;

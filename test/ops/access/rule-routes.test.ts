@@ -6,12 +6,12 @@ import { Records } from '../../../src/records/records.js';
 import { TENANT } from '../../../src/records/tenants.js';
 import { NO_SETTINGS } from '../../../src/tenants/settings.js';
 import { call, SILENT } from '../../api/calls.js';
+import { ruleSources } from './sources.js';
 
 const RULES = [
   { permission: 'allow', action: 'all', topic: 'status' },
   { permission: 'deny', action: 'all', topic: '#' },
 ];
-const ENV = { clock: { wallMs: () => 0, monotonicMs: () => 0 } };
 
 let records: Records;
 let rules: StoredRules;
@@ -23,7 +23,7 @@ beforeEach(() => {
 });
 
 async function send(route: string, request: object): Promise<unknown> {
-  const sources = { records, env: ENV, unusedSource: () => undefined };
+  const sources = ruleSources(records);
   const routes = [...ruleRoutes(sources), ...userRoutes(sources)];
   return (await call(routes, route, { params: { name: 'site/pump' }, ...request })).body;
 }

@@ -207,7 +207,11 @@ describe.each(available)('ws by %s', library => {
     const rebound = { ...paho, 'user-agent': 'Mozilla/5.0' };
     for (const headers of [{ origin: 'https://other.example' }, { origin: 'null' }, rebound])
       await expect(connect({ port, headers })).rejects.toMatchObject({ status: 403 });
-    await connect({ port: await open({ servesPagesOf, origins: ['*'] }), headers: rebound });
+  });
+
+  it('serves every page with the origin *', async () => {
+    const port = await open({ servesPagesOf: () => false, origins: ['*'] });
+    await connect({ port, headers: { origin: 'https://other.example' } });
   });
 
   it('believes a proxy about the client only when told to', async () => {

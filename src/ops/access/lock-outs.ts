@@ -1,0 +1,80 @@
+/** Says whom a tenant's first `allow` would lock out, because the tenant then denies the topics that no rule allows. */
+import { z } from 'zod';
+import type { Clients } from '../../clients/clients.js';
+import { counted } from '../../clients/words.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import type { FeatureContext } from '../../control/control.js';
+import { clean, list } from '../../control/finding.js';
+import { nodeRequest, objectOf } from '../../control/nodes.js';
+import { RULE_LIST, type RuleList } from '../../records/access.js';
+import { prefixOf, type Records } from '../../records/records.js';
+import { clientsFeature } from '../clients/feature.js';
+import { FIND_LOCK_OUTS, type LockOuts } from './thread.js';
+
+const DEADLINE_MS = 10_000;
+const SESSIONS_PER_PAGE = 100;
+
+export interface LockOutForecast {
+  /** False if every listener has a source of rights, so that nothing would change. */
+  readonly isAffected: boolean;
+  /** Describes the clients that would or might be locked out. It is undefined if there are none. */
+  readonly lockOut?: string | undefined;
+}
+
+/** Answers the other nodes from now on, and returns the function that asks all nodes about a new list. */
+export function serveLockOuts(
+  { nodes, threads, use }: FeatureContext,
+  records: Records,
+): (added: RuleList) => Promise<LockOutForecast> {
+  const { lockOuts } = nodes.serve('access', {
+    lockOuts: nodeRequest({
+      request: objectOf<RuleList>(),
+      response: z.array(objectOf<LockOuts>()),
+      deadlineMs: DEADLINE_MS,
+      handle(added) {
+        const trial = { tenant: added.tenant, lists: listsWith(records, added) };
+        return Promise.all(
+          threads.mqtt.map(thread => threads.request(thread, FIND_LOCK_OUTS, trial, DEADLINE_MS)),
+        );
+      },
+    }),
+  });
+  return async added => {
+    const { responses, missing } = await lockOuts.requestAll(added);
+    const ofThreads = responses.flatMap(({ value }) => value);
+    if (ofThreads.length > 0 && !ofThreads.some(({ isAffected }) => isAffected)) return { isAffected: false };
+    const count = ofThreads.reduce((sum, thread) => sum + thread.count, 0);
+    const examples = list(ofThreads.find(thread => thread.count > 0)?.clientIds ?? []);
+    const absent = await absentClient(use(clientsFeature).clients, added.tenant);
+    const sentences = [
+      count > 0 && `That would lock out ${counted(count, 'connected client')}, such as ${examples}.`,
+      absent !== undefined &&
+        `Absent clients such as ${absent} cannot be checked, and lose the queued messages that no rule allows them.`,
+      missing.length > 0 && `The clients of ${list(missing)} could not be checked.`,
+    ].filter(Boolean);
+    const intro = `With its first new allow rule, the tenant ${added.tenant} denies every topic that no rule allows.`;
+    return {
+      isAffected: true,
+      lockOut: sentences.length === 0 ? undefined : clean([intro, ...sentences].join(' ')),
+    };
+  };
+}
+
+function listsWith(records: Records, added: RuleList): string[] {
+  const keys = records.keys(`${prefixOf(RULE_LIST)}${added.tenant}/`);
+  return [...Array.from(keys, key => records.stored.get(key)!.text), JSON.stringify(added)];
+}
+
+/** Returns the id of a client that is away, and has subscriptions. No rules apply to the broker's own sessions. */
+async function absentClient(clients: Clients, tenant: string): Promise<string | undefined> {
+  let cursor: string | undefined;
+  do {
+    const page = await clients.list({ tenant, connected: false, limit: SESSIONS_PER_PAGE, cursor });
+    const found = page.items.find(
+      one => one.subscriptionCount > 0 && !one.clientId.startsWith(BRIDGE_ID_PREFIX),
+    );
+    if (found !== undefined) return found.clientId;
+    cursor = page.cursor;
+  } while (cursor !== undefined);
+  return undefined;
+}

@@ -1,0 +1,127 @@
+/** Stored rules on a node whose chain of rights does not name them. */
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { parseRule } from '../../../src/auth/chain/rule-lines.js';
+import { openAuth } from '../../../src/auth/io/open-auth.js';
+import { loadConfig } from '../../../src/config/config.js';
+import { authSettingsOf } from '../../../src/config/listeners.js';
+import { accessFindings } from '../../../src/ops/access/doctor.js';
+import { type RuleSources, ruleRoutes } from '../../../src/ops/access/routes.js';
+import { type Identity, permitAll } from '../../../src/plugin/plugin.js';
+import { applyAccess } from '../../../src/records/access.js';
+import { Records } from '../../../src/records/records.js';
+import { call, SILENT } from '../../api/calls.js';
+import { fileWith } from '../../auth/chain/rig.js';
+import { ruleSources } from './sources.js';
+
+const TOPICS = ['public', 'private', 'other'];
+
+async function start(values: Record<string, unknown> = {}, changes: Partial<RuleSources> = {}) {
+  const config = loadConfig({ set: [], env: {}, values });
+  const records = new Records(undefined, SILENT);
+  const sources = ruleSources(records, { usesRulesByDefault: () => true, ...changes });
+  const first = await openAuth(authSettingsOf(config), {
+    ...sources.env,
+    random: { u32: () => 0 },
+    log: SILENT,
+  });
+  onTestFinished(() => first.close());
+  records.onChange = change => applyAccess(first.stored, [change]);
+  const routes = ruleRoutes(sources);
+  const authorizer = async () => {
+    const auth = await first.reopen(authSettingsOf(config));
+    onTestFinished(() => auth.close());
+    return auth.byListener.get('tcp')!.authorizer;
+  };
+  return {
+    authorizer,
+    findings: () => accessFindings(config, records).map(({ what }) => what),
+    set: (lines: string[], force?: boolean, query = {}) =>
+      call(routes, 'PUT /api/v1/access-rules/all', { body: { rules: lines.map(parseRule), force }, query }),
+    remove: () => call(routes, 'DELETE /api/v1/access-rules/all'),
+    /** Stores a list as release 0.11.0 did. */
+    inherit(...lines: string[]) {
+      const list = { tenant: 'default', kind: 'all', name: '', rules: lines.map(parseRule), changedAtMs: 0 };
+      records.cache('$records/rules/default/all/', JSON.stringify(list));
+    },
+    async allowed(more: Partial<Identity> = {}) {
+      const identity = { tenant: 'default', user: 'ann', clientId: 'c', attributes: {}, ...more };
+      const hook = await authorizer();
+      return TOPICS.filter(
+        topic => hook.mayPublish(identity, topic, 0, false) && hook.maySubscribe(identity, topic, 0),
+      );
+    },
+  };
+}
+
+describe('without a source of rights', () => {
+  it('a denial applies alone, and leaves no cost behind', async () => {
+    const node = await start();
+    await node.set(['deny all private']);
+    expect(await node.allowed()).toEqual(['public', 'other']);
+    await node.remove();
+    expect(await node.authorizer()).toBe(permitAll);
+  });
+
+  it('the first allow denies unmatched topics in its tenant, also after its deletion', async () => {
+    const node = await start();
+    await node.set(['allow all public']);
+    expect([await node.allowed(), await node.allowed({ tenant: 'acme' })]).toEqual([['public'], TOPICS]);
+    await node.remove();
+    expect([await node.allowed(), node.findings()]).toEqual([[], []]);
+  });
+
+  it('an inherited allow restricts nobody, even if it is stored again, until that is forced', async () => {
+    const node = await start();
+    node.inherit('allow all public');
+    expect([await node.allowed(), node.findings()]).toEqual([
+      TOPICS,
+      [expect.stringContaining('restrict nobody')],
+    ]);
+    const lines = ['deny all private', 'allow all public'];
+    expect((await node.set(lines)).body).toMatchObject({ warnings: [expect.stringContaining('--force')] });
+    expect(await node.allowed()).toEqual(['public', 'other']);
+    await node.set(lines, true);
+    expect([await node.allowed(), node.findings()]).toEqual([['public'], []]);
+  });
+
+  it('an inherited allow does not widen the rules of a token', async () => {
+    const node = await start({ 'auth.login': [{ kind: 'jwt', secret: 's'.repeat(32) }] });
+    node.inherit('deny all private', 'allow all #');
+    const grant = { link: '', source: '', peer: { remoteAddress: '', commonName: '' } };
+    const rules = [parseRule('allow all public')!];
+    expect(await node.allowed({ grant: { ...grant, rules } })).toEqual(['public']);
+    expect(await node.allowed({ grant })).toEqual(['public', 'other']);
+  });
+
+  it('a lock-out needs force, and a dry run stores nothing', async () => {
+    const node = await start({}, { forecastLockOuts: async () => ({ isAffected: true, lockOut: 'Out.' }) });
+    expect((await node.set(['allow all public'])).status).toBe(409);
+    expect((await node.set(['allow all public'], true, { dryRun: 'true' })).status).toBe(200);
+    expect(await node.allowed()).toEqual(TOPICS);
+    expect((await node.set(['deny all private'])).status).toBe(200);
+    await node.set(['allow all public'], true);
+    expect((await node.set(['allow all other'])).status).toBe(200);
+  });
+
+  it('a cluster with earlier nodes says that they ignore the rules', async () => {
+    const node = await start({}, { isUpgraded: () => false });
+    expect((await node.set(['deny all private'])).body).toMatchObject({
+      warnings: [expect.stringContaining('0.11.0')],
+    });
+  });
+});
+
+it('beside an ACL file, the stored rules deny but do not allow', async () => {
+  const node = await start({ 'auth.aclFile': fileWith('user ann\ntopic public\ntopic private\n') });
+  await node.set(['deny all private', 'allow all other']);
+  expect([await node.allowed(), node.findings()]).toEqual([
+    ['public'],
+    [expect.stringContaining('Only the denials')],
+  ]);
+});
+
+it('a listener with rights of its own stays exempt', async () => {
+  const node = await start({ 'listeners.tcp.auth.rights': [] });
+  await node.set(['deny all private', 'allow all public']);
+  expect(await node.authorizer()).toBe(permitAll);
+});

@@ -272,9 +272,9 @@ export class Bridge {
       },
       onMessage: message => events.onMessage(end.flow, message),
       onMalformed: (message, reason) => end.flow.drop('malformed', message, reason),
-      onAck: (type, packetId, reasonCode) => {
+      onAck: (type, packetId, reasonCode, isExplained) => {
         if (type === PUBREL) end.flow.onRelease(packetId);
-        else asTarget(flow => flow.onAck(type, packetId, reasonCode));
+        else asTarget(flow => flow.onAck(type, packetId, reasonCode, isExplained));
       },
       onPingresp: () => asTarget(flow => flow.onPingresp()),
       onDrain: () => asTarget(flow => flow.pump()),
@@ -430,7 +430,9 @@ export class Bridge {
   private start(): void {
     const [local, remote] = [this.local!, this.remote!];
     const { sessionPresent } = remote.client.connack!;
-    const address = hashText(`${this.status.url} ${this.clientId}`, 0);
+    // A token in the query may change while the broker stays the same.
+    const url = this.settings.url[this.urlIndex]!.split('?')[0];
+    const address = hashText(`${url} ${this.clientId}`, 0);
     const subscribe = () =>
       remote.client.subscribe(this.contexts.in.topics.subscriptions, local.flow.freeId, refusals => {
         this.retained.replay.onSubscribed();

@@ -186,7 +186,7 @@ export class Flow {
   }
 
   /** Handles the target's PUBACK, PUBREC or PUBCOMP. */
-  onAck(type: number, packetId: number, reasonCode: number): void {
+  onAck(type: number, packetId: number, reasonCode: number, isExplained: boolean): void {
     const { context, source, inflight } = this;
     const sent = inflight.get(packetId);
     if (type === PUBCOMP) {
@@ -207,7 +207,7 @@ export class Flow {
       } else {
         inflight.delete(packetId);
         context.unreleased.delete(packetId);
-        if (isRefused) this.onRefused(message, reasonCode);
+        if (isRefused) this.onRefused(message, reasonCode, isExplained);
         else this.finish(message);
       }
       this.confirm(sent);
@@ -215,10 +215,11 @@ export class Flow {
     this.pump();
   }
 
-  private onRefused(message: Message, reasonCode: number): void {
+  private onRefused(message: Message, reasonCode: number, isExplained: boolean): void {
     const reason = reasonText(reasonCode);
-    // This broker has counted the drop at a full queue, and its other subscribers have the message.
-    const isDelivered = this.context.direction === 'in' && reasonCode === REASON.quotaExceeded;
+    // Unless this broker names a quota, it has counted a drop at a full queue, and its other subscribers have the message.
+    const isDelivered =
+      this.context.direction === 'in' && reasonCode === REASON.quotaExceeded && !isExplained;
     if (isQueued(message) && !isDelivered)
       return this.keep(message, `the broker refuses the message: ${reason}`);
     this.context.onDropped('refused', message.topic, reason);

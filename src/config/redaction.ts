@@ -7,8 +7,8 @@
 export const HIDDEN = '(not shown)';
 
 const SHOWN_LENGTH_MAX = 200;
-/** A text with one of these may contain credentials, a query, a PEM block, or further keys with their values. */
-const COMPOUND = /[=?{\n]|:\s|\s.*:|(key|password|token):/i;
+/** A text with one of these may contain credentials, a query, a URL's path, a PEM block, or further keys with their values. */
+const COMPOUND = /[=?{\n]|:\/\/.*\/.|:\s|\s.*:|(key|password|token):/i;
 
 /** Quotes a simple value or a list of such values. Anything else is described by its type. */
 export function shownValue(value: unknown): string {
@@ -38,4 +38,9 @@ export function shownUrl(text: string): string {
   return text
     .replace(/(?<=:\/\/).*@|^[^:/]*:(?!\/\/).*@/s, `${HIDDEN}@`)
     .replace(/(:\/\/[^?]*\?).*/s, `$1${HIDDEN}`);
+}
+
+/** Also hides the path of an HTTP or WebSocket URL to which the broker sends data, because many services put a token there. */
+export function shownTargetUrl(text: string): string {
+  return shownUrl(text).replace(/^((?:http|ws)s?:\/\/[^/?]*\/)[^?].*/is, `$1${HIDDEN}`);
 }

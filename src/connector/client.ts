@@ -66,8 +66,8 @@ export interface ClientHandler {
   onMessage(message: Message): void;
   /** Receives a PUBLISH that breaks the protocol. Only its topic, QoS and packet id are meaningful. */
   onMalformed(message: Message, reason: string): void;
-  /** Receives a PUBACK, PUBREC, PUBREL or PUBCOMP. */
-  onAck(type: number, packetId: number, reasonCode: number): void;
+  /** Receives a PUBACK, PUBREC, PUBREL or PUBCOMP. It `isExplained` if it has properties, such as a reason string. */
+  onAck(type: number, packetId: number, reasonCode: number, isExplained: boolean): void;
   onPingresp(): void;
   onDrain(): void;
   /** Called once, unless `close` came first. */
@@ -278,7 +278,7 @@ export class Client implements StreamHandler {
     if (type === PUBLISH) return this.onPublish(bytes, start, bodyStart, end);
     if (type >= PUBACK && type <= PUBCOMP && end - bodyStart >= 2) {
       const reasonCode = end - bodyStart > 2 ? bytes[bodyStart + 2]! : 0;
-      return this.handler.onAck(type, bytes.readUInt16BE(bodyStart), reasonCode);
+      return this.handler.onAck(type, bytes.readUInt16BE(bodyStart), reasonCode, end - bodyStart > 4);
     }
     const body = bytes.subarray(bodyStart, end);
     if (type === CONNACK) this.onConnack(decodeConnack(body));

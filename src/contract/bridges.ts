@@ -47,7 +47,7 @@ export interface FlowCounts {
 export interface BridgeStatus {
   readonly name: string;
   readonly tenant: string;
-  /** The URL in use, without its query. */
+  /** The URL in use, as `shownUrl` returns it. */
   readonly url: string;
   /** The client id at the other broker. A sink has none. */
   readonly clientId?: string | undefined;
@@ -128,9 +128,13 @@ export function droppedOf({ dropped }: FlowCounts): number {
   return Object.values(dropped).reduce((sum, count) => sum + count, 0);
 }
 
-/** Returns a URL without its password and its query, which may hold a token. */
+/**
+ * Returns the URL of a bridge without the parts that may hold a secret: the password, the query, and the path of HTTP and
+ * WebSockets. The other paths name a database or a Kafka topic.
+ */
 export function shownUrl(url: string): string {
-  return url.replace(/\?.*/s, '').replace(/(?<=\/\/[^:/@]*):[^/]*@/s, '@');
+  const cut = url.replace(/^((?:http|ws)s?:\/\/[^/?]*).*|\?.*/s, '$1');
+  return cut.replace(/(?<=\/\/[^:/@]*):[^/]*@/s, '@');
 }
 
 /** The problem of a bridge begins with these words while it has no connection to its own broker. */

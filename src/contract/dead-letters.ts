@@ -1,6 +1,6 @@
 /**
- * Defines how dead letters are kept. Those of one *source*, a sink or a queue, are the queue of a stored session that has
- * no connection and no subscription. They are thus replicated, bounded, backed up, moved and deleted with their tenant as
+ * Defines how dead letters are kept. Those of one *source*, a bridge, a sink or a queue, are the queue of a stored session
+ * that has no connection and no subscription. They are thus replicated, bounded, backed up, moved and deleted with their tenant as
  * any session is, also by the stores of earlier releases.
  *
  * A kept letter is the original Message without its expiry. Two user properties precede its own: the reason, and the time
@@ -11,7 +11,7 @@ import { BRIDGE_ID_PREFIX } from './bridges.js';
 import type { Message } from './message.js';
 import { decodeOrigin, encodeUserProperty, originEnd } from './origin.js';
 
-/** The source follows: the name of a sink, or `queue/` and the name of a queue. */
+/** The source follows: the name of a bridge or a sink, or `queue/` and the name of a queue. */
 export const DEAD_LETTERS_ID_PREFIX = `${BRIDGE_ID_PREFIX}dead/`;
 export const QUEUE_SOURCE_PREFIX = 'queue/';
 export const REASON_PROPERTY = 'dead-letter-reason';

@@ -221,6 +221,13 @@ describe('a bridge', () => {
     expect([local.heard(), remote.heard()]).toEqual([['publish 2'], ['puback 1']]);
   });
 
+  it('keeps an incoming message that a quota of this broker refuses', () => {
+    const { local, remote, letters } = new Rig().open();
+    remote.publish(1, 1, { topic: 'b/x' });
+    local.send({ cmd: 'puback', messageId: 1, reasonCode: 0x97, properties: { reasonString: 'a quota' } });
+    expect([remote.heard(), letters]).toMatchObject([[], [{ topic: 'a/x' }]]);
+  });
+
   it('skips an incoming message that is too large for this broker', () => {
     const rig = new Rig({ version: '3.1.1' });
     rig.local.accept({ properties: { maximumPacketSize: 1_000 } });
@@ -254,8 +261,11 @@ describe('a bridge', () => {
     expect(bridge.isFull).toBe(false);
   });
 
-  it('backs off up to the maximum, tries its addresses in turn, and hides their queries', () => {
-    const rig = new Rig({ url: ['ws://one/?token=secret', 'ws://two/?token=secret'], reconnectMaxMs: 8_000 });
+  it('backs off up to the maximum, tries its addresses in turn, and hides their paths and queries', () => {
+    const rig = new Rig({
+      url: ['ws://one/secret?token=secret', 'ws://two/?token=secret'],
+      reconnectMaxMs: 8_000,
+    });
     rig.openLocal();
     for (const [at, longestMs] of [2_000, 4_000, 8_000, 8_000].entries()) {
       expect(rig.remote.url).toContain(at % 2 === 0 ? 'one' : 'two');
@@ -264,7 +274,7 @@ describe('a bridge', () => {
       expect(waitedMs).toBeGreaterThanOrEqual(longestMs / 2);
       expect(waitedMs).toBeLessThanOrEqual(longestMs);
     }
-    expect(rig.bridge.status).toMatchObject({ state: 'disconnected', problem: 'refused', url: 'ws://one/' });
+    expect(rig.bridge.status).toMatchObject({ state: 'disconnected', problem: 'refused', url: 'ws://one' });
     expect(rig.local.isEnded).toBe(false);
   });
 

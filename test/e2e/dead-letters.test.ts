@@ -91,11 +91,37 @@ class Site {
   }
 }
 
+it('keeps what either broker of a bridge refuses, and sends it again in its direction', async () => {
+  // The bridge leads back to its own broker, which takes topics of three levels.
+  const limits = { topicLevelsMax: 3 };
+  const site = await new Site().start({}, { limits });
+  const topics = [
+    { filter: 'up', localPrefix: 'near/', remotePrefix: 'far/too/deep/' },
+    { filter: 'down', direction: 'in', localPrefix: 'near/too/deep/', remotePrefix: 'far/' },
+  ];
+  const bridges = { cloud: { url: `mqtt://127.0.0.1:${site.port}`, topics, reconnectMinMs: 50 } };
+  await site.reload({}, { bridges, limits });
+  await site.sees('bridges', { items: [{ state: 'connected' }] });
+  for (const topic of ['near/up', 'far/down']) await site.device.publish(topic, topic, { qos: 2 });
+  await site.sees('dead-letters', { items: [{ source: 'cloud', messages: 2 }] });
+  await site.reload({}, { bridges });
+  await site.broker.stop();
+  await site.broker.launch();
+  const reader = await connect(at(site.port), { version: 5 });
+  await reader.subscribe('#', { qos: 1 });
+  expect((await site.run('dead-letters', 'resend', 'cloud')).code).toBe(0);
+  const received = [await reader.receive(), await reader.receive()];
+  expect(received.map(({ topic }) => topic).sort()).toEqual(['far/too/deep/up', 'near/too/deep/down']);
+  for (const { properties } of received) expect(properties?.userProperties).toBeUndefined();
+  await site.sees('dead-letters', { items: [] });
+  await site.sees('bridges', { items: [{ backlog: { messages: 0 } }] });
+});
+
 it('keeps dead letters, and sends the same records again to their sink alone', async () => {
   const site = await new Site().start({ direct: { durable: false }, hook: {} });
   await site.publish(numbered(3));
   await site.sees('dead-letters', { items: ['direct', 'hook'].map(source => ({ source, messages: 3 })) });
-  await site.finds('note', /^The sink hook has 3 dead letters\.$/);
+  await site.finds('note', /^The bridge hook has 3 dead letters\.$/);
   await site.measures(/^shoalmq_dead_letters_messages\{tenant="default",source="hook"\} 3$/m);
   expect((await site.run('dead-letters')).stdout).toMatch(/^hook +default +3 /m);
   expect((await site.run('dead-letters', 'list', 'hook')).stdout).toMatch(/^ +2 .* x +device +1 +.*422/m);

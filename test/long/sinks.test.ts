@@ -167,16 +167,17 @@ describe.skipIf(lacksPostgres())('a bridge to PostgreSQL', () => {
       fallback: { url: `${plainUrl}?sslmode=prefer&target_session_attrs=read-write` },
       required: { url: `${plainUrl}?sslmode=require` },
       unbound: { url: `${url.replace('bound', 'shoal')}?channel_binding=require`, caFile },
-      bare: { url },
-      unknown: { url: `${url}?sslmode=prefer` },
+      bare: { url, table: 'bare' },
+      disabled: { url: `${url}?sslmode=disable` },
+      unknown: { url: `${url}?sslmode=require` },
       misnamed: { url: `${url}?sslmode=verify-ca`, caFile, serverName: 'other.example' },
     });
     await expectProblem(broker, 'required', /does not support SSL/, /sslmode/);
     await expectProblem(broker, 'unbound', /channel binding/, /channel_binding/);
-    await expectProblem(broker, 'bare', /pg_hba/, /sslmode=require/);
+    await expectProblem(broker, 'disabled', /pg_hba/, /remove sslmode/);
     await expectProblem(broker, 'unknown', /certificate/, /caFile/);
     await expectProblem(broker, 'misnamed', /altnames/, /serverName/);
-    await expectConnected(broker, 2);
+    await expectConnected(broker, 3);
   });
 
   it('keeps its messages while a sequence of the table is used up', async () => {

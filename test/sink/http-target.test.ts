@@ -45,6 +45,24 @@ async function post(
 }
 
 describe('the HTTP target', () => {
+  it.each([
+    [404, {}, 'Cannot POST (not shown), because (not shown) is unknown'],
+    [301, { location: '/hooks/open%20sesame/' }, 'it redirects to another path'],
+    [301, { location: 'https://b.example/hooks/open%20sesame' }, 'it redirects to https://b.example'],
+  ])('quotes no part of its path from the answer %i %j', async (status, headers, detail) => {
+    const server = createServer((request, response) =>
+      response.writeHead(status, headers).end(`Cannot POST ${request.url}, because open sesame is unknown`),
+    );
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/hooks/open%20sesame`;
+    const settings = bridges.parse({ sink: { url, topics: [{ filter: '#' }] } }).sink!;
+    const target = await openTarget({ name: 'sink', settings, url });
+    const outcome = await target.prepare(RECORDS)();
+    target.close();
+    await once(server.close(), 'close');
+    expect(outcome).toMatchObject({ reason: `the server answered with ${status}: ${detail}` });
+  });
+
   it('sends NDJSON', async () => {
     const { headers, body } = await post({ format: 'ndjson' });
     expect(headers).toMatchObject({ 'content-type': 'application/x-ndjson', 'user-agent': 'shoalmq' });
@@ -120,7 +138,11 @@ describe('the HTTP target', () => {
     [429, { 'retry-after': '60' }, { kind: 'failed', retryAfterMs: 60_000 }],
     [403, { 'retry-after': 'Fri, 01 Jan 2500 00:00:00 GMT' }, { kind: 'failed', retryAfterMs: 3_600_000 }],
     [503, { 'retry-after': 'soon' }, { kind: 'failed', retryAfterMs: undefined }],
-    [308, { location: '/new?token=secret' }, { kind: 'failed', reason: expect.stringMatching(/to \/new$/) }],
+    [
+      308,
+      { location: '/new?token=secret' },
+      { kind: 'failed', reason: expect.stringMatching(/to another path$/) },
+    ],
   ])('classifies the status %i with %j', async (status, headers, outcome) => {
     expect((await post({}, status, headers)).outcome).toMatchObject(outcome);
   });

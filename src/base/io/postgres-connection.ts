@@ -22,6 +22,9 @@ const CANCEL_MS_MAX = 5_000;
 const END_MS_MAX = 1_000;
 /** The library's error has no code. */
 const NO_TLS = 'The server does not support SSL connections';
+/** The SQLSTATE with which pg_hba.conf refuses a connection, among other things. */
+const NOT_ADMITTED = '28000';
+const FAILED_HANDSHAKE = /^(ERR_SSL_|EPROTO$)/;
 
 /** A connection to PostgreSQL that follows the parameters of its URL, and leaves no statement running. */
 export class PostgresConnection {
@@ -31,6 +34,7 @@ export class PostgresConnection {
   private client: pg.Client | undefined;
   private backendKey: number[] = [];
   private resultBytes = 0;
+  private wasAskedForPassword = false;
   private isBusy = false;
   private isClosed = false;
 
@@ -38,20 +42,34 @@ export class PostgresConnection {
     this.options = options;
   }
 
+  /** Uses TLS if the server offers it, as psql does. The certificate is verified whenever the settings require TLS. */
   async open(): Promise<void> {
     const { key, settings, url, tls } = this.options;
-    const mode = url.searchParams.get('sslmode') ?? 'disable';
+    const mode = url.searchParams.get('sslmode') ?? 'prefer';
     const needsTls =
       (tls.ca ?? tls.cert ?? settings.serverName) !== undefined ||
       /^(require|verify)/.test(mode) ||
       url.searchParams.get('channel_binding') === 'require';
+    if (!needsTls) return mode === 'prefer' ? this.connectPreferringTls() : this.connect('plain');
+    await this.connect('verified').catch((error: Error) => {
+      if (error.message !== NO_TLS) throw error;
+      throw new SetupError(NO_TLS, `Switch TLS on at the server, or set sslmode=disable in ${key}.url.`);
+    });
+  }
+
+  /** A server that has asked for the password never gets it a second time without TLS. */
+  private async connectPreferringTls(): Promise<void> {
     try {
-      await this.connect(needsTls || mode === 'prefer');
+      await this.connect('encrypted');
     } catch (error) {
-      if ((error as Error).message !== NO_TLS || this.isClosed) throw error;
-      if (needsTls)
-        throw new SetupError(NO_TLS, `Switch TLS on at the server, or set sslmode=disable in ${key}.url.`);
-      await this.connect(false);
+      const { message, code = '' } = error as NodeJS.ErrnoException;
+      const refusesTls = message === NO_TLS || code === NOT_ADMITTED || FAILED_HANDSHAKE.test(code);
+      if (!refusesTls || this.wasAskedForPassword || this.isClosed) throw error;
+      this.client!.connection.stream.destroy();
+      await this.connect('plain').catch((second: NodeJS.ErrnoException) => {
+        // A server that admits only TLS has given its real reason the first time.
+        throw second.code === NOT_ADMITTED && message !== NO_TLS ? error : second;
+      });
     }
   }
 
@@ -106,7 +124,8 @@ export class PostgresConnection {
       .write(request);
   }
 
-  private async connect(isSecure: boolean): Promise<void> {
+  private async connect(security: 'plain' | 'encrypted' | 'verified'): Promise<void> {
+    const isSecure = security !== 'plain';
     const { name, key, settings, url, loginRemedy, resultBytesMax } = this.options;
     const { password = decodeURIComponent(url.password) } = this.options;
     const host = hostOf(url);
@@ -127,11 +146,12 @@ export class PostgresConnection {
       user: settings.username ?? decodeURIComponent(url.username),
       // A function keeps the library from looking for a password in the environment and in ~/.pgpass.
       password: () => {
+        this.wasAskedForPassword = true;
         demandBinding(offersBinding);
         if (password === '') throw new SetupError('the server asks for a password', loginRemedy);
         return password;
       },
-      ssl: isSecure && tlsOptionsOf(this.options, host),
+      ssl: isSecure && { ...tlsOptionsOf(this.options, host), rejectUnauthorized: security === 'verified' },
       enableChannelBinding: isSecure && binding !== 'disable',
       application_name: parameterOf(url, 'application_name') ?? `shoalmq ${name}`,
       options: optionsOf(url),

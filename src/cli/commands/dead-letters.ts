@@ -26,7 +26,7 @@ const HELP = `
   $ shoalmq dead-letters resend hook
   $ shoalmq dead-letters delete queue/crew 17
 
-A source is the name of a sink, or queue/ and the name of a queue.`;
+A source is the name of a bridge or a sink, or queue/ and the name of a queue.`;
 const CELL_MAX = 300;
 const NONE = 'There are no dead letters.';
 const ONE = ['[number]', 'one dead letter; default: all', wholeNumber] as const;
@@ -40,7 +40,7 @@ export function addDeadLetterCommands(program: Command): void {
   );
   const letters = program
     .command('dead-letters')
-    .description('list the messages that sinks and queues have given up, send them again, or delete them')
+    .description('list, resend or delete the messages that bridges, sinks and queues have given up')
     .addHelpText('after', HELP);
   requests
     .command(letters, 'count', 'count the dead letters of each source', { isDefault: true })
@@ -68,9 +68,9 @@ export function addDeadLetterCommands(program: Command): void {
 
 function addChanges(letters: Command, requests: TenantRequests): void {
   requests
-    .command(letters, 'resend <source>', 'send dead letters again to their sink or queue')
+    .command(letters, 'resend <source>', 'send dead letters again to their bridge, sink or queue')
     .argument(...ONE)
-    .option('--to <source>', 'send them to another sink or queue')
+    .option('--to <source>', 'send them to another bridge, sink or queue')
     .action(async (source: string, number: number | undefined, options: Options) => {
       const count = await countAll(cursor =>
         requests.request(options, 'POST /api/v1/dead-letters/resend', {

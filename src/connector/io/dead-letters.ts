@@ -14,16 +14,15 @@ import { LetterPublisher } from './letter-publisher.js';
 export interface DeadLettersOptions {
   readonly shard: Shard;
   readonly tenant: string;
-  /** The client id of the sink or the queue. */
+  /** The client id of the bridge, the sink or the queue. */
   readonly clientId: string;
   readonly topic: string;
-  readonly waits?: true;
 }
 
 const REASON_LENGTH_MAX = 500;
 const RETRY_MS = 1_000;
 
-/** Keeps and publishes the messages that a sink or a queue has given up. */
+/** Keeps and publishes the messages that a bridge, a sink or a queue has given up. */
 export class DeadLetters {
   private readonly options: DeadLettersOptions;
   private readonly source: string;

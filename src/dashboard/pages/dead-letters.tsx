@@ -25,7 +25,7 @@ export function DeadLettersPage({ params: { source, of, number } }: PageProps): 
   return <Letter tenant={tenant} source={source} number={Number(number)} />;
 }
 
-/** Renders how many dead letters a sink or a queue keeps, as a link to them. */
+/** Renders how many dead letters a bridge, a sink or a queue keeps, as a link to them. */
 export function KeptLetters({
   tenant,
   source,
@@ -57,7 +57,7 @@ function Sources(): VNode {
     <>
       <Heading
         title="Dead letters"
-        about="Sinks and queues keep the messages that they have given up. Repair the cause, and send them again."
+        about="Bridges, sinks and queues keep the messages that they have given up. Repair the cause, and send them again."
       />
       <Card>
         <Await loaded={loaded}>
@@ -66,7 +66,7 @@ function Sources(): VNode {
               rows={items}
               keyOf={({ tenant, source }) => `${tenant}/${source}`}
               columns={[
-                { title: 'Sink or queue', cell: link },
+                { title: 'Bridge, sink or queue', cell: link },
                 tenantColumn,
                 { title: 'Dead letters', cell: ({ messages }) => count(messages), isNumber: true },
                 {

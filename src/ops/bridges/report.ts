@@ -13,6 +13,7 @@ import {
   type BridgeStatus,
   type BridgesReport,
   type Leftover,
+  shownUrl,
 } from '../../contract/bridges.js';
 import { clean, type Finding, note, since, wrong } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
@@ -104,6 +105,8 @@ export async function reportBridges(
   );
   const items = (await withBacklogs(clients, rows)).map(({ losses, ...row }) => ({
     ...row,
+    // A node of release 0.11.0 reports the path too.
+    url: shownUrl(row.url),
     lastLossMs: withLosses(losses, row, nowMs)?.atMs,
   }));
   return { items, missing };

@@ -147,7 +147,7 @@ export class BridgeRunner {
     const { tenant, deadLetterTopic: topic = `$dead-letters/${name}` } = settings;
     const clientId = BRIDGE_ID_PREFIX + name;
     const session = () => shard.sessions.get({ tenant, clientId });
-    const letters = new DeadLetters({ shard, tenant, clientId, topic, waits: true });
+    const letters = new DeadLetters({ shard, tenant, clientId, topic });
     let lastNumber = 0;
     const local: LocalBridge = {
       ...settings,

@@ -2,6 +2,7 @@
 
 import { bufferOf } from '../../base/bytes.js';
 import type { Dates } from '../../base/dates.js';
+import { markResent } from '../../bridge/letters.js';
 import {
   ClientsError,
   type MessageView,
@@ -34,12 +35,14 @@ import {
 import { type ClusterAccess, RequestContext } from '../clients/request-context.js';
 import type { SourceName } from './report.js';
 
+export type SourceKind = 'bridge' | 'sink' | 'queue';
+
 export interface LetterSources {
   readonly access: ClusterAccess;
   readonly dates: Dates;
   readonly limits: LetterAge;
-  /** Returns whether any node has this sink or queue. */
-  exists(name: SourceName): Promise<boolean>;
+  /** Returns undefined if no node has a source of this name. */
+  kindOf(name: SourceName): Promise<SourceKind | undefined>;
   /** Returns the filters of a queue and of its members' subscriptions. A worker gets no job with another topic. */
   filtersOf(queue: SourceName): Promise<string[]>;
 }
@@ -97,16 +100,17 @@ export async function resendLetters(
   to: string,
 ): Promise<Progress> {
   const { tenant } = selection;
-  if (!(await sources.exists({ tenant, source: to })))
+  const kind = await sources.kindOf({ tenant, source: to });
+  if (kind === undefined)
     throw new ClientsError(
       'not-found',
-      `tenant ${quote(tenant)} has no sink or queue ${quote(to)}; name one to send to, as NAME or queue/NAME`,
+      `tenant ${quote(tenant)} has no bridge, sink or queue ${quote(to)}; name one to send to, as NAME or queue/NAME`,
     );
-  const filters = to.startsWith(QUEUE_SOURCE_PREFIX)
-    ? await sources.filtersOf({ tenant, source: to })
-    : undefined;
+  const filters = kind === 'queue' ? await sources.filtersOf({ tenant, source: to }) : undefined;
   const convert = (entry: RawEntry) => {
     const { message } = unwrapLetter(messageIn(entry));
+    // A bridge reads its queue as an MQTT client, for which an id would be no valid subscription identifier.
+    if (kind === 'bridge') return newEntry(markResent(message, selection.source), []);
     if (filters === undefined) return newEntry(message, entry.ids);
     const topic = bufferOf(message.topic);
     if (!filters.some(filter => matchesBytes(filter, topic))) throw noWorker(to, entry.seq, String(topic));

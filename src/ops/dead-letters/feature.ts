@@ -1,4 +1,4 @@
-/** Shows the dead letters that sinks and queues keep (contract/dead-letters.ts), and deletes those that are too old. */
+/** Shows the dead letters that bridges, sinks and queues keep (contract/dead-letters.ts), and deletes those that are too old. */
 import type { Dates } from '../../base/dates.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import { DROP, DROPS } from '../../base/metrics.js';
@@ -12,7 +12,7 @@ import { overlaps } from '../../topic/topic.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { clientsFeature } from '../clients/feature.js';
 import { queuesFeature } from '../queues/feature.js';
-import type { LetterSources } from './commands.js';
+import type { LetterSources, SourceKind } from './commands.js';
 import type { SourceName, SourceRow } from './report.js';
 
 const SWEEP_SECONDS = 60;
@@ -49,19 +49,16 @@ export class DeadLetterControl implements Hooks, LetterSources {
     return this.context.config.limits;
   }
 
-  /** A node that runs a sink or a queue sweeps and measures all dead letters. */
+  /** A node that runs a bridge, a sink or a queue sweeps and measures all dead letters. */
   get runsSource(): boolean {
-    return (
-      this.bridges.running.some(({ url }) => sinkKindOf(url)) || this.queues.own().some(one => one.status)
-    );
+    return this.bridges.running.length > 0 || this.queues.own().some(one => one.status);
   }
 
-  async exists({ tenant, source }: SourceName): Promise<boolean> {
-    if (!source.startsWith(QUEUE_SOURCE_PREFIX))
-      return (await this.bridges.report(tenant)).items.some(
-        ({ name, url }) => name === source && sinkKindOf(url),
-      );
-    return (await this.declaredFilters({ tenant, source })).length > 0;
+  async kindOf({ tenant, source }: SourceName): Promise<SourceKind | undefined> {
+    if (source.startsWith(QUEUE_SOURCE_PREFIX))
+      return (await this.declaredFilters({ tenant, source })).length > 0 ? 'queue' : undefined;
+    const row = (await this.bridges.report(tenant)).items.find(({ name }) => name === source);
+    return row && (sinkKindOf(row.url) === undefined ? 'bridge' : 'sink');
   }
 
   async filtersOf(name: SourceName): Promise<string[]> {
@@ -95,7 +92,7 @@ export class DeadLetterControl implements Hooks, LetterSources {
     return letterFindings(await this.withoutRemovedSinks(items));
   }
 
-  /** Nothing is left to repair about a removed sink. Its dead letters stay, and can still be listed. */
+  /** Nothing is left to repair about a removed bridge or sink. Its dead letters stay, and can still be listed. */
   private async withoutRemovedSinks(rows: readonly SourceRow[]): Promise<readonly SourceRow[]> {
     const isQueue = ({ source }: SourceRow) => source.startsWith(QUEUE_SOURCE_PREFIX);
     if (rows.every(isQueue)) return rows;

@@ -48,7 +48,7 @@ function rowOf(session: OwnSession): SourceRow {
 export function letterFindings(rows: readonly SourceRow[]): Finding[] {
   return rows.map(({ tenant, source, messages, isFull }) => {
     const isDefault = tenant === DEFAULT_TENANT;
-    const title = source.startsWith(QUEUE_SOURCE_PREFIX) ? source.replace('/', ' ') : `sink ${source}`;
+    const title = source.startsWith(QUEUE_SOURCE_PREFIX) ? source.replace('/', ' ') : `bridge ${source}`;
     const has = clean(
       `The ${title}${isDefault ? '' : ` of the tenant ${tenant}`} has ${counted(messages, 'dead letter')}.`,
     );

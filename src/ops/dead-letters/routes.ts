@@ -13,8 +13,11 @@ import { reportLetters } from './report.js';
 
 const source = z
   .string()
-  .regex(/^(queue\/)?[\w.-]{1,255}$/, 'must be the name of a sink, or queue/ and the name of a queue')
-  .describe('The name of a sink, or `queue/NAME`.');
+  .regex(
+    /^(queue\/)?[\w.-]{1,255}$/,
+    'must be the name of a bridge or a sink, or queue/ and the name of a queue',
+  )
+  .describe('The name of a bridge or a sink, or `queue/NAME`.');
 const number = z.coerce.number().int().min(1);
 const cursor = z
   .string()
@@ -53,7 +56,7 @@ const CHANGING = {
   }),
 } as const;
 
-/** A tenant manages its queues, but a sink is the operator's. */
+/** A tenant manages its queues, but bridges and sinks are the operator's. */
 function refuseSinks(caller: Caller | undefined, ...sources: string[]): Refusal | undefined {
   const sinks = sources.filter(one => !one.startsWith(QUEUE_SOURCE_PREFIX));
   return refuseBridge(caller, ...sinks.map(name => BRIDGE_ID_PREFIX + name));
@@ -64,14 +67,14 @@ export function deadLetterRoutes(sources: LetterSources) {
     route({
       ...VIEWING,
       path: '/api/v1/dead-letters',
-      summary: 'List the sinks and queues that have dead letters',
+      summary: 'List the bridges, sinks and queues that have dead letters',
       response: z.object({ items: z.array(sourceRow), missing }),
       handle: ({ tenant }) => reportLetters(sources.access, tenant).then(ok),
     }),
     route({
       ...VIEWING,
       path: '/api/v1/dead-letters/messages',
-      summary: 'List the dead letters of a sink or a queue, oldest first',
+      summary: 'List the dead letters of a bridge, a sink or a queue, oldest first',
       query: z.object({ ...paging, ...preview, source }),
       response: clusterPageOf(letter),
       handle: ({ query, tenant = DEFAULT_TENANT }) => listLetters(sources, { ...query, tenant }).then(ok),
@@ -88,11 +91,13 @@ export function deadLetterRoutes(sources: LetterSources) {
       ...CHANGING,
       method: 'POST',
       path: '/api/v1/dead-letters/resend',
-      summary: 'Send dead letters again to their sink or queue',
+      summary: 'Send dead letters again to their bridge, sink or queue',
       body: z.strictObject({
         source,
         number: z.int().min(1).optional().describe(ONE),
-        to: source.optional().describe('Another sink or queue of the tenant, which gets them instead.'),
+        to: source
+          .optional()
+          .describe('Another bridge, sink or queue of the tenant, which gets them instead.'),
         cursor,
       }),
       handle: ({ body: { source, to = source, ...which }, caller, tenant = DEFAULT_TENANT }) =>

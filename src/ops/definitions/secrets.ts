@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isObject } from '../../base/json.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
-import { HIDDEN, shownUrl } from '../../config/redaction.js';
+import { HIDDEN, shownTargetUrl } from '../../config/redaction.js';
 import type { Settings } from '../../records/definitions.js';
 
 export const SECRET_KEYS: readonly string[] = ['password', 'passphrase', 'keyPem', 'secret'];
@@ -37,7 +37,7 @@ function hiddenUrl(url: unknown): string {
   if (typeof url !== 'string') return HIDDEN;
   return sinkKindOf(url) === 'postgres'
     ? url.replace(/(?<=\/\/[^:/]*:)[^/]*@/s, `${HIDDEN}@`)
-    : shownUrl(url);
+    : shownTargetUrl(url);
 }
 
 function targetOf(settings: Settings): unknown {

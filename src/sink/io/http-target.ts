@@ -7,12 +7,12 @@ import {
 } from 'node:http';
 import { Agent as HttpsAgent } from 'node:https';
 import { connect as openTcp } from 'node:net';
+import { unescape as unescapeUrl } from 'node:querystring';
 import { connect as openTls } from 'node:tls';
 import { gzipSync } from 'node:zlib';
 import { hostOf, tlsOptionsOf } from '../../base/io/remote-host.js';
 import { HIDDEN } from '../../config/redaction.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
-import { shownUrl } from '../../contract/bridges.js';
 import type { Outcome } from '../sink.js';
 import { BODY_FORMATS } from './http-body.js';
 import { isOpen } from './open-lines.js';
@@ -111,11 +111,13 @@ export class HttpTarget implements Target {
     const { url, password } = this.options;
     const headers = Object.entries(this.headers).filter(([name]) => !PUBLIC_HEADER.test(name));
     const tokens = [
-      url.search.slice(1),
+      ...url.pathname.split('/').flatMap(segment => [segment, unescapeUrl(segment)]),
+      ...url.search.slice(1).split('&'),
       ...url.searchParams.values(),
       ...headers.map(([, value]) => String(value).replace(/^\w+ /, '')),
     ];
     const secrets = [
+      ...(url.pathname === '/' ? [] : [url.pathname + url.search, url.pathname]),
       ...tokens.filter(token => token.length >= TOKEN_LENGTH_MIN),
       ...(password ? [password] : []),
     ];
@@ -130,7 +132,7 @@ export class HttpTarget implements Target {
     const { location, 'retry-after': retryAfter } = response.headers;
     const detail =
       status < 400 && location
-        ? `it redirects to ${shownUrl(location)}`
+        ? `it redirects to ${placeOf(location, this.options.url)}`
         : this.withoutSecrets(text).slice(0, QUOTED_LENGTH_MAX).trim();
     const reason = `the server answered with ${status}${detail && `: ${detail}`}`;
     if (DATA_ERRORS.includes(status)) return { kind: 'rejected', reason, isTooLarge: status === TOO_LARGE };
@@ -176,6 +178,12 @@ export class HttpTarget implements Target {
     }
     return STORED;
   }
+}
+
+/** Describes the target of a redirection without its path, which may repeat the secret of the sink's own. */
+function placeOf(location: string, url: URL): string {
+  const origin = URL.parse(location, url.href)?.origin ?? 'an invalid URL';
+  return origin === url.origin ? 'another path' : origin;
 }
 
 function authorizationOf(username: string | undefined, password: string | undefined): string | undefined {

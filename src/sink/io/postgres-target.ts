@@ -165,7 +165,7 @@ export class PostgresTarget implements Target {
   private remedyOf({ code = '', hint }: pg.DatabaseError): string | undefined {
     const { name, table } = this;
     if (code === '28000')
-      return `Check the user and the server's pg_hba.conf. If that demands TLS, set sslmode=require in bridges.${name}.url. ${MESSAGES_KEPT}`;
+      return `Check the user and the server's pg_hba.conf. If that demands TLS, remove sslmode from bridges.${name}.url. ${MESSAGES_KEPT}`;
     if (code.startsWith('28')) return loginRemedy(name);
     if (code === '3D000') return `Create the database, or correct bridges.${name}.url. ${MESSAGES_KEPT}`;
     if (code === '25006') return `List the primary server in bridges.${name}.url. ${MESSAGES_KEPT}`;

@@ -18,6 +18,8 @@ describe('the secrets of a definition', () => {
   it.each([
     HOOK,
     { url: ['wss://a.example/mqtt?token=sesame', 'wss://b.example/mqtt?sesame'] },
+    { url: ['https://a.example/hooks/sesame', 'https://b.example/sesame?x=1'] },
+    { kind: 'http', url: 'https://a.example/sesame/login' },
     { url: 'postgres://ann:sesame@a.example/iot?sslmode=require' },
     { url: 'postgres://ann@corp:sesame@sesame@a.example/iot' },
     { kind: 'http', url: 'https://sesame:sesame@a.example/?key=sesame', body: { deep: { key: 'sesame' } } },
@@ -50,7 +52,7 @@ describe('the secrets of a definition', () => {
     const repeated = withKeptSecrets({ ...withoutSecrets(HOOK), ...change }, HOOK);
     const omitted = withKeptSecrets({ url: HOOK.url, username: HOOK.username, ...change }, HOOK);
     expect(JSON.stringify([repeated, omitted])).not.toContain('sesame');
-    expect(hiddenKeyError(repeated)).toMatch(/^enter password again/);
+    expect(hiddenKeyError(repeated)).toMatch(/^enter (url|password) again/);
   });
 
   it('follow their links when those move or change', () => {

@@ -25,8 +25,6 @@ x-node: &node
 x-common: &common
   SHOALMQ_CLUSTER__HOST: 0.0.0.0
   SHOALMQ_CLUSTER__SEEDS: store-1,store-2,store-3
-  # A majority of the nodes that store data.
-  SHOALMQ_CLUSTER__BOOTSTRAPEXPECT: "2"
   SHOALMQ_CLUSTER__INSECURE: "true"
 
 x-store: &store

@@ -25,8 +25,6 @@ x-node: &node
   environment:
     SHOALMQ_CLUSTER__HOST: 0.0.0.0
     SHOALMQ_CLUSTER__SEEDS: node-1,node-2,node-3
-    # A majority must be present to found the cluster, so that a node with a new volume never founds a second one.
-    SHOALMQ_CLUSTER__BOOTSTRAPEXPECT: "2"
     # Only these three containers are in the network of this file.
     SHOALMQ_CLUSTER__INSECURE: "true"
     # The ports below are open to this machine only.

@@ -4,7 +4,7 @@ import { readPem, readWritten } from '../base/io/written-file.js';
 import { UNREAD_REMEDY, writtenLines } from '../base/written-text.js';
 import { formatAddress, type HostPort, parseAddress } from '../underlay/io/address.js';
 import { isClusterKey } from '../underlay/io/cluster-key.js';
-import { isSeed } from '../underlay/io/resolve.js';
+import { isSeed, isSingleHost } from '../underlay/io/resolve.js';
 import { CLUSTER_KEYS_MAX } from '../underlay/io/seal.js';
 import type { StreamTls } from '../underlay/io/stream-tls.js';
 import { oidcErrors } from './oidc-checks.js';
@@ -110,6 +110,19 @@ export function isWildcard(host: string): boolean {
 
 export function isClustered(config: Config): boolean {
   return config.cluster.enabled === true;
+}
+
+/**
+ * Returns the number of nodes with storage that may found a cluster, or undefined if the configuration does not tell.
+ * The addresses of a name are not counted, because an outage may leave only this node among them.
+ */
+export function foundersNeeded({
+  seeds,
+  bootstrapExpect,
+}: Pick<Config['cluster'], 'seeds' | 'bootstrapExpect'>): number | undefined {
+  if (bootstrapExpect !== 'auto') return bootstrapExpect;
+  const { size } = new Set(seeds);
+  return size === 1 && !isSingleHost(seeds[0]!) ? undefined : Math.floor(size / 2) + 1;
 }
 
 function hasKey({ cluster }: Config): boolean {

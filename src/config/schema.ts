@@ -32,7 +32,7 @@ import {
  * The schema holds only plain data, so that structured clone can pass a whole `Config` to a worker thread.
  */
 
-const threadCount = (meaning: string) =>
+const countOrAuto = (meaning: string) =>
   z
     .union([z.literal('auto'), z.number().int().min(1).max(256)])
     .default('auto')
@@ -259,11 +259,8 @@ const cluster = z.strictObject({
     .describe(
       'nodes to contact in order to join the cluster; each entry is "host:port", a DNS name (all its addresses are used), or an SRV name (beginning with "_")',
     ),
-  bootstrapExpect: whole(
-    1,
-    1,
-    256,
-    'number of nodes that must find each other before they create a new cluster. Only nodes that store data count. Set it to a majority of those nodes, such as 2 of 3, so that an isolated node cannot create a second cluster. A node that already has data ignores this key',
+  bootstrapExpect: countOrAuto(
+    'number of nodes that must find each other before they create a new cluster, so that an isolated node cannot create a second one. Only nodes that store data count. auto is a majority of the entries in cluster.seeds; if the only entry is a DNS name, the node then joins a cluster but creates none. A node that already has data ignores this key',
   ),
   keyFile: file(
     'file with the cluster secret, which all nodes share. The nodes use the secret to encrypt and authenticate their gossip (membership) packets. For a key rotation, put another secret on the second line, and the node accepts both. The node reads the file again when it changes',
@@ -465,14 +462,14 @@ export const configSchema = z.strictObject({
     .prefault({}),
   threads: z
     .strictObject({
-      cpus: threadCount(
+      cpus: countOrAuto(
         'number of CPUs for which the node plans its threads; auto uses as many as the CPU and memory limits of the process allow',
       ),
-      mqtt: threadCount('number of mqtt threads, which serve the client connections'),
-      match: threadCount(
+      mqtt: countOrAuto('number of mqtt threads, which serve the client connections'),
+      match: countOrAuto(
         'has no effect, because a node always runs exactly one match thread. To match more messages against subscriptions per second, raise threads.mqtt instead',
       ),
-      apply: threadCount(
+      apply: countOrAuto(
         'number of stores, which are the storage threads that hold the persistent sessions. With auto, the node starts one store for every four CPUs, up to eight stores',
       ),
       pin: z

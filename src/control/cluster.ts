@@ -49,6 +49,14 @@ export interface ChainAnnouncements {
   onChainsHeard: (names: readonly string[]) => Promise<unknown> | undefined;
 }
 
+/** Work that a node without data finishes after it has found its cluster, and before it admits its first client. */
+export interface JoinStep {
+  /** Completes the sentence "This node refuses clients until". */
+  readonly until: string;
+  readonly remedy: string;
+  run(): Promise<void>;
+}
+
 /** This node's membership, for reports and metrics. node/cluster/cluster.ts implements it. */
 export interface ClusterState {
   readonly underlay: Underlay;
@@ -61,8 +69,9 @@ export interface ClusterState {
   readonly events: ReadonlyMap<string, number>;
   /** Says why the node serves no clients, if it has yielded to a node with other data or the same store. */
   readonly yielded: Finding | undefined;
-  /** Says why the node is not ready, while it has no data and has neither joined nor founded a cluster. */
+  /** Says why the node serves no clients, while it has started without data and has not joined or founded a cluster. */
   readonly joining: Finding | undefined;
+  addJoinStep(step: JoinStep): void;
   links(): LinkHealth;
   modules(): Modules;
   leave(): Promise<void>;

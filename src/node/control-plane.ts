@@ -51,6 +51,8 @@ export interface ControlPlaneOptions {
   readonly node: LocalNode;
   /** Disconnects and refuses all clients, or accepts them again. */
   readonly setRefusing: (isRefusing: boolean) => void;
+  /** Refuses new clients while the node has not joined its cluster, or accepts them again. */
+  readonly setJoining: (isJoining: boolean) => void;
   /** Called when an operator has evicted this node from its cluster. */
   readonly evicted: () => void;
 }
@@ -172,6 +174,7 @@ export class ControlPlane implements Closable {
         : undefined,
       evicted: options.evicted,
       setRefusing: options.setRefusing,
+      setJoining: options.setJoining,
       watchedFiles: options.node.watchedFiles,
     });
   }

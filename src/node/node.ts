@@ -101,7 +101,7 @@ import { StopFile, type StopRecord } from './stop/stop-file.js';
 import { prepareStoreFolders } from './store-folders.js';
 import { ThreadInputs } from './threads/inputs.js';
 import type { OpenListener } from './threads/listeners.js';
-import { REFUSING } from './threads/mqtt-messages.js';
+import { JOINING, REFUSING } from './threads/mqtt-messages.js';
 import type { AdmissionInput } from './threads/mqtt-worker.js';
 import { logPlan, type ThreadPlan } from './threads/plan.js';
 import { StallWatch } from './threads/stall-watch.js';
@@ -267,6 +267,7 @@ class Node {
         sendToLinkedThreads: control => this.inputs.broadcast(control),
         node: this.forFeatures(isEmbedded),
         setRefusing: isRefusing => this.control.threads.publish(REFUSING, isRefusing),
+        setJoining: isJoining => this.control.threads.publish(JOINING, isJoining),
         evicted: () => {
           for (const thread of this.threadsOf('mqtt')) thread.send({ kind: 'evicted' });
         },
@@ -362,11 +363,11 @@ class Node {
     if (known !== undefined) await this.unlessDead(known);
     control.remote.assertCompatible();
     await this.unlessDead(stored);
-    cluster?.joinWatch.check();
     control.remote.assertCompatible();
     // Only the store that migrates knows that it must refuse persistent clients meanwhile.
     if (!this.quorumWatches[0]?.isMigrating) await this.gateways.assign(this.threadsOf('mqtt'));
     await this.unlessDead(control.features.open());
+    if (cluster !== undefined) await this.unlessDead(cluster.joinWatch.awaitSteps());
     await scope.own(this.listeners).bind(config);
     await this.unlessDead(this.finishStop(previous));
     for (const thread of this.threadsOf('mqtt')) await this.listeners.listen(thread);

@@ -72,16 +72,24 @@ describe('an empty node', () => {
     await reader.receive({ payload: 'eco', retain: true });
   });
 
-  it('by default founds a cluster with one of three seeds present, and acknowledges nothing before', {
+  it('by default founds a cluster with two of three seeds, and admits no client before its queue has started', {
     tags: 'long',
   }, async () => {
     const ports = [await freePort(), await freePort(), await freePort()];
-    const seeds = ports.map(port => `127.0.0.1:${port}`).join();
-    const first = await start('first', undefined, { 'cluster.port': ports[0]!, 'cluster.seeds': seeds });
-    expect(await expectWaiting(first)).toContain('no seed answers');
-    const device = await connect(first.broker, { version: 5 });
-    expect(await device.publish('orders', 'early', { qos: 1 })).toBeGreaterThanOrEqual(FIRST_ERROR);
-    await expectReady(first);
-    expect(await device.publish('orders', 'late', { qos: 1, retain: true })).toBeLessThan(FIRST_ERROR);
+    const settings = (at: number) => ({
+      'cluster.port': ports[at]!,
+      'cluster.seeds': ports.map(port => `127.0.0.1:${port}`).join(),
+      'queues.crew.filter': 'orders',
+    });
+    const first = await start('first', undefined, settings(0));
+    expect(await expectWaiting(first)).toMatch(/no seed answers.*a majority of cluster.seeds/);
+    expect(connackCode(await attempt(first.broker, { version: 5 }))).toBe(USE_ANOTHER_SERVER);
+    const starting = start('second', undefined, settings(1));
+    const device = await eventually(() => connect(first.broker, { version: 5 }));
+    expect(await device.publish('orders', 'early', { qos: 1 })).toBe(0);
+    await expectReady(await starting);
+    const worker = await connect(first.broker, { version: 5 });
+    await worker.subscribe('$queue/crew', { qos: 1 });
+    await worker.receive({ payload: 'early' });
   });
 });

@@ -23,6 +23,7 @@ const noData = () => ({
   isStoring: false,
   hasSeenRanges: () => true,
   setRefusing: nothing,
+  setJoining: nothing,
 });
 
 /** For a cluster without clients. */

@@ -1,7 +1,6 @@
 import type { Clock } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import type { NodeClusterStatus } from '../../store/relay/main-side.js';
-import type { SeedResolution } from '../../underlay/io/resolve.js';
 import type { UnderlayMachine } from '../../underlay/underlay.js';
 
 /**
@@ -10,52 +9,33 @@ import type { UnderlayMachine } from '../../underlay/underlay.js';
  */
 const FOUND_MS = 1_500;
 /**
- * A node with no seed besides itself waits this long. If it has come back with an empty disk, its cluster asks for it
- * several times meanwhile (underlay/joins/missing-stores.ts).
+ * A node that is alone waits this long. If it has come back with an empty disk, its cluster asks for it several times
+ * meanwhile (underlay/joins/missing-stores.ts).
  */
 const LONE_MS = 2_000;
-/** A node waits this long for silent seeds, which may be starting too or be behind a partition that will heal. */
-const SILENT_MS = 60_000;
-
-/** The knowledge that an unsettled node has about other hosts. */
-export interface DiscoveryState {
-  /** Another host is in the membership view. */
-  readonly hasOtherHosts: boolean;
-  /** The node has seeds besides itself, or seed names that do not resolve. */
-  readonly hasSeeds: boolean;
-  /** When `hasOtherHosts` last changed; initially when the cluster port opened. */
-  readonly sinceMs: number;
-}
-
-/** Returns the time at which the node settles if its state does not change before then. */
-export function settledAtMs({ hasOtherHosts, hasSeeds, sinceMs }: DiscoveryState): number {
-  if (hasOtherHosts) return sinceMs + FOUND_MS;
-  return sinceMs + (hasSeeds ? SILENT_MS : LONE_MS);
-}
 
 /**
  * Tells this node's stores which hosts are in the view and whether the node is settled. Until the node is settled, its
  * stores must not bootstrap a key space or issue any other balancer command.
  *
- * A node settles after it has seen another host for a while, or has been alone for as long as `settledAtMs` requires.
- * It does not settle while other hosts tell of data whose stores it has not seen yet, or while it is empty and sees fewer
- * nodes than `cluster.bootstrapExpect` (join-watch.ts). It stays settled until it leaves or is evicted.
+ * A node settles a moment after it has found another host, or has started alone. It does not settle while other hosts
+ * tell of data whose stores it has not seen yet, or while it is empty and sees too few nodes to found a cluster
+ * (join-watch.ts). It stays settled until it leaves or is evicted.
  *
- * By default a lone node settles eventually, because the first node of a cluster lists the others as seeds and
- * still has to bootstrap. So a node with an empty data directory behind a partition can bootstrap a second key space.
- * If nothing was written to that key space, it is discarded when the nodes meet (kv/balance/redundant.ts); otherwise
- * the node is refused (underlay/admission/conflicts.ts). A node that has ever seen a key space never bootstraps another, alone or
- * with new nodes (bootstrap-marker.ts), because after a power failure the nodes that hold the data may be the last to
- * return.
+ * An empty node that may found a cluster alone, because it is its own only seed or `cluster.bootstrapExpect` is 1, can
+ * bootstrap a second key space behind a partition. If nothing was written to that key space, it is discarded when the
+ * nodes meet (kv/balance/redundant.ts); otherwise the node is refused (underlay/admission/conflicts.ts). A node that has
+ * ever seen a key space never bootstraps another, alone or with new nodes (bootstrap-marker.ts), because after a power
+ * failure the nodes that hold the data may be the last to return.
  */
 export class BootstrapGate implements Closable {
   isSettled = false;
   private readonly machine: UnderlayMachine;
-  private readonly seeds: () => readonly SeedResolution[];
   private readonly clock: Clock;
   private readonly onStatus: (status: NodeClusterStatus) => void;
   private readonly mustWait: () => boolean;
   private hasOtherHosts = false;
+  /** When `hasOtherHosts` last changed; initially when the cluster port opened. */
   private sinceMs: number | undefined;
   private lastReported = '';
   private timer: NodeJS.Timeout | undefined;
@@ -63,13 +43,11 @@ export class BootstrapGate implements Closable {
 
   constructor(
     machine: UnderlayMachine,
-    seeds: () => readonly SeedResolution[],
     clock: Clock,
     onStatus: (status: NodeClusterStatus) => void,
     mustWait: () => boolean,
   ) {
     this.machine = machine;
-    this.seeds = seeds;
     this.clock = clock;
     this.onStatus = onStatus;
     this.mustWait = mustWait;
@@ -94,17 +72,10 @@ export class BootstrapGate implements Closable {
   private settle(nowMs: number, sinceMs: number): void {
     clearTimeout(this.timer);
     if (this.isSettled) return;
-    const { hasOtherHosts, hasSeeds } = this;
-    const dueMs = this.mustWait()
-      ? Number.POSITIVE_INFINITY
-      : settledAtMs({ hasOtherHosts, hasSeeds, sinceMs });
+    const waitMs = this.hasOtherHosts ? FOUND_MS : LONE_MS;
+    const dueMs = this.mustWait() ? Number.POSITIVE_INFINITY : sinceMs + waitMs;
     if (nowMs >= dueMs) this.isSettled = true;
     else this.timer = setTimeout(() => this.check(), Math.ceil(Math.min(dueMs - nowMs, CHECK_MS)));
-  }
-
-  private get hasSeeds(): boolean {
-    const hasUnresolved = this.seeds().some(({ addresses }) => addresses.length === 0);
-    return hasUnresolved || this.machine.seedStates().length > 0;
   }
 
   /** Stops reporting. */
@@ -114,5 +85,5 @@ export class BootstrapGate implements Closable {
   }
 }
 
-/** An unsettled node checks this often, because seed names may resolve differently later. */
+/** An unsettled node checks this often, because the reasons to wait can end without a change of the view. */
 const CHECK_MS = 1_000;

@@ -9,6 +9,7 @@ import type { Config } from '../../config/config.js';
 import type {
   ClusterPart,
   ClusterState,
+  JoinStep,
   LinkHealth,
   MembershipStatus,
   Modules,
@@ -75,6 +76,8 @@ export interface ClusterOptions {
   readonly membersFile: MembersFile | undefined;
   /** Disconnects and refuses all clients, or accepts them again. */
   readonly setRefusing: (isRefusing: boolean) => void;
+  /** Refuses new clients while the node has not joined its cluster, or accepts them again. */
+  readonly setJoining: (isJoining: boolean) => void;
   /** Called when an operator has evicted this node, after its parts have been told. */
   readonly evicted: () => void;
   /** The files of the cluster's keys and certificates are added to this list. */
@@ -164,10 +167,8 @@ export class ClusterMembership implements ClusterState, Closable {
       // The overlay intercepts its own payloads and maps, and nothing else uses them yet.
       { event: event => this.onEvent(event), payload: () => undefined, crdt: () => undefined },
     );
-    const { machine, driver } = this;
     this.bootstrapGate = new BootstrapGate(
-      machine,
-      () => driver.seeds(),
+      this.machine,
       env.clock,
       membership => stores.setStatus(membership),
       () => underlay.identity.isExpectingData || this.joinWatch.lacksFounders,
@@ -186,15 +187,15 @@ export class ClusterMembership implements ClusterState, Closable {
       data,
       dataDir: config.node.dataDir,
       log: env.log,
-      setRefusing: isRefusing => setRefusing(isRefusing || this.joinWatch.isRefusing),
+      setRefusing,
       withdrawn,
     });
   }
 
-  private watchJoin({ data, isStoring, hasSeenRanges, setRefusing }: Prepared): JoinWatch {
+  private watchJoin({ data, isStoring, hasSeenRanges, setJoining }: Prepared): JoinWatch {
     return new JoinWatch({
-      expected: this.config.cluster.bootstrapExpect,
-      setRefusing: isRefusing => setRefusing(isRefusing || this.yielded !== undefined),
+      config: this.config.cluster,
+      setJoining,
       state: () => ({
         knowsRanges: data.keySpaces().length > 0 || hasSeenRanges(),
         canFound: isStoring,
@@ -202,9 +203,20 @@ export class ClusterMembership implements ClusterState, Closable {
         hasOtherHosts: this.machine.hosts().length > 1,
         isSettled: this.bootstrapGate.isSettled,
         seeds: this.driver.seeds(),
+        isSeed: this.isSeed,
         silentSeeds: this.machine.seedStates().flatMap(seed => (seed.answeredMs === 0 ? seed.address : [])),
       }),
     });
+  }
+
+  /** The underlay contacts every address of the seeds except this node's own. */
+  private get isSeed(): boolean {
+    const contacted = new Set(this.machine.seedStates().map(({ address }) => address));
+    return this.driver.seeds().some(({ addresses }) => addresses.some(address => !contacted.has(address)));
+  }
+
+  addJoinStep(step: JoinStep): void {
+    this.joinWatch.addStep(step);
   }
 
   get joining(): Finding | undefined {

@@ -1,9 +1,15 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { Closable } from '../../base/scope.js';
+import { foundersNeeded } from '../../config/cluster.js';
+import type { Config } from '../../config/config.js';
+import type { JoinStep } from '../../control/cluster.js';
 import { clean, type Finding, list, wrong } from '../../control/finding.js';
 import type { SeedResolution } from '../../underlay/io/resolve.js';
 import type { Address } from '../../underlay/message.js';
 
-const CHECK_MS = 250;
+const CHECK_MS = 50;
+/** A starting node that has found its cluster delays its listeners at most this long, so that they need refuse nobody. */
+const STEPS_MS_MAX = 5_000;
 
 /** A starting node's knowledge of its cluster. */
 export interface JoinState {
@@ -17,31 +23,39 @@ export interface JoinState {
   /** True once the node has stopped waiting for its seeds (bootstrap-gate.ts). */
   readonly isSettled: boolean;
   readonly seeds: readonly SeedResolution[];
+  /** True if an address of a seed is this node's own. */
+  readonly isSeed: boolean;
   /** The addresses of the seeds, other than this node, that have never answered. */
   readonly silentSeeds: readonly Address[];
 }
 
 export interface JoinWatchOptions {
-  /** The value of `cluster.bootstrapExpect`. */
-  readonly expected: number;
+  readonly config: Pick<Config['cluster'], 'seeds' | 'bootstrapExpect'>;
   readonly state: () => JoinState;
-  /** Refuses all clients, or accepts them again. */
-  readonly setRefusing: (isRefusing: boolean) => void;
+  /** Refuses new clients, or accepts them again. The broker's own sessions are exempt. */
+  readonly setJoining: (isJoining: boolean) => void;
+}
+
+/** The reason why a node founds no cluster, and what to do if the cluster is new. */
+interface Obstacle {
+  readonly cause: string;
+  readonly remedy: string;
 }
 
 /**
  * Keeps a node without data out of service until it has joined or founded a cluster. Such a node cannot tell a first
- * start from the loss of its disk during a network fault, so it is not ready. It acknowledges no message either, because
- * it knows no range of sessions. By default it founds a cluster within a minute, and serves QoS 0 meanwhile. With
- * `cluster.bootstrapExpect` the wait has no limit, so it also refuses clients, which then try another node.
+ * start from the loss of its disk during a network fault, and it does not know whom its cluster admits. It is therefore
+ * not ready, and refuses clients, which then try another node. The wait has no time limit.
  *
- * The wait ends for good when the node knows a range. A node that stores nothing cannot create one, and may belong to a
- * cluster without any storage, so its wait also ends when it is settled.
+ * The search ends for good when the node knows a range. The node then takes the steps that its features have registered,
+ * such as reading the cluster's users. A node that stores nothing cannot create a range. If `cluster.bootstrapExpect` is
+ * set to 1, its cluster may have no storage at all, so it also serves clients when it is settled.
  */
 export class JoinWatch implements Closable {
   private readonly options: JoinWatchOptions;
-  private hasJoined = false;
-  private wasRefusing = false;
+  private phase: 'searching' | 'preparing' | 'joined' = 'searching';
+  private readonly steps: JoinStep[] = [];
+  private prepared: Promise<void> | undefined;
   private timer: NodeJS.Timeout | undefined;
 
   constructor(options: JoinWatchOptions) {
@@ -50,37 +64,57 @@ export class JoinWatch implements Closable {
 
   /** Call it when the stores have opened, and before the mqtt threads start. */
   start(): void {
+    if (this.options.state().knowsRanges) {
+      this.phase = 'joined';
+      return;
+    }
+    this.options.setJoining(true);
     this.timer = setInterval(() => this.check(), CHECK_MS);
+  }
+
+  /** Adds a step behind the others. It has no effect on a node that has data or has joined. */
+  addStep(step: JoinStep): void {
+    if (this.phase !== 'joined') this.steps.push(step);
+  }
+
+  /** Resolves at once while the node has found no cluster, and otherwise when it has joined or that takes too long. */
+  async awaitSteps(): Promise<void> {
     this.check();
+    if (this.phase === 'preparing')
+      await Promise.race([this.prepared, sleep(STEPS_MS_MAX, undefined, { ref: false })]);
   }
 
-  private get isWaiting(): boolean {
-    if (this.hasJoined) return false;
-    const { knowsRanges, canFound, isSettled } = this.options.state();
-    this.hasJoined = knowsRanges || (isSettled && !canFound);
-    return !this.hasJoined;
-  }
-
-  get isRefusing(): boolean {
-    return this.options.expected > 1 && this.isWaiting;
-  }
-
-  /** True while the node must not found a cluster, because too few nodes are present. */
+  /** True while the node must not found a cluster. */
   get lacksFounders(): boolean {
-    return this.isWaiting && lacksFounders(this.options.state(), this.options.expected);
+    if (this.phase !== 'searching') return false;
+    const state = this.options.state();
+    return !state.knowsRanges && obstacleOf(state, this.options.config) !== undefined;
   }
 
   /** Says why the node is waiting and what helps, or is undefined after the wait. */
   get finding(): Finding | undefined {
-    return this.isWaiting ? waitingFinding(this.options.state(), this.options.expected) : undefined;
+    if (this.phase === 'searching') return searchFinding(this.options.state(), this.options.config);
+    const step = this.phase === 'preparing' ? this.steps[0] : undefined;
+    return (
+      step && wrong(`This node is new to its cluster, and refuses clients until ${step.until}.`, step.remedy)
+    );
   }
 
-  /** Tells the mqtt threads at once whether they must refuse clients. */
-  check(): void {
-    const { isRefusing } = this;
-    if (isRefusing !== this.wasRefusing) this.options.setRefusing(isRefusing);
-    this.wasRefusing = isRefusing;
-    if (!isRefusing) this.close();
+  private check(): void {
+    if (this.phase !== 'searching') return;
+    const { knowsRanges, canFound, isSettled } = this.options.state();
+    if (!knowsRanges && !(isSettled && !canFound && this.options.config.bootstrapExpect === 1)) return;
+    this.close();
+    this.phase = 'preparing';
+    // Without storage there are no records to read, and no sessions to start.
+    if (!knowsRanges) this.steps.length = 0;
+    this.prepared = this.takeSteps();
+  }
+
+  private async takeSteps(): Promise<void> {
+    for (; this.steps.length > 0; this.steps.shift()) await this.steps[0]!.run();
+    this.phase = 'joined';
+    this.options.setJoining(false);
   }
 
   close(): void {
@@ -88,27 +122,42 @@ export class JoinWatch implements Closable {
   }
 }
 
-/** The default of 1 holds back no node, not even one that stores nothing. */
-function lacksFounders({ founders }: JoinState, expected: number): boolean {
-  return expected > 1 && founders < expected;
+function obstacleOf(state: JoinState, config: JoinWatchOptions['config']): Obstacle | undefined {
+  const needed = foundersNeeded(config);
+  const isDefault = config.bootstrapExpect === 'auto';
+  if (needed === undefined)
+    return {
+      cause: 'its only seed is a DNS name, which does not tell how many nodes a new cluster needs',
+      remedy: 'set cluster.bootstrapExpect to a majority of the nodes that store data',
+    };
+  if (needed > 1 && state.founders < needed)
+    return {
+      cause: `a new cluster needs ${needed} nodes that store data (${isDefault ? 'a majority of cluster.seeds' : 'cluster.bootstrapExpect'}), and this node sees ${state.founders}`,
+      remedy: 'start more of its nodes, or set cluster.bootstrapExpect to a lower number',
+    };
+  // The majority of one seed is that seed.
+  if (isDefault && config.seeds.length > 0 && !state.isSeed && !state.hasOtherHosts)
+    return {
+      cause: 'it founds no cluster without its seed',
+      remedy: 'start the seed, or set cluster.bootstrapExpect to 1 on the first node',
+    };
+  return undefined;
 }
 
-function waitingFinding(state: JoinState, expected: number): Finding {
+function searchFinding(state: JoinState, config: JoinWatchOptions['config']): Finding {
   const causes = state.hasOtherHosts ? [] : seedFaults(state);
   const remedies = causes.length === 0 ? [] : ['Check cluster.seeds, their DNS records and the network.'];
-  if (lacksFounders(state, expected)) {
-    causes.push(
-      `a new cluster needs ${expected} nodes that store data (cluster.bootstrapExpect), and this node sees ${state.founders}`,
-    );
-    remedies.push('If this is a new cluster, start more of its nodes, or lower cluster.bootstrapExpect.');
-  } else if (state.hasOtherHosts) {
-    causes.push('none of the nodes that it sees has a range yet');
+  const obstacle = obstacleOf(state, config);
+  if (obstacle !== undefined) {
+    causes.push(obstacle.cause);
+    remedies.push(`If the cluster exists, start its nodes. If it is new, ${obstacle.remedy}.`);
+  } else if (state.founders === 0 && !state.canFound) {
+    causes.push('it sees no node that stores data');
+    remedies.push('Start such a node. For a cluster without any storage, set cluster.bootstrapExpect to 1.');
+  } else {
+    if (state.hasOtherHosts) causes.push('none of the nodes that it sees has a range yet');
     remedies.push(
       'A new cluster creates its ranges within seconds. Otherwise start the nodes with the data.',
-    );
-  } else {
-    remedies.push(
-      'Unless it finds another node, it founds a new cluster within a minute. If its cluster exists already, stop it, and set cluster.bootstrapExpect to a majority of the nodes.',
     );
   }
   const reason = causes.length === 0 ? '' : `: ${causes.join('; ')}`;

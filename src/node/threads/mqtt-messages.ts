@@ -9,8 +9,10 @@ export const LISTEN = threadMessage<SharedListener, { readonly port: number }>('
 export const PREPARE_RELOAD = threadMessage<Config>('prepare-reload');
 /** Puts the prepared configuration in force with these limits, or discards it. */
 export const END_RELOAD = threadMessage<ReloadEnd>('end-reload');
-/** While this is true, the node disconnects and refuses all clients: it has yielded to another one, or has no cluster yet. */
+/** While this is true, the node disconnects and refuses all clients, because it has yielded to another one. */
 export const REFUSING = threadMessage<boolean>('refusing');
+/** While this is true, the node is new to its cluster, and admits only the broker's own sessions. */
+export const JOINING = threadMessage<boolean>('joining');
 
 export interface ReloadEnd {
   readonly isCommitted: boolean;

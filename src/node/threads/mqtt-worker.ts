@@ -56,7 +56,7 @@ import {
 import { ListenerSet } from './listener-set.js';
 import { ListenerWatch } from './listener-watch.js';
 import type { SharedListener } from './listeners.js';
-import { END_RELOAD, LISTEN, PREPARE_RELOAD, REFUSING, type ReloadEnd } from './mqtt-messages.js';
+import { END_RELOAD, JOINING, LISTEN, PREPARE_RELOAD, REFUSING, type ReloadEnd } from './mqtt-messages.js';
 import { type StandaloneMemory, tablesOfShard } from './standalone-memory.js';
 
 /** The start-up input of an mqtt thread. It survives structured cloning, with `port` in the transfer list. */
@@ -297,6 +297,9 @@ class MqttWorker implements ThreadContext {
     main.on(END_RELOAD, end => this.endReload(end).catch(this.fail));
     main.on(LIST_WILLS, () => listWills(this.shard.server, this.willPolicy));
     main.on(REPORT_STOP, () => this.disconnected.then(() => this.shard.server.stop!.end()));
+    main.on(JOINING, isJoining => {
+      this.shard.server.redirectReason = isJoining ? REASON.useAnotherServer : 0;
+    });
     main.on(REFUSING, isRefusing => {
       this.shard.server.redirectReason = isRefusing ? REASON.useAnotherServer : 0;
       if (isRefusing)

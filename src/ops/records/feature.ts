@@ -72,8 +72,17 @@ async function replicate(records: Records, context: FeatureContext) {
     });
     ending = ended;
   };
+  let onKnown: () => void;
+  const known = new Promise<void>(resolve => (onKnown = resolve));
+  context.cluster!.addJoinStep({
+    until: "it has read the cluster's users, rules and bans",
+    remedy:
+      'That needs a majority of the nodes that store data; "shoalmq cluster doctor" names the missing ones.',
+    run: () => known,
+  });
   const publishStatus = (): void => {
     const { status } = replicator;
+    if (status.state === 'current') onKnown();
     const chains = config.admin.definitions ? storedChainNames(records) : [];
     const hasMoreUnknown = unknown.update(status.state === 'current', chains, announced);
     const closed = listenersUsing(config, unknown.names);

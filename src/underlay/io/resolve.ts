@@ -180,6 +180,11 @@ export function isSeed(text: string): boolean {
   return parseAddress(withPort(text)) !== undefined;
 }
 
+/** Returns whether a seed stands for exactly one host, whatever DNS says. `localhost` is reserved for that (RFC 6761, 6.3). */
+export function isSingleHost(text: string): boolean {
+  return literal(text).length > 0 || parseAddress(withPort(text))?.host.toLowerCase() === 'localhost';
+}
+
 function isName(seed: Seed): boolean {
   return literal(seed.text).length === 0;
 }

@@ -1,7 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { BootstrapGate } from '../../../src/node/cluster/bootstrap-gate.js';
 import type { NodeClusterStatus } from '../../../src/store/relay/main-side.js';
-import type { SeedResolution } from '../../../src/underlay/io/resolve.js';
 import type { UnderlayMachine } from '../../../src/underlay/underlay.js';
 
 const OWN = 5;
@@ -9,9 +8,6 @@ const OWN = 5;
 /** A scripted underlay with a bootstrap gate on it. */
 class FakeUnderlay {
   hosts = [OWN];
-  /** Addresses of seeds that are others. */
-  others: string[] = [];
-  seeds: SeedResolution[] = [];
   isExpectingData = false;
   readonly told: NodeClusterStatus[] = [];
   readonly gate: BootstrapGate;
@@ -20,12 +16,10 @@ class FakeUnderlay {
     const machine = {
       self: { id: OWN },
       hosts: () => this.hosts.map(id => ({ record: { id } })),
-      seedStates: () => this.others.map(address => ({ address, answeredMs: 0, tries: 3 })),
     } as unknown as UnderlayMachine;
     const clock = { monotonicMs: () => performance.now(), wallMs: () => Date.now() };
     this.gate = new BootstrapGate(
       machine,
-      () => this.seeds,
       clock,
       status => this.told.push(status),
       () => this.isExpectingData,
@@ -42,12 +36,6 @@ class FakeUnderlay {
   }
 }
 
-const seed = (text: string, addresses: string[] = [text]): SeedResolution => ({
-  seed: text,
-  addresses,
-  error: '',
-});
-
 let underlay: FakeUnderlay;
 beforeEach(() => {
   vi.useFakeTimers();
@@ -61,9 +49,8 @@ afterEach(() => {
 
 describe('a node is settled', () => {
   it('a moment after it has found another, so that it knows what that one knows', () => {
-    underlay.others = ['1.1.1.1:1'];
     underlay.view(OWN);
-    vi.advanceTimersByTime(30_000);
+    vi.advanceTimersByTime(1_500);
     underlay.view(OWN, 6);
     expect(underlay.last).toEqual({ isSettled: false, self: OWN, hosts: new Set([OWN, 6]) });
     vi.advanceTimersByTime(1_400);
@@ -73,7 +60,6 @@ describe('a node is settled', () => {
   });
 
   it('soon when nobody is to be found', () => {
-    underlay.seeds = [seed('me:1', ['127.0.0.1:1'])];
     underlay.view(OWN);
     vi.advanceTimersByTime(1_500);
     expect(underlay.last.isSettled).toBe(false);
@@ -100,35 +86,15 @@ describe('a node is settled', () => {
     expect(underlay.last.isSettled).toBe(true);
   });
 
-  it('after a minute when its seeds do not answer', () => {
-    underlay.others = ['1.1.1.1:1'];
-    underlay.seeds = [seed('1.1.1.1:1')];
+  it('not when it has lost the other at once: the wait begins anew', () => {
     underlay.view(OWN);
-    vi.advanceTimersByTime(59_000);
-    expect(underlay.last.isSettled).toBe(false);
-    vi.advanceTimersByTime(2_000);
-    expect(underlay.last.isSettled).toBe(true);
-  });
-
-  it('after a minute when the names of its seeds are not known', () => {
-    underlay.seeds = [seed('nobody:1', [])];
-    underlay.view(OWN);
-    vi.advanceTimersByTime(59_000);
-    expect(underlay.last.isSettled).toBe(false);
-    vi.advanceTimersByTime(2_000);
-    expect(underlay.last.isSettled).toBe(true);
-  });
-
-  it('not when it has lost the other at once: the minute begins anew', () => {
-    underlay.others = ['1.1.1.1:1'];
-    underlay.view(OWN);
-    vi.advanceTimersByTime(50_000);
+    vi.advanceTimersByTime(1_500);
     underlay.view(OWN, 6);
     vi.advanceTimersByTime(1_000);
     underlay.view(OWN);
-    vi.advanceTimersByTime(50_000);
+    vi.advanceTimersByTime(1_500);
     expect(underlay.last.isSettled).toBe(false);
-    vi.advanceTimersByTime(20_000);
+    vi.advanceTimersByTime(1_000);
     expect(underlay.last.isSettled).toBe(true);
   });
 

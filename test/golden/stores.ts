@@ -115,6 +115,8 @@ export class Store {
       tuning: { chunkSessions: 2 },
       ...options,
     });
+    // A scenario raises the versions of its ranges itself, also on a standalone node.
+    this.ranges.convert = () => undefined;
     world.name(
       this.ranges.inbox.proposer.incarnation,
       `incarnation ${this.starts} of ${this.id.toString(16)}`,

@@ -306,6 +306,10 @@ export const FEATURES = {
     'what a client receives if several of its subscriptions match one message. With true, it receives a separate copy for each subscription that has a subscription identifier. With false, it receives one copy that carries all the identifiers',
   ),
   queueQos0: flag(false, 'also queue QoS 0 messages for persistent sessions whose clients are offline'),
+  takeoverByOtherUsers: flag(
+    false,
+    'let any client take over, resume or discard the session of another user by connecting with its client id. Set it only if the user names of your clients change regularly',
+  ),
   sparkplugAware: flag(false, 'retain the latest Sparkplug births under $sparkplug/certificates/'),
 };
 

@@ -15,7 +15,7 @@ import { shortDigestOf } from '../base/digest.js';
  * An owner is one short text, because each connection keeps one: `[!]USER[:LIST]`.
  * - USER is {@link NOBODY}, {@link NAMED_AS_ID}, or a digest of the user's name, which may be a secret token.
  * - `!` marks a request that succeeds whoever has the session. It is never stored.
- * - LIST names the list of users that had the user at the login (auth/user-lists.ts). Only stored sessions have it.
+ * - LIST names the list of users that had the user at the login (mqtt/auth/owners.ts). Only stored sessions have it.
  */
 export type Owner = string;
 
@@ -31,13 +31,13 @@ const LIST_SEPARATOR = ':';
 export const UNCHECKED: Owner = OVERRIDES + NOBODY;
 
 /** Returns the owner for a verified user name. */
-export function ownerOf(tenant: string, user: string, clientId: string): Owner {
+export function ownerOf(user: string, clientId: string): Owner {
   if (user === '') return NOBODY;
-  return user === clientId ? NAMED_AS_ID : userDigestOf(tenant, user);
+  return user === clientId ? NAMED_AS_ID : userDigestOf(user);
 }
 
-export function userDigestOf(tenant: string, user: string): string {
-  return shortDigestOf(tenant, user);
+export function userDigestOf(user: string): string {
+  return shortDigestOf('user', user);
 }
 
 /** Returns whether a request of `newcomer` may take over, resume or discard a session of `holder`. */
@@ -60,8 +60,8 @@ export function withoutOverride(owner: Owner): Owner {
   return owner.startsWith(OVERRIDES) ? owner.slice(OVERRIDES.length) : owner;
 }
 
-export function withList(owner: Owner, list: string | undefined): Owner {
-  return list === undefined ? owner : owner + LIST_SEPARATOR + list;
+export function withList(owner: Owner, list: string): Owner {
+  return owner + LIST_SEPARATOR + list;
 }
 
 export function userOf(owner: Owner): string {

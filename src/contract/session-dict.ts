@@ -15,10 +15,9 @@ import { type Owner, UNCHECKED } from './owner.js';
  *   not known to be open. Its Owner follows, and the claim has had no effect.
  *
  * DICT_RELEASE
- *   request (no reply): Ownership, [u8 1]
+ *   request (no reply): Ownership, [u8 RELEASE]
  * - It is ignored if another connection has claimed the id since.
  * - It deletes the backup's copy of the will, so it waits until a published will is stored.
- * - The last byte says that the will of the claim is to be published unless the client returns within STOP_GRACE_MS.
  *
  * DICT_KICK
  *   push to the previous owner: u32 connection, u8 KICK
@@ -50,8 +49,9 @@ export interface Ownership {
   connectedMs?: number;
   /** The user who claims the id. Without it, the claim is UNCHECKED. */
   owner?: Owner;
-  /** It may be true only in a release. */
+  /** One of these two may be true in a release ({@link RELEASE}). */
   defersWill?: boolean;
+  isRefused?: boolean;
   /** It may be true only in a claim without a will. */
   queuesQos0?: boolean;
 }
@@ -70,6 +70,14 @@ export interface Eviction {
  */
 export const STOP_GRACE_MS = 60_000;
 
+/** The optional last byte of DICT_RELEASE. */
+export const RELEASE = {
+  /** The will of the claim is to be published unless the client returns within STOP_GRACE_MS. */
+  DEFERS_WILL: 1,
+  /** The stored session belongs to another user, so the claim has superseded none of that user's connections. */
+  REFUSED: 2,
+} as const;
+
 /** The reasons for which a connection can be kicked. */
 export const KICK = {
   /** Another connection has claimed the same client id. */
@@ -82,10 +90,21 @@ export const KICK = {
 
 export function writeOwnership(
   writer: ByteWriter,
-  { tenant, clientId, connection, connectedMs = 0, owner = UNCHECKED, defersWill, queuesQos0 }: Ownership,
+  {
+    tenant,
+    clientId,
+    connection,
+    connectedMs = 0,
+    owner = UNCHECKED,
+    defersWill,
+    isRefused,
+    queuesQos0,
+  }: Ownership,
 ): void {
   writer.text(tenant).text(clientId).u32(connection).u53(connectedMs).text(owner);
-  if (defersWill || queuesQos0) writer.u8(1);
+  if (queuesQos0) writer.u8(1);
+  else if (defersWill) writer.u8(RELEASE.DEFERS_WILL);
+  else if (isRefused) writer.u8(RELEASE.REFUSED);
 }
 
 export function readOwnership(reader: ByteReader): Ownership & { connectedMs: number; owner: Owner } {

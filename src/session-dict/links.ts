@@ -29,6 +29,8 @@ export interface DictHost {
   readonly defersWills?: boolean;
   /** True if the host understands STOPPING, which release 0.7.0 does not. */
   readonly finishesStops?: boolean;
+  /** True if the host reads the users in claims, which release 0.11.0 does not. */
+  readonly knowsUsers?: boolean;
 }
 
 /**

@@ -6,6 +6,7 @@ import { isNewer } from '../contract/fence.js';
 import { type DeferredWill, DeferredWills } from './deferred-wills.js';
 import { type DictHost, HostLinks, InboundLink, OutboundLink, type SendBatch } from './links.js';
 import {
+  type ClaimMessage,
   type DictMessage,
   isOwnerMessage,
   MESSAGE,
@@ -63,6 +64,8 @@ export class Registrars {
   private deferringHosts: readonly number[] = [];
   /** The other hosts that understand STOPPING. */
   private finishingHosts: readonly number[] = [];
+  /** The other hosts that cannot read the users in claims. */
+  private hostsWithoutUsers: readonly number[] = [];
   /** This host's STOPPING, with which each new link begins. */
   private stopMessage: DictMessage | undefined;
   private isStopping = false;
@@ -147,6 +150,7 @@ export class Registrars {
     this.willBackups = others.filter(({ takesWills }) => takesWills).map(({ id }) => id);
     this.deferringHosts = others.filter(({ defersWills }) => defersWills).map(({ id }) => id);
     this.finishingHosts = others.filter(({ finishesStops }) => finishesStops).map(({ id }) => id);
+    this.hostsWithoutUsers = others.filter(({ knowsUsers }) => !knowsUsers).map(({ id }) => id);
     this.deferredWills.recheckAll();
     this.links.hosts(others);
     this.forwardOrphans();
@@ -164,12 +168,12 @@ export class Registrars {
     const { orphans } = this;
     this.orphans = [];
     for (const message of orphans) {
-      if (message.kind !== MESSAGE.CLAIM && message.kind !== MESSAGE.REGISTER) continue;
+      if (!isClaim(message)) continue;
       const hasDisconnected = !this.events.isHere(message.key);
       const registrar = hasDisconnected ? this.registrarOf(message.key) : null;
       if (registrar === null) continue;
       this.enqueue(registrar, { ...message, kind: MESSAGE.REGISTER });
-      this.enqueue(registrar, { ...message, kind: MESSAGE.RELEASE });
+      this.enqueue(registrar, { ...message, kind: MESSAGE.RELEASE, user: undefined });
     }
   }
 
@@ -200,6 +204,8 @@ export class Registrars {
   /** Queues an ordered message about a local connection for a registrar or a will backup. */
   enqueue(registrar: OutboundLink, message: DictMessage): void {
     if (registrar === this.selfLink) this.localMessages.push(message);
+    else if (this.hostsWithoutUsers.includes(registrar.host) && isClaim(message))
+      this.links.enqueue(registrar, { ...message, user: undefined });
     else this.links.enqueue(registrar, message);
     this.cluster.schedule();
   }
@@ -222,8 +228,8 @@ export class Registrars {
       else this.willBackup.onWill(inbound, message);
       return;
     }
-    this.local.onOwnerMessage(inbound, message);
-    if (message.kind === MESSAGE.RELEASE) return;
+    const isAllowed = this.local.onOwnerMessage(inbound, message);
+    if (message.kind === MESSAGE.RELEASE || !isAllowed) return;
     this.willBackup.onConnected(inbound.host, message.key, message.sinceMs);
     this.deferredWills.onConnected(message.key, message.sinceMs);
   }
@@ -330,6 +336,10 @@ export class Registrars {
   flush(): void {
     this.links.flush(this.nowMs);
   }
+}
+
+function isClaim(message: DictMessage): message is ClaimMessage {
+  return message.kind <= MESSAGE.REGISTER;
 }
 
 function isWill(message: DictMessage): message is WillMessage {

@@ -6,6 +6,9 @@
  * is detached. A persistent session is therefore never attached twice, and the old connection's acknowledgements are
  * known before the new one is sent anything.
  *
+ * A claim that may not take the id from another user (contract/owner.ts) is refused instead, by this node or by the
+ * registrar. It has no effect on that user's connection or will, so a claim touches no will before it is granted.
+ *
  * | file | contents |
  * | --- | --- |
  * | session-dict.ts | the connections of this node, and their claims |
@@ -62,7 +65,8 @@ import { renewedMap } from '../base/renewed-map.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, STATUS, type Status } from '../contract/contract.js';
 import { isNewer } from '../contract/fence.js';
-import { KICK, readOwnership, STOP_GRACE_MS } from '../contract/session-dict.js';
+import { mayTake, prevails, UNCHECKED, type Owner as User } from '../contract/owner.js';
+import { KICK, RELEASE, readOwnership, STOP_GRACE_MS } from '../contract/session-dict.js';
 import type { LeftWill } from '../contract/stop.js';
 import { HostStop, type UnplacedWills } from './host-stop.js';
 import type { DictHost, OutboundLink } from './links.js';
@@ -83,16 +87,18 @@ class Owner {
   readonly connection: number;
   readonly claim: number;
   readonly sinceMs: number;
+  readonly user: User;
   /** The link to the registrar with which the connection is registered. It is null without a cluster. */
   registeredAt: OutboundLink | null = null;
   /** True once the claim has been granted. */
   isOpen = false;
 
-  constructor(peer: number, connection: number, claim: number, sinceMs: number) {
+  constructor(peer: number, connection: number, claim: number, sinceMs: number, user: User) {
     this.peer = peer;
     this.connection = connection;
     this.claim = claim;
     this.sinceMs = sinceMs;
+    this.user = user;
   }
 }
 
@@ -103,6 +109,8 @@ interface PendingClaim {
   readonly callId: number;
   /** The cluster time of the CONNECT. A will has none. */
   readonly connectedMs?: number;
+  /** The connection's will for its backup, or '' if it has none. */
+  readonly will?: string;
   readonly dueMs: number;
   /** True if the wait is longer than `TIMINGS.claimWaitMs`, so that later claims may be due earlier. */
   readonly waitsLonger: boolean;
@@ -123,11 +131,10 @@ interface Kick {
   readonly peer: number;
 }
 
-/** A host's CHECK, which waits for the thread that has the client's connection. */
+/** A question that waits for the thread that has the client's connection. */
 interface Probe {
   readonly peer: number;
-  readonly host: number;
-  readonly checkId: number;
+  done(isNewer: boolean): void;
 }
 
 /** A kicked connection of this node may wait for a majority. An overdue claim gives it this much longer. */
@@ -236,9 +243,11 @@ export class SessionDict {
       if (op === OP.DICT_CLAIM) this.claim(key, peer, ownership, callId, reader);
       else if (op === OP.DICT_CHECK) this.check(key, ownership, peer, callId);
       else {
+        const kind = reader.remaining > 0 ? reader.u8() : 0;
+        if (kind === RELEASE.REFUSED) this.recentClaims.onRefused(key, ownership.connectedMs);
         const owner = this.entries.get(key);
         if (owner?.peer === peer && owner.connection === connection)
-          this.release(key, owner, reader.remaining > 0 ? STOP_GRACE_MS : undefined);
+          this.release(key, owner, kind === RELEASE.DEFERS_WILL ? STOP_GRACE_MS : undefined);
       }
     }
     this.registrars?.drainLocal();
@@ -247,7 +256,7 @@ export class SessionDict {
   private claim(
     key: string,
     peer: number,
-    { connection, connectedMs }: ReturnType<typeof readOwnership>,
+    { connection, connectedMs, owner: user }: ReturnType<typeof readOwnership>,
     callId: number,
     rest: ByteReader,
   ): void {
@@ -255,14 +264,16 @@ export class SessionDict {
     const queuesQos0 = rest.remaining === 1;
     const sinceMs = registrars?.sinceMsOf(connectedMs) ?? 0;
     const previous = this.entries.get(key);
-    if (registrars !== undefined && previous !== undefined && isNewer(previous.sinceMs, sinceMs))
+    if (previous !== undefined && !mayTake(user, previous.user))
+      return this.probeThread(previous, 0, isOpen => this.refuse(peer, callId, previous.user, isOpen));
+    if (previous !== undefined && !prevails(user, previous.user, !isNewer(previous.sinceMs, sinceMs)))
       return this.reply(peer, callId, STATUS.GONE);
-    const owner = new Owner(peer, connection, ++this.lastClaim, sinceMs);
+    const owner = new Owner(peer, connection, ++this.lastClaim, sinceMs, user);
     if (this.cursor === undefined) this.entries = renewedMap(this.entries, owner.claim);
     this.waiting = renewedMap(this.waiting, owner.claim);
     this.entries.set(key, owner);
-    registrars?.onConnectedHere(key, sinceMs);
-    this.wills?.set(key, queuesQos0 ? '' : readWill(rest));
+    this.wills?.remove(key);
+    const will = queuesQos0 ? '' : readWill(rest);
     if (previous !== undefined) this.displace(key, previous);
     const registrar = registrars?.registrarOf(key) ?? null;
     if (previous !== undefined && previous.registeredAt !== registrar)
@@ -271,7 +282,7 @@ export class SessionDict {
     if (registrar !== null && !awaitsRegistrar) this.countTimeout();
     const dueMs = (registrars?.nowMs ?? 0) + (queuesQos0 ? TIMINGS.refuseAfterMs : TIMINGS.claimWaitMs);
     this.grantOrQueue(
-      { key, owner, callId, connectedMs, dueMs, waitsLonger: queuesQos0, awaitsRegistrar },
+      { key, owner, callId, connectedMs, will, dueMs, waitsLonger: queuesQos0, awaitsRegistrar },
       registrar,
     );
   }
@@ -286,7 +297,11 @@ export class SessionDict {
     if (!awaitsRegistrar) this.settle(owner);
   }
 
-  private grant({ key, owner, callId, connectedMs }: PendingClaim): void {
+  private grant({ key, owner, callId, connectedMs, will }: PendingClaim): void {
+    if (will !== undefined) {
+      this.registrars?.onConnectedHere(key, owner.sinceMs);
+      this.wills?.set(key, will);
+    }
     if (connectedMs !== undefined) this.recentClaims.onGranted(key, connectedMs, owner.sinceMs);
     this.response(owner, callId, STATUS.OK);
   }
@@ -300,6 +315,13 @@ export class SessionDict {
     owner.isOpen = status === STATUS.OK;
     if (owner.peer === WILL_PEER) this.pendingWills!.onClaimed(callId, status);
     else this.reply(owner.peer, callId, status);
+  }
+
+  /** Answers a claim that leaves the client id to another user. */
+  private refuse(peer: number, callId: number, holder: User, isOpen: boolean): void {
+    const status = isOpen ? STATUS.OWNED : STATUS.CONTESTED;
+    const writer = this.writer.reset().u8(OP.REPLY).u32(callId).u8(status).text(holder);
+    this.send(peer, writer.bytes, 0, writer.length);
   }
 
   private reply(peer: number, callId: number, status: Status): void {
@@ -464,8 +486,10 @@ export class SessionDict {
     return response;
   }
 
-  private notify(key: string, { registeredAt, claim, sinceMs }: Owner, kind: ClaimMessage['kind']): void {
-    if (registeredAt !== null) this.registrars!.enqueue(registeredAt, { kind, key, claim, sinceMs });
+  private notify(key: string, owner: Owner, kind: ClaimMessage['kind']): void {
+    const { registeredAt, claim, sinceMs } = owner;
+    const user = kind === MESSAGE.RELEASE || owner.user === UNCHECKED ? undefined : owner.user;
+    if (registeredAt !== null) this.registrars!.enqueue(registeredAt, { kind, key, claim, sinceMs, user });
   }
 
   private onControlMessage(host: number, message: DictMessage): void {
@@ -481,6 +505,8 @@ export class SessionDict {
         return this.wills!.onEpochPublished(message.epoch);
       case MESSAGE.GRANTED:
         return this.onGranted(message.claim);
+      case MESSAGE.REFUSED:
+        return this.onRefused(message.key, message.claim, message.user, host);
     }
   }
 
@@ -489,6 +515,22 @@ export class SessionDict {
     if (waiting === undefined) return;
     waiting.awaitsRegistrar = false;
     this.settle(waiting.owner);
+  }
+
+  /** Handles REFUSED. The registrar hears late that a connection has closed, so all hosts are asked whether it is open. */
+  private onRefused(key: string, claim: number, holder: User, host: number): void {
+    const owner = this.entries.get(key);
+    if (owner?.claim !== claim) return;
+    const waiting = this.waiting.get(claim);
+    this.waiting.delete(claim);
+    this.entries.delete(key);
+    this.wills!.remove(key);
+    if (owner.registeredAt?.host !== host) this.notify(key, owner, MESSAGE.RELEASE);
+    // The claim has not waited for a registrar that was silent.
+    if (waiting === undefined) return this.kick(key, owner, KICK.TAKEN_OVER);
+    const done = (isOpen: boolean) => this.refuse(owner.peer, waiting.callId, holder, isOpen);
+    this.willChecks!.add({ key, connectedMs: 0, done });
+    this.registrars!.wake();
   }
 
   /** Handles CLOSE: the registrar knows a younger connection elsewhere, so this claim and older ones end. */
@@ -533,9 +575,14 @@ export class SessionDict {
     if (checkId >= INCLUDES_ENDED && this.recentClaims.hasNewer(key, connectedMs))
       return this.respondToCheck(host, checkId, true);
     const owner = this.entries.get(key);
-    if (!owner?.isOpen || owner.peer === WILL_PEER) return this.respondToCheck(host, checkId, false);
+    this.probeThread(owner, connectedMs, isSuperseded => this.respondToCheck(host, checkId, isSuperseded));
+  }
+
+  /** Finds out whether a connection has got its CONNACK, is still open, and is newer than `connectedMs`. */
+  private probeThread(owner: Owner | undefined, connectedMs: number, done: Probe['done']): void {
+    if (!owner?.isOpen || owner.peer === WILL_PEER) return done(false);
     const callId = this.nextCall();
-    this.probes.set(callId, { peer: owner.peer, host, checkId });
+    this.probes.set(callId, { peer: owner.peer, done });
     const writer = this.writer.reset().u8(OP.DICT_PROBE).u32(callId).u32(owner.connection).u53(connectedMs);
     this.send(owner.peer, writer.bytes, 0, writer.length);
   }
@@ -544,7 +591,7 @@ export class SessionDict {
     const probe = this.probes.get(callId);
     if (probe === undefined) return;
     this.probes.delete(callId);
-    this.respondToCheck(probe.host, probe.checkId, isSuperseded);
+    probe.done(isSuperseded);
   }
 
   private respondToCheck(host: number, checkId: number, isSuperseded: boolean): void {
@@ -563,7 +610,7 @@ export class SessionDict {
     if (this.entries.has(key)) return;
     const callId = this.nextCall();
     this.pendingWills!.add(callId, key, message, isRetry);
-    const owner = new Owner(WILL_PEER, callId, ++this.lastClaim, registrars.nowMs - LONG_AGO_MS);
+    const owner = new Owner(WILL_PEER, callId, ++this.lastClaim, registrars.nowMs - LONG_AGO_MS, UNCHECKED);
     this.entries.set(key, owner);
     const registrar = registrars.registrarOf(key);
     this.grantOrQueue(

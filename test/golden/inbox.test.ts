@@ -966,10 +966,10 @@ world.step('a session gets an owner, is refused to another user, and is exported
   gateway = world.add(0xc8, { services: new Set([SERVICE.SESSIONS]) });
   world.gossip();
   world.pass(2000);
-  attach('owned', { owner: withList(ownerOf(TENANT, 'ann', 'owned'), 'users'), willDelaySeconds: 41 });
-  gateway.call(OP.INBOX_ATTACH, attachRequest('owned', { owner: ownerOf(TENANT, 'bob', 'owned') }));
+  attach('owned', { owner: withList(ownerOf('ann', 'owned'), 'users'), willDelaySeconds: 41 });
+  gateway.call(OP.INBOX_ATTACH, attachRequest('owned', { owner: ownerOf('bob', 'owned') }));
   gateway.call(OP.INBOX_OWNER, writer => writeOwnerRequest(writer, TENANT, 'owned'));
-  attach('owned', { owner: overriding(ownerOf(TENANT, 'owned', 'owned')) });
+  attach('owned', { owner: overriding(ownerOf('owned', 'owned')) });
   noteRecords(exportOf(SERVICE.SESSIONS));
 });
 

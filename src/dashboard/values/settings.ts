@@ -55,6 +55,7 @@ export const LABELS: { readonly [One in Section]: Readonly<Record<keyof Settings
     delayedMessages: 'Delayed messages',
     copyPerSubscription: 'A copy per subscription',
     queueQos0: 'Queue QoS 0 for absent clients',
+    takeoverByOtherUsers: 'Takeover of sessions by other users',
     sparkplugAware: 'Retain Sparkplug births',
   },
 };

@@ -10,6 +10,7 @@ import {
 } from '../../codec/codec.js';
 import { encodeConnack, encodeUnsupportedVersion } from '../../codec/encoder.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { NOBODY, type Owner, ownerOf, UNCHECKED } from '../../contract/owner.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { BanCandidate } from '../../records/bans.js';
 import { type Accepted, type AuthHandshake, authenticate } from '../auth/authentication.js';
@@ -27,7 +28,7 @@ import { recheck } from '../subscriptions/recheck.js';
 import { REDIRECTED, redirectionCode } from '../tenants/shard-tenants.js';
 import type { ClientConnection } from './client-connection.js';
 import { checkConnect, KEEP_ALIVE_NEVER, negotiateKeepAlive, successConnack } from './negotiation.js';
-import { refusalKind } from './refusal-kind.js';
+import { OTHER_USER, refusalKind } from './refusal-kind.js';
 import { keepCleanWill } from './session-end.js';
 import { type OpeningHandshake, SessionOpener } from './session-opener.js';
 
@@ -78,6 +79,12 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
   /** True while the handshake waits for a password check, for its turn, or for a store. */
   get isQueued(): boolean {
     return this.waiter.cancel !== undefined || this.opener?.isWaiting === true;
+  }
+
+  get owner(): Owner {
+    if (this.connection.policy.features.takeoverByOtherUsers) return UNCHECKED;
+    const { user, isUnverified } = this.accepted!;
+    return isUnverified ? NOBODY : ownerOf(user, this.clientId);
   }
 
   get authMethod(): string | null {
@@ -266,13 +273,26 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
   /** Sends a CONNACK with the reason for the refusal, and closes the connection [MQTT-3.1.4-6]. Only operators see `detail`. */
   refuse(reasonCode: number, reason: string, clause?: string, detail?: string): void {
     if (this.isOver) return;
+    const reasonText = detail === undefined ? reason : `${reason} (${detail})`;
+    this.connection.io.clientLog.refused(this.connection, { reasonCode, clause }, reasonText);
+    this.sendRefusal(reasonCode, reason, reasonText);
+  }
+
+  refuseOtherUser(ownerName: string | undefined): void {
+    if (this.isOver) return;
+    const reasonCode = REASON.clientIdentifierNotValid;
+    const because = ownerName && `its owner is the user ${JSON.stringify(ownerName)}`;
+    this.connection.io.clientLog.refused(this.connection, { reasonCode }, OTHER_USER, because);
+    this.sendRefusal(reasonCode, OTHER_USER, OTHER_USER);
+  }
+
+  /** The client gets `reason`, and operators get `reasonText`. */
+  private sendRefusal(reasonCode: number, reason: string, reasonText: string): void {
     const { connection } = this;
     const { io, hooks, server } = connection;
-    const reasonText = detail === undefined ? reason : `${reason} (${detail})`;
-    io.clientLog.refused(connection, { reasonCode, clause }, reasonText);
     hooks.monitor?.refused(connection, reasonCode, reasonText);
     server.disconnects.refused(connection, this.accepted?.tenant, reasonCode, reasonText);
-    io.counters.values[CONNECT_REFUSALS + refusalKind(reasonCode)]! += 1;
+    io.counters.values[CONNECT_REFUSALS + refusalKind(reasonCode, reason)]! += 1;
     const reasonString = connection.wantsProblems ? reason : undefined;
     const serverReference = pointsElsewhere(reasonCode)
       ? (this.otherServer ?? server.serverReference)

@@ -1,8 +1,11 @@
 import { CONNECT_REFUSAL } from '../../base/metrics.js';
 import { REASON } from '../../codec/codec.js';
 
+export const OTHER_USER = 'the client id belongs to another user';
+
 /** Returns the {@link CONNECT_REFUSAL} label under which the metrics count a refused CONNECT. */
-export function refusalKind(reasonCode: number): number {
+export function refusalKind(reasonCode: number, reason: string): number {
+  if (reason === OTHER_USER) return CONNECT_REFUSAL.AUTHENTICATION;
   switch (reasonCode) {
     case REASON.connectionRateExceeded:
       return CONNECT_REFUSAL.RATE;

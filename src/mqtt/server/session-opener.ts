@@ -1,5 +1,6 @@
 import type { ByteWriter } from '../../base/bytes.js';
 import { UNSERVED, UNSERVED_CLIENTS } from '../../base/metrics.js';
+import { TIMINGS } from '../../base/timings.js';
 import { type ConnectPacket, REASON, SESSION_EXPIRY_NEVER, type WillMessage } from '../../codec/codec.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
@@ -10,8 +11,10 @@ import {
   WILL,
   writeAttach,
   writeDetach,
+  writeOwnerRequest,
   writeWill,
 } from '../../contract/inbox.js';
+import { NOBODY, type Owner, overriding, userOf } from '../../contract/owner.js';
 import type { Ownership } from '../../contract/session-dict.js';
 import { OPTION, type StoredSubscription } from '../../contract/subscription.js';
 import { type StoredWill, writeStoredWill } from '../../contract/will.js';
@@ -31,7 +34,7 @@ import { STORE_LOSS } from '../peers/store-loss.js';
 import { stateOfTenant } from '../retained/tenant-state.js';
 import { type Filter, wantsOf } from '../routing/local-routes.js';
 import { BridgeSession } from '../session/bridge-session.js';
-import type { Claimant } from '../session/client-ids.js';
+import type { Claimant, ClaimOutcome, Holder } from '../session/client-ids.js';
 import { DirectSession } from '../session/direct-session.js';
 import { restoreReceived } from '../session/publish-in.js';
 import { Session } from '../session/session.js';
@@ -55,11 +58,15 @@ export interface OpeningHandshake extends WillHandshake {
   readonly connectedMs: number;
   /** Takes the session when its routes are in effect. `pendingPubrels` lists the sequence numbers whose PUBREL must be resent. */
   onSessionReady(session: Session, present: boolean, pendingPubrels: readonly number[]): void;
+  /** The user for whom the session is opened. */
+  readonly owner: Owner;
+  /** Refuses a client whose id belongs to another user. Only operators see that user's name. */
+  refuseOtherUser(ownerName: string | undefined): void;
   /** Returns whether it has refused the client. */
   refuseIfShortOfMemory(): boolean;
 }
 
-type State = 'checking-will' | 'queued' | 'claiming' | 'attaching' | 'restoring' | 'abandoned';
+type State = 'checking-will' | 'queued' | 'claiming' | 'contesting' | 'attaching' | 'restoring' | 'abandoned';
 
 /**
  * Opens the session of an authenticated client. The object is garbage after CONNACK.
@@ -72,6 +79,7 @@ type State = 'checking-will' | 'queued' | 'claiming' | 'attaching' | 'restoring'
  * | `checking-will` | the authorizer | has nothing to undo | nothing happens |
  * | `queued` | a slot in the limit of openings | has nothing to undo | the slot stays unused |
  * | `claiming` | the client id, whose older connection must end first | marks the connection as closing | the id is released |
+ * | `contesting` | the store or the next tick, because another user holds the id; it may then claim again | has nothing to undo | nothing happens |
  * | `attaching` | the store, which attaches the stored session | marks the connection as closing | the session is detached, and then the id is released |
  * | `restoring` | the rights and routes of the stored subscriptions | ends the session, which releases the id | nothing happens |
  *
@@ -85,6 +93,9 @@ export class SessionOpener implements Claimant, WorkWaiter {
   private packet: ConnectPacket;
   private readonly identity: Identity;
   private readonly stamp: ConnectionStamp | null;
+  private readonly owner: Owner;
+  /** True once the store has named this client's user as the owner, so that no other user's connection keeps the id. */
+  private ownsStoredSession = false;
   /** The will with its deduplication id if the inbox stores it, otherwise null. */
   private will: Will | null = null;
   /** The slot in the limit of openings. It is held from the claim until `restoring`, or until the id is released. */
@@ -109,6 +120,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
     this.connection = handshake.connection;
     this.packet = packet;
     this.identity = identity;
+    this.owner = handshake.owner;
     const { cluster, dispatcher } = this.sessions;
     const needsStamp = cluster !== null || this.packet.will?.retain === true;
     this.stamp = needsStamp ? stampOf(identity, handshake.connectedMs, dispatcher.deduplicationIds) : null;
@@ -117,7 +129,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
   /** True while the client waits for a slot or for another thread, which has time-outs of its own. */
   get isWaiting(): boolean {
     const { state } = this;
-    return state === 'queued' || state === 'claiming' || state === 'attaching';
+    return state === 'queued' || state === 'claiming' || state === 'contesting' || state === 'attaching';
   }
 
   open(): void {
@@ -157,15 +169,63 @@ export class SessionOpener implements Claimant, WorkWaiter {
     this.state = 'claiming';
     this.ticket = sessions.io.workLimits.openings.begin();
     const { ownership } = this;
+    ownership.owner = this.ownsStoredSession ? overriding(this.owner) : this.owner;
     if (queuesQos0(this.handshake) && !this.packet.cleanStart && this.expirySeconds > 0)
       ownership.queuesQos0 = true;
     sessions.clientIds.claim(ownership, this);
   }
 
-  onClaimed(isGranted: boolean): void {
-    if (!isGranted) this.onSuperseded();
+  onClaimed(outcome: ClaimOutcome): void {
+    if (outcome === false) this.onSuperseded();
+    else if (outcome !== true) this.onHeld(outcome);
     else if (this.state === 'abandoned') this.releaseClaim();
     else this.attachInbox();
+  }
+
+  /**
+   * Handles a claim that has met another user's. That user may be about to be refused by the store, or may have been
+   * admitted while the store had no quorum, so the owner of a stored session goes first.
+   */
+  private onHeld(holder: Holder): void {
+    const { sessions, identity } = this;
+    sessions.io.workLimits.openings.end(this.ticket);
+    if (this.state === 'abandoned') return sessions.releaseClientId(this.ownership);
+    sessions.clientIds.release(this.ownership);
+    this.state = 'contesting';
+    if (this.owner === NOBODY || sessions.stored?.mayHave(identity.clientId) === false)
+      return this.contest(holder, false);
+    const call = callback(
+      (status, body) => this.contest(holder, status === STATUS.OK && userOf(body.text()) === this.owner),
+      () => this.contest(holder, false),
+    );
+    writeOwnerRequest(sessions.router.caller.begin(OP.INBOX_OWNER, call), identity.tenant, identity.clientId);
+    sessions.router.caller.send(this.store);
+  }
+
+  private contest(holder: Holder, ownsStoredSession: boolean): void {
+    const { sessions, handshake } = this;
+    if (this.state !== 'contesting') return;
+    this.ownsStoredSession = ownsStoredSession;
+    if (ownsStoredSession) this.claimInTurn();
+    else if (holder.isOpen) this.refuseOtherUser(holder.owner);
+    else if (sessions.turns.wallMs() - handshake.connectedMs >= TIMINGS.refuseAfterMs)
+      handshake.refuse(
+        REASON.serverUnavailable,
+        'another user is opening or ending a session with this client id',
+      );
+    else
+      sessions.turns.atNextTick(() => {
+        if (this.state === 'contesting') this.claimInTurn();
+      });
+  }
+
+  private refuseOtherUser(owner: Owner): void {
+    this.handshake.refuseOtherUser(this.sessions.owners.storedNameOf(owner, this.identity));
+  }
+
+  private get store(): number {
+    const { router } = this.sessions;
+    return router.stores.forClient(router.tenant(this.identity.tenant), this.identity.clientId);
   }
 
   onClaimLost(): void {
@@ -214,23 +274,24 @@ export class SessionOpener implements Claimant, WorkWaiter {
   }
 
   private attachInbox(): void {
-    const { connection, packet, identity } = this;
-    const { sessions } = this;
+    const { connection, identity, sessions } = this;
     this.state = 'attaching';
     // The claim has ended any older connection of the client, which therefore does not count against the quota.
     if (!sessions.tenants.admit(connection, sessions.tenants.accountOf(identity.tenant)))
       return this.refuseAndRelease(REASON.quotaExceeded, quotaReached('connections'));
-    const store = sessions.router.stores.forClient(
-      sessions.router.tenant(identity.tenant),
-      identity.clientId,
-    );
-    const { will, cleanStart } = packet;
+    if (this.needsStore) this.requestAttach(this.owner);
+    else this.onAttached(this.store, NOT_ATTACHED);
+  }
+
+  private requestAttach(owner: Owner): void {
+    const { connection, identity, sessions, store } = this;
+    const { will, cleanStart } = this.packet;
     const expiry = this.expirySeconds;
-    if (!this.needsStore) return this.onAttached(store, NOT_ATTACHED);
     const call = callback(
       (status, body) => {
         if (status === STATUS.OK) this.onAttached(store, readAttachReply(body));
         else if (status === STATUS.GONE) this.onSuperseded();
+        else if (status === STATUS.OWNED) this.onOwned(body.text());
         else this.onRefused(status);
       },
       reason => this.onStoreLost(reason),
@@ -249,10 +310,21 @@ export class SessionOpener implements Claimant, WorkWaiter {
       expirySeconds: expiry,
       nowMs,
       hasWill,
+      owner: sessions.owners.withListOf(owner, identity),
     });
     if (hasWill)
       writeWill(writer, will.delaySeconds, this.storedFormOf(this.will!), sessions.cluster === null);
     sessions.router.caller.send(store);
+  }
+
+  /** Handles an INBOX_ATTACH that has met the stored session of another user. */
+  private onOwned(owner: Owner): void {
+    const { sessions } = this;
+    if (this.state === 'attaching' && sessions.owners.isDeleted(owner, this.identity))
+      return this.requestAttach(overriding(this.owner));
+    this.refuseOtherUser(owner);
+    sessions.io.workLimits.openings.end(this.ticket);
+    sessions.releaseClientId({ ...this.ownership, isRefused: true });
   }
 
   private onRefused(status: Status): void {

@@ -3,6 +3,7 @@ import { LEAVING_SESSIONS, OWN_SESSIONS, SESSION_KIND, SESSIONS } from '../../ba
 import type { Ownership } from '../../contract/session-dict.js';
 import type { StoredClients } from '../../contract/stored-clients.js';
 import { type HashKeys, hashBytes } from '../../topic/hash.js';
+import { Owners } from '../auth/owners.js';
 import type { WillRights } from '../auth/will-rights.js';
 import type { SharedUsage } from '../connection/admission.js';
 import type { Io } from '../connection/connection-output.js';
@@ -58,6 +59,7 @@ export class ShardSessions extends SessionIndex<Session> {
   readonly clientIds: ClientIds;
   /** Tells which clients certainly have no stored session. Undefined in a cluster, where the store must be asked. */
   readonly stored: StoredClients | undefined;
+  readonly owners = new Owners();
   readonly closing = new ClosingSessions();
   readonly memoryQueues: MemoryQueues;
   readonly inboxQueues: InboxQueues;

@@ -69,6 +69,7 @@ export class ClientIds implements ClusterPart, Closable {
     const handlers = batchHandlers(batch => dict.receive(batch));
     const attributes = {
       level: String(BATCH_VERSION),
+      users: 'yes',
       ...(publishers.length > 0 && { wills: 'yes', checks: 'yes', defers: 'yes', stops: 'yes' }),
     };
     own(rpc.serve(dictService, handlers, { id: String(self), attributes }));
@@ -96,6 +97,7 @@ export class ClientIds implements ClusterPart, Closable {
         answersChecks: attributes.checks !== undefined,
         defersWills: attributes.defers !== undefined,
         finishesStops: attributes.stops !== undefined,
+        knowsUsers: attributes.users !== undefined,
       }));
     this.streams?.keepOnly(others.map(({ id }) => id));
     this.dict.hosts(others);

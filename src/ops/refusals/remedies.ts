@@ -20,6 +20,11 @@ const BY_CAUSE: readonly (readonly [RegExp, string])[] = [
   [/^logins are required/, 'Let the client connect again with a user name and a password.'],
   [/^the source of the login/, 'Let the client connect again with a login that the present sources know.'],
   [/login has expired/, 'Let the client connect with a new token.'],
+  [
+    /belongs to another user$/,
+    'Give the client an id of its own, or free the id with "shoalmq clients kick ID --end-session", which discards its session. If your user names change regularly, set features.takeoverByOtherUsers.',
+  ],
+  [/^another user is opening/, 'Let the client try again. If this lasts, give it an id of its own.'],
   [/is banned$/, 'If the ban is a mistake, end it with "shoalmq ban remove".'],
   [/tenant is (suspended|being deleted)/, 'See the state of the tenant with "shoalmq tenants show".'],
   [/settings have changed/, 'Let the client connect again.'],

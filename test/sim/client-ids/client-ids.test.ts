@@ -83,8 +83,8 @@ const MUTANTS: readonly Mutant[] = [
     of: Registrar,
     method: 'claim',
     put: right =>
-      function (this: never, key: never, kept: never, place: { sinceMs: number }, isNew: never) {
-        return right.call(this, key, kept, { ...place, sinceMs: -place.sinceMs }, isNew);
+      function (this: never, entry: never, inbound: never, claim: { sinceMs: number }) {
+        return right.call(this, entry, inbound, { ...claim, sinceMs: -claim.sinceMs });
       },
     scenario: 'takers',
   },

@@ -1,5 +1,6 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
+import { type Owner, UNCHECKED } from '../../../src/contract/owner.js';
 import { KICK, type Ownership, writeOwnership } from '../../../src/contract/session-dict.js';
 import type { DictHost } from '../../../src/session-dict/links.js';
 import { SessionDict } from '../../../src/session-dict/session-dict.js';
@@ -16,6 +17,9 @@ export interface SimConnection {
   readonly clientId: string;
   /** The connection's will, which is unique among all connections, or '' if it has none. */
   readonly will: string;
+  readonly owner: Owner;
+  /** The answer to the claim, once it has come. */
+  status?: number;
   readonly claimedMs: number;
   /** The total time for which the host had been frozen when the claim was made. */
   readonly frozenMs: number;
@@ -138,7 +142,7 @@ export class IdsHost implements Receiver {
 
   // -- its mqtt threads --------------------------------------------------------------------------------------
 
-  connect(clientId: string, will: string): SimConnection {
+  connect(clientId: string, will: string, owner = UNCHECKED): SimConnection {
     const id = ++this.lastId;
     const connection: SimConnection = {
       host: this,
@@ -146,6 +150,7 @@ export class IdsHost implements Receiver {
       id,
       clientId,
       will: this.keepsNoWills ? '' : will,
+      owner,
       claimedMs: this.time.nowMs,
       frozenMs: this.frozenMs,
       phase: 'claiming',
@@ -205,13 +210,15 @@ export class IdsHost implements Receiver {
       this.claims.delete(callId);
       return;
     }
-    const done = () => this.toMain(peer, writer => writer.u8(OP.REPLY).u32(callId).u8(STATUS.OK));
+    const reply = (status: number) => this.toMain(peer, writer => writer.u8(OP.REPLY).u32(callId).u8(status));
+    const done = () => reply(STATUS.OK);
     if (op === OP.INBOX_WILL) {
       reader.text();
       this.publish(Buffer.from(reader.raw(reader.remaining)).toString(), done);
       return;
     }
     const connection = this.connections.get(reader.u32());
+    if (op === OP.DICT_PROBE) return reply(connection?.phase === 'open' ? STATUS.GONE : STATUS.OK);
     if (connection === undefined) {
       done();
       return;
@@ -231,6 +238,7 @@ export class IdsHost implements Receiver {
   }
 
   private onClaimed(connection: SimConnection, status: number): void {
+    connection.status = status;
     if (status !== STATUS.OK) {
       connection.phase = 'gone';
       this.connections.delete(connection.id);
@@ -243,6 +251,6 @@ export class IdsHost implements Receiver {
   }
 }
 
-function named({ clientId, id }: SimConnection): Ownership {
-  return { tenant: 't', clientId, connection: id };
+function named({ clientId, id, owner }: SimConnection): Ownership {
+  return { tenant: 't', clientId, connection: id, owner };
 }

@@ -1,4 +1,5 @@
 import { TIMINGS } from '../../../src/base/timings.js';
+import type { Owner } from '../../../src/contract/owner.js';
 import { World } from '../world.js';
 import { IdsHost, type SimConnection } from './host.js';
 import { IdsNetwork } from './network.js';
@@ -84,6 +85,8 @@ export class IdsWorld {
       others.map(({ id, keepsNoWills }) => ({
         id,
         takesWills: !keepsNoWills,
+        answersChecks: true,
+        knowsUsers: true,
       })),
     );
   }
@@ -123,10 +126,10 @@ export class IdsWorld {
 
   // -- clients -----------------------------------------------------------------------------------------------
 
-  connect(clientId: string, host: IdsHost): SimConnection {
+  connect(clientId: string, host: IdsHost, owner?: Owner): SimConnection {
     this.claims++;
     this.note(host, `${clientId} connects`);
-    const connection = host.connect(clientId, `${clientId}, ${this.claims}`);
+    const connection = host.connect(clientId, `${clientId}, ${this.claims}`, owner);
     this.byWill.set(connection.will, connection);
     return connection;
   }

@@ -1,0 +1,89 @@
+import { STORED_USERS, type UserList } from '../../auth/auth.js';
+import {
+  listOf,
+  NAMED_AS_ID,
+  NOBODY,
+  type Owner,
+  userDigestOf,
+  userOf,
+  withList,
+} from '../../contract/owner.js';
+import { joinLogin, splitLogin } from '../../plugin/login-name.js';
+import type { Identity } from '../../plugin/plugin.js';
+
+/** Follows the name of a list whose login names no tenant, because the listener has chosen that. */
+const WITHOUT_TENANT = '*';
+
+type Client = Pick<Identity, 'tenant' | 'clientId'>;
+
+/** The digests of a list's user names, in both directions. */
+interface Index {
+  readonly version: number;
+  readonly digestsByLogin: ReadonlyMap<string, string>;
+  readonly namesByDigest: ReadonlyMap<string, string>;
+}
+
+/**
+ * Relates the owners of sessions (contract/owner.ts) to the stored users and the password files. The broker learns of a
+ * user's deletion only from these. A list is hashed only once a client id has been refused, and each name only once.
+ */
+export class Owners {
+  /** Returns the thread's lists of users by their names. */
+  lists = (): ReadonlyMap<string, UserList> => NO_LISTS;
+  /** Returns false while the thread's copy of the stored users may lack some. */
+  areStoredUsersCurrent = (): boolean => true;
+  private readonly indexes = new WeakMap<UserList, Index>();
+
+  /** Adds the list that has the user to an owner that is to be stored. */
+  withListOf(owner: Owner, { tenant, user, grant }: Identity): Owner {
+    if (userOf(owner) === NOBODY) return owner;
+    const suffix = grant?.hasListenerTenant ? WITHOUT_TENANT : '';
+    const login = suffix === '' ? joinLogin(tenant, user) : user;
+    for (const [name, list] of this.lists())
+      if (list.logins?.has(login)) return withList(owner, name + suffix);
+    return owner;
+  }
+
+  /** Returns true only if the list that had a stored session's owner certainly has that user no longer. */
+  isDeleted(owner: Owner, client: Client): boolean {
+    const stored = listOf(owner) ?? '';
+    const hasTenant = !stored.endsWith(WITHOUT_TENANT);
+    const name = hasTenant ? stored : stored.slice(0, -WITHOUT_TENANT.length);
+    const list = this.lists().get(name);
+    if (list?.logins === undefined || (name === STORED_USERS && !this.areStoredUsersCurrent())) return false;
+    const user = this.nameIn(list, owner, client);
+    return user === undefined || !list.logins.has(hasTenant ? joinLogin(client.tenant, user) : user);
+  }
+
+  /** Returns the owner's name if it is that of a stored user. Any other name may be a secret. */
+  storedNameOf(owner: Owner, client: Client): string | undefined {
+    const list = this.lists().get(STORED_USERS);
+    const user = list && this.nameIn(list, owner, client);
+    if (user === undefined) return undefined;
+    return [joinLogin(client.tenant, user), user].some(login => list!.logins?.has(login)) ? user : undefined;
+  }
+
+  private nameIn(list: UserList, owner: Owner, { clientId }: Client): string | undefined {
+    const user = userOf(owner);
+    return user === NAMED_AS_ID ? clientId : this.indexOf(list).namesByDigest.get(user);
+  }
+
+  private indexOf(list: UserList): Index {
+    const { version, logins = NO_LISTS } = list;
+    const known = this.indexes.get(list);
+    if (known?.version === version && known.digestsByLogin.size === logins.size) return known;
+    const digestsByLogin = new Map<string, string>();
+    const namesByDigest = new Map<string, string>();
+    for (const login of logins.keys()) {
+      const { user } = splitLogin(login);
+      const digest = known?.digestsByLogin.get(login) ?? userDigestOf(user);
+      digestsByLogin.set(login, digest);
+      namesByDigest.set(digest, user);
+    }
+    const index = { version, digestsByLogin, namesByDigest };
+    this.indexes.set(list, index);
+    return index;
+  }
+}
+
+const NO_LISTS: ReadonlyMap<string, UserList> = new Map();

@@ -1,0 +1,280 @@
+/** Tests that a session belongs to the user who authenticated for it (src/contract/owner.ts). */
+import { afterEach, describe, expect, it } from 'vitest';
+import { STORED_USERS } from '../../../src/auth/auth.js';
+import { type Authenticator, acceptAll } from '../../../src/plugin/plugin.js';
+import { Broker, type BrokerOptions } from '../harness.js';
+import type { ConnectOptions, TestClient } from '../test-client.js';
+import { Way } from '../two-nodes.js';
+
+let broker: Broker;
+afterEach(() => broker.close());
+
+/** A user name is verified if a password comes with it. */
+const authenticator: Authenticator = {
+  ...acceptAll,
+  authenticate: request =>
+    request.password === undefined
+      ? acceptAll.authenticate(request)
+      : { kind: 'accept', tenant: 'default', user: request.userName! },
+};
+
+const ID_REFUSED = 0x85;
+const STORED = { clean: false, expiry: 1000 } as const;
+const WILL = { topic: 'status', payload: Buffer.from('gone'), qos: 1, retain: true };
+const as = (username: string, more: ConnectOptions = {}) => ({
+  clientId: 'pump',
+  username,
+  password: 'secret',
+  ...more,
+});
+const STRANGERS: readonly ConnectOptions[] = [
+  as('bob'),
+  as('bob', STORED),
+  as('bob', { clean: true, expiry: 1000 }),
+  as('bob', { clean: false, will: { ...WILL, payload: Buffer.from('forged') } }),
+  { clientId: 'pump' },
+  { clientId: 'pump', username: 'ann', ...STORED },
+];
+
+function begin(options: ConnectOptions): TestClient {
+  const client = broker.socket(options.shard ?? 0);
+  client.sendConnect(options);
+  return client;
+}
+
+function expectRefused(options: ConnectOptions): void {
+  const client = begin(options);
+  broker.pump();
+  client.take('connack', { reasonCode: ID_REFUSED });
+  expect(client.closed).toBe(true);
+}
+
+/** Leaves a stored session of this user with one queued message. */
+function leaveSession(options: ConnectOptions): void {
+  const client = broker.connect({ ...STORED, ...options });
+  client.subscribe('readings', { qos: 1 });
+  client.disconnect();
+  broker.connect().publish('readings', 'queued', { qos: 1 });
+}
+
+function expectSession(options: ConnectOptions): void {
+  const client = broker.connect({ ...STORED, ...options });
+  expect([client.connack.sessionPresent, client.receive()]).toEqual([true, ['queued']]);
+}
+
+describe.each([
+  { by: 'the mqtt threads', isInCluster: false },
+  { by: 'the session directory', isInCluster: true },
+])('a client id, decided by $by,', ({ isInCluster }) => {
+  // Only the first thread of the harness can be part of a cluster.
+  const open = (options: BrokerOptions = {}) =>
+    (broker = new Broker({
+      authenticator,
+      shards: 2,
+      ...(isInCluster && { remote: new Way() }),
+      ...options,
+    }));
+
+  it.each([
+    ['a clean', {}],
+    ['a persistent', STORED],
+  ])('stays with the connection of %s session, whose will is not published', (_name, kind) => {
+    open();
+    const watcher = broker.connect();
+    watcher.subscribe('status');
+    const owner = broker.connect(as('ann', { ...kind, will: WILL }));
+    owner.subscribe('commands');
+    for (const shard of [0, 1]) for (const stranger of STRANGERS) expectRefused({ ...stranger, shard });
+    watcher.publish('commands', 'start');
+    expect([owner.receive(), watcher.receive()]).toEqual([['start'], []]);
+  });
+
+  it('stays with a stored session, which keeps its queue and its delayed will', () => {
+    open();
+    const watcher = broker.connect();
+    watcher.subscribe('status');
+    const will = { ...WILL, properties: { willDelayInterval: 5 } };
+    const owner = broker.connect(as('ann', { ...STORED, will }));
+    owner.subscribe('readings', { qos: 1 });
+    owner.socket.cut();
+    broker.pump();
+    watcher.publish('readings', 'queued', { qos: 1 });
+    for (const stranger of STRANGERS) expectRefused(stranger);
+    expect(watcher.receive()).toEqual([]);
+    broker.advance(7000);
+    expect(watcher.receive()).toEqual(['gone']);
+    expectSession(as('ann'));
+  });
+
+  it('passes to the next connection of the same user, also with another password', () => {
+    open();
+    const first = broker.connect(as('ann', STORED));
+    const second = broker.connect(as('ann', { ...STORED, password: 'renewed', shard: 1 }));
+    first.take('disconnect', { reasonCode: 0x8e });
+    expect(second.connack.sessionPresent).toBe(true);
+  });
+
+  it('goes to its owner while another user waits for the store to refuse it', () => {
+    open();
+    leaveSession(as('ann'));
+    broker.hold(broker.storePeer);
+    const stranger = begin(as('bob'));
+    broker.pump();
+    const owner = begin(as('ann', { ...STORED, shard: 1 }));
+    broker.pump();
+    broker.release(broker.storePeer);
+    broker.pump();
+    owner.take('connack', { reasonCode: 0, sessionPresent: true });
+    expect([owner.receive(), stranger.closed]).toEqual([['queued'], true]);
+  });
+
+  it('stays with an owner that waits for the store', () => {
+    open();
+    broker.hold(broker.storePeer);
+    const owner = begin(as('ann', STORED));
+    broker.pump();
+    const stranger = begin(as('bob', { shard: 1 }));
+    broker.pump();
+    broker.release(broker.storePeer);
+    broker.advance(200);
+    owner.take('connack', { reasonCode: 0 });
+    stranger.take('connack', { reasonCode: ID_REFUSED });
+    expect(owner.closed).toBe(false);
+  });
+
+  it.each([
+    [0, 0],
+    [0, 1],
+    [1, 0],
+    [1, 1],
+  ])(
+    'stays with a clean owner that reconnects at thread %i just behind another user at thread %i',
+    (own, other) => {
+      open();
+      broker.connect(as('ann'));
+      const stranger = begin(as('bob', { shard: other }));
+      const owner = begin(as('ann', { shard: own }));
+      broker.pump();
+      owner.take('connack', { reasonCode: 0 });
+      broker.advance(200);
+      expect([owner.closed, stranger.closed]).toEqual([false, true]);
+    },
+  );
+
+  it('is free for a user who arrives while the session is still ending', () => {
+    open();
+    const owner = broker.connect(as('ann', STORED));
+    broker.hold(broker.storePeer);
+    owner.send({ cmd: 'disconnect', reasonCode: 0, properties: { sessionExpiryInterval: 0 } });
+    broker.pump();
+    const next = begin(as('bob', { shard: 1 }));
+    broker.pump();
+    broker.release(broker.storePeer);
+    broker.advance(200);
+    next.take('connack', { reasonCode: 0 });
+  });
+
+  it('leaves nothing of a client that gives up while the id is contested', () => {
+    open();
+    broker.hold(broker.storePeer);
+    begin(as('ann', STORED));
+    broker.pump();
+    for (const options of [as('bob'), { clientId: 'pump' }]) {
+      const stranger = begin(options);
+      broker.pump();
+      stranger.socket.cut();
+    }
+    broker.release(broker.storePeer);
+    broker.advance(200);
+    expect(broker.claims).toBe(1);
+  });
+
+  it('is free once its session has expired', () => {
+    open();
+    leaveSession(as('ann', { expiry: 5 }));
+    broker.wallMs += 6000;
+    expect(broker.connect(as('bob', STORED)).connack.sessionPresent).toBe(false);
+  });
+
+  it('belongs to no unverified name, and then to the first user who resumes its session', () => {
+    open();
+    leaveSession({ clientId: 'pump', username: 'first' });
+    const second = broker.connect({ clientId: 'pump', username: 'second', ...STORED });
+    broker.connect(as('ann', STORED)).disconnect();
+    expect(second.closed).toBe(true);
+    expectRefused(as('bob'));
+  });
+
+  it('goes to the user of the same name, who keeps it', () => {
+    open();
+    leaveSession(as('bob'));
+    const squatter = broker.connect(as('bob', STORED));
+    expectSession(as('pump'));
+    expect(squatter.closed).toBe(true);
+    expectRefused(as('bob', STORED));
+    expectRefused({ clientId: 'pump', username: 'pump' });
+  });
+
+  it('goes to any user with features.takeoverByOtherUsers, and then belongs to nobody', () => {
+    open();
+    leaveSession(as('token-1'));
+    Object.assign(broker.options, { features: { takeoverByOtherUsers: true } });
+    broker = broker.crashed();
+    const second = broker.connect(as('token-2', STORED));
+    broker.connect(as('token-3', STORED));
+    expect(second.closed).toBe(true);
+    Object.assign(broker.options, { features: {} });
+    broker = broker.crashed();
+    expectSession(as('token-4'));
+  });
+
+  it('keeps its owner through a crash, without storing the name', () => {
+    open();
+    leaveSession(as('secret-token'));
+    broker = broker.crashed();
+    expectRefused(as('bob'));
+    let stored = '';
+    broker.engine.scan(Uint8Array.of(0), Uint8Array.of(0xff), (_key, value) => {
+      stored += Buffer.from(value).toString('latin1');
+      return true;
+    });
+    expect([stored.includes('queued'), stored.includes('secret-token')]).toEqual([true, false]);
+  });
+
+  describe('whose owner is a stored user', () => {
+    function openWithUsers(...names: string[]) {
+      open();
+      const users = { version: 0, logins: new Map(names.map(name => [name, true])) };
+      const { owners } = broker.shards[0]!.sessions;
+      owners.lists = () => new Map([[STORED_USERS, users]]);
+      return { users, owners };
+    }
+
+    it.each(['ann', 'pump'])('is free once the user %s is known to be deleted', name => {
+      const { users, owners } = openWithUsers(name, `acme/${name}`, 'bob');
+      leaveSession(as(name));
+      expectRefused(as('bob', STORED));
+      users.logins.delete(name);
+      users.version++;
+      owners.areStoredUsersCurrent = () => false;
+      expectRefused(as('bob', STORED));
+      owners.areStoredUsersCurrent = () => true;
+      expectSession(as('bob'));
+      expectRefused(as('carl'));
+    });
+
+    it('is refused with the name of that user, but of no other', () => {
+      openWithUsers('ann');
+      leaveSession(as('ann'));
+      leaveSession(as('secret-token', { clientId: 'valve' }));
+      expectRefused(as('bob'));
+      expectRefused(as('bob', { clientId: 'valve' }));
+      const [group] = broker.shards[0]!.io.clientLog.recent.read({ seesAllTenants: true }, 'a', 0);
+      expect(group!.cause).toBe('the client id belongs to another user');
+      expect(group!.clients.map(({ clientId, detail }) => [clientId, detail])).toEqual([
+        ['valve', undefined],
+        ['pump', 'its owner is the user "ann"'],
+      ]);
+    });
+  });
+});

@@ -202,7 +202,11 @@ async function suspendTenant({ broker: { api } }: Site): Promise<void> {
 async function boundAndDelete(site: Site): Promise<void> {
   const { api } = site.broker;
   expect(await api.status('PUT /api/v1/queues/crew', { filter: 'jobs/#' })).toBe(409);
-  const declared = await api.send('PUT /api/v1/queues/mail', { filter: 'mail/#', messagesMax: 1 });
+  const declared = await api.send('PUT /api/v1/queues/mail', {
+    filter: 'mail/#',
+    messagesMax: 1,
+    whenFull: 'refuse',
+  });
   expect(declared.body).toMatchObject({ state: 'running', source: 'api' });
   expect(await site.writer.publish('mail/1', 'kept', { qos: 1 })).toBe(0);
   expect(await site.writer.publish('mail/2', 'refused', { qos: 1 })).toBe(0x97);

@@ -124,7 +124,8 @@ export class Publication extends MessageContent {
 
   /** Records a failure. A refusal for good replaces no earlier failure, except that a quota may explain a full queue. */
   refuse(failure: Failure): void {
-    const explains = failure.reasonString !== null && this.status === STATUS.FULL;
+    const explains =
+      failure.reasonString !== null && this.status === STATUS.FULL && !this.failure!.isTemporary;
     if (this.failure === null || failure.reasonCode === null || explains) this.failure = failure;
   }
 

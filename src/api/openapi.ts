@@ -160,6 +160,9 @@ function schemaOf(type: z.ZodType, io: 'input' | 'output' = 'input'): Schema {
 function simplify(schema: Schema): void {
   if (schema.maximum === Number.MAX_SAFE_INTEGER) delete schema.maximum;
   if (schema.minimum === Number.MIN_SAFE_INTEGER) delete schema.minimum;
+  // A generated client would refuse a response that exceeds such a maximum.
+  if (schema.boundsRequestsOnly) delete schema.maxItems;
+  delete schema.boundsRequestsOnly;
   if (schema.prefixItems === undefined) return;
   const { length } = schema.prefixItems;
   Object.assign(schema, { items: schema.prefixItems[0], minItems: length, maxItems: length });

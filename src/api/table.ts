@@ -8,6 +8,7 @@
  * | emqx/ | the routes under /api/v5, for programs that were written for EMQX |
  * | calls.ts | the types of all calls, which the commands and the dashboard take from the table |
  * | openapi.ts | generates the OpenAPI document |
+ * | body-shape.ts | bounds the values and the nesting of a body before it is parsed |
  * | audit.ts | the log line for each change and each forbidden request |
  * | io/sign-on.ts, sign-on-rules.ts | single sign-on by OpenID Connect; the rules from claims to rights |
  * | io/ | the fastify application; login links and sessions (io/gate.ts); the token and the client of the commands |

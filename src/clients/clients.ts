@@ -218,6 +218,8 @@ export type DelayedView = Data<typeof schemas.delayedMessage>;
 export type TopicLevel = Data<typeof schemas.topicLevel>;
 export type PublishResult = Data<typeof schemas.publishResult>;
 
+/** The most client ids, users, filters or messages in one request, and the most user properties of such a message. */
+export const REQUEST_ITEMS_MAX = 1_000;
 /** The largest HTTP request that publishes. RPC carries no more than this to a node with the mqtt module. */
 export const PUBLISH_BODY_BYTES_MAX = 4_000_000;
 

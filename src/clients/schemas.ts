@@ -4,6 +4,7 @@
  */
 import { z } from 'zod';
 import { missing, model, texts, time, warnings } from '../base/data.js';
+import { REQUEST_ITEMS_MAX } from './clients.js';
 
 /** A whole number in a query. */
 export const whole = z.coerce.number().int().min(0);
@@ -144,7 +145,12 @@ export const properties = model('MessageProperties', {
   contentType: z.string().optional(),
   responseTopic: z.string().optional(),
   correlationDataBase64: z.string().optional(),
-  userProperties: z.array(z.tuple([z.string(), z.string()])).optional(),
+  userProperties: z
+    .array(z.tuple([z.string(), z.string()]))
+    .max(REQUEST_ITEMS_MAX)
+    .meta({ boundsRequestsOnly: true })
+    .optional()
+    .describe(`A request takes at most ${REQUEST_ITEMS_MAX}. A message from an MQTT client may have more.`),
 });
 
 /** A retained or queued message. The publisher is not stored with a message. */

@@ -28,6 +28,8 @@ type Fields = Readonly<Record<string, unknown>>;
 const STATUS_OF = { invalid: 400, 'not-found': 404, conflict: 409, full: 409, unavailable: 503 } as const;
 const ISSUES_SHOWN_MAX = 3;
 const ISSUE_LENGTH_MAX = 200;
+/** An issue takes about a kilobyte, so the check of a large body stops at its first element of a wrong type. */
+const FIRST_ISSUE: z.core.ParseContextInternal<z.core.$ZodIssue> = { abortEarly: true };
 
 /** Returns the refusal for a caller whose role or tenant does not permit the route, or undefined if both do. */
 export function forbidden({ role, scope }: Route, caller: Caller | undefined): Refusal | undefined {
@@ -53,7 +55,7 @@ export async function invoke(route: Route, raw: RawRequest): Promise<Reply> {
   if (params?.success === false) return invalidParameter(params.error);
   const query = route.query?.safeParse(given.query);
   if (query?.success === false) return invalid('query', query.error);
-  const body = route.body?.safeParse(given.body ?? {});
+  const body = route.body?.safeParse(given.body ?? {}, route.bodyBytesMax === undefined ? {} : FIRST_ISSUE);
   if (body?.success === false) return invalid('body', body.error);
   const request = {
     ...raw,

@@ -43,10 +43,12 @@ export interface Definition<Params = unknown, Query = unknown, Body = unknown, R
   readonly params?: Schema<Params>;
   /** Query values arrive as strings, so numbers need `z.coerce.number()` and booleans `z.stringbool()`. */
   readonly query?: Schema<Query>;
-  /** The JSON body. A request without a body is checked as `{}`. */
+  /** The JSON body. A request without a body is checked as `{}`. Each array and record in it needs a maximum. */
   readonly body?: Schema<Body>;
   /** The largest body, if it differs from the default of 128 KiB. */
   readonly bodyBytesMax?: number;
+  /** The most elements and fields in the body, if that differs from the default (api/body-shape.ts). */
+  readonly bodyValuesMax?: number;
   /** True if the body may also have the type `RAW_TYPE` (raw-body.ts). */
   readonly takesBytes?: boolean;
   /** The JSON response, or one item of a stream. A route without it answers 204, or with a file. */

@@ -56,6 +56,12 @@ beforeEach(() => {
   bodies.length = 0;
 });
 
+it('refuses a deeply nested body before it parses it', async () => {
+  const headers = { host: 'localhost', authorization: `Bearer ${TOKEN}` };
+  const { status, body } = await ask({ method: 'POST', headers, body: '['.repeat(1000) });
+  expect([status, body]).toEqual([400, expect.stringContaining('nested more than')]);
+});
+
 interface Asked {
   readonly method?: string;
   readonly path?: string;

@@ -6,6 +6,7 @@ import {
   PAGE_ITEMS_MAX,
   type Page,
   type Paging,
+  REQUEST_ITEMS_MAX,
 } from '../../clients/clients.js';
 import { ok, type Refusal, type Response } from '../../control/response.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
@@ -90,6 +91,8 @@ export function clientRefusalFor(error: unknown): Refusal {
 }
 
 /** A query parameter that may be repeated. */
-export const repeatable = z.union([z.string().transform(one => [one]), z.array(z.string())]).optional();
+export const repeatable = z
+  .union([z.string().transform(one => [one]), z.array(z.string()).max(REQUEST_ITEMS_MAX)])
+  .optional();
 
 export const flag = z.literal([0, 1]);

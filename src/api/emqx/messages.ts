@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { recordOf } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
 import {
   type Clients,
@@ -6,6 +7,7 @@ import {
   type NewMessage,
   PUBLISH_BODY_BYTES_MAX,
   type PublishResult,
+  REQUEST_ITEMS_MAX,
 } from '../../clients/clients.js';
 import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
@@ -33,7 +35,7 @@ const newMessage = z.object({
       response_topic: z.string(),
       correlation_data: z.string(),
       content_type: z.string(),
-      user_properties: z.record(z.string(), z.string()),
+      user_properties: recordOf(z.string(), REQUEST_ITEMS_MAX),
     })
     .partial()
     .default({}),
@@ -77,7 +79,7 @@ export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>) {
       ...publishing,
       path: '/api/v5/publish/bulk',
       summary: 'Publish several messages, as EMQX does',
-      body: z.array(newMessage),
+      body: z.array(newMessage).max(REQUEST_ITEMS_MAX),
       response: z.array(outcome),
       handle: ({ body, tenant }) =>
         clients.publish({ tenant, messages: body.map(messageOf) }).then(results => {

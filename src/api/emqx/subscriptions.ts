@@ -5,6 +5,7 @@ import {
   ClientsError,
   type FilterResult,
   PAGE_ITEMS_MAX,
+  REQUEST_ITEMS_MAX,
   type SubscriptionView,
 } from '../../clients/clients.js';
 import { ok } from '../../control/response.js';
@@ -118,7 +119,7 @@ function changingRoutes(clients: Clients) {
       ...change,
       path: '/api/v5/clients/:clientid/subscribe/bulk',
       summary: 'Subscribe to several filters for a client, as EMQX does',
-      body: z.array(wanted),
+      body: z.array(wanted).max(REQUEST_ITEMS_MAX),
       response: z.array(subscription),
       handle: request =>
         refuseBridge(request.caller, request.params.clientid) ??
@@ -136,7 +137,7 @@ function changingRoutes(clients: Clients) {
       ...change,
       path: '/api/v5/clients/:clientid/unsubscribe/bulk',
       summary: 'Unsubscribe from several filters for a client, as EMQX does',
-      body: z.array(wanted),
+      body: z.array(wanted).max(REQUEST_ITEMS_MAX),
       handle: request =>
         refuseBridge(request.caller, request.params.clientid) ?? unsubscribe(nameOf(request), request.body),
     }),

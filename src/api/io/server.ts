@@ -16,6 +16,7 @@ import { RAW_TYPE, splitRaw } from '../../control/raw-body.js';
 import { type Refusal, refusal } from '../../control/response.js';
 import { isChange, type Method, type Reply, type Route } from '../../control/route.js';
 import { audit } from '../audit.js';
+import { bodyShapeError } from '../body-shape.js';
 import { isEmqxPath, STREAM_TYPE } from '../openapi.js';
 import type { Denial, Gate, Login } from './gate.js';
 
@@ -63,7 +64,7 @@ export async function createApiServer(options: ApiServerOptions): Promise<Reques
   const logins = new WeakMap<FastifyRequest, Login>();
   // Access is checked before the body is read, so that a stranger cannot make the node buffer or parse anything.
   app.addHook('onRequest', async (request, reply) => {
-    const { route } = request.routeOptions.config as { readonly route?: Route };
+    const route = routeOf(request);
     const login = authenticate(request, route, options);
     if (login !== undefined && 'status' in login) return send(reply, login);
     if (login !== undefined) logins.set(request, login);
@@ -152,7 +153,13 @@ function isOwnName(header: string, allowedHosts: readonly string[]): boolean {
   return isIP(bare) !== 0 || bare === 'localhost' || allowedHosts.some(host => host.toLowerCase() === bare);
 }
 
-async function parseJson(_request: FastifyRequest, body: Buffer): Promise<unknown> {
+function routeOf({ routeOptions }: FastifyRequest): Route | undefined {
+  return (routeOptions.config as { readonly route?: Route }).route;
+}
+
+async function parseJson(request: FastifyRequest, body: Buffer): Promise<unknown> {
+  const error = bodyShapeError(body, routeOf(request)?.bodyValuesMax);
+  if (error !== undefined) throw Object.assign(new Error(error), { statusCode: 400 });
   try {
     return body.length === 0 ? undefined : JSON.parse(body.toString());
   } catch {

@@ -17,6 +17,8 @@ import { type Records, RecordsError } from '../../records/records.js';
 import { type AccessSources, warningsOf } from './routes.js';
 
 const BODY_BYTES_MAX = 64 * 2 ** 20;
+/** A user is one element with up to four fields. One user too many gets the error that names the maximum. */
+const BODY_VALUES_MAX = 5 * (RECORDS_MAX + 2);
 /** This many users are written at once, so that they share entries of the map's log. */
 const WRITES_MAX = 64;
 /** This many passwords are verified at once, so that half of libuv's threads stay free for files and DNS. */
@@ -39,6 +41,7 @@ export function importRoute(sources: AccessSources, isUpgraded: () => boolean) {
     role: 'administrator',
     scope: 'cluster',
     bodyBytesMax: BODY_BYTES_MAX,
+    bodyValuesMax: BODY_VALUES_MAX,
     body: z.strictObject({
       users: z
         .array(

@@ -8,6 +8,7 @@ import {
   type NewSubscription,
   type Paging,
   type Preview,
+  REQUEST_ITEMS_MAX,
   type Scope,
 } from '../../clients/clients.js';
 import { encodeProperties, publishBytes } from '../../clients/message-view.js';
@@ -23,8 +24,6 @@ export interface ClientLimits {
 
 const STRING_BYTES_MAX = 65_535;
 const PREVIEW_BYTES_MAX = 65_536;
-/** The most client ids, users, filters or messages in one request. */
-const LISTED_MAX = 1_000;
 
 export function demand(isValid: boolean, message: string): void {
   if (!isValid) throw new ClientsError('invalid', message);
@@ -43,7 +42,7 @@ export function checkWhole(name: string, value: number | undefined, min: number,
 }
 
 export function checkCount(name: string, list: readonly unknown[] | undefined): void {
-  demand((list?.length ?? 0) <= LISTED_MAX, `a request takes at most ${LISTED_MAX} ${name}`);
+  demand((list?.length ?? 0) <= REQUEST_ITEMS_MAX, `a request takes at most ${REQUEST_ITEMS_MAX} ${name}`);
 }
 
 /** Checks the fields that many requests share. */

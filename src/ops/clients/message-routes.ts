@@ -1,5 +1,10 @@
 import { z } from 'zod';
-import { type Clients, type NewMessage, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
+import {
+  type Clients,
+  type NewMessage,
+  PUBLISH_BODY_BYTES_MAX,
+  REQUEST_ITEMS_MAX,
+} from '../../clients/clients.js';
 import {
   delayedMessage,
   message,
@@ -83,7 +88,7 @@ function publishRoutes(clients: Clients) {
       ...PUBLISHING,
       path: '/api/v1/publish/bulk',
       summary: 'Publish several messages in order',
-      body: z.strictObject({ messages: z.array(newMessage) }),
+      body: z.strictObject({ messages: z.array(newMessage).max(REQUEST_ITEMS_MAX) }),
       response: z.object({ results: z.array(publishResult) }),
       handle: ({ body, tenant }) =>
         clients

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import type { ClientName, Clients, KickOptions } from '../../clients/clients.js';
+import { type ClientName, type Clients, type KickOptions, REQUEST_ITEMS_MAX } from '../../clients/clients.js';
 import {
   client,
   clientDetails,
@@ -33,8 +33,9 @@ export function clientRoutes(clients: Clients) {
   ];
 }
 
+const names = z.array(z.string()).max(REQUEST_ITEMS_MAX);
 /** A query parameter that may be repeated. */
-const several = z.union([z.string(), z.array(z.string())]).optional();
+const several = z.union([z.string(), names]).optional();
 
 const clientQuery = z.object({
   ...paging,
@@ -147,9 +148,9 @@ function detailRoutes(clients: Clients) {
 
 const kickFilter = z
   .strictObject({
-    clientIds: z.array(z.string()).optional(),
+    clientIds: names.optional(),
     prefix: z.string().min(1).optional(),
-    users: z.array(z.string()).optional(),
+    users: names.optional(),
     address: z.string().optional(),
     node: z.string().optional(),
     all: z.literal(true).optional().describe('Required if no other condition is given.'),
@@ -210,7 +211,7 @@ function sessionRoutes(clients: Clients) {
       ...changing,
       path: '/api/v1/clients/:id/subscribe',
       summary: 'Subscribe for a client, connected or not',
-      body: z.strictObject({ subscriptions: z.array(newSubscription).min(1) }),
+      body: z.strictObject({ subscriptions: z.array(newSubscription).min(1).max(REQUEST_ITEMS_MAX) }),
       handle: ({ params, body, tenant, caller }) =>
         refuseBridge(caller, params.id) ??
         withResults(clients.subscribe(nameOf(params, tenant, caller), body.subscriptions)),
@@ -219,7 +220,7 @@ function sessionRoutes(clients: Clients) {
       ...changing,
       path: '/api/v1/clients/:id/unsubscribe',
       summary: 'Unsubscribe for a client, connected or not',
-      body: z.strictObject({ filters: z.array(z.string()).min(1) }),
+      body: z.strictObject({ filters: names.min(1) }),
       handle: ({ params, body, tenant, caller }) =>
         refuseBridge(caller, params.id) ??
         withResults(clients.unsubscribe(nameOf(params, tenant, caller), body.filters)),

@@ -18,7 +18,7 @@ import { earlierNodes, nodesWith, type States } from './preconditions.js';
 import { withoutSecrets } from './secrets.js';
 import { checkBridge, checkChain, storedBridgeNames, storedChainNames } from './stored.js';
 
-export const settingsSchema = z.record(z.string(), z.unknown());
+const settingsSchema = z.record(z.string(), z.unknown());
 
 const common = {
   isStored: z.boolean().describe('True also if a configuration overrides the stored definition.'),

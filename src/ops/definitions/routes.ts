@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { warnings } from '../../base/data.js';
+import { recordOf, warnings } from '../../base/data.js';
 import { SOURCES_MAX } from '../../config/auth-sources.js';
 import { CHAIN_NAMES } from '../../config/stored-chains.js';
 import { ok } from '../../control/response.js';
@@ -9,14 +9,7 @@ import { deleteBridge, pauseBridge, setBridge, testBridge } from './bridge-comma
 import { removeChain, setChain, tryChain } from './chain-commands.js';
 import type { Definitions } from './feature.js';
 import { allFields, fieldsSchema } from './fields.js';
-import {
-  bridgeRow,
-  chainRow,
-  failuresSchema,
-  reportDefinitions,
-  reportSchema,
-  settingsSchema,
-} from './report.js';
+import { bridgeRow, chainRow, failuresSchema, reportDefinitions, reportSchema } from './report.js';
 import { beginRestorePause, endRestorePause } from './restore-pause.js';
 import { BRIDGE_NAME } from './stored.js';
 
@@ -26,10 +19,7 @@ const EXCEPTIONS_MAX = 1_024;
 const SECRETS =
   'A secret that is left out or is "(not shown)" is kept while the target stays the same; null removes it.';
 
-const settings = settingsSchema.refine(
-  keys => Object.keys(keys).length <= KEYS_MAX,
-  `has more than ${KEYS_MAX} keys`,
-);
+const settings = recordOf(z.unknown(), KEYS_MAX);
 const bridge = z.strictObject({
   settings: settings.describe(`The keys of bridges.NAME in the configuration. ${SECRETS}`),
 });

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { type Data, model } from '../../base/data.js';
+import { type Data, model, recordOf } from '../../base/data.js';
 import type { Rpc } from '../../rpc/rpc.js';
 import {
   DIRECTIVE_GROUPS_MAX,
@@ -14,9 +14,10 @@ import {
 
 export const directiveSchema = model('Directive', {
   prefix: z.string().max(TENANT_PREFIX_LENGTH_MAX).describe('The start of the tenant ids that are routed.'),
-  weights: z
-    .record(z.string(), z.int().min(0).max(GROUP_WEIGHT_MAX))
-    .refine(isWeights, `it has to name 1 to ${DIRECTIVE_GROUPS_MAX} groups, as rpc.groups spells them`),
+  weights: recordOf(z.int().min(0).max(GROUP_WEIGHT_MAX), DIRECTIVE_GROUPS_MAX).refine(
+    isWeights,
+    `it has to name 1 to ${DIRECTIVE_GROUPS_MAX} groups, as rpc.groups spells them`,
+  ),
 });
 
 /** The report has every service that the asked node serves or calls, sorted by name. */

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { recordOf } from '../../base/data.js';
 import { ok } from '../../control/response.js';
 import { holesReport } from './holes.js';
 import { rangesReport, rangesSchema, storeNameSchema, storesReport, storesSchema } from './ranges.js';
@@ -16,6 +17,9 @@ import {
 } from './ranges-commands.js';
 import { affected, affectedSchema, recreate, recreatedSchema } from './recovery-commands.js';
 import { rowsOf, type StoreSources, storeRoute } from './store-route.js';
+
+/** This is far more than the balancers have. */
+const RULES_MAX = 256;
 
 export const kvRoutes = (sources: StoreSources) => rowsOf(KV_ROUTES, sources);
 
@@ -69,8 +73,8 @@ const KV_ROUTES = [
     path: '/kv/rules',
     summary: "Change the balancers' rules",
     body: z.object({
-      set: z.record(z.string(), z.number()).default({}),
-      unset: z.array(z.string()).default([]),
+      set: recordOf(z.number(), RULES_MAX).default({}),
+      unset: z.array(z.string()).max(RULES_MAX).default([]),
     }),
     response: overridesSchema,
     handle: (context, { set, unset }) => setRules(context, set, unset),

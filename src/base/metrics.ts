@@ -316,6 +316,14 @@ export const LED_QUEUED_BYTES = gauge(
   'leader_queued_bytes',
   'Bytes of messages that wait in the ranges that this store leads.',
 );
+export const SESSIONS_EVICTED = counter(
+  'sessions_evicted_total',
+  'Sessions that had been offline for over seven days and were ended to make room, by what was short.',
+  {
+    name: 'shortage',
+    values: ['disk', 'memory', 'sessions_quota', 'subscriptions_quota', 'queued_bytes_quota'],
+  },
+);
 export const UNDELETED_ENTRIES = gauge(
   'undeleted_entries',
   'Estimated number of queued messages of ended sessions that this store has not deleted yet.',
@@ -520,6 +528,7 @@ export const ALARMS = gauge('alarms', 'Is 1 while the named alarm is raised on t
     'threads',
     'descriptors',
     'log',
+    'offline-sessions',
   ],
 });
 

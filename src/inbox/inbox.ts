@@ -23,7 +23,7 @@ import { INBOX_COMMAND } from './format/commands.js';
 import { readPin } from './format/import-commands.js';
 import { KIND } from './format/keys.js';
 import { readChunk } from './format/message-commands.js';
-import { readLimits } from './format/queue-commands.js';
+import { readEvict, readLimits } from './format/queue-commands.js';
 import { readDetachLost, readDue, readNumbers, readRekey } from './format/session-commands.js';
 import { readSubscriptionValue, subscriptionValue } from './format/values.js';
 import { BodyPins } from './state/body-pins.js';
@@ -54,7 +54,7 @@ import { RangeTally } from './state/tallies.js';
  * | push/ | bringing queued messages to the connections of this gateway and of others | push/dispatcher.ts, push/attachments.ts |
  * | announce/ | telling other threads the filters and the keys of this store's ranges | announce/range-filters.ts |
  * | backlog/ | the limits of queues, and the disk space and budget into which they may grow | backlog/capacity-grants.ts |
- * | background/ | a leader's work: expiry, wills, and returned and delayed messages | background/sweeper.ts |
+ * | background/ | a leader's work: expiry, evictions, wills, and returned and delayed messages | background/sweeper.ts |
  * | operator/ | what operators see of sessions and delayed messages | operator/session-reader.ts |
  * | attach/ | giving a session to a connection, and detaching those of an earlier incarnation | attach/claims.ts |
  * | insert/ | routing commands to ranges; messages for several ranges or very many sessions | insert/range-router.ts |
@@ -169,6 +169,8 @@ export class InboxCoprocessor implements Coprocessor {
         return lifecycle.detachLost(readDetachLost(input), writer);
       case INBOX_COMMAND.EXPIRE:
         return lifecycle.expire(readDue(kind, input), writer);
+      case INBOX_COMMAND.EVICT:
+        return lifecycle.evict(readEvict(input), writer);
       case INBOX_COMMAND.WILLS_DUE:
         return lifecycle.willsDue(readDue(kind, input), writer);
       case INBOX_COMMAND.WILL_DONE:

@@ -135,6 +135,7 @@ export interface StoreRangesOptions {
   /** It is omitted for a node's only store. */
   readonly sharedSlack?: SlackSlot | undefined;
   readonly onFillingQueues?: InboxServiceOptions['onFillingQueues'];
+  readonly onOfflineReport?: InboxServiceOptions['onOfflineReport'];
   /** True if the node runs without a cluster, so that its ranges are bootstrapped at once. */
   readonly isLone: boolean;
   /** True if other stores of this node share the ranges of sessions with this one. */
@@ -233,6 +234,7 @@ export class StoreRanges {
         const freeBytes = options.freeDiskBytes?.() ?? 0;
         return freeBytes + Math.min(freeBytes, raft.keptLogBytes + (raft.othersSlackBytes ?? 0));
       },
+      hasDisk: options.freeDiskBytes !== undefined,
       dueWork: this.dueWork,
       isOnlyStore: options.isLone && options.hasSiblings !== true,
       seed,

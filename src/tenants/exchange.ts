@@ -2,6 +2,7 @@ import { HELD_AMOUNTS } from './admissions.js';
 import {
   addStatistics,
   NO_STATISTICS,
+  type QuotaShortage,
   STATISTICS_LENGTH,
   type Statistics,
   trimStatistics,
@@ -19,6 +20,8 @@ export interface ExchangeOptions {
   readonly toThread: (thread: string, rows: readonly UsageRow[]) => void;
   /** Sends a report to a node, in order. Returns false if the link is full. */
   readonly toNode: (host: number, report: NodeReport) => boolean;
+  /** Tells this node's stores of the quotas that are short on any node. */
+  readonly toStores?: (shortages: readonly QuotaShortage[]) => void;
 }
 
 /** A report to a node ends after this many characters of names and figures, which keeps it far below 1 MiB. */
@@ -113,6 +116,15 @@ export class UsageExchange {
     const rows = report.rows.map(([tenant, statistics]): UsageRow => [tenant, heldPartOf(statistics)]);
     this.held.take(thread, { ...report, rows });
     if (report.isFirst) this.threads.set(thread, true);
+    if (report.shortages !== undefined) this.spread(report.shortages);
+  }
+
+  /** Any node may store a tenant's sessions. A full link loses the report, which is repeated while the shortage lasts. */
+  private spread(shortages: readonly QuotaShortage[]): void {
+    const { toStores, toNode } = this.options;
+    toStores?.(shortages);
+    for (const host of this.nodes.keys())
+      toNode(host, { rows: [], isFirst: false, wantsAll: false, shortages });
   }
 
   private elsewhere(thread: string, tenant: string): Statistics {
@@ -140,6 +152,7 @@ export class UsageExchange {
     if (node === undefined) return;
     this.remote.take(host, report);
     node.needsAll ||= report.wantsAll;
+    if (report.shortages !== undefined) this.options.toStores?.(report.shortages);
   }
 
   /** Sends the changes. Returns false if a link was full, and `flush` must be called again later. */

@@ -4,6 +4,7 @@
  * other queues. They have bounds of their own instead.
  */
 import { NO_CAPACITY } from '../contract/message.js';
+import type { Shortage } from '../contract/shortages.js';
 import { AMOUNT, STATISTIC, type Statistics } from './tenants.js';
 
 /** The bytes that do not count are at most this multiple of the quota, besides those of `extraBytesOf`. */
@@ -49,6 +50,16 @@ export function roomBytesOf(statistics: Statistics, quota: number | undefined, f
 /** Messages at QoS 0 are queued only while the tenant's queues hold less than half of the quota. */
 export function hasRoomForQos0(statistics: Statistics, quota = Number.POSITIVE_INFINITY): boolean {
   return (statistics[AMOUNT.QUEUED_BYTES] ?? 0) * 2 < quota;
+}
+
+/** From seven eighths of the quota on, abandoned sessions should make room until the queues hold three quarters of it. */
+export function bytesShortageOf(
+  statistics: Statistics,
+  quota = Number.POSITIVE_INFINITY,
+): Shortage | undefined {
+  const bytes = statistics[AMOUNT.QUEUED_BYTES] ?? 0;
+  if (bytes <= quota * (7 / 8)) return undefined;
+  return { kind: 'queuedBytes', amount: bytes - quota * (3 / 4), amountMin: Math.max(1, quota / 16) };
 }
 
 const FLAGS = Object.values(NO_CAPACITY);

@@ -24,6 +24,7 @@
  * - An amount exceeds its quota only by what other nodes admit while their reports are under way, and by one for
  *   each further thread that admits at the same instant.
  */
+import type { Shortage } from '../contract/shortages.js';
 
 /** The resources that a tenant holds. */
 export const AMOUNTS = [
@@ -93,11 +94,15 @@ export type Statistics = readonly number[];
 
 export type UsageRow = readonly [tenant: string, figures: Statistics];
 
+export type QuotaShortage = Shortage & { readonly tenant: string };
+
 export interface UsageReport {
   /** The tenants whose figures have changed. */
   readonly rows: readonly UsageRow[];
   /** True if the sender's earlier reports no longer count. */
   readonly isFirst: boolean;
+  /** The quotas that were short in the last second, and for which the stores may end abandoned sessions. */
+  readonly shortages?: readonly QuotaShortage[] | undefined;
 }
 
 /** A thread reports the totals of the tenants that it has forgotten under this name, which no tenant has. */

@@ -1,6 +1,7 @@
 /** Plays the life of sessions and retained messages on a store, through a gateway that has no replica. */
 import { expect } from 'vitest';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../src/base/bytes.js';
+import { ownLimits } from '../../src/base/queue-limits.js';
 import { OP } from '../../src/contract/contract.js';
 import { DELAYED_ADDRESS, writeDelayedId, writeEnvelope } from '../../src/contract/delayed.js';
 import { writeConnectionStamp } from '../../src/contract/fence.js';
@@ -15,6 +16,7 @@ import {
   writeDetach,
   writeOwnerRequest,
   writeQueueLimits,
+  writeSetLimits,
   writeWill,
 } from '../../src/contract/inbox.js';
 import {
@@ -42,6 +44,7 @@ import {
   writeLookup,
   writeRetain,
 } from '../../src/contract/retain.js';
+import { ABANDONED_MS } from '../../src/contract/shortages.js';
 import { writeInsertSpans, writeSpans } from '../../src/contract/spans.js';
 import {
   RECORD as EXPORTED,
@@ -61,10 +64,17 @@ import { INBOX_COMMAND } from '../../src/inbox/format/commands.js';
 import { writeQueueExport } from '../../src/inbox/format/import-commands.js';
 import { InboxKeys } from '../../src/inbox/format/keys.js';
 import { releaseCommand } from '../../src/inbox/format/message-commands.js';
+import {
+  evictCommand,
+  grantCommand,
+  limitsCommand,
+  WHOLE_BUDGET,
+} from '../../src/inbox/format/queue-commands.js';
 import { READ } from '../../src/inbox/format/read-kinds.js';
 import { PINNED_SECONDS } from '../../src/inbox/state/body-pins.js';
 import { COLLECT_MAX } from '../../src/inbox/state/garbage.js';
 import { SERVICE } from '../../src/kv/keys.js';
+import { wholeService } from '../../src/kv/kv.js';
 import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';
 import { raiseCommand, splitCommand } from '../../src/kv/replicated/commands.js';
 import { ITEM } from '../../src/kv/replicated/frames.js';
@@ -978,4 +988,32 @@ world.step('the will of an open connection is stored, and another is deleted aga
   for (const id of [WILL_ID_MIN + 21, WILL_ID_MIN + 22])
     holder.call(OP.RETAIN_WILL, writer => writeLeftWill(writer.u53(id), `${TENANT}\0pump`, utf8('will')));
   holder.call(OP.RETAIN_WILL, writer => writer.u53(WILL_ID_MIN + 21));
+});
+
+world.step('a queue is strict in one limit, and its abandoned session is evicted', () => {
+  startAnew(0xe7, 15);
+  gateway = holder;
+  attach('abandoned');
+  const limits = ownLimits({ queueMessagesMax: 61 });
+  gateway.call(OP.INBOX_SUBSCRIBE, writer => writeSetLimits(writer, of('abandoned'), limits, false));
+  detach('abandoned', 0xffff_ffff, WILL.DISCARD);
+  const node = {
+    ...limits,
+    connectedQueuesBytesMax: 62,
+    backlogAwaySecondsMax: 63,
+    backlogWhileConnected: true,
+  };
+  world.note('limits', limitsCommand({ ...node, stalledBytes: 31 }));
+  const grant = {
+    baseBytes: 64,
+    capacityBytes: 65,
+    creditBytes: 66,
+    shares: WHOLE_BUDGET,
+    reservedBytes: 17,
+  };
+  world.note('grant', grantCommand(67, grant));
+  const clients = [{ tenant: TENANT, clientId: 'abandoned' }];
+  const command = evictCommand({ nowMs: world.nowMs + 2 * ABANDONED_MS, kind: 'subscriptions', clients });
+  holder.ranges.inbox.proposer.submitIn(wholeService(SERVICE.SESSIONS), command);
+  world.settle();
 });

@@ -128,7 +128,7 @@ forAll('the first setting of a limit shortens a queue only to that limit', rando
 forAll('every store of a node sees the usage that a single store would', random => {
   const stores = 1 + random.below(8);
   const memory = backlogUsageMemory(stores);
-  const whole = { grownBytes: 0, readingBytes: 0, readers: 0, diskBytes: 0, ranges: 0 };
+  const whole = { grownBytes: 0, readingBytes: 0, readers: 0, diskBytes: 0, offlineBytes: 0, ranges: 0 };
   const parts = Array.from({ length: stores }, (): BacklogUsage => {
     const part = { ...whole };
     for (const key of Object.keys(whole) as (keyof BacklogUsage)[])

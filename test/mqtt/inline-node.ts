@@ -16,6 +16,7 @@ import { limitsInForce } from '../../src/config/limits.js';
 import { configSchema } from '../../src/config/schema.js';
 import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
 import type { FillingQueue } from '../../src/contract/events.js';
+import type { OfflineReport } from '../../src/contract/shortages.js';
 import type { FrameSender } from '../../src/kv/coprocessor/frame-batch.js';
 import type { KvWriter } from '../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
@@ -173,6 +174,7 @@ export class InlineNode {
   readonly asked = new Map<number, number>();
   private later: (() => void)[] = [];
   private random = 1;
+  readonly offlineReports: OfflineReport[] = [];
   private incarnations = 0;
   protected storeRandom: number;
   private readonly clock = { wallMs: () => this.wallMs, monotonicMs: () => this.monotonicMs };
@@ -343,6 +345,7 @@ export class InlineNode {
       flush: () => undefined,
       isGone: () => false,
       freeDiskBytes: this.options.freeDiskBytes,
+      onOfflineReport: report => void this.offlineReports.push(report),
       onFillingQueues: queues => void (this.filling = queues),
       isLone: this.options.isWithoutRanges !== true,
     });

@@ -14,6 +14,8 @@ export interface BudgetUsage {
 
 export interface BacklogUsage extends BudgetUsage {
   readonly diskBytes: number;
+  /** The part of `diskBytes` that belongs to sessions which have been offline for long. */
+  readonly offlineBytes: number;
   readonly ranges: number;
 }
 
@@ -67,7 +69,7 @@ export class BudgetMeter {
   }
 }
 
-const FIELDS = ['grownBytes', 'readingBytes', 'readers', 'diskBytes', 'ranges'] as const;
+const FIELDS = ['grownBytes', 'readingBytes', 'readers', 'diskBytes', 'offlineBytes', 'ranges'] as const;
 
 /** The memory in which the stores of a node publish their usage, and the place of one of them in it. */
 export interface SharedUsageSlot {

@@ -6,6 +6,7 @@ import { STATUS } from '../../contract/contract.js';
 import type { FillingQueue } from '../../contract/events.js';
 import { QOS0_MODE } from '../../contract/qos0.js';
 import { remedyFor } from '../../contract/queue-remedies.js';
+import { ABANDONED_MS } from '../../contract/shortages.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import { onlyKey } from '../../kv/kv.js';
@@ -14,11 +15,17 @@ import type { Replica } from '../../kv/replicated/replica.js';
 import { type Client, nameOf } from '../format/keys.js';
 import { WHOLE_BUDGET } from '../format/queue-commands.js';
 import { READ } from '../format/read-kinds.js';
-import { growthBytesOf, QOS0_SIZE_PER_CAPACITY } from '../state/backlog-capacity.js';
-import { awayMsOf, budgetPartOf, policyOf } from '../state/growth.js';
+import {
+  growthBytesOf,
+  offlineGrowthBytesOf,
+  QOS0_SIZE_PER_CAPACITY,
+  SIZE_PER_CAPACITY,
+} from '../state/backlog-capacity.js';
+import { awayMsOf, budgetPartOf, isLongOffline, offlineMsOf, policyOf } from '../state/growth.js';
 import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 import { type CapacityGrants, capacityOf } from './capacity-grants.js';
+import type { DiskRoom } from './disk-room.js';
 import { FillForecast, type FillSample } from './fill-forecast.js';
 import type { ProposalLimits } from './proposal-limits.js';
 
@@ -38,9 +45,15 @@ export interface BacklogsContext {
 /** The store follows this many queues, and prefers the broker's own and the largest. */
 const WATCHED_MAX = 1024;
 const REPORTED_MAX = 3;
+/** A queue wants room before it reaches its bound: as much as it would need if it were this many times as large. */
+const WANTED_SIZES = 4;
 
 /** Tells how far queues are from their bounds: for Explain, for publishers that wait, and for the alarm `backlogs`. */
 export class Backlogs {
+  /** The most further disk space that a growing queue wanted in the last second, unless its session is abandoned. */
+  wantedBytes = 0;
+  /** True if, in that second, the disk had no room for a queue whose session has been offline for long. */
+  hasStoppedOffline = false;
   private readonly context: BacklogsContext;
   /** The filling queues that have got a message in this second. */
   private readonly noted = new Set<SessionRecord>();
@@ -68,8 +81,9 @@ export class Backlogs {
     const replica = replicaOf(session);
     const capacity = replica && capacityOf(replica);
     const shares = capacity?.grant.shares ?? WHOLE_BUDGET;
-    const growthBytes = (sizePerCapacity?: number) =>
-      capacity && bound === 'disk' ? growthBytesOf(session, capacity.leftBytes, sizePerCapacity) : undefined;
+    const isLong = replica !== undefined && this.isLongOffline(session, replica);
+    const growthBytes = (sizePerCapacity = SIZE_PER_CAPACITY) =>
+      bound === 'disk' ? capacity?.growthBytesOf(session, sizePerCapacity, isLong) : undefined;
     return {
       messages: session.queueMessages,
       bytes: session.queueBytes,
@@ -122,6 +136,8 @@ export class Backlogs {
   /** Samples the queues. Every replica does that, so that a new leader knows their rates, but only the leader reports. */
   second(): void {
     const { watched: before, context } = this;
+    this.wantedBytes = 0;
+    this.hasStoppedOffline = false;
     if (before.size + this.noted.size === 0) return;
     const filling: FillingQueue[] = [];
     const sessions = this.takeCandidates();
@@ -129,11 +145,15 @@ export class Backlogs {
     for (const session of sessions) {
       const { tenant, clientId, queueMessages: messages } = session;
       const replica = context.replicaOf(session);
+      if (replica === undefined) continue;
+      const growsOnDisk = this.describe(session).bound === 'disk';
+      if (growsOnDisk) this.noteWanted(session, replica);
       // An own session without a connection is a leftover or holds dead letters, and has findings of its own.
-      if (replica === undefined || (session.isOwn && !session.isAttached)) continue;
+      if (session.isOwn && !session.isAttached) continue;
       const sample = this.sampleOf(session, replica);
       const forecast = before.get(nameOf(tenant, clientId))?.forecast ?? new FillForecast(sample);
       forecast.add(sample);
+      this.hasStoppedOffline ||= growsOnDisk && forecast.hasDropped && this.isLongOffline(session, replica);
       const { warning } = forecast;
       const waitsWhenFull = session.queueLimits?.waitsWhenFull === true;
       // The alarm `full-queues` reports a queue that is losing messages.
@@ -153,6 +173,28 @@ export class Backlogs {
     }
     filling.sort((one, other) => one.leftMs - other.leftMs);
     if (filling.length > 0) context.onFillingQueues?.(filling.slice(0, REPORTED_MAX));
+  }
+
+  private noteWanted(session: SessionRecord, replica: Replica): void {
+    const { grants, nowMs } = this.context;
+    if (offlineMsOf(session, nowMs()) >= ABANDONED_MS) return;
+    const leftBytes = this.growthBytesIn(grants.ownRoom, session, replica, SIZE_PER_CAPACITY / WANTED_SIZES);
+    this.wantedBytes = Math.max(this.wantedBytes, -leftBytes);
+  }
+
+  private isLongOffline(session: SessionRecord, { descriptor }: Replica): boolean {
+    return isLongOffline(session, this.context.nowMs(), descriptor!.version);
+  }
+
+  private growthBytesIn(
+    room: DiskRoom,
+    session: SessionRecord,
+    replica: Replica,
+    sizePerCapacity?: number,
+  ): number {
+    return this.isLongOffline(session, replica)
+      ? offlineGrowthBytesOf(session, room.offlineLeftBytes, sizePerCapacity)
+      : growthBytesOf(session, room.capacityBytes, sizePerCapacity);
   }
 
   /** Without a strict limit, a queue that stops at its limits has a part of the budget, or is past its time of growth. */
@@ -189,7 +231,9 @@ export class Backlogs {
       leftMessages: queueLimits.queueMessagesMax - queueMessages,
       leftBytes: queueLimits.queueBytesMax - queueBytes,
       leftBudgetBytes: budgetPartOf(session, budgetBytes, capacityOf(replica).grant.shares) - queueBytes,
-      leftDiskBytes: this.holdsPublishers(session) ? 0 : growthBytesOf(session, grants.capacityFor(replica)),
+      leftDiskBytes: this.holdsPublishers(session)
+        ? 0
+        : this.growthBytesIn(grants.roomFor(replica), session, replica),
       leftGrowthMs: growthSeconds * 1000 - awayMsOf(session, nowMs()),
     };
   }

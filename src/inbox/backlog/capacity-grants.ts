@@ -1,6 +1,7 @@
+import { LONG_OFFLINE_MS } from '../../contract/shortages.js';
 import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
-import { CAPACITY_VERSION, POLICY_VERSION } from '../../kv/replicated/records.js';
+import { CAPACITY_VERSION, POLICY_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { CapacityGrant } from '../format/queue-commands.js';
 import { grantCommand, WHOLE_BUDGET } from '../format/queue-commands.js';
@@ -8,7 +9,14 @@ import type { InboxCoprocessor } from '../inbox.js';
 import { type BacklogCapacity, diskBytesOf } from '../state/backlog-capacity.js';
 import type { Sessions } from '../state/sessions.js';
 import { Tally } from '../state/tallies.js';
-import { BudgetDivider, BudgetMeter, exchangeUsage, type SharedUsageSlot } from './backlog-usage.js';
+import {
+  type BacklogUsage,
+  BudgetDivider,
+  BudgetMeter,
+  exchangeUsage,
+  type SharedUsageSlot,
+} from './backlog-usage.js';
+import { DiskRoom } from './disk-room.js';
 import type { ProposalLimits } from './proposal-limits.js';
 
 export interface CapacityGrantsContext {
@@ -21,11 +29,14 @@ export interface CapacityGrantsContext {
   readonly sharedUsage?: SharedUsageSlot | undefined;
   readonly clusterView?: () => ClusterView | undefined;
   store(): number;
+  nowMs(): number;
   monotonicMs(): number;
 }
 
 /** A figure is proposed or published anew when it is off by this share, so an idle store does neither. */
 const TOLERANCE = 1 / 16;
+
+type DiskUsage = Pick<BacklogUsage, 'diskBytes' | 'offlineBytes'>;
 
 function isOff(one: number, other: number): boolean {
   return Math.abs(one - other) > Math.max(one, other) * TOLERANCE;
@@ -46,8 +57,9 @@ export class CapacityGrants {
   private readonly meter = new BudgetMeter();
   private readonly divider = new BudgetDivider();
   private ownBytes = 0;
-  /** The bytes of queues on this store's disk, when its ranges were last counted. */
-  private diskBytes: number | undefined;
+  /** The space of this store's queues when its ranges were last counted, and that of all stores of the node. */
+  private ofStore: DiskUsage | undefined;
+  private ofNode: DiskUsage = { diskBytes: 0, offlineBytes: 0 };
   /** The number of the node's replicas, which share its capacity. */
   private ranges = 1;
   private shares = WHOLE_BUDGET;
@@ -59,15 +71,23 @@ export class CapacityGrants {
     this.context = context;
   }
 
-  /** Returns the capacity on the fullest disk among a range's replicas. A lost store does not count. */
-  capacityFor({ descriptor }: Replica): number {
+  /** The room on this node's disk. */
+  get ownRoom(): DiskRoom {
+    return new DiskRoom(this.ownBytes, this.ofNode.diskBytes, this.ofNode.offlineBytes);
+  }
+
+  /**
+   * Returns the room on the fullest disk among a range's replicas. A lost store does not count. Other nodes report only
+   * their capacity, and are assumed to hold the same queues.
+   */
+  roomFor({ descriptor }: Replica): DiskRoom {
     const view = this.context.clusterView?.();
     let capacityBytes = this.ownBytes;
     for (const { store } of descriptor!.members) {
       const status = view === undefined || store === this.context.store() ? undefined : statusOf(view, store);
       if (status?.alive) capacityBytes = Math.min(capacityBytes, status.capacityBytes ?? capacityBytes);
     }
-    return capacityBytes;
+    return new DiskRoom(capacityBytes, this.ofNode.diskBytes, this.ofNode.offlineBytes);
   }
 
   /** Follows growing backlogs, and serves new ranges. Call it ten times a second. */
@@ -93,32 +113,46 @@ export class CapacityGrants {
   private update(): void {
     const { proposer, memory } = this.context;
     // The totals are wrong while a range is being counted.
-    if (!memory.tallies.hasWork) this.diskBytes = this.measureQueues();
-    if (this.diskBytes === undefined) return;
-    this.measureNode(this.diskBytes);
+    if (!memory.tallies.hasWork) this.ofStore = this.measureQueues();
+    if (this.ofStore === undefined) return;
+    this.measureNode(this.ofStore);
     for (const replica of proposer.directory.replicas) if (this.mayGrant(replica)) this.grant(replica);
   }
 
-  private measureQueues(): number {
-    const { proposer, memory } = this.context;
+  private measureQueues(): DiskUsage {
+    const { proposer, memory, nowMs } = this.context;
     const held = new Tally();
+    const offline = { messages: 0, bytes: 0 };
+    const untilMs = nowMs() - LONG_OFFLINE_MS;
     for (const { state } of proposer.directory.replicas)
-      held.add((state!.coprocessor as InboxCoprocessor).tally.total);
-    let diskBytes = diskBytesOf(held.messages, Math.max(0, held.bytes - memory.journal.bodies.savedBytes));
+      for (const tally of (state!.coprocessor as InboxCoprocessor).tally.byTenant.values()) {
+        held.add(tally);
+        const totals = tally.offline?.until(untilMs);
+        offline.messages += totals?.messages ?? 0;
+        offline.bytes += totals?.bytes ?? 0;
+      }
+    const storedBytes = Math.max(0, held.bytes - memory.journal.bodies.savedBytes);
+    let diskBytes = diskBytesOf(held.messages, storedBytes);
     for (const { messages, bytes } of memory.delayed.totals.values())
       diskBytes += diskBytesOf(messages, bytes);
-    return diskBytes;
+    // The store does not know which queues share bodies, so all of them count as saving the same part.
+    const offlineBytes = diskBytesOf(
+      offline.messages,
+      Math.ceil(storedBytes * (offline.bytes / Math.max(1, held.bytes))),
+    );
+    return { diskBytes, offlineBytes };
   }
 
-  private measureNode(diskBytes: number): void {
+  private measureNode(ofStore: DiskUsage): void {
     const { proposer, memory, limits, freeDiskBytes, sharedUsage, monotonicMs } = this.context;
     const own = {
       ...this.meter.measure(memory.backlogged),
-      diskBytes,
+      ...ofStore,
       ranges: proposer.directory.replicas.length,
     };
     const usage = sharedUsage === undefined ? own : exchangeUsage(own, sharedUsage);
     this.ranges = usage.ranges;
+    this.ofNode = usage;
     this.shares = this.divider.sharesOf(usage, limits.settings.connectedQueuesBytesMax ?? 0, monotonicMs());
     this.ownBytes = Math.max(0, Math.floor(((freeDiskBytes?.() ?? 0) - usage.diskBytes) / 2));
     if (this.publishedBytes === undefined || isOff(this.ownBytes, this.publishedBytes))
@@ -131,17 +165,27 @@ export class CapacityGrants {
   }
 
   private grant(replica: Replica): void {
-    const { grant, chargedBytes, spentBytes, leftBytes } = capacityOf(replica);
-    const capacityBytes = this.capacityFor(replica);
+    const { grant, chargedBytes, spentBytes, leftBytes, offlineLeftBytes } = capacityOf(replica);
+    const room = this.roomFor(replica);
+    const { capacityBytes } = room;
+    const offlineBytes =
+      replica.descriptor!.version >= ROOM_VERSION ? Math.max(0, room.offlineLeftBytes) : capacityBytes;
     const creditBytes = Math.ceil(capacityBytes / this.ranges);
     const shares = replica.descriptor!.version >= POLICY_VERSION ? this.shares : WHOLE_BUDGET;
     const isCreditOff = spentBytes * 4 > grant.creditBytes || grant.creditBytes > 1.5 * creditBytes;
     const areSharesOff =
       isOff(shares.readers, grant.shares.readers) || shares.stopsStalled !== grant.shares.stopsStalled;
-    const isDue = isCreditOff || areSharesOff || isOff(capacityBytes, leftBytes);
+    const isDue =
+      isCreditOff || areSharesOff || isOff(capacityBytes, leftBytes) || isOff(offlineBytes, offlineLeftBytes);
     if (!isDue || this.replaced.get(replica) === grant) return;
     this.replaced.set(replica, grant);
-    const next = { baseBytes: chargedBytes, capacityBytes, creditBytes, shares };
+    const next = {
+      baseBytes: chargedBytes,
+      capacityBytes,
+      creditBytes,
+      shares,
+      reservedBytes: capacityBytes - offlineBytes,
+    };
     this.context.proposer.submitIn(replica.heldBoundary!, grantCommand(replica.rangeId, next));
   }
 }

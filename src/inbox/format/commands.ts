@@ -33,6 +33,7 @@ export const INBOX_COMMAND = {
   RETURN: 30,
   RETURN_DONE: 31,
   CAPACITY: 45,
+  EVICT: 50,
 
   // See message-commands.ts.
   INSERT_CHUNK: 17,

@@ -1,7 +1,8 @@
-/** Encodes the commands that bound queues, and those that return messages to their shared groups. */
+/** Encodes the commands that bound queues or make room for them, and those that return messages to their shared groups. */
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { QueueSettings } from '../../base/queue-policy.js';
 import { readSeqList, writeSeqList } from '../../contract/inbox-messages.js';
+import { SHORTAGES, type ShortageKind } from '../../contract/shortages.js';
 import { BACKLOG_VERSION, CAPACITY_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
 import { INBOX_COMMAND } from './commands.js';
 import type { Client } from './keys.js';
@@ -89,17 +90,19 @@ export interface CapacityGrant {
   readonly creditBytes: number;
   /** Ranges below version 10 get WHOLE_BUDGET, which takes no bytes. */
   readonly shares: BudgetShares;
+  /** The part of the capacity that sessions may not use once they have been offline for long. From range version 15 on. */
+  readonly reservedBytes?: number | undefined;
 }
 
-/** CapacityGrant: u53 baseBytes, u53 capacityBytes, u53 creditBytes, and optionally u32 readers, u8 stopsStalled. */
+/** CapacityGrant: u53 baseBytes, u53 capacityBytes, u53 creditBytes, [u32 readers, u8 stopsStalled, [u53 reservedBytes]]. */
 export function writeGrant(
   writer: ByteWriter,
-  { baseBytes, capacityBytes, creditBytes, shares }: CapacityGrant,
+  { baseBytes, capacityBytes, creditBytes, shares, reservedBytes }: CapacityGrant,
 ): ByteWriter {
   writer.u53(baseBytes).u53(capacityBytes).u53(creditBytes);
-  return shares.readers > 1 || shares.stopsStalled
-    ? writer.u32(shares.readers).u8(Number(shares.stopsStalled))
-    : writer;
+  if (shares.readers > 1 || shares.stopsStalled || reservedBytes)
+    writer.u32(shares.readers).u8(Number(shares.stopsStalled));
+  return reservedBytes ? writer.u53(reservedBytes) : writer;
 }
 
 export function readGrant(reader: ByteReader): CapacityGrant {
@@ -109,6 +112,7 @@ export function readGrant(reader: ByteReader): CapacityGrant {
     creditBytes: reader.u53(),
     shares:
       reader.remaining === 0 ? WHOLE_BUDGET : { readers: reader.u32(), stopsStalled: reader.u8() === 1 },
+    reservedBytes: reader.remaining === 0 ? undefined : reader.u53(),
   };
 }
 
@@ -122,6 +126,31 @@ export function readGrantCommand(reader: ByteReader): {
   readonly grant: CapacityGrant;
 } {
   return { range: reader.u53(), grant: readGrant(reader) };
+}
+
+// -- Evictions (background/evictions.ts), from range version 15 on -----------------------------------------------
+
+export interface Evict {
+  readonly nowMs: number;
+  readonly kind: ShortageKind;
+  readonly clients: readonly Client[];
+}
+
+/** EVICT ends abandoned sessions: u53 nowMs, u8 position in SHORTAGES, u32 n, n × (tenant, client id). */
+export function evictCommand({ nowMs, kind, clients }: Evict): Uint8Array {
+  const writer = new ByteWriter(1024).u8(INBOX_COMMAND.EVICT).u53(nowMs);
+  writer.u8(SHORTAGES.indexOf(kind)).u32(clients.length);
+  for (const { tenant, clientId } of clients) writer.text(tenant).text(clientId);
+  return writer.view();
+}
+
+export function readEvict(reader: ByteReader): Evict {
+  const readClient = () => ({ tenant: reader.text(), clientId: reader.text() });
+  return {
+    nowMs: reader.u53(),
+    kind: SHORTAGES[reader.u8()]!,
+    clients: Array.from({ length: reader.u32() }, readClient),
+  };
 }
 
 // -- Returned messages (state/group-messages.ts), from range version 8 on ----------------------------------------

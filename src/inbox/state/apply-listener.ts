@@ -1,9 +1,10 @@
 import type { Drop } from '../../base/metrics.js';
+import type { ShortageKind } from '../../contract/shortages.js';
 import type { Client } from '../format/keys.js';
 import type { SessionRecord } from './session-record.js';
 
-/** A session is `discarded` by a clean start or an operator, and `disconnected` if its expiry interval was 0. */
-export type SessionEnd = 'expired' | 'discarded' | 'disconnected';
+/** A session is `discarded` by a clean start or an operator, `disconnected` if its expiry interval was 0, and `evicted` for room. */
+export type SessionEnd = 'expired' | 'discarded' | 'disconnected' | 'evicted';
 
 /** Receives the events that occur in a store while its replicas apply inbox commands, and that no reply reports. */
 export interface ApplyListener {
@@ -17,6 +18,8 @@ export interface ApplyListener {
   sessionLost(attachment: number): void;
   /** Reports that a session ends. Its queue has not been deleted yet. */
   sessionEnded(session: SessionRecord, reason: SessionEnd): void;
+  /** Is called instead for an abandoned session that ends to relieve a shortage. */
+  sessionEvicted(session: SessionRecord, kind: ShortageKind): void;
   /** Reports the deadline of a will whose connection has ended through no fault of its client. */
   graceBegan(willDueMs: number): void;
   /** Reports that the client of a session has connected again. The deadline is 0 unless its will was scheduled. */

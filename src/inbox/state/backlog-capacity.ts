@@ -16,6 +16,11 @@ const OVERHEAD_BYTES = 160;
 export const SIZE_PER_CAPACITY = 8;
 /** Messages at QoS 0 stop at half of the space, and leave the rest to those of a higher QoS. */
 export const QOS0_SIZE_PER_CAPACITY = 1;
+/**
+ * From range version 15 on, the backlog of a session that has been offline for long may grow only until it is as large as
+ * the room that is left for such sessions. A later backlog can thus reach half of its size.
+ */
+const OFFLINE_SIZE_PER_CAPACITY = 1;
 /** A session's record counts its messages in 32 bits. */
 const MESSAGES_MAX = 2 ** 31;
 
@@ -34,6 +39,19 @@ export function growthBytesOf(
 ): number {
   if (queueMessages >= MESSAGES_MAX) return -1;
   return capacityBytes - diskBytesOf(queueMessages, queueBytes) / sizePerCapacity - OVERHEAD_BYTES;
+}
+
+/** Like `growthBytesOf`, for a session that has been offline for long. `capacityBytes` is the room of such sessions. */
+export function offlineGrowthBytesOf(
+  backlog: BacklogSize,
+  capacityBytes: number,
+  sizePerCapacity = SIZE_PER_CAPACITY,
+): number {
+  return growthBytesOf(
+    backlog,
+    capacityBytes,
+    (sizePerCapacity * OFFLINE_SIZE_PER_CAPACITY) / SIZE_PER_CAPACITY,
+  );
 }
 
 const NO_GRANT: CapacityGrant = { baseBytes: 0, capacityBytes: 0, creditBytes: 0, shares: WHOLE_BUDGET };
@@ -72,9 +90,21 @@ export class BacklogCapacity {
     return spentBytes < grant.creditBytes ? grant.capacityBytes - spentBytes : 0;
   }
 
+  /** The part of `leftBytes` that the sessions which have been offline for long may use. */
+  get offlineLeftBytes(): number {
+    return Math.max(0, this.leftBytes - (this.grant.reservedBytes ?? 0));
+  }
+
+  /** Returns the size of the largest entry that a backlog may still take. */
+  growthBytesOf(backlog: BacklogSize, sizePerCapacity: number, isLongOffline: boolean): number {
+    return isLongOffline
+      ? offlineGrowthBytesOf(backlog, this.offlineLeftBytes, sizePerCapacity)
+      : growthBytesOf(backlog, this.leftBytes, sizePerCapacity);
+  }
+
   /** Charges an entry that takes `bytes`, or returns false if the backlog has reached its bound. */
-  take(backlog: BacklogSize, bytes: number, sizePerCapacity: number): boolean {
-    if (bytes > growthBytesOf(backlog, this.leftBytes, sizePerCapacity)) return false;
+  take(backlog: BacklogSize, bytes: number, sizePerCapacity: number, isLongOffline = false): boolean {
+    if (bytes > this.growthBytesOf(backlog, sizePerCapacity, isLongOffline)) return false;
     this.chargedBytes += diskBytesOf(1, bytes);
     this.isDirty = true;
     return true;

@@ -8,6 +8,7 @@ import {
 } from '../../base/queue-policy.js';
 import { type MessageHead, NO_CAPACITY } from '../../contract/message.js';
 import { entryBytes } from '../../contract/queue-entry.js';
+import { LONG_OFFLINE_MS } from '../../contract/shortages.js';
 import { POLICY_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
 import type { BudgetShares, EntryLimits } from '../format/queue-commands.js';
 import { SIZE_PER_CAPACITY } from './backlog-capacity.js';
@@ -33,6 +34,15 @@ export function limitsAt(version: number, limits: QueueLimits | undefined): Queu
 
 export function awayMsOf(session: SessionRecord, nowMs: number): number {
   return session.isAttached ? 0 : Math.max(0, nowMs - session.detachedAtMs);
+}
+
+/** Returns the time for which a client has been offline. The broker's own sessions have no client, and are never abandoned. */
+export function offlineMsOf(session: SessionRecord, nowMs: number): number {
+  return session.isAttached || session.isOwn ? 0 : awayMsOf(session, nowMs);
+}
+
+export function isLongOffline(session: SessionRecord, nowMs: number, version: number): boolean {
+  return version >= ROOM_VERSION && offlineMsOf(session, nowMs) >= LONG_OFFLINE_MS;
 }
 
 /** Returns the size that a connected session's queue may reach within the budget, regardless of the disk. */
@@ -87,7 +97,8 @@ export class Growth {
     sizePerCapacity = SIZE_PER_CAPACITY,
   ): QueueBound | undefined {
     const { capacity } = this.meta;
-    const bound = boundOf(policy, awayMsOf(session, this.message?.publishedAtMs ?? 0));
+    const nowMs = this.message?.publishedAtMs ?? 0;
+    const bound = boundOf(policy, awayMsOf(session, nowMs));
     const bytes = entryBytes(entry);
     if (exceedsStrictLimit(policy.limits, session.queueMessages, session.queueBytes, bytes)) return 'limits';
     if (bound === 'limits' || bound === 'absence') return bound;
@@ -98,8 +109,9 @@ export class Growth {
       session.queueBytes + bytes >
       budgetPartOf(session, budgetBytes, capacity.grant.shares, budgetBytes && this.settings.stalledBytes)
     ) {
-      if (bound !== 'disk' || !capacity.take(session, this.isCharged ? entry.length : bytes, sizePerCapacity))
-        return bound;
+      const newBytes = this.isCharged ? entry.length : bytes;
+      const isLong = isLongOffline(session, nowMs, this.meta.version);
+      if (bound !== 'disk' || !capacity.take(session, newBytes, sizePerCapacity, isLong)) return bound;
       this.isCharged = true;
     }
     this.mark(session, policy.limits);

@@ -10,6 +10,7 @@ import { PHASE } from '../../contract/placement.js';
 import { QOS0_MODE } from '../../contract/qos0.js';
 import { lifetimeOf } from '../../contract/queue-entry.js';
 import { STOP_GRACE_MS } from '../../contract/session-dict.js';
+import { ABANDONED_MS } from '../../contract/shortages.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, readOrdered53 } from '../../kv/keys.js';
 import { EXPIRY_LIMIT_VERSION, FENCE_VERSION } from '../../kv/replicated/records.js';
@@ -23,6 +24,7 @@ import {
   packetIdOf,
   type SessionAddress,
 } from '../format/keys.js';
+import type { Evict } from '../format/queue-commands.js';
 import type { ClaimId, DetachLost, DueEntries } from '../format/session-commands.js';
 import {
   ATTACH,
@@ -38,6 +40,7 @@ import {
 } from '../format/session-commands.js';
 import { deadlineValue, deduplicationIdOfWill, readDeadlineValue, willValue } from '../format/values.js';
 import { Garbage } from './garbage.js';
+import { offlineMsOf } from './growth.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
 import { NEVER_EXPIRES, type SessionRecord } from './session-record.js';
@@ -185,6 +188,7 @@ export class SessionLifecycle {
   /** Prepares an existing session for a new connection by cancelling its expiry and its will. */
   private resume(session: SessionRecord, writer: KvWriter): void {
     if (session.isAttached) session.sentSeq = session.nextSeq - 1;
+    this.sessions.countOffline(session, -1);
     this.sessions.removeAttached(session);
     this.unschedule(session, writer);
     if (!session.hasWill) return;
@@ -270,6 +274,7 @@ export class SessionLifecycle {
     this.sessions.removeAttached(session);
     session.attachment = 0;
     session.detachedAtMs = nowMs;
+    this.sessions.countOffline(session, 1);
     if (session.queueMessages === 0) session.hasGroupMessages = false;
     this.sessions.groupMessages.track(session);
     this.sessions.touch(session);
@@ -308,7 +313,9 @@ export class SessionLifecycle {
     const isForEver = left.expirySeconds === NEVER_EXPIRES;
     if (!isForEver && left.detachedAtMs + left.expirySeconds * 1000 <= dueMs) return;
     this.unschedule(session, writer);
+    this.sessions.countOffline(session, -1);
     Object.assign(session, left);
+    this.sessions.countOffline(session, 1);
     this.schedule(session, writer);
     this.sessions.touch(session);
   }
@@ -416,6 +423,17 @@ export class SessionLifecycle {
       this.prolong(session, { detachedAtMs, expirySeconds: session.expiryUnder(limitSeconds) }, writer);
       if (!session.isExpired(nowMs, limitSeconds)) continue;
       this.sessions.listener?.sessionEnded(session, 'expired');
+      this.end(session, writer);
+    }
+  }
+
+  /** Applies EVICT: ends the listed sessions if they are still abandoned. */
+  evict({ nowMs, kind, clients }: Evict, writer: KvWriter): void {
+    for (const client of clients) {
+      if (!this.meta.holds(client) || this.meta.placements.isMovedOut(client.tenant)) continue;
+      const session = this.sessions.load(client.tenant, client.clientId, writer);
+      if (session === undefined || offlineMsOf(session, nowMs) < ABANDONED_MS) continue;
+      this.sessions.listener?.sessionEvicted(session, kind);
       this.end(session, writer);
     }
   }

@@ -139,6 +139,13 @@ export class Sessions {
     tally.addUncounted(session, 1, sign > 0);
   }
 
+  /** Call it with -1 before, and with 1 after, a change of whether or since when a session is detached. */
+  countOffline(session: SessionRecord, sign: 1 | -1): void {
+    const { queueMessages, queueBytes } = session;
+    if (queueMessages > 0)
+      this.tallies.of(session).addOffline(session, sign * queueMessages, sign * queueBytes);
+  }
+
   load(tenant: string, clientId: string, reader: KvReader): SessionRecord | undefined {
     const tenantState = this.tenantStates.get(tenant);
     if (tenantState === undefined) return undefined;
@@ -209,6 +216,7 @@ export class Sessions {
     tally.messages += sign * queueMessages;
     tally.bytes += sign * queueBytes;
     tally.addUncounted(session, sign, false);
+    tally.addOffline(session, sign * queueMessages, sign * queueBytes);
     const tenantState = this.tenantStateOf(tenant);
     tenantState.count += sign;
     assert(tenantState.count >= 0, 'a session is counted before it is dropped');
@@ -234,6 +242,7 @@ export class Sessions {
     this.messages += messages;
     tally.messages += messages;
     tally.bytes += bytes;
+    tally.addOffline(session, messages, bytes);
     if (!session.isResized) this.tenantStateOf(session.tenant).queueLengths.noteResized(session);
   }
 

@@ -5,6 +5,7 @@ import { type Boundary, entriesIn, intersection, onlyKey, overlap } from '../../
 import { DATA, InboxKeys, KIND, NUMBER_BYTES } from '../format/keys.js';
 import { clientOf, walkClients } from './client-walk.js';
 import type { QueueJournal } from './journal.js';
+import { OfflineTotals } from './offline-totals.js';
 import type { SessionRecord } from './session-record.js';
 
 /** The totals of some sessions. `messages` and `bytes` are those of their queues. */
@@ -21,6 +22,14 @@ export class Tally {
   letterBytes = 0;
   /** The part of `sessions` that only holds dead letters. */
   letterSessions = 0;
+  /** The queues of offline clients. It is undefined until one of them holds a message, and `add` leaves it out. */
+  offline: OfflineTotals | undefined;
+
+  /** Adds to the queue of a session, if that is an offline client's. The amounts may be negative. */
+  addOffline(session: SessionRecord, messages: number, bytes: number): void {
+    if (session.isAttached || messages === 0 || session.isOwn) return;
+    (this.offline ??= new OfflineTotals()).add(session.detachedAtMs, messages, bytes);
+  }
 
   /** Adds the bytes of a session that do not count against its tenant's quota, or subtracts them. */
   addUncounted(session: SessionRecord, sign: 1 | -1, isAttached = session.isAttached): void {
@@ -217,6 +226,7 @@ function add(byTenant: Map<string, Tally>, session: SessionRecord, subscriptions
   tally.messages += session.queueMessages;
   tally.bytes += session.queueBytes;
   tally.addUncounted(session, 1);
+  tally.addOffline(session, session.queueMessages, session.queueBytes);
 }
 
 function tallyIn(byTenant: Map<string, Tally>, tenant: string): Tally {

@@ -146,8 +146,8 @@ export class InboxQueues {
       seen.ticks = nextToSend === seen.oldest && !queue.isReading ? seen.ticks + 1 : 0;
       seen.oldest = nextToSend;
       if (session.ended || nextToSend === undefined) this.watched.delete(queue);
-      const { limits, queueLimits } = session.connection.policy;
-      const hasBudget = limits.connectedQueuesBytesMax > 0 && queueLimits === undefined;
+      const { limits, ofTenant } = session.connection.policy;
+      const hasBudget = limits.connectedQueuesBytesMax > 0 && ofTenant === null;
       const isStalled = hasBudget && seen.ticks >= STALLED_TICKS;
       if (session.ended || isStalled === queue.isStalled) continue;
       queue.isStalled = isStalled;

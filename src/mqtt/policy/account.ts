@@ -1,5 +1,5 @@
 import { type AdmissionTables, HELD_AMOUNTS, TenantAdmissions } from '../../tenants/admissions.js';
-import { countedBytesOf, hasRoomForQos0, noCapacityOf } from '../../tenants/queue-quota.js';
+import { bytesShortageOf, countedBytesOf, hasRoomForQos0, noCapacityOf } from '../../tenants/queue-quota.js';
 import { NO_SETTINGS, type Settings } from '../../tenants/settings.js';
 import { type Demand, SharedRate } from '../../tenants/shared-rate.js';
 import {
@@ -8,6 +8,7 @@ import {
   areSameStatistics,
   holdsAnything,
   NO_STATISTICS,
+  type QuotaShortage,
   RATE,
   RATES,
   STATISTIC,
@@ -53,6 +54,8 @@ export class TenantAccount {
   private isUrgent = false;
   /** Null until the tenant has a quota of an amount. */
   private admissions: TenantAdmissions | null = null;
+  /** The sessions and subscriptions that quotas have refused in the present period, by AMOUNT. */
+  private refused: Map<number, number> | null = null;
 
   constructor(name: string, owner: AccountOwner) {
     this.name = name;
@@ -114,15 +117,41 @@ export class TenantAccount {
   hasCapacityFor(amount: number, given?: number): boolean {
     const quota = this.policy.quotas[AMOUNT_QUOTAS[amount]!];
     if (quota === undefined) return true;
-    const reported = given ?? this.ofOthers(amount);
-    return (this.admissions?.total(amount, reported, this.owner.nowMs()) ?? reported) < quota;
+    return this.totalOf(amount, given ?? this.ofOthers(amount)) < quota;
+  }
+
+  private totalOf(amount: number, reported: number): number {
+    return this.admissions?.total(amount, reported, this.owner.nowMs()) ?? reported;
   }
 
   /** Like `hasCapacityFor`, and counts a refusal. */
   admits(amount: number, reported?: number): boolean {
     if (this.hasCapacityFor(amount, reported)) return true;
     this.countRefusal();
+    (this.refused ??= new Map()).set(amount, (this.refused.get(amount) ?? 0) + 1);
     return false;
+  }
+
+  /**
+   * Returns the quotas that abandoned sessions could relieve. Call it once in each period. A refused client tries again,
+   * but a refused message is lost, so the quota of bytes counts as short before it is reached.
+   */
+  takeShortages(): QuotaShortage[] {
+    const { name: tenant, refused } = this;
+    const { quotas } = this.policy;
+    const shortages: QuotaShortage[] = [];
+    this.refused = null;
+    for (const kind of ['persistentSessions', 'subscriptions'] as const) {
+      const amount = AMOUNTS.indexOf(kind);
+      const refusals = refused?.get(amount);
+      if (refusals === undefined) continue;
+      const excess =
+        this.totalOf(amount, this.ofOthers(amount)) - (quotas[`${kind}Max`] ?? Number.POSITIVE_INFINITY);
+      if (excess >= 0) shortages.push({ kind, tenant, amount: excess + refusals, amountMin: excess + 1 });
+    }
+    const bytes = bytesShortageOf(this.others, quotas.queuedBytesMax);
+    if (bytes !== undefined) shortages.push({ ...bytes, tenant });
+    return shortages;
   }
 
   /** Changes one of HELD_AMOUNTS. */

@@ -12,6 +12,7 @@ import {
   addStatistics,
   NO_STATISTICS,
   OTHER_TENANTS,
+  type QuotaShortage,
   RATE,
   type Statistics,
   type UsageReport,
@@ -52,6 +53,8 @@ interface TenantSession {
 }
 
 const PREFIX = prefixOf(TENANT);
+/** This keeps a report to other nodes small. */
+const SHORTAGES_MAX = 1000;
 const REFUSALS = {
   active: undefined,
   suspended: 'the tenant is suspended',
@@ -305,15 +308,18 @@ export class ShardTenants implements AccountOwner {
   /** Serves the clients that wait for a rate, and reports changes. `endsRound` is true when all connections were swept. */
   tick(nowMs: number, endsRound: boolean): void {
     const rows: UsageRow[] = [];
+    const shortages: QuotaShortage[] = [];
     if (nowMs - this.idleSearchAtMs >= IDLE_SEARCH_MS) this.releaseIdle(nowMs, rows);
     for (const account of this.active) {
       account.serveWaiting();
       if (endsRound) account.endPeriod(Math.max(1, nowMs - this.periodStartMs));
+      if (endsRound && shortages.length < SHORTAGES_MAX) shortages.push(...account.takeShortages());
       const statistics = account.takeReport();
       if (statistics !== undefined) rows.push([account.name, statistics]);
       if (endsRound && account.isIdle) this.active.delete(account);
     }
-    if (rows.length > 0 || !this.hasReported) this.report?.({ rows, isFirst: !this.hasReported });
+    if (rows.length + shortages.length > 0 || !this.hasReported)
+      this.report?.({ rows, isFirst: !this.hasReported, ...(shortages.length > 0 && { shortages }) });
     this.hasReported = true;
     if (endsRound) this.beginRound(nowMs);
   }

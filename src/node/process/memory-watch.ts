@@ -15,6 +15,7 @@ import { everyTick } from '../../base/io/every-tick.js';
 import { anonymousBytes, groupUsages, limitingCgroups } from '../../base/io/resident-memory.js';
 import { monotonicMs } from '../../base/io/steady-clock.js';
 import {
+  BUFFER_SHARE_MIN,
   type MemoryGauge,
   type MemoryLimit,
   type MemoryUsage,
@@ -101,6 +102,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
   /** The node's share of the fullest group that has other processes, as of the last report. */
   crowded: MemoryShare | undefined;
   isExhausted = false;
+  /** The use of the nearer limit, or undefined while messages take a large part of it. */
+  stateUsage: { readonly usedBytes: number; readonly limitBytes: number } | undefined;
   onMeasured: (() => void) | undefined;
   private readonly input: MemoryWatchInput;
   private readonly peer: number;
@@ -157,7 +160,10 @@ export class MemoryWatch implements MemoryGauge, Closable {
     const usage = this.readUsage();
     const groups = this.readGroups();
     const share = tightestOf(groups.map(group => this.shareIn(group, usage)));
-    const { pressure: level, freeBytes, isFull, isExhausted } = verdictOf(usage, this.limit, share);
+    const verdict = verdictOf(usage, this.limit, share);
+    const { pressure: level, freeBytes, isFull, isExhausted } = verdict;
+    const messageBytes = usage.bufferBytes + (share?.socketBytes ?? 0);
+    this.stateUsage = messageBytes < verdict.limitBytes * BUFFER_SHARE_MIN ? verdict : undefined;
     this.container = tightestOf(groups.map(group => this.shareWithAllSockets(group, usage)));
     this.availableBytes = Math.min(this.limit.bytes, share?.limitBytes ?? this.limit.bytes);
     const nowMs = monotonicMs();

@@ -26,9 +26,9 @@ import { RECLAIMABLE_BYTES } from '../../ops/archive/thread-messages.js';
 import { CLIENTS_REQUEST } from '../../ops/clients/thread-messages.js';
 import { sessionEndReporter } from '../../ops/events/session-events.js';
 import { ExpiredSessions } from '../../ops/monitor/expired-sessions.js';
-import { FILLING_QUEUES } from '../../ops/monitor/thread.js';
+import { FILLING_QUEUES, OFFLINE_SESSIONS } from '../../ops/monitor/thread.js';
 import { MESSAGES_MAY_WAIT } from '../../ops/records/thread-messages.js';
-import { EXPIRY_LIMITS, USAGE } from '../../ops/tenants/thread.js';
+import { EXPIRY_LIMITS, QUOTA_SHORTAGES, USAGE } from '../../ops/tenants/thread.js';
 import { TurnLoop } from '../../rings/io/loop.js';
 import { DiskGuard } from '../../store/io/disk-guard.js';
 import { StoreDriver } from '../../store/io/driver.js';
@@ -43,6 +43,7 @@ import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { groupsOf, modulesOf, servicesOf } from '../modules.js';
 import { YoungBuffers } from '../process/garbage.js';
+import { MemoryShortage } from '../process/memory-shortage.js';
 import { MemoryWatch } from '../process/memory-watch.js';
 import {
   ANNOUNCE_STOP,
@@ -139,6 +140,7 @@ class StoreWorker {
   private readonly loop: TurnLoop;
   private readonly main: MainThread;
   private readonly expired: ExpiredSessions;
+  private readonly memoryShortage: MemoryShortage;
   private readonly usage = new StoredUsage(usage => this.main.report(USAGE, usage));
   private readonly youngBuffers = new YoungBuffers();
   private readonly frameReader = new ByteReader();
@@ -168,7 +170,10 @@ class StoreWorker {
       };
     });
     scope.own(this.port);
-    if (input.memoryWatch) scope.own(new MemoryWatch(input.memoryWatch, part.self, this.counters));
+    const { memoryWatch } = input;
+    this.memoryShortage = new MemoryShortage(
+      memoryWatch && scope.own(new MemoryWatch(memoryWatch, part.self, this.counters)),
+    );
     this.main = scope.own(new MainThread(this.port, this.env.log, this.fail));
     this.expired = new ExpiredSessions(this.main);
     this.main.on(CLIENTS_REQUEST, request => this.respond(request));
@@ -190,6 +195,9 @@ class StoreWorker {
     this.ranges.expiryLimits.nodeSeconds = limitsInForce(config.limits).sessionExpirySecondsMax;
     this.main.on(MESSAGES_MAY_WAIT, mayWait => this.setMayWait(mayWait));
     this.main.on(EXPIRY_LIMITS, changes => this.ranges.expiryLimits.apply(changes));
+    this.main.on(QUOTA_SHORTAGES, shortages => {
+      for (const shortage of shortages) this.ranges.inbox.relieve(shortage);
+    });
     this.main.on(RECLAIMABLE_BYTES, bytes => void (this.reclaimableBytes = bytes));
     for (const envelope of input.state ?? []) void this.main.receive(envelope);
     for (let turns = 0; turns < OPENING_TURNS_MAX && this.ranges.raft.pending; turns++) this.ranges.turn();
@@ -331,10 +339,14 @@ class StoreWorker {
       previousStop: input.previousStop,
       clusterView: () => (this.network?.awaitsHosts ? undefined : this.statuses?.view()),
       isDiskFull: () => this.diskGuard?.isFull === true,
-      freeDiskBytes: () => (this.diskGuard?.spareBytes() ?? 0) + this.reclaimableBytes,
+      freeDiskBytes:
+        storage.kind === 'disk'
+          ? () => (this.diskGuard?.spareBytes() ?? 0) + this.reclaimableBytes
+          : undefined,
       sharedUsage: input.sharedUsage,
       sharedSlack: input.sharedSlack,
       onFillingQueues: queues => this.main.report(FILLING_QUEUES, queues),
+      onOfflineReport: report => this.main.report(OFFLINE_SESSIONS, report),
       isLone: !isClustered(input.config),
       hasSiblings: input.siblings !== undefined,
       isExtra: input.extra !== undefined,
@@ -477,6 +489,8 @@ class StoreWorker {
     const { ranges, counters, network, kv, siblings } = this;
     this.availability.second();
     ranges.second();
+    const shortage = this.memoryShortage.second();
+    if (shortage !== undefined) ranges.inbox.relieve(shortage);
     measureStore(ranges, counters);
     counters.values[KV_FRAMES_DROPPED] = kv.dropped + (network?.wire.dropped ?? 0) + (siblings?.dropped ?? 0);
     sampleRings(this.mesh, counters);

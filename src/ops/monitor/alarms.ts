@@ -4,6 +4,7 @@ import { PRESSURE } from '../../base/memory-pressure.js';
 import type { MemoryShare } from '../../base/memory-share.js';
 import type { Loss } from '../../contract/drops.js';
 import type { FillingQueue, FullQueue } from '../../contract/events.js';
+import type { OfflineReport } from '../../contract/shortages.js';
 import type { HostState } from '../../control/control.js';
 import { clean, list } from '../../control/finding.js';
 import { type CertificateReading, certificateProblem } from './certificate-alarm.js';
@@ -12,6 +13,7 @@ import { type DropCounts, RecentLosses } from './drop-alarms.js';
 import { FleetEstimate, type FleetReading } from './fleet-alarm.js';
 import { BLOCKED_LOG, NO_DESCRIPTORS, readOnlyProblem, stalledThreadsProblem } from './host-alarms.js';
 import { type LimitReading, limitsProblem } from './limit-alarms.js';
+import { OfflineSessions } from './offline-alarm.js';
 import { backlogsProblem, fullQueuesProblem } from './queue-alarms.js';
 import type { Alarm } from './reports.js';
 
@@ -106,6 +108,7 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   threads: 0,
   descriptors: 10_000,
   log: 60_000,
+  'offline-sessions': 0,
 };
 
 export const ALARM_NAMES = Object.keys(HOLD_MS) as Alarm['name'][];
@@ -140,6 +143,7 @@ export class Alarms {
   private droppedLogLines = 0;
   private wasShortOfMemory = false;
   private readonly losses = new RecentLosses();
+  private readonly offlineSessions = new OfflineSessions();
   private readonly diskLoad = new DiskLoad();
   private readonly fleet = new FleetEstimate();
   /** The limits or reasons that the log has named since each of these alarms was raised. */
@@ -172,6 +176,10 @@ export class Alarms {
 
   noteLoss(loss: Loss): void {
     this.losses.note(loss, this.env.clock.monotonicMs());
+  }
+
+  noteOfflineSessions(report: OfflineReport): void {
+    this.offlineSessions.note(report, this.env.clock.monotonicMs());
   }
 
   /** Takes the report of a store for the next update of the alarm `backlogs`. */
@@ -229,6 +237,7 @@ export class Alarms {
     this.set('webhook', webhook);
     this.set('backlogs', backlogsProblem(this.fillingQueues));
     this.fillingQueues = [];
+    this.set('offline-sessions', this.offlineSessions.problem(this.env.clock.monotonicMs()));
     this.setRefusals(refusals, memoryPressure, connectionsFitting);
     const names = nearlyFullLimits.map(({ name }) => name);
     this.setWithCauses('limits', names, limitsProblem(nearlyFullLimits));

@@ -36,7 +36,7 @@ import type { NodeState, NodeStats, StatsSource } from './monitor.js';
 import type { HistoryReport, StatsReport } from './reports.js';
 import { all, CONNECTED_KINDS, Sampler, type Span } from './sampler.js';
 import { announceSys } from './sys-topics.js';
-import { FILLING_QUEUES, FULL_QUEUE, LOSS } from './thread.js';
+import { FILLING_QUEUES, FULL_QUEUE, LOSS, OFFLINE_SESSIONS } from './thread.js';
 
 const SAMPLE_MS = 1_000;
 const PUBLISH = 3;
@@ -137,6 +137,7 @@ export class ClusterStats implements StatsSource, Hooks {
     });
     threads.onReport(FULL_QUEUE, queue => this.sampler.alarms.noteFullQueue(queue));
     threads.onReport(LOSS, loss => this.sampler.alarms.noteLoss(loss));
+    threads.onReport(OFFLINE_SESSIONS, report => this.sampler.alarms.noteOfflineSessions(report));
     threads.onReport(FILLING_QUEUES, queues => this.sampler.alarms.noteFillingQueues(queues));
   }
 

@@ -89,7 +89,8 @@ export interface Alarm {
     | 'disk-load'
     | 'threads'
     | 'descriptors'
-    | 'log';
+    | 'log'
+    | 'offline-sessions';
   readonly node: string;
   readonly sinceMs: number;
   /** A sentence that says what is wrong, and one that says what to do. */

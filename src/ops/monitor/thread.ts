@@ -1,12 +1,14 @@
 import { type FileState, hungFileStates } from '../../base/io/watched-file.js';
 import type { Loss } from '../../contract/drops.js';
 import type { FillingQueue, FullQueue } from '../../contract/events.js';
+import type { OfflineReport } from '../../contract/shortages.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 
 export const FULL_QUEUE = threadMessage<FullQueue>('full-queue');
 export const LOSS = threadMessage<Loss>('loss');
 /** A store sends this once a second while it has such queues. */
 export const FILLING_QUEUES = threadMessage<readonly FillingQueue[]>('filling-queues');
+export const OFFLINE_SESSIONS = threadMessage<OfflineReport>('offline-sessions');
 export const FILE_STATES = threadMessage<undefined, readonly FileState[]>('file-states');
 
 export const monitorInThread: ThreadFeature = ({ main, shard, fileStates }) => {

@@ -1,5 +1,7 @@
 /** Adds up the usage of each tenant over all threads and nodes (tenants/exchange.ts), so that they share its quotas. */
+
 import { z } from 'zod';
+import { SHORTAGES } from '../../contract/shortages.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { ExpiryLimits, type OwnExpiryLimit } from '../../inbox/state/expiry-limits.js';
 import { prefixOf } from '../../records/records.js';
@@ -10,7 +12,7 @@ import { archiveFeature } from '../archive/feature.js';
 import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
 import { TIMERS } from '../storage/timers.js';
-import { EXPIRY_LIMITS, USAGE, USAGE_ELSEWHERE } from './thread.js';
+import { EXPIRY_LIMITS, QUOTA_SHORTAGES, USAGE, USAGE_ELSEWHERE } from './thread.js';
 
 /** The reports that arrive within this time are passed on together. */
 const GATHER_MS = 20;
@@ -20,6 +22,12 @@ export const nodeReport = z.object({
   rows: z.array(z.tuple([z.string(), z.array(z.number().refine(Number.isInteger))])),
   isFirst: z.boolean(),
   wantsAll: z.boolean(),
+  shortages: z
+    .array(
+      z.object({ kind: z.enum(SHORTAGES), tenant: z.string(), amount: z.number(), amountMin: z.number() }),
+    )
+    .readonly()
+    .optional(),
 });
 
 export const tenantsFeature = feature({
@@ -77,6 +85,9 @@ export class TenantUsage implements Hooks {
       toThread: (name, rows) =>
         threads.send(threads.mqtt.find(one => one.name === name)!, USAGE_ELSEWHERE, rows),
       toNode: (host, report) => channel.tell(host, report),
+      toStores: shortages => {
+        for (const store of threads.stores) threads.send(store, QUOTA_SHORTAGES, shortages);
+      },
     });
     threads.onReport(USAGE, (report, { name, role }) =>
       this.changed().fromThread(name, report, role === 'mqtt'),

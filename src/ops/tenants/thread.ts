@@ -1,6 +1,6 @@
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 import type { OwnExpiryLimit } from '../../inbox/state/expiry-limits.js';
-import type { UsageReport, UsageRow } from '../../tenants/tenants.js';
+import type { QuotaShortage, UsageReport, UsageRow } from '../../tenants/tenants.js';
 
 /** The usage of tenants in one mqtt thread or store. */
 export const USAGE = threadMessage<UsageReport>('usage');
@@ -8,6 +8,8 @@ export const USAGE = threadMessage<UsageReport>('usage');
 export const USAGE_ELSEWHERE = threadMessage<readonly UsageRow[]>('usage-elsewhere');
 /** Tells the stores the tenants' changed limits of session expiry. */
 export const EXPIRY_LIMITS = threadMessage<readonly OwnExpiryLimit[]>('expiry-limits');
+/** Tells the stores of the quotas that are short. */
+export const QUOTA_SHORTAGES = threadMessage<readonly QuotaShortage[]>('quota-shortages');
 
 export const tenantsInThread: ThreadFeature = ({ main, shard }) => {
   shard.tenants.report = usage => main.report(USAGE, usage);

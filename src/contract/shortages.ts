@@ -1,0 +1,42 @@
+/** Names what a node can run short of, and says when a session counts as offline for long, or as abandoned. */
+
+// Replicas apply their logs with these two times, so a change needs a new range version.
+
+/** Sessions that have been offline for this long together get only a part of the queues' room on the disk. */
+export const LONG_OFFLINE_MS = 3_600_000;
+/** A session that has been offline for this long is abandoned, and may be evicted to relieve a shortage. */
+export const ABANDONED_MS = 7 * 86_400_000;
+
+/** The last three are quotas of a tenant. Commands and the metric name a shortage by its position. */
+export const SHORTAGES = ['disk', 'memory', 'persistentSessions', 'subscriptions', 'queuedBytes'] as const;
+export type ShortageKind = (typeof SHORTAGES)[number];
+
+export interface Shortage {
+  readonly kind: ShortageKind;
+  /** The tenant whose quota is short. Without one, the node's disk or memory is. */
+  readonly tenant?: string | undefined;
+  /** The bytes, sessions or subscriptions that should be freed. */
+  readonly amount: number;
+  /** If all abandoned sessions together hold less than this, ending them would not help. */
+  readonly amountMin: number;
+}
+
+/** Returns the words for what is short, such as "the disk". */
+export function shortageText(kind: ShortageKind): string {
+  return kind === 'disk' || kind === 'memory' ? `the ${kind}` : `the tenant's quotas.${kind}Max`;
+}
+
+/** What a store reports once a second for the alarm `offline-sessions`, if it has anything to report. */
+export interface OfflineReport {
+  /** The disk space of the sessions that have been offline for long, if their queues stop growing. */
+  readonly full?: { readonly usedBytes: number; readonly bytesMax: number } | undefined;
+  /** The number of sessions that were evicted in this second, and the last of them. */
+  readonly evicted?: Eviction | undefined;
+}
+
+export interface Eviction {
+  readonly count: number;
+  readonly kind: ShortageKind;
+  readonly tenant: string;
+  readonly clientId: string;
+}

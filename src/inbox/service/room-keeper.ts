@@ -1,0 +1,77 @@
+import type { Log } from '../../base/env.js';
+import { LimitedLog } from '../../base/limited-log.js';
+import { type CounterBlock, SESSIONS_EVICTED } from '../../base/metrics.js';
+import {
+  type Eviction,
+  type OfflineReport,
+  SHORTAGES,
+  type ShortageKind,
+  shortageText,
+} from '../../contract/shortages.js';
+import { Evictions, type EvictionsContext } from '../background/evictions.js';
+import type { Backlogs } from '../backlog/backlogs.js';
+import type { CapacityGrants } from '../backlog/capacity-grants.js';
+import { diskBytesOf } from '../state/backlog-capacity.js';
+import type { SessionRecord } from '../state/session-record.js';
+
+export interface RoomKeeperContext extends EvictionsContext {
+  readonly grants: CapacityGrants;
+  readonly backlogs: Backlogs;
+  readonly log: Log;
+  readonly onOfflineReport?: ((report: OfflineReport) => void) | undefined;
+}
+
+const LINES_PER_SECOND_MAX = 20;
+
+/** Starts evictions when the store's disk runs short, and reports all evictions: in the log, the metrics and the alarm. */
+export class RoomKeeper {
+  readonly evictions: Evictions;
+  private readonly context: RoomKeeperContext;
+  private readonly log: LimitedLog;
+  /** The evictions since the last `measure`, by the positions in SHORTAGES, and those since the last `second`. */
+  private readonly counts: number[] = SHORTAGES.map(() => 0);
+  private unreported: Eviction | undefined;
+
+  constructor(context: RoomKeeperContext) {
+    this.context = context;
+    this.evictions = new Evictions(context);
+    const warn = (fields: object, message: string) => context.log.warn(fields, message);
+    this.log = new LimitedLog(warn, LINES_PER_SECOND_MAX, context.monotonicMs);
+  }
+
+  /** Only the leader of the session's range calls this, so that an eviction counts once. */
+  report(
+    { tenant, clientId, queueMessages: messages, detachedAtMs }: SessionRecord,
+    kind: ShortageKind,
+  ): void {
+    this.counts[SHORTAGES.indexOf(kind)]!++;
+    this.unreported = { count: (this.unreported?.count ?? 0) + 1, kind, tenant, clientId };
+    this.log.write(
+      () => ({ tenant, clientId, messages, offlineSince: new Date(detachedAtMs).toISOString() }),
+      `a session that has been offline for over seven days was ended, because ${shortageText(kind)} ran short`,
+    );
+  }
+
+  measure(counters: CounterBlock): void {
+    for (const [at, count] of this.counts.entries()) counters.values[SESSIONS_EVICTED + at]! += count;
+    this.counts.fill(0);
+  }
+
+  /** Call it after the grants and the backlogs have measured this second. */
+  second(): void {
+    const { grants, backlogs, sessions, engine, hasDisk, onOfflineReport } = this.context;
+    const room = grants.ownRoom;
+    const { undeleted, tallies } = sessions();
+    this.evictions.second();
+    // The totals are old while a range is being counted.
+    const isMeasured = hasDisk && !tallies.hasWork;
+    const shortage = isMeasured && room.offlineBytes > 0 ? room.shortage(backlogs.wantedBytes) : undefined;
+    // The disk does not yet show the space that ended sessions will free.
+    if (shortage !== undefined && diskBytesOf(undeleted.total(engine), undeleted.bytes) < shortage.amountMin)
+      this.evictions.relieve(shortage);
+    const isFull = hasDisk && (room.isOfflinePartFull || backlogs.hasStoppedOffline);
+    const full = isFull ? { usedBytes: room.offlineBytes, bytesMax: room.offlineBytesMax } : undefined;
+    if (isFull || this.unreported !== undefined) onOfflineReport?.({ full, evicted: this.unreported });
+    this.unreported = undefined;
+  }
+}

@@ -18,6 +18,9 @@ export const recordsInThread: ThreadFeature = context => {
   if (isClustered(context.config)) shard.server.records.gate = new RecordsGate(() => clock.elapsedMs());
   shard.sessions.willRights.hooksOf = listener => context.auth.byListener.get(listener);
   shard.sessions.willRights.permitIssuer = () => context.auth.issuePermit;
+  shard.sessions.owners.lists = () => context.auth.userLists;
+  shard.sessions.owners.areStoredUsersCurrent = () =>
+    (shard.server.records.gate?.state ?? 'current') === 'current';
   main.on(RECORD_CHANGES, changes => {
     shard.server.records.bans.apply(changes);
     shard.tenants.apply(changes);

@@ -1,4 +1,3 @@
-import type { Log } from '../base/env.js';
 import { DEFAULT_TENANT, joinLogin } from '../plugin/login-name.js';
 import {
   type AuthDecision,
@@ -30,17 +29,13 @@ interface OpenListener {
   readonly tenant?: string | undefined;
 }
 
-const NAMES_TENANT =
-  'the name in a certificate or key has chosen a tenant, whereas 0.6.0 put such clients into the tenant default; to keep them and their sessions there, set "tenant: default" on the listener; to confirm the tenants, set "login: [{kind: certificate}]"';
-
 /**
  * Returns the authenticator of a listener that has no password file. If the listener has a tenant, a name that begins with
  * another is the whole name of a user.
  */
-export function withoutPasswords(listener: OpenListener, log: Log): Authenticator {
+export function withoutPasswords(listener: OpenListener): Authenticator {
   const { anonymous, certificateLogin, requiresCertificates, tenant } = listener;
   const needsProof = requiresCertificates === true && certificateLogin !== 'never';
-  let hasWarned = false;
   return {
     authenticate(request: AuthRequest) {
       // Where certificates are required, only a client of a trusted proxy can lack one.
@@ -48,12 +43,9 @@ export function withoutPasswords(listener: OpenListener, log: Log): Authenticato
       const inner = (anonymous ?? !lacksProof) ? acceptAll : acceptCertificates;
       const shown = lacksProof ? { ...request, userName: undefined } : request;
       const decision = inner.authenticate(shown) as AuthDecision;
-      if (decision.kind !== 'accept' || [DEFAULT_TENANT, tenant].includes(decision.tenant)) return decision;
-      const login = joinLogin(decision.tenant, decision.user);
-      if (tenant !== undefined) return { ...decision, tenant: DEFAULT_TENANT, user: login };
-      if (!hasWarned) log.warn({ listener: request.listener, login }, NAMES_TENANT);
-      hasWarned = true;
-      return decision;
+      if (decision.kind !== 'accept' || tenant === undefined) return decision;
+      if ([DEFAULT_TENANT, tenant].includes(decision.tenant)) return decision;
+      return { ...decision, tenant: DEFAULT_TENANT, user: joinLogin(decision.tenant, decision.user) };
     },
     continue: acceptAll.continue,
   };

@@ -84,7 +84,7 @@ async function loginSources(
   const { passwordFile, anonymous, tenant } = auth;
   const passwords =
     passwordFile === undefined ? undefined : await sources.passwordFile(passwordFile, anonymous);
-  const builtIn = passwords ?? withoutPasswords(auth, sources.env.log);
+  const builtIn = passwords ?? withoutPasswords(auth);
   const authenticator = plugin ?? withCertificateLogin(builtIn, certificateLogin);
   const key = plugin ? 'plugin' : passwords ? 'passwordFile' : 'anonymous';
   const value = { plugin: auth.plugin, passwordFile, anonymous: anonymous !== false }[key];

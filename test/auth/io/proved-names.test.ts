@@ -19,8 +19,7 @@ const REQUIRED = `~enabled=true ~certFile=${EMPTY} ~keyFile=${EMPTY} ~caFile=${E
 /** Opens the logins of a listener that requires certificates. In `settings`, `~` stands for its section. */
 async function listenerWith(settings = '') {
   const set = `${REQUIRED} ${settings}`.replaceAll('~', 'listeners.tls.').trim().split(' ');
-  const warnings: string[] = [];
-  const log = { debug() {}, info() {}, error() {}, warn: (_: object, text: string) => warnings.push(text) };
+  const log = { debug() {}, info() {}, error() {}, warn() {} };
   const env = { clock: { wallMs: () => 0, monotonicMs: () => 0 }, random: { u32: () => 0 }, log };
   const auth = await openAuth(authSettingsOf(loadConfig({ set, env: {} })), env);
   onTestFinished(() => auth.close());
@@ -31,7 +30,7 @@ async function listenerWith(settings = '') {
     const decision = await authenticator.authenticate(requestOf({ certificate, userName }));
     return decision.kind === 'accept' ? [decision.tenant, decision.user] : 'refused';
   }
-  return { logIn, warnings };
+  return { logIn };
 }
 
 it.each([
@@ -84,15 +83,6 @@ it.each([
   ['plant', 'plant/lamp', 'lamp'],
   ['plant', 'lamp', 'lamp'],
 ])('keeps a client in the tenant %s of a listener without logins: %s is %s', async (tenant, name, user) => {
-  const { logIn, warnings } = await listenerWith(`~tenant=${tenant}`);
-  expect([await logIn(name), warnings]).toEqual([[tenant, user], []]);
-});
-
-it('warns once if a name chooses a tenant although no setting asks for that', async () => {
-  const { logIn, warnings } = await listenerWith();
-  await logIn('bob');
-  expect(warnings).toEqual([]);
-  await logIn('acme/bob');
-  await logIn('acme/ann');
-  expect(warnings).toEqual([expect.stringContaining('tenant: default')]);
+  const { logIn } = await listenerWith(`~tenant=${tenant}`);
+  expect(await logIn(name)).toEqual([tenant, user]);
 });

@@ -15,7 +15,7 @@ export const backupsInThread: ThreadFeature = context => {
   });
 };
 
-/** Returns a page of the wills that a stop would publish. The last page has those of connections that have just closed. */
+/** Returns a page of the wills that a backup saves. The last page has those of connections that have just closed. */
 function readWills({ shard: { sessions }, willPolicy }: ThreadContext, from: ClientKey): ThreadWills {
   const writer = new ByteWriter(1024);
   let visits = 0;

@@ -27,8 +27,8 @@ export interface ActionContext {
   readonly willGoBack: boolean;
 }
 
-function stopped(endedNodes: readonly number[]): Effects {
-  return { endedNodes, defersWills: true };
+function stopped({ isCluster }: Site, endedNodes: readonly number[]): Effects {
+  return { endedNodes, defersWills: true, isStandalone: !isCluster };
 }
 
 function killed({ nodes, isCluster }: Site, node: number): Effects {
@@ -38,12 +38,18 @@ function killed({ nodes, isCluster }: Site, node: number): Effects {
     endedNodes: [node],
     killedNode: node,
     lostNodes: [node],
-    losesCleanWills: !isCluster,
+    losesCleanWills: isCluster ? undefined : 'unstored',
   };
 }
 
 function crashed({ nodes }: Site): Effects {
-  return { ...stopped(nodes), hasOutage: true, separated: pairsOf(nodes, nodes), losesCleanWills: true };
+  return {
+    endedNodes: nodes,
+    defersWills: true,
+    hasOutage: true,
+    separated: pairsOf(nodes, nodes),
+    losesCleanWills: 'all',
+  };
 }
 
 export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promise<Effects>>> = {
@@ -102,7 +108,7 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
       persistentSessionsMax: 10,
       messagesInPerSecondMax: random.pick([800, 5000]),
     });
-    return { limitsRate: true };
+    return { limitedTenant: 'acme' };
   },
 
   stop: restart,
@@ -171,7 +177,7 @@ async function restart({ site, host }: ActionContext): Promise<Effects> {
   const isOrderly = await site.stop(host);
   await site.launch(host);
   const node = site.hosts.indexOf(host);
-  return isOrderly ? stopped([node]) : { ...stopped([node]), ...killed(site, node) };
+  return isOrderly ? stopped(site, [node]) : { ...stopped(site, [node]), ...killed(site, node) };
 }
 
 async function installOnAll(context: ActionContext, release: 'previous' | 'today'): Promise<void> {

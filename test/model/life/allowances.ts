@@ -20,7 +20,6 @@ import {
   isStoredFor,
   isWill,
   isWillOfLostNode,
-  keyOf,
   laterConnections,
   orderOfSender,
   publishedAt,
@@ -44,6 +43,10 @@ const SMALL = { tenant: SMALL_TENANT } as const;
 const TIMEOUTS = { hasTimeouts: true };
 /** A node replays the missed statuses no sooner than this after a partition or a freeze. */
 const REPLAY_MS = 5_000;
+/** A store flushes every change within this time. */
+const FLUSH_MS = 1_500;
+/** The copies of one attempt at a will arrive within this time. */
+const DELIVERY_MS = 250;
 
 export const ALLOWANCES: readonly Allowance[] = [
   // -- Missing messages ----------------------------------------------------------------------------------------
@@ -77,12 +80,18 @@ export const ALLOWANCES: readonly Allowance[] = [
         delayMsOf(it.message) > 0 &&
         isLive(it) &&
         !isQueued(it) &&
-        isSeparated(it.round, it.receiver.connections.at(-1)!.node),
+        publishersOf(it).some(node => areSeparated(it.round, node, it.receiver.connections.at(-1)!.node)),
     },
     counterTest: but => {
       const scene = new Scene({ node: 2 }, { isPersistent: but('the subscriber has a stored queue') });
       const will = scene.share({ retain: false, delaySeconds: but('the will has no delay') ? 0 : 1 });
       scene.end('cut').wait(1_000).see(will);
+      if (but('another node has published the will'))
+        scene.with({ willPublishers: new Map([[will.payload, [2]]]) });
+      if (but('a clean subscriber on the same node has got it')) {
+        const arrivals = [{ topic: will.topic, payload: will.payload, at: will.seenAt! }];
+        scene.history.receivers.push({ ...scene.receiver, arrivals });
+      }
       return scene.with(but('the subscriber reaches all nodes') ? cutBetween(1, 2) : cutBetween(0, 1));
     },
   },
@@ -162,6 +171,23 @@ export const ALLOWANCES: readonly Allowance[] = [
       scene.send();
       if (!but('the connection is still open')) scene.end('disconnect');
       return scene.receive(will).with({ endedNodes: [but('another node has stopped') ? 2 : 1] });
+    },
+  },
+  {
+    name: 'unread-after-pause',
+    manual: [
+      [
+        'guarantees.md#a-node-that-was-paused',
+        'If another connection has taken over the client id in the meantime, or the other nodes have published the will, the node closes the connection without handling that input.',
+      ],
+    ],
+    excuses: { noEffect: it => it.message.qos === 0 && !isWill(it.message) && wasLeftInPause(it) },
+    counterTest: but => {
+      const scene = new Scene({ qos: but('the message was acknowledged') ? 1 : 0, node: 2 });
+      scene.send();
+      scene.end('disconnect');
+      if (!but('the client stays away')) scene.reconnect();
+      return scene.with({ hasTimeouts: true, stalledNodes: [but('another node has paused') ? 1 : 2] });
     },
   },
   {
@@ -421,7 +447,11 @@ export const ALLOWANCES: readonly Allowance[] = [
     manual: [
       [
         'guarantees.md#when-a-node-dies-clean-sessions',
-        'If a standalone node is killed, the wills of its clean sessions are lost.',
+        'The non-retained wills of its clean sessions are lost.',
+      ],
+      [
+        'races.md#wills',
+        'If a standalone node loses power within a second of a CONNECT, and before it has acknowledged a status of that client, the retained will of a clean session can be lost.',
       ],
       [
         'races.md#wills',
@@ -430,17 +460,21 @@ export const ALLOWANCES: readonly Allowance[] = [
     ],
     excuses: {
       noEffect: ({ round, message }) =>
-        isCleanWill(message) && round.losesCleanWills && hasEnded(round, message.connection),
+        isCleanWill(message) &&
+        hasEnded(round, message.connection) &&
+        (round.losesCleanWills === 'all' || (round.losesCleanWills === 'unstored' && !isStoredWill(message))),
     },
     counterTest: but => {
       const scene = new Scene({ isPersistent: but('the session is persistent') });
       const { online } = scene.announce();
+      if (!but('a status was acknowledged')) online.acceptedAt = undefined;
+      if (but('the client has been connected for a while')) scene.wait(2_000);
       scene
         .receive(online)
         .retain(online)
         .end('broker')
         .with(killOf(but('another node was killed') ? 1 : 0));
-      return scene.with({ losesCleanWills: !but('a second node had the will') });
+      return but('a second node had the will') ? scene : scene.with({ losesCleanWills: 'unstored' });
     },
   },
   {
@@ -476,7 +510,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     manual: [
       [
         'guarantees.md#when-a-node-is-stopped',
-        'is published by another node unless the client reconnects within a minute. It is dropped if no other node keeps running',
+        'In a cluster, it is published by another node unless the client reconnects within a minute.',
       ],
     ],
     excuses: {
@@ -485,12 +519,14 @@ export const ALLOWANCES: readonly Allowance[] = [
         !message.retain &&
         message.seenAt === undefined &&
         round.defersWills &&
+        !round.isStandalone &&
         hasEnded(round, message.connection),
     },
     counterTest: but => {
       const scene = new Scene(CLEAN);
       const will = scene.share({ retain: but('the will is retained') });
       if (but('another subscriber has got the will')) scene.see(will);
+      scene.with({ isStandalone: but('the node is standalone') });
       return scene
         .end('broker')
         .with({ endedNodes: [but('another node has stopped') ? 1 : 0], defersWills: true });
@@ -544,20 +580,6 @@ export const ALLOWANCES: readonly Allowance[] = [
     },
   },
   {
-    name: 'will-of-changed-client-id',
-    manual: [
-      [
-        'guarantees.md#devices-that-change-their-client-ids',
-        'The will of the old connection then replaces the new "online" message, as on any MQTT broker.',
-      ],
-    ],
-    excuses: {
-      status: ({ history, message, kept }) =>
-        hidesItsReturn(history, message) && kept && isWillOfLostNode(history, kept),
-    },
-    counterTest: but => willBehindNewId(but).with(killOf(but('another node was killed') ? 0 : 2)),
-  },
-  {
     name: 'late-will-of-throttled-connection',
     manual: [
       [
@@ -571,9 +593,21 @@ export const ALLOWANCES: readonly Allowance[] = [
         kept &&
         isWill(kept) &&
         kept.seenAt! > message.sentAt &&
-        history.rounds.some(({ limitsRate }) => limitsRate),
+        history.rounds.some(
+          ({ limitedTenant, beganAt }) =>
+            limitedTenant === kept.from.tenant && beganAt < kept.connection.endedAt!,
+        ),
     },
-    counterTest: but => willBehindNewId(but).with({ limitsRate: !but('no rate is limited') }),
+    counterTest: but => {
+      const scene = new Scene({ ...CLEAN, node: 2, hasAssignedId: !but('the device keeps its id') });
+      Object.assign(scene.history, { namesStatusTopics: but('wills.deviceTopics names the topic') });
+      const { will } = scene.announce();
+      const { online } = scene.reconnect().announce();
+      const limitedTenant = but('another tenant is limited') ? SMALL_TENANT : will.from.tenant;
+      if (but('the rate is limited only later')) scene.history.rounds.push({ beganAt: 1_000, limitedTenant });
+      else scene.with(but('its node was killed instead') ? killOf(2) : { limitedTenant });
+      return scene.receive(online, will).retain(will);
+    },
   },
   {
     name: 'will-due-again',
@@ -592,26 +626,6 @@ export const ALLOWANCES: readonly Allowance[] = [
         .receive(command)
         .retain(will)
         .with(lossOf(but('another node was given up') ? 1 : 0));
-    },
-  },
-  {
-    name: 'status-read-after-its-will',
-    manual: [
-      [
-        'races.md#statuses',
-        'If another client has retained a message on the topic in the meantime, the late status replaces that message, and the will is not retained again.',
-      ],
-    ],
-    excuses: { retained: ({ history, kept }) => kept && isReadAfterItsWill(history, kept) },
-    counterTest: but => {
-      const scene = new Scene({ node: 2 });
-      const will = scene.share();
-      const status = scene.send({ ...SHARED, acceptedAt: undefined });
-      if (but('the node has read the status before it froze')) scene.see(status);
-      scene.receive(will);
-      if (!but('no other client has used the topic')) scene.receive(scene.sendOther(SHARED));
-      scene.receive(status).end('broker').retain(status);
-      return scene.with({ ...lossOf(2), stalledNodes: but('the node was only cut off') ? [] : [2] });
     },
   },
 
@@ -660,221 +674,34 @@ export const ALLOWANCES: readonly Allowance[] = [
     manual: [
       [
         'guarantees.md#wills',
-        'The broker corrects this by sending the latest status to that subscriber again, normally within two seconds. It does so even at QoS 2. However, it sends no correction if the subscriber has already received a newer message on the same topic.',
+        'A subscriber can therefore receive the latest status more than once, even at QoS 2: once more for each older message that has followed it, once after an outage, and once for each time that the subscriber has reconnected during a failure or with unfinished QoS 2 messages.',
       ],
-      [
-        'races.md#statuses',
-        'If a publisher resends an unacknowledged status, the topic retains that status again, even at QoS 2.',
-      ],
-    ],
-    excuses: {
-      twice: ({ history, message, before }) => corrects(history, message, messagesOf(history, before)),
-    },
-    counterTest: but => {
-      const scene = new Scene();
-      const older = scene.sendOther({ ...SHARED, retain: !but('the older message is not retained') });
-      scene.wait().share({ retain: !but('the message is no status') });
-      const status = scene.send(SHARED);
-      scene.receive(status, older).wait();
-      if (but('a later message has come')) scene.receive(scene.sendOther({ ...SHARED, retain: false }));
-      if (but('a third copy comes')) scene.receive(status);
-      return scene.receive(status).retain(status);
-    },
-  },
-  {
-    name: 'status-repeat-behind-unnoted-message',
-    manual: [
       [
         'races.md#statuses',
         'If the subscriber received the newer message outside those ten minutes, before the first status on its connection, or on another connection, the broker does not know of it, and may still send the repeat.',
       ],
-    ],
-    excuses: {
-      twice: ({ history, receiver, message, arrival, before }) => {
-        const all = messagesOf(history, before);
-        const first = before.findIndex(
-          ({ at }, index) => all[index]!.retain && !hasReconnected(receiver, at, arrival.at),
-        );
-        const noted = all.filter((one, index) => one.retain || (first >= 0 && index > first));
-        return noted.length < all.length && corrects(history, message, noted);
-      },
-    },
-    counterTest: but => {
-      const scene = new Scene();
-      const older = scene.sendOther(SHARED, true);
-      scene.wait().share();
-      const status = scene.send(SHARED);
-      const later = scene
-        .receive(status)
-        .wait()
-        .send({ ...SHARED, retain: false });
-      if (!but('the connection has got the status itself')) scene.returnTo(1);
-      if (but('the later message has followed a status')) scene.receive(older, later);
-      else scene.receive(later, older);
-      return scene.receive(status).retain(status);
-    },
-  },
-  {
-    name: 'status-repeat-behind-lost-status',
-    manual: [
       [
         'races.md#statuses',
-        'If a node is killed after it has delivered an unacknowledged status but before that status is stored, the topic keeps its previous status. The broker may then repeat the previous status to a subscriber that has received the lost one.',
+        'The topic then keeps its previous status, and the broker may repeat that one to the subscribers that have received the unstored one.',
       ],
     ],
-    excuses: {
-      twice: ({ history, round, message, before }) => {
-        const isLost = ({ acceptedAt, connection, sentAt }: Message) =>
-          acceptedAt === undefined && connection.node === round.killedNode && sentAt > message.sentAt;
-        const all = messagesOf(history, before);
-        const stored = all.filter(one => !isStatus(one) || isWill(one) || !isLost(one));
-        return stored.length < all.length && corrects(history, message, stored);
-      },
-    },
+    excuses: { twice: isRepeatOfLatest },
     counterTest: but => {
-      const scene = new Scene({ qos: 0 });
-      const older = scene.sendOther(SHARED, true);
-      scene.wait().leaveWill(SHARED);
+      const scene = new Scene({}, { isPersistent: false });
+      const older = scene.sendOther({ ...SHARED, retain: !but('the older message is not retained') });
+      scene.wait().share({ retain: !but('the message is no status') });
       const status = scene.send(SHARED);
-      const isStored = but('the later status was acknowledged');
-      const lost = scene.wait().send({ ...SHARED, ...(!isStored && { acceptedAt: undefined }) });
-      scene.receive(status, lost).end('broker').returnTo(0);
-      if (!but('no older status has come')) scene.receive(older);
+      const refused = scene.wait().send({ ...SHARED, acceptedAt: undefined, isRefused: true });
+      scene.receive(status, older, status).wait();
+      if (but('a later message has come')) scene.receive(scene.sendOther({ ...SHARED, retain: false }));
+      if (but('a later status was stored')) scene.receive(scene.send(SHARED));
+      scene.receive(refused, status, status);
+      if (!but('the subscriber has stayed connected')) scene.returnTo(0);
+      if (but('a further copy comes')) scene.receive(status);
       return scene
         .receive(status)
-        .retain(isStored ? lost : status)
-        .with(killOf(but('another node was killed') ? 1 : 0));
-    },
-  },
-  {
-    name: 'status-repeat-behind-refused-status',
-    manual: [
-      [
-        'races.md#statuses',
-        'A status that the broker refuses during an outage can still reach subscribers. Until its publisher sends it again, the topic keeps its previous status, and the broker may repeat that one to these subscribers.',
-      ],
-    ],
-    excuses: {
-      twice: ({ history, round, message, before }) => {
-        const all = messagesOf(history, before);
-        const last = all.at(-1)!;
-        const stored = all.filter(one => one !== last);
-        return round.hasOutage && isStatus(last) && last.isRefused && isLatestOf(history, message, stored);
-      },
-    },
-    counterTest: but => {
-      const scene = new Scene();
-      const { will } = scene.announce();
-      const { online } = scene.reconnect().announce();
-      if (!but('the later status was acknowledged'))
-        Object.assign(online, { acceptedAt: undefined, isRefused: true });
-      scene.receive(will, online, will);
-      if (but('a third copy comes')) scene.receive(will);
-      return scene
-        .receive(scene.send({ topic: online.topic, retain: true }, 'online'))
-        .retain(online)
-        .with({ hasOutage: !but('there was no outage') });
-    },
-  },
-  {
-    name: 'status-repeat-behind-false-will',
-    manual: [
-      [
-        'races.md#statuses',
-        'If the other nodes publish the will of a client whose DISCONNECT did not reach them, that will can count as older than a status that the client published during the partition. The broker may then repeat that status after the will.',
-      ],
-    ],
-    excuses: {
-      twice: it => {
-        const { history, round, message, previous, before } = it;
-        const { will, end } = message.connection;
-        const others = messagesOf(history, before).filter(one => one !== will);
-        return (
-          end === 'disconnect' &&
-          message.sentAt > round.beganAt &&
-          before.some(({ payload, at }) => payload === will?.payload && at > previous.at) &&
-          isWillOfLostNode(history, will!) &&
-          isLatestOf(history, message, others)
-        );
-      },
-    },
-    counterTest: but => {
-      const scene = new Scene({ ...CLEAN, node: 2, qos: 0 });
-      const will = scene.share();
-      const status = scene.send(SHARED);
-      scene.receive(status).end(but('the connection has broken') ? 'cut' : 'disconnect');
-      if (!but('the will has not come')) scene.receive(will);
-      if (but('a newer message has come'))
-        scene.receive(scene.wait().sendOther({ ...SHARED, retain: false }));
-      if (but('a third copy comes')) scene.receive(status);
-      return scene.receive(status).retain(status).with(lossOf(2));
-    },
-  },
-  {
-    name: 'replay-to-returned-subscriber',
-    manual: [
-      [
-        'races.md#statuses',
-        'A client that has subscribed or reconnected in the meantime can therefore receive a status twice.',
-      ],
-    ],
-    excuses: {
-      twice: it => {
-        const { node } = connectionAt(it.receiver, it.arrival.at);
-        // The replay can outlast a round.
-        const earlier = roundAt(it.history, Math.max(it.previous.at, it.arrival.at - REPLAY_MS));
-        const wasUnreachable = [it.round, earlier].some(
-          round => isSeparated(round, node) || round.stalledNodes?.includes(node),
-        );
-        return isLive(it) && wasUnreachable && followsReconnect(it) && isLatestStatus(it);
-      },
-    },
-    counterTest: but => {
-      const scene = new Scene({}, CLEAN);
-      const { online } = scene.announce();
-      const cut = cutBetween(but('the cut concerns other nodes') ? 0 : 1, 2);
-      const freeze = { hasDelays: true, stalledNodes: [2] };
-      scene
-        .receive(online)
-        .retain(online)
-        .with(but('another node was frozen instead') ? freeze : cut);
-      if (!but('the subscriber has stayed connected')) scene.returnTo(1);
-      scene.history.rounds.push({ beganAt: 1_000 });
-      scene.wait(but('the fault has ended long before') ? 6_000 : 5_000);
-      return but('a third copy comes') ? scene.receive(online, online) : scene.receive(online);
-    },
-  },
-  {
-    name: 'replay-of-first-status',
-    manual: [
-      [
-        'races.md#statuses',
-        'If the first status of a topic reaches a subscriber across a network partition, but is stored only later, that subscriber can receive the status again after the partition, even if it has stayed connected.',
-      ],
-    ],
-    excuses: {
-      twice: it => {
-        const { round, receiver, message, previous, before } = it;
-        const { acceptedAt = Infinity, connection } = message;
-        return (
-          isLive(it) &&
-          isStatus(message) &&
-          before.length === 1 &&
-          acceptedAt > previous.at &&
-          areSeparated(round, connection.node, connectionAt(receiver, previous.at).node)
-        );
-      },
-    },
-    counterTest: but => {
-      const scene = new Scene({ node: 2, qos: 2 }, CLEAN);
-      scene.leaveWill(SHARED);
-      if (but('the topic has had a status')) scene.receive(scene.send(SHARED));
-      const status = scene.send({ ...SHARED, ...(!but('it was stored at once') && { acceptedAt: 5_000 }) });
-      if (but('a third copy comes')) scene.receive(status);
-      return scene
-        .receive(status, status)
         .retain(status)
-        .with(cutBetween(but('the cut concerns other nodes') ? 1 : 0, 2));
+        .with({ hasOutage: !but('there was no outage') });
     },
   },
   {
@@ -924,42 +751,6 @@ export const ALLOWANCES: readonly Allowance[] = [
       scene.receive(message, message);
       if (but('a fifth copy comes')) scene.receive(message);
       return scene.with({ hasDelays: true, stalledNodes: [but('another node has stalled') ? 0 : 1] });
-    },
-  },
-  {
-    name: 'resent-status-behind-its-repeat',
-    manual: [
-      [
-        'races.md#statuses',
-        "A subscriber with a persistent session can then receive the status twice: once as the broker's repeat, and once because the publisher resends the unacknowledged original.",
-      ],
-    ],
-    excuses: {
-      twice: ({ history, round, message, previous, before }) => {
-        if (!message.isResent || !isStatus(message) || !round.hasOutage) return false;
-        // Each earlier copy has followed another retained message, so it can have been a repeat.
-        const since = before.filter(({ at }) => message.sentAt < at && at <= previous.at);
-        const earlier = messagesOf(history, since);
-        return earlier.every(
-          (one, at) => one !== message || (earlier[at - 1] !== message && earlier[at - 1]?.retain),
-        );
-      },
-    },
-    counterTest: but => {
-      const scene = new Scene({ qos: 2 });
-      const [oldest, older] = [scene.sendOther(SHARED), scene.sendOther(SHARED)];
-      const isEarly = but('the first copy follows no late message');
-      if (isEarly) scene.receive(oldest);
-      scene.leaveWill(SHARED);
-      const status = scene.send(SHARED);
-      if (!isEarly) scene.receive(oldest);
-      scene.receive(status, older);
-      if (but('a further copy comes')) scene.receive(status);
-      return scene
-        .resend(status)
-        .receive(status, status)
-        .retain(status)
-        .with({ hasOutage: !but('there was no outage') });
     },
   },
   {
@@ -1083,62 +874,6 @@ export const ALLOWANCES: readonly Allowance[] = [
     },
   },
   {
-    name: 'replay-of-clean-will',
-    manual: [
-      [
-        'races.md#statuses',
-        "If another node has meanwhile published its copy of a clean session's retained will, even a subscriber that stayed connected can receive that will a third time.",
-      ],
-    ],
-    excuses: {
-      twice: it =>
-        isCleanWill(it.message) &&
-        isWillOfLostNode(it.history, it.message) &&
-        !hasEnded(it.round, it.message.connection) &&
-        isLatestStatus(it) &&
-        takeCopy(it),
-    },
-    counterTest: but => {
-      const scene = new Scene({ ...CLEAN, node: 2, qos: 2 }, { qos: 2 });
-      const will = scene.share({ retain: !but('the will is not retained') });
-      scene
-        .end('cut')
-        .receive(will, will, will)
-        .with(but('its node was killed') ? killOf(2) : lossOf(2));
-      if (but('a fourth copy comes')) scene.receive(will);
-      return will.retain ? scene.retain(will) : scene;
-    },
-  },
-  {
-    name: 'replay-of-will-of-changed-client-id',
-    manual: [
-      [
-        'guarantees.md#devices-that-change-their-client-ids',
-        'The will of the old connection then replaces the new "online" message, as on any MQTT broker.',
-      ],
-      ['races.md#statuses', 'even a subscriber that stayed connected can receive that will a third time.'],
-    ],
-    excuses: {
-      twice: it =>
-        hidesItsReturn(it.history, it.message) &&
-        isWillOfLostNode(it.history, it.message) &&
-        !hasEnded(it.round, it.message.connection) &&
-        it.before.at(-1) === it.previous &&
-        takeCopy(it),
-    },
-    counterTest: but => {
-      const hasAssignedId = !but('the device keeps its id');
-      const scene = new Scene({ ...CLEAN, node: 2, qos: 2, hasAssignedId }, { qos: 2 });
-      Object.assign(scene.history, { namesStatusTopics: but('wills.deviceTopics names the topic') });
-      const first = scene.announce();
-      scene.receive(first.online).end('cut').receive(first.will);
-      const { online } = scene.reconnect().announce();
-      scene.receive(online, first.will, first.will);
-      if (but('a fourth copy comes')) scene.receive(first.will);
-      return scene.retain(first.will).with(but('its node was killed') ? killOf(2) : lossOf(2));
-    },
-  },
-  {
     name: 'clean-will-after-late-stop',
     manual: [
       [
@@ -1162,103 +897,6 @@ export const ALLOWANCES: readonly Allowance[] = [
         .with({ endedNodes: [but('another node has stopped') ? 1 : 0] });
       if (but('a third copy comes')) scene.receive(will);
       return scene.with({ leavesSessionsTo: but('the node is alone') ? 'next start' : 'other nodes' });
-    },
-  },
-  {
-    name: 'queued-status-repeat',
-    manual: [
-      [
-        'races.md#statuses',
-        "If a node or a store was slow, the broker may queue a repeat of a status that is already in the session's queue.",
-      ],
-      ['races.md#statuses', 'This can happen once for each time that the subscriber has reconnected.'],
-    ],
-    excuses: {
-      twice: it =>
-        it.receiver.profile.isPersistent &&
-        Boolean(it.previous.qos || it.arrival.qos) &&
-        hasReturnedSlowly(it, it.round.beganAt, it.arrival.at) &&
-        isLatestStatus(it) &&
-        takeCopy(it, it.receiver.connections.filter(({ readyAt }) => readyAt! > it.round.beganAt).length),
-    },
-    counterTest: but => {
-      const scene = new Scene({ qos: but('all copies have QoS 0') ? 0 : 1 });
-      const { online } = scene.announce();
-      if (!but('the subscriber has reconnected only once')) scene.returnTo(0);
-      if (but('a fourth copy comes')) scene.receive(online);
-      return scene
-        .returnTo(0)
-        .receive(online, online, online)
-        .retain(online)
-        .with({ hasTimeouts: !but('no wait has timed out') });
-    },
-  },
-  {
-    name: 'status-repeat-behind-resent-qos2',
-    manual: [
-      [
-        'races.md#statuses',
-        'If the broker resends a status at QoS 2 after a reconnect, it cannot know whether the subscriber discards that copy as a duplicate. It therefore repeats the latest status, which the subscriber may already have.',
-      ],
-    ],
-    excuses: {
-      twice: it => {
-        const { history, round, receiver, message, arrival, before } = it;
-        const mayBeResent = ({ at, qos, payload }: Arrival) =>
-          qos === 2 &&
-          at > round.beganAt &&
-          hasReconnected(receiver, at, arrival.at) &&
-          payload !== message.payload &&
-          messageOf(history, payload)!.retain;
-        return (
-          receiver.profile.isPersistent && before.some(mayBeResent) && isLatestStatus(it) && takeCopy(it)
-        );
-      },
-    },
-    counterTest: but => {
-      const scene = new Scene({ qos: 0 }, { qos: 2 });
-      const { will } = scene.announce();
-      scene.end('cut').receive({ ...will, qos: but('the older status has QoS 1') ? 1 : 2 });
-      if (!but('the subscriber has stayed connected')) scene.returnTo(0);
-      const { online } = scene.reconnect().announce();
-      if (but('a third copy comes')) scene.receive(online);
-      return scene.receive(online, online).retain(online);
-    },
-  },
-  {
-    name: 'repeat-of-resent-qos2-status',
-    manual: [
-      [
-        'races.md#statuses',
-        'If the broker resends a status at QoS 2 after a reconnect, it cannot know whether the subscriber discards that copy as a duplicate.',
-      ],
-    ],
-    excuses: {
-      twice: it => {
-        const { history, receiver, previous, before } = it;
-        // If the subscriber had discarded the resent status, it would be left with this message.
-        const older = before[before.indexOf(previous) - 1];
-        return (
-          previous.qos === 2 &&
-          previous.isDup &&
-          older !== undefined &&
-          messageOf(history, older.payload)!.retain &&
-          !hasReconnected(receiver, older.at, previous.at) &&
-          isLatestStatus(it) &&
-          takeCopy(it)
-        );
-      },
-    },
-    counterTest: but => {
-      const scene = new Scene({ qos: 1 }, { qos: 2 });
-      const { will, online } = scene.announce();
-      const isEarly = but('the previous connection has got the older status');
-      if (isEarly) scene.receive(online);
-      scene.end('cut').returnTo(0);
-      if (!isEarly) scene.receive(online);
-      scene.receive({ ...will, qos: but('it has QoS 1') ? 1 : 2, isDup: !but('it was not resent') });
-      if (but('a third copy comes')) scene.receive(will);
-      return scene.receive(will).retain(will);
     },
   },
   {
@@ -1287,6 +925,10 @@ export const ALLOWANCES: readonly Allowance[] = [
   {
     name: 'qos0-queue-of-node-declared-dead',
     manual: [
+      [
+        'guarantees.md#qos-0-while-a-client-is-away',
+        "If the client's node is declared dead although it is only frozen or cut off, the client can receive a QoS 0 message twice: from that node, and later from its queue.",
+      ],
       [
         'races.md#reconnects-and-changes-of-subscriptions',
         'When that node continues, it may deliver some of these messages before it closes the connections. The clients then receive them again from their queues, behind any older messages that the node has not delivered.',
@@ -1344,44 +986,26 @@ export const ALLOWANCES: readonly Allowance[] = [
       ],
     ],
     excuses: {
-      order: ({ round, message, newer }) =>
-        round.hasOutage &&
-        message.isResent &&
-        newer.isResent &&
-        message.from.version === 5 &&
-        message.qos === 1,
+      order: it =>
+        it.round.hasOutage &&
+        it.message.isResent &&
+        it.newer.isResent &&
+        it.message.from.version === 5 &&
+        it.message.qos === 1 &&
+        isCountedAsRefused(it),
     },
     counterTest: but => {
       const scene = new Scene({
         version: but('the publisher has MQTT 3') ? 4 : 5,
         qos: but('it has QoS 2') ? 2 : 1,
       });
-      const [first, second] = [scene.send(), scene.send()];
-      scene.resend(...(but('the newer message was acknowledged') ? [first] : [first, second]));
-      return scene.receive(second, first).with({ hasOutage: !but('there was no outage') });
-    },
-  },
-  {
-    name: 'unread-by-frozen-node',
-    manual: [
-      [
-        'races.md#reconnects-and-changes-of-subscriptions',
-        'If a client leaves a frozen node, that node may still have unread messages of the client in its socket. It publishes them when it continues, so they can arrive after newer messages.',
-      ],
-    ],
-    excuses: {
-      order: ({ round, message: { connection, acceptedAt }, newer }) =>
-        acceptedAt === undefined &&
-        newer.connection.node !== connection.node &&
-        round.stalledNodes?.includes(connection.node) &&
-        round.lostNodes?.includes(connection.node),
-    },
-    counterTest: but => {
-      const scene = new Scene({ node: 2, qos: 0 }, CLEAN);
-      const first = scene.send(but('the older message was acknowledged') ? {} : { acceptedAt: undefined });
-      if (!but('both have one connection')) scene.reconnect();
-      const frozen = but('another node was frozen') ? 1 : 2;
-      return scene.receive(scene.send(), first).with({ ...lossOf(frozen), stalledNodes: [frozen] });
+      const older = but('more messages are late than were refused')
+        ? [scene.send(), scene.send()]
+        : [scene.send()];
+      const newer = [scene.send(), scene.send()];
+      scene.resend(...older, ...(but('the newer messages were acknowledged') ? [] : newer));
+      scene.count(but('another node has refused a message') ? 1 : 0, 'store_unavailable');
+      return scene.receive(...newer, ...older).with({ hasOutage: !but('there was no outage') });
     },
   },
   {
@@ -1463,6 +1087,15 @@ function mayBeUnread({ history, message: { connection } }: Case<'noEffect'>): bo
   return round.closesConnections === true || hasEnded(round, connection);
 }
 
+/** Returns whether a client has left a node that stood still, and has been given up or has connected again. */
+function wasLeftInPause({ history, round, message }: Case<'noEffect'>): boolean {
+  const { node, end, will } = message.connection;
+  if (end !== 'disconnect' || !round.stalledNodes?.includes(node)) return false;
+  return (
+    laterConnections(history, message).length > 0 || (will !== undefined && isWillOfLostNode(history, will))
+  );
+}
+
 // -- Counts ------------------------------------------------------------------------------------------------------
 
 /** Allows a receiver up to `max` further copies of a message. */
@@ -1485,6 +1118,16 @@ function takeDrop(
 
 function isCountedAsSlow(it: Case<'loss'>): boolean {
   return isLive(it) && takeDrop(it, it.receiver.connections.at(-1)!, '', 'slow_consumer');
+}
+
+/** Uses up one refusal for each message, however many newer ones have overtaken it. */
+function isCountedAsRefused(it: Case<'loss'>): boolean {
+  const { history, receiver, message, take } = it;
+  const { id } = receiver.profile;
+  const isFirstQuestion = take(`${id} ${message.payload}`, 1);
+  return (
+    !isFirstQuestion || attemptsOf(history, message).some(one => takeDrop(it, one, id, 'store_unavailable'))
+  );
 }
 
 // -- Queued QoS 0 ------------------------------------------------------------------------------------------------
@@ -1545,18 +1188,29 @@ function isCleanWill(message: Message): boolean {
   return isWill(message) && !message.from.isPersistent;
 }
 
+/** Returns whether a standalone node must have had a clean session's will on its disk when the connection ended. */
+function isStoredWill({ retain, connection: { online, readyAt = Infinity, endedAt } }: Message): boolean {
+  return retain && ((online?.acceptedAt !== undefined && online.qos > 0) || endedAt! - readyAt > FLUSH_MS);
+}
+
+/** Returns the nodes that have published a stored will. If they are unknown, each must have reached all its live receivers. */
+function publishersOf({ history, round, message, drops }: Case<'loss'>): readonly number[] {
+  const reached = history.receivers
+    .filter(receiver => isLive({ receiver, message }) && !isQueuedAtQos0(history, receiver, message))
+    .flatMap(receiver =>
+      receiver.arrivals
+        .filter(({ payload, at }) => payload === message.payload && at < message.seenAt! + DELIVERY_MS)
+        .map(({ at }) => connectionAt(receiver, at).node),
+    );
+  const possible = [...drops.keys()].filter(node =>
+    reached.every(other => !areSeparated(round, node, other)),
+  );
+  return round.willPublishers?.get(message.payload) ?? possible;
+}
+
 /** Returns whether the broker cannot tell that a later connection belongs to the device that has sent a message. */
 function hidesItsReturn({ namesStatusTopics }: History, { from }: Message): boolean {
   return !namesStatusTopics && from.hasAssignedId === true && !from.isPersistent;
-}
-
-/** Returns a scene in which the will of a device on node 2 replaces the status that it has sent under a new client id. */
-function willBehindNewId(but: (change: string) => boolean): Scene {
-  const scene = new Scene({ ...CLEAN, node: 2, hasAssignedId: !but('the device keeps its id') });
-  Object.assign(scene.history, { namesStatusTopics: but('wills.deviceTopics names the topic') });
-  const { will } = scene.announce();
-  const { online } = scene.reconnect().announce();
-  return scene.receive(online, will).retain(will);
 }
 
 function isWillOfReturnedClient({ history, message }: Case<'noEffect'>): boolean {
@@ -1576,46 +1230,41 @@ function isDueAgain(history: History, will: Message, other: Message): boolean {
   return isWillOfLostNode(history, will) && orderOfSender(will, other) === undefined;
 }
 
-/** Returns whether a frozen node has read a client's status after its will and another client's had been published. */
-function isReadAfterItsWill(history: History, status: Message): boolean {
-  const { from, connection, seenAt = -Infinity } = status;
-  const { stalledNodes = [], beganAt } = roundAt(history, status.sentAt);
-  return (
-    isStatus(status) &&
-    stalledNodes.includes(connection.node) &&
-    isWillOfLostNode(history, connection.will!) &&
-    connection.will!.seenAt! < seenAt &&
-    history.messages.some(
-      one =>
-        one.retain &&
-        one.from !== from &&
-        keyOf(one) === keyOf(status) &&
-        beganAt < one.seenAt! &&
-        one.seenAt! < seenAt,
-    )
-  );
-}
-
 function messagesOf(history: History, arrivals: readonly Arrival[]): Message[] {
   return arrivals.map(({ payload }) => messageOf(history, payload)!);
 }
 
-/** Returns whether none of `others` has certainly taken effect after a status. */
-function isLatestOf(history: History, status: Message, others: readonly Message[]): boolean {
-  const mayBeLate = (other: Message) =>
-    isDueAgain(history, status, other) ||
-    isRestoredWill(history, status) ||
-    isReadAfterItsWill(history, status);
-  return isStatus(status) && others.every(other => !isBefore(history, status, other) || mayBeLate(other));
+/** Returns whether a message that has reached subscribers may not be in the store of retained messages. */
+function mayBeUnstored({ history, round }: Circumstances, one: Message): boolean {
+  const { acceptedAt, isRefused, connection } = one;
+  // The will of a client whose DISCONNECT has reached only its own node counts as older than its statuses.
+  if (isWill(one)) return connection.end === 'disconnect' && isWillOfLostNode(history, one);
+  const isLost = acceptedAt === undefined && connection.node === round.killedNode;
+  return isStatus(one) && (isLost || (round.hasOutage === true && isRefused === true));
 }
 
-function isLatestStatus({ history, message, before }: Repeat & Circumstances): boolean {
-  return isLatestOf(history, message, messagesOf(history, before));
+/** Returns whether a status is the latest that the broker knows of, and has a cause for this copy. */
+function isRepeatOfLatest(it: Case<'twice'>): boolean {
+  const { history, receiver, message, arrival, before } = it;
+  if (!isStatus(message)) return false;
+  const all = messagesOf(history, before);
+  // The broker notes the messages without RETAIN only from the first retained one of a connection on.
+  const firstNoted = before.findIndex(
+    ({ at }, index) => all[index]!.retain && !hasReconnected(receiver, at, arrival.at),
+  );
+  const isNoted = (one: Message, index: number) => one.retain || (firstNoted >= 0 && index > firstNoted);
+  const noted = all.filter(isNoted);
+  // A message without RETAIN that the first copy has followed does not outdate the status.
+  const stored = noted.filter((one, index) =>
+    one.retain ? !mayBeUnstored(it, one) : index > noted.indexOf(message),
+  );
+  const isLater = (one: Message) => isBefore(history, message, one) && !isDueAgain(history, message, one);
+  if (!isRestoredWill(history, message) && stored.some(isLater)) return false;
+  return followsOlder(history, message, noted) || takeCopy(it, repeatsMaxOf(it));
 }
 
-/** Returns whether a status follows an older retained message, and no later message, of those that came `before` it. */
-function corrects(history: History, status: Message, before: readonly Message[]): boolean {
-  if (!isStatus(status)) return false;
+/** Returns whether the messages `before` a status have left its receiver with another retained message. */
+function followsOlder(history: History, status: Message, before: readonly Message[]): boolean {
   const dueAtOf = (one: Message) => publishedAt(one) + delayMsOf(one);
   // A node that has stood still reads its sockets, and notices their ends, only when it continues.
   // A will is also late if its node has waited for a silent one to say whether the client has returned.
@@ -1625,7 +1274,17 @@ function corrects(history: History, status: Message, before: readonly Message[])
   const dueAt = status.isResent ? Math.max(firstDueAt, status.acceptedAt ?? Infinity) : firstDueAt;
   // An earlier message without RETAIN does not change which status the subscriber is left with.
   const last = before.findLast(one => one.retain || !(one.seenAt! < dueAt || dueAtOf(one) < dueAt))!;
-  // Neither does one that the first copy has already followed.
-  const others = before.filter((one, at) => one.retain || at > before.indexOf(status));
-  return last !== status && last.retain && isLatestOf(history, status, others);
+  return last !== status && last.retain;
+}
+
+/** Returns how often a receiver may get a status again that it has got last. */
+function repeatsMaxOf({ history, round, receiver, previous, arrival }: Case<'twice'>): number {
+  // The statuses that follow an outage can arrive in the next round.
+  const earlier = roundAt(history, Math.max(previous.at, arrival.at - REPLAY_MS));
+  const outages = round.hasOutage || earlier.hasOutage ? 1 : 0;
+  const { isPersistent, qos } = receiver.profile;
+  const isUncertain =
+    outages > 0 || round.hasTimeouts || round.stalledNodes?.length || (isPersistent && qos === 2);
+  const reconnects = receiver.connections.slice(1).filter(({ readyAt }) => readyAt! > earlier.beganAt).length;
+  return outages + (isUncertain ? reconnects : 0);
 }

@@ -76,8 +76,8 @@ export type NodePair = readonly [number, number];
 export interface Effects {
   /** A node, a thread or a disk was slow. */
   hasDelays?: boolean;
-  /** A tenant's rate of messages is limited from now on, so the broker may read its sockets late. */
-  limitsRate?: boolean;
+  /** This tenant's rate of messages is limited from now on, so the broker may read its sockets late. */
+  limitedTenant?: string;
   /** Nodes that keep running may have closed connections without reading their input. */
   closesConnections?: boolean;
   /** A node, a link or a store was unavailable for longer than the broker waits for it. */
@@ -94,9 +94,13 @@ export interface Effects {
   lostNodes?: readonly number[];
   /** The node that had the backup of a clean session's will when the fault began, by the will's payload. Only the simulator knows it. */
   willBackups?: ReadonlyMap<string, number>;
+  /** The nodes that were asked to publish each stored will, by its payload. Only the simulator knows them. */
+  willPublishers?: ReadonlyMap<string, readonly number[]>;
   /** A stop has run out of time, and has left the ends of some sessions to these readers of its record. */
   leavesSessionsTo?: 'other nodes' | 'next start';
-  losesCleanWills?: boolean;
+  /** All nodes have ended at once. A standalone node has stored the retained wills of its clean sessions. */
+  losesCleanWills?: 'all' | 'unstored';
+  isStandalone?: boolean;
   /** The wills of persistent sessions whose connections the broker has closed wait for a minute. */
   defersWills?: boolean;
   /** The system has continued at `to` with a copy of the data that had been acknowledged at `from`. */

@@ -1,3 +1,4 @@
+import { ByteReader } from '../../../src/base/bytes.js';
 import type { Env } from '../../../src/base/env.js';
 import { CounterBlock } from '../../../src/base/metrics.js';
 import { TIMINGS } from '../../../src/base/timings.js';
@@ -10,6 +11,7 @@ import {
   MODULE,
   SOLE_THREAD,
 } from '../../../src/contract/hosts.js';
+import { readLeftWills } from '../../../src/contract/stop.js';
 import { LinkSet, type LinkSetHandler } from '../../../src/links/links.js';
 import { Shard } from '../../../src/mqtt/shard.js';
 import { ClaimBatches } from '../../../src/node/threads/claim-batches.js';
@@ -22,6 +24,7 @@ import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
 import { INTEREST_TICK_MS, SILENT_TICKS } from '../../../src/routes/interest.js';
 import { Origin } from '../../../src/routes/origin.js';
 import { RoutesService } from '../../../src/routes/service.js';
+import { dueSince } from '../../../src/session-dict/deferred-wills.js';
 import type { SendBatch } from '../../../src/session-dict/links.js';
 import { SessionDict } from '../../../src/session-dict/session-dict.js';
 import { type HashKeys, hashKeys } from '../../../src/topic/hash.js';
@@ -78,6 +81,7 @@ export class WholeNode {
   /** The numbers of the other hosts that the threads know. Their further stores have the following numbers. */
   readonly #numbers = new Map<WholeNode, number>();
   #newest = 0;
+  #hasOpenWills = false;
 
   /** A node that restarts has the `disks` of its last process. */
   constructor(world: DeviceWorld, node: SimNode, disks: readonly Disk[] = []) {
@@ -120,7 +124,36 @@ export class WholeNode {
 
   /** True once a real node would open its listeners. */
   get isReady(): boolean {
-    return this.#routes.isReady && this.stores.every(({ ranges }) => ranges.isStored);
+    return this.#routes.isReady && this.#hasStores && !this.#hasOpenWills;
+  }
+
+  get #hasStores(): boolean {
+    return this.stores.every(({ ranges }) => ranges.isStored);
+  }
+
+  /** Publishes the wills that the crash of a standalone node has left, as src/node/stop/previous-stop.ts does. */
+  #publishOpenWills(): void {
+    const { dict, env, store } = this;
+    const thread = this.threads[PEER.MAIN]!;
+    const when = (isDue: () => boolean, run: () => void): void =>
+      isDue() ? run() : void thread.after(TICK_MS, () => when(isDue, run));
+    const finish = () => {
+      store.thread.post(() => store.ranges.retain.deleteListedWills());
+      this.#hasOpenWills = false;
+    };
+    this.#hasOpenWills = true;
+    when(
+      () => this.#routes.isReady && this.#hasStores,
+      () => {
+        const wills = readLeftWills(new ByteReader(store.ranges.retain.listOpenWills()));
+        this.#join(dict);
+        dict.adopt(
+          wills.map(({ key, message }) => ({ key, message: dueSince(message, env.clock.wallMs()) })),
+          0,
+        );
+        when(() => dict.unpublishedCount === 0, finish);
+      },
+    );
   }
 
   start(seed: WholeNode): void {
@@ -128,6 +161,7 @@ export class WholeNode {
     this.host.machine.setSeeds([seed.node.address]);
     this.host.obey();
     this.node.settle();
+    if (this.standalone && this.world.isFormed) this.#publishOpenWills();
   }
 
   kill(): void {
@@ -274,7 +308,12 @@ export class WholeNode {
     const thread = this.threads[PEER.MAIN]!;
     const dict = new SessionDict(this.ringsOf(PEER.MAIN));
     thread.onFrame = dict.onFrame.bind(dict);
-    if (this.standalone) return dict;
+    if (!this.standalone) this.#join(dict);
+    return dict;
+  }
+
+  #join(dict: SessionDict): void {
+    const thread = this.threads[PEER.MAIN]!;
     dict.join({
       ...this.env,
       self: this.id,
@@ -285,7 +324,6 @@ export class WholeNode {
     });
     thread.endTurn = () => dict.turn();
     thread.every(TICK_MS, () => dict.tick());
-    return dict;
   }
 
   readonly #sendBatch: SendBatch = (host, batch, done) => {

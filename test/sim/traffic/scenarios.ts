@@ -74,7 +74,7 @@ const kill: Disturbance = async ({ world, clock, serving }, { node }) => {
     separated: pairsOf([node], [...world.nodes.keys()]),
     endedNodes: [node],
     killedNode: node,
-    losesCleanWills: world.size === 1,
+    losesCleanWills: world.size === 1 ? 'unstored' : undefined,
   };
 };
 
@@ -170,9 +170,10 @@ export async function playTraffic(
       site.note(describeFields({ ...step, action: undefined }));
       await rounds.play(step, async () => {
         const willBackups = site.willBackups();
+        const willPublishers = site.watchWills();
         const effects = await random.pick(disturbances)(site, step);
         await site.whole();
-        return { ...effects, willBackups };
+        return { ...effects, willBackups, willPublishers };
       });
     }
   };

@@ -1,4 +1,5 @@
 import { DROP, DROPS, LINK_DROPS, WAIT, WAIT_TIMEOUTS } from '../../../src/base/metrics.js';
+import { OP } from '../../../src/contract/contract.js';
 import { until } from '../../e2e/deadline.js';
 import { strictlyRising } from '../../model/life/client.js';
 import type { Effects } from '../../model/life/history.js';
@@ -17,6 +18,8 @@ export class SimSite implements Nodes {
   /** The nodes that the load balancer offers to clients. */
   readonly serving: Set<WholeNode>;
   #watchedUntilMs = 0;
+  readonly #willPublishers = new Map<string, number[]>();
+  readonly #watched = new Set<WholeNode>();
 
   constructor(world: DeviceWorld) {
     this.world = world;
@@ -75,6 +78,24 @@ export class SimSite implements Nodes {
     const separated = this.world.givenUp.splice(0);
     const lostNodes = [...new Set(separated.map(([, lost]) => lost))];
     return separated.length > 0 ? { hasOutage: true, separated, lostNodes } : {};
+  }
+
+  /** Returns a map that goes on to collect the nodes which are asked to publish each will, by the will's payload. */
+  watchWills(): ReadonlyMap<string, readonly number[]> {
+    for (const one of this.world.nodes.filter(node => !this.#watched.has(node))) {
+      this.#watched.add(one);
+      for (const { frames } of one.mqtt.map(({ shard }) => shard)) {
+        const onFrame = frames.onFrame.bind(frames);
+        frames.onFrame = (peer, bytes, start, end) => {
+          const will =
+            bytes[start] === OP.INBOX_WILL && WILL_PAYLOAD.exec(bytes.toString('latin1', start, end))?.[0];
+          if (will)
+            this.#willPublishers.set(will, [...(this.#willPublishers.get(will) ?? []), one.node.index]);
+          onFrame(peer, bytes, start, end);
+        };
+      }
+    }
+    return this.#willPublishers;
   }
 
   /** Returns the node that has the backup of each clean session's will, by the will's payload. */

@@ -1,17 +1,9 @@
-import { TIMINGS } from '../base/timings.js';
 import { STOP_GRACE_MS } from '../contract/session-dict.js';
 import type { LeftWill } from '../contract/stop.js';
 import { waitAtStopMs } from './deferred-wills.js';
 import { MESSAGE } from './messages.js';
 import type { OwnWills } from './own-wills.js';
 import type { Registrars } from './registrars.js';
-
-/** The wills that no other host has taken over from a host that stops. */
-export interface UnplacedWills {
-  readonly due: readonly LeftWill[];
-  /** The number of wills whose clients still had time to return. */
-  readonly waitingCount: number;
-}
 
 /**
  * Leaves the wills of this host's clean sessions to the other hosts (contract/stop.ts). One message suffices for all
@@ -57,26 +49,19 @@ export class HostStop {
   }
 
   /** Returns the wills for which this host is still responsible. `publishing` are those that its threads have not finished. */
-  unplaced(publishing: Iterable<LeftWill>): UnplacedWills {
+  unplaced(publishing: Iterable<LeftWill>): LeftWill[] {
     const { registrars, wills } = this;
-    const { nowMs } = registrars;
-    const due = [...publishing];
-    let waitingCount = 0;
-    const add = (key: string, message: string, waitMs: number) => {
-      if (waitAtStopMs(message, waitMs) <= TIMINGS.claimWaitMs) due.push({ key, message });
-      else waitingCount++;
-    };
+    const unplaced = [...publishing];
     const uncopied = new Set<string>();
     for (const [, message] of registrars.links.unconfirmed()) {
       if (message.kind !== MESSAGE.WILL) continue;
-      if (message.waitMs > 0) add(message.key, message.will, message.waitMs);
+      if (message.waitMs > 0) unplaced.push({ key: message.key, message: message.will });
       else uncopied.add(message.key);
     }
     const finishing = registrars.finishingLinks(true);
     for (const [key, { backup, message }] of wills.all)
-      if (!finishing.has(backup) || uncopied.has(key)) add(key, message, this.unretainedMs);
-    for (const [key, { message, dueMs }] of registrars.deferredWills.all) add(key, message, dueMs - nowMs);
-    for (const copy of registrars.willBackup.owed()) add(...copy);
-    return { due, waitingCount };
+      if (!finishing.has(backup) || uncopied.has(key)) unplaced.push({ key, message });
+    for (const [key, { message }] of registrars.deferredWills.all) unplaced.push({ key, message });
+    return [...unplaced, ...registrars.willBackup.owed()];
   }
 }

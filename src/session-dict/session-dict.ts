@@ -68,7 +68,7 @@ import { isNewer } from '../contract/fence.js';
 import { mayTake, prevails, UNCHECKED, type Owner as User } from '../contract/owner.js';
 import { KICK, RELEASE, readOwnership, STOP_GRACE_MS } from '../contract/session-dict.js';
 import type { LeftWill } from '../contract/stop.js';
-import { HostStop, type UnplacedWills } from './host-stop.js';
+import { HostStop } from './host-stop.js';
 import type { DictHost, OutboundLink } from './links.js';
 import { type ClaimMessage, type DictMessage, MESSAGE } from './messages.js';
 import { OwnWills } from './own-wills.js';
@@ -147,7 +147,7 @@ export class SessionDict {
   /** The number of claims that have stopped waiting for their registrar, or have skipped a silent one. */
   claimTimeouts = 0;
   /** The wills that remained with this host when it left the cluster during its stop. */
-  unplacedWills: UnplacedWills = { due: [], waitingCount: 0 };
+  unplacedWills: readonly LeftWill[] = [];
   private stop: HostStop | undefined;
   private entries = new Map<string, Owner>();
   /** Unanswered claims by claim number, and therefore oldest first. */

@@ -1,6 +1,7 @@
 import type { Clock } from '../base/env.js';
 import { type GraceSettings, graceEndMs } from '../base/reconnect-grace.js';
 import { TIMINGS } from '../base/timings.js';
+import type { LeftWill } from '../contract/stop.js';
 import { dueSince, isRetained, waitAtStopMs } from './deferred-wills.js';
 import { InboundLink } from './links.js';
 import type { WillMessage } from './messages.js';
@@ -125,12 +126,11 @@ export class WillBackup {
     return this.stopping.has(host);
   }
 
-  /** Yields the copies that their hosts leave to this one, each with the time until it is due. */
-  *owed(): Generator<readonly [key: string, message: string, waitMs: number]> {
+  /** Yields the copies that their hosts leave to this one. */
+  *owed(): Generator<LeftWill> {
     for (const [key, { inbound, message }] of this.wills) {
-      const waitMs = inbound.isClosed ? this.stopped.get(inbound) : this.stopping.get(inbound.host);
-      if (waitMs !== undefined) yield [key, message, waitAtStopMs(message, waitMs)];
-      else if (this.dead.has(inbound)) yield [key, message, 0];
+      const isLeft = inbound.isClosed ? this.stopped.has(inbound) : this.stopping.has(inbound.host);
+      if (isLeft || this.dead.has(inbound)) yield { key, message };
     }
   }
 

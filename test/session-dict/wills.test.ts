@@ -482,7 +482,12 @@ it('extends the grace of a dead node while its clients return, up to the bound',
 describe('the wills that a stop leaves', () => {
   /** The first byte of a will has its flags. */
   const [RETAINED, PLAIN] = ['\x04retained', '\x00plain'];
-  const UNPLACED = { due: [{ key: 't\0a', message: RETAINED }], waitingCount: 1 };
+  const UNPLACED = {
+    unplaced: [
+      { key: 't\0a', message: RETAINED },
+      { key: 't\0b', message: PLAIN },
+    ],
+  };
 
   function withOwnWills(...others: number[]): Node {
     const node = new Node(...others);
@@ -508,18 +513,21 @@ describe('the wills that a stop leaves', () => {
     node.run(100);
     const isHandedOver = node.dict.handOver();
     node.dict.part();
-    return { isHandedOver, ...node.dict.unplacedWills };
+    return {
+      isHandedOver,
+      unplaced: node.dict.unplacedWills.toSorted((one, other) => one.key.localeCompare(other.key)),
+    };
   }
 
   it('cost one message', () => {
     const node = withOwnWills(OTHER);
-    expect(stop(node)).toEqual({ isHandedOver: true, due: [], waitingCount: 0 });
+    expect(stop(node)).toEqual({ isHandedOver: true, unplaced: [] });
     expect(node.sent).toMatchObject([{ kind: MESSAGE.STOPPING, waitMs: STOP_GRACE_MS }]);
   });
 
   it('go one by one to a node of the previous release', () => {
     const node = withOwnWills(PREVIOUS);
-    expect(stop(node)).toEqual({ isHandedOver: true, due: [], waitingCount: 0 });
+    expect(stop(node)).toEqual({ isHandedOver: true, unplaced: [] });
     expect(node.sent.filter(({ kind, will }) => will || kind === MESSAGE.STOPPING)).toMatchObject([
       { will: RETAINED, waitMs: 1 },
       { will: PLAIN, waitMs: STOP_GRACE_MS },

@@ -5,7 +5,7 @@ import { STOP_ABANDONED } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
 import { STOP_GRACE_MS } from '../../contract/session-dict.js';
 import { type LeftWill, readLeftWills } from '../../contract/stop.js';
-import { dueSince, isRetained } from '../../session-dict/deferred-wills.js';
+import { dueSince, isRetained, waitAtStopMs } from '../../session-dict/deferred-wills.js';
 import type { ControlPlane } from '../control-plane.js';
 import { DELETE_LISTED_WILLS, HOLD_WILLS, LIST_OPEN_WILLS } from './messages.js';
 import type { StopFile, StopRecord } from './stop-file.js';
@@ -50,7 +50,9 @@ export async function finishPreviousStop(
   env.log.info({ wills: wills.length }, 'the node publishes the wills that its last stop has left');
   if (cluster !== undefined) {
     // The clients may have moved to other nodes, which need a moment to register them with this one.
-    dict.adopt(wills, TIMINGS.reconnectGraceMs);
+    const unretainedMs = record?.stop.defersWills ? STOP_GRACE_MS : 0;
+    for (const will of wills)
+      dict.adopt([will], TIMINGS.reconnectGraceMs + waitAtStopMs(will.message, unretainedMs));
     return forgetWills(context);
   }
   const waitMs = wills.every(({ message }) => isRetained(message)) ? RETAINED_WAIT_MS : UNRETAINED_WAIT_MS;

@@ -114,7 +114,7 @@ async function announce(
   const hasCopies = dict.announceStop(stop.defersWills) && cluster !== undefined;
   // A lone node may still be publishing the wills of its previous stop.
   if (cluster === undefined) dict.part();
-  const wills = joinWills(dict.unplacedWills.due, listed);
+  const wills = joinWills(dict.unplacedWills, listed);
   // A disk or a store that misses the time-out still records the stop, and would be too slow to end all sessions.
   const [isWritten, ...areAnnounced] = await Promise.all([
     file && Promise.race([file.write({ stop, abandoned: 0, wills }), sleep(timeoutMs, true, { ref: false })]),
@@ -133,14 +133,14 @@ async function recordRest(
   responses: readonly (StopReport | undefined)[],
   hasEarlierSessions: boolean,
 ): Promise<void> {
-  const { due, waitingCount } = control.dict.unplacedWills;
+  const unplaced = control.dict.unplacedWills;
   const reports = responses.filter(report => report !== undefined);
   const silentThreads = responses.length - reports.length;
   const left = reports.reduce((sum, report) => sum + report.left, 0);
-  let abandoned = reports.reduce((sum, report) => sum + report.abandoned, waitingCount);
+  let abandoned = reports.reduce((sum, report) => sum + report.abandoned, 0);
   const withoutDisconnect = reports.reduce((sum, report) => sum + report.connected, 0);
   const wills = joinWills(
-    due,
+    unplaced,
     responses.map((report, at) => report?.wills ?? listed[at] ?? NO_BYTES),
   );
   const leavesSessions = left + silentThreads > 0 || hasEarlierSessions;
@@ -154,9 +154,9 @@ async function recordRest(
       );
     }
     if (!isWritten) abandoned += readLeftWills(new ByteReader(wills)).length;
-    else if (due.length > 0)
+    else if (unplaced.length > 0)
       log.warn(
-        { wills: due.length },
+        { wills: unplaced.length },
         'no other node has taken over some wills; start this node again to publish them',
       );
   } else await file?.remove({ mustFlush: false });

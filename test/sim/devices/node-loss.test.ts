@@ -173,7 +173,7 @@ it('a stop without a majority keeps the retained wills, and counts the sessions 
   world.time.run(4000);
   expect(lost.shard.server.stop!.end()).toMatchObject({ left: 2, abandoned: 1 });
   lost.dict.part();
-  expect(lost.dict.unplacedWills.due).toMatchObject([{ key: expect.stringMatching(/retained$/) }]);
+  expect(lost.dict.unplacedWills).toMatchObject([{ key: expect.stringMatching(/retained$/) }]);
 });
 
 it('a stop that runs out of time has disconnected the clients that others cannot finish', () => {

@@ -139,7 +139,14 @@ export const VIOLATION = {
 export const AUTH_RESULT = { ACCEPTED: 0, REFUSED: 1, BUSY: 2, FAILED: 3 } as const;
 
 /** The reasons why a client is refused before it has a session, as offsets within {@link CONNECT_REFUSALS}. */
-export const CONNECT_REFUSAL = { LIMIT: 0, RATE: 1, AUTHENTICATION: 2, PROTOCOL: 3, UNAVAILABLE: 4 } as const;
+export const CONNECT_REFUSAL = {
+  LIMIT: 0,
+  RATE: 1,
+  AUTHENTICATION: 2,
+  PROTOCOL: 3,
+  UNAVAILABLE: 4,
+  OTHER_USER: 5,
+} as const;
 
 const reasons = (table: Readonly<Record<string, number>>): MetricLabel => ({
   name: 'reason',
@@ -528,6 +535,7 @@ export const ALARMS = gauge('alarms', 'Is 1 while the named alarm is raised on t
     'threads',
     'descriptors',
     'log',
+    'client-ids',
     'offline-sessions',
   ],
 });

@@ -5,7 +5,7 @@ export const OTHER_USER = 'the client id belongs to another user';
 
 /** Returns the {@link CONNECT_REFUSAL} label under which the metrics count a refused CONNECT. */
 export function refusalKind(reasonCode: number, reason: string): number {
-  if (reason === OTHER_USER) return CONNECT_REFUSAL.AUTHENTICATION;
+  if (reason === OTHER_USER) return CONNECT_REFUSAL.OTHER_USER;
   switch (reasonCode) {
     case REASON.connectionRateExceeded:
       return CONNECT_REFUSAL.RATE;

@@ -8,6 +8,7 @@ import type { OfflineReport } from '../../contract/shortages.js';
 import type { HostState } from '../../control/control.js';
 import { clean, list } from '../../control/finding.js';
 import { type CertificateReading, certificateProblem } from './certificate-alarm.js';
+import { ClientIdRefusals } from './client-id-alarm.js';
 import { DiskLoad } from './disk-load-alarm.js';
 import { type DropCounts, RecentLosses } from './drop-alarms.js';
 import { FleetEstimate, type FleetReading } from './fleet-alarm.js';
@@ -54,6 +55,8 @@ export interface Readings {
   readonly copies?: Problem | undefined;
   /** The clients that were refused at a limit of connections since the start. */
   readonly refusals: number;
+  /** The clients that were refused since the start because their ids belong to other users. */
+  readonly clientIdRefusals?: number;
   /** The connections that the limit of open files allows, if it is the lower limit. */
   readonly connectionsFitting?: number | undefined;
 }
@@ -108,6 +111,7 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   threads: 0,
   descriptors: 10_000,
   log: 60_000,
+  'client-ids': 0,
   'offline-sessions': 0,
 };
 
@@ -144,6 +148,7 @@ export class Alarms {
   private wasShortOfMemory = false;
   private readonly losses = new RecentLosses();
   private readonly offlineSessions = new OfflineSessions();
+  private readonly clientIds = new ClientIdRefusals();
   private readonly diskLoad = new DiskLoad();
   private readonly fleet = new FleetEstimate();
   /** The limits or reasons that the log has named since each of these alarms was raised. */
@@ -214,6 +219,7 @@ export class Alarms {
     authWarnings,
     webhook,
     refusals,
+    clientIdRefusals = 0,
     connectionsFitting,
   }: Readings): void {
     this.set('disk', disk && diskProblem(disk));
@@ -239,6 +245,7 @@ export class Alarms {
     this.fillingQueues = [];
     this.set('offline-sessions', this.offlineSessions.problem(this.env.clock.monotonicMs()));
     this.setRefusals(refusals, memoryPressure, connectionsFitting);
+    this.set('client-ids', this.clientIds.update(clientIdRefusals, this.env.clock.monotonicMs()));
     const names = nearlyFullLimits.map(({ name }) => name);
     this.setWithCauses('limits', names, limitsProblem(nearlyFullLimits));
     this.losses.update(drops, this.env.clock.monotonicMs());

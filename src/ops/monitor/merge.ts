@@ -87,7 +87,16 @@ export function fullDiskFindings({ responses }: Reports<NodeState>): Finding[] {
 const MILD = {
   alarms: ['full-queues', 'backlogs', 'connections'],
   newerAlarms: ['limits', 'limit-drops', 'files'],
-  mildAlarms: ['drops', 'auth-warnings', 'webhook', 'fleet', 'disk-load', 'log', 'offline-sessions'],
+  mildAlarms: [
+    'drops',
+    'auth-warnings',
+    'webhook',
+    'fleet',
+    'disk-load',
+    'client-ids',
+    'log',
+    'offline-sessions',
+  ],
 };
 
 /** Divides a node's alarms among the fields of its state. */

@@ -89,6 +89,7 @@ export interface Alarm {
     | 'disk-load'
     | 'threads'
     | 'descriptors'
+    | 'client-ids'
     | 'log'
     | 'offline-sessions';
   readonly node: string;

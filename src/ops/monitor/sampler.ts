@@ -6,6 +6,8 @@ import {
   ALARMS,
   BYTES_RECEIVED,
   BYTES_SENT,
+  CONNECT_REFUSAL,
+  CONNECT_REFUSALS,
   CONNECTIONS_MAX,
   type CounterBlock,
   DELIVERIES,
@@ -142,6 +144,7 @@ export class Sampler {
       authWarnings: this.context.use(serversFeature).sourcesWarning,
       webhook: this.context.use(serversFeature).webhookAlarm,
       refusals: node.listeners().reduce((sum, { memory }) => sum + listenerCounts(memory).refused, 0),
+      clientIdRefusals: total(blocks, CONNECT_REFUSALS + CONNECT_REFUSAL.OTHER_USER),
       connectionsFitting:
         connectionsMax < this.context.config.limits.connectionsMax ? connectionsMax : undefined,
     });

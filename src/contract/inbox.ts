@@ -52,8 +52,10 @@
  * - qos0.ts has further fields, for a queue that also holds messages at QoS 0.
  *
  * INBOX_UNSUBSCRIBE
- *   request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…)
- *   reply:   u8 STATUS
+ *   request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…), [Cursors (subscription.ts)]
+ *   reply:   u8 STATUS, [Cursors]
+ * - A cursor is stored with its subscription, if that awaits retained messages. An empty one asks for the stored cursor.
+ * - A range below version 15 ignores the Cursors, so a resumed lookup starts from the beginning.
  *
  * INBOX_INSERT
  *   request: tenant, u53 source attachment (0 none), u16 source packet id (0 none), text publisher, u8 isForAll,

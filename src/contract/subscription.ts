@@ -12,6 +12,11 @@ export const OPTION = {
    * The other matching subscriptions of a session share one copy.
    */
   OWN_COPY: 0x40,
+  /**
+   * A stored subscription has no Retain Handling. It has both of those bits until its retained messages are queued
+   * (mqtt/delivery/retained-progress.ts). A range only stores them.
+   */
+  AWAITS_RETAINED: 0x30,
   /** A range sets this bit on the subscriptions of a session that may queue messages at QoS 0 (qos0.ts). */
   QUEUES_QOS0: 0x80,
 } as const;
@@ -23,6 +28,16 @@ export interface StoredSubscription {
   options: number;
   /** The subscription identifier, or 0 if there is none. */
   subscriptionId: number;
+}
+
+/** The position at which the lookup of a subscription's retained messages continues. It is empty at the beginning. */
+export interface RetainedCursor {
+  readonly filter: string;
+  readonly cursor: Uint8Array;
+}
+
+export function awaitsRetained({ options }: Pick<StoredSubscription, 'options'>): boolean {
+  return (options & OPTION.AWAITS_RETAINED) === OPTION.AWAITS_RETAINED;
 }
 
 function writeSubscription(writer: ByteWriter, subscription: StoredSubscription): void {
@@ -55,4 +70,16 @@ export function readFilters(reader: ByteReader): string[] {
   const filters: string[] = [];
   for (let left = reader.u32(); left > 0; left--) filters.push(reader.text());
   return filters;
+}
+
+/** Writes a list of cursors as u32 n, n × (text filter, blob cursor). */
+export function writeCursors(writer: ByteWriter, cursors: readonly RetainedCursor[]): void {
+  writer.u32(cursors.length);
+  for (const { filter, cursor } of cursors) writer.text(filter).blob(cursor);
+}
+
+/** Returns copies of the cursors, or none if the list is left out. */
+export function readCursors(reader: ByteReader): RetainedCursor[] {
+  const length = reader.remaining > 0 ? reader.u32() : 0;
+  return Array.from({ length }, () => ({ filter: reader.text(), cursor: Buffer.from(reader.blob()) }));
 }

@@ -3,7 +3,13 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
 import { readAttachment, readQueueReport, withQueueFlags } from '../contract/inbox.js';
 import { readQos0Change } from '../contract/qos0.js';
-import { readFilters, readSubscriptions } from '../contract/subscription.js';
+import {
+  OPTION,
+  readCursors,
+  readFilters,
+  readSubscriptions,
+  writeCursors,
+} from '../contract/subscription.js';
 import { ImportProgress } from '../kv/coprocessor/import-progress.js';
 import type { Placements } from '../kv/coprocessor/placements.js';
 import type { KvReader, KvWriter } from '../kv/engine/engine.js';
@@ -17,7 +23,13 @@ import {
   type RangeHints,
   type RangeSplit,
 } from '../kv/kv.js';
-import { BACKLOG_VERSION, CAPACITY_VERSION, POLICY_VERSION, QOS0_VERSION } from '../kv/replicated/records.js';
+import {
+  BACKLOG_VERSION,
+  CAPACITY_VERSION,
+  POLICY_VERSION,
+  QOS0_VERSION,
+  RETAINED_CURSOR_VERSION,
+} from '../kv/replicated/records.js';
 import { replayOf } from '../kv/replicated/replay.js';
 import { INBOX_COMMAND } from './format/commands.js';
 import { readPin } from './format/import-commands.js';
@@ -25,7 +37,7 @@ import { KIND } from './format/keys.js';
 import { readChunk } from './format/message-commands.js';
 import { readEvict, readLimits } from './format/queue-commands.js';
 import { readDetachLost, readDue, readNumbers, readRekey } from './format/session-commands.js';
-import { readSubscriptionValue, subscriptionValue } from './format/values.js';
+import { readSubscriptionCursor, readSubscriptionValue, subscriptionValue } from './format/values.js';
 import { BodyPins } from './state/body-pins.js';
 import { limitsAt } from './state/growth.js';
 import { SessionImporter } from './state/import.js';
@@ -37,6 +49,7 @@ import { Queue } from './state/queue.js';
 import { hintsOf } from './state/range-hints.js';
 import { RangeMeta } from './state/range-meta.js';
 import { rekey } from './state/rekey.js';
+import { exchangeCursors } from './state/retained-cursors.js';
 import type { Sessions } from './state/sessions.js';
 import { RangeTally } from './state/tallies.js';
 
@@ -236,12 +249,13 @@ export class InboxCoprocessor implements Coprocessor {
       const { filter, options, subscriptionId } = subscription;
       const key = sessions.keys.filter(session, filter);
       const previous = writer.get(key);
-      if (previous !== undefined) {
-        const replaced = readSubscriptionValue(filter, previous);
-        if (replaced.options === options && replaced.subscriptionId === subscriptionId) continue;
-        sessions.unsubscribed(session, replaced);
-      }
+      const replaced = previous && readSubscriptionValue(filter, previous);
+      const changed = replaced?.subscriptionId === subscriptionId ? replaced.options ^ options : -1;
+      if (changed === 0 && readSubscriptionCursor(previous!).length === 0) continue;
       writer.put(key, subscriptionValue(sessions.value, subscription));
+      // The index does not have the mark.
+      if ((changed & ~OPTION.AWAITS_RETAINED) === 0) continue;
+      if (replaced !== undefined) sessions.unsubscribed(session, replaced);
       sessions.subscribed(session, subscription);
     }
     const report = this.meta.replay ? undefined : readQueueReport(input);
@@ -273,6 +287,8 @@ export class InboxCoprocessor implements Coprocessor {
       sessions.unsubscribed(session, readSubscriptionValue(filter, previous));
       writer.remove(key);
     }
+    if (input.remaining > 0 && this.meta.version >= RETAINED_CURSOR_VERSION)
+      writeCursors(output, exchangeCursors(sessions, session, readCursors(input), writer));
   }
 
   query(_input: ByteReader, _reader: KvReader, _output: ByteWriter): void {

@@ -58,7 +58,7 @@ import {
   writeRecord,
 } from '../../src/contract/state.js';
 import { writeLeftWill } from '../../src/contract/stop.js';
-import { writeFilters, writeSubscriptions } from '../../src/contract/subscription.js';
+import { OPTION, writeCursors, writeFilters, writeSubscriptions } from '../../src/contract/subscription.js';
 import { WILL_ID_MIN } from '../../src/contract/will.js';
 import { INBOX_COMMAND } from '../../src/inbox/format/commands.js';
 import { writeQueueExport } from '../../src/inbox/format/import-commands.js';
@@ -1017,3 +1017,20 @@ world.step('a queue is strict in one limit, and its abandoned session is evicted
   holder.ranges.inbox.proposer.submitIn(wholeService(SERVICE.SESSIONS), command);
   world.settle();
 });
+
+for (const version of [14, 15])
+  world.step(
+    `a subscription awaits retained messages, and is sent a cursor at range version ${version}`,
+    () => {
+      startAnew(0xd0 + version, version);
+      attach('tracker');
+      const begin = (writer: ByteWriter) => writeAttachment(writer, of('tracker'));
+      const subscription = { filter: 'firmware/#', options: 1 | OPTION.AWAITS_RETAINED, subscriptionId: 23 };
+      gateway.call(OP.INBOX_SUBSCRIBE, writer => writeSubscriptions(begin(writer), [subscription]));
+      for (const cursor of ['firmware', ''])
+        gateway.call(OP.INBOX_UNSUBSCRIBE, writer => {
+          writeFilters(begin(writer), []);
+          writeCursors(writer, [{ filter: 'firmware/#', cursor: Buffer.from(cursor) }]);
+        });
+    },
+  );

@@ -14,17 +14,25 @@ import { readGrant, writeGrant } from './queue-commands.js';
 
 const READER = new ByteReader();
 
-/** A subscription has its filter in the key, and the value u8 options, u32 subscription id. */
+/** A subscription has its filter in the key, and the value u8 options, u32 subscription id, [blob cursor]. */
 export function subscriptionValue(
   scratch: ByteWriter,
   { options, subscriptionId }: StoredSubscription,
+  cursor: Uint8Array = NO_BYTES,
 ): Uint8Array {
-  return scratch.reset().u8(options).u32(subscriptionId).view();
+  scratch.reset().u8(options).u32(subscriptionId);
+  return (cursor.length > 0 ? scratch.blob(cursor) : scratch).view();
 }
 
 export function readSubscriptionValue(filter: string, value: Uint8Array): StoredSubscription {
   READER.over(value);
   return { filter, options: READER.u8(), subscriptionId: READER.u32() };
+}
+
+/** Returns the cursor of a subscription's retained messages, which is empty if the value has none. */
+export function readSubscriptionCursor(value: Uint8Array): Uint8Array {
+  readSubscriptionValue('', value);
+  return READER.remaining > 0 ? READER.blob() : NO_BYTES;
 }
 
 /** The value of a will is text client id, StoredWill (contract/will.ts). */

@@ -96,6 +96,8 @@ export const EXPIRY_LIMIT_VERSION = 12;
 export const QOS0_VERSION = 12;
 /** A session's record names the user to whom it belongs (contract/owner.ts). */
 export const OWNER_VERSION = 15;
+/** A subscription may have the cursor of its retained messages (inbox/state/retained-cursors.ts). */
+export const RETAINED_CURSOR_VERSION = 15;
 /**
  * From this version on, a queue may be strict in one limit only, the sessions that have been offline for long have a part of
  * the queues' room (inbox/state/backlog-capacity.ts), and abandoned ones can be ended (inbox/background/evictions.ts).

@@ -44,9 +44,18 @@ export class Election {
    * then, so a new task misses no client's first message.
    */
   async awaitStart(haveStarted: () => Promise<boolean>): Promise<void> {
-    const { env, threads } = this.context;
-    const dueMs = env.clock.monotonicMs() + START_MS_MAX;
+    const { threads, cluster } = this.context;
+    const run = () => this.pollStart(haveStarted);
     if (threads.mqtt.length === 0) return;
+    if (cluster?.joining === undefined) return run();
+    // No task can start before the node has a cluster, however long that takes.
+    const remedy = 'This takes a few seconds at most.';
+    cluster.addJoinStep({ until: `its ${this.agentName} have started`, remedy, run });
+  }
+
+  private async pollStart(haveStarted: () => Promise<boolean>): Promise<void> {
+    const { env } = this.context;
+    const dueMs = env.clock.monotonicMs() + START_MS_MAX;
     this.startingUntilMs = dueMs + START_MS_MAX;
     while (!(await haveStarted()) && env.clock.monotonicMs() < dueMs) await sleep(START_POLL_MS);
   }

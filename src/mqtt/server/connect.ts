@@ -117,6 +117,8 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
       );
     if (server.redirectReason > 0)
       return this.refuse(server.redirectReason, 'this node takes no new clients now');
+    if (server.isJoining && this.isScreened)
+      return this.refuse(REASON.useAnotherServer, 'this node has not joined its cluster yet');
     if (this.refuseIfShortOfMemory()) return;
     if (!server.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');

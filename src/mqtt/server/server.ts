@@ -41,6 +41,8 @@ export interface ServerOptions {
 export class Server implements Sweeper<ClientConnection> {
   /** The reason code that redirects new clients to another node, or 0 while this node accepts them. */
   redirectReason = 0;
+  /** True while the node is new to its cluster, and admits only the broker's own sessions. */
+  isJoining = false;
   draining = false;
   stop: ThreadStop | null = null;
   readonly serverReference: string | undefined;

@@ -298,7 +298,7 @@ class MqttWorker implements ThreadContext {
     main.on(LIST_WILLS, () => listWills(this.shard.server, this.willPolicy));
     main.on(REPORT_STOP, () => this.disconnected.then(() => this.shard.server.stop!.end()));
     main.on(JOINING, isJoining => {
-      this.shard.server.redirectReason = isJoining ? REASON.useAnotherServer : 0;
+      this.shard.server.isJoining = isJoining;
     });
     main.on(REFUSING, isRefusing => {
       this.shard.server.redirectReason = isRefusing ? REASON.useAnotherServer : 0;

@@ -8,7 +8,7 @@ import { recipientOf, writePull } from '../../contract/inbox-push.js';
 import { MessageHead } from '../../contract/message.js';
 import { QOS0_MODE } from '../../contract/qos0.js';
 import { EntryHead } from '../../contract/queue-entry.js';
-import { OPTION } from '../../contract/subscription.js';
+import { awaitsRetained, OPTION } from '../../contract/subscription.js';
 import { matches } from '../../topic/topic.js';
 import type { LocalGroup } from '../message/local-group.js';
 import type { Publication } from '../message/publication.js';
@@ -24,6 +24,7 @@ import { deleteSubscriptions, type QueueMark, setQueueLimits } from './inbox-req
 import { AWAITING } from './inflight-out.js';
 import { Qos0Paths, queuesQos0 } from './qos0-paths.js';
 import { countDenied, subscriptionsTo } from './read-acl.js';
+import type { RetainedProgress } from './retained-progress.js';
 import { type QueueOwner, SessionQueue } from './session-queue.js';
 import { type PushedEntry, StoredDelivery } from './stored-delivery.js';
 
@@ -89,6 +90,10 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   isStalled = false;
   /** Knows the messages that were delivered live during a handover. Null if none is expected from the inbox. */
   copyBalance: CopyBalance | null = null;
+  /** Null unless a subscription is stored with `OPTION.AWAITS_RETAINED`. */
+  retainedProgress: RetainedProgress | null = null;
+  /** The filters that an earlier connection has left with that mark, until the queue starts. */
+  private unfinishedFilters: readonly string[] | null = null;
   private readonly creditMax: number;
   /** The sequence numbers of finished messages, which are reported to the inbox at the end of the turn. */
   private finished = NO_SEQS;
@@ -112,6 +117,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     this.creditMax = Math.min(inflightMax, session.prefetchMax) + CREDIT_AHEAD;
     if (attached.subscriptions.some(({ options }) => (options & OPTION.QUEUES_QOS0) !== 0))
       this.qos0Paths = new Qos0Paths(this, QOS0_MODE.QUEUED, attached.nextSeq);
+    if (attached.subscriptions.some(awaitsRetained))
+      this.unfinishedFilters = attached.subscriptions.filter(awaitsRetained).map(({ filter }) => filter);
   }
 
   get isStored(): boolean {
@@ -189,7 +196,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   }
 
   override detach(will: number, seconds: number, closedMs: number, done: () => void): void {
-    if (this.qos0Paths?.defers(() => this.detach(will, seconds, closedMs, done))) return;
+    const later = () => this.detach(will, seconds, closedMs, done);
+    if (this.retainedProgress?.defers(later) || this.qos0Paths?.defers(later)) return;
     const { attachment, sentSeq, session } = this;
     const { caller } = session.router;
     const { version, policy } = session.connection;
@@ -218,6 +226,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
       this.takeSeq(seq, AWAITING.PUBCOMP);
       this.session.connection.sendAck(PUBREL, idOf(seq), 0);
     }
+    if (this.unfinishedFilters !== null) this.session.resumeRetained(this.unfinishedFilters);
+    this.unfinishedFilters = null;
     // A PULL from 0 would continue where the last push ended. The lowest possible sequence number is 1.
     this.pull(1);
     this.qos0Paths?.resume();

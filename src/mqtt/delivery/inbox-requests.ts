@@ -10,7 +10,14 @@ import {
 } from '../../contract/inbox.js';
 import { writeReleased } from '../../contract/inbox-messages.js';
 import { type Qos0Change, readQos0Reply, writeQos0Change } from '../../contract/qos0.js';
-import { type StoredSubscription, writeFilters, writeSubscriptions } from '../../contract/subscription.js';
+import {
+  type RetainedCursor,
+  readCursors,
+  type StoredSubscription,
+  writeCursors,
+  writeFilters,
+  writeSubscriptions,
+} from '../../contract/subscription.js';
 import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
 import { type Call, callback } from '../peers/caller.js';
 import { lossOf, STORE_LOSS, type StoreLoss } from '../peers/store-loss.js';
@@ -46,6 +53,26 @@ export function storeSubscriptions(
   send(to, OP.INBOX_SUBSCRIBE, call, frame =>
     writeSubscriptions(writeAttachment(frame, to.attachment), subscriptions),
   );
+}
+
+/** Stores subscriptions again without `OPTION.AWAITS_RETAINED`. A failure only makes the next connection repeat a page. */
+export function unmarkSubscriptions(to: Attachment, subscriptions: readonly StoredSubscription[]): void {
+  send(to, OP.INBOX_SUBSCRIBE, null, frame =>
+    writeSubscriptions(writeAttachment(frame, to.attachment), subscriptions),
+  );
+}
+
+/** Stores the cursors that are not empty. `done` receives the stored ones in place of the empty ones, if the range keeps any. */
+export function exchangeCursors(
+  to: Attachment,
+  cursors: readonly RetainedCursor[],
+  done: ((stored: readonly RetainedCursor[]) => void) | null,
+): void {
+  const call = done && orDisconnect(to, body => done(body === undefined ? [] : readCursors(body)));
+  send(to, OP.INBOX_UNSUBSCRIBE, call, frame => {
+    writeFilters(writeAttachment(frame, to.attachment), []);
+    writeCursors(frame, cursors);
+  });
 }
 
 /** Deletes subscriptions, and calls `done` when they are no longer in effect. */
@@ -109,7 +136,12 @@ export function checkAttached(to: Attachment, done: (isLost: boolean) => void): 
   releaseReceived(to, 0, loss => done(loss === STORE_LOSS.DETACHED));
 }
 
-function send({ session, store }: Attachment, op: Op, call: Call, write: (frame: ByteWriter) => void): void {
+function send(
+  { session, store }: Attachment,
+  op: Op,
+  call: Call | null,
+  write: (frame: ByteWriter) => void,
+): void {
   write(session.router.caller.begin(op, call));
   session.router.caller.send(store);
 }

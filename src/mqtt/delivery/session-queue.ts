@@ -44,6 +44,8 @@ export interface QueueOwner extends Subscriber {
   /** True if a message may have another packet id at each delivery, which no client allows. */
   readonly takesAnyPacketId: boolean;
   canWrite(): boolean;
+  /** Sends the retained messages that an earlier connection has not queued for these subscriptions. */
+  resumeRetained(filters: readonly string[]): void;
   /** Must be called for a message with RETAIN that joins the output without `write`. */
   onRetainedSent(publication: Publication, ids: readonly number[] | null): void;
   write(

@@ -5,17 +5,18 @@ import { TIMINGS } from '../../base/timings.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { matches } from '../../topic/topic.js';
 import { isLivePart, isStoredPart } from '../delivery/handover.js';
-import { markQueueEnd, type QueueMark } from '../delivery/inbox-requests.js';
+import { exchangeCursors, markQueueEnd, type QueueMark } from '../delivery/inbox-requests.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
 import { countDenied } from '../delivery/read-acl.js';
+import { type PageProgress, RetainedProgress } from '../delivery/retained-progress.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Tenant } from '../message/tenant.js';
 import type { OrderedSession, OrderedStep } from './output-order.js';
-import { RetainedInserts } from './retained-inserts.js';
+import { type InsertOutcome, RetainedInserts } from './retained-inserts.js';
 import { type FilterPage, type PageReader, RetainedLookups } from './retained-lookups.js';
-import { isLookedUp, markAsLookedUp, RetainedRequest, type Start } from './retained-request.js';
-import { SeenMessages } from './seen-messages.js';
+import { isLookedUp, markAsLookedUp, NO_TURN, RetainedRequest, type Start } from './retained-request.js';
+import { keyOf, SeenMessages } from './seen-messages.js';
 import { stateOfTenant } from './tenant-state.js';
 
 /** A page is large enough to keep a socket busy, and small enough to wait in memory. */
@@ -27,6 +28,8 @@ const FILTERS_MAX = 1024; // @tiny 1 2
 const FILTER_LENGTH_MAX = 64 * 1024; // @tiny 8 32
 /** A younger retained message may still be on its way to the session as a live message. */
 const FRESH_MS = 1000;
+/** At most this many skipped messages wait for a second lookup. */
+const TIES_MAX = 4096;
 const NO_IDS: readonly number[] = [];
 
 /** A retained message that a lookup has found for a subscription. */
@@ -55,13 +58,16 @@ const IDLE: State = { name: 'idle' };
  * together, and requests the next only when the session has taken the last, so the receiver sets the pace. For a
  * persistent session, QoS 1 and 2 messages pass through its inbox like all others, so that packet ids have a single
  * source. The next page is then requested when the inbox has the last and the session has capacity. The queue therefore
- * holds at most two pages of retained messages.
+ * holds at most two pages of retained messages. The stored session knows how far the feed has come
+ * (delivery/retained-progress.ts), and the feed of its next connection continues there, behind the resumed queue.
  *
  * A page may serve several SUBSCRIBE packets, and the messages of each wait for its SUBACK (output-order.ts). Once later
  * answers may pass a SUBSCRIBE, its removed and replaced subscriptions are not looked up, so lookups cannot pile up.
  *
  * A live message may arrive before an older retained message of its topic, which must not be sent last. The feed
- * therefore notes the live messages from the SUBSCRIBE until its own last message is sent, and skips older ones.
+ * therefore notes the live messages from the SUBSCRIBE until its own last message is sent, and skips older ones. If both
+ * have the same millisecond, it skips the retained one too, but looks it up again at the end. If the store still has it,
+ * it is the newer one and is sent then.
  *
  * A lookup can also find a message that the subscription receives live, because it was published at that moment. The
  * feed skips it. A page with a fresh message waits for a flush of the cluster, so that the live copy comes first. If
@@ -81,9 +87,12 @@ export class RetainedFeed implements PageReader {
   private readonly subscribing = new Fifo<RetainedRequest>();
   /** The subscriptions that have not been looked up yet, in order. */
   private readonly waiting = new Map<Subscription, Start>();
-  /** The subscriptions being looked up. The first one continues at `cursor`. */
+  /** The subscriptions being looked up. Only the first one may have a cursor. */
   private current: readonly Start[] = [];
-  private cursor: Buffer = NO_BYTES;
+  /** The second lookups of skipped messages. */
+  private readonly ties: Start[] = [];
+  /** The progress of the last page, until its messages are queued. It is undefined if some of them may be missing. */
+  private reached: PageProgress | undefined;
   private state = IDLE;
   /** The messages that do not pass through the inbox, and wait for their SUBACK. */
   private readonly unsent = new Fifo<Found>();
@@ -125,12 +134,45 @@ export class RetainedFeed implements PageReader {
     while (subscribing.at(0)?.starts) for (const start of subscribing.shift()!.starts!) this.enqueue(start);
   }
 
+  /** Records the progress of a subscription that has been stored with `OPTION.AWAITS_RETAINED`, unless it has ended since. */
+  track(subscription: Subscription): void {
+    const { subscriptions, storedQueue } = this.session;
+    if (subscriptions.get(subscription.filter) !== subscription) return;
+    (storedQueue!.retainedProgress ??= new RetainedProgress(storedQueue!)).add(subscription);
+  }
+
+  /** Continues the lookups that an earlier connection has left. The queue comes first, because its messages are older. */
+  resume(filters: readonly string[]): void {
+    const { session } = this;
+    const subscriptions = filters.flatMap(filter => session.subscriptions.get(filter) ?? []);
+    const request = new RetainedRequest(NO_TURN);
+    for (const subscription of subscriptions) this.track(subscription);
+    this.subscribing.push(request);
+    this.state = { name: 'marking' };
+    const unknown = subscriptions.map(({ filter }) => ({ filter, cursor: NO_BYTES }));
+    exchangeCursors(session.storedQueue!, unknown, stored => {
+      if (session.ended) return;
+      const cursors = new Map(stored.map(({ filter, cursor }) => [filter, Buffer.from(cursor)]));
+      const starts = subscriptions.map(subscription => {
+        const cursor = cursors.get(subscription.filter) ?? NO_BYTES;
+        return { request, subscription, liveCount: 0, firstSeq: 1, cursor };
+      });
+      this.add(
+        request,
+        starts.filter(start => this.isWanted(start)),
+      );
+      this.awaitQueue([]);
+    });
+  }
+
   private enqueue(start: Start): void {
     const { waiting, session } = this;
     const { subscription } = start;
     // The subscription that has replaced this one may want no retained messages of its own.
-    if (!this.isWanted(start))
+    if (!this.isWanted(start)) {
       start.subscription = session.subscriptions.get(subscription.filter) ?? subscription;
+      start.cursor = NO_BYTES;
+    }
     if (this.isWanted(start) && !waiting.has(start.subscription)) waiting.set(start.subscription, start);
     else start.request.endLookup();
   }
@@ -188,14 +230,16 @@ export class RetainedFeed implements PageReader {
     if (this.current.length === 0) this.current = this.takeFilters();
     const { current } = this;
     if (current.length === 0) {
-      if (this.subscribing.length + this.inInbox.size + session.queue.queuedCount === 0)
-        session.retainedFeed = null;
+      if (this.subscribing.length + this.inInbox.size + session.queue.queuedCount > 0) return;
+      if (this.ties.length === 0) session.retainedFeed = null;
+      else if (session.outputOrder === null) this.takeTies();
       return;
     }
     if (!session.queue.canSendNow(current[0]!.subscription.qos)) return;
     this.state = { name: 'looking-up' };
     const { tenant } = session;
-    const { messagesMax, cursor } = this;
+    const { messagesMax } = this;
+    const { cursor } = current[0]!;
     const lookups = (stateOfTenant(tenant).retainedLookups ??= new RetainedLookups(session));
     lookups.request({ filters: filtersOf(current), messagesMax, cursor }, this);
   }
@@ -207,12 +251,33 @@ export class RetainedFeed implements PageReader {
     for (const start of this.waiting.values()) {
       const { subscription } = start;
       if (taken.length === FILTERS_MAX || length > FILTER_LENGTH_MAX) break;
-      if (taken.length > 0 && !canShareLookup(taken[0]!.subscription, subscription)) break;
+      if (taken.length > 0 && !canShareLookup(taken[0]!, start)) break;
       this.waiting.delete(subscription);
       taken.push(start);
       length += subscription.filter.length;
     }
     return taken;
+  }
+
+  /** Begins the second lookups. The flush makes sure that the store has the live messages that were noted so far. */
+  private takeTies(): void {
+    const { ties, seen, session } = this;
+    const count = ties.findIndex(
+      (start, at) => at === PAGE_MESSAGES || (at > 0 && !canShareLookup(ties[0]!, start)),
+    );
+    this.current = ties.splice(0, count < 0 ? ties.length : count);
+    for (const start of this.current) {
+      start.liveCount = seen.liveCount;
+      start.firstSeq = seen.lastSeq + 1;
+    }
+    this.state = { name: 'flushing' };
+    session.flusher.cluster(outcome => {
+      if (outcome !== 'complete') {
+        ties.push(...this.current);
+        this.current = [];
+      }
+      this.takePage([]);
+    });
   }
 
   /** Requests the page again after the store thread died. Its replacement has the same messages. */
@@ -245,8 +310,10 @@ export class RetainedFeed implements PageReader {
     const goesOn = next !== undefined && this.isWanted(current[done - 1]!);
     if (goesOn) done--;
     for (let at = 0; at < done; at++) current[at]!.request.endLookup();
-    this.cursor = goesOn ? next! : NO_BYTES;
+    if (goesOn) current[done]!.cursor = next!;
     this.current = current.slice(done);
+    if (status === STATUS.OK)
+      this.reached = progressOf(current.slice(0, done), goesOn ? current[done] : undefined);
     const freshMs = session.turns.wallMs() - FRESH_MS;
     const fresh = page.filter(({ publication }) => publication.publishedAtMs > freshMs);
     const proceed = (): void => {
@@ -299,8 +366,9 @@ export class RetainedFeed implements PageReader {
   private retryLater(): void {
     const { current } = this;
     this.current = [];
-    this.cursor = NO_BYTES;
-    for (const start of current) this.enqueue(start);
+    for (const start of current)
+      if (start.tie === undefined) this.enqueue(start);
+      else this.ties.push(start);
     this.pump();
   }
 
@@ -316,13 +384,26 @@ export class RetainedFeed implements PageReader {
       else if (this.admit(found)) this.insert(publication, start, qosOf(found));
       else start.request.endMessage();
     }
+    const progress = this.session.storedQueue?.retainedProgress;
+    if (this.inserting > 0) progress?.onInserting();
+    else {
+      const reached = this.takeReached();
+      if (reached !== undefined) progress?.onSkipped(reached);
+    }
     this.pump();
+  }
+
+  private takeReached(): PageProgress | undefined {
+    const { reached } = this;
+    this.reached = undefined;
+    return reached;
   }
 
   /** Returns whether the session is to get a message, and marks it as one of the feed's. */
   private admit({ publication, start }: Found): boolean {
     const { session, seen } = this;
     const { subscription } = start;
+    if (start.tie !== undefined && start.tie.key !== keyOf(publication)) return false;
     if (!this.isWanted(start) || this.isSuperseded(publication, start)) return false;
     if (subscription.noLocal && seen.isOwn(publication)) return false;
     markAsLookedUp(publication);
@@ -332,11 +413,16 @@ export class RetainedFeed implements PageReader {
   }
 
   private isSuperseded(publication: Publication, start: Start | undefined): boolean {
-    return this.seen.supersedes(
-      publication,
-      start,
-      start && this.session.subscriptions.get(start.subscription.filter),
-    );
+    const current = start && this.session.subscriptions.get(start.subscription.filter);
+    const result = this.seen.supersedes(publication, start, current);
+    if (result === 'tie' && current !== undefined && this.ties.length < TIES_MAX) {
+      const request = new RetainedRequest(NO_TURN);
+      const tie = { topic: publication.topicBytes.toString('utf8'), key: keyOf(publication) };
+      const again = { request, subscription: current, liveCount: 0, firstSeq: 0, cursor: NO_BYTES, tie };
+      request.takeEffect([again]);
+      this.ties.push(again);
+    }
+    return result !== false;
   }
 
   /** Sends the messages whose SUBACK has been sent. */
@@ -380,9 +466,14 @@ export class RetainedFeed implements PageReader {
     return this.session.ended;
   }
 
-  onInserted(isRefused: boolean): void {
-    this.hasRefusal ||= isRefused;
-    if (--this.inserting === 0 && this.hasRefusal && !this.session.ended) {
+  onInserted(outcome: InsertOutcome): void {
+    this.hasRefusal ||= outcome !== 'stored';
+    if (outcome === 'failed') this.reached = undefined;
+    if (--this.inserting === 0) {
+      const reached = this.takeReached();
+      this.session.storedQueue!.retainedProgress?.onInserted(reached);
+    }
+    if (this.inserting === 0 && this.hasRefusal && !this.session.ended) {
       this.hasRefusal = false;
       // Sessions share an insert, so the refusal may have been that of another queue.
       this.awaitQueue([]);
@@ -420,7 +511,15 @@ export class RetainedFeed implements PageReader {
 }
 
 function filtersOf(starts: readonly Start[]): string[] {
-  return starts.map(({ subscription }) => subscription.filter);
+  return starts.map(({ subscription, tie }) => tie?.topic ?? subscription.filter);
+}
+
+/** A second lookup says nothing about the other messages of its subscription. */
+function progressOf(finished: readonly Start[], next: Start | undefined): PageProgress {
+  return {
+    finished: finished.flatMap(({ subscription, tie }) => (tie === undefined ? subscription : [])),
+    next: next?.tie === undefined ? next : undefined,
+  };
 }
 
 function qosOf({ publication, start }: Found): number {
@@ -429,9 +528,9 @@ function qosOf({ publication, start }: Found): number {
 
 /**
  * Subscriptions share a lookup only if they agree in being QoS 0, which needs no in-flight slot, and in being under
- * `$SYS/`.
+ * `$SYS/`. Only the first may have a cursor.
  */
-function canShareLookup(one: Subscription, other: Subscription): boolean {
+function canShareLookup({ subscription: one }: Start, { subscription: other, cursor }: Start): boolean {
   const isOfNode = ({ filter }: Subscription) => filter.startsWith('$SYS/');
-  return (one.qos === 0) === (other.qos === 0) && isOfNode(one) === isOfNode(other);
+  return cursor.length === 0 && (one.qos === 0) === (other.qos === 0) && isOfNode(one) === isOfNode(other);
 }

@@ -16,6 +16,9 @@ const TARGETS_MAX = 256; // @tiny 1 2
 const GATHERED_BYTES_MIN = 64 * 1024; // @tiny 2048 4096
 const GATHERED_TICKS_MAX = 10;
 
+/** `full` means that some recipient's queue has dropped the message, and `failed` that the store may not have got it. */
+export type InsertOutcome = 'stored' | 'full' | 'failed';
+
 /** A persistent session for which a retained message was found. */
 export interface Recipient {
   readonly target: InsertTarget;
@@ -24,8 +27,7 @@ export interface Recipient {
   readonly feed: {
     readonly tenant: Tenant;
     readonly isEnded: boolean;
-    /** Called when the insert has succeeded or failed. A failure loses nothing, because the message is still retained. */
-    onInserted(isRefused: boolean): void;
+    onInserted(outcome: InsertOutcome): void;
   };
 }
 
@@ -56,6 +58,11 @@ export class RetainedInserts extends Source {
     this.dispatcher = dispatcher;
     this.turns = turns;
     this.topic = new Topic(tenant, NO_BYTES);
+  }
+
+  /** A missing majority must not look like a full queue. */
+  override get closesOnRefusal(): boolean {
+    return true;
   }
 
   add(publication: Publication, recipient: Recipient): void {
@@ -91,11 +98,13 @@ export class RetainedInserts extends Source {
   }
 
   private send(insert: Insert): void {
-    const { publication, recipients } = insert;
+    const { publication } = insert;
     if (this.latest.get(publication.buffer) === insert) this.latest.delete(publication.buffer);
     // The client id of an ended session may belong to a new session by now.
-    const targets = recipients.filter(({ feed }) => !feed.isEnded).map(({ target }) => target);
-    if (targets.length === 0) return;
+    const recipients = insert.recipients.filter(({ feed }) => !feed.isEnded);
+    for (const { feed } of insert.recipients) if (feed.isEnded) feed.onInserted('failed');
+    if (recipients.length === 0) return;
+    const targets = recipients.map(({ target }) => target);
     publication.topic = this.topic;
     this.pending.set(publication, recipients);
     this.pendingBytes += publication.costBytes;
@@ -108,7 +117,8 @@ export class RetainedInserts extends Source {
     this.pending.delete(publication);
     this.pendingBytes -= publication.costBytes;
     this.sendWaiting();
-    for (const { feed } of recipients) feed.onInserted(publication.failure !== null);
+    const outcome = publication.failure === null ? 'stored' : publication.mustBeResent ? 'failed' : 'full';
+    for (const { feed } of recipients) feed.onInserted(outcome);
   }
 }
 

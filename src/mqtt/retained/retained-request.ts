@@ -14,7 +14,17 @@ export interface Start {
    * inbox has replied, and infinite if the inbox does not say.
    */
   firstSeq: number | undefined;
+  /** The position at which the lookup continues. It is empty at the beginning. */
+  cursor: Buffer;
+  /** A message that was skipped for another one of its millisecond. The lookup then asks only whether it is still retained. */
+  readonly tie?: { readonly topic: string; readonly key: string };
 }
+
+/** The place of a request among the session's output. */
+export type Turn = Pick<OrderedStep, 'isOrdered' | 'hasResponded' | 'dueMs'>;
+
+/** The turn of a lookup that no SUBSCRIBE of this connection awaits. */
+export const NO_TURN: Turn = { isOrdered: false, hasResponded: true, dueMs: 0 };
 
 /** Marks a message that a lookup has found, so that any queue can tell it from a live one. It is sent with RETAIN all the same. */
 export function markAsLookedUp(publication: Publication): void {
@@ -30,7 +40,7 @@ let requests = 0;
 
 /** The progress of the retained messages of one SUBSCRIBE. */
 export class RetainedRequest {
-  readonly step: OrderedStep;
+  readonly step: Turn;
   /** Rises with each SUBSCRIBE of this thread. */
   readonly number = ++requests;
   /** The subscriptions that get retained messages. Null until the SUBSCRIBE is in effect. */
@@ -44,7 +54,7 @@ export class RetainedRequest {
   /** False once live messages have stopped waiting for the retained ones. */
   holdsLive = true;
 
-  constructor(step: OrderedStep) {
+  constructor(step: Turn) {
     this.step = step;
   }
 

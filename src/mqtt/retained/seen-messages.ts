@@ -29,7 +29,8 @@ interface LiveMessage {
 export class SeenMessages {
   /** The number of messages that were noted from the live path. */
   liveCount = 0;
-  private lastSeq = 0;
+  /** The sequence number of the last message that was noted from the inbox. */
+  lastSeq = 0;
   /** The latest live message, by topic. */
   private latest: Map<string, LiveMessage> | null = null;
   /** The keys of the messages that the session has published to its own subscriptions, oldest first. */
@@ -68,18 +69,20 @@ export class SeenMessages {
   }
 
   /**
-   * Returns whether the session has received a newer message on the same topic, or this one since `start`. `current` is the
+   * Returns whether the session has received a newer message on the same topic, or this one since `start`. It returns `tie`
+   * for another message of the same millisecond, because only the store knows which of them is newer. `current` is the
    * subscription that has its filter now, and whose identifier the later copies carry.
    */
-  supersedes(publication: Publication, start: Start | undefined, current?: Subscription): boolean {
+  supersedes(publication: Publication, start: Start | undefined, current?: Subscription): boolean | 'tie' {
     const seen = this.latest?.get(publication.topicBytes.toString('utf8'));
     if (seen === undefined || publication.publishedAtMs > seen.atMs) return false;
     const own = hashOfPayload(publication);
     const last = seen.copies.at(-1)!;
     if (publication.publishedAtMs < seen.atMs) return true;
     // Within one millisecond the time gives no order, but a lookup has seen all that preceded its subscription.
-    if (own !== last.hash && (start === undefined || !precedes(last, start))) return true;
+    if (own !== last.hash && (start === undefined || !precedes(last, start))) return 'tie';
     if (start === undefined) return false;
+    if (start.tie !== undefined) return own === last.hash;
     const { liveCount, firstSeq = Number.POSITIVE_INFINITY } = start;
     const { subscription } = start;
     const ownIds = [subscription, current ?? subscription].map(({ ids }) => ids?.[0]);
@@ -100,6 +103,6 @@ function precedes({ count, seq }: LiveCopy, { liveCount, firstSeq }: Start): boo
 }
 
 /** Identifies a message by what its live form and its retained form have in common. */
-function keyOf(publication: Publication): string {
+export function keyOf(publication: Publication): string {
   return `${publication.publishedAtMs} ${hashOfPayload(publication)} ${publication.topicBytes.toString('utf8')}`;
 }

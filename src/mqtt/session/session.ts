@@ -29,7 +29,7 @@ import type { Flusher } from '../publish/flusher.js';
 import { Publisher } from '../publish/publisher.js';
 import { submitByKind } from '../publish/retain-step.js';
 import { type OrderedStep, OutputOrder } from '../retained/output-order.js';
-import type { RetainedFeed } from '../retained/retained-feed.js';
+import { RetainedFeed } from '../retained/retained-feed.js';
 import type { Watch, WatchedSession } from '../status/watches.js';
 import type { Turns } from '../thread/turns.js';
 import { deliverBurstTo, deliverSharedTo, deliverTo } from './deliver.js';
@@ -378,6 +378,10 @@ export class Session extends Publisher implements WatchedSession {
   hasShortQueue(bytesMax: number): boolean {
     const { queue } = this;
     return queue.queuedCount === 0 || (queue.queuedBytes < bytesMax && queue.hasSpareCapacity(0, 0));
+  }
+
+  resumeRetained(filters: readonly string[]): void {
+    (this.retainedFeed ??= new RetainedFeed(this)).resume(filters);
   }
 
   /** Continues with the retained messages, and with the output that waits for them or for a resumed queue. */

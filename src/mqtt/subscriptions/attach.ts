@@ -32,7 +32,7 @@ export function attach(
   } else if (isForQueue(text)) stateOfTenant(tenant).hadQueueFilter = true;
   const subscription = new Subscription(session, text, options, id === 0 ? null : [id], group, null);
   session.subscriptions.set(subscription);
-  if (old !== undefined) session.retainedFeed?.prune(old);
+  if (old !== undefined) endRetained(session, old);
   if (group !== null) group.add(subscription);
   else if (old !== undefined) session.router.subscribers.replace(old, subscription);
   else session.router.subscribers.add(subscription);
@@ -46,7 +46,7 @@ export function detach(session: Session, text: string): boolean {
   session.readAcl?.suspended?.delete(text);
   if (old === undefined) return false;
   session.subscriptions.delete(text);
-  session.retainedFeed?.prune(old);
+  endRetained(session, old);
   countSubscription(session, -1);
   const filter = parseFilter(text, io.topicLimits) as Filter;
   unlink(session, old);
@@ -56,6 +56,12 @@ export function detach(session: Session, text: string): boolean {
   session.queue.leaveGroup(old.group);
   sessions.queueMembers?.onUnsubscribed(old);
   return true;
+}
+
+/** Ends the lookup of a subscription that is replaced or removed. A stored one outlives its connection, as does its progress. */
+function endRetained(session: Session, subscription: Subscription): void {
+  session.retainedFeed?.prune(subscription);
+  if (!session.ended) session.storedQueue?.retainedProgress?.forget(subscription.filter);
 }
 
 /** Removes a subscription on the broker's initiative, also from the inbox. */

@@ -1,13 +1,15 @@
+import { NO_BYTES } from '../../base/bytes.js';
 import type { NewSubscription } from '../../clients/clients.js';
 import { REASON, SUBACK, type SubscribePacket, type SubscriptionRequest } from '../../codec/codec.js';
 import { encodeSuback } from '../../codec/encoder.js';
-import { OPTION } from '../../contract/subscription.js';
+import { awaitsRetained, OPTION } from '../../contract/subscription.js';
 import { groupKey, parseFilter } from '../../topic/topic.js';
 import { type Decision, decideFilters, whenDecided } from '../auth/async-acl.js';
 import { explainRefusals } from '../connection/reason-string.js';
 import type { Effect } from '../delivery/handover.js';
 import { storeSubscriptions } from '../delivery/inbox-requests.js';
 import { ReadAcl } from '../delivery/read-acl.js';
+import type { Subscription } from '../message/subscription.js';
 import { quotaReached } from '../message/tenant.js';
 import { RetainedFeed } from '../retained/retained-feed.js';
 import type { RetainedRequest, Start } from '../retained/retained-request.js';
@@ -26,6 +28,7 @@ interface Granted {
   readonly filter: Filter;
   readonly options: number;
   readonly isNew: boolean;
+  readonly getsRetained: boolean;
   readonly index: number;
   readonly start: Start;
 }
@@ -126,11 +129,16 @@ export class Subscribing extends Control {
     const { session, packet } = this;
     const request = packet.subscriptions[index]!;
     const isNew = session.subscriptions.get(request.filter) === undefined;
+    const isUnfinished = session.storedQueue?.retainedProgress?.isUnfinished(request.filter) === true;
+    const getsRetained = wantsRetained(request, filter, isNew || isUnfinished);
     const subscription = attach(session, request.filter, filter, options, packet.subscriptionId);
+    const isMarked =
+      getsRetained && mayResume(session, subscription) && mayFindRetained(session, filter.filter);
     const { liveCount } = session.retainedFeed!.seen;
-    const start = { request: this.retained!, subscription, liveCount, firstSeq: undefined };
+    const start = { request: this.retained!, subscription, liveCount, firstSeq: undefined, cursor: NO_BYTES };
     if (isNew && filter.kind !== 'shared') session.outputOrder?.held.expect(start);
-    return { request, filter, options, isNew, index, start };
+    const mark = isMarked ? OPTION.AWAITS_RETAINED : 0;
+    return { request, filter, options: options | mark, isNew, getsRetained, index, start };
   }
 
   private reportRefusal(filter: string, code: number, reason?: string): void {
@@ -212,10 +220,11 @@ export class Subscribing extends Control {
       start.liveCount = feed.seen.liveCount;
       session.outputOrder?.held.expect(start);
     }
+    for (const { options, start } of granted) if (awaitsRetained({ options })) feed.track(start.subscription);
     feed.add(
       this.retained!,
       granted
-        .filter(each => getsRetained(each) && mayFindRetained(session, each.filter.filter))
+        .filter(each => each.getsRetained && mayFindRetained(session, each.filter.filter))
         .map(({ start }) => start),
     );
   }
@@ -260,8 +269,13 @@ export class Subscribing extends Control {
 }
 
 /** Applies Retain Handling [MQTT-3.3.1-9..11]. Shared subscriptions get no retained messages [4.8.2]. */
-function getsRetained({ request: { retainHandling }, filter, isNew }: Granted): boolean {
+function wantsRetained({ retainHandling }: SubscriptionRequest, filter: Filter, isNew: boolean): boolean {
   return filter.kind !== 'shared' && (retainHandling === 1 ? isNew : retainHandling !== 2);
+}
+
+/** Returns whether a later connection gets the rest of the retained messages. The broker's own sessions subscribe anew. */
+function mayResume({ queue, connection }: Session, { qos }: Subscription): boolean {
+  return queue.isStored && qos > 0 && connection.socket.bridge === undefined;
 }
 
 /** Subscribes for a client, which gets no SUBACK. `done` receives the reason codes. */

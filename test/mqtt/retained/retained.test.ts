@@ -212,6 +212,7 @@ describe('retained messages', () => {
     client.sendSubscribe('+');
     broker.pump();
     broker.hasDiskSpace = false;
+    broker.pass(1);
     publisher.publish('r', 'new', { retain: true });
     broker.release(broker.matchPeer);
     broker.pump();

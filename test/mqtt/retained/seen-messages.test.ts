@@ -9,14 +9,14 @@ const messageOf = (payload: string) =>
 
 it.each([
   ['live before', 0, { liveCount: 1 }, false],
-  ['live after', 0, { liveCount: 0 }, true],
+  ['live after', 0, { liveCount: 0 }, 'tie'],
   ['queued before', 7, { firstSeq: 8 }, false],
-  ['queued after', 7, { firstSeq: 7 }, true],
-  ['queued at an unknown time beside', 7, { firstSeq: Number.POSITIVE_INFINITY }, true],
-])('a message of the same millisecond that was %s the subscription', (_, seq, start, isSkipped) => {
+  ['queued after', 7, { firstSeq: 7 }, 'tie'],
+  ['queued at an unknown time beside', 7, { firstSeq: Number.POSITIVE_INFINITY }, 'tie'],
+])('a message of the same millisecond that was %s the subscription', (_, seq, start, result) => {
   const seen = new SeenMessages();
   seen.note(messageOf('received'), null, seq);
-  expect(seen.supersedes(messageOf('found'), { ...start, subscription: {} })).toBe(isSkipped);
+  expect(seen.supersedes(messageOf('found'), { ...start, subscription: {} })).toBe(result);
 });
 
 it('skips a message that was received live, although an older one of its millisecond has followed from the queue', () => {

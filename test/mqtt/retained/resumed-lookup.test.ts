@@ -1,0 +1,105 @@
+/** A persistent session loses its connection while it receives retained messages. */
+
+import { afterEach, expect, it } from 'vitest';
+import { OP } from '../../../src/contract/contract.js';
+import { Broker, type BrokerOptions } from '../harness.js';
+import type { TestClient } from '../test-client.js';
+
+const DEVICE = {
+  clientId: 'tracker',
+  version: 5,
+  clean: false,
+  expiry: 600,
+  properties: { receiveMaximum: 5 },
+} as const;
+const BLOCKS = Array.from({ length: 60 }, (_, at) => String(at).padStart(2, '0'));
+let broker: Broker;
+afterEach(() => broker.close());
+
+/** Returns a device that has subscribed, and has acknowledged nothing. A page holds ten blocks. */
+function subscribe(qos: 1 | 2, options: BrokerOptions = {}): TestClient {
+  broker = new Broker({ shards: 2, limits: { queueMessagesMax: 40 }, ...options });
+  const backend = broker.connect();
+  for (const block of BLOCKS) backend.publish(`firmware/${block}`, block, { qos, retain: true });
+  const device = broker.connect(DEVICE);
+  device.subscribe('firmware/#', { qos });
+  return device;
+}
+
+function resume(): string[] {
+  const device = broker.connect({ ...DEVICE, shard: 1 });
+  const payloads = device.receive();
+  device.cut();
+  return payloads;
+}
+
+it.each([
+  [1, false],
+  [2, true],
+] as const)('gets each block once at QoS %i, in a cluster: %s', (qos, isInCluster) => {
+  subscribe(qos, { isInCluster }).cut();
+  expect(resume()).toEqual(BLOCKS);
+  expect(resume()).toEqual([]);
+});
+
+it('gets the rest after a crash of the broker', () => {
+  subscribe(1);
+  broker = broker.crashed();
+  expect(resume()).toEqual(BLOCKS);
+});
+
+it('gets each block once if it leaves while a page is being stored', () => {
+  const device = subscribe(2);
+  device.cut();
+  for (let turns = 1; turns <= 12; turns++) {
+    const next = broker.connect({ ...DEVICE, clientId: `tracker-${turns}` });
+    next.sendSubscribe('firmware/#', { qos: 2 });
+    for (let left = turns; left > 0; left--) broker.turn(broker.peers[left % broker.peers.length]!);
+    next.cut();
+    const again = broker.connect({ ...DEVICE, clientId: `tracker-${turns}` });
+    expect([[], BLOCKS]).toContainEqual(again.receive());
+  }
+});
+
+it('ends with the newest message of a topic that has changed meanwhile', () => {
+  subscribe(1).cut();
+  const backend = broker.connect();
+  backend.publish('firmware/59', 'queued', { qos: 1, retain: true });
+  broker.advance(100);
+  backend.publish('firmware/59', 'newest', { qos: 0, retain: true });
+  backend.publish('firmware/58', 'once', { qos: 1, retain: true });
+  const payloads = resume();
+  expect(payloads.filter(payload => !BLOCKS.includes(payload))).toEqual(['queued', 'once', 'newest']);
+});
+
+it('gets no rest of a subscription that it has removed, and does not get the subscription back', () => {
+  const device = subscribe(1);
+  device.sendUnsubscribe('firmware/#');
+  broker.advance(3000);
+  device.cut();
+  expect(resume()).not.toContain('59');
+  broker.connect().publish('firmware/new', 'new', { qos: 1 });
+  expect(resume()).toEqual([]);
+});
+
+it('gets the rest if it subscribes again with Retain Handling 1', () => {
+  subscribe(1).cut();
+  const device = broker.connect(DEVICE);
+  device.sendSubscribe('firmware/#', { qos: 1, rh: 1 });
+  broker.pump();
+  broker.advance(3000);
+  device.take('suback');
+  expect(new Set(device.receive())).toEqual(new Set(BLOCKS));
+});
+
+it.each([false, true])('looks nothing up again if nothing was retained, in a cluster: %s', isInCluster => {
+  broker = new Broker({ shards: 2, isInCluster });
+  const device = broker.connect(DEVICE);
+  device.subscribe('firmware/#', { qos: 1 });
+  expect(broker.asked.get(OP.INBOX_SUBSCRIBE)).toBe(1);
+  device.cut();
+  const lookups = broker.asked.get(OP.RETAIN_LOOKUP);
+  expect(resume()).toEqual([]);
+  expect(broker.asked.get(OP.RETAIN_LOOKUP)).toBe(lookups);
+  expect(broker.asked.get(OP.INBOX_SUBSCRIBE)).toBe(isInCluster ? 2 : 1);
+});

@@ -61,7 +61,7 @@ it('takes the tenant in the query or the body, and refuses any other way', async
   ).toBe('ways');
 });
 
-it('reads TENANT/USER as a login, and warns of users and rules that no listener consults', async () => {
+it('reads TENANT/USER as a login, and warns of users that no listener consults', async () => {
   const api = new ApiClient(broker);
   const put = async (query: string) =>
     (await api.send(`PUT /api/v1/access-rules/users/acme%2Fbob${query}`, { rules: [] })).body;
@@ -69,12 +69,11 @@ it('reads TENANT/USER as a login, and warns of users and rules that no listener 
     expect(await put(query)).toMatchObject({
       tenant: 'acme',
       name: 'bob',
-      warnings: [expect.stringContaining('auth.rights')],
     });
   expect(await put('?tenant=default')).toMatchObject({
     tenant: 'default',
     name: 'acme/bob',
-    warnings: { length: 2 },
+    warnings: [expect.stringContaining('whole name')],
   });
   // The record with the whole name goes first, so that rules of earlier releases can be deleted.
   for (const status of [204, 204, 404])
@@ -88,9 +87,11 @@ it('reads TENANT/USER as a login, and warns of users and rules that no listener 
     name: 'bob',
     warnings: [expect.stringContaining('auth.login')],
   });
-  expect(JSON.stringify((await api.send('GET /cluster/doctor')).body)).toMatch(
-    /stored users have no effect.*stored rules have no effect/,
-  );
+  const findings = JSON.stringify((await api.send('GET /cluster/doctor')).body);
+  expect([/stored users have no effect/.test(findings), /stored rules/.test(findings)]).toEqual([
+    true,
+    false,
+  ]);
 });
 
 it("lists the bans for all tenants among a tenant's, except for its own key", async () => {

@@ -36,7 +36,7 @@ import { hashOf } from '../../src/ops/access/secrets.js';
 import { ARCHIVE } from '../../src/ops/archive/record.js';
 import { readState } from '../../src/ops/backups/commands.js';
 import { QUEUE } from '../../src/ops/queues/record.js';
-import { RULE_LIST, ruleListId, USER, userId } from '../../src/records/access.js';
+import { RULE_LIST, ruleListId, UNMATCHED_DENIAL, USER, userId } from '../../src/records/access.js';
 import { BAN, banId } from '../../src/records/bans.js';
 import { FileJournal } from '../../src/records/io/journal.js';
 import {
@@ -357,6 +357,8 @@ record('a list of rules', RULE_LIST, ruleListId(subject), {
   wholeNameTenant: 'other',
   changedAtMs: 3,
 });
+
+record('the denial of unmatched topics', UNMATCHED_DENIAL, TENANT, { changedAtMs: 3 });
 
 record('a tenant', TENANT_KIND, TENANT, {
   name: TENANT,

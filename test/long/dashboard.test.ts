@@ -329,7 +329,6 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await press('Save anyway');
     await sees('allow publish qos=0,1 retain=false home/#', card('Access rules').getByRole('table'));
     await sees('Authentication is not required', card('Users'));
-    await sees('The rules are not enforced', card('Access rules'));
     await picture('users');
     await confirm('Change');
     expect((await stored('access-rules')).items).toMatchObject([

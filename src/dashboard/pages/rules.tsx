@@ -98,14 +98,12 @@ function RulesField({ list }: { readonly list?: RuleList }): VNode {
   );
 }
 
-export function Rules({ nameContains }: { readonly nameContains: string | undefined }): VNode {
-  const { tenant, mayChange } = useSession();
-  const firstTenant = useOneTenant();
-  const paged = usePages('GET /api/v1/access-rules', { tenant, nameContains }, PER_PAGE);
+/** Returns the functions that save a list, and that add a forecast of lock-outs to a dialog's warning. */
+function useSaving(onChanged: () => void) {
   /** True once the operator has been warned of a lock-out. */
   const force = useRef(false);
   const set = async (subject: Subject, { rules }: Values) => {
-    const { warnings = [] } = await put(subject, rules, { force: force.current }).finally(paged.reload);
+    const { warnings = [] } = await put(subject, rules, { force: force.current }).finally(onChanged);
     return [`The rules are stored in the tenant ${subject.tenant}.`, ...warnings].join(' ');
   };
   const withLockOut = async (subject: Subject, { rules }: Values, warning: ComponentChildren) => {
@@ -120,6 +118,14 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
       </>
     );
   };
+  return { set, withLockOut };
+}
+
+export function Rules({ nameContains }: { readonly nameContains: string | undefined }): VNode {
+  const { tenant, mayChange } = useSession();
+  const firstTenant = useOneTenant();
+  const paged = usePages('GET /api/v1/access-rules', { tenant, nameContains }, PER_PAGE);
+  const { set, withLockOut } = useSaving(paged.reload);
   const actions = (list: RuleList) => (
     <>
       <Dialog

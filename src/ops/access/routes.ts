@@ -105,6 +105,30 @@ const ruleList = model('AccessRules', {
 
 export type RuleRow = Data<typeof ruleList>;
 
+const REPLACEMENT = {
+  body: z.strictObject({
+    rules: z.array(rule).max(RULES_MAX).describe('The first rule that matches decides.'),
+    force: z
+      .boolean()
+      .optional()
+      .describe(
+        'If the list has an allow rule, let the tenant deny unmatched topics although that may lock clients out.',
+      ),
+  }),
+  query: z.object({
+    dryRun: z.stringbool().default(false).describe('Store nothing, and only look for a lock-out.'),
+  }),
+  response: ruleList.extend({
+    lockOut: z.string().optional().describe('The reason why a dry run would be refused without force.'),
+    warnings,
+  }),
+};
+type Replacement = ApiRequest<
+  { name?: string },
+  z.infer<typeof REPLACEMENT.query>,
+  z.infer<typeof REPLACEMENT.body>
+>;
+
 export function userRoutes(sources: AccessSources) {
   const shown = ({ tenant, name, scram, changedAtMs }: User) => ({
     tenant,
@@ -240,59 +264,8 @@ function subjectRoutes<Path extends string, Params extends object>(
       ...common,
       method: 'PUT',
       summary: `Replace the access rules of ${whom}`,
-      body: z.strictObject({
-        rules: z.array(rule).max(RULES_MAX).describe('The first rule that matches decides.'),
-        force: z
-          .boolean()
-          .optional()
-          .describe(
-            'If the list has an allow rule, let the tenant deny unmatched topics although that may lock clients out.',
-          ),
-      }),
-      query: z.object({
-        dryRun: z.stringbool().default(false).describe('Store nothing, and only look for a lock-out.'),
-      }),
-      response: ruleList.extend({
-        lockOut: z.string().optional().describe('The reason why a dry run would be refused without force.'),
-        warnings,
-      }),
-      handle: async request => {
-        const subject = subjectOf(request);
-        const id = ruleListId(subject);
-        const rules = readRules(request.body.rules);
-        if (typeof rules === 'string') return refusal(400, rules);
-        const refused =
-          invalid(tenantError(subject.tenant)) ?? overLimit(sources.records, RULE_LIST, id, request);
-        if (refused !== undefined) return refused;
-        const wholeNameTenant =
-          rules.length === 0 ? undefined : wholeNameTenantOf(sources.records, subject, request);
-        const stored = {
-          ...subject,
-          rules,
-          wholeNameTenant,
-          changedAtMs: Math.round(sources.env.clock.wallMs()),
-        };
-        const { force = false } = request.body;
-        const begins = await beginsDenyingUnmatched(sources.records, stored, force);
-        const forecast = begins && !force ? await sources.forecastLockOuts(stored) : undefined;
-        const lockOut = forecast?.lockOut;
-        if (request.query.dryRun) return ok({ ...stored, lockOut });
-        if (lockOut !== undefined) return refusal(409, `${lockOut} ${LOCK_OUT_REMEDY}`);
-        await sources.records.update(RULE_LIST, id, () => stored);
-        // The list comes first, so that the clients which it allows are never denied.
-        const { tenant, changedAtMs } = stored;
-        if (begins) await sources.records.update(UNMATCHED_DENIAL, tenant, mark => mark ?? { changedAtMs });
-        const others = [
-          forecast?.isAffected
-            ? `The tenant ${tenant} now denies every topic that no rule allows.`
-            : undefined,
-          ...effectWarnings(sources, [stored]),
-          splitNameWarning(stored) ?? literalNameWarning(subject),
-          delayWarning(stored),
-          ...typoWarnings([stored]),
-        ];
-        return ok({ ...stored, warnings: warningsOf(sources, 'rules', ...others) });
-      },
+      ...REPLACEMENT,
+      handle: request => replaceRules(sources, subjectOf(request), request),
     }),
     route({
       ...common,
@@ -307,6 +280,40 @@ function subjectRoutes<Path extends string, Params extends object>(
       },
     }),
   ];
+}
+
+async function replaceRules(sources: RuleSources, subject: Subject, request: Replacement) {
+  const id = ruleListId(subject);
+  const rules = readRules(request.body.rules);
+  if (typeof rules === 'string') return refusal(400, rules);
+  const refused = invalid(tenantError(subject.tenant)) ?? overLimit(sources.records, RULE_LIST, id, request);
+  if (refused !== undefined) return refused;
+  const wholeNameTenant =
+    rules.length === 0 ? undefined : wholeNameTenantOf(sources.records, subject, request);
+  const stored = {
+    ...subject,
+    rules,
+    wholeNameTenant,
+    changedAtMs: Math.round(sources.env.clock.wallMs()),
+  };
+  const { force = false } = request.body;
+  const begins = await beginsDenyingUnmatched(sources.records, stored, force);
+  const forecast = begins && !force ? await sources.forecastLockOuts(stored) : undefined;
+  const lockOut = forecast?.lockOut;
+  if (request.query.dryRun) return ok({ ...stored, lockOut });
+  if (lockOut !== undefined) return refusal(409, `${lockOut} ${LOCK_OUT_REMEDY}`);
+  await sources.records.update(RULE_LIST, id, () => stored);
+  // The list comes first, so that the clients which it allows are never denied.
+  const { tenant, changedAtMs } = stored;
+  if (begins) await sources.records.update(UNMATCHED_DENIAL, tenant, mark => mark ?? { changedAtMs });
+  const others = [
+    forecast?.isAffected ? `The tenant ${tenant} now denies every topic that no rule allows.` : undefined,
+    ...effectWarnings(sources, [stored]),
+    splitNameWarning(stored) ?? literalNameWarning(subject),
+    delayWarning(stored),
+    ...typoWarnings([stored]),
+  ];
+  return ok({ ...stored, warnings: warningsOf(sources, 'rules', ...others) });
 }
 
 /**

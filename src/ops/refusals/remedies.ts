@@ -19,6 +19,8 @@ const BY_CAUSE: readonly (readonly [RegExp, string])[] = [
   ],
   [/^logins are required/, 'Let the client connect again with a user name and a password.'],
   [/^the source of the login/, 'Let the client connect again with a login that the present sources know.'],
+  [/has been revoked$/, 'Give the client a new certificate or key.'],
+  [/origin .* is not allowed/, "If the page is yours, add its origin to the listener's key origins."],
   [/login has expired/, 'Let the client connect with a new token.'],
   [
     /belongs to another user$/,

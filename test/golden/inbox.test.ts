@@ -1034,3 +1034,17 @@ for (const version of [14, 15])
         });
     },
   );
+
+world.step("a grant names the room of offline sessions in their tenant's quota", () => {
+  const quotaLeftBytes = new Map([[TENANT, 71]]);
+  world.note(
+    'grant',
+    grantCommand(67, {
+      baseBytes: 68,
+      capacityBytes: 69,
+      creditBytes: 70,
+      shares: WHOLE_BUDGET,
+      quotaLeftBytes,
+    }),
+  );
+});

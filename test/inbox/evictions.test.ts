@@ -219,6 +219,22 @@ describe('on one node', () => {
     ]);
   });
 
+  it.each([2, 8])("a session that left %i days ago does not take its tenant's whole quota", days => {
+    open();
+    broker.store.inbox.capacityGrants.offlineQuotas.apply([['default', 4_000_000]]);
+    for (const clientId of ['old', 'backend']) {
+      leave(clientId, clientId);
+      wait(clientId === 'old' ? days * DAY_MS : 2 * HOUR_MS);
+      if (clientId === 'old') expect(publish('old', 24)).toBeLessThan(18);
+    }
+    const count = days < 7 ? 6 : 12;
+    for (let sent = 0; sent < count; sent++) {
+      expect(publish('backend', 1)).toBe(1);
+      broker.advance(1000);
+    }
+    expect(remaining(['old'])).toEqual(days < 7 ? ['old'] : []);
+  });
+
   it('the totals of offline queues follow returns, clean starts and a restart', () => {
     open();
     const offlineBytes = () => broker.store.inbox.capacityGrants.ownRoom.offlineBytes;

@@ -52,6 +52,8 @@ const WANTED_SIZES = 4;
 export class Backlogs {
   /** The most further disk space that a growing queue wanted in the last second, unless its session is abandoned. */
   wantedBytes = 0;
+  /** The same for the room in each tenant's quota that sessions have once they have been offline for long. */
+  readonly wantedQuotaBytes = new Map<string, number>();
   /** True if, in that second, the disk had no room for a queue whose session has been offline for long. */
   hasStoppedOffline = false;
   private readonly context: BacklogsContext;
@@ -77,18 +79,21 @@ export class Backlogs {
       waitsWhenFull = false,
     } = policy.limits;
     const isAtLimit = exceedsStrictLimit(policy.limits, session.queueMessages, session.queueBytes, 1);
-    const bound = isAtLimit ? 'limits' : boundOf(policy, awayMsOf(session, nowMs()));
     const replica = replicaOf(session);
     const capacity = replica && capacityOf(replica);
     const shares = capacity?.grant.shares ?? WHOLE_BUDGET;
     const isLong = replica !== undefined && this.isLongOffline(session, replica);
+    const bound = isAtLimit ? 'limits' : boundOf(policy, awayMsOf(session, nowMs()));
+    const quotaBytes = isLong ? capacity!.quotaGrowthBytesOf(session) : Number.POSITIVE_INFINITY;
     const growthBytes = (sizePerCapacity = SIZE_PER_CAPACITY) =>
-      bound === 'disk' ? capacity?.growthBytesOf(session, sizePerCapacity, isLong) : undefined;
+      capacity && bound === 'disk'
+        ? Math.min(quotaBytes, capacity.growthBytesOf(session, sizePerCapacity, isLong))
+        : undefined;
     return {
       messages: session.queueMessages,
       bytes: session.queueBytes,
       limits: { queueMessagesMax, queueBytesMax, queueDropPolicy, strictLimits, waitsWhenFull },
-      bound,
+      bound: growthBytes() === quotaBytes ? 'quota' : bound,
       hasOwnLimits: session.queueLimits !== undefined,
       allowanceBytes: policy.budgetBytes > 0 ? budgetPartOf(session, policy.budgetBytes, shares) : undefined,
       growthBytes: growthBytes(),
@@ -137,6 +142,7 @@ export class Backlogs {
   second(): void {
     const { watched: before, context } = this;
     this.wantedBytes = 0;
+    this.wantedQuotaBytes.clear();
     this.hasStoppedOffline = false;
     if (before.size + this.noted.size === 0) return;
     const filling: FillingQueue[] = [];
@@ -146,14 +152,15 @@ export class Backlogs {
       const { tenant, clientId, queueMessages: messages } = session;
       const replica = context.replicaOf(session);
       if (replica === undefined) continue;
-      const growsOnDisk = this.describe(session).bound === 'disk';
-      if (growsOnDisk) this.noteWanted(session, replica);
+      const { bound } = this.describe(session);
+      if (bound === 'disk' || bound === 'quota') this.noteWanted(session, replica);
       // An own session without a connection is a leftover or holds dead letters, and has findings of its own.
       if (session.isOwn && !session.isAttached) continue;
       const sample = this.sampleOf(session, replica);
       const forecast = before.get(nameOf(tenant, clientId))?.forecast ?? new FillForecast(sample);
       forecast.add(sample);
-      this.hasStoppedOffline ||= growsOnDisk && forecast.hasDropped && this.isLongOffline(session, replica);
+      this.hasStoppedOffline ||=
+        bound === 'disk' && forecast.hasDropped && this.isLongOffline(session, replica);
       const { warning } = forecast;
       const waitsWhenFull = session.queueLimits?.waitsWhenFull === true;
       // The alarm `full-queues` reports a queue that is losing messages.
@@ -180,6 +187,10 @@ export class Backlogs {
     if (offlineMsOf(session, nowMs()) >= ABANDONED_MS) return;
     const leftBytes = this.growthBytesIn(grants.ownRoom, session, replica, SIZE_PER_CAPACITY / WANTED_SIZES);
     this.wantedBytes = Math.max(this.wantedBytes, -leftBytes);
+    if (!this.isLongOffline(session, replica)) return;
+    const { tenant, queueBytes } = session;
+    const quotaBytes = WANTED_SIZES * queueBytes - grants.offlineQuotas.leftBytesOf(tenant);
+    if (quotaBytes > (this.wantedQuotaBytes.get(tenant) ?? 0)) this.wantedQuotaBytes.set(tenant, quotaBytes);
   }
 
   private isLongOffline(session: SessionRecord, { descriptor }: Replica): boolean {

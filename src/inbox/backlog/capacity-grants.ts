@@ -17,6 +17,7 @@ import {
   type SharedUsageSlot,
 } from './backlog-usage.js';
 import { DiskRoom } from './disk-room.js';
+import { OfflineQuotas } from './offline-quotas.js';
 import type { ProposalLimits } from './proposal-limits.js';
 
 export interface CapacityGrantsContext {
@@ -42,6 +43,11 @@ function isOff(one: number, other: number): boolean {
   return Math.abs(one - other) > Math.max(one, other) * TOLERANCE;
 }
 
+function isAnyOff(one: CapacityGrant['quotaLeftBytes'], other: CapacityGrant['quotaLeftBytes']): boolean {
+  if ((one?.size ?? 0) !== (other?.size ?? 0)) return true;
+  return [...(one ?? [])].some(([tenant, bytes]) => isOff(bytes, other!.get(tenant) ?? -1));
+}
+
 export function capacityOf({ state }: Replica): BacklogCapacity {
   return (state!.coprocessor as InboxCoprocessor).meta.capacity;
 }
@@ -53,6 +59,7 @@ export function capacityOf({ state }: Replica): BacklogCapacity {
 export class CapacityGrants {
   /** The capacity that the store reports to the others. It is undefined until it has been measured. */
   publishedBytes: number | undefined;
+  readonly offlineQuotas = new OfflineQuotas();
   private readonly context: CapacityGrantsContext;
   private readonly meter = new BudgetMeter();
   private readonly divider = new BudgetDivider();
@@ -124,12 +131,15 @@ export class CapacityGrants {
     const held = new Tally();
     const offline = { messages: 0, bytes: 0 };
     const untilMs = nowMs() - LONG_OFFLINE_MS;
+    this.offlineQuotas.clear();
     for (const { state } of proposer.directory.replicas)
-      for (const tally of (state!.coprocessor as InboxCoprocessor).tally.byTenant.values()) {
+      for (const [tenant, tally] of (state!.coprocessor as InboxCoprocessor).tally.byTenant) {
         held.add(tally);
         const totals = tally.offline?.until(untilMs);
-        offline.messages += totals?.messages ?? 0;
-        offline.bytes += totals?.bytes ?? 0;
+        if (totals === undefined) continue;
+        offline.messages += totals.messages;
+        offline.bytes += totals.bytes;
+        this.offlineQuotas.add(tenant, totals.bytes);
       }
     const storedBytes = Math.max(0, held.bytes - memory.journal.bodies.savedBytes);
     let diskBytes = diskBytesOf(held.messages, storedBytes);
@@ -168,15 +178,18 @@ export class CapacityGrants {
     const { grant, chargedBytes, spentBytes, leftBytes, offlineLeftBytes } = capacityOf(replica);
     const room = this.roomFor(replica);
     const { capacityBytes } = room;
-    const offlineBytes =
-      replica.descriptor!.version >= ROOM_VERSION ? Math.max(0, room.offlineLeftBytes) : capacityBytes;
+    const hasOfflineRoom = replica.descriptor!.version >= ROOM_VERSION;
+    const offlineBytes = hasOfflineRoom ? Math.max(0, room.offlineLeftBytes) : capacityBytes;
+    const { byTenant } = (replica.state!.coprocessor as InboxCoprocessor).tally;
+    const quotaLeftBytes = hasOfflineRoom ? this.offlineQuotas.tightAmong(byTenant) : undefined;
+    const isOfflineRoomOff =
+      isOff(offlineBytes, offlineLeftBytes) || isAnyOff(quotaLeftBytes, grant.quotaLeftBytes);
     const creditBytes = Math.ceil(capacityBytes / this.ranges);
     const shares = replica.descriptor!.version >= POLICY_VERSION ? this.shares : WHOLE_BUDGET;
     const isCreditOff = spentBytes * 4 > grant.creditBytes || grant.creditBytes > 1.5 * creditBytes;
     const areSharesOff =
       isOff(shares.readers, grant.shares.readers) || shares.stopsStalled !== grant.shares.stopsStalled;
-    const isDue =
-      isCreditOff || areSharesOff || isOff(capacityBytes, leftBytes) || isOff(offlineBytes, offlineLeftBytes);
+    const isDue = isCreditOff || areSharesOff || isOff(capacityBytes, leftBytes) || isOfflineRoomOff;
     if (!isDue || this.replaced.get(replica) === grant) return;
     this.replaced.set(replica, grant);
     const next = {
@@ -185,6 +198,7 @@ export class CapacityGrants {
       creditBytes,
       shares,
       reservedBytes: capacityBytes - offlineBytes,
+      quotaLeftBytes,
     };
     this.context.proposer.submitIn(replica.heldBoundary!, grantCommand(replica.rangeId, next));
   }

@@ -1,9 +1,9 @@
 import type { Shortage } from '../../contract/shortages.js';
 
 /** The sessions that have been offline for long may together take this part of the queues' share of the disk. */
-const OFFLINE_SHARE = 3 / 4;
+export const OFFLINE_SHARE = 3 / 4;
 /** Their room is short when less than this part of it is left. */
-const SHORT_SHARE = 1 / 8;
+export const SHORT_SHARE = 1 / 8;
 /** Less than this does not relieve any disk. */
 const FREED_BYTES_MIN = 1024 * 1024;
 

@@ -92,28 +92,38 @@ export interface CapacityGrant {
   readonly shares: BudgetShares;
   /** The part of the capacity that sessions may not use once they have been offline for long. From range version 15 on. */
   readonly reservedBytes?: number | undefined;
+  /** The room that such sessions have left in their tenants' quotas, where it is tight. From the same version on. */
+  readonly quotaLeftBytes?: ReadonlyMap<string, number> | undefined;
 }
 
-/** CapacityGrant: u53 baseBytes, u53 capacityBytes, u53 creditBytes, [u32 readers, u8 stopsStalled, [u53 reservedBytes]]. */
-export function writeGrant(
-  writer: ByteWriter,
-  { baseBytes, capacityBytes, creditBytes, shares, reservedBytes }: CapacityGrant,
-): ByteWriter {
-  writer.u53(baseBytes).u53(capacityBytes).u53(creditBytes);
-  if (shares.readers > 1 || shares.stopsStalled || reservedBytes)
+/**
+ * CapacityGrant: u53 baseBytes, u53 capacityBytes, u53 creditBytes, [u32 readers, u8 stopsStalled, [u53 reservedBytes, and
+ * up to the end (tenant, u53 quotaLeftBytes)]].
+ */
+export function writeGrant(writer: ByteWriter, grant: CapacityGrant): ByteWriter {
+  const { shares, reservedBytes = 0, quotaLeftBytes } = grant;
+  const hasOfflineRoom = reservedBytes > 0 || Boolean(quotaLeftBytes?.size);
+  writer.u53(grant.baseBytes).u53(grant.capacityBytes).u53(grant.creditBytes);
+  if (shares.readers > 1 || shares.stopsStalled || hasOfflineRoom)
     writer.u32(shares.readers).u8(Number(shares.stopsStalled));
-  return reservedBytes ? writer.u53(reservedBytes) : writer;
+  if (hasOfflineRoom) writer.u53(reservedBytes);
+  for (const [tenant, bytes] of quotaLeftBytes ?? []) writer.text(tenant).u53(bytes);
+  return writer;
 }
 
 export function readGrant(reader: ByteReader): CapacityGrant {
-  return {
+  const grant = {
     baseBytes: reader.u53(),
     capacityBytes: reader.u53(),
     creditBytes: reader.u53(),
     shares:
       reader.remaining === 0 ? WHOLE_BUDGET : { readers: reader.u32(), stopsStalled: reader.u8() === 1 },
-    reservedBytes: reader.remaining === 0 ? undefined : reader.u53(),
   };
+  if (reader.remaining === 0) return grant;
+  const reservedBytes = reader.u53();
+  const quotaLeftBytes = new Map<string, number>();
+  while (reader.remaining > 0) quotaLeftBytes.set(reader.text(), reader.u53());
+  return { ...grant, reservedBytes, quotaLeftBytes };
 }
 
 /** CAPACITY grants disk space to a range's backlogs (inbox/state/backlog-capacity.ts): u53 range, CapacityGrant. */

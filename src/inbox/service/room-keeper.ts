@@ -23,7 +23,7 @@ export interface RoomKeeperContext extends EvictionsContext {
 
 const LINES_PER_SECOND_MAX = 20;
 
-/** Starts evictions when the store's disk runs short, and reports all evictions: in the log, the metrics and the alarm. */
+/** Starts evictions when the room of offline sessions runs short, and reports all evictions: in the log, the metrics and the alarm. */
 export class RoomKeeper {
   readonly evictions: Evictions;
   private readonly context: RoomKeeperContext;
@@ -69,6 +69,7 @@ export class RoomKeeper {
     // The disk does not yet show the space that ended sessions will free.
     if (shortage !== undefined && diskBytesOf(undeleted.total(engine), undeleted.bytes) < shortage.amountMin)
       this.evictions.relieve(shortage);
+    for (const one of grants.offlineQuotas.shortages(backlogs.wantedQuotaBytes)) this.evictions.relieve(one);
     const isFull = hasDisk && (room.isOfflinePartFull || backlogs.hasStoppedOffline);
     const full = isFull ? { usedBytes: room.offlineBytes, bytesMax: room.offlineBytesMax } : undefined;
     if (isFull || this.unreported !== undefined) onOfflineReport?.({ full, evicted: this.unreported });

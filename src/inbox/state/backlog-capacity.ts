@@ -102,6 +102,11 @@ export class BacklogCapacity {
       : growthBytesOf(backlog, this.leftBytes, sizePerCapacity);
   }
 
+  /** Returns the bytes by which its tenant's quota lets the queue of a session that has been offline for long grow. */
+  quotaGrowthBytesOf({ tenant, queueBytes }: SessionRecord): number {
+    return (this.grant.quotaLeftBytes?.get(tenant) ?? Number.POSITIVE_INFINITY) - queueBytes;
+  }
+
   /** Charges an entry that takes `bytes`, or returns false if the backlog has reached its bound. */
   take(backlog: BacklogSize, bytes: number, sizePerCapacity: number, isLongOffline = false): boolean {
     if (bytes > this.growthBytesOf(backlog, sizePerCapacity, isLongOffline)) return false;

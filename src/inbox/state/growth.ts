@@ -111,6 +111,7 @@ export class Growth {
     ) {
       const newBytes = this.isCharged ? entry.length : bytes;
       const isLong = isLongOffline(session, nowMs, this.meta.version);
+      if (isLong && bytes > capacity.quotaGrowthBytesOf(session)) return 'quota';
       if (bound !== 'disk' || !capacity.take(session, newBytes, sizePerCapacity, isLong)) return bound;
       this.isCharged = true;
     }

@@ -125,7 +125,9 @@ function clientRemedyFor(
     noCapacity & (isConnected ? NO_CAPACITY.CONNECTED : NO_CAPACITY.OTHERS) ? 'quota' : bound,
   );
   if (isConnected) return remedy;
+  const mayBeByQuota = policy.quotas.queuedBytesMax !== undefined && !(noCapacity & NO_CAPACITY.OTHERS);
   const clauses = [
+    ...(mayBeByQuota ? [`${lift('quota')} if offline sessions hold a large part of it`] : []),
     ...(strictLimits ? [`${lift('limits')} if the queue has reached it`] : []),
     ...(node.backlogAwaySecondsMax === FOREVER_SECONDS
       ? []

@@ -28,7 +28,7 @@ import { sessionEndReporter } from '../../ops/events/session-events.js';
 import { ExpiredSessions } from '../../ops/monitor/expired-sessions.js';
 import { FILLING_QUEUES, OFFLINE_SESSIONS } from '../../ops/monitor/thread.js';
 import { MESSAGES_MAY_WAIT } from '../../ops/records/thread-messages.js';
-import { EXPIRY_LIMITS, QUOTA_SHORTAGES, USAGE } from '../../ops/tenants/thread.js';
+import { EXPIRY_LIMITS, QUEUE_QUOTAS, QUOTA_SHORTAGES, USAGE } from '../../ops/tenants/thread.js';
 import { TurnLoop } from '../../rings/io/loop.js';
 import { DiskGuard } from '../../store/io/disk-guard.js';
 import { StoreDriver } from '../../store/io/driver.js';
@@ -195,6 +195,7 @@ class StoreWorker {
     this.ranges.expiryLimits.nodeSeconds = limitsInForce(config.limits).sessionExpirySecondsMax;
     this.main.on(MESSAGES_MAY_WAIT, mayWait => this.setMayWait(mayWait));
     this.main.on(EXPIRY_LIMITS, changes => this.ranges.expiryLimits.apply(changes));
+    this.main.on(QUEUE_QUOTAS, changes => this.ranges.inbox.capacityGrants.offlineQuotas.apply(changes));
     this.main.on(QUOTA_SHORTAGES, shortages => {
       for (const shortage of shortages) this.ranges.inbox.relieve(shortage);
     });

@@ -12,7 +12,7 @@ import { archiveFeature } from '../archive/feature.js';
 import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
 import { TIMERS } from '../storage/timers.js';
-import { EXPIRY_LIMITS, QUOTA_SHORTAGES, USAGE, USAGE_ELSEWHERE } from './thread.js';
+import { EXPIRY_LIMITS, QUEUE_QUOTAS, QUOTA_SHORTAGES, USAGE, USAGE_ELSEWHERE } from './thread.js';
 
 /** The reports that arrive within this time are passed on together. */
 const GATHER_MS = 20;
@@ -34,6 +34,7 @@ export const tenantsFeature = feature({
   name: 'tenants',
   start(context) {
     publishExpiryLimits(context);
+    publishQueueQuotas(context);
     return new TenantUsage(context);
   },
   routes: async ({ exchange }, { env, use }) =>
@@ -64,6 +65,17 @@ function publishExpiryLimits({ threads, use }: FeatureContext): void {
     ];
     limits.apply([change]);
     threads.publishToStores(EXPIRY_LIMITS, [change], () => [...limits.byTenant]);
+  });
+}
+
+function publishQueueQuotas({ threads, use }: FeatureContext): void {
+  const quotas = new Map<string, number>();
+  use(recordsFeature).records.watch(TENANT, (key, record) => {
+    const tenant = key.slice(prefixOf(TENANT).length);
+    const bytes = record?.quotas.queuedBytesMax;
+    if (bytes === undefined) quotas.delete(tenant);
+    else quotas.set(tenant, bytes);
+    threads.publishToStores(QUEUE_QUOTAS, [[tenant, bytes]], () => [...quotas]);
   });
 }
 

@@ -1,4 +1,5 @@
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
+import type { QueueQuota } from '../../inbox/backlog/offline-quotas.js';
 import type { OwnExpiryLimit } from '../../inbox/state/expiry-limits.js';
 import type { QuotaShortage, UsageReport, UsageRow } from '../../tenants/tenants.js';
 
@@ -8,6 +9,8 @@ export const USAGE = threadMessage<UsageReport>('usage');
 export const USAGE_ELSEWHERE = threadMessage<readonly UsageRow[]>('usage-elsewhere');
 /** Tells the stores the tenants' changed limits of session expiry. */
 export const EXPIRY_LIMITS = threadMessage<readonly OwnExpiryLimit[]>('expiry-limits');
+/** Tells the stores the tenants' changed quotas of queued bytes. */
+export const QUEUE_QUOTAS = threadMessage<readonly QueueQuota[]>('queue-quotas');
 /** Tells the stores of the quotas that are short. */
 export const QUOTA_SHORTAGES = threadMessage<readonly QuotaShortage[]>('quota-shortages');
 

@@ -466,9 +466,6 @@ export const configSchema = z.strictObject({
         'number of CPUs for which the node plans its threads; auto uses as many as the CPU and memory limits of the process allow',
       ),
       mqtt: countOrAuto('number of mqtt threads, which serve the client connections'),
-      match: countOrAuto(
-        'has no effect, because a node always runs exactly one match thread. To match more messages against subscriptions per second, raise threads.mqtt instead',
-      ),
       apply: countOrAuto(
         'number of stores, which are the storage threads that hold the persistent sessions. With auto, the node starts one store for every four CPUs, up to eight stores',
       ),

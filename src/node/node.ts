@@ -339,11 +339,6 @@ class Node {
     await control.open(this.time);
     const { cluster } = control;
     const metrics = config.metrics.enabled ? scope.own(await this.openMetrics()) : undefined;
-    if (config.threads.match !== 'auto' && config.threads.match > 1)
-      log.warn(
-        {},
-        'threads.match has no effect: the mqtt threads match topics, so matching grows with threads.mqtt',
-      );
     this.open('mqtt', this.plan.mqtt, 1);
     this.open('match', this.plan.match, 1 + this.plan.mqtt);
     this.open('apply', this.applyThreads, 1 + this.plan.mqtt + this.plan.match);
@@ -378,7 +373,6 @@ class Node {
   private async finishStop(previous: StopRecord | undefined): Promise<void> {
     const { control, env, stopFile: file } = this;
     if (file === undefined) return;
-    file.onRemoved = () => control.features.context.use(recordsFeature).journal?.updateMark();
     await finishPreviousStop(previous, { control, env, file, isStopping: () => this.stopping !== undefined });
   }
 

@@ -61,7 +61,7 @@ export class OfflineStore {
   static async open(config: StoreConfig, log: Env['log']): Promise<OfflineStore> {
     // The record stays for the next start, which publishes its wills or reports its damage.
     const record = await readStopRecord(config.node.dataDir).catch(() => undefined);
-    return new OfflineStore(config, log, record === 'stale' ? undefined : record?.stop);
+    return new OfflineStore(config, log, record?.stop);
   }
 
   /** Without `previousStop`, the sessions that a stop has left attached would end as after a crash. */

@@ -156,7 +156,7 @@ export function* recordsIn(
 export async function leftWillsIn(dataDir: string, damaged: (what: string) => void): Promise<LeftWill[]> {
   try {
     const record = await readStopRecord(dataDir);
-    return record === undefined || record === 'stale' ? [] : readLeftWills(new ByteReader(record.wills));
+    return record === undefined ? [] : readLeftWills(new ByteReader(record.wills));
   } catch (error) {
     damaged(`${STOP_FILE}: ${(error as Error).message}, so the wills that the last stop has left are lost`);
     return [];

@@ -21,14 +21,8 @@ import {
 /** Another host that serves session-dict. */
 export interface DictHost {
   readonly id: number;
-  /** True if the host can act as a will backup. */
+  /** True if the host has clients. It can then act as a will backup, answer checks, and finish the stop of another host. */
   readonly takesWills: boolean;
-  /** True if the host has clients and understands CHECK, which release 0.4.0 does not. */
-  readonly answersChecks?: boolean;
-  /** True if the host keeps deferred wills, which release 0.5.0 does not. */
-  readonly defersWills?: boolean;
-  /** True if the host understands STOPPING, which release 0.7.0 does not. */
-  readonly finishesStops?: boolean;
   /** True if the host reads the users in claims, which release 0.11.0 does not. */
   readonly knowsUsers?: boolean;
 }

@@ -60,10 +60,6 @@ export class Registrars {
   /** The ids of all hosts in the view. The list is empty while this host is alone. */
   private ids: readonly number[] = [];
   private willBackups: readonly number[] = [];
-  /** The other hosts that keep deferred wills. */
-  private deferringHosts: readonly number[] = [];
-  /** The other hosts that understand STOPPING. */
-  private finishingHosts: readonly number[] = [];
   /** The other hosts that cannot read the users in claims. */
   private hostsWithoutUsers: readonly number[] = [];
   /** This host's STOPPING, with which each new link begins. */
@@ -148,8 +144,6 @@ export class Registrars {
     const ids = others.length === 0 ? [] : [this.cluster.self, ...others.map(({ id }) => id)];
     this.ids = ids;
     this.willBackups = others.filter(({ takesWills }) => takesWills).map(({ id }) => id);
-    this.deferringHosts = others.filter(({ defersWills }) => defersWills).map(({ id }) => id);
-    this.finishingHosts = others.filter(({ finishesStops }) => finishesStops).map(({ id }) => id);
     this.hostsWithoutUsers = others.filter(({ knowsUsers }) => !knowsUsers).map(({ id }) => id);
     this.deferredWills.recheckAll();
     this.links.hosts(others);
@@ -241,9 +235,9 @@ export class Registrars {
 
   /** Sends up to `count` deferred wills to the hosts that are to keep them. */
   placeWills(count: number): void {
-    const { deferringHosts, deferredWills, cluster } = this;
+    const { willBackups, deferredWills, cluster } = this;
     if (!deferredWills.hasUnplaced) return;
-    const others = deferringHosts.filter(host => !this.willBackup.isStopping(host));
+    const others = willBackups.filter(host => !this.willBackup.isStopping(host));
     const hosts = this.isStopping ? others : [cluster.self, ...others];
     deferredWills.place(count, (key, { message, sinceMs, dueMs }: DeferredWill) => {
       const link = this.links.linkTo(rendezvousPick(key, hosts) ?? cluster.self);
@@ -267,17 +261,17 @@ export class Registrars {
   /** Tells the other hosts that this one stops, and for how long its unretained wills wait. */
   announceStop(waitMs: number): void {
     this.stopMessage = { kind: MESSAGE.STOPPING, waitMs };
-    for (const host of this.finishingHosts) this.reportStop(this.links.linkTo(host)!);
+    for (const host of this.willBackups) this.reportStop(this.links.linkTo(host)!);
   }
 
   private reportStop(link: OutboundLink): void {
-    if (this.stopMessage !== undefined && this.finishingHosts.includes(link.host))
+    if (this.stopMessage !== undefined && this.willBackups.includes(link.host))
       this.enqueue(link, this.stopMessage);
   }
 
   /** Returns the links whose hosts were sent this host's STOPPING, and with `mustConfirm` only if they have confirmed it. */
   finishingLinks(mustConfirm: boolean): ReadonlySet<OutboundLink | null> {
-    const hosts = new Set(this.finishingHosts);
+    const hosts = new Set(this.willBackups);
     for (const [host, { kind }] of mustConfirm ? this.links.unconfirmed() : [])
       if (kind === MESSAGE.STOPPING) hosts.delete(host);
     return new Set(Array.from(hosts, host => this.links.linkTo(host)!));

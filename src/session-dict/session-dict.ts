@@ -425,7 +425,7 @@ export class SessionDict {
   /** Sets the other hosts of the view that serve session-dict. It is called whenever they change. */
   hosts(others: readonly DictHost[]): void {
     this.registrars?.hosts(others);
-    this.willChecks?.hosts(others.filter(({ answersChecks }) => answersChecks).map(({ id }) => id));
+    this.willChecks?.hosts(others.filter(({ takesWills }) => takesWills).map(({ id }) => id));
   }
 
   /** Records that a host has left the cluster: by failure if `isDead`, and otherwise gracefully. */

@@ -1,8 +1,7 @@
-/** Stored bridges and chains on a lone node. test/long/definitions.test.ts has clusters and the earlier release. */
+/** Stored bridges and chains on a lone node. test/long/definitions.test.ts has clusters. */
 
 import { createHmac } from 'node:crypto';
 import { once } from 'node:events';
-import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { HIDDEN } from '../../src/config/redaction.js';
@@ -248,11 +247,8 @@ describe('a stored chain', () => {
     expect([first, await loginCode(target, { ...ANN, password: token() })]).toEqual([0x86, 0]);
     expect((await broker.api.run('chains', 'undo', 'login')).code).toBe(0);
     expect([await loginCode(target, ANN), await loginCode(target, WRONG)]).toEqual([0, 0x86]);
-    for (const name of ['login', 'rights']) {
-      expect(readFileSync(`${dataDir}/version`, 'utf8')).toBe('1003\n');
-      await define(broker, `DELETE /chains/${name}`);
-    }
-    expect([await loginCode(target), readFileSync(`${dataDir}/version`, 'utf8')]).toEqual([0, '3\n']);
+    for (const name of ['login', 'rights']) await define(broker, `DELETE /chains/${name}`);
+    expect(await loginCode(target)).toBe(0);
     expect(broker.log()).not.toContain('sesame');
   });
 

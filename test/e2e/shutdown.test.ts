@@ -11,7 +11,6 @@ import net from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
-import { isClosedToOldReleases } from '../../src/kv/io/data-dir.js';
 import { Broker, type BrokerOptions, get, runCli, type Settings, useBroker, useBrokers } from './broker.js';
 import { connect, open, unique } from './client/client.js';
 import { TRANSPORTS } from './client/wire.js';
@@ -200,11 +199,10 @@ describe('a stop with many clients', () => {
     await until('the stop is recorded', () => hasStopRecord(broker));
     const firstRecord = readFileSync(join(dataDir, 'stop'));
     await stopped;
-    expect(isClosedToOldReleases(dataDir)).toBe(true);
     // A stop that is killed leaves its first record, which also has the wills that it has published since.
     writeFileSync(join(dataDir, 'stop'), firstRecord);
     await broker.launch();
-    await until('the record is removed', () => !hasStopRecord(broker) && !isClosedToOldReleases(dataDir));
+    await until('the record is removed', () => !hasStopRecord(broker));
     expect(await broker.metric('shoalmq_wills_published_total')).toBeGreaterThanOrEqual(40);
     expect(await broker.metric('shoalmq_stop_abandoned_sessions_total')).toBe(0);
     const backend = await resume(broker, 'backend', { expiry: 0 });

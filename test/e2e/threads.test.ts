@@ -1,9 +1,8 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { lacks } from '../requirements.js';
-import { get, useBroker } from './broker.js';
+import { useBroker } from './broker.js';
 import { connect, unique } from './client/client.js';
-import { LONG } from './tiers.js';
 
 /** Returns the CPUs that each thread of a process may run on, in the kernel's list format. */
 function allowedCpus(pid: number | 'self'): string[] {
@@ -15,16 +14,6 @@ function allowedCpus(pid: number | 'self'): string[] {
 
 const [allowed] = allowedCpus('self');
 const cpu = allowed!.match(/^\d+/)![0];
-
-describe('threads.match', LONG, () => {
-  const broker = useBroker({ set: { 'threads.mqtt': 2, 'threads.match': 4 } });
-
-  it('is accepted, and the log says that it has no effect', async () => {
-    const { body } = await get(broker.metricsPort, '/metrics');
-    expect(new Set(body.match(/thread="match-\d+"/g))).toEqual(new Set(['thread="match-0"']));
-    expect(broker.log()).toContain('matching grows with threads.mqtt');
-  });
-});
 
 describe.skipIf(lacks(allowed === cpu ? 'pinning needs two CPUs' : undefined))('threads.pin', () => {
   const broker = useBroker({ set: { 'threads.mqtt': 2, 'threads.pin': `[${cpu}]` } });

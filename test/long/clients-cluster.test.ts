@@ -1,4 +1,4 @@
-/** An operator's view of clusters whose nodes have different modules, are frozen, or run release 0.2.0. */
+/** An operator's view of clusters whose nodes have different modules, or are frozen. */
 import { beforeAll, describe, expect, it } from 'vitest';
 import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { connect, unique } from '../e2e/client/client.js';

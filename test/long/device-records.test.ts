@@ -1,4 +1,4 @@
-/** The records of devices on real nodes that stop, crash, run an older release, or are flooded with random ids. */
+/** The records of devices on real nodes that stop, crash, or are flooded with random ids. */
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { connect as openTcp } from 'node:net';

@@ -15,10 +15,8 @@ import {
 import { SessionDict } from '../../src/session-dict/session-dict.js';
 
 const [SELF, OTHER, THIRD] = [1, 2, 3];
-/** A node of release 0.5.0. */
-const OLD = 9;
-/** A node of release 0.7.0. */
-const PREVIOUS = 8;
+/** This node has no clients, and therefore keeps no wills. */
+const BACKEND = 9;
 const THREAD = 1;
 const GRACE_MS = 3_000;
 const WILL_BYTES_MAX = 1_048_576;
@@ -58,9 +56,7 @@ class Node {
   }
 
   sees(...others: number[]): void {
-    this.dict.hosts(
-      others.map(id => ({ id, takesWills: true, defersWills: id !== OLD, finishesStops: id < PREVIOUS })),
-    );
+    this.dict.hosts(others.map(id => ({ id, takesWills: id !== BACKEND })));
     this.run();
   }
 
@@ -414,13 +410,13 @@ describe('deferred wills', () => {
       .map(({ host, will, waitMs }) => [host, will, waitMs]);
 
   it('are published after a minute, except for the clients that have been back', () => {
-    const node = new Node(OTHER, OLD);
-    node.receive(OLD, [{ kind: MESSAGE.CLAIM, key: 't\0early' }]);
+    const node = new Node(OTHER, BACKEND);
+    node.receive(BACKEND, [{ kind: MESSAGE.CLAIM, key: 't\0early' }]);
     for (const clientId of ['gone', 'early', 'here', 'there']) defer(node, clientId);
-    node.loses(OTHER, [OLD], false);
+    node.loses(OTHER, [BACKEND], false);
     node.claim('here', 1);
     node.release('here', 1);
-    node.receive(OLD, [
+    node.receive(BACKEND, [
       { kind: MESSAGE.CLAIM, key: 't\0there' },
       { kind: MESSAGE.RELEASE, key: 't\0there' },
       { kind: MESSAGE.RELEASE, key: 't\0early' },
@@ -433,7 +429,7 @@ describe('deferred wills', () => {
   });
 
   it('go to a node that can keep them when the node that has them stops, with the time that is left', () => {
-    const node = new Node(OTHER, OLD);
+    const node = new Node(OTHER, BACKEND);
     defer(node, 'kept');
     node.claim('own', 1, 'own is off');
     node.claim('left', 2, 'left is off');
@@ -454,8 +450,8 @@ describe('deferred wills', () => {
     ]);
   });
 
-  it('are not sent to older nodes, and do not hold up the stop then', () => {
-    const node = new Node(OLD);
+  it('are not sent to nodes without clients, and do not hold up the stop then', () => {
+    const node = new Node(BACKEND);
     node.claim('own', 1, 'own is off');
     node.release('own', 1, true);
     node.dict.handOver();
@@ -525,16 +521,7 @@ describe('the wills that a stop leaves', () => {
     expect(node.sent).toMatchObject([{ kind: MESSAGE.STOPPING, waitMs: STOP_GRACE_MS }]);
   });
 
-  it('go one by one to a node of the previous release', () => {
-    const node = withOwnWills(PREVIOUS);
-    expect(stop(node)).toEqual({ isHandedOver: true, unplaced: [] });
-    expect(node.sent.filter(({ kind, will }) => will || kind === MESSAGE.STOPPING)).toMatchObject([
-      { will: RETAINED, waitMs: 1 },
-      { will: PLAIN, waitMs: STOP_GRACE_MS },
-    ]);
-  });
-
-  it.each([[[]], [[OTHER]], [[PREVIOUS]]])('stay with the node if none of %j confirms them', others => {
+  it.each([[[]], [[OTHER]]])('stay with the node if none of %j confirms them', others => {
     const node = withOwnWills(...others);
     for (const host of others) node.silent.add(host);
     expect(stop(node)).toMatchObject(UNPLACED);

@@ -1,13 +1,4 @@
-import {
-  existsSync,
-  linkSync,
-  readFileSync,
-  readlinkSync,
-  renameSync,
-  statSync,
-  unlinkSync,
-  utimesSync,
-} from 'node:fs';
+import { linkSync, readFileSync, readlinkSync, renameSync, statSync, unlinkSync, utimesSync } from 'node:fs';
 import { stat, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -35,11 +26,8 @@ import { closeToOthers } from './permissions.js';
  * (node/migrate/v2-store.ts).
  */
 export const STORAGE_VERSION = 3;
-/**
- * Releases before 0.8.0 would ignore stored logins, and the work that a stop has left. This number in the file
- * `version` makes them refuse the directory.
- */
-const CLOSED_VERSION = 1_000 + STORAGE_VERSION;
+/** Releases 0.8.0 to 0.11.0 wrote this number for version 3 while a directory had stored chains or the record of a stop. */
+const MARKED_VERSION_3 = 1_003;
 /** The name of the record of a stop (node/stop/stop-file.ts). */
 export const STOP_FILE = 'stop';
 
@@ -327,29 +315,13 @@ function checkVersion(path: string): void {
   writeDurablySync(join(path, 'version'), `${STORAGE_VERSION}\n`);
 }
 
-/** Returns whether releases before 0.8.0 refuse a directory. */
-export function isClosedToOldReleases(path: string): boolean {
-  return Number(readOrNothing(join(path, 'version'))) === CLOSED_VERSION;
-}
-
-export function closeToOldReleases(path: string): void {
-  if (!isClosedToOldReleases(path)) writeDurablySync(join(path, 'version'), `${CLOSED_VERSION}\n`);
-}
-
-/** Closes a directory with stored chains to old releases. Opens one that has neither chains nor a stop's record. */
-export function markStoredChains(path: string, hasChains: boolean): void {
-  if (hasChains) closeToOldReleases(path);
-  else if (isClosedToOldReleases(path) && !existsSync(join(path, STOP_FILE)))
-    writeDurablySync(join(path, 'version'), `${STORAGE_VERSION}\n`);
-}
-
 /** Returns the storage version of a data directory, or undefined if no node has used it yet. */
 export function versionOf(path: string): number | undefined {
   const file = join(path, 'version');
   const found = readIfPresent(file)?.toString();
   if (found === undefined) return undefined;
   const version = Number(found);
-  if (version === CLOSED_VERSION) return STORAGE_VERSION;
+  if (version === MARKED_VERSION_3) return 3;
   if (!Number.isSafeInteger(version) || version < 1)
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${file} does not hold a version`);
   if (version > STORAGE_VERSION)

@@ -70,6 +70,7 @@ export class ClientIds implements ClusterPart, Closable {
     const attributes = {
       level: String(BATCH_VERSION),
       users: 'yes',
+      // Nodes of release 0.11.0 read all four attributes.
       ...(publishers.length > 0 && { wills: 'yes', checks: 'yes', defers: 'yes', stops: 'yes' }),
     };
     own(rpc.serve(dictService, handlers, { id: String(self), attributes }));
@@ -94,9 +95,6 @@ export class ClientIds implements ClusterPart, Closable {
       .map(({ host, announcement: { attributes } }) => ({
         id: host,
         takesWills: attributes.wills !== undefined,
-        answersChecks: attributes.checks !== undefined,
-        defersWills: attributes.defers !== undefined,
-        finishesStops: attributes.stops !== undefined,
         knowsUsers: attributes.users !== undefined,
       }));
     this.streams?.keepOnly(others.map(({ id }) => id));

@@ -251,7 +251,7 @@ function datesOf({ aheadMs }: SavedClock, steps: SavedSteps | undefined): Dates 
 }
 
 /** Returns the clock as the last node on a directory has saved it. Each start and each stop saves it. */
-export function savedClockOf(dataDir: string): SavedClock | undefined {
+function savedClockOf(dataDir: string): SavedClock | undefined {
   const { aheadMs, nowMs } = readJson<SavedClock>(join(dataDir, FILE));
   return Number.isFinite(aheadMs) && Number.isFinite(nowMs)
     ? { aheadMs: aheadMs!, nowMs: nowMs! }

@@ -6,8 +6,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
 import { flushDirectory, writeDurably } from '../../base/io/durable-file.js';
 import type { NodeStop } from '../../contract/stop.js';
-import { closeToOldReleases, STOP_FILE } from '../../kv/io/data-dir.js';
-import { isStale } from './stale-stop.js';
+import { STOP_FILE } from '../../kv/io/data-dir.js';
 
 export interface StopRecord {
   readonly stop: NodeStop;
@@ -39,10 +38,9 @@ export function decodeStopRecord(bytes: Uint8Array): StopRecord {
 }
 
 /** Returns the work that the last stop has left in a directory, if there is any. Throws if the record is damaged. */
-export async function readStopRecord(dataDir: string): Promise<StopRecord | 'stale' | undefined> {
+export async function readStopRecord(dataDir: string): Promise<StopRecord | undefined> {
   try {
-    const record = decodeStopRecord(await readFile(join(dataDir, STOP_FILE)));
-    return (await isStale(dataDir, record.stop)) ? 'stale' : record;
+    return decodeStopRecord(await readFile(join(dataDir, STOP_FILE)));
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
     throw error;
@@ -56,8 +54,6 @@ export async function readStopRecord(dataDir: string): Promise<StopRecord | 'sta
 export class StopFile {
   /** True if this run of the node has begun with the record of an earlier one. */
   wasTakenOver = false;
-  /** Opens the directory to old releases again, unless it has stored chains. */
-  onRemoved = (): void => undefined;
   /** The duration of the last write that has succeeded. */
   writeMs = 0;
   private readonly file: string;
@@ -70,31 +66,11 @@ export class StopFile {
     this.log = log;
   }
 
-  /** Returns the record of the previous stop, and deletes a stale one. Call it before the node writes any file. */
+  /** Returns the record of the previous stop, if there is one. */
   async takeOver(): Promise<StopRecord | undefined> {
     const record = await readStopRecord(dirname(this.file)).catch(error => void this.warn(error, 'read'));
-    if (record === undefined) return undefined;
-    if (record === 'stale') {
-      this.log.warn(
-        { file: this.file },
-        'the record of an earlier stop is discarded with its wills, because an older release has run since',
-      );
-      await this.remove({ mustFlush: true });
-      return undefined;
-    }
-    this.wasTakenOver = true;
-    // If this start fails, the next one must not take it for that of an old release.
-    this.closeToOldReleases();
+    this.wasTakenOver = record !== undefined;
     return record;
-  }
-
-  /** Makes the releases that would ignore the record refuse the directory, until the record is removed. */
-  closeToOldReleases(): void {
-    try {
-      closeToOldReleases(dirname(this.file));
-    } catch (error) {
-      this.warn(error, 'protected from older releases');
-    }
   }
 
   /** Returns whether the record is on the disk. */
@@ -123,7 +99,6 @@ export class StopFile {
     try {
       await rm(this.file);
       if (mustFlush) await flushDirectory(dirname(this.file));
-      this.onRemoved();
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'ENOENT') this.warn(error, 'removed');
     }

@@ -146,13 +146,6 @@ async function recordRest(
   const leavesSessions = left + silentThreads > 0 || hasEarlierSessions;
   if (leavesSessions || abandoned + wills.length > 0) {
     const isWritten = await file?.write({ stop, abandoned, wills });
-    if (isWritten && (wills.length > 0 || (leavesSessions && control.cluster === undefined))) {
-      file!.closeToOldReleases();
-      log.info(
-        {},
-        'the next start must finish this stop, so releases before 0.8.0 refuse the data directory until then',
-      );
-    }
     if (!isWritten) abandoned += readLeftWills(new ByteReader(wills)).length;
     else if (unplaced.length > 0)
       log.warn(

@@ -17,7 +17,6 @@ export const recordsFeature = feature({
   async start(context) {
     const { config, env, threads, cluster } = context;
     const journal = hasDataFiles(config) ? await FileJournal.open(config.node.dataDir) : undefined;
-    journal?.updateMark();
     const records = new Records(journal, env.log);
     const all = () => Array.from(records.stored, ([key, { text }]): RecordChange => [key, text]);
     threads.publish(RECORD_CHANGES, [], all);

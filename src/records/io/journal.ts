@@ -5,12 +5,9 @@ import { ShoalError } from '../../base/errors.js';
 import { writeDurably } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
-import { CHAIN_NAMES } from '../../config/stored-chains.js';
 import { crc32c } from '../../kv/engine/crc32c.js';
-import { markStoredChains } from '../../kv/io/data-dir.js';
 import { readIfPresent, readIntactBlocks } from '../../kv/io/disk.js';
-import { CHAIN } from '../definitions.js';
-import { type Journal, prefixOf, type StoredRecord } from '../records.js';
+import type { Journal, StoredRecord } from '../records.js';
 
 export const RECORDS_FILE = 'records.jsonl';
 /** The file is rewritten when it has this many lines more than twice the number of records. */
@@ -93,10 +90,7 @@ export class FileJournal implements Journal, Closable {
     // If another program has deleted the file, a new one with only the changes would seem complete.
     const isAppended = this.isAppendable && existsSync(file) && this.lines < 2 * records.size + SPARE_LINES;
     this.isAppendable = false;
-    const changesChain = changes.some(([key]) => key.startsWith(prefixOf(CHAIN)));
     try {
-      // The mark comes before the first chain and goes after the last, so no crash leaves a chain without it.
-      if (changesChain) markStoredChains(this.directory, true);
       if (isAppended) await append(file, textOf(changes));
       else await writeDurably(file, textOf([...records]));
     } catch (error) {
@@ -105,19 +99,6 @@ export class FileJournal implements Journal, Closable {
     }
     this.lines = isAppended ? this.lines + changes.length : records.size;
     this.isAppendable = true;
-    if (changesChain) this.updateMark();
-  }
-
-  /** Makes the directory's version say whether it has chains. */
-  updateMark(): void {
-    try {
-      markStoredChains(
-        this.directory,
-        CHAIN_NAMES.some(name => this.records.has(prefixOf(CHAIN) + name)),
-      );
-    } catch {
-      // A full disk must not stop a start or fail a deletion that is durable. The next start tries again.
-    }
   }
 
   /** Resolves when the changes so far are saved or have failed. */

@@ -4,19 +4,19 @@ import { recordRoutes } from '../../../src/ops/records/routes.js';
 import { Records } from '../../../src/records/records.js';
 import { call, type Handler, SILENT, serveHandlers } from '../../api/calls.js';
 
-const [SINGLE, BATCH] = ['POST /api/v1/records/import', 'POST /api/v1/records/import-batch'];
+const ROUTE = 'POST /api/v1/records/import-batch';
 const TOKEN = 'token';
 
-/** Restores records through a node that has one route, and returns the number of its calls. */
-async function restore(route: string, count: number): Promise<number> {
+/** Restores records, and returns the number of calls. */
+async function restore(count: number): Promise<number> {
   const records = new Records(undefined, SILENT);
   records.cache('$records/user/a/0', 'kept');
   let calls = 0;
   const handle: Handler = body => {
     calls++;
-    return call(recordRoutes(records), route, { body });
+    return call(recordRoutes(records), ROUTE, { body });
   };
-  const server = await serveHandlers(new Map([[route, handle]]), TOKEN);
+  const server = await serveHandlers(new Map([[ROUTE, handle]]), TOKEN);
   onTestFinished(() => server.close());
   const restored = new RecordImport({ url: `http://127.0.0.1:${server.port}`, token: TOKEN });
   for (let at = 0; at < count; at++) await restored.add({ key: `$records/user/a/${at}`, value: btoa('new') });
@@ -28,6 +28,4 @@ async function restore(route: string, count: number): Promise<number> {
   return calls;
 }
 
-it('a restore sends records in batches', async () => expect(await restore(BATCH, 600)).toBe(3));
-
-it('a restore sends single records to an older node', async () => expect(await restore(SINGLE, 5)).toBe(5));
+it('a restore sends records in batches', async () => expect(await restore(600)).toBe(3));

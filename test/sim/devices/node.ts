@@ -289,9 +289,6 @@ export class WholeNode {
       hostList.hosts.map(({ id }) => ({
         id,
         takesWills: true,
-        answersChecks: true,
-        defersWills: true,
-        finishesStops: true,
       })),
     );
     for (const [peer, linkSet] of this.linkSets) {

@@ -13,7 +13,7 @@ type SavedLogin = Partial<Pick<RestoredIdentity, 'attributes' | 'grant' | 'permi
   readonly stamp?: SavedStamp;
 };
 
-/** A saved login may carry the stamp of its will's connection (`StampPlace` in contract/will.ts). */
+/** A saved login may carry the stamp of its will's connection (`stampOfWill` in contract/will.ts). */
 type SavedStamp = readonly [connectedMs: number, client: number, nonce: number];
 type Stamp = { readonly connectedMs: number; readonly client: number; readonly nonce: number };
 
@@ -53,16 +53,6 @@ export function saveLogin(identity: Identity, will: DueWill, permit?: Permit): s
     permit,
     grant: { link, peer, isSuperuser, hasListenerTenant, rules },
   });
-}
-
-/** Adds a stamp to the text of {@link saveLogin}, without the cost of parsing it. An unsaved login has no room for one. */
-export function withSavedStamp(text: string, { connectedMs, client, nonce }: Stamp): string {
-  if (text === UNSAVED) return text;
-  const json = text || '{"attributes":{}}';
-  // The stamp precedes the grant. No attribute can look like the grant, because their values are strings.
-  const grantAt = json.indexOf(',"grant":{');
-  const at = grantAt < 0 ? json.length - 1 : grantAt;
-  return `${json.slice(0, at)},"stamp":[${connectedMs},${client},${nonce}]${json.slice(at)}`;
 }
 
 export function savedStampOf(text: string): Stamp | null {

@@ -249,13 +249,8 @@ export function readOwnerRequest(reader: ByteReader): Pick<AttachRequest, 'tenan
   return { tenant: reader.text(), clientId: reader.text() };
 }
 
-export function writeWill(
-  writer: ByteWriter,
-  delaySeconds: number,
-  will: StoredWill,
-  isStandalone = false,
-): void {
-  writeStoredWill(writer.u32(delaySeconds), will, isStandalone ? 'in-login' : 'after-origin');
+export function writeWill(writer: ByteWriter, delaySeconds: number, will: StoredWill): void {
+  writeStoredWill(writer.u32(delaySeconds), will);
 }
 
 /** Reads the delay of a Will, leaving the reader at its Message. */

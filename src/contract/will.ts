@@ -1,4 +1,4 @@
-import { savedStampOf, withSavedStamp } from '../auth/saved-login.js';
+import { savedStampOf } from '../auth/saved-login.js';
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { type ConnectionStamp, readConnectionStamp, writeConnectionStamp } from './fence.js';
 import { FLAG_RETAIN, Message, readMessage, writeMessage } from './message.js';
@@ -70,27 +70,18 @@ export interface StoredWill {
    */
   readonly willId?: number;
   readonly origin?: WillOrigin | undefined;
-  /** The will's connection. A reader calls {@link stampOfWill}, which finds the stamp in either {@link StampPlace}. */
+  /** The will's connection. A reader calls {@link stampOfWill}, which also finds a stamp in the origin's login. */
   readonly stamp?: ConnectionStamp | null;
   /** The time at which a retained will has become due, if it has. Releases up to 0.8.0 ignore it. */
   readonly dueMs?: number | undefined;
 }
 
-/**
- * A stamp normally follows the origin. A standalone node puts that of a persistent session's will inside the origin's
- * login, because releases up to 0.7.0 restore no backup in which a stamp follows. Such a will has no `dueMs`.
- */
-export type StampPlace = 'after-origin' | 'in-login';
-
 export function writeStoredWill(
   writer: ByteWriter,
   { message, willId, origin, stamp, dueMs }: StoredWill,
-  stampPlace: StampPlace = 'after-origin',
 ): void {
   writeMessage(writer, willId ? { ...message, publishedAtMs: willId } : message);
   if (origin === undefined) return;
-  if (stamp && stampPlace === 'in-login')
-    return writeWillOrigin(writer, { ...origin, login: withSavedStamp(origin.login, stamp) });
   writeWillOrigin(writer, origin);
   if (!stamp) return;
   writeConnectionStamp(writer, stamp);
@@ -105,7 +96,7 @@ export function readStoredWill(reader: ByteReader): Required<StoredWill> {
   return { message, willId, origin, stamp, dueMs: reader.remaining > 0 ? reader.u53() : undefined };
 }
 
-/** Returns the connection of a will. Only a retained will can have its stamp in the login. */
+/** Returns the connection of a will. Standalone nodes up to release 0.11.0 stored that of a retained will in its login. */
 export function stampOfWill({ message, origin, stamp }: StoredWill): ConnectionStamp | null {
   return stamp ?? (message.retain ? savedStampOf(origin?.login ?? '') : null);
 }

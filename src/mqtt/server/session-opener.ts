@@ -312,8 +312,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
       hasWill,
       owner: sessions.owners.withListOf(owner, identity),
     });
-    if (hasWill)
-      writeWill(writer, will.delaySeconds, this.storedFormOf(this.will!), sessions.cluster === null);
+    if (hasWill) writeWill(writer, will.delaySeconds, this.storedFormOf(this.will!));
     sessions.router.caller.send(store);
   }
 

@@ -51,7 +51,7 @@ function publishJudged(
     if (--open === 0) reply(status);
   };
   const publisher = new ReportingPublisher(dispatcher, publication => {
-    if (publication.mustBeRepeated) status = STATUS.UNAVAILABLE;
+    if (publication.mustBeRepeated || publication.failure?.isTemporary) status = STATUS.UNAVAILABLE;
     else router.counters.values[DELAYED_PUBLISHED]! += 1;
     settle();
   });

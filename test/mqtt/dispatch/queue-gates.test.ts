@@ -95,6 +95,18 @@ it.each([1, 2] as const)(
   },
 );
 
+it("a delayed message that is due waits for the tenant's quota, and arrives once", () => {
+  const sink = open();
+  const record = { name: 'default', state: 'active', changedAtMs: 0, quotas: { queuedBytesMax: 1 } };
+  broker.shards[0].tenants.apply([['$records/tenant/default', JSON.stringify(record)]]);
+  const [device, watcher] = [broker.connect(), broker.connect()];
+  watcher.subscribe('t');
+  send(device, 'a');
+  device.sendPublish('$delayed/2/t', 'b', { qos: 1 });
+  broker.advance(5000);
+  expect([drain(sink) + drain(sink), watcher.payloads().join('')]).toEqual(['ab', 'ab']);
+});
+
 it('a client that reconnects and resends adds nothing to the queue, and its will does not wait', () => {
   const sink = open();
   const options = { clientId: 'device', version: 4, clean: false } as const;

@@ -92,12 +92,18 @@ describe.each(Array.from({ length: cases(10) }, (_, at) => generate(at)))('%j', 
       const names = [...'abcde'];
       for (const name of names)
         await operator.ask(`PUT /queues/${name}`, {}, { filter: `jobs/${name}`, ageSecondsMax: 1 });
-      const hasNoJobs = async () => {
-        for (const name of names) expect((await operator.ask(`GET /queues/${name}`)).depth.messages).toBe(0);
+      /** Each job becomes a dead letter, or stays in its queue while the report says that there is no room. */
+      const haveSettled = async (published: number) => {
+        const { items } = await operator.ask('GET /dead-letters');
+        for (const [at, name] of names.entries()) {
+          const { depth } = await operator.ask(`GET /queues/${name}`);
+          expect(depth.messages + items[at].messages).toBe(published);
+          expect(depth.messages === 0 || (hasQuota && items[at].isFull)).toBe(true);
+        }
       };
       for (let round = 0; round < 4; round++) {
         for (const name of names) await publish(`jobs/${name}`, ROUND);
-        await eventually(hasNoJobs);
+        await eventually(() => haveSettled((round + 1) * ROUND));
       }
     } else {
       const device = await connect(nodes.at(-1)!, { ...PERSISTENT, clientId: 'neighbour' });

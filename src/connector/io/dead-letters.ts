@@ -3,7 +3,7 @@ import { crc32 } from 'node:zlib';
 import { WaitGroup } from '../../base/wait-group.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX, expirySecondsFor, wrapLetter } from '../../contract/dead-letters.js';
-import { Message } from '../../contract/message.js';
+import { Message, NO_CAPACITY } from '../../contract/message.js';
 import { append, editQueue } from '../../mqtt/operator/stored-queues.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { letterBytesMaxOf } from '../../tenants/queue-quota.js';
@@ -51,8 +51,10 @@ export class DeadLetters {
 
   private get bytesMax(): number {
     const { shard, tenant } = this.options;
-    const { queuedBytesMax } = shard.tenants.policyOf(tenant).quotas;
-    return letterBytesMaxOf(shard.io.limits.deadLetterBytesMax, queuedBytesMax);
+    const { policy, noCapacity } = shard.tenants.accountOf(tenant);
+    const bytesMax = letterBytesMaxOf(shard.io.limits.deadLetterBytesMax, policy.quotas.queuedBytesMax);
+    // The store adds no letter while the tenant has no room for any. The smallest limit lets `status` report that.
+    return noCapacity & NO_CAPACITY.LETTERS ? Math.min(1, bytesMax) : bytesMax;
   }
 
   /** Calls `done`, possibly at once, when the letter is both kept and published. */

@@ -188,7 +188,7 @@ it('a restored queue takes its overdue jobs', async () => {
 
 it('dead letters reach a second queue although the tenant is at its quota', async () => {
   const queues = { crew: { filter: 'fleet/#', attemptsMax: 1 }, failed: { filter: '$dead-letters/#' } };
-  const { broker, node, get } = await start({ queues });
+  const { broker, node, get } = await start({ queues, limits: { deadLetterBytesMax: 0 } });
   const progress = await publishAll([node], 200);
   await until('the jobs are stored', () => progress.acknowledged === 200);
   await leave(node, 'probe', 'probe');

@@ -4,7 +4,7 @@ import { bindQuery, type QueryPurpose } from '../auth/chain/sql-template.js';
 import { HASH_ALGORITHMS, SALT_POSITIONS } from '../auth/foreign-hashes.js';
 import { EXAMPLES, unitOf } from '../base/units.js';
 import { sinkKindOf, urlError, withLoginHint } from './bridge-urls.js';
-import { HIDDEN, shownKey, shownTargetUrl, shownUrl } from './redaction.js';
+import { HIDDEN, shownKey, shownTargetUrl } from './redaction.js';
 import { pem, text, whole, withFacts } from './values.js';
 
 /** Declares the sources of `auth.login` and `auth.rights`. docs/logins.md explains their keys. */
@@ -193,8 +193,7 @@ function withoutSourceSecrets(source: object): object {
   const shown = Object.entries(source).map(([name, value]) => {
     if (name === 'password' || name === 'secret') return [name, HIDDEN];
     if (name === 'headers' || name === 'body') return [name, hidden(value)];
-    if (name === 'url') return [name, shownTargetUrl(value)];
-    return [name, name === 'jwksUrl' ? shownUrl(value) : value];
+    return [name, name === 'url' || name === 'jwksUrl' ? shownTargetUrl(value) : value];
   });
   return Object.fromEntries(shown);
 }

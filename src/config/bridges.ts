@@ -104,10 +104,10 @@ const keys = z.strictObject({
     'connect with a clean session, so that the remote broker keeps nothing between connections',
   ),
   sessionExpirySeconds: whole(
-    604_800,
+    0xffff_ffff,
     1,
     0xffff_ffff,
-    'expiry interval of the session at the remote broker (MQTT 5)',
+    'expiry interval of the session at the remote broker (MQTT 5); the default means that it never expires',
   ),
   keepAliveSeconds: whole(
     30,

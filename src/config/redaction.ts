@@ -40,7 +40,7 @@ export function shownUrl(text: string): string {
     .replace(/(:\/\/[^?]*\?).*/s, `$1${HIDDEN}`);
 }
 
-/** Also hides the path of an HTTP or WebSocket URL to which the broker sends data, because many services put a token there. */
+/** Also hides the path of an HTTP or WebSocket URL to which the broker sends requests, because many services put a token there. */
 export function shownTargetUrl(text: string): string {
   return shownUrl(text).replace(/^((?:http|ws)s?:\/\/[^/?]*\/)[^?].*/is, `$1${HIDDEN}`);
 }

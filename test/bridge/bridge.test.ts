@@ -85,14 +85,14 @@ class Rig {
   readonly letters: { readonly topic: string; readonly reason: string; done(): void }[] = [];
   readonly bridge: Bridge;
 
-  constructor(given: object = {}) {
+  constructor(given: object = {}, isReadingRecords = () => false) {
     const settings = bridges.parse({ b: { url: 'mqtt://far', topics: [BOTH], ...given } }).b!;
     const ignore = () => undefined;
     this.bridge = new Bridge({
       name: 'b',
       settings,
       clientId: 'near.b',
-      isReadingRecords: () => false,
+      isReadingRecords,
       env: {
         clock: { wallMs: () => this.nowMs, monotonicMs: () => this.nowMs },
         random: randomFor('bridge'),
@@ -358,6 +358,23 @@ describe('a bridge', () => {
       { cmd: 'pubrel', messageId: 3 },
     ]);
     expect([rig.local.heard(), rig.bridge.status.out.dropped.expired]).toEqual([['puback 1', 'pubrec 3'], 2]);
+  });
+
+  it('asks the other broker to keep its session for as long as an outage lasts', () => {
+    const rig = new Rig();
+    rig.openLocal();
+    expect(rig.remote.accept()).toMatchObject({ properties: { sessionExpiryInterval: 0xffff_ffff } });
+  });
+
+  it('waits for the records of a starting node, which may pause it', () => {
+    let isReading = true;
+    const rig = new Rig({}, () => isReading);
+    rig.openLocal();
+    rig.bridge.tick();
+    expect(rig.remote).toBeUndefined();
+    isReading = false;
+    rig.bridge.tick();
+    expect(rig.remote).toBeDefined();
   });
 
   it('names its user property only where it is needed and accepted', () => {

@@ -244,7 +244,6 @@ export class World {
   readonly letters: { readonly message: Message; readonly reason: string }[] = [];
   /** The time that it takes to store a dead letter. */
   letterMs = 3 * STEP_MS;
-  isReadingRecords = false;
   bridge: Bridge | undefined;
   private readonly random: SeededRandom;
   private readonly settings: object;
@@ -315,7 +314,7 @@ export class World {
       name: 'b',
       settings: bridges.parse({ b: settings }).b!,
       clientId: 'near.b',
-      isReadingRecords: () => this.isReadingRecords,
+      isReadingRecords: () => false,
       env: {
         clock: { wallMs: () => EPOCH_MS + this.nowMs, monotonicMs: () => this.nowMs },
         random: this.random,

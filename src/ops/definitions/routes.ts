@@ -9,6 +9,7 @@ import { deleteBridge, pauseBridge, setBridge, testBridge } from './bridge-comma
 import { removeChain, setChain, tryChain } from './chain-commands.js';
 import type { Definitions } from './feature.js';
 import { allFields, fieldsSchema } from './fields.js';
+import { settle } from './preconditions.js';
 import { bridgeRow, chainRow, failuresSchema, reportDefinitions, reportSchema } from './report.js';
 import { beginRestorePause, endRestorePause } from './restore-pause.js';
 import { BRIDGE_NAME } from './stored.js';
@@ -60,6 +61,7 @@ export function definitionRoutes(definitions: Definitions) {
       handle: () => ok(allFields()),
     }),
     ...bridgeRoutes(definitions),
+    ...restorePauseRoutes(definitions),
     ...chainRoutes(definitions),
   ];
 }
@@ -110,23 +112,6 @@ function bridgeRoutes(definitions: Definitions) {
       handle: async ({ params, body }) => ok(await pauseBridge(definitions, params.name, body.paused)),
     }),
     route({
-      ...ACCESS,
-      method: 'PUT',
-      path: '/api/v1/definitions/restore-pause',
-      summary: 'Pause all present and future bridges and sinks before a restore',
-      body: z.strictObject({ except: z.array(name).max(EXCEPTIONS_MAX).default([]) }),
-      response: z.object({ warnings }),
-      handle: async ({ body }) => ok({ warnings: await beginRestorePause(definitions, body.except) }),
-    }),
-    route({
-      ...ACCESS,
-      method: 'DELETE',
-      path: '/api/v1/definitions/restore-pause',
-      summary: 'Resume all bridges and sinks that a restore has paused',
-      response: z.object({ warnings }),
-      handle: async () => ok({ warnings: await endRestorePause(definitions) }),
-    }),
-    route({
       ...common,
       method: 'DELETE',
       path,
@@ -136,6 +121,33 @@ function bridgeRoutes(definitions: Definitions) {
       }),
       response: z.object({ dropped: z.int(), warnings }),
       handle: async ({ params, query }) => ok(await deleteBridge(definitions, params.name, query.dryRun)),
+    }),
+  ];
+}
+
+function restorePauseRoutes(definitions: Definitions) {
+  const { context, records } = definitions;
+  const common = {
+    ...ACCESS,
+    path: '/api/v1/definitions/restore-pause',
+    response: z.object({ warnings }),
+  } as const;
+  const settled = async () => ok({ warnings: (await settle(definitions)).warnings });
+  return [
+    route({
+      ...common,
+      method: 'PUT',
+      summary: 'Pause all present and future bridges and sinks before a restore',
+      body: z.strictObject({
+        except: z.array(z.string().regex(BRIDGE_NAME)).max(EXCEPTIONS_MAX).default([]),
+      }),
+      handle: ({ body }) => beginRestorePause(context, records, body.except).then(settled),
+    }),
+    route({
+      ...common,
+      method: 'DELETE',
+      summary: 'Resume all bridges and sinks that a restore has paused',
+      handle: () => endRestorePause(records).then(settled),
     }),
   ];
 }

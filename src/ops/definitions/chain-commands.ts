@@ -145,12 +145,6 @@ export async function setChain(
       'conflict',
       `the chain would lock clients out. ${warnings.join(' ')} Correct the source, or store it anyway with --force ("force": true)`,
     );
-  const forgetful = nodesWith(states, ({ mayForget }) => mayForget);
-  if (forgetful !== '' && context.cluster !== undefined && present === undefined)
-    throw new RecordsError(
-      'conflict',
-      `${forgetful} would admit anybody after a restart without a majority, for lack of a data directory; set auth.staleRecords: refuse there`,
-    );
   await records.update(CHAIN, name, latest => {
     if (!isDeepStrictEqual(latest, present))
       throw new RecordsError(

@@ -20,7 +20,7 @@ import { CHAIN_STATUS, type ChainStatus } from './thread-messages.js';
 export interface NodeState extends ChainStatus {
   readonly isEnabled: boolean;
   readonly servesClients: boolean;
-  /** True if the node would admit clients without the stored chains after a restart, because it keeps no records on disk. */
+  /** True if the node would admit clients without the stored chains after a restart, because it cannot save them. */
   readonly mayForget: boolean;
   /** The digest of the definitions that the node has saved and applied. */
   readonly digest: string;
@@ -66,8 +66,10 @@ export async function readNodeState(
   const exemptFrom = (chain: ChainName) =>
     namesOf(listeners.filter(one => authOf(config, one)[`${chain}Section`] !== 'auth'));
   const strict = cluster === undefined ? [] : strictListenersOf(config);
-  const isOnDisk =
-    hasDataFiles(config) && !CHAIN_NAMES.some(name => records.unsaved.has(prefixOf(CHAIN) + name));
+  // A member of a cluster that starts without data admits nobody until it has read the records.
+  const outlastsRestart = hasDataFiles(config)
+    ? !CHAIN_NAMES.some(name => records.unsaved.has(prefixOf(CHAIN) + name))
+    : cluster !== undefined;
   const configured = statuses[0]?.configured ?? { login: [], rights: [] };
   const login = configured.login.length === 0 ? storedChains(config, records).login : undefined;
   const admitsAnonymous = listeners.filter(listener => {
@@ -78,7 +80,7 @@ export async function readNodeState(
     isEnabled: config.admin.definitions,
     servesClients: config.services.mqtt.enabled,
     mayForget:
-      !isOnDisk &&
+      !outlastsRestart &&
       listeners.length > 0 &&
       listenersUsing(config, CHAIN_NAMES).some(name => !strict.includes(name)),
     digest,

@@ -210,7 +210,7 @@ function findingsOf(records: Records, node: string, state: NodeState): Finding[]
     findings.push(
       wrong(
         `Node ${node} does not have the stored logins and rights on its disk, so it may admit anybody after a restart.`,
-        'Give it a data directory with free space, or set auth.staleRecords: refuse if it is in a cluster.',
+        'Give it a data directory with free space.',
       ),
     );
   return findings;

@@ -1,0 +1,47 @@
+/** Stored rules without a chain, in a cluster and beside the previous release. */
+import { expect, it } from 'vitest';
+import { ApiClient } from '../e2e/api-client.js';
+import { type Broker, useBrokers } from '../e2e/broker.js';
+import { connect } from '../e2e/client/client.js';
+import { ClusterHost, expectReplicated, startAll } from '../e2e/cluster-host.js';
+import { eventually } from '../e2e/deadline.js';
+import { loginCode } from '../e2e/definitions.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
+
+const brokers = useBrokers();
+
+const put = (broker: Broker, subject: string, permission: string, topic: string) =>
+  new ApiClient(broker).send(`PUT /api/v1/access-rules/${subject}`, {
+    rules: [{ permission, action: 'all', topic }],
+  });
+
+it.skipIf(lacksCommit(PREVIOUS_RELEASE))(
+  'apply on all new nodes, guard the clients of every node, and need a quorum',
+  async () => {
+    const hosts: ClusterHost[] = [];
+    for (const name of ['a', 'b', 'old'])
+      hosts.push(await ClusterHost.make(name, hosts[0], { 'threads.mqtt': 1, 'admin.port': 0 }));
+    const [a, b, old] = hosts.map(({ broker }) => broker);
+    brokers.push(a, b, old);
+    old.cli = commandOf(PREVIOUS_RELEASE);
+    await startAll(hosts);
+    await expectReplicated(hosts);
+
+    const device = await connect(b, { version: 5, clientId: 'device' });
+    expect((await put(a, 'all', 'deny', 'private')).body.warnings).toEqual([
+      expect.stringContaining('0.11.0'),
+    ]);
+    await eventually(async () =>
+      expect(await device.subscribe(['private', 'other'], { qos: 1 })).toEqual([0x87, 1]),
+    );
+    const { status, body } = await put(a, 'users/ann', 'allow', 'public');
+    expect([status, body.error]).toEqual([
+      409,
+      expect.stringMatching(/such as device\..*clients of old could not/),
+    ]);
+
+    await Promise.all([a.kill9(), old.kill9()]);
+    await eventually(async () => expect(await loginCode(b)).toBe(0x88));
+    await device.ping();
+  },
+);

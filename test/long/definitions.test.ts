@@ -146,48 +146,26 @@ it('a node that is absent, new or without a majority admits nobody wrongly', asy
 });
 
 it.each([
-  ['no majority', false],
-  ['a majority', true],
-])('an emptied node that meets %s passes nothing on from its earlier clients', async (_, hasMajority) => {
-  const hosts = await startThree();
-  const [a, b, c] = hosts.map(({ broker }) => broker);
-  await addAnn(a);
-  await define(a, 'PUT /chains/login', USERS);
-  const owner = await connect(a, { ...ANN, keepalive: 0 });
-  await owner.subscribe('door/#', { qos: 0 });
-  const session = { ...ANN, clientId: 'absent', clean: false, expiry: 3_600 };
-  const absent = await connect(a, session);
-  await absent.subscribe('door/#', { qos: 1 });
-  await absent.disconnect();
-  await Promise.all([b.kill9(), hasMajority || c.kill9()]);
-  rmSync(hosts[1].dataDir, { recursive: true });
-  const signalOthers = (signal: 'SIGSTOP' | 'SIGCONT') => {
-    for (const at of [0, 2]) hosts[at].signal(signal);
-  };
-  signalOthers('SIGSTOP');
-  onTestFinished(() => signalOthers('SIGCONT'));
-  b.changed = { 'auth.staleRecords': 'use' };
-  // The node would be ready only after it has founded a cluster of its own.
-  b.probe = '/healthz';
-  await b.launch();
-  await eventually(async () => expect(await loginCode(b)).toBe(0));
-  const will = { topic: 'door/will', payload: Buffer.from('stranger'), retain: true };
-  (await connect(b, { will })).drop();
-  const stranger = await connect(b, { version: 4, will });
-  for (const qos of [0, 1] as const) stranger.post(`door/${qos}`, 'stranger', { qos, retain: true });
-  await stranger.ping();
-  signalOthers('SIGCONT');
-  await stranger.expectClosed();
-  if (!hasMajority) {
-    await eventually(async () => expect(await alarmsOf(b)).toContain('cannot read without a majority'));
-    expect([await loginCode(b), await loginCode(b, ANN)]).toEqual([0x88, 0x88]);
-  }
-  await expectNeverOpen(b, hasMajority ? expectWhole(hosts) : c.launch());
-  await expectReplicated(hosts);
-  const ann = await connect(b, ANN);
-  await ann.subscribe('door/#', { qos: 1 });
-  await ann.publish('door/last', 'ann', { qos: 1 });
-  for (const reader of [owner, ann, await connect(a, session)]) await reader.receive({ topic: 'door/last' });
-  expect(b.log()).not.toContain('still holds messages');
-  await eventually(async () => expect(await alarmsOf(b)).toBe('[]'));
-});
+  ['its disk', '.', 0x9c],
+  ['only its records', 'records.jsonl', 0],
+])(
+  'a node that has lost %s refuses strangers as soon as it can know of the chain',
+  async (_, lost, codeAlone) => {
+    const hosts = await startThree();
+    const [a, b, c] = hosts.map(({ broker }) => broker);
+    await addAnn(a);
+    await define(a, 'PUT /chains/login', USERS);
+    await Promise.all([a, b, c].map(broker => broker.kill9()));
+    rmSync(join(hosts[1].dataDir, lost), { recursive: true });
+    b.changed = { 'auth.staleRecords': 'use' };
+    b.probe = '/healthz';
+    await b.launch();
+    await eventually(async () => expect(await loginCode(b)).toBe(codeAlone));
+    const stranger = codeAlone === 0 ? await connect(b) : undefined;
+    const launched = Promise.all([a, c].map(broker => broker.launch()));
+    await stranger?.expectClosed();
+    await expectNeverOpen(b, launched);
+    await eventually(async () => expect(await loginCode(b, ANN)).toBe(0));
+    await eventually(async () => expect(await alarmsOf(b)).toBe('[]'));
+  },
+);

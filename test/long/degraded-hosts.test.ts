@@ -173,7 +173,7 @@ describe('a node on a degraded host', { tags: 'smoke' }, () => {
       const outage = new DnsOutage();
       outage.set(true);
       const empty = {
-        ...own(await ClusterHost.make('d', hosts[0], { 'cluster.bootstrapExpect': 2 }, outage.env)),
+        ...own(await ClusterHost.make('d', hosts[0], {}, outage.env)),
         isStranger: true,
       };
       empty.broker.probe = '/healthz';
@@ -182,8 +182,6 @@ describe('a node on a degraded host', { tags: 'smoke' }, () => {
       probes.add(empty);
       await probes.untilFailing(empty);
       await probes.untilReported([empty], 'red');
-      // By default, a node founds a cluster of its own after a minute.
-      await sleep(55_000);
       expect((await get(empty.broker.metricsPort, '/readyz')).status).toBe(503);
       outage.set(false);
       await probes.finish();

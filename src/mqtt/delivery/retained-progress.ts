@@ -7,7 +7,7 @@ interface Holder extends Attachment {
   retainedProgress: RetainedProgress | null;
 }
 
-/** What a page of retained messages adds to the progress. */
+/** The progress that one page of retained messages makes. */
 export interface PageProgress {
   /** The subscriptions that have no further retained messages. */
   readonly finished: readonly Subscription[];
@@ -26,7 +26,7 @@ export class RetainedProgress {
   private readonly queue: Holder;
   /** The stored subscriptions that have the mark, by filter. */
   private readonly marked = new Map<string, Subscription>();
-  /** Those of them whose mark is about to be removed. */
+  /** The subscriptions whose mark is about to be removed. */
   private readonly finished = new Set<Subscription>();
   private isInserting = false;
   private continueDetach: (() => void) | null = null;

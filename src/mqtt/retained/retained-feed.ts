@@ -148,6 +148,8 @@ export class RetainedFeed implements PageReader {
     const request = new RetainedRequest(NO_TURN);
     for (const subscription of subscriptions) this.track(subscription);
     this.subscribing.push(request);
+    // The resumed queue may have retained messages that an earlier connection has looked up.
+    this.mayBeOutdated = true;
     this.state = { name: 'marking' };
     const unknown = subscriptions.map(({ filter }) => ({ filter, cursor: NO_BYTES }));
     exchangeCursors(session.storedQueue!, unknown, stored => {

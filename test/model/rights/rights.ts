@@ -19,6 +19,8 @@ export function rightsSettings(takesWider: boolean): Settings {
     'auth.login': JSON.stringify([{ kind: 'users' }]),
     'auth.rights': JSON.stringify([{ kind: 'rules' }, plugin]),
     'auth.widerSubscriptions': takesWider ? 'filter' : 'refuse',
+    // The programs check what a user receives from a session that another user has left.
+    'features.takeoverByOtherUsers': true,
   };
 }
 

@@ -248,6 +248,7 @@ export class RetainService implements RangeProposerOwner {
   /** A change that nobody awaits shares the commit of the will's status, unless that may belong to another range. */
   private changeWill(peer: number, callId: number, body: ByteReader): void {
     const { proposer } = this;
+    if (proposer.isFull) return this.reply(peer, callId, STATUS.NO_QUORUM);
     beginWill(proposer.begin(peer, callId)).raw(body.bytes, body.position, body.end);
     proposer.end(callId === 0 && proposer.ranges.length === 1);
   }

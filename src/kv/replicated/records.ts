@@ -67,7 +67,7 @@ export const RECORDS_VERSION = 2;
  *      any retained message yields to a later status (retain/fence.ts),
  *      a shared group's message is stored only for a member that can queue it (inbox/state/subscribers.ts), and
  *      the id of a retained will is kept with the time of its first attempt (retain/retain.ts)
- *  15  the format of release 0.12.0
+ *  15  the format of release 0.12.0, in which a standalone node stores the retained wills of clean sessions (retain/open-wills.ts)
  */
 export const RANGE_VERSION = 15;
 export const BACKLOG_VERSION = 8;

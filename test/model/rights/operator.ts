@@ -16,6 +16,8 @@ export class Operator {
   readonly backends: TestClient[] = [];
   private readonly nodes: readonly Broker[];
   private readonly tenant: string;
+  /** The passwords that steps have set. Each is new, because the present one would disconnect nobody. */
+  private readonly passwords = new Map<string, string>();
   private version = 0;
 
   constructor(nodes: readonly Broker[], tenant: string) {
@@ -29,7 +31,7 @@ export class Operator {
   }
 
   loginOf(user: string): { username: string; password: string; version: 5 } {
-    return { username: `${this.tenant}/${user}`, password: PASSWORD, version: 5 };
+    return { username: `${this.tenant}/${user}`, password: this.passwords.get(user) ?? PASSWORD, version: 5 };
   }
 
   async begin(): Promise<void> {
@@ -49,7 +51,11 @@ export class Operator {
     else if (step.do === 'ban') await this.send(node, 'POST bans', { kind: 'user', who: step.user });
     else if (step.do === 'unban') await this.send(node, `DELETE bans/user/${step.user}`);
     else if (step.do === 'delete user') await this.send(node, `DELETE users/${step.user}`);
-    else await this.send(node, `PUT users/${step.user}`, { password: PASSWORD });
+    else {
+      const password = `${PASSWORD}-${this.version}`;
+      this.passwords.set(step.user, password);
+      await this.send(node, `PUT users/${step.user}`, { password });
+    }
     await this.spread(node);
   }
 

@@ -62,7 +62,7 @@ export const OP = {
   INBOX_RECEIVED: 27,
   INBOX_RELEASED: 28,
   INBOX_DELAYED_DELETE: 29,
-  /** The inbox tells a connection that it has lost its session, or pushes messages in the format of release 0.4.0. */
+  /** The inbox tells a connection that it has lost its session. */
   INBOX_MESSAGES: 30,
   /** The inbox asks any mqtt thread to publish a will. The reply comes once the will has been published. */
   INBOX_WILL: 31,

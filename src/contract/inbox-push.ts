@@ -1,9 +1,8 @@
 import { ByteReader, ByteWriter, NO_BYTES, u32At } from '../base/bytes.js';
 import { hashText } from '../base/hash.js';
 import { OP } from './contract.js';
-import { writeWithoutGroup } from './queue-entry.js';
 
-/** Encodes the frames of inbox.ts that bring queued messages to their connections: INBOX_PULL and both kinds of pushes. */
+/** Encodes the frames of inbox.ts that bring queued messages to their connections. */
 
 /**
  * Returns the digest of a tenant and a client id that a push carries. It is never 0, which older releases send. An mqtt
@@ -30,14 +29,11 @@ export class PullReader {
   attachment = 0;
   cursor = 0;
   credit = 0;
-  /** False for a thread of release 0.4.0 or older, which does not know INBOX_BATCH. */
-  takesBatches = false;
 
   over(reader: ByteReader): this {
     this.attachment = reader.u53();
     this.cursor = reader.u53();
     this.credit = reader.u32();
-    this.takesBatches = reader.remaining > 0;
     return this;
   }
 }
@@ -172,17 +168,12 @@ export class BatchReader {
 
 // -- INBOX_MESSAGES --------------------------------------------------------------------------------------------
 
-/** Writes a push of one entry, which must hold its Message. */
-export function writePush(writer: ByteWriter, attachment: number, seq: number, entry: Uint8Array): void {
-  writeWithoutGroup(writer.u53(attachment).u32(1).u53(seq), entry);
-}
-
-/** Writes a push without messages, which tells the connection that it has lost its session. */
+/** Tells a connection that it has lost its session. */
 export function writeLost(writer: ByteWriter, attachment: number): void {
   writer.u53(attachment).u32(0);
 }
 
-/** Reads the fields that precede the messages of a push. */
-export function readPushHead(reader: ByteReader): { readonly attachment: number; readonly count: number } {
-  return { attachment: reader.u53(), count: reader.u32() };
+/** Returns the attachment that has lost its session. */
+export function readLost(reader: ByteReader): number {
+  return reader.u53();
 }

@@ -82,10 +82,10 @@
  *   reply:   u8 STATUS, which is FULL while the session's publishers must wait
  *
  * INBOX_PULL
- *   request (no reply): u53 attachment, u53 fromSeq (0 continues after the last push), u32 credit, [u8 1]
+ *   request (no reply): u53 attachment, u53 fromSeq (0 continues after the last push), u32 credit, u8 1
  * - It adds to the connection's credit, within which messages are pushed now and as they arrive. An entry takes one unit for
  *   each CREDIT_BYTES that it begins (inbox-push.ts), or all that is left.
- * - The last byte asks for INBOX_BATCH. Threads of release 0.4.0 omit it, and its stores ignore it.
+ * - Without the last byte, a store of release 0.11.0 would send no INBOX_BATCH.
  * - With 0 for both numbers, it says that the connection has ended while its DETACH waits for its messages.
  *
  * INBOX_BATCH
@@ -102,10 +102,8 @@
  * - It reads messages of an INBOX_BATCH: those with a Reference, and those that the thread could not keep.
  *
  * INBOX_MESSAGES
- *   push: u53 attachment, u32 n, n × (u53 seq, Entry with its Message and without its group's key), in order
- * - It carries messages only to and from nodes of release 0.4.0 or older. Each takes one unit of credit.
- * - Its call id is the recipient, or 0.
- * - A push with n = 0 means that the connection has lost its session.
+ *   push: u53 attachment, u32 0
+ * - It means that the connection has lost its session.
  *
  * INBOX_ACKED
  *   request (no reply): u53 attachment, u32 n, n × u53 seq, [u32 r, r × u53 seq]

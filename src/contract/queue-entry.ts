@@ -62,8 +62,8 @@ export class EntryHead {
   readonly isReference: boolean;
   readonly ids: number[] | null = null;
 
-  /** Reads up to the Message or Reference. `hasGroup` is false in INBOX_MESSAGES, which omits the group's key. */
-  constructor(reader: ByteReader, hasGroup = true) {
+  /** Reads up to the Message or Reference. */
+  constructor(reader: ByteReader) {
     this.qos = reader.u8();
     const flags = reader.u8();
     this.retain = flags & FLAG.RETAIN;
@@ -71,7 +71,7 @@ export class EntryHead {
     this.isReturnable = (flags & FLAG.RETURNABLE) !== 0;
     this.isReference = (flags & FLAG.REFERENCE) !== 0;
     for (let left = reader.u8(); left > 0; left--) (this.ids ??= []).push(reader.u32());
-    this.group = this.isReturnable && hasGroup ? reader.text() : '';
+    this.group = this.isReturnable ? reader.text() : '';
   }
 }
 
@@ -134,16 +134,14 @@ export function groupOfEntry(entry: Uint8Array): string {
   return skipToGroup(READER.over(entry)) ? READER.text() : '';
 }
 
-/** Writes an entry without the key of its group. */
-export function writeWithoutGroup(writer: ByteWriter, entry: Uint8Array): ByteWriter {
-  if (!skipToGroup(READER.over(entry))) return writer.raw(entry);
-  return writer.raw(entry, 0, READER.position).raw(entry, messageOffset(entry));
-}
-
 /** Returns an entry in the form that ranges below version 8 store, which is not returnable. */
 export function withoutGroup(entry: Uint8Array): Uint8Array {
   if (groupOfEntry(entry) === '') return entry;
-  const plain = writeWithoutGroup(new ByteWriter(entry.length), entry).view();
+  skipToGroup(READER.over(entry));
+  const plain = new ByteWriter(entry.length)
+    .raw(entry, 0, READER.position)
+    .raw(entry, messageOffset(entry))
+    .view();
   plain[FLAGS_AT]! &= ~FLAG.RETURNABLE;
   return plain;
 }

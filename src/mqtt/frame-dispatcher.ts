@@ -71,7 +71,7 @@ export class FrameDispatcher {
       case OP.INBOX_BATCH:
         return this.sessions.inboxQueues.onBatch(peer, reader);
       case OP.INBOX_MESSAGES:
-        return this.sessions.inboxQueues.onMessages(peer, callId, reader);
+        return this.sessions.inboxQueues.onLost(peer, reader);
       case OP.INBOX_SERVED:
         return this.router.stores.onReport(peer, reader);
       case OP.ROUTES_CHANGED:

@@ -315,10 +315,6 @@ world.step('a publisher sends PUBREL', () =>
   gateway.call(OP.INBOX_RELEASED, writer => writeReleased(writer, of('writer'), 0x8182)),
 );
 
-world.step('a thread of release 0.4.0 pulls a message', () => {
-  gateway.tell(OP.INBOX_PULL, writer => writer.u53(of('reader')).u53(4).u32(1));
-});
-
 world.step('an older connection is refused', () =>
   gateway.call(OP.INBOX_ATTACH, attachRequest('writer', { nowMs: NOW_MS - 9000 })),
 );

@@ -45,27 +45,6 @@ function countsOf(store: StoreHarness): number[] {
 
 describe('the pushes of a broadcast', () => {
   it.each([
-    [1, 200_000],
-    [250, 500],
-  ])('stop at a full ring if a thread of 0.4.0 needs copies (%i x %i bytes)', (count, bytes) => {
-    const store = new StoreHarness();
-    const payload = 'x'.repeat(bytes);
-    for (const attachment of fleet(store, 20))
-      store.tell(1, OP.INBOX_PULL, writer => writer.u53(attachment).u53(1).u32(1000));
-    store.settle();
-    for (let left = count; left > 0; left--)
-      store.ask(2, OP.INBOX_INSERT, insertRequest(message('a/b', payload)));
-    while (sentBytes(store) < bytes) store.turn();
-    store.congestedPeers.add(1);
-    store.settle();
-    expect(sentBytes(store)).toBeLessThan(1.5 * 2 ** 20);
-    store.congestedPeers.clear();
-    store.settle();
-    expect(store.take(OP.INBOX_BATCH)).toEqual([]);
-    expect(pushed(store).filter(one => one.payload === payload)).toHaveLength(20 * count);
-  });
-
-  it.each([
     ['a small message once', 'x'.repeat(200), 'x'.repeat(200)],
     ['only the reference of a large message', FIRMWARE, REFERENCE],
   ])('carry %s', (_, payload, seen) => {
@@ -222,12 +201,12 @@ describe('the body of a broadcast', () => {
     expect(bodyCounts(engine)).toEqual([6]);
   });
 
-  it('does not exist, and no batch crosses nodes, while a store of 0.4.0 may run', () => {
+  it('does not exist in a range below its version', () => {
     const cluster = new GatewayCluster(1, BODIES_VERSION - 1);
     for (const clientId of 'abc') cluster.connect(clientId, 't');
     cluster.reply(cluster.publish('t', FIRMWARE));
     cluster.pass(5000);
-    expect([bodyCounts(cluster.stores[0].engine), cluster.gateway.take(OP.INBOX_BATCH)]).toEqual([[], []]);
+    expect(bodyCounts(cluster.stores[0].engine)).toEqual([]);
     expect(payloads(cluster.gateway)).toEqual(Array(3).fill(`1:${FIRMWARE}`));
   });
 });

@@ -3,7 +3,7 @@ import { ByteReader } from '../../src/base/bytes.js';
 import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
 import { WAITS, writeDetach } from '../../src/contract/inbox.js';
 import { writeInsert } from '../../src/contract/inbox-messages.js';
-import { readPushHead } from '../../src/contract/inbox-push.js';
+import { readLost } from '../../src/contract/inbox-push.js';
 import { Source } from '../../src/inbox/push/pull-server.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
@@ -193,7 +193,6 @@ describe('a gateway without a replica', () => {
       attachment,
       cursor: 1,
       credit: 1,
-      takesBatches: true,
     });
     cluster.pass(300);
     cluster.cutOff.clear();
@@ -235,7 +234,7 @@ describe('a gateway without a replica', () => {
     heal(cluster);
     cluster.until(() => cluster.gateway.sent.some(({ op }) => op === OP.INBOX_MESSAGES));
     const [{ body }] = cluster.gateway.take(OP.INBOX_MESSAGES);
-    expect(readPushHead(new ByteReader(body))).toMatchObject({ attachment, count: 0 });
+    expect(readLost(new ByteReader(body))).toBe(attachment);
   });
 
   it('does not let a clean start that was held up end the session that its client has begun elsewhere', () => {
@@ -511,8 +510,6 @@ describe('a gateway with a replica', () => {
     cluster.pass(3000);
     expect(cluster.replicaOf(GATEWAY, 'ann').state !== state, 'a snapshot was installed').toBe(writes > 0);
     const pushes = cluster.gateway.take(OP.INBOX_MESSAGES);
-    expect(pushes.map(({ body }) => readPushHead(new ByteReader(body)))).toMatchObject([
-      { attachment, count: 0 },
-    ]);
+    expect(pushes.map(({ body }) => readLost(new ByteReader(body)))).toEqual([attachment]);
   });
 });

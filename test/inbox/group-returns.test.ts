@@ -3,7 +3,6 @@ import { ByteWriter } from '../../src/base/bytes.js';
 import { DROP } from '../../src/base/metrics.js';
 import { TIMINGS } from '../../src/base/timings.js';
 import { OP } from '../../src/contract/contract.js';
-import { writePush } from '../../src/contract/inbox-push.js';
 import { groupOfEntry, withoutGroup, writeTargetPart } from '../../src/contract/queue-entry.js';
 import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
 import { StoredSubscriptions } from '../../src/routes/stored.js';
@@ -164,15 +163,11 @@ describe('the messages of a clean member', () => {
   });
 });
 
-it('omits the group of a queue entry for older nodes, which read pushes and imported entries', () => {
+it('omits the group of a queue entry for a range below version 8', () => {
   const entry = (group: string) =>
     writeTargetPart(new ByteWriter(), 2, true, [7], true, group).text('rest').copy();
   expect([groupOfEntry(entry(GROUP)), groupOfEntry(entry(''))]).toEqual([GROUP, '']);
   expect(withoutGroup(entry(GROUP))).toEqual(entry(''));
-  const push = new ByteWriter();
-  writePush(push, 1, 1, entry(GROUP));
-  // The attachment, the count, the sequence number, the QoS and the flags take 22 bytes.
-  expect(push.view().subarray(22)).toEqual(entry('').subarray(2));
 });
 
 describe('the stored messages of a shared group', () => {

@@ -20,7 +20,7 @@ import {
   writeSeqs,
   writeTargets,
 } from '../../src/contract/inbox-messages.js';
-import { BatchReader, readPushHead, writePull } from '../../src/contract/inbox-push.js';
+import { BatchReader, writePull } from '../../src/contract/inbox-push.js';
 import { Message, readMessage } from '../../src/contract/message.js';
 import { EntryHead, REFERENCE_BYTES } from '../../src/contract/queue-entry.js';
 import {
@@ -173,8 +173,8 @@ export interface Pushed {
 /** Stands for the payload of a push that has only the Reference of its message. */
 export const REFERENCE = '(reference)';
 
-function readEntry(reader: ByteReader, hasGroup: boolean) {
-  const { qos, retain, ids, isReference } = new EntryHead(reader, hasGroup);
+function readEntry(reader: ByteReader) {
+  const { qos, retain, ids, isReference } = new EntryHead(reader);
   if (isReference) reader.skip(REFERENCE_BYTES);
   return {
     qos,
@@ -188,23 +188,16 @@ function readPayload(reader: ByteReader): string {
   return Buffer.from(readMessage(reader, new Message()).payload).toString();
 }
 
-/** The messages that were pushed in either format. Those of one connection are in their order. */
+/** The messages that were pushed. Those of one connection are in their order. */
 export function pushed(store: StoreHarness): Pushed[] {
   const out: Pushed[] = [];
-  for (const { peer, callId: recipient, body } of store.take(OP.INBOX_MESSAGES)) {
-    const reader = new ByteReader(body);
-    const { attachment, count } = readPushHead(reader);
-    for (let left = count; left > 0; left--)
-      out.push({ peer, attachment, recipient, seq: reader.u53(), ...readEntry(reader, false) });
-    if (reader.remaining !== 0) throw new Error('a push has more than it should');
-  }
   const batch = new BatchReader();
   for (const { peer, body } of store.take(OP.INBOX_BATCH)) {
     batch.over(new ByteReader(body));
     while (batch.nextConnection())
       while (batch.nextDelivery()) {
         const { attachment, recipient, seq, entry } = batch;
-        out.push({ peer, attachment, recipient, seq, ...readEntry(entry, true) });
+        out.push({ peer, attachment, recipient, seq, ...readEntry(entry) });
       }
   }
   return out;

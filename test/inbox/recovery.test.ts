@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
-import { readPushHead, recipientOf } from '../../src/contract/inbox-push.js';
+import { readLost, recipientOf } from '../../src/contract/inbox-push.js';
 import { counterAfterLoss } from '../../src/kv/kv.js';
 import { message, TENANT } from '../kv/store-harness.js';
 import { GatewayCluster } from './gateway-cluster.js';
@@ -21,8 +21,7 @@ function recover(cluster: GatewayCluster, clientId: string, end?: Uint8Array): v
 }
 
 function lostAttachments({ gateway }: GatewayCluster): number[] {
-  const pushes = gateway.take(OP.INBOX_MESSAGES).map(({ body }) => readPushHead(new ByteReader(body)));
-  return pushes.filter(({ count }) => count === 0).map(({ attachment }) => attachment);
+  return gateway.take(OP.INBOX_MESSAGES).map(({ body }) => readLost(new ByteReader(body)));
 }
 
 const metaOf = (cluster: GatewayCluster, at: number, clientId: string) =>

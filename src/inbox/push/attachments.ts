@@ -1,7 +1,7 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { OP } from '../../contract/contract.js';
-import { BatchReader, readPushHead } from '../../contract/inbox-push.js';
+import { BatchReader, readLost } from '../../contract/inbox-push.js';
 import type { RangeLocation } from '../../kv/client/range-cache.js';
 import type { FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import { SERVICE } from '../../kv/keys.js';
@@ -9,7 +9,6 @@ import { wholeService } from '../../kv/kv.js';
 import { GATEWAY_MESSAGE, type GatewayWire, writeSpan } from '../../kv/propose/gateway-wire.js';
 import { type RangeDirectory, unknownRange } from '../../kv/propose/range-directory.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
-import { BODIES_VERSION } from '../../kv/replicated/records.js';
 import { type Client, InboxKeys } from '../format/keys.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import type { Grant, PushDispatcher } from './dispatcher.js';
@@ -42,7 +41,6 @@ interface Attachment extends GatewayConnection, PushTarget {
   /** The next sequence number and the remaining credit. While a local replica serves, the dispatcher has them. */
   cursor: number;
   credit: number;
-  takesBatches: boolean;
 }
 
 /** The attachments of one range, and the replica from which their messages come. */
@@ -161,7 +159,6 @@ export class Attachments {
       hasEnded: false,
       cursor: 1,
       credit: 0,
-      takesBatches: false,
       deliveries: undefined,
     };
     this.byNumber.set(attachment, added);
@@ -196,7 +193,6 @@ export class Attachments {
     const pull = granted?.pull;
     if (granted?.peer !== peer || pull === undefined) return;
     granted.hasEnded ||= cursor === 0 && credit === 0;
-    granted.takesBatches = grant.takesBatches;
     const { dispatcher } = this.context;
     if (pull.source !== undefined) return dispatcher.grant(dispatcher.ownerOf(attachment)!, grant);
     granted.credit += credit;
@@ -262,8 +258,7 @@ export class Attachments {
     leaving.pull = undefined;
     pull.attachments.delete(leaving);
     const owner = pull.source && this.context.dispatcher.detach(attachment);
-    if (owner === undefined)
-      return this.tell(pull, { attachment, cursor: 0, credit: RELEASE, takesBatches: false });
+    if (owner === undefined) return this.tell(pull, { attachment, cursor: 0, credit: RELEASE });
     leaving.cursor = owner.cursor;
     leaving.credit = owner.credit;
   }
@@ -311,13 +306,12 @@ export class Attachments {
     pull.grants = undefined;
   }
 
-  private tell(pull: Pull, { attachment, cursor, credit, takesBatches }: Grant): void {
+  private tell(pull: Pull, { attachment, cursor, credit }: Grant): void {
     if (pull.number === 0) return;
-    const flag = takesBatches && this.context.directory.version >= BODIES_VERSION ? TAKES_BATCHES : 0;
     const grants = (pull.grants ??= new ByteWriter(256))
       .u53(attachment)
       .u53(cursor)
-      .u32(credit + flag);
+      .u32(credit === RELEASE ? credit : credit + TAKES_BATCHES);
     this.hasGrants = true;
     if (grants.length > GRANTS_BYTES_MAX) this.send(pull);
   }
@@ -354,20 +348,21 @@ export class Attachments {
     pull.received++;
     pull.heardMs = this.nowMs;
     pull.newest = Math.max(pull.newest, body.u53());
-    while (body.remaining > 0) this.passOn(pull, body.u53(), body.blob());
+    while (body.remaining > 0) {
+      body.u53(); // always 0
+      this.passOn(pull, body.blob());
+    }
   }
 
-  private passOn(pull: Pull, cursor: number, frame: Uint8Array): void {
+  private passOn(pull: Pull, frame: Uint8Array): void {
     const reader = this.frame.over(frame, BODY_AT);
     pull.receivedBytes += frame.length;
     if (frame[0] === OP.INBOX_BATCH) return this.passOnBatch(pull, reader);
-    const { attachment, count } = readPushHead(reader);
+    const attachment = readLost(reader);
     const receiver = this.byNumber.get(attachment);
     if (receiver?.pull !== pull) return;
-    receiver.cursor = cursor;
-    receiver.credit -= count;
     this.sendToThread(pull, receiver.peer, frame, 0, frame.length);
-    if (count === 0) this.lost(attachment);
+    this.lost(attachment);
   }
 
   /** Divides a batch among the threads of its connections. */

@@ -1,10 +1,9 @@
 import { OP } from '../../contract/contract.js';
-import { creditFor, writeLost, writePush } from '../../contract/inbox-push.js';
+import { creditFor, writeLost } from '../../contract/inbox-push.js';
 import { remainingSeconds } from '../../contract/message.js';
-import { isReference, lifetimeOf } from '../../contract/queue-entry.js';
+import { lifetimeOf } from '../../contract/queue-entry.js';
 import { FrameBatch, type FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import type { KvReader } from '../../kv/engine/engine.js';
-import { expanded } from '../state/bodies.js';
 import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 import { type Deliveries, PushBatches, type PushTarget } from './push-batches.js';
@@ -14,7 +13,6 @@ export interface Grant {
   readonly attachment: number;
   readonly cursor: number;
   readonly credit: number;
-  readonly takesBatches: boolean;
 }
 
 /** The delivery state of a connection that owns a session. */
@@ -26,8 +24,6 @@ export class Owner implements PushTarget {
   cursor: number;
   /** The units that the connection may still be sent (INBOX_PULL). */
   credit: number;
-  /** False if the connection's thread or gateway needs INBOX_MESSAGES. It never changes back to false. */
-  takesBatches: boolean;
   deliveries: Deliveries | undefined;
   /** True while the connection is listed in `pumping`, waiting for messages to be read from storage. */
   isPumping = false;
@@ -36,8 +32,7 @@ export class Owner implements PushTarget {
   savedCursor = 1;
   savedCredit = 0;
 
-  constructor(peer: number, { attachment, cursor, credit, takesBatches }: Grant) {
-    this.takesBatches = takesBatches;
+  constructor(peer: number, { attachment, cursor, credit }: Grant) {
     this.cursor = cursor;
     this.credit = credit;
     this.peer = peer;
@@ -84,7 +79,7 @@ export class PushDispatcher {
   private pumping: Owner[] = [];
   private touched: Owner[] = [];
   private readonly batches = new PushBatches();
-  /** The INBOX_MESSAGES frames. */
+  /** The frame that tells a connection of its lost session. */
   private readonly out = new FrameBatch();
   private readonly expiredSeqs: number[] = [];
   nowMs = 0;
@@ -111,9 +106,8 @@ export class PushDispatcher {
     return this.owners.get(attachment);
   }
 
-  grant(owner: Owner, { cursor, credit, takesBatches }: Grant): void {
+  grant(owner: Owner, { cursor, credit }: Grant): void {
     owner.credit += credit;
-    owner.takesBatches ||= takesBatches;
     if (cursor !== 0) owner.cursor = cursor;
     this.pumpLater(owner);
   }
@@ -124,8 +118,7 @@ export class PushDispatcher {
   queued(session: SessionRecord, seq: number, entry: Uint8Array): void {
     const owner = this.owners.get(session.attachment);
     if (owner === undefined || owner.credit === 0) return;
-    if (owner.cursor !== seq || this.bytes > TURN_BYTES_MAX || (!owner.takesBatches && isReference(entry)))
-      return this.pumpLater(owner);
+    if (owner.cursor !== seq || this.batches.bytes > TURN_BYTES_MAX) return this.pumpLater(owner);
     if (!owner.isTouched) {
       if (this.options.congested(owner.peer)) return this.pumpLater(owner);
       owner.isTouched = true;
@@ -138,16 +131,9 @@ export class PushDispatcher {
   }
 
   private push(owner: Owner, { recipient }: SessionRecord, seq: number, entry: Uint8Array): void {
-    const credit = owner.takesBatches ? Math.min(owner.credit, creditFor(entry.length)) : 1;
+    const credit = Math.min(owner.credit, creditFor(entry.length));
     owner.credit -= credit;
-    if (owner.takesBatches) return this.batches.add(owner, recipient, seq, entry, credit);
-    writePush(this.out.begin(owner.peer, OP.INBOX_MESSAGES, recipient), owner.attachment, seq, entry);
-    this.out.end();
-  }
-
-  /** The size of the pushes that have not been sent yet. */
-  private get bytes(): number {
-    return this.batches.bytes + this.out.bytes;
+    this.batches.add(owner, recipient, seq, entry, credit);
   }
 
   /** Makes the next turn look for stored messages. */
@@ -168,7 +154,6 @@ export class PushDispatcher {
       owner.credit = owner.savedCredit;
     }
     this.touched = [];
-    this.out.clear();
     this.batches.clear();
     for (const owner of this.owners.values()) this.pumpLater(owner);
   }
@@ -179,13 +164,13 @@ export class PushDispatcher {
       for (const owner of this.touched) owner.isTouched = false;
       this.touched = [];
     }
-    let sentBytes = this.bytes;
+    let sentBytes = this.batches.bytes;
     this.send();
     // A turn calls this twice, so readers get as much as publishers can add. The frame of a round mostly
     // crosses a ring in one piece.
     while (this.pumping.length > 0) {
       this.pump(sessions, reader);
-      const { bytes } = this;
+      const { bytes } = this.batches;
       this.send();
       sentBytes += bytes;
       if (bytes <= PUMP_BYTES_MAX || sentBytes > TURN_BYTES_MAX / 2) return;
@@ -197,11 +182,11 @@ export class PushDispatcher {
     this.owners.delete(attachment);
     writeLost(this.out.begin(peer, OP.INBOX_MESSAGES, 0), attachment);
     this.out.end();
+    this.out.sendAll(this.options.send);
     this.send();
   }
 
   private send(): void {
-    if (this.out.count > 0) this.out.sendAll(this.options.send);
     this.batches.sendAll(this.options.send);
   }
 
@@ -215,7 +200,7 @@ export class PushDispatcher {
     this.pumping = [];
     let messages = 0;
     for (const [i, owner] of waiting.entries()) {
-      if (this.bytes > PUMP_BYTES_MAX || messages > PUMP_TURN_MESSAGES_MAX) {
+      if (this.batches.bytes > PUMP_BYTES_MAX || messages > PUMP_TURN_MESSAGES_MAX) {
         // The remaining connections are served first in the next turn.
         this.pumping = waiting.slice(i).concat(this.pumping);
         break;
@@ -239,19 +224,19 @@ export class PushDispatcher {
       // A message whose delivery may have begun is completed even if it has expired [MQTT-4.3.3-7].
       if (seq > sentSeq && this.isExpired(value)) this.expiredSeqs.push(seq);
       else {
-        this.push(owner, session, seq, owner.takesBatches ? value : expanded(value, reader));
+        this.push(owner, session, seq, value);
         sent++;
         pushedSeq = seq;
       }
-      const hasCapacity = owner.credit > 0 && sent < PUMP_MESSAGES_MAX && this.bytes <= PUMP_BYTES_MAX;
+      const hasCapacity =
+        owner.credit > 0 && sent < PUMP_MESSAGES_MAX && this.batches.bytes <= PUMP_BYTES_MAX;
       if (!hasCapacity) last = seq;
       return hasCapacity;
     });
     owner.cursor = last + 1;
     // The connection may hold back its replies until `last` arrives, unless the client has finished the whole queue.
     const isAwaited = session.queueMessages > 0 || last > sentSeq;
-    if (pushedSeq < last && isAwaited && owner.takesBatches)
-      this.batches.skip(owner, session.recipient, last);
+    if (pushedSeq < last && isAwaited) this.batches.skip(owner, session.recipient, last);
     if (this.expiredSeqs.length === 0) return sent;
     this.options.expired(session, this.expiredSeqs);
     this.expiredSeqs.length = 0;

@@ -1,6 +1,7 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { OP } from '../../contract/contract.js';
+import { readLost } from '../../contract/inbox-push.js';
 import { GATEWAY_MESSAGE, type GatewayWire, readSpan } from '../../kv/propose/gateway-wire.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
@@ -13,7 +14,7 @@ import type { Grant, Owner, PushDispatcher } from './dispatcher.js';
 
 /** The credit with which a gateway takes an attachment out of a pull. */
 export const RELEASE = 0xffff_ffff;
-/** A gateway adds this to a credit to ask for INBOX_BATCH, from range version 9 on. */
+/** A gateway adds this to each credit, because a store of release 0.11.0 otherwise sends no INBOX_BATCH. */
 export const TAKES_BATCHES = 0x8000_0000;
 /** At most about this many bytes are pushed beyond those that the gateway has passed on. */
 export const WINDOW_BYTES = 1024 * 1024; // @tiny 256 4096
@@ -90,7 +91,7 @@ export interface PullServerContext {
  * | message | layout |
  * | --- | --- |
  * | PULL | u53 pull, u53 index, u53 range, u53 epoch, span, u53 bytes passed on, any number of (u53 attachment, u53 cursor or 0 to continue, u32 credit to add or RELEASE) |
- * | PUSH | u53 pull, u32 nonce, u53 index, u53 the range's newest number, any number of (u53 cursor after this PUSH, blob INBOX_MESSAGES frame) or (u53 0, blob INBOX_BATCH frame) |
+ * | PUSH | u53 pull, u32 nonce, u53 index, u53 the range's newest number, any number of (u53 0, blob INBOX_BATCH or INBOX_MESSAGES frame) |
  * | PULL_ENDED | u53 pull |
  *
  * The nonce tells two streams apart that a repeated first PULL has opened. A replica may lag behind the ATTACH of which
@@ -170,7 +171,6 @@ export class PullServer {
       attachment,
       cursor,
       credit: credit & ~TAKES_BATCHES,
-      takesBatches: credit >= TAKES_BATCHES,
     };
     if (credit === RELEASE) {
       stream.attachments.delete(attachment);
@@ -215,13 +215,9 @@ export class PullServer {
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
     const stream = this.byPeer.get(peer);
     if (stream === undefined) return false;
-    let cursor = 0;
-    if (bytes[start] === OP.INBOX_MESSAGES) {
-      const attachment = this.reader.over(bytes, start + BODY_AT, end).u53();
-      cursor = this.context.dispatcher.ownerOf(attachment)?.cursor ?? 0;
-      if (cursor === 0) stream.attachments.delete(attachment);
-    }
-    this.pushOf(stream).u53(cursor).blob(bytes, start, end);
+    if (bytes[start] === OP.INBOX_MESSAGES)
+      stream.attachments.delete(readLost(this.reader.over(bytes, start + BODY_AT, end)));
+    this.pushOf(stream).u53(0).blob(bytes, start, end);
     stream.sentBytes += end - start;
     return true;
   }

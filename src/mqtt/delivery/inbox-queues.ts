@@ -1,5 +1,5 @@
 import type { ByteReader } from '../../base/bytes.js';
-import { BatchReader, creditFor, readPushHead } from '../../contract/inbox-push.js';
+import { BatchReader, creditFor, readLost } from '../../contract/inbox-push.js';
 import { EntryHead } from '../../contract/queue-entry.js';
 import { STORE_LOSS, type StoreLoss } from '../peers/store-loss.js';
 import type { Turns } from '../thread/turns.js';
@@ -76,18 +76,10 @@ export class InboxQueues {
     return { head, message, credit };
   }
 
-  /** Handles INBOX_MESSAGES. A store of release 0.4.0 cannot be asked for these messages again, so they are never evicted. */
-  onMessages(store: number, recipient: number, body: ByteReader): void {
-    const { attachment, count } = readPushHead(body);
-    const queue = this.receiverOf(store, attachment, recipient);
-    if (queue === undefined) return;
-    const { session } = queue;
-    if (count === 0) return session.connection.afterCheck(() => session.onStoreLost(STORE_LOSS.DETACHED));
-    for (let left = count; left > 0; left--) {
-      const [seq, head, message] = [body.u53(), new EntryHead(body, false), this.cache.readWhole(body)];
-      queue.add(seq, { head, message, credit: creditFor(message.bytes) });
-    }
-    queue.onPushed(count);
+  /** Handles INBOX_MESSAGES, which says that a connection has lost its session. */
+  onLost(store: number, body: ByteReader): void {
+    const session = this.find(store, readLost(body))?.session;
+    session?.connection.afterCheck(() => session.onStoreLost(STORE_LOSS.DETACHED));
   }
 
   private receiverOf(store: number, attachment: number, recipient: number): InboxQueue | undefined {

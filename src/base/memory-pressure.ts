@@ -20,7 +20,7 @@ export const SMALL_NODE_BYTES_MAX = 256 * 1024 * 1024;
 /** The share of the limit at which each level begins. */
 const SHARES = [0, 0.6, 0.7, 0.8, 0.9];
 /** Below this share of buffers, messages are not what fills the memory, and slowing them would free none. */
-export const BUFFER_SHARE_MIN = 1 / 8;
+const BUFFER_SHARE_MIN = 1 / 8;
 /** Buffers grow quickly if they have just taken both these shares, of the memory that is not resident and of the limit. */
 const GROWTH_SHARE_OF_REST = 1 / 4;
 const GROWTH_SHARE_MIN = 1 / 32;

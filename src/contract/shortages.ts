@@ -26,7 +26,7 @@ export function shortageText(kind: ShortageKind): string {
   return kind === 'disk' || kind === 'memory' ? `the ${kind}` : `the tenant's quotas.${kind}Max`;
 }
 
-/** What a store reports once a second for the alarm `offline-sessions`, if it has anything to report. */
+/** A store sends this for the alarm `offline-sessions`, in each second in which it has something to report. */
 export interface OfflineReport {
   /** The disk space of the sessions that have been offline for long, if their queues stop growing. */
   readonly full?: { readonly usedBytes: number; readonly bytesMax: number } | undefined;

@@ -54,6 +54,10 @@ type Work<Result> = Generator<{ readonly range: Boundary; readonly command: Uint
 /** One search ends at most this many sessions, which bounds its memory. */
 const EVICTED_MAX = 8192; // @tiny 2 8
 const EVICTED_PER_COMMAND = 20; // @tiny 1 2
+/** A session may have many subscriptions, which the search must pass, so a step takes only 128 sessions. */
+const SESSION_UNITS = 8;
+/** The store, the match thread and at least one mqtt thread each hold the text of a filter. */
+const FILTER_COPIES = 3;
 /** After an eviction, the measurements of all threads and nodes need this long to show what it has freed. */
 const SETTLE_MS = 3000;
 /** A search without a result is repeated only after a pause, which grows with the number of sessions. */
@@ -98,7 +102,7 @@ export class Evictions {
     while (step.left > 0) {
       const { done, value } = work.next();
       if (done === true) return false;
-      step.left -= value === undefined ? 1 : EVICTED_PER_COMMAND;
+      step.left -= SESSION_UNITS * (value === undefined ? 1 : EVICTED_PER_COMMAND);
       if (value !== undefined) step.propose(this.context.proposer, value.range, value.command);
     }
     return true;
@@ -150,12 +154,13 @@ export class Evictions {
     return survey;
   }
 
-  /** Returns the tenants to search, each with a local range that has some of its sessions. */
+  /** Returns the tenants to search, each with every local range that may have its sessions. */
   private partsOf(shortage: Shortage): (readonly [tenant: string, range: Boundary])[] {
-    return this.context.proposer.directory.replicas.flatMap(({ descriptor, heldBoundary, state }) => {
+    const { proposer, sessions } = this.context;
+    const tenants = shortage.tenant === undefined ? [...sessions().tenantStates.keys()] : [shortage.tenant];
+    return proposer.directory.replicas.flatMap(({ descriptor, heldBoundary, state }) => {
       if (descriptor!.version < ROOM_VERSION) return [];
-      const { tally, placements } = state!.coprocessor as InboxCoprocessor;
-      const tenants = shortage.tenant === undefined ? [...tally.byTenant.keys()] : [shortage.tenant];
+      const { placements } = state!.coprocessor as InboxCoprocessor;
       return tenants.filter(one => !placements.isMovedOut(one)).map(one => [one, heldBoundary!] as const);
     });
   }
@@ -166,12 +171,12 @@ export class Evictions {
     switch (kind) {
       case 'disk':
         return diskBytesOf(queueMessages, queueBytes);
-      case 'memory':
-        return (
-          SESSION_BYTES +
-          SUBSCRIPTION_BYTES * sessions().subscriptions(session, engine).length +
-          (hasDisk ? 0 : diskBytesOf(queueMessages, queueBytes))
-        );
+      case 'memory': {
+        let bytes = SESSION_BYTES + (hasDisk ? 0 : diskBytesOf(queueMessages, queueBytes));
+        for (const { filter } of sessions().subscriptions(session, engine))
+          bytes += SUBSCRIPTION_BYTES + FILTER_COPIES * filter.length;
+        return bytes;
+      }
       case 'persistentSessions':
         return 1;
       case 'subscriptions':

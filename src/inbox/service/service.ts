@@ -62,12 +62,12 @@ import type { QueueJournal } from '../state/journal.js';
 import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 import { InboxRequests } from './requests.js';
-import { RoomKeeper, type RoomKeeperContext } from './room-keeper.js';
+import { ShortageWatch, type ShortageWatchContext } from './shortage-watch.js';
 
 export interface InboxServiceOptions
   extends RangeFiltersOptions,
     Pick<CapacityGrantsContext, 'freeDiskBytes' | 'sharedUsage'>,
-    Pick<RoomKeeperContext, 'hasDisk' | 'onOfflineReport'>,
+    Pick<ShortageWatchContext, 'hasDisk' | 'onOfflineReport'>,
     Pick<BacklogsContext, 'onFillingQueues'> {
   /** True for the only store of a node without a cluster. */
   readonly isOnlyStore: boolean;
@@ -133,7 +133,7 @@ export class InboxService implements ApplyListener {
   readonly rangeFilters: RangeFilters;
   readonly capacityGrants: CapacityGrants;
   private readonly backlogs: Backlogs;
-  private readonly roomKeeper: RoomKeeper;
+  private readonly shortageWatch: ShortageWatch;
   private readonly pullServer: PullServer;
   private readonly restart: Restart;
   private readonly sweeper: Sweeper;
@@ -198,7 +198,7 @@ export class InboxService implements ApplyListener {
     this.backlogs = new Backlogs({ ...options, reads, limits, grants, sessions, replicaOf });
 
     const { attachments, backlogs, rangeFilters } = this;
-    this.roomKeeper = new RoomKeeper({ ...options, proposer, grants, backlogs, sessions });
+    this.shortageWatch = new ShortageWatch({ ...options, proposer, grants, backlogs, sessions });
     const parts = { store, proposer, reads, attachments, sweeper, backlogs, rangeFilters, memory, sessions };
     this.requests = new InboxRequests(options, this.out, parts);
     this.listen();
@@ -290,12 +290,12 @@ export class InboxService implements ApplyListener {
     counters.values[UNDELETED_BYTES] = this.memory.undeleted.bytes;
     for (const [reason, count] of this.drops.entries()) counters.values[DROPS + reason]! += count;
     this.drops.fill(0);
-    this.roomKeeper.measure(counters);
+    this.shortageWatch.measure(counters);
   }
 
   /** Ends abandoned sessions if that relieves a shortage of the memory or of a tenant's quota. */
   relieve(shortage: Shortage): void {
-    this.roomKeeper.evictions.relieve(shortage);
+    this.shortageWatch.evictions.relieve(shortage);
   }
 
   /** Calls `done` with true when all nodes have the filters of the ranges in `span`, and with false after a time-out. */
@@ -356,8 +356,8 @@ export class InboxService implements ApplyListener {
 
   sessionEvicted(session: SessionRecord, kind: ShortageKind): void {
     this.sessionEnded(session, 'evicted');
-    this.roomKeeper.evictions.evicted(kind, session.tenant);
-    if (this.sweeper.sweeps(this.sweeper.replicaOf(session))) this.roomKeeper.report(session, kind);
+    this.shortageWatch.evictions.evicted(kind, session.tenant);
+    if (this.sweeper.sweeps(this.sweeper.replicaOf(session))) this.shortageWatch.report(session, kind);
   }
 
   reset(): void {
@@ -470,7 +470,7 @@ export class InboxService implements ApplyListener {
     this.threads.tick();
     this.capacityGrants.second();
     this.backlogs.second();
-    this.roomKeeper.second();
+    this.shortageWatch.second();
     this.heldWills.prune(nowMs);
     if (this.proposer.isBehind) return;
     this.sweeper.tick(this.localSessions, nowMs);

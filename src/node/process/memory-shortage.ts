@@ -1,44 +1,50 @@
 import { totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
 import { anonymousBytes } from '../../base/io/resident-memory.js';
+import { PRESSURE } from '../../base/memory-pressure.js';
 import type { Shortage } from '../../contract/shortages.js';
 import type { MemoryWatch } from './memory-watch.js';
 
-/** The memory is short from the first share of a limit on, which is before the node refuses clients. It aims for the second. */
+/** The memory is short from this share of a limit on, which is before the node refuses clients. */
 const SHORT_SHARE = 0.83;
-const AIM_SHARE = 0.78;
+/** It is also short while the node slows down its publishers, which begins at this share. */
+const SLOWING_SHARE = 0.7;
+/** Evictions aim this far below the share that was exceeded. */
+const MARGIN_SHARE = 0.05;
 /** Sessions that hold less than this share of the limit are not what fills the memory. */
 const HELD_SHARE_MIN = 1 / 64;
-/** A shorter peak may be garbage that has not been collected yet. */
-const SECONDS_MIN = 3;
+/** A shorter peak may be a burst of messages, or garbage that has not been collected yet. */
+const SECONDS_MIN = 5;
 
-/** Tells a store when lasting state, rather than messages, has nearly filled the node's memory or the store's own heap. */
+/** Tells a store when the node's memory, or the store's own heap, stays nearly full. */
 export class MemoryShortage {
-  private readonly watch: MemoryWatch | undefined;
+  private readonly watch: Pick<MemoryWatch, 'verdict'> | undefined;
   private seconds = 0;
 
   /** A node without a memory limit has no `watch`, and may use the whole machine. */
-  constructor(watch: MemoryWatch | undefined) {
+  constructor(watch: Pick<MemoryWatch, 'verdict'> | undefined) {
     this.watch = watch;
   }
 
   /** Call it once a second. */
   second(): Shortage | undefined {
-    const { used_heap_size, heap_size_limit } = getHeapStatistics();
-    const node =
-      this.watch === undefined
-        ? { usedBytes: anonymousBytes(), limitBytes: totalmem() }
-        : this.watch.stateUsage;
-    const short = [node, { usedBytes: used_heap_size, limitBytes: heap_size_limit }].find(
-      usage => usage !== undefined && usage.usedBytes >= usage.limitBytes * SHORT_SHARE,
-    );
-    this.seconds = short === undefined ? 0 : this.seconds + 1;
-    if (short === undefined || this.seconds < SECONDS_MIN) return undefined;
-    const { usedBytes, limitBytes } = short;
-    return {
-      kind: 'memory',
-      amount: usedBytes - limitBytes * AIM_SHARE,
-      amountMin: limitBytes * HELD_SHARE_MIN,
-    };
+    const heap = getHeapStatistics();
+    const shortage = this.ofNode() ?? shortageOf(heap.used_heap_size, heap.heap_size_limit, SHORT_SHARE);
+    this.seconds = shortage === undefined ? 0 : this.seconds + 1;
+    return this.seconds < SECONDS_MIN ? undefined : shortage;
   }
+
+  private ofNode(): Shortage | undefined {
+    const verdict = this.watch?.verdict;
+    if (verdict === undefined) return shortageOf(anonymousBytes(), totalmem(), SHORT_SHARE);
+    const isSlowing =
+      verdict.pressure >= PRESSURE.SLOW_PUBLISHERS && verdict.pressure < PRESSURE.NO_CONNECTIONS;
+    return shortageOf(verdict.usedBytes, verdict.limitBytes, isSlowing ? SLOWING_SHARE : SHORT_SHARE);
+  }
+}
+
+function shortageOf(usedBytes: number, limitBytes: number, share: number): Shortage | undefined {
+  if (usedBytes < limitBytes * share) return undefined;
+  const amount = usedBytes - limitBytes * (share - MARGIN_SHARE);
+  return { kind: 'memory', amount, amountMin: limitBytes * HELD_SHARE_MIN };
 }

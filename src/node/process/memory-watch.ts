@@ -15,10 +15,10 @@ import { everyTick } from '../../base/io/every-tick.js';
 import { anonymousBytes, groupUsages, limitingCgroups } from '../../base/io/resident-memory.js';
 import { monotonicMs } from '../../base/io/steady-clock.js';
 import {
-  BUFFER_SHARE_MIN,
   type MemoryGauge,
   type MemoryLimit,
   type MemoryUsage,
+  type MemoryVerdict,
   PRESSURE,
   SMALL_NODE_BYTES_MAX,
   socketCapacityOf,
@@ -102,8 +102,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
   /** The node's share of the fullest group that has other processes, as of the last report. */
   crowded: MemoryShare | undefined;
   isExhausted = false;
-  /** The use of the nearer limit, or undefined while messages take a large part of it. */
-  stateUsage: { readonly usedBytes: number; readonly limitBytes: number } | undefined;
+  /** The results of the last measurement. */
+  verdict: MemoryVerdict | undefined;
   onMeasured: (() => void) | undefined;
   private readonly input: MemoryWatchInput;
   private readonly peer: number;
@@ -160,10 +160,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
     const usage = this.readUsage();
     const groups = this.readGroups();
     const share = tightestOf(groups.map(group => this.shareIn(group, usage)));
-    const verdict = verdictOf(usage, this.limit, share);
-    const { pressure: level, freeBytes, isFull, isExhausted } = verdict;
-    const messageBytes = usage.bufferBytes + (share?.socketBytes ?? 0);
-    this.stateUsage = messageBytes < verdict.limitBytes * BUFFER_SHARE_MIN ? verdict : undefined;
+    this.verdict = verdictOf(usage, this.limit, share);
+    const { pressure: level, freeBytes, isFull, isExhausted } = this.verdict;
     this.container = tightestOf(groups.map(group => this.shareWithAllSockets(group, usage)));
     this.availableBytes = Math.min(this.limit.bytes, share?.limitBytes ?? this.limit.bytes);
     const nowMs = monotonicMs();

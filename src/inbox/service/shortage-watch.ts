@@ -14,7 +14,7 @@ import type { CapacityGrants } from '../backlog/capacity-grants.js';
 import { diskBytesOf } from '../state/backlog-capacity.js';
 import type { SessionRecord } from '../state/session-record.js';
 
-export interface RoomKeeperContext extends EvictionsContext {
+export interface ShortageWatchContext extends EvictionsContext {
   readonly grants: CapacityGrants;
   readonly backlogs: Backlogs;
   readonly log: Log;
@@ -24,15 +24,15 @@ export interface RoomKeeperContext extends EvictionsContext {
 const LINES_PER_SECOND_MAX = 20;
 
 /** Starts evictions when the room of offline sessions runs short, and reports all evictions: in the log, the metrics and the alarm. */
-export class RoomKeeper {
+export class ShortageWatch {
   readonly evictions: Evictions;
-  private readonly context: RoomKeeperContext;
+  private readonly context: ShortageWatchContext;
   private readonly log: LimitedLog;
   /** The evictions since the last `measure`, by the positions in SHORTAGES, and those since the last `second`. */
   private readonly counts: number[] = SHORTAGES.map(() => 0);
   private unreported: Eviction | undefined;
 
-  constructor(context: RoomKeeperContext) {
+  constructor(context: ShortageWatchContext) {
     this.context = context;
     this.evictions = new Evictions(context);
     const warn = (fields: object, message: string) => context.log.warn(fields, message);

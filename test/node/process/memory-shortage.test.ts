@@ -1,0 +1,31 @@
+import { expect, it } from 'vitest';
+import { PRESSURE } from '../../../src/base/memory-pressure.js';
+import { MemoryShortage } from '../../../src/node/process/memory-shortage.js';
+
+const verdictAt = (usedBytes: number, pressure: number) => ({
+  limitBytes: 6400,
+  usedBytes,
+  pressure,
+  freeBytes: 0,
+  isFull: false,
+  isExhausted: false,
+});
+
+it.each([
+  ['below the level at which it soon refuses clients', 5300, PRESSURE.NONE, undefined],
+  ['above that level', 5400, PRESSURE.NONE, 408],
+  ['that slows down its publishers', 4500, PRESSURE.SLOW_PUBLISHERS, 340],
+])('a node %s', (_, usedBytes, pressure, amount) => {
+  const shortage = new MemoryShortage({ verdict: verdictAt(usedBytes, pressure) });
+  const last = Array.from({ length: 5 }, () => shortage.second()).at(-1);
+  expect(last && Math.round(last.amount)).toBe(amount);
+});
+
+it('peaks that pass are no shortage', () => {
+  const watch = { verdict: verdictAt(0, PRESSURE.NONE) };
+  const shortage = new MemoryShortage(watch);
+  for (let second = 0; second < 12; second++) {
+    watch.verdict = verdictAt(second % 4 === 0 ? 1000 : 6000, PRESSURE.NONE);
+    expect(shortage.second()).toBeUndefined();
+  }
+});

@@ -220,7 +220,7 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
     await expectMarked({ [rules]: 'Line 2' });
     await submit('Add rules', { [rules]: 'deny all a/#/b' });
     await expectMarked({ [rules]: '' });
-    await save('Add rules', { [rules]: 'deny all a \r\n allow all b\r\n' });
+    await save('Add rules', { [rules]: 'deny all a \r\n deny all b\r\n' });
     expect((await get('access-rules')).items).toMatchObject([{ rules: [{ topic: 'a' }, { topic: 'b' }] }]);
   });
 

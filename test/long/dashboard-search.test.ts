@@ -146,7 +146,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard of a lone node', () => 
   });
 
   it('finds users with their rules, and names tenants only once there is a second', async () => {
-    const rules = [{ permission: 'allow', action: 'all', topic: 'a' }];
+    const rules = [{ permission: 'deny', action: 'all', topic: 'a' }];
     await api.send('PUT /api/v1/access-rules/all', { rules });
     for (const name of ['lamp-1', 'pump-1']) {
       await api.send(`PUT /api/v1/users/${name}`, { password: 'secret' });

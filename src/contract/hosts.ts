@@ -52,8 +52,6 @@ export const MODULE = {
   /** The node's store holds the retained messages. */
   RETAIN: 4,
   API: 8,
-  /** Always set, because a node of 0.3.0 proxies only through nodes that have this bit. */
-  STORE_PROXY: 16,
 } as const;
 
 /**

@@ -11,8 +11,7 @@ export function modulesOf({ services, admin }: Config): number {
     (services.mqtt.enabled ? MODULE.MQTT : 0) |
     (services.inbox.enabled ? MODULE.INBOX : 0) |
     (services.retain.enabled ? MODULE.RETAIN : 0) |
-    (admin.enabled === true ? MODULE.API : 0) |
-    MODULE.STORE_PROXY
+    (admin.enabled === true ? MODULE.API : 0)
   );
 }
 

@@ -1,6 +1,5 @@
 import { describe, expect, it } from 'vitest';
 import { loadConfig } from '../../src/config/config.js';
-import { MODULE } from '../../src/contract/hosts.js';
 import { modulesOf, namesOf } from '../../src/node/modules.js';
 import { planThreads } from '../../src/node/threads/plan.js';
 
@@ -41,9 +40,5 @@ describe('services', () => {
     expect(() => load(`services.${name}.enabled=false`)).toThrow(
       `services.${name}.enabled is false (from --set), which is allowed only in a cluster`,
     );
-  });
-
-  it('are announced to other nodes, with the flag that their stores serve proxy clients', () => {
-    expect(modulesOf(load()) & MODULE.STORE_PROXY).toBe(MODULE.STORE_PROXY);
   });
 });

@@ -136,7 +136,8 @@ const PEER = HOST_PEER + 1;
 
 function hostList(self: number, other: number): HostList {
   const ports = { matchPort: 1, mqttPorts: [1], storePort: 1, frameVersion: 4, groups: [] };
-  const modules = MODULE.MQTT | MODULE.INBOX | MODULE.STORE_PROXY;
+  // Nodes up to release 0.11.0 set the bit 16, which has no meaning.
+  const modules = MODULE.MQTT | MODULE.INBOX | 16;
   const host = { number: 1, id: other, name: 'other', address: 'address', modules, ...ports };
   return { kind: 'hosts', self: { id: self, name: 'self' }, newest: 1, hosts: [host] };
 }

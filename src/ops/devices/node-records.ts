@@ -127,7 +127,7 @@ export class NodeRecords {
       record => record.slice(0, keyEnd(record)),
       (writer, key, record) => {
         const end = key.length + SUMMARY_BYTES;
-        writeByteString(writer, record, 0, scan.withConnections ? connectionEnd(record, end) : end);
+        writeByteString(writer, record, 0, connectionEnd(record, end));
       },
     );
   }

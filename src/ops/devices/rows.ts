@@ -6,7 +6,6 @@ import {
   keyEnd,
   keyOf,
   readRow,
-  readSummary,
   SUMMARY_BYTES,
   type Summary,
 } from '../../clients/device-record.js';
@@ -19,14 +18,12 @@ const SLICE_BYTES = 128 * 1024;
 export interface RowScan {
   readonly prefix: string;
   readonly from: string;
-  /** A node of 0.10.0 does not set this, and gets short rows. */
-  readonly withConnections?: boolean | undefined;
 }
 
 export interface RowSlice {
   /** The rows in the order of their keys, as Base64. */
   readonly rows: string;
-  /** A node of 0.10.0 does not set this, and sends short rows. */
+  /** Always true. A node of release 0.11.0 would otherwise expect rows without their newest connections. */
   readonly withConnections?: boolean | undefined;
   /** The key of the next row, if there is one. */
   readonly next?: string | undefined;
@@ -40,7 +37,7 @@ const writer = new ByteWriter();
 /** Returns one slice of `items`, which must be in order. It ends before the first key without the scan's prefix. */
 export function sliceOfRows<Item>(
   items: Iterable<Item>,
-  { prefix, withConnections }: RowScan,
+  { prefix }: RowScan,
   keyOfItem: (item: Item) => string,
   write: (writer: ByteWriter, key: string, item: Item) => unknown,
 ): RowSlice {
@@ -50,10 +47,10 @@ export function sliceOfRows<Item>(
     const key = keyOfItem(item);
     if (!key.startsWith(prefix)) break;
     if (count++ === SLICE_ROWS_MAX || writer.length >= SLICE_BYTES)
-      return { rows: writer.view().toString('base64'), withConnections, next: key };
+      return { rows: writer.view().toString('base64'), withConnections: true, next: key };
     write(writer, key, item);
   }
-  return { rows: writer.view().toString('base64'), withConnections };
+  return { rows: writer.view().toString('base64'), withConnections: true };
 }
 
 /** A position in the rows of one source. It asks for the next slice while the current one is read. */
@@ -63,7 +60,6 @@ class Cursor {
   private readonly source: RowSource;
   private coming: ReturnType<RowSource> | undefined;
   private rows = '';
-  private withConnections = false;
   private at = 0;
 
   constructor(source: RowSource, from: string) {
@@ -74,19 +70,18 @@ class Cursor {
   /** Loads slices until there is a current row or the source has ended. */
   async fill(): Promise<void> {
     while (this.key === undefined && this.coming !== undefined) {
-      const { rows = '', withConnections = false, next } = (await this.coming) ?? {};
+      const { rows = '', next } = (await this.coming) ?? {};
       this.coming = next === undefined ? undefined : this.source(next);
       this.rows = Buffer.from(rows, 'base64').toString('latin1');
-      this.withConnections = withConnections;
       this.moveTo(0);
     }
   }
 
   take(): Summary {
     const start = this.at + this.key!.length;
-    const { rows, withConnections } = this;
-    this.moveTo(withConnections ? connectionEnd(rows, start + SUMMARY_BYTES) : start + SUMMARY_BYTES);
-    return withConnections ? readRow(rows, start) : readSummary(rows, start);
+    const { rows } = this;
+    this.moveTo(connectionEnd(rows, start + SUMMARY_BYTES));
+    return readRow(rows, start);
   }
 
   private moveTo(at: number): void {
@@ -125,7 +120,7 @@ function joinLoaded(cursors: readonly Cursor[], visit: (key: string, summary: Su
   }
 }
 
-/** Yields the rows of a slice that has connections. */
+/** Yields the rows of a slice. */
 export function* rowsOf(slice: Buffer): Iterable<string> {
   const rows = slice.toString('latin1');
   for (let at = 0; at < rows.length; ) {

@@ -33,6 +33,7 @@ const nodeState = z.object({
   outages: z.array(outage).readonly().optional(),
 });
 
+/** A node of release 0.11.0 sends and reads whole rows only with this flag. */
 const withConnections = z.boolean().optional();
 
 export type NodeState = Data<typeof nodeState>;
@@ -96,7 +97,7 @@ export async function readOpenRows(threads: Threads): Promise<Buffer[]> {
   const slices: Buffer[] = [];
   for (const thread of threads.mqtt)
     for (let from: string | undefined = ''; from !== undefined; ) {
-      const scan: RowScan = { prefix: '', from, withConnections: true };
+      const scan: RowScan = { prefix: '', from };
       const slice = await threads
         .request(thread, SCAN_CONNECTED, scan, THREAD_TIMEOUT_MS)
         .catch(() => undefined);

@@ -61,7 +61,6 @@ function scanConnected({ sessions, turns }: Shard, scan: RowScan): RowSlice {
       if (session.connection.identity === null) return;
       const summary = summaryOf(session, atMs);
       writeRow(writer, key, summary);
-      if (!scan.withConnections) return;
       const { connectedAtMs, user, address, port } = connectionOf(session);
       const { by, reasonCode, reason } = OPEN;
       writeConnection(writer, { connectedAtMs, atMs, by, reasonCode, reason, user, address, port }, summary);

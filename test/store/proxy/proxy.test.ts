@@ -14,7 +14,7 @@ import { QUIET_LOG } from '../../kv/replicated/cluster.js';
 const MQTT = 1;
 const MATCH = 2;
 const STORED = BACKEND_STATE.STORED | BACKEND_STATE.LED | BACKEND_STATE.KNOWS_OWNERS;
-const STORE_MODULES = MODULE.INBOX | MODULE.RETAIN | MODULE.STORE_PROXY;
+const STORE_MODULES = MODULE.INBOX | MODULE.RETAIN;
 const REFUSE_AFTER_MS = 10_000;
 
 interface Frame {
@@ -160,7 +160,7 @@ function insert(callId: number, waits: boolean): void {
 
 describe('a frontend', () => {
   it('gets a backend of its own if there are enough, and is served like a local thread', () => {
-    const front = hostOf(8, 'f1', MODULE.MQTT | MODULE.STORE_PROXY);
+    const front = hostOf(8, 'f1', MODULE.MQTT);
     const hosts = list(1, 2, 3);
     proxyClient.hosts({ ...hosts, hosts: [front, ...hosts.hosts] });
     carry();

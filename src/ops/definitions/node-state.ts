@@ -25,7 +25,7 @@ export interface NodeState extends ChainStatus {
   /** The digest of the definitions that the node has saved and applied. */
   readonly digest: string;
   readonly configuredBridges: readonly string[];
-  /** Those of them that have `paused: true`. Nodes of release 0.11.0 leave this out. */
+  /** The configured bridges that have `paused: true`. Nodes of release 0.11.0 leave this out. */
   readonly pausedBridges?: readonly string[];
   /** The bridges that the node runs, and whether each collects its messages already. */
   readonly running: Readonly<Record<string, boolean>>;

@@ -67,7 +67,7 @@ const IDLE: State = { name: 'idle' };
  * A live message may arrive before an older retained message of its topic, which must not be sent last. The feed
  * therefore notes the live messages from the SUBSCRIBE until its own last message is sent, and skips older ones. If both
  * have the same millisecond, it skips the retained one too, but looks it up again at the end. If the store still has it,
- * it is the newer one and is sent then.
+ * it is the newer one and is sent then. The same holds for a retained message that would pass an older live one.
  *
  * A lookup can also find a message that the subscription receives live, because it was published at that moment. The
  * feed skips it. A page with a fresh message waits for a flush of the cluster, so that the live copy comes first. If
@@ -415,16 +415,26 @@ export class RetainedFeed implements PageReader {
   }
 
   private isSuperseded(publication: Publication, start: Start | undefined): boolean {
-    const current = start && this.session.subscriptions.get(start.subscription.filter);
-    const result = this.seen.supersedes(publication, start, current);
-    if (result === 'tie' && current !== undefined && this.ties.length < TIES_MAX) {
-      const request = new RetainedRequest(NO_TURN);
-      const tie = { topic: publication.topicBytes.toString('utf8'), key: keyOf(publication) };
-      const again = { request, subscription: current, liveCount: 0, firstSeq: 0, cursor: NO_BYTES, tie };
-      request.takeEffect([again]);
-      this.ties.push(again);
-    }
-    return result !== false;
+    const { seen, session } = this;
+    const current = start && session.subscriptions.get(start.subscription.filter);
+    const result = seen.supersedes(publication, start, current);
+    if (result === true) return true;
+    // A live message that is held would be sent after this one.
+    const mayOvertake =
+      session.outputOrder?.held.isIdle === false && start && seen.followsLive(publication, start);
+    const isPostponed = (result === 'tie' || mayOvertake === true) && this.postpone(publication, current);
+    return isPostponed || result === 'tie';
+  }
+
+  /** Returns false if the message cannot be looked up again. */
+  private postpone(publication: Publication, subscription: Subscription | undefined): boolean {
+    if (subscription === undefined || this.ties.length >= TIES_MAX) return false;
+    const request = new RetainedRequest(NO_TURN);
+    const tie = { topic: publication.topicBytes.toString('utf8'), key: keyOf(publication) };
+    const again = { request, subscription, liveCount: 0, firstSeq: 0, cursor: NO_BYTES, tie };
+    request.takeEffect([again]);
+    this.ties.push(again);
+    return true;
   }
 
   /** Sends the messages whose SUBACK has been sent. */

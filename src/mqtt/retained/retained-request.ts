@@ -16,7 +16,7 @@ export interface Start {
   firstSeq: number | undefined;
   /** The position at which the lookup continues. It is empty at the beginning. */
   cursor: Buffer;
-  /** A message that was skipped for another one of its millisecond. The lookup then asks only whether it is still retained. */
+  /** A message that was skipped because of a live one. The lookup then asks only whether it is still retained. */
   readonly tie?: { readonly topic: string; readonly key: string };
 }
 

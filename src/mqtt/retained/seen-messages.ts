@@ -68,6 +68,14 @@ export class SeenMessages {
     return this.own?.has(keyOf(publication)) === true;
   }
 
+  /** Returns whether an older message on the same topic has come live since `start`, and this one has not. */
+  followsLive(publication: Publication, start: Start): boolean {
+    const seen = this.latest?.get(publication.topicBytes.toString('utf8'));
+    return (
+      seen !== undefined && publication.publishedAtMs > seen.atMs && !precedes(seen.copies.at(-1)!, start)
+    );
+  }
+
   /**
    * Returns whether the session has received a newer message on the same topic, or this one since `start`. It returns `tie`
    * for another message of the same millisecond, because only the store knows which of them is newer. `current` is the

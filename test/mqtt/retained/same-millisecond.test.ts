@@ -1,4 +1,4 @@
-/** Two retained messages of one topic have the same timestamp, and a session subscribes at that moment. */
+/** Two retained messages of one topic have the same timestamp or nearly so, and a session subscribes at that moment. */
 
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { Broker } from '../harness.js';
@@ -16,9 +16,13 @@ beforeEach(() => {
 });
 afterEach(() => broker.close());
 
-it.each([0, 1] as const)(
-  'the session gets the later one at QoS %i, although the earlier one was delayed',
-  qos => {
+it.each([
+  [0, 0],
+  [1, 0],
+  [1, 1],
+] as const)(
+  'the session gets the later one at QoS %i, %i ms after an earlier one that was delayed',
+  (qos, laterMs) => {
     const slow = broker.connect({ ...PERSISTENT, shard: 1 });
     slow.publish('valve', 'route', { qos: 1 });
     // A QoS 2 message is queued only when its thread has heard that it is retained.
@@ -26,6 +30,7 @@ it.each([0, 1] as const)(
     broker.turn(OTHER_SHARD);
     broker.hold(OTHER_SHARD);
     broker.pump();
+    broker.pass(laterMs);
     broker.connect().publish('valve', 'closed', { qos, retain: true });
     reader.sendSubscribe('valve', { qos: 1 });
     broker.pump();

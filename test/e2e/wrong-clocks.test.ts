@@ -202,8 +202,9 @@ it('does not go back in time after a crash, and does not run ahead after many', 
   clocks.advance(30_000);
   const watcher = await connect(broker, { version: 5 });
   await watcher.subscribe('state', { qos: 1 });
-  expect(await watcher.receiveTexts(1)).toEqual(['before the power cut']);
-  returned.drop();
   expect(await watcher.receiveTexts(1)).toEqual(['offline']);
+  await returned.publish('state', 'after the power cut', RETAINED);
+  returned.drop();
+  expect(await watcher.receiveTexts(2)).toEqual(['after the power cut', 'offline']);
   expect(await broker.metric('shoalmq_drops_total', /superseded/)).toBe(0);
 });

@@ -7,18 +7,26 @@ const UNIT_BYTES = 1 << UNIT_SHIFT;
 const PAGE_UNITS_SHIFT = 14;
 const PAGE_UNITS = 1 << PAGE_UNITS_SHIFT;
 const FIRST_PAGE_UNITS = 32;
+const NO_PAGE = Buffer.alloc(0);
 
 /**
  * Stores the levels that are too long for a node, in units of 8 bytes. A level's address is the number of its first unit.
- * Freed space is reused for levels of the same number of units. The memory is paged, so growth copies at most 128 KiB.
+ * Freed space is reused for levels of the same number of units. The memory is paged, so growth copies at most 128 KiB,
+ * and a page whose levels have all been released is given back.
  */
 export class LevelArena {
   private pages: Buffer[] = [];
+  /** The number of levels in each page. */
+  private counts: number[] = [];
+  /** One emptied page is kept, so that a level which comes and goes allocates nothing. */
+  private spare: Buffer | undefined;
   private unitEnd = 0;
   private readonly free = new Map<number, number[]>();
 
   clear(): void {
     this.pages = [];
+    this.counts = [];
+    this.spare = undefined;
     this.unitEnd = 0;
     this.free.clear();
   }
@@ -28,6 +36,12 @@ export class LevelArena {
     const { bytes, start, length } = key;
     const units = (length + UNIT_BYTES - 1) >> UNIT_SHIFT;
     const unit = this.free.get(units)?.pop() ?? this.take(units);
+    const at = unit >> PAGE_UNITS_SHIFT;
+    this.counts[at] = (this.counts[at] ?? 0) + 1;
+    if (this.pages[at] === NO_PAGE) {
+      this.pages[at] = this.spare ?? Buffer.allocUnsafeSlow(PAGE_UNITS << UNIT_SHIFT);
+      this.spare = undefined;
+    }
     const page = this.pageOf(unit);
     const to = offsetOf(unit);
     for (let i = 0; i < length; i++) page[to + i] = bytes[start + i]!;
@@ -58,6 +72,11 @@ export class LevelArena {
     const free = this.free.get(units);
     if (free === undefined) this.free.set(units, [unit]);
     else free.push(unit);
+    const at = unit >> PAGE_UNITS_SHIFT;
+    // The first page may be small, and the last is still being filled.
+    if (--this.counts[at]! > 0 || at === 0 || at === this.pages.length - 1) return;
+    this.spare = this.pages[at];
+    this.pages[at] = NO_PAGE;
   }
 
   same(unit: number, key: LevelKey): boolean {

@@ -30,7 +30,7 @@ export const NODES_MAX = 1 << 26;
  * thread to copy or rehash the whole. Levels longer than 8 bytes lie in a `LevelArena`.
  *
  * Node 0 is the root, and 0 also means "no node", since the root is nobody's child. Ids are reused after removal.
- * Memory shrinks only when the tree becomes empty. Bound: 2^26 nodes.
+ * The memory of nodes shrinks only when the tree becomes empty. Bound: 2^26 nodes.
  */
 export class LevelTree {
   readonly keys: HashKeys;

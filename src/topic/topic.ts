@@ -24,7 +24,7 @@ import { DOLLAR, PLUS, POUND, SEPARATOR, TextScratch } from './level-key.js';
  * - `TopicTrie.match`, `matchesBytes` and `matches` agree on every valid filter and topic (property tests).
  * - `FilterTable.match` yields at least their values, and more only if two fingerprints of 64 bits are equal.
  * - Matching holds no state between calls and calls nobody, so scratch memory is shared by all structures of a thread.
- * - A structure that has become empty has given its memory back; otherwise memory shrinks only by reuse.
+ * - A structure that has become empty has given its memory back; otherwise only the pages of long levels are given back.
  * - Nothing here recurses, and each loop is bounded by the bytes of the topic or by the size of the structure.
  * - Bytes, not strings, are compared: two names are the same topic only if their UTF-8 is identical [MQTT-4.7.3-4].
  *   No normalisation is done, U+FEFF is kept [MQTT-1.5.4-3].

@@ -20,6 +20,9 @@ const SECONDS_MIN = 5;
 export class MemoryShortage {
   private readonly watch: Pick<MemoryWatch, 'verdict'> | undefined;
   private seconds = 0;
+  /** The amount of the last shortage, and the amount that it had when sessions were last evicted for it. */
+  private amount = 0;
+  private relievedAmount = 0;
 
   /** A node without a memory limit has no `watch`, and may use the whole machine. */
   constructor(watch: Pick<MemoryWatch, 'verdict'> | undefined) {
@@ -31,7 +34,17 @@ export class MemoryShortage {
     const heap = getHeapStatistics();
     const shortage = this.ofNode() ?? shortageOf(heap.used_heap_size, heap.heap_size_limit, SHORT_SHARE);
     this.seconds = shortage === undefined ? 0 : this.seconds + 1;
-    return this.seconds < SECONDS_MIN ? undefined : shortage;
+    this.amount = shortage?.amount ?? 0;
+    if (shortage === undefined) this.relievedAmount = 0;
+    if (shortage === undefined || this.seconds < SECONDS_MIN) return undefined;
+    // The tables of filters keep freed memory for reuse, so the use may stay as high although there is room now.
+    const isRefusing = this.watch?.verdict?.pressure === PRESSURE.NO_CONNECTIONS;
+    return isRefusing || shortage.amount > this.relievedAmount + shortage.amountMin ? shortage : undefined;
+  }
+
+  /** Takes note of an eviction. */
+  relieved(): void {
+    this.relievedAmount = this.amount;
   }
 
   private ofNode(): Shortage | undefined {

@@ -353,6 +353,7 @@ class StoreWorker {
       isExtra: input.extra !== undefined,
       onSessionEnded: (session, end) => {
         reportEvent?.(session, end);
+        if (end === 'evicted') this.memoryShortage.relieved();
         const limitSeconds = this.ranges.expiryLimits.of(session.tenant);
         this.expired.onEnded(session, end, limitSeconds, env.clock.monotonicMs());
       },

@@ -266,7 +266,7 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     expect(output).not.toMatch(/^(?:tcp|ws) /m);
   });
 
-  it('recipes: a small broker serves its network, keeps messages for a week, and logs its clients', async () => {
+  it('recipes: a small broker serves its network, keeps messages for an offline device, and logs its clients', async () => {
     const page = 'docs/recipes.md';
     writeFileSync(join(directory, 'shoalmq.yaml'), blocks(page, 'yaml').join(''));
     const commands = blocks(page, 'console').flatMap(
@@ -283,7 +283,7 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
       ${blocks(page)[1]}
       cat broker.log`);
     expect(output).toMatch(/^tcp +0\.0\.0\.0:1883 /m);
-    expect(output).toContain('until the client has been away for 7 days');
+    expect(output).toMatch(/may now grow to about \d+ bytes on the disk\./);
     expect(output).toContain('  memoryBytesMax: 256MiB\n  connectedQueuesBytesMax: 64MiB\n');
     expect(output).toMatch(/"level":20,.*"remoteAddress":"10\.0\.0\.1".*"a client is connected"/);
   });

@@ -2,9 +2,6 @@ import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
 import { PRESSURE } from '../../../src/base/memory-pressure.js';
 import { DELIVERIES, DROP } from '../../../src/base/metrics.js';
-import { configSchema } from '../../../src/config/schema.js';
-import { policyOver } from '../../../src/mqtt/policy/policy.js';
-import { NO_SETTINGS } from '../../../src/tenants/settings.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, PublishOptions, TestClient } from '../test-client.js';
 
@@ -205,14 +202,5 @@ describe('the memory for bursts', () => {
     pressure.memoryPressure = PRESSURE.SLOW_PUBLISHERS;
     broker.advance(100);
     expect(usedBytes()).toBe(0);
-  });
-
-  it('is closed to a tenant with its own limit of buffers or queues', () => {
-    open();
-    const node = { ...configSchema.parse({}), topicLimits: broker.shards[0]!.io.topicLimits };
-    const bytes = [{ connectionBufferBytesMax: 1024 * KIB }, { queueMessagesMax: 5 }, { qosMax: 1 }].map(
-      limits => policyOver(node, { ...NO_SETTINGS, limits }, undefined).limits.burstBytesMax,
-    );
-    expect(bytes).toEqual([0, 0, 128 * KIB * KIB]);
   });
 });

@@ -29,3 +29,17 @@ it('peaks that pass are no shortage', () => {
     expect(shortage.second()).toBeUndefined();
   }
 });
+
+it('memory that an eviction has left for reuse is short again only when it grows, or clients are refused', () => {
+  const watch = { verdict: verdictAt(5400, PRESSURE.NONE) };
+  const shortage = new MemoryShortage(watch);
+  while (shortage.second() === undefined);
+  shortage.relieved();
+  const isShortAt = (usedBytes: number, pressure: number) => {
+    watch.verdict = verdictAt(usedBytes, pressure);
+    return shortage.second() !== undefined;
+  };
+  expect(isShortAt(5450, PRESSURE.NONE)).toBe(false);
+  expect(isShortAt(5600, PRESSURE.NONE)).toBe(true);
+  expect(isShortAt(5400, PRESSURE.NO_CONNECTIONS)).toBe(true);
+});

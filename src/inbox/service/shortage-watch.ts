@@ -47,7 +47,12 @@ export class ShortageWatch {
     this.counts[SHORTAGES.indexOf(kind)]!++;
     this.unreported = { count: (this.unreported?.count ?? 0) + 1, kind, tenant, clientId };
     this.log.write(
-      () => ({ tenant, clientId, messages, offlineSince: new Date(detachedAtMs).toISOString() }),
+      () => ({
+        tenant,
+        clientId,
+        messages,
+        offlineSeconds: Math.floor((this.context.nowMs() - detachedAtMs) / 1000),
+      }),
       `a session that has been offline for over seven days was ended, because ${shortageText(kind)} ran short`,
     );
   }

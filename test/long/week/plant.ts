@@ -33,11 +33,18 @@ export class Plant {
         NODE_OPTIONS: `${this.clocks.env.NODE_OPTIONS} ${preload}`,
         HOST_NAME: this.nextHostName(),
       };
-      this.nodes.push(new Broker({ set: { ...AUTH, ...cluster, 'listeners.tcp.host': '127.0.0.1', 'admin.port': 0 }, env }));
+      this.nodes.push(
+        new Broker({ set: { ...AUTH, ...cluster, 'listeners.tcp.host': '127.0.0.1', 'admin.port': 0 }, env }),
+      );
     }
     this.writeCloudAcl('readwrite');
     const lines = [`acl_file ${this.cloudFile('acl')}`, `log_dest file ${this.cloudFile('log')}`];
-    await this.cloud.start(undefined, [...lines, 'log_dest stderr', 'log_type information', 'log_type debug']);
+    await this.cloud.start(undefined, [
+      ...lines,
+      'log_dest stderr',
+      'log_type information',
+      'log_type debug',
+    ]);
     await this.database.start();
     await Promise.all(this.nodes.map(node => node.start()));
     await this.expectAllReady();
@@ -79,7 +86,10 @@ export class Plant {
     for (const node of nodes) {
       const { body } = await get(node.metricsPort, '/metrics');
       expect(body).toContain('shoalmq_drops_total');
-      expect(body.match(/^shoalmq_drops_total\{reason="(?!no_receiver).*\} [1-9].*$/gm) ?? [], 'counted drops').toEqual([]);
+      expect(
+        body.match(/^shoalmq_drops_total\{reason="(?!no_receiver).*\} [1-9].*$/gm) ?? [],
+        'counted drops',
+      ).toEqual([]);
     }
   }
 

@@ -90,7 +90,7 @@ export async function fillArchive(dir: string, devices: number, messages: number
         recorder.record(publication, source);
       }
       do await sleep(0);
-      while (archive.folders.get('default')!.files.closedLog !== undefined);
+      while (archive.folders.get('default')!.files.closedLogs.length > 0);
     });
   }
   recorder.close();

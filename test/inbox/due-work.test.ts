@@ -97,6 +97,8 @@ describe('the second in which much is due', () => {
       store.settle();
     }
     leave(store, attachments, 0);
+    // A standalone store would raise the version again.
+    store.ranges.convert = () => undefined;
     for (const { state } of store.ranges.raft.replicas) state!.change({ version });
     const before = undeleted(store);
     expect(before).toBeGreaterThanOrEqual(12);

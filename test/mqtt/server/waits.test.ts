@@ -138,6 +138,14 @@ const WAITS = {
     },
     begin: asking('renamed'),
   },
+  'the check after a pause of its node': {
+    pause: 'CHECKING',
+    begin(device) {
+      const connection = connectionOf(device);
+      connection.pauseForCheck();
+      return () => connection.resumeAfterCheck();
+    },
+  },
   'its CONNACK': { pause: 'CONNECTING', begin: holding('storePeer', 0, () => undefined) },
 } satisfies Record<string, Wait>;
 

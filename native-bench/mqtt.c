@@ -83,8 +83,12 @@ size_t mqtt_put_disconnect(uint8_t *out, int version, bool forget) {
   return length;
 }
 
-struct mqtt_template mqtt_publish_template(int version, const char *topic, int qos, bool retain, size_t payload) {
-  size_t body = 2 + strlen(topic) + (qos ? 2 : 0) + (version == 5 ? 1 : 0) + payload;
+struct mqtt_template mqtt_publish_template(int version, const char *topic, int qos, bool retain, bool with_properties,
+                                           size_t payload) {
+  /* A content type and a user property. */
+  static const char properties[] = "\x03\0\020application/json" "\x26\0\004site\0\007plant-7";
+  size_t properties_length = with_properties ? sizeof properties - 1 : 0;
+  size_t body = 2 + strlen(topic) + (qos ? 2 : 0) + (version == 5 ? 1 + properties_length : 0) + payload;
   struct mqtt_template made = {.length = (uint32_t)(1 + varint_size((uint32_t)body) + body)};
   made.bytes = allocate(1, made.length);
   made.bytes[0] = (uint8_t)(MQTT_PUBLISH << 4 | qos << 1 | (retain ? 1 : 0));
@@ -92,7 +96,9 @@ struct mqtt_template mqtt_publish_template(int version, const char *topic, int q
   made.topic_end = (uint32_t)(p - made.bytes);
   made.id_offset = (uint32_t)(p - made.bytes);
   if (qos) p += 2;
-  if (version == 5) *p++ = 0;
+  if (version == 5) *p++ = (uint8_t)properties_length;
+  memcpy(p, properties, properties_length);
+  p += properties_length;
   made.payload_offset = (uint32_t)(p - made.bytes);
   for (size_t i = 0; i < payload; i++) p[i] = (uint8_t)('a' + i % 26);
   return made;

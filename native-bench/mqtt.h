@@ -85,7 +85,8 @@ size_t mqtt_put_ack(uint8_t *out, enum mqtt_type type, uint16_t id);
 size_t mqtt_put_disconnect(uint8_t *out, int version, bool forget);
 
 /* Allocates a PUBLISH with a payload of `payload` bytes of filler. */
-struct mqtt_template mqtt_publish_template(int version, const char *topic, int qos, bool retain, size_t payload);
+struct mqtt_template mqtt_publish_template(int version, const char *topic, int qos, bool retain, bool with_properties,
+                                           size_t payload);
 
 /* Reads a PUBLISH body; false when malformed. */
 bool mqtt_read_publish(struct mqtt_publish *out, int version, uint8_t first, const uint8_t *body, uint32_t length);

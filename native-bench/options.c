@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "base.h"
+#include "topics.h"
 
 static const char *const scenario_names[] = {"fan-out", "fan-in",  "pairs", "shared",    "persistent", "topics",
                                              "fleet",   "connect", "idle",  "subscribe", "retained",   "broadcast"};
@@ -63,6 +64,9 @@ static const char help[] =
     "  --rate R                  messages/s of each publisher instead of a window; latency counts from the\n"
     "                            moment a message was due. For idle: new connections/s\n"
     "  --filters-per-packet N (1)    --wild PERCENT (0) of filters with a '+'   --prime N (500, see idle)\n"
+    "  --topics-each N           for fan-in, shared and persistent: each publisher uses N topics in turn, like a gateway\n"
+    "  --properties              a content type and a user property in each message; needs --version 5\n"
+    "  --retain                  all messages have RETAIN. They stay in the broker after the run\n"
     "  --once                    for topics: the last level differs in each message, and all filters have a '+' there\n"
     "  --slow PERCENT (0)        of the subscribers read at most 320 KiB a second\n"
     "  --churn R                 one more client subscribes or unsubscribes R times a second\n"
@@ -86,7 +90,7 @@ enum {
   OPTION_SOURCES, OPTION_BURST, OPTION_QOS, OPTION_SUB_QOS, OPTION_PAYLOAD, OPTION_WINDOW, OPTION_WINDOW_BY,
   OPTION_RATE, OPTION_FILTERS, OPTION_FILTERS_PER_PACKET, OPTION_WILD, OPTION_RETAINED, OPTION_PRIME, OPTION_ORDERED,
   OPTION_PERSISTENT_SUBSCRIBERS, OPTION_PERSISTENT_PUBLISHERS, OPTION_TOPICS, OPTION_ONCE, OPTION_KEEP, OPTION_CHURN,
-  OPTION_SLOW, OPTION_SEGMENT, OPTION_BY_THREAD,
+  OPTION_SLOW, OPTION_SEGMENT, OPTION_BY_THREAD, OPTION_TOPICS_EACH, OPTION_RETAIN, OPTION_PROPERTIES,
   OPTION_WARMUP, OPTION_SECONDS, OPTION_DRAIN, OPTION_SETTLE, OPTION_STALL, OPTION_HUMAN, OPTION_HELP,
 };
 
@@ -124,6 +128,9 @@ static const struct option long_options[] = {
     {"persistent-subscribers", 0, 0, OPTION_PERSISTENT_SUBSCRIBERS},
     {"persistent-publishers", 0, 0, OPTION_PERSISTENT_PUBLISHERS},
     {"topics", 1, 0, OPTION_TOPICS},
+    {"topics-each", 1, 0, OPTION_TOPICS_EACH},
+    {"retain", 0, 0, OPTION_RETAIN},
+    {"properties", 0, 0, OPTION_PROPERTIES},
     {"once", 0, 0, OPTION_ONCE},
     {"keep", 0, 0, OPTION_KEEP},
     {"churn", 1, 0, OPTION_CHURN},
@@ -204,6 +211,9 @@ static void apply(struct options *o, int option, const char *name) {
     case OPTION_PERSISTENT_SUBSCRIBERS: o->persistent_subscribers = true; break;
     case OPTION_PERSISTENT_PUBLISHERS: o->persistent_publishers = true; break;
     case OPTION_TOPICS: o->topics = whole(name, optarg, 1, 100000000); break;
+    case OPTION_TOPICS_EACH: o->topics_each = whole(name, optarg, 1, 1 << 4 * ITEM_DIGITS); break;
+    case OPTION_RETAIN: o->retain = true; break;
+    case OPTION_PROPERTIES: o->properties = true; break;
     case OPTION_ONCE: o->once = true; break;
     case OPTION_KEEP: o->keep = true; break;
     case OPTION_CHURN: o->churn = decimal(name, optarg, 1e6); break;
@@ -262,6 +272,9 @@ static void set_defaults(struct options *o) {
 }
 
 static void check_topics(const struct options *o) {
+  bool has_wildcard = o->scenario == SCENARIO_FAN_IN || o->scenario == SCENARIO_SHARED || o->scenario == SCENARIO_PERSISTENT;
+  if (o->topics_each && !has_wildcard) die("--topics-each: want the scenario fan-in, shared or persistent");
+  if (o->properties && o->version != 5) die("--properties: want --version 5");
   if (o->scenario == SCENARIO_FLEET && (o->publishers % 10 || o->subscribers != 1))
     die("fleet: want a multiple of 10 for -P, and no -S");
   if (o->scenario != SCENARIO_TOPICS) return;

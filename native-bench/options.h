@@ -38,8 +38,9 @@ struct options {
   int version, qos, subscriber_qos;
   struct numbers ports, pids, subscriber_ports; /* of the broker, or of its nodes */
   bool tls, websocket, ws_batch, human, by_thread, ordered, once, keep, persistent_subscribers, persistent_publishers;
+  bool retain, properties;
   uint32_t publishers, subscribers, connections, window, payload, sources, connect_burst, keep_alive_s;
-  uint32_t filters, filters_per_packet, wild_percent, retained, prime, topics, slow_percent, segment;
+  uint32_t filters, filters_per_packet, wild_percent, retained, prime, topics, topics_each, slow_percent, segment;
   enum window_by window_by;
   double rate, churn, warmup_s, seconds, drain_s, settle_s, stall_s;
   uint32_t run_id;

@@ -9,7 +9,8 @@ void publisher_start(struct publisher *publisher, struct client *client, uint32_
                      uint32_t fan) {
   const struct options *options = client->loop->options;
   *publisher = (struct publisher){.client = client, .number = number, .fan = fan};
-  publisher->packet = mqtt_publish_template(options->version, topic, options->qos, false, options->payload);
+  publisher->packet = mqtt_publish_template(options->version, topic, options->qos, options->retain, options->properties,
+                                            options->payload);
   if (!options->qos) return;
   publisher->id_count = 2 * options->window < 64 ? 64 : 2 * options->window;
   publisher->id_states = allocate(publisher->id_count, sizeof *publisher->id_states);
@@ -40,6 +41,7 @@ bool publisher_send(struct publisher *publisher, uint64_t sent_ns) {
     put16(packet->bytes + packet->id_offset, id + 1);
   }
   if (has_many_topics(options)) topics_change(options, publisher->number, publisher->sent, packet->bytes + packet->topic_end);
+  else if (options->topics_each) topics_change_item(options, publisher->sent, packet->bytes + packet->topic_end);
   struct stamp stamp = {options->run_id, publisher->number, publisher->sent, sent_ns};
   memcpy(packet->bytes + packet->payload_offset, &stamp, sizeof stamp);
   client_write(client, packet->bytes, packet->length);

@@ -49,6 +49,10 @@ void topics_change(const struct options *o, uint32_t publisher, uint64_t sequenc
   if (o->once) put_hex(end + LEAF_AT, LEAF_DIGITS, sequence);
 }
 
+void topics_change_item(const struct options *o, uint64_t sequence, uint8_t *end) {
+  put_hex(end - ITEM_DIGITS, ITEM_DIGITS, sequence % o->topics_each);
+}
+
 uint32_t topics_receiver(const struct options *o, uint32_t publisher, uint64_t sequence) {
   if (is_device(o, publisher)) return 0;
   return place_of(o, publisher, sequence).owner + (o->scenario == SCENARIO_FLEET ? o->subscribers : 0);

@@ -15,6 +15,8 @@
 
 #define TOPIC_TEXT_MAX 64
 #define FLEET_ITEMS 5
+/* The digits of the last level with --topics-each. */
+#define ITEM_DIGITS 6
 
 static inline bool has_many_topics(const struct options *o) {
   return o->scenario == SCENARIO_TOPICS || o->scenario == SCENARIO_FLEET;
@@ -25,6 +27,9 @@ void topics_first(const struct options *o, uint32_t publisher, char *out);
 
 /* Turns one of a publisher's topics, which ends before `end`, into that of its message `sequence`. */
 void topics_change(const struct options *o, uint32_t publisher, uint64_t sequence, uint8_t *end);
+
+/* The same for --topics-each, where only the last level changes. */
+void topics_change_item(const struct options *o, uint64_t sequence, uint8_t *end);
 
 /* The index of the client that must get this message. The subscribers come first, and then the publishers. */
 uint32_t topics_receiver(const struct options *o, uint32_t publisher, uint64_t sequence);

@@ -200,15 +200,17 @@ static bool has_one_topic(const struct options *o) {
 static void topic_of(char *out, size_t size, uint32_t number) {
   if (has_many_topics(traffic.options)) topics_first(traffic.options, number, out);
   else if (has_one_topic(traffic.options)) snprintf(out, size, "b/%08x", traffic.options->run_id);
+  else if (traffic.options->topics_each) snprintf(out, size, "b/%08x/%u/%0*d", traffic.options->run_id, number, ITEM_DIGITS, 0);
   else snprintf(out, size, "b/%08x/%u", traffic.options->run_id, number);
 }
 
 static void filter_of(char *out, size_t size, uint32_t number) {
   const struct options *o = traffic.options;
+  const char *levels = o->topics_each ? "+/+" : "+";
   if (has_one_topic(o) || o->scenario == SCENARIO_PAIRS) topic_of(out, size, number);
   else if (o->scenario == SCENARIO_SHARED)
-    snprintf(out, size, "%s/g%08x/b/%08x/+", o->ordered ? "$oshare" : "$share", o->run_id, o->run_id);
-  else snprintf(out, size, "b/%08x/+", o->run_id);
+    snprintf(out, size, "%s/g%08x/b/%08x/%s", o->ordered ? "$oshare" : "$share", o->run_id, o->run_id, levels);
+  else snprintf(out, size, "b/%08x/%s", o->run_id, levels);
 }
 
 static void subscribe_to_topics(struct client *client) {

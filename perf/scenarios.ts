@@ -379,6 +379,58 @@ const BACKEND_ROWS: readonly Row[] = [
   },
 ];
 
+/** Many publishers send to a backend at QoS 1, unless `load` says otherwise. The goal is a multiple of FlashMQ's rate. */
+function toBackend(name: string, title: string, load: string, factor: number): Row {
+  const [scenario, ...rest] = load.split(' ');
+  return {
+    name: `ingest-${name}`,
+    title,
+    load: [scenario!, ...'--qos 1 -P 50 --window 64 --window-by both'.split(' '), ...rest],
+    transport: 'tcp',
+    targets: BROKERS,
+    goals: [{ ...overMosquitto(factor), against: { kind: 'target', target: 'flashmq' } }],
+    figures: [CPU],
+  };
+}
+
+const GATEWAYS = '--topics-each 400';
+const PROPERTIES = '--version 5 --properties';
+const STORED_GROUP = 'shared -S 8 --persistent-subscribers';
+
+const INGEST_ROWS: readonly Row[] = [
+  toBackend('plain', '50 publishers with one topic each → 1 clean session', 'fan-in', 1.5),
+  toBackend('gateways', '50 gateways with 20,000 topics → 1 clean session', `fan-in ${GATEWAYS}`, 1.25),
+  toBackend('properties', '50 publishers with properties → 1 clean session', `fan-in ${PROPERTIES}`, 1.25),
+  toBackend('group', '50 publishers → a shared group of eight', 'shared -S 8', 1.25),
+  toBackend('stored', '50 gateways → 1 persistent session', `persistent ${GATEWAYS}`, 0.9),
+  toBackend(
+    'stored-group',
+    '50 gateways, 300 bytes and properties → eight persistent members',
+    `${STORED_GROUP} ${GATEWAYS} ${PROPERTIES} --payload 300`,
+    1.1,
+  ),
+  toBackend('retained', '50 gateways with RETAIN → 1 clean session', `fan-in ${GATEWAYS} --retain`, 0.4),
+  toBackend('group-200', '200 publishers → a shared group of eight', 'shared -S 8 -P 200', 1),
+  toBackend(
+    'stored-group-2000',
+    '2,000 publishers with four in flight → eight persistent members',
+    `${STORED_GROUP} -P 2000 --window 4`,
+    0.7,
+  ),
+  toBackend(
+    'stored-q2',
+    '200 publishers with 16 in flight, QoS 2 → 1 persistent session',
+    'persistent --qos 2 -P 200 --window 16',
+    0.4,
+  ),
+  {
+    ...toBackend('gateways-rules', 'the 50 gateways with an ACL', `fan-in ${GATEWAYS}`, 0),
+    rules: ['pattern write b/%c/#', 'topic readwrite b/+/+/+'],
+    targets: ['shoalmq'],
+    goals: [{ ...ownTcp('ingest-gateways'), value: 0.67 }],
+  },
+];
+
 const FAN_OUT_LOAD = ['fan-out', '-S', '1000', '--window', '64'];
 
 function fanOutOverTls(subscribers: number): Row {
@@ -420,6 +472,7 @@ export const ROWS: readonly Row[] = [
   pairs(500, 1, 30),
   fanIn(100),
   fanIn(200),
+  ...INGEST_ROWS,
   ...TOPIC_ROWS,
   ...PAYLOAD_ROWS,
   ...BROADCAST_ROWS,

@@ -425,7 +425,7 @@ const INGEST_ROWS: readonly Row[] = [
   ),
   {
     ...toBackend('gateways-rules', 'the 50 gateways with an ACL', `fan-in ${GATEWAYS}`, 0),
-    rules: ['pattern write b/%c/#', 'topic readwrite b/+/+/+'],
+    rules: ['pattern readwrite b/+/+/+'],
     targets: ['shoalmq'],
     goals: [{ ...ownTcp('ingest-gateways'), value: 0.67 }],
   },

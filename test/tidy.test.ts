@@ -109,6 +109,7 @@ const PURE_PACKAGES: Readonly<Record<string, string | string[]>> = {
   flatbuffers: 'src/schema/',
   protobufjs: 'src/sparkplug/schema.ts',
   zod: 'src/',
+  'node:buffer': 'src/codec/publish-view.ts',
   'node:crypto': 'src/base/digest.ts',
   'node:zlib': ['src/kv/engine/crc32.ts', 'src/sparkplug/compression.ts'],
 };

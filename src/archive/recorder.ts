@@ -3,7 +3,7 @@ import { writeUtf8 } from '../base/short-text.js';
 import { writeUuid } from '../base/uuid.js';
 import { decodeOrigin, USER_LENGTH_MAX } from '../contract/origin.js';
 import type { MessageRecorder } from '../mqtt/dispatch/dispatcher.js';
-import { BurstParts } from '../mqtt/message/burst.js';
+import { BatchParts } from '../mqtt/message/batch.js';
 import { DeduplicationIds } from '../mqtt/message/deduplication-ids.js';
 import type { Publication } from '../mqtt/message/publication.js';
 import type { Source } from '../mqtt/message/source.js';
@@ -49,7 +49,7 @@ export class Recorder implements MessageRecorder {
   private readonly dateMs: () => number;
   private readonly thread: number;
   private readonly repeats: DeduplicationIds;
-  private readonly parts = new BurstParts();
+  private readonly parts = new BatchParts();
   private readonly spare: ArrayBuffer[] = [];
   private readonly losses = new Map<string, Loss>();
   private send: ((batch: Batch) => void) | undefined;
@@ -97,12 +97,12 @@ export class Recorder implements MessageRecorder {
   record(publication: Publication, source: Source): void {
     const { tenant, topicBytes, isReserved } = publication.topic!;
     const filters = this.filters.get(tenant.name);
-    if (filters === undefined || isReserved || !matchesAny(filters, topicBytes)) return;
+    const { isMixed } = publication;
+    if (filters === undefined || isReserved || !(isMixed || matchesAny(filters, topicBytes))) return;
     if (this.repeats.isRepeated(publication.deduplicationId)) return;
     const { clientId, user } = publication.origin === null ? source.origin : decodeOrigin(publication.origin);
-    if (publication.count === 1) return this.add(tenant.name, publication, clientId, user);
     for (let part = this.parts.first(publication); part !== null; part = this.parts.next())
-      this.add(tenant.name, part, clientId, user);
+      if (!isMixed || matchesAny(filters, part.topicBytes)) this.add(tenant.name, part, clientId, user);
   }
 
   private add(tenant: string, message: Publication, clientId: string, user: string): void {

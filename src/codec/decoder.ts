@@ -335,7 +335,7 @@ export class Decoder {
     return next + PROTOCOL_BYTES;
   }
 
-  /** Decodes a PUBLISH. Returns the end of the bytes that the sink consumed, which may be a whole burst. */
+  /** Decodes a PUBLISH. Returns the end of the bytes that the sink consumed, which may be a whole batch. */
   private decodePublish(
     buffer: Buffer,
     packetStart: number,
@@ -347,7 +347,7 @@ export class Decoder {
     assert(version !== 0, 'readHeader lets only CONNECT through before CONNECT');
     this.publish ??= takeView();
     const violation = this.publish.read(version, buffer, packetStart, this.bodyStart, packetEnd);
-    this.publish.burstLimit = Math.min(end, packetStart + this.limits.packetBytesMax);
+    this.publish.batchLimit = Math.min(end, packetStart + this.limits.packetBytesMax);
     if (violation === null) sink.onPublish(this.publish);
     else this.violate(violation, sink);
     return this.publish.packetEnd;

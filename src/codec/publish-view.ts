@@ -1,3 +1,4 @@
+import { isUtf8 } from 'node:buffer';
 import { NO_BYTES } from '../base/bytes.js';
 import { isValidMqttUtf8 } from '../base/utf8.js';
 import { illegal, malformed, type ProtocolVersion, REASON, type Violation } from './codec.js';
@@ -18,8 +19,8 @@ export class PublishView {
   /** The whole packet, fixed header included, is [packetStart, packetEnd). */
   packetStart = 0;
   packetEnd = 0;
-  /** The offset up to which the sink may consume further packets as a burst. It then moves `packetEnd` past them. */
-  burstLimit = 0;
+  /** The offset up to which the sink may consume further packets as a batch. It then moves `packetEnd` past them. */
+  batchLimit = 0;
   qos = 0;
   dup = 0;
   retain = 0;
@@ -96,6 +97,11 @@ export class PublishView {
     this.propertiesEnd = at;
     this.payloadStart = at;
     return topicStart === this.topicEnd ? NO_TOPIC : null;
+  }
+
+  /** False if the payload is declared as UTF-8 and is not [MQTT-3.3.2-4]. */
+  get hasDeclaredFormat(): boolean {
+    return this.payloadFormat !== 1 || isUtf8Payload(this);
   }
 
   /** Lets go of the packet, which an idle connection would otherwise keep alive together with the buffer around it. */
@@ -248,6 +254,15 @@ export function canPassThrough(
     view.topicAlias === 0 &&
     view.messageExpiryAt < 0 &&
     isMinimalHeader(view)
+  );
+}
+
+/** Returns whether a payload is valid UTF-8. U+0000 is legal in a payload. */
+export function isUtf8Payload(view: Pick<PublishView, 'buffer' | 'payloadStart' | 'payloadEnd'>): boolean {
+  const { buffer, payloadStart, payloadEnd } = view;
+  // The check for MQTT's strings needs no view of the buffer, but it forbids U+0000.
+  return (
+    isValidMqttUtf8(buffer, payloadStart, payloadEnd) || isUtf8(buffer.subarray(payloadStart, payloadEnd))
   );
 }
 

@@ -74,35 +74,37 @@ export function copyInsert(
 }
 
 /**
- * A burst stands for several QoS 1 messages that differ only in their payloads. It is one Message with this QoS, whose
- * payload has the layout u8 n, n × blob payload. Gateways treat it as one message, so it is stored, refused or repeated
- * as a whole. A range matches it once, and then queues each message by itself. It has no targets, packet id or
- * deduplication id.
+ * A batch stands for several QoS 1 messages of one publisher. It is one Message with this QoS and the first message's topic,
+ * so gateways store, refuse or repeat it as a whole. A range queues each message by itself. A batch goes either to the
+ * ordinary subscribers or to one named target, and has no packet id or deduplication id. Its payload has one of two layouts:
+ *
+ *     u8 n + WHOLE_MESSAGES [+ MIXED_TOPICS], n × Message     from range version 15 on
+ *     u8 n, n × blob payload                                  from version 10 on, for messages that differ in nothing else
  */
-export const BURST_QOS = 3;
+export const BATCH_QOS = 3;
+const WHOLE_MESSAGES = 0x80;
+const MIXED_TOPICS = 0x40;
 
-/**
- * Writes a burst up to its payloads, which the caller appends as blobs. `first` is its first message, and `payloadBytes`
- * is the size of all payloads.
- */
-export function writeBurstHead(
-  writer: ByteWriter,
-  first: Message,
-  count: number,
-  payloadBytes: number,
-  noCapacity: number,
-): void {
+/** Writes a batch up to its Messages, which the caller appends. Returns the offset that {@link endBatch} needs. */
+export function beginBatch(writer: ByteWriter, first: Message, count: number, isMixed: boolean): number {
   const flagsAt = writer.length;
-  writeMessageHead(writer, first, noCapacity)
-    .u32(1 + count * LENGTH_BYTES + payloadBytes)
-    .u8(count);
-  writer.bytes[flagsAt]! |= BURST_QOS;
+  writeMessageHead(writer, first)
+    .u32(0)
+    .u8(count | WHOLE_MESSAGES | (isMixed ? MIXED_TOPICS : 0));
+  writer.bytes[flagsAt]! |= BATCH_QOS;
+  return writer.length - 1;
 }
 
-/** The most messages in a burst. Together with the size of a chunk, this bounds the work of one command. */
-export const BURST_MESSAGES_MAX = 32; // @tiny 2 4
-/** The last byte of a reply to INBOX_INSERT, if all ranges of the store's group take bursts. */
-export const TAKES_BURSTS = 1;
+export function endBatch(writer: ByteWriter, start: number): void {
+  writer.bytes.writeUInt32LE(writer.length - start, start - LENGTH_BYTES);
+}
+
+/** The most messages in a batch. Together with the size of a chunk, this bounds the work of one command. */
+export const BATCH_MESSAGES_MAX = 32; // @tiny 2 4
+/** The last byte of a reply to INBOX_INSERT, if all ranges of the store's group take batches of whole Messages. */
+export const TAKES_BATCHES = 2;
+/** The last byte of such a reply if they take only the other layout, which the mqtt threads of 0.11.0 write. */
+export const TAKES_PAYLOAD_BATCHES = 1;
 
 /** A named receiver of a message, in addition to the ordinary subscribers. */
 export interface InsertTarget extends Target {
@@ -167,10 +169,14 @@ export class InsertReader {
   /** The offsets at which the Message begins and ends. */
   messageAt = 0;
   messageEnd = 0;
-  /** The number of messages, which is above 1 for a burst. */
+  /** The number of messages, which is above 1 for a batch. */
   count = 1;
-  /** Spans the only Message, or the payload blob to which `nextPart` has moved. */
+  /** True if the messages of a batch may have different topics. */
+  isMixed = false;
+  /** Spans the only Message, or the part of a batch to which `nextPart` has moved. */
   readonly part = new ByteReader();
+  /** False if that part is only a payload. */
+  isPartWhole = true;
   targets: readonly InsertTarget[] = NONE;
   /** The deduplication id (contract/will.ts), or 0 if the message has none. */
   deduplicationId = 0;
@@ -181,8 +187,8 @@ export class InsertReader {
   private reader!: ByteReader;
   private tenantAt = 0;
   private publisherAt = 0;
-  /** The offset of a burst's next payload. */
-  private payloadAt = 0;
+  /** The offset of a batch's next part. */
+  private nextAt = 0;
 
   /** Reads a request up to the end of its Message. */
   over(reader: ByteReader): this {
@@ -198,33 +204,49 @@ export class InsertReader {
     this.message.read(reader);
     this.messageEnd = reader.position;
     this.part.over(reader.bytes, this.messageAt, this.messageEnd);
-    this.count = 1;
-    if (this.message.qos !== BURST_QOS) return this;
+    const layout = this.message.qos === BATCH_QOS ? reader.bytes[this.message.payloadStart]! : 1;
+    this.count = layout & ~(WHOLE_MESSAGES | MIXED_TOPICS);
+    this.isMixed = (layout & MIXED_TOPICS) !== 0;
+    this.isPartWhole = this.message.qos !== BATCH_QOS || (layout & WHOLE_MESSAGES) !== 0;
+    if (this.message.qos !== BATCH_QOS) return this;
     this.message.qos = 1;
-    this.count = reader.bytes[this.message.payloadStart]!;
-    this.payloadAt = this.message.payloadStart + 1;
+    this.nextAt = this.message.payloadStart + 1;
     return this;
   }
 
-  /** Moves `part` to the payload of a burst's first or next message. */
+  /** Moves `part` to the first or next message of a batch. If that is a whole Message, `message` then describes it. */
   nextPart(): void {
-    const { bytes, payloadAt } = this;
-    this.payloadAt += LENGTH_BYTES + u32At(bytes, payloadAt);
-    this.part.over(bytes, payloadAt, this.payloadAt);
+    const { bytes, nextAt, part } = this;
+    if (this.isPartWhole) {
+      this.message.read(part.over(bytes, nextAt, this.messageEnd));
+      this.nextAt = part.position;
+    } else this.nextAt += LENGTH_BYTES + u32At(bytes, nextAt);
+    part.over(bytes, nextAt, this.nextAt);
   }
 
   /** The size of the Message that is to be queued. */
   get partBytes(): number {
-    const { count, part, message, messageAt } = this;
-    return part.remaining + (count === 1 ? 0 : message.payloadStart - LENGTH_BYTES - messageAt);
+    const { part, message, messageAt } = this;
+    return part.remaining + (this.isPartWhole ? 0 : message.payloadStart - LENGTH_BYTES - messageAt);
   }
 
-  /** Writes the bytes of that Message which precede `part`. All messages of a burst have the same. */
+  /** Writes the bytes of that Message which precede `part`. */
   writePartHead(writer: ByteWriter): ByteWriter {
-    if (this.count === 1) return writer;
+    if (this.isPartWhole) return writer;
     const { bytes, messageAt } = this;
-    writer.u8((bytes[messageAt]! & ~BURST_QOS) | 1);
+    writer.u8((bytes[messageAt]! & ~BATCH_QOS) | 1);
     return writer.raw(bytes, messageAt + 1, this.message.payloadStart - LENGTH_BYTES);
+  }
+
+  /** Returns one request for each message of a batch of whole Messages. */
+  split(): Uint8Array[] {
+    const { bytes, part } = this;
+    const head = bytes.subarray(this.tenantAt, this.messageAt);
+    const rest = bytes.subarray(this.messageEnd, this.reader.end);
+    return Array.from({ length: this.count }, () => {
+      this.nextPart();
+      return Buffer.concat([head, bytes.subarray(part.position, part.end), rest]);
+    });
   }
 
   get bytes(): Uint8Array {
@@ -325,7 +347,7 @@ export class InsertOutcome {
     return this;
   }
 
-  /** Continues with the next message of a burst. */
+  /** Continues with the next message of a batch. */
   next(): void {
     this.endMessage();
     this.beginMessage();
@@ -383,7 +405,7 @@ export function writeInserted(writer: ByteWriter, { receivers, dropped, named }:
   for (const { clientId, result } of kept) writer.text(clientId).u8(result);
 }
 
-/** Returns true if a reply goes on with an `Inserted`, rather than with its end or TAKES_BURSTS. */
+/** Returns true if a reply goes on with an `Inserted`, rather than with its end or TAKES_BATCHES. */
 export function hasInserted(reader: ByteReader): boolean {
   return reader.remaining > 1;
 }

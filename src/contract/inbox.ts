@@ -62,7 +62,7 @@
  *            Message, u32 n, n × Target, u32 g, g × (text key of a shared group, u32 draw),
  *            [u53 deduplication id (contract/will.ts) or 0, n × text key of the Target's shared group,
  *            [spans (contract/spans.ts)]]
- *   reply:   u8 STATUS, then `Inserted` for each message, [TAKES_BURSTS]
+ *   reply:   u8 STATUS, then `Inserted` for each message, [TAKES_BATCHES]
  * - The message goes to all stored sessions whose ordinary subscriptions match (if isForAll), to the named targets, and
  *   to one stored member of each group.
  * - If isForAll is 2, only the ordinary subscriptions of the client in `publisher` get the message. Releases up to 0.7.0
@@ -74,8 +74,8 @@
  * - The request may end with spans (spans.ts), and then with the single byte WAITS. That byte says that the publisher
  *   is an MQTT 3 client or a will, and gets no reason code (inbox/insert/waiting-inserts.ts). Empty lists of targets and
  *   groups may be omitted before it.
- * - The Message may be a burst (inbox-messages.ts) while the store's replies end with TAKES_BURSTS. If no session matches
- *   a burst, the reply has only one `Inserted`.
+ * - The Message may be a batch (inbox-messages.ts) while the store's replies end with TAKES_BATCHES. If no session matches
+ *   any message of a batch, the reply may have only one `Inserted`.
  *
  * INBOX_HAS_CAPACITY
  *   request: tenant, client id

@@ -52,18 +52,45 @@ export function writeMessage(writer: ByteWriter, message: Message, noCapacity = 
 
 /** Writes a Message up to its payload, which the caller appends as a blob. */
 export function writeMessageHead(writer: ByteWriter, message: Message, noCapacity = 0): ByteWriter {
+  const { topic, origin, properties } = message;
+  writeAttributes(writer, message, noCapacity).u16(topic.length).raw(topic);
+  return writeProperties(writer, origin, properties, 0, properties.length);
+}
+
+/** Writes a Message that has the attributes of `message`, and whose topic, properties and payload lie `at` offsets of `bytes`. */
+export function writeMessageIn(
+  writer: ByteWriter,
+  message: Message,
+  bytes: Uint8Array,
+  at: MessageHead,
+  noCapacity: number,
+): void {
+  writeAttributes(writer, message, noCapacity)
+    .u16(at.topicEnd - at.topicStart)
+    .raw(bytes, at.topicStart, at.topicEnd);
+  writeProperties(writer, message.origin, bytes, at.propertiesStart, at.propertiesEnd);
+  writer.blob(bytes, at.payloadStart, at.payloadEnd);
+}
+
+function writeAttributes(writer: ByteWriter, message: Message, noCapacity: number): ByteWriter {
   const expires = message.expirySeconds >= 0;
-  const { origin, properties } = message;
   const flags = message.qos | (message.retain ? FLAG_RETAIN : 0) | (expires ? FLAG_EXPIRY : 0) | noCapacity;
-  writer.u8(origin === null ? flags : flags | FLAG_ORIGIN);
-  writer.u53(message.publishedAtMs);
-  if (expires) writer.u32(message.expirySeconds);
-  writer.u16(message.topic.length).raw(message.topic);
-  if (origin === null) return writer.blob(properties);
+  writer.u8(message.origin === null ? flags : flags | FLAG_ORIGIN).u53(message.publishedAtMs);
+  return expires ? writer.u32(message.expirySeconds) : writer;
+}
+
+function writeProperties(
+  writer: ByteWriter,
+  origin: Uint8Array | null,
+  bytes: Uint8Array,
+  start: number,
+  end: number,
+): ByteWriter {
+  if (origin === null) return start === end ? writer.u32(0) : writer.blob(bytes, start, end);
   return writer
-    .u32(origin.length + properties.length)
+    .u32(origin.length + end - start)
     .raw(origin)
-    .raw(properties);
+    .raw(bytes, start, end);
 }
 
 /** Reads a message into `into`. Its arrays are views of the reader's bytes, so copy them in order to keep them. */

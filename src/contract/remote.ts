@@ -54,7 +54,7 @@ export class FrameStatuses {
   private readonly places: number[] = [];
   private readonly statuses: number[] = [];
 
-  /** Records the status of the next packet. A `count` above 1 is for a burst of packets that are all OK. */
+  /** Records the status of the next packet. A `count` above 1 is for a batch of packets that are all OK. */
   add(status: Status, count = 1): void {
     if (status !== STATUS.OK) {
       this.places.push(this.count);

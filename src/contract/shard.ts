@@ -75,48 +75,46 @@ export class OfferReader {
   }
 }
 
-/** One or more plain PUBLISH packets for one topic, at [passStart, passEnd) of `buffer` (mqtt/message/burst.ts). */
+/** One PUBLISH packet or a batch, at [passStart, passEnd) of `buffer` (mqtt/message/batch.ts). */
 export interface Packets {
   qos: number;
   publishedAtMs: number;
+  origin: Buffer | null;
   buffer: Buffer;
   passStart: number;
   passEnd: number;
   passIsV5: boolean;
-  /** The offset of the first packet's payload. */
-  payloadStart: number;
-  topicBytes: Buffer;
+  isMixed: boolean;
   count: number;
   innerHeadBytes: number;
 }
 
-/** The offsets within SHARD_PACKETS have 16 bits. */
+/** The numbers within SHARD_PACKETS have 16 bits. */
 export const PACKETS_BYTES_MAX = 0xffff;
 
 /**
- * Writes SHARD_PACKETS: tenant, u8 QoS, u8 isV5, u53 publishedAtMs, u16 count, u16 innerHeadBytes, u16 payload offset,
- * u16 topic length, packets.
+ * Writes SHARD_PACKETS: tenant, u8 QoS, u8 isV5, u8 isMixed, u53 publishedAtMs, u16 count, u16 innerHeadBytes, blob origin,
+ * packets.
  */
 export function writePackets(writer: ByteWriter, tenant: string, packets: Packets): void {
-  const { buffer, passStart, passEnd, passIsV5, payloadStart, topicBytes, count, innerHeadBytes } = packets;
-  writer.text(tenant).u8(packets.qos);
-  writer.u8(passIsV5 ? 1 : 0).u53(packets.publishedAtMs);
+  const { buffer, passStart, passEnd, passIsV5, isMixed, count, innerHeadBytes, origin } = packets;
+  writer.text(tenant).u8(packets.qos).u8(Number(passIsV5)).u8(Number(isMixed)).u53(packets.publishedAtMs);
   writer.u16(count).u16(innerHeadBytes);
-  writer.u16(payloadStart - passStart).u16(topicBytes.length);
+  if (origin === null) writer.u32(0);
+  else writer.blob(origin);
   writer.raw(buffer, passStart, passEnd);
 }
 
-/** Reads SHARD_PACKETS after the tenant and returns the topic's length. Offsets refer to the reader's bytes. */
-export function readPackets(reader: ByteReader, into: Omit<Packets, 'buffer' | 'topicBytes'>): number {
+/** Reads SHARD_PACKETS after the tenant. The offsets refer to the reader's bytes. */
+export function readPackets(reader: ByteReader, into: Omit<Packets, 'buffer'>): void {
   into.qos = reader.u8();
   into.passIsV5 = reader.u8() === 1;
+  into.isMixed = reader.u8() === 1;
   into.publishedAtMs = reader.u53();
   into.count = reader.u16();
   into.innerHeadBytes = reader.u16();
-  const payloadAt = reader.u16();
-  const topicLength = reader.u16();
+  const origin = reader.blob();
+  into.origin = origin.length === 0 ? null : Buffer.from(origin);
   into.passStart = reader.position;
   into.passEnd = reader.end;
-  into.payloadStart = reader.position + payloadAt;
-  return topicLength;
 }

@@ -39,7 +39,7 @@
  * **The path of a PUBLISH.** `receivePublish` checks the packet, fills the thread's reusable `Publication`, and submits
  * it. Usually the message is dispatched and acknowledged within that call, so nothing is allocated. Otherwise the
  * `Publisher` keeps it. It dispatches its messages in order once their receivers are known, and acknowledges them in
- * order once their replies have arrived. Consecutive packets to one topic travel as one burst (message/burst.ts).
+ * order once their replies have arrived. Consecutive packets with the same receivers travel as one batch (message/batch.ts).
  *
  * A message awaits the reply to an insert into an inbox, to retaining it at QoS 1 or 2, and to an offer to a shared
  * group on another shard. It awaits another shard only if that is behind, or if the publisher could be told of a full

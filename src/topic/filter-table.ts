@@ -176,7 +176,7 @@ export class FilterTable implements TableChanges {
     }
     if (texts === null) return true;
     const values: number[] = [];
-    if (texts.matchBytes(topic.bytes!, 0, topic.end, values, nodesMax) < 0) return false;
+    if (texts.matchBytes(topic.bytes!, topic.start, topic.end, values, nodesMax) < 0) return false;
     for (const value of values) out.push(value);
     return true;
   }

@@ -72,6 +72,7 @@ export class Shape {
 export class LevelHashes {
   /** The bytes that were read last. */
   bytes: Uint8Array | null = null;
+  start = 0;
   end = 0;
   count = 0;
   /** True if the first level begins with `$`. */
@@ -95,12 +96,12 @@ export class LevelHashes {
     return this.bytes === name ? this : this.read(name, name.length);
   }
 
-  read(bytes: Uint8Array, end: number): this {
+  read(bytes: Uint8Array, end: number, start = 0): this {
     const { keys, sums } = this;
     let allHigh = 0;
     let allLow = 0;
     let count = 0;
-    for (let at = 0; at <= end; at++) {
+    for (let at = start; at <= end; at++) {
       let high = 0;
       let low = 0;
       for (let i = 0; at < end; at++) {
@@ -121,9 +122,10 @@ export class LevelHashes {
       sums[count * 2 + 1] = allLow;
     }
     this.bytes = bytes;
+    this.start = start;
     this.end = end;
     this.count = count;
-    this.isSystem = end > 0 && bytes[0] === DOLLAR;
+    this.isSystem = end > start && bytes[start] === DOLLAR;
     this.allHigh = allHigh;
     this.allLow = allLow;
     return this;

@@ -256,14 +256,13 @@ export function matches(filter: string, topic: string): boolean {
   return wanted.length === levels.length;
 }
 
-/** Like {@link matches}, for a topic in UTF-8. It allocates nothing. */
-export function matchesBytes(filter: string, topic: Uint8Array): boolean {
-  const end = topic.length;
-  let at = 0;
+/** Like {@link matches}, for a topic in UTF-8 at [start, end). It allocates nothing. */
+export function matchesBytes(filter: string, topic: Uint8Array, start = 0, end = topic.length): boolean {
+  let at = start;
   for (let i = 0; i < filter.length; i++) {
     const code = filter.charCodeAt(i);
     if (code === PLUS || code === POUND) {
-      if (i === 0 && topic[0] === DOLLAR) return false;
+      if (i === 0 && topic[start] === DOLLAR) return false;
       if (code === POUND) return true;
       while (at < end && topic[at] !== SEPARATOR) at++;
     } else if (at === end) return code === SEPARATOR && filter.charCodeAt(i + 1) === POUND;

@@ -36,6 +36,12 @@ export class ValueList {
     return true;
   }
 
+  isSame({ values, count }: ValueList): boolean {
+    if (count !== this.count) return false;
+    for (let i = 0; i < count; i++) if (values[i] !== this.values[i]) return false;
+    return true;
+  }
+
   toArray(): number[] {
     const copy: number[] = [];
     for (let i = 0; i < this.count; i++) copy.push(this.values[i]!);

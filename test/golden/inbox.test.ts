@@ -20,11 +20,14 @@ import {
   writeWill,
 } from '../../src/contract/inbox.js';
 import {
-  BURST_MESSAGES_MAX,
-  BURST_QOS,
+  BATCH_MESSAGES_MAX,
+  BATCH_QOS,
+  beginBatch,
+  endBatch,
   type InsertTarget,
   insertTarget,
   writeInsert,
+  writeInsertHead,
   writeReleased,
   writeSeqList,
   writeSeqs,
@@ -238,7 +241,7 @@ world.step('a message is queued', () => insert(message('plant/first', 'first')))
 
 world.step('a burst is queued', () => {
   const payload = new ByteWriter().u8(3).text('second').text('third').text('fourth').copy();
-  insert(message('plant/burst', '', { qos: BURST_QOS, payload }));
+  insert(message('plant/burst', '', { qos: BATCH_QOS, payload }));
 });
 
 world.step('a persistent client publishes at QoS 2', () => {
@@ -412,10 +415,10 @@ world.step(
   'a session ends with too many messages of its group for one command',
   () => {
     join('collector', 'hoard');
-    const payload = new ByteWriter().u8(BURST_MESSAGES_MAX);
-    for (let count = 0; count < BURST_MESSAGES_MAX; count++) payload.text('x');
+    const payload = new ByteWriter().u8(BATCH_MESSAGES_MAX);
+    for (let count = 0; count < BATCH_MESSAGES_MAX; count++) payload.text('x');
     for (let count = 0; count < 65; count++)
-      insert(message('hoard', '', { qos: BURST_QOS, payload: payload.view() }));
+      insert(message('hoard', '', { qos: BATCH_QOS, payload: payload.view() }));
     insert(message('jobs', 'job'), { to: [{ clientId: 'collector', group: GROUP, qos: 1 }] });
     world.forget();
     detach('collector', 0, WILL.DISCARD, 46);
@@ -1043,4 +1046,22 @@ world.step("a grant names the room of offline sessions in their tenant's quota",
       quotaLeftBytes,
     }),
   );
+});
+
+world.step('a batch with two topics is queued', () => {
+  startAnew(0xe0, 15);
+  attach('collector');
+  const subscription = { filter: 'plant/+', options: 1, subscriptionId: 0 };
+  gateway.call(OP.INBOX_SUBSCRIBE, writer =>
+    writeSubscriptions(writeAttachment(writer, of('collector')), [subscription]),
+  );
+  world.forget();
+  const messages = [message('plant/one', 'first'), message('plant/two', 'second')];
+  gateway.call(OP.INBOX_INSERT, writer => {
+    writeInsertHead(writer, TENANT, 0, 0, 'gateway', true);
+    const start = beginBatch(writer, messages[0]!, messages.length, true);
+    for (const one of messages) writeMessage(writer, one);
+    endBatch(writer, start);
+    writeTargets(writer, []);
+  });
 });

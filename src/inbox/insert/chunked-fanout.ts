@@ -3,7 +3,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
 import { duplicate } from '../../base/word-copy.js';
 import { STATUS, type Status } from '../../contract/contract.js';
-import { BURST_MESSAGES_MAX, type InsertReader } from '../../contract/inbox-messages.js';
+import { BATCH_MESSAGES_MAX, InsertReader } from '../../contract/inbox-messages.js';
 import type { Span } from '../../contract/spans.js';
 import { type Boundary, intersection, overlap } from '../../kv/kv.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
@@ -15,7 +15,16 @@ import type { Sessions } from '../state/sessions.js';
 import { boundAt, clientsIn, keysOfChunk } from '../state/subscriber-chunks.js';
 import { InsertTotal } from './insert-total.js';
 
-/** An INBOX_INSERT request that is proposed in chunks. */
+/** The outcome of an INBOX_INSERT request. A batch with several topics has one job for each message. */
+class Result {
+  readonly total = new InsertTotal();
+  openJobs = 0;
+  /** The status of the first failure, and whether it was a time-out. */
+  status: Status = STATUS.OK;
+  isTimedOut = false;
+}
+
+/** A message, or a batch with one topic, that is proposed in chunks. */
 interface FanoutJob {
   /** The thread that waits for the reply, or -1 if that thread is gone. */
   peer: number;
@@ -28,15 +37,13 @@ interface FanoutJob {
   /** True if the chunk with the open end marks a QoS 2 message as received, so that it must come last. */
   readonly isMarked: boolean;
   /** Messages with the same key may take their steps together. A message that must go alone has ''. */
-  readonly burst: string;
-  /** The number of messages in the request. */
+  readonly stepKey: string;
+  /** The number of messages, and the index of the first one in its request. */
   readonly count: number;
-  readonly total: InsertTotal;
+  readonly index: number;
+  readonly result: Result;
   /** The number of sections that have not ended. */
   open: number;
-  /** The status of the first failure, and whether it was a time-out. */
-  status: Status;
-  isTimedOut: boolean;
 }
 
 /** The part of a job for the clients of one line. The first and the last section of a job have open ends. */
@@ -106,8 +113,8 @@ const LOGGED_BYTES_PER_SESSION = 256;
 const CHUNK_SESSIONS_MAX = 8000; // @tiny 2 3
 /** A range below version 9 stores a copy for each session. The copies of one chunk take about this much. */
 const COPIED_BYTES_MAX = 8 * 1024 * 1024;
-/** A step takes up to so many messages of a burst, which then share a commit and a write to each socket. */
-const STEP_MESSAGES_MAX = BURST_MESSAGES_MAX;
+/** A step takes up to so many messages of one topic, which then share a commit and a write to each socket. */
+const STEP_MESSAGES_MAX = BATCH_MESSAGES_MAX;
 const STEP_BYTES_MAX = 256 * 1024; // @tiny 128 2048
 /** New requests are refused while the waiting jobs exceed this size, as they are when the proposal queue is full. */
 const HELD_BYTES_MAX = 64 * 1024 * 1024;
@@ -129,7 +136,7 @@ const KEYS = new InboxKeys();
  * The weights of a message's spans say whether it may be that wide, and each range of such a span is asked for its
  * bounds. A message without spans is judged by the local replicas, which then hold its tenant unless it is small.
  *
- * Each range has a line, in which one message or burst is processed at a time, so ranges work side by side and a stalled range
+ * Each range has a line, in which one message or batch is processed at a time, so ranges work side by side and a stalled range
  * holds only its own line. Later messages on a waiting topic join the lines too, and a line waits for older lines that
  * overlap it, so each session receives a publisher's messages on a topic in order even while ranges split and merge. A
  * client that subscribes or unsubscribes meanwhile may or may not get the message, as if it had acted before or after
@@ -170,7 +177,7 @@ export class ChunkedFanout {
   take(peer: number, callId: number, body: ByteReader, insert: InsertReader): boolean {
     const { options } = this;
     const chunkSessions = options.chunkSessions ?? this.chunkSessionsFor(body.remaining);
-    const { tenant, isForAll, packetId } = insert;
+    const { tenant, isForAll, isMixed } = insert;
     const spans = insert.spans.subscribers;
     // These cheap checks spare most messages a second match against the subscriptions.
     const mayBeWide =
@@ -178,30 +185,37 @@ export class ChunkedFanout {
         ? spans.some(({ weight }) => weight > chunkSessions)
         : options.sessions().subscribersOf(tenant)?.mayReach(chunkSessions) === true;
     if (!mayBeWide && this.lines.size === 0) return false;
-    const { topic } = insert;
-    const isBehind = this.lines.get(tenant)?.some(({ topics }) => topics.has(topic)) === true;
+    const request = body.bytes.subarray(body.position, body.end);
+    const topics = isMixed ? topicsOf(readerOf(request)) : [insert.topic];
+    const isBehind = topics.some(topic => this.lines.get(tenant)?.some(line => line.topics.has(topic)));
     if (!isBehind && !(mayBeWide && isForAll)) return false;
     let shares: readonly Share[] = [{ ...EVERYBODY, keys: undefined, bounds: isForAll ? undefined : NONE }];
     if (isForAll && spans.length > 0) shares = this.sharesOf(tenant, spans, chunkSessions);
     else if (!isBehind) {
-      const bounds = this.localBounds(tenant, topic, chunkSessions);
-      if (bounds.length === 0) return false;
-      shares = [{ ...EVERYBODY, keys: undefined, bounds }];
+      const all = topics.map(topic => this.localBounds(tenant, topic, chunkSessions));
+      if (all.every(bounds => bounds.length === 0)) return false;
+      if (!isMixed) shares = [{ ...EVERYBODY, keys: undefined, bounds: all[0] }];
     }
-    const kept = duplicate(body.bytes.subarray(body.position, body.end));
-    const burst = options.hasBodies() ? burstOf(insert) : '';
-    const state = {
-      burst,
-      count: insert.count,
-      total: new InsertTotal(),
-      open: shares.length,
-      status: STATUS.OK,
-      isTimedOut: false,
-    };
-    this.add(
-      { peer, callId, body: kept, tenant, topic, chunkSessions, isMarked: packetId !== 0, ...state },
-      shares,
-    );
+    const result = new Result();
+    for (const [index, one] of (isMixed ? readerOf(request).split() : [request]).entries()) {
+      const part = isMixed ? readerOf(one).readRest() : insert;
+      const stepKey = options.hasBodies() ? stepKeyOf(part) : '';
+      const message = { tenant, topic: part.topic, isMarked: part.packetId !== 0, count: part.count, index };
+      result.openJobs++;
+      this.add(
+        {
+          peer,
+          callId,
+          body: duplicate(one),
+          chunkSessions,
+          stepKey,
+          result,
+          open: shares.length,
+          ...message,
+        },
+        shares,
+      );
+    }
     return true;
   }
 
@@ -276,11 +290,11 @@ export class ChunkedFanout {
     const { job, from, to, keys, chunksDone } = section;
     if (keys !== undefined && section.bounds === undefined) return this.readBounds(line, section, keys);
     const bounds = (section.bounds ??= this.localBounds(job.tenant, job.topic, job.chunkSessions));
-    if (marksNext(section) && job.status !== STATUS.OK) {
-      this.endSection(line, job.status);
+    if (marksNext(section) && job.result.status !== STATUS.OK) {
+      this.endSection(line, job.result.status);
       return this.resume(line);
     }
-    const jobs = joinBurst(line.sections);
+    const jobs = joinStep(line.sections);
     const step = { line, first: this.lastNumber + 1, statuses: jobs.map(() => undefined) };
     for (const _ of jobs) this.proposed.set(++this.lastNumber, step);
     // A refusal may end the step at once.
@@ -314,7 +328,8 @@ export class ChunkedFanout {
     if (step === undefined) return;
     const { line, first, statuses } = step;
     statuses[number - first] = (output?.u8() ?? STATUS.UNAVAILABLE) as Status;
-    if (statuses[number - first] === STATUS.OK) line.sections.at(number - first)!.job.total.add(output!);
+    const { result, index } = line.sections.at(number - first)!.job;
+    if (statuses[number - first] === STATUS.OK) result.total.add(output!, index);
     if (statuses.includes(undefined)) return;
     this.forget(step);
     const unfinished: Section[] = [];
@@ -367,7 +382,7 @@ export class ChunkedFanout {
         const { job } = sections.at(0)!;
         if (this.isWaiting(job)) sections.push(sections.shift()!);
         else {
-          job.isTimedOut = true;
+          job.result.isTimedOut = true;
           this.options.onTimeOut(job.body);
           this.endSection(other, STATUS.NO_QUORUM);
         }
@@ -382,17 +397,18 @@ export class ChunkedFanout {
     if (left === 0) topics.delete(job.topic);
     else topics.set(job.topic, left);
     assert(job.open > 0 && left >= 0, 'a section ends once');
-    if (job.status === STATUS.OK) job.status = status;
+    if (job.result.status === STATUS.OK) job.result.status = status;
     if (--job.open > 0) return;
     this.heldBytes -= job.body.length;
     const { peer, callId } = job;
-    if (peer < 0 || callId === 0) return;
-    if (job.status === STATUS.NO_QUORUM && !job.isTimedOut) this.options.refuseLater(peer, callId);
+    if (--job.result.openJobs > 0 || peer < 0 || callId === 0) return;
+    if (job.result.status === STATUS.NO_QUORUM && !job.result.isTimedOut)
+      this.options.refuseLater(peer, callId);
     else
       this.options.reply(
         peer,
         callId,
-        job.status === STATUS.OK ? job.total.reply() : Uint8Array.of(job.status),
+        job.result.status === STATUS.OK ? job.result.total.reply() : Uint8Array.of(job.result.status),
       );
   }
 
@@ -406,22 +422,38 @@ export class ChunkedFanout {
   }
 }
 
-/** The messages of a burst have one topic and one publisher, so they have the same chunks and time out alike. */
-function burstOf(insert: InsertReader): string {
+function readerOf(request: Uint8Array): InsertReader {
+  return new InsertReader().over(new ByteReader(request));
+}
+
+function topicsOf(batch: InsertReader): string[] {
+  return Array.from({ length: batch.count }, () => {
+    batch.nextPart();
+    return batch.topic;
+  });
+}
+
+/** Messages with one topic and one publisher have the same chunks, and time out alike. */
+function stepKeyOf(insert: InsertReader): string {
   const { source, packetId, deduplicationId, isForAll, waits } = insert;
   if (packetId !== 0 || deduplicationId !== 0 || !isForAll) return '';
   return `${source} ${waits} ${insert.publisher}\0${insert.topic}`;
 }
 
-/** Gives the first section's bounds to the following ones of its burst, and returns the jobs of the next step. */
-function joinBurst(sections: Fifo<Section>): FanoutJob[] {
+/** Gives the first section's bounds to the following ones with its key, and returns the jobs of the next step. */
+function joinStep(sections: Fifo<Section>): FanoutJob[] {
   const { job, from, to, bounds, chunksDone } = sections.at(0)!;
   const jobs = [job];
   let bytes = job.body.length;
   let messages = job.count;
-  while (job.burst !== '' && bytes < STEP_BYTES_MAX) {
+  while (job.stepKey !== '' && bytes < STEP_BYTES_MAX) {
     const next = sections.at(jobs.length);
-    if (next?.job.burst !== job.burst || next.job.peer !== job.peer || next.from !== from || next.to !== to)
+    if (
+      next?.job.stepKey !== job.stepKey ||
+      next.job.peer !== job.peer ||
+      next.from !== from ||
+      next.to !== to
+    )
       break;
     messages += next.job.count;
     if (messages > STEP_MESSAGES_MAX) break;

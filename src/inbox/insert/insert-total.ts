@@ -15,9 +15,9 @@ class Sum implements Inserted {
 export class InsertTotal {
   private readonly sums = [new Sum()];
 
-  /** Adds the output of a successful command, which `output` holds from behind its status. */
-  add(output: ByteReader): void {
-    for (let at = 0; hasInserted(output); at++) {
+  /** Adds the output of a successful command, which `output` holds from behind its status. It begins at message `first`. */
+  add(output: ByteReader, first = 0): void {
+    for (let at = first; hasInserted(output); at++) {
       const { receivers, dropped, named } = readInserted(output);
       const sum = (this.sums[at] ??= new Sum());
       sum.receivers += receivers;

@@ -76,7 +76,7 @@ export class EntryBuilder {
   private wholeMessage(): Uint8Array {
     const { request } = this;
     const { bytes, position, end } = request.part;
-    if (request.count === 1) return bytes.subarray(position, end);
+    if (request.isPartWhole) return bytes.subarray(position, end);
     return request.writePartHead(new ByteWriter(request.partBytes)).raw(bytes, position, end).view();
   }
 }

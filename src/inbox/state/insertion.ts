@@ -214,16 +214,23 @@ export class Insertion {
   private toSubscribers(tenant: string, chunk: Chunk, clientFilter: ClientFilter, writer: KvWriter): void {
     const { request } = this;
     const hasCopies = !this.meta.replay;
-    const matched = this.sessions.subscribersOf(tenant)?.match(request, chunk, hasCopies, clientFilter);
-    if (matched === undefined || matched.length === 0) return;
-    // A chunk may be small, but its message has many receivers.
-    const receivers = chunk.from === '' && chunk.to === '' ? matched.length : Number.POSITIVE_INFINITY;
+    const subscribers = this.sessions.subscribersOf(tenant);
+    if (subscribers === undefined) return;
+    let matched: readonly MatchedSession[] = NONE;
     for (let at = 0; at < request.count; at++) {
-      if (at > 0) this.outcome.next();
-      if (request.count > 1) request.nextPart();
-      this.entries.begin(receivers);
+      this.moveTo(at);
+      if (at === 0 || request.isMixed) matched = subscribers.match(request, chunk, hasCopies, clientFilter);
+      if (matched.length === 0) continue;
+      // A chunk may be small, but its message has many receivers.
+      this.entries.begin(chunk.from === '' && chunk.to === '' ? matched.length : Number.POSITIVE_INFINITY);
       this.toMatched(tenant, matched, writer);
     }
+  }
+
+  /** Moves to the request's message at `index`, which must be the next one. */
+  private moveTo(index: number): void {
+    if (index > 0) this.outcome.next();
+    if (this.request.count > 1) this.request.nextPart();
   }
 
   private toMatched(tenant: string, matched: readonly MatchedSession[], writer: KvWriter): void {
@@ -238,9 +245,12 @@ export class Insertion {
   }
 
   private toTargets(tenant: string, all: readonly InsertTarget[], writer: KvWriter): void {
-    this.entries.begin(all.length);
-    this.queue.beginMessage(this.request);
-    for (const one of all) this.outcome.add(one.clientId, this.toTarget(tenant, one, writer));
+    for (let at = 0; at < this.request.count && all.length > 0; at++) {
+      this.moveTo(at);
+      this.entries.begin(all.length);
+      this.queue.beginMessage(this.request);
+      for (const one of all) this.outcome.add(one.clientId, this.toTarget(tenant, one, writer));
+    }
   }
 
   private toTarget(tenant: string, one: InsertTarget, writer: KvWriter): InsertResult {

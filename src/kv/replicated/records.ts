@@ -55,7 +55,7 @@ export const RECORDS_VERSION = 2;
  *      a replica pushes a message once for all connections of another gateway (inbox/push/pull-server.ts)
  *  10  a session records where its queue began to grow, and growth heeds the tenant's quota (inbox/state/growth.ts),
  *      a grant divides the budget of connected sessions, and passes to a new range (inbox/state/backlog-capacity.ts), and
- *      one command may insert a burst of messages (contract/inbox-messages.ts)
+ *      one command may insert a batch of messages to one topic (contract/inbox-messages.ts)
  *  11  the sessions of a dead node are detached in steps (inbox/background/gone-gateways.ts)
  *  12  the stop of a node is recorded once for all its sessions (contract/stop.ts),
  *      a status yields to a later connection with any client id (retain/successors.ts),
@@ -87,7 +87,8 @@ export const STORING_MEMBER_VERSION = 14;
 export const COLLECT_BYTES_VERSION = 13;
 export const CAPACITY_VERSION = 9;
 export const POLICY_VERSION = 10;
-export const BURSTS_VERSION = 10;
+export const PAYLOAD_BATCHES_VERSION = 10;
+export const BATCHES_VERSION = 15;
 export const DETACH_LOST_VERSION = 11;
 export const STOP_VERSION = 12;
 /** From this version on, a cluster may store bridges and chains (ops/definitions). */

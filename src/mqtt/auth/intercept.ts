@@ -2,13 +2,12 @@
 
 import type { WillMessage } from '../../codec/codec.js';
 import { OutgoingPublish, publishLength, writePublish } from '../../codec/publish-encoder.js';
-import { PublishView } from '../../codec/publish-view.js';
+import { isUtf8Payload, PublishView } from '../../codec/publish-view.js';
 import type { DropReason } from '../../contract/drops.js';
 import type { Identity, InterceptedMessage } from '../../plugin/plugin.js';
 import { checkTopicName } from '../../topic/topic.js';
 import type { Connection } from '../connection/connection.js';
 import type { ThreadHooks } from '../monitor/shard-monitor.js';
-import { isUtf8Payload } from '../publish/publish-checks.js';
 import { finalTopicOf } from '../tenants/delayed-publish.js';
 import type { ShardTenants } from '../tenants/shard-tenants.js';
 

@@ -133,7 +133,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
     return overflow !== null;
   }
 
-  /** Counts and reports a QoS 0 message or a burst that the client misses. */
+  /** Counts and reports a QoS 0 message or a batch that the client misses. */
   dropQos0(publication: Publication): void {
     const isOverRate = this.throttle?.holdsOutput === true;
     if (isOverRate) this.account!.countRefusal();
@@ -142,30 +142,30 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
   }
 
   /**
-   * Sends a burst in its received bytes. Returns false if this client needs another encoding or lacks buffer space for
+   * Sends a batch in its received bytes. Returns false if this client needs another encoding or lacks buffer space for
    * all of it.
    */
-  sendBurst(burst: Publication, ids: readonly number[] | null): boolean {
+  sendBatch(batch: Publication, ids: readonly number[] | null): boolean {
     if (this.overflow !== null && !this.catchUp()) {
-      const staysWhole = this.throttle === null && takesUnchanged(this, this.version === 5, burst, ids);
-      return staysWhole && this.keepQos0(burst, 0, ids);
+      const staysWhole = this.throttle === null && takesUnchanged(this, this.version === 5, batch, ids);
+      return staysWhole && this.keepQos0(batch, 0, ids);
     }
     const { sender } = this.io;
-    const waitingMax = this.bufferBytesMax - (burst.passEnd - burst.passStart);
+    const waitingMax = this.bufferBytesMax - (batch.passEnd - batch.passStart);
     if (this.backlog !== null && this.waitingBytes > waitingMax) this.io.outbox.hurry(this);
     const hasCapacity = this.openSocket !== null && this.waitingBytes <= waitingMax;
-    // The rates of a QoS 1 burst were checked before it got its packet ids.
+    // The rates of a QoS 1 batch were checked before it got its packet ids.
     if (
       this.throttle !== null &&
-      burst.qos === 0 &&
-      this.throttle.outputCapacity(burst.passEnd - burst.passStart) < burst.count
+      batch.qos === 0 &&
+      this.throttle.outputCapacity(batch.passEnd - batch.passStart) < batch.count
     )
       return false;
-    return hasCapacity && sender.passThrough(burst, this, this.version === 5, 0, ids);
+    return hasCapacity && sender.passThrough(batch, this, this.version === 5, 0, ids);
   }
 
-  /** Returns whether `sendBurst` would accept `bytes` bytes of packets like the given one. */
-  acceptsBurst({ passIsV5 }: Publication, bytes: number): boolean {
+  /** Returns whether `sendBatch` would accept `bytes` bytes of packets like the given one. */
+  acceptsBatch({ passIsV5 }: Publication, bytes: number): boolean {
     const capacity = Math.min(this.packetBytesMax, this.bufferBytesMax - this.waitingBytes);
     return (
       this.openSocket !== null &&
@@ -222,8 +222,8 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
     this.io.sender.monitor?.ack(this, 'out', type, packetId, version === 5 ? reasonCode : 0);
   }
 
-  /** Sends a PUBACK without a reason code for each message of a burst. */
-  acknowledgeBurst({ count, packetId, laterPacketIds }: Publication): void {
+  /** Sends a PUBACK without a reason code for each message of a batch. */
+  acknowledgeBatch({ count, packetId, laterPacketIds }: Publication): void {
     if (this.openSocket === null) return;
     const { acks } = this.io.sender;
     const start = acks.reserve(count * ACK_BYTES_MIN);

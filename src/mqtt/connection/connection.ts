@@ -39,8 +39,8 @@ const PACING = ~(AUTHORIZING | PAUSE.CONNECTING | PAUSE.CHECKING);
 const CONTROLS_MAX = 64; // @tiny 1 2
 /** Deliveries stop at connectionBufferBytesMax; answers to the client's own packets may add as much again. */
 const BUFFERS_MAX = 2;
-/** A longer read probably holds a burst, which gains more from sharing a turn than from ending its own at once. */
-const BURST_BYTES_MIN = 256;
+/** A longer read probably holds a batch, which gains more from sharing a turn than from ending its own at once. */
+const BATCH_BYTES_MIN = 256;
 
 const UNEXPLAINED: DisconnectReason = Object.freeze({
   by: 'server',
@@ -188,7 +188,7 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     if (this.openSocket === null) return;
     if (this.isQuiet) this.wake();
     const reads = mayEndTurn ? this.turns.reads : undefined;
-    const isShort = end - start < BURST_BYTES_MIN;
+    const isShort = end - start < BATCH_BYTES_MIN;
     if (isShort) reads?.begin();
     const nowMs = this.turns.beginTurn();
     // Before CONNACK the time-out counts from the acceptance, however much the client sends.

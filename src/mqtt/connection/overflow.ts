@@ -64,7 +64,7 @@ export class Overflow {
     return this.budget.ticks - this.entries.at(at)!.tick;
   }
 
-  /** Appends a droppable message, or a burst that the client takes in its received bytes. */
+  /** Appends a droppable message, or a batch that the client takes in its received bytes. */
   keep(publication: Publication, retain: number, ids: readonly number[] | null): void {
     const copy = publication.compactCopy();
     this.entries.push({ copy, qos: 0, packetId: 0, dup: 0, retain, ids, tick: this.budget.ticks });

@@ -18,7 +18,6 @@ import {
   writePublishHead,
 } from '../../codec/publish-encoder.js';
 import type { MessageHead } from '../../contract/message.js';
-import type { EntryHead } from '../../contract/queue-entry.js';
 import { SLAB_BYTES } from '../../transport/receive-memory.js';
 import type { Drops } from '../message/drops.js';
 import { Encoding } from '../message/encoding.js';
@@ -40,6 +39,13 @@ export interface Receiver extends Writer, ConnectionStats {
   /** Outgoing topic aliases by topic; null when the client takes none. */
   readonly aliases: Map<string, number> | null;
   readonly aliasMax: number;
+}
+
+/** The QoS, the RETAIN flag and the subscription identifiers with which a receiver gets a message. */
+export interface SendOptions {
+  readonly qos: number;
+  readonly retain: number;
+  readonly ids: readonly number[] | null;
 }
 
 /** Passes the output of connections on to the traces. */
@@ -154,13 +160,13 @@ export class Sender {
   }
 
   /**
-   * Encodes a stored message straight from the bytes of its push, which need not outlast the call. Returns false,
+   * Encodes a queued message straight from the bytes of its push or its batch, which need not outlast the call. Returns false,
    * and sends nothing, if the message needs any of the further steps of `send`.
    */
   sendStored(
     bytes: Uint8Array,
     message: MessageHead,
-    { qos, retain, ids }: EntryHead,
+    { qos, retain, ids }: SendOptions,
     receiver: Receiver,
     packetId: number,
   ): boolean {
@@ -252,7 +258,7 @@ export class Sender {
     receiver.sentDropped++;
   }
 
-  /** Sends a QoS 0 message or a burst in its received bytes. Returns false if the receiver needs another encoding. */
+  /** Sends a QoS 0 message or a batch in its received bytes. Returns false if the receiver needs another encoding. */
   passThrough(
     publication: Publication,
     receiver: Receiver,
@@ -335,7 +341,7 @@ export class Sender {
   }
 }
 
-/** Returns whether a receiver can take a message or a burst in its received bytes. */
+/** Returns whether a receiver can take a message or a batch in its received bytes. */
 export function takesUnchanged(
   receiver: Receiver,
   isV5: boolean,

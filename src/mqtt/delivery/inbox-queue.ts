@@ -154,7 +154,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   }
 
   /** The store gives the queue the same messages. Only a handover needs to see them. */
-  offerBurst(): boolean {
+  offerBatch(): boolean {
     return this.handover === null;
   }
 
@@ -173,9 +173,9 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     return this.nextSeqToSend > this.resumedSeq;
   }
 
-  override get hasCapacityForShared(): boolean {
+  override get freeForShared(): number {
     if (this.pendingNamed > 0 && this.session.turns.monotonicMs() > this.namedUntilMs) this.pendingNamed = 0;
-    return this.inflightCount + this.pendingShared + this.pendingNamed < this.inflightMax;
+    return this.inflightMax - this.inflightCount - this.pendingShared - this.pendingNamed;
   }
 
   /**

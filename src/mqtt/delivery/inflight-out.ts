@@ -101,9 +101,9 @@ export class InflightOut {
   }
 }
 
-/** Writes the next free packet ids after `lastId` into the packets of a QoS 1 burst. Returns the last id used. */
+/** Writes the next free packet ids after `lastId` into the packets of a QoS 1 batch. Returns the last id used. */
 export function renumber(
-  { buffer, passStart, passEnd, topicBytes }: Publication,
+  { buffer, passStart, passEnd }: Publication,
   inflightOut: InflightOut,
   lastId: number,
 ): number {
@@ -112,8 +112,9 @@ export function renumber(
     let length = buffer[at]! & 0x7f;
     for (let shift = 7; buffer[at++]! >= 0x80; shift += 7) length |= (buffer[at]! & 0x7f) << shift;
     id = inflightOut.takeNext(id, AWAITING.PUBACK);
-    buffer[at + 2 + topicBytes.length] = id >> 8;
-    buffer[at + 3 + topicBytes.length] = id;
+    const idAt = at + 2 + ((buffer[at]! << 8) | buffer[at + 1]!);
+    buffer[idAt] = id >> 8;
+    buffer[idAt + 1] = id;
     at += length + 1;
   }
   return id;

@@ -1,6 +1,5 @@
 import { assert } from '../../base/assert.js';
 import { admissionOf, exceedsStrictLimit } from '../../base/queue-limits.js';
-import { BURST_BYTES_MAX } from '../message/burst.js';
 import type { LocalGroup } from '../message/local-group.js';
 import type { Publication } from '../message/publication.js';
 import { StoreRoute } from '../message/source.js';
@@ -9,6 +8,7 @@ import type { GroupMoves } from './group-moves.js';
 import { AWAITING, renumber } from './inflight-out.js';
 import type { QueueBudget } from './queue-budget.js';
 import { countQueueDrop } from './queue-drop.js';
+import { QueuedBatch } from './queued-batch.js';
 import { countDenied } from './read-acl.js';
 import { QueuedMessage, SendQueue, SharedInFlight, takeShared } from './send-queue.js';
 import { type QueueOwner, SessionQueue } from './session-queue.js';
@@ -53,7 +53,7 @@ export class MemoryQueue extends SessionQueue {
   }
 
   get nextPublishedAtMs(): number | undefined {
-    return this.waiting?.at(0)?.publication.publishedAtMs;
+    return this.waiting?.oldest?.publishedAtMs;
   }
 
   protected get isEmpty(): boolean {
@@ -92,14 +92,63 @@ export class MemoryQueue extends SessionQueue {
     else this.transmit(publication, subscription, qos, 1);
   }
 
-  offerBurst(burst: Publication): boolean {
+  offerBatch(batch: Publication, subscription: Subscription): boolean {
     const { connection } = this.session;
-    const bytes = Math.min(burst.passEnd - burst.passStart, BURST_BYTES_MAX);
-    if (!this.isEmpty || !connection.acceptsBurst(burst, bytes)) return false;
-    if (this.inflightMax - this.inflightCount < burst.count) return false;
-    if (connection.throttle !== null && connection.throttle.outputCapacity(bytes) < burst.count) return false;
-    this.lastPacketId = renumber(burst, this, this.lastPacketId);
-    connection.sendBurst(burst, null);
+    if (connection.aliases !== null) return false;
+    const isUnchanged = subscription.ids === null && subscription.group === null;
+    if (!isUnchanged || !this.canSendWhole(batch)) return this.enqueueBatch(batch, subscription);
+    this.lastPacketId = renumber(batch, this, this.lastPacketId);
+    connection.sendBatch(batch, null);
+    return true;
+  }
+
+  private canSendWhole(batch: Publication): boolean {
+    const { connection } = this.session;
+    const bytes = batch.passEnd - batch.passStart;
+    if (!this.isEmpty || !connection.acceptsBatch(batch, bytes)) return false;
+    if (this.inflightMax - this.inflightCount < batch.count) return false;
+    return connection.throttle === null || connection.throttle.outputCapacity(bytes) >= batch.count;
+  }
+
+  /** Queues a batch, and sends as much of it as fits. Returns false if some of its messages might be dropped or checked. */
+  private enqueueBatch(batch: Publication, subscription: Subscription): boolean {
+    const { session } = this;
+    if (this.checksQueued || session.io.sender.monitor !== null) return false;
+    const { limits } = session.connection.policy;
+    const waiting = this.openWaiting();
+    const costBytes = QueuedBatch.costOf(batch);
+    const { budget } = this;
+    const beforeLast = waiting.count + batch.count - 1;
+    const fits =
+      budget === null
+        ? admissionOf(limits, beforeLast, waiting.bytes, costBytes) === 'fits'
+        : budget.isFarFromFull(QueuedBatch.memoryOf(batch)) &&
+          !exceedsStrictLimit(limits, beforeLast, waiting.bytes, costBytes);
+    if (!fits) return false;
+    const wasEmpty = this.isEmpty;
+    waiting.pushBatch(new QueuedBatch(batch, subscription), costBytes);
+    if (wasEmpty) this.pump();
+    if (!this.isEmpty) this.hurryIfFilling();
+    return true;
+  }
+
+  /** True if the session's rights or its retained messages decide whether a queued message is sent. */
+  private get checksQueued(): boolean {
+    return this.session.readAcl !== null || this.session.retainedFeed !== null;
+  }
+
+  /** Sends the next message of a batch from its bytes. Returns false if the message needs an object. */
+  private transmitNext(batch: QueuedBatch): boolean {
+    const { lastPacketId } = this;
+    const packet = batch.locate(batch.start);
+    const id = this.takeId(AWAITING.PUBACK);
+    if (!this.session.writeStored(batch.buffer, packet, batch, id)) {
+      this.release(id);
+      this.lastPacketId = lastPacketId;
+      return false;
+    }
+    if (batch.subscription.group !== null) (this.sharedInFlight ??= new SharedInFlight()).add(id, batch);
+    this.waiting!.shiftFrom(batch, packet);
     return true;
   }
 
@@ -119,13 +168,27 @@ export class MemoryQueue extends SessionQueue {
     return this.takeId(AWAITING.PUBACK);
   }
 
+  /** The budget in which the queue counts, or null if its own limits bound it. */
+  private get budget(): QueueBudget | null {
+    return this.session.connection.policy.limits.connectedQueuesBytesMax > 0 ? this.all.budget : null;
+  }
+
+  private openWaiting(): SendQueue {
+    const waiting = (this.waiting ??= new SendQueue(this.session));
+    waiting.useBudget(this.budget);
+    return waiting;
+  }
+
+  private hurryIfFilling(): void {
+    const { io, connection } = this.session;
+    if (this.budget?.isFilling !== false) io.outbox.hurry(connection);
+  }
+
   private enqueue(queued: QueuedMessage): boolean {
-    const { session } = this;
+    const { session, budget } = this;
     const { limits } = session.connection.policy;
-    const waiting = (this.waiting ??= new SendQueue(session));
-    const budget = limits.connectedQueuesBytesMax > 0 ? this.all.budget : null;
-    waiting.useBudget(budget);
-    if (budget === null || budget.isFilling) session.io.outbox.hurry(session.connection);
+    const waiting = this.openWaiting();
+    this.hurryIfFilling();
     const cost = queued.publication.costBytes;
     while (budget === null || exceedsStrictLimit(limits, waiting.count, waiting.bytes, cost)) {
       const admission = admissionOf(limits, waiting.count, waiting.bytes, cost);
@@ -145,6 +208,8 @@ export class MemoryQueue extends SessionQueue {
   pump(): void {
     const { session, waiting } = this;
     while (waiting !== null && waiting.count > 0 && !this.isWindowFull && session.canWrite()) {
+      const { oldest } = waiting;
+      if (oldest instanceof QueuedBatch && !this.checksQueued && this.transmitNext(oldest)) continue;
       const mayRead = session.readAcl === null || session.readAcl.allowsQueued(waiting.at(0)!.copy);
       if (mayRead === undefined) break;
       const { publication, subscription, qos, retain } = waiting.shift();

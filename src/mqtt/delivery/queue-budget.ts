@@ -73,11 +73,23 @@ export class QueueBudget {
     if (queue.count === 0) this.queues.delete(queue);
   }
 
+  /** Counts a change in the memory of a queue's batches. */
+  resize(queue: SendQueue, bytes: number): void {
+    this.usedBytes += bytes;
+    if (queue.count === 0) this.queues.delete(queue);
+    else if (bytes > 0) this.queues.add(queue);
+  }
+
+  /** Returns whether any queue may take so much memory, without a look at the other queues and threads. */
+  isFarFromFull(bytes: number): boolean {
+    return this.usedBytes + bytes <= this.equalShare * LAGGING_SHARE;
+  }
+
   /** Returns whether a queue may take a message. Queues that lag more may lose messages to make room for it. */
   admit(queue: SendQueue, publication: Publication): boolean {
     // The message may lose its other holders below, so it is counted in full.
     const bytes = ENTRY_BYTES + COPY_BYTES + publication.costBytes;
-    if (this.usedBytes + bytes <= this.equalShare * LAGGING_SHARE) return true;
+    if (this.isFarFromFull(bytes)) return true;
     const bytesMax = this.bytesMax();
     const lag = this.lagOf(queue);
     if (lag >= LAGGING_TICKS) return this.usedBytes + bytes <= bytesMax * LAGGING_SHARE;
@@ -121,7 +133,7 @@ export class QueueBudget {
   }
 
   private lagOf(queue: SendQueue): number {
-    const oldest = queue.at(0);
+    const { oldest } = queue;
     if (oldest === undefined) return 0;
     const waited = this.ticks - oldest.queuedAtTick;
     const idle = Math.min(waited, this.ticks - queue.takenAtTick);

@@ -1,6 +1,8 @@
+import type { MessageHead } from '../../contract/message.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import type { QueueBudget } from './queue-budget.js';
+import { QueuedBatch } from './queued-batch.js';
 import type { QueuedCopy } from './read-acl.js';
 import type { QueueOwner } from './session-queue.js';
 
@@ -20,17 +22,35 @@ export class QueuedMessage {
     this.retain = retain;
   }
 
+  /** Returns a copy of the message at `start` of a batch. */
+  static of(batch: QueuedBatch, start = batch.start): QueuedMessage {
+    const queued = new QueuedMessage(batch.publicationAt(start), batch.subscription, 1, 0);
+    queued.queuedAtTick = batch.queuedAtTick;
+    return queued;
+  }
+
+  get publishedAtMs(): number {
+    return this.publication.publishedAtMs;
+  }
+
   get copy(): QueuedCopy {
     const { publication, qos, subscription } = this;
     return { publication, qos, ids: subscription.ids, isShared: subscription.group !== null, seq: 0 };
   }
 }
 
-/** The messages that wait, in order, until a transient session's in-flight window or socket has capacity. */
+type Entry = QueuedMessage | QueuedBatch;
+
+/**
+ * The messages that wait, in order, until a transient session's in-flight window or socket has capacity. An entry may be a
+ * batch. A message of a batch becomes an object only if somebody takes it out or looks at it.
+ */
 export class SendQueue {
   readonly session: QueueOwner;
-  private queue: (QueuedMessage | undefined)[] = [];
+  private queue: (Entry | undefined)[] = [];
   private head = 0;
+  /** The number of messages. */
+  count = 0;
   /** The approximate memory that the queued messages hold. */
   bytes = 0;
   /** The tick of the budget in which the oldest message was last taken. */
@@ -50,35 +70,97 @@ export class SendQueue {
     for (const queued of messages) this.push(queued);
   }
 
-  get count(): number {
-    return this.queue.length - this.head;
+  get oldest(): Entry | undefined {
+    return this.queue[this.head];
   }
 
   /** Returns the message behind `index` older ones. */
   at(index: number): QueuedMessage | undefined {
-    return this.queue[this.head + index];
+    if (index > 0 && this.count > this.queue.length - this.head) {
+      this.queue = this.queue.slice(this.head).flatMap(one => this.messagesOf(one!));
+      this.head = 0;
+    }
+    const entry = this.queue[this.head + index];
+    return entry instanceof QueuedBatch ? QueuedMessage.of(entry) : entry;
+  }
+
+  /** Returns the entries that take the place of one, which are all single messages. */
+  private messagesOf(entry: Entry): QueuedMessage[] {
+    if (entry instanceof QueuedMessage) return [entry];
+    const messages: QueuedMessage[] = [];
+    while (entry.count > 0) {
+      messages.push(this.added(QueuedMessage.of(entry)));
+      this.pass(entry, entry.locate(entry.start));
+    }
+    return messages;
   }
 
   push(queued: QueuedMessage): void {
-    this.queue.push(queued);
+    if (this.budget !== null) queued.queuedAtTick = this.budget.ticks;
+    this.queue.push(this.added(queued));
+  }
+
+  /** `costBytes` is that of all messages of the batch. */
+  pushBatch(batch: QueuedBatch, costBytes: number): void {
+    batch.queuedAtTick = this.budget?.ticks ?? 0;
+    this.queue.push(batch);
+    this.count += batch.count;
+    this.bytes += costBytes;
+    this.budget?.resize(this, batch.memoryBytes);
+  }
+
+  private added(queued: QueuedMessage): QueuedMessage {
+    this.count++;
     this.bytes += queued.publication.costBytes;
-    if (this.budget === null) return;
-    queued.queuedAtTick = this.budget.ticks;
-    this.budget.add(this, queued);
+    this.budget?.add(this, queued);
+    return queued;
   }
 
   /** Removes and returns the oldest message. The queue must not be empty. */
   shift(): QueuedMessage {
+    const entry = this.oldest!;
+    const queued = this.at(0)!;
+    if (entry instanceof QueuedBatch) this.shiftFrom(entry, entry.locate(entry.start));
+    else {
+      this.onTaken(true);
+      this.removed(queued);
+    }
+    return queued;
+  }
+
+  /** Removes the next message of the oldest entry, a batch. The message has these offsets. */
+  shiftFrom(batch: QueuedBatch, packet: MessageHead): void {
+    this.pass(batch, packet);
+    this.onTaken(batch.count === 0);
+  }
+
+  private pass(batch: QueuedBatch, packet: MessageHead): void {
+    const { memoryBytes } = batch;
+    this.count--;
+    this.bytes -= batch.pass(packet);
+    this.budget?.resize(this, batch.memoryBytes - memoryBytes);
+  }
+
+  private onTaken(isEntryDone: boolean): void {
     const { queue } = this;
-    const queued = queue[this.head]!;
-    queue[this.head++] = undefined;
     if (this.budget !== null) this.takenAtTick = this.budget.ticks;
-    return this.removed(queued);
+    if (!isEntryDone) return;
+    queue[this.head++] = undefined;
+    if (this.head === queue.length) queue.length = this.head = 0;
+    else if (this.head > 512 && this.head * 2 > queue.length) {
+      queue.splice(0, this.head);
+      this.head = 0;
+    }
   }
 
   /** Removes and returns the newest message. The queue must not be empty. */
   pop(): QueuedMessage {
-    return this.removed(this.queue.pop()!);
+    const { queue } = this;
+    const messages = this.messagesOf(queue.pop()!);
+    const newest = messages.pop()!;
+    queue.push(...messages);
+    if (this.head === queue.length) queue.length = this.head = 0;
+    return this.removed(newest);
   }
 
   /**
@@ -106,22 +188,13 @@ export class SendQueue {
       this.queue = [...messages, ...this.queue.slice(this.head)];
       this.head = messages.length;
     }
-    for (const queued of messages.toReversed()) {
-      this.queue[--this.head] = queued;
-      this.bytes += queued.publication.costBytes;
-      this.budget?.add(this, queued);
-    }
+    for (const queued of messages.toReversed()) this.queue[--this.head] = this.added(queued);
   }
 
   private removed(queued: QueuedMessage): QueuedMessage {
-    const { queue } = this;
+    this.count--;
     this.bytes -= queued.publication.costBytes;
     this.budget?.remove(this, queued);
-    if (this.head === queue.length) queue.length = this.head = 0;
-    else if (this.head > 512 && this.head * 2 > queue.length) {
-      queue.splice(0, this.head);
-      this.head = 0;
-    }
     return queued;
   }
 }
@@ -132,22 +205,30 @@ export class SendQueue {
  */
 export class SharedInFlight {
   private readonly ids: number[] = [];
-  private readonly messages: (QueuedMessage | null)[] = [];
+  private readonly messages: (Entry | null)[] = [];
+  /** The offset of each message that lies in a batch. */
+  private readonly starts: number[] = [];
   private head = 0;
   private end = 0;
 
-  add(packetId: number, message: QueuedMessage): void {
+  /** Adds a message, or the next message of a batch. */
+  add(packetId: number, message: Entry): void {
+    if (message instanceof QueuedBatch) message.hold();
     this.ids[this.end] = packetId;
+    this.starts[this.end] = message instanceof QueuedBatch ? message.start : 0;
     this.messages[this.end++] = message;
   }
 
   delete(packetId: number): void {
-    const { ids, messages } = this;
+    const { ids, messages, starts } = this;
     let at = this.head;
     while (at < this.end && ids[at] !== packetId) at++;
     if (at === this.end) return;
+    const message = messages[at];
+    if (message instanceof QueuedBatch) message.release();
     for (; at > this.head; at--) {
       ids[at] = ids[at - 1]!;
+      starts[at] = starts[at - 1]!;
       messages[at] = messages[at - 1]!;
     }
     messages[this.head++] = null;
@@ -155,9 +236,10 @@ export class SharedInFlight {
   }
 
   private moveToFront(): void {
-    const { ids, messages, head, end } = this;
+    const { ids, messages, starts, head, end } = this;
     for (let at = head; at < end; at++) {
       ids[at - head] = ids[at]!;
+      starts[at - head] = starts[at]!;
       messages[at - head] = messages[at]!;
       messages[at] = null;
     }
@@ -171,7 +253,9 @@ export class SharedInFlight {
   }
 
   values(): QueuedMessage[] {
-    return this.messages.filter(message => message !== null);
+    return this.messages.flatMap((one, at) =>
+      one instanceof QueuedBatch ? QueuedMessage.of(one, this.starts[at]) : (one ?? []),
+    );
   }
 }
 

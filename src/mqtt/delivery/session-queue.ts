@@ -1,9 +1,9 @@
 import { PUBACK, PUBREC, PUBREL, REASON } from '../../codec/codec.js';
 import type { MessageHead } from '../../contract/message.js';
-import type { EntryHead } from '../../contract/queue-entry.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { Connection } from '../connection/connection.js';
 import type { Io } from '../connection/connection-output.js';
+import type { SendOptions } from '../connection/sender.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
 import type { Drops } from '../message/drops.js';
 import type { LocalGroup } from '../message/local-group.js';
@@ -56,7 +56,7 @@ export interface QueueOwner extends Subscriber {
     retain: number,
     ids: readonly number[] | null,
   ): boolean;
-  writeStored(bytes: Uint8Array, message: MessageHead, entry: EntryHead, packetId: number): boolean;
+  writeStored(bytes: Uint8Array, message: MessageHead, entry: SendOptions, packetId: number): boolean;
   resumeOrdered(): void;
   onStoreLost(reason: StoreLoss): void;
 }
@@ -155,8 +155,8 @@ export abstract class SessionQueue extends InflightOut {
    * ignores the call, because the store gives it the same message.
    */
   abstract offer(publication: Publication, subscription: Subscription, qos: number): boolean;
-  /** Sends a QoS 1 burst in one piece. Returns false if its messages must be offered one by one. */
-  abstract offerBurst(burst: Publication): boolean;
+  /** Sends or queues a QoS 1 batch in one piece. Returns false if its messages must be offered one by one. */
+  abstract offerBatch(batch: Publication, subscription: Subscription): boolean;
   /** Sends waiting messages as far as the window and the socket allow. */
   abstract pump(): void;
 
@@ -231,9 +231,9 @@ export abstract class SessionQueue extends InflightOut {
 
   // -- shared groups -----------------------------------------------------------------------------------------
 
-  /** False if messages of shared groups that are on their way into the queue will fill the window. */
-  get hasCapacityForShared(): boolean {
-    return true;
+  /** The free part of the window, without the messages of shared groups that are on their way into the queue. */
+  get freeForShared(): number {
+    return this.inflightMax - this.inflightCount;
   }
 
   /**

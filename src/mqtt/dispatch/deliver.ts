@@ -1,4 +1,4 @@
-import type { BurstParts } from '../message/burst.js';
+import type { BatchParts } from '../message/batch.js';
 import { FAILURE } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
 import type { Source } from '../message/source.js';
@@ -29,45 +29,35 @@ export function reportQueueFull(publication: Publication, publisher: Source | nu
   if (publisher?.supportsReasonCodes !== false) publication.refuse(FAILURE.FULL);
 }
 
-/** Delivers a burst in one piece to the sessions that can take it, and message by message to the others. */
-export function deliverBurst(
-  burst: Publication,
+/** Delivers a batch in one piece to the sessions that can take it, and message by message to the others. */
+export function deliverBatch(
+  batch: Publication,
   localSubscribers: readonly Subscription[],
   publisher: Source | null,
-  parts: BurstParts,
+  parts: BatchParts,
 ): void {
-  if (localSubscribers.length === 0) return;
-  if (burst.qos > 0) return deliverQos1Burst(burst, localSubscribers, publisher, parts);
+  const { qos, topic } = batch;
+  const last = localSubscribers.length - 1;
   let others: Subscription[] | null = null;
-  for (let i = 0; i < localSubscribers.length; i++) {
+  for (let i = 0; i <= last; i++) {
     const subscription = localSubscribers[i]!;
     const { subscriber } = subscription;
-    assertSameTenant(burst.topic!.tenant, subscriber.tenant);
+    assertSameTenant(topic!.tenant, subscriber.tenant);
     // A session with several copies gets all copies of one message before the next message.
     const hasCopies =
       (i > 0 && localSubscribers[i - 1]!.subscriber === subscriber) ||
-      (i + 1 < localSubscribers.length && localSubscribers[i + 1]!.subscriber === subscriber);
-    if (hasCopies || !subscriber.deliverBurst(burst, subscription, isSame(subscriber, publisher)))
+      (i < last && localSubscribers[i + 1]!.subscriber === subscriber);
+    const mayTake = !hasCopies && (qos === 0 || last === 0 || subscriber.storedQueue !== null);
+    if (!mayTake || !subscriber.deliverBatch(batch, subscription, isSame(subscriber, publisher)))
       (others ??= []).push(subscription);
   }
   if (others === null) return;
-  for (let part = parts.first(burst); part !== null; part = parts.next()) deliver(part, others, publisher);
-}
-
-/** A QoS 1 burst carries the packet ids of its receiver, so only a shard's single subscriber can take it in one piece. */
-function deliverQos1Burst(
-  burst: Publication,
-  localSubscribers: readonly Subscription[],
-  publisher: Source | null,
-  parts: BurstParts,
-): void {
-  const subscription = localSubscribers[0]!;
-  const { subscriber } = subscription;
-  assertSameTenant(burst.topic!.tenant, subscriber.tenant);
-  const isSole = localSubscribers.length === 1;
-  if (isSole && subscriber.deliverBurst(burst, subscription, isSame(subscriber, publisher))) return;
-  for (let part = parts.first(burst), index = 0; part !== null; part = parts.next(), index++) {
-    deliver(part, localSubscribers, publisher);
-    if (part.failure !== null) burst.refuseForFullQueue(index);
+  // A QoS 1 batch gets the packet ids of its receiver, so only the one subscriber that is left can take it in one piece.
+  const { subscriber } = others[0]!;
+  const isLeft = qos > 0 && last > 0 && others.length === 1;
+  if (isLeft && subscriber.deliverBatch(batch, others[0]!, isSame(subscriber, publisher))) return;
+  for (let part = parts.first(batch), index = 0; part !== null; part = parts.next(), index++) {
+    deliver(part, others, publisher);
+    if (part.failure !== null) batch.refuseForFullQueue(index);
   }
 }

@@ -1,5 +1,5 @@
 import { STATUS } from '../../contract/contract.js';
-import { BurstParts } from '../message/burst.js';
+import { BatchParts } from '../message/batch.js';
 import type { DeduplicationIds } from '../message/deduplication-ids.js';
 import type { Drops } from '../message/drops.js';
 import { FAILURE } from '../message/failure.js';
@@ -13,7 +13,7 @@ import { STORE_LOSS } from '../peers/store-loss.js';
 import type { StorePeers } from '../peers/thread-peers.js';
 import type { Router } from '../routing/router.js';
 import { waitingTenantOf } from './ack-call.js';
-import { deliver, deliverBurst } from './deliver.js';
+import { deliver, deliverBatch } from './deliver.js';
 import type { DropLog } from './drop-log.js';
 import type { Egress } from './egress.js';
 import { Forwarder } from './forwarder.js';
@@ -75,7 +75,7 @@ export class Dispatcher {
   /** It is set after construction, because it needs this dispatcher. */
   statuses!: StatusListener;
   private readonly forwarder: Forwarder;
-  private readonly parts = new BurstParts();
+  private readonly parts = new BatchParts();
 
   constructor({
     router,
@@ -194,7 +194,7 @@ export class Dispatcher {
       this.drops.count('read_denied', count * (qos === 0 ? deniedReaders : deniedLiveReaders));
     const receivers = this.statuses.onLive(publication, subscriptions);
     if (count === 1) deliver(publication, receivers, source);
-    else deliverBurst(publication, receivers, source, this.parts);
+    else deliverBatch(publication, receivers, source, this.parts);
   }
 
   /**
@@ -232,13 +232,14 @@ export class Dispatcher {
   /** Applies the matching taps to a message that was published on this thread, before it goes to any receiver. */
   private toTaps(publication: Publication, source: Source): void {
     const topic = publication.topic!;
+    const { parts } = this;
     for (const { clientId, storesQos0, propertyOf, receive } of this.taps.of(topic)) {
       publication.origin ??= this.taps.encode(source.origin);
       if (clientId === source.clientId) continue;
-      if (receive !== undefined) receive(publication.compactCopy());
-      else if (storesQos0 && publication.qos === 0 && !topic.isReserved)
-        this.inserts.insertTapped(publication, source, clientId, propertyOf?.(topic, source));
-      else continue;
+      if (receive === undefined && !(storesQos0 && publication.qos === 0 && !topic.isReserved)) continue;
+      for (let part = parts.first(publication); part !== null; part = parts.next())
+        if (receive !== undefined) receive(part.compactCopy());
+        else this.inserts.insertTapped(part, source, clientId, propertyOf?.(part.topic!, source));
       publication.receivers++;
     }
   }

@@ -3,7 +3,7 @@ import { type CounterBlock, SHARD_HOPS } from '../../base/metrics.js';
 import { OP, type Status } from '../../contract/contract.js';
 import { Message } from '../../contract/message.js';
 import { PACKETS_BYTES_MAX, writePackets, writePublish } from '../../contract/shard.js';
-import { isPlain } from '../message/burst.js';
+import { isPlain } from '../message/batch.js';
 import type { Publication } from '../message/publication.js';
 import type { Source } from '../message/source.js';
 import type { Call, Caller } from '../peers/caller.js';
@@ -53,18 +53,13 @@ function awaitsOtherShards(publication: Publication, publisher: Source, caller: 
   return isTold || caller.isAnyBehind(publication.topic!.receivers.liveShards);
 }
 
-/** Returns whether a message or a burst goes to other shards in the bytes in which it arrived. */
+/** Returns whether a message or a batch goes to other shards in the bytes in which it arrived. */
 function crossesAsPackets(publication: Publication): boolean {
-  const { origin, deduplicationId, passStart, passEnd } = publication;
-  return (
-    isPlain(publication) &&
-    origin === null &&
-    deduplicationId === 0 &&
-    passEnd - passStart <= PACKETS_BYTES_MAX
-  );
+  const { deduplicationId, passStart, passEnd } = publication;
+  return isPlain(publication) && deduplicationId === 0 && passEnd - passStart <= PACKETS_BYTES_MAX;
 }
 
-/** Awaits the replies to a message or a burst. One object serves all shards, and is called once for each. */
+/** Awaits the replies to a message or a batch. One object serves all shards, and is called once for each. */
 class ForwardCall implements Call {
   private readonly publication: Publication;
   private readonly publisher: Source;

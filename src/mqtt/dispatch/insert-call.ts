@@ -3,10 +3,16 @@ import { STATUS, type Status } from '../../contract/contract.js';
 import { DELAYED_ADDRESS, readEnvelope } from '../../contract/delayed.js';
 import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
-import { hasInserted, type Inserted, insertTarget, readInserted } from '../../contract/inbox-messages.js';
+import {
+  hasInserted,
+  type Inserted,
+  insertTarget,
+  readInserted,
+  TAKES_BATCHES,
+} from '../../contract/inbox-messages.js';
 import type { EncodedSpans } from '../../contract/spans.js';
 import { AMOUNT } from '../../tenants/tenants.js';
-import { partOf } from '../message/burst.js';
+import { partOf } from '../message/batch.js';
 import type { Drops } from '../message/drops.js';
 import { FAILURE, noRoomYet, overQuota } from '../message/failure.js';
 import type { DeferredInsert, Publication } from '../message/publication.js';
@@ -23,7 +29,7 @@ export interface InsertSender {
   readonly gates: QueueGates;
   send(publication: Publication, call: InsertCall): void;
   onRefused(call: InsertCall): void;
-  onInserted(call: InsertCall, takesBursts: boolean): void;
+  onInserted(call: InsertCall, takesBatches: boolean): void;
   /** Logs that a session's queue has dropped a message. Returns true if the publisher is to be told. */
   onQueueFull(tenant: string, clientId: string, result: InsertResult): boolean;
 }
@@ -64,7 +70,7 @@ export class InsertCall extends AckCall implements DeferredInsert {
   /** Adds a session that is addressed by name. It must be called before `send`. */
   add(target: InboxTarget): this {
     this.targets = [...this.targets, target];
-    if (target.storedQueue !== undefined) target.storedQueue.pendingShared++;
+    if (target.storedQueue !== undefined) target.storedQueue.pendingShared += this.publication.count;
     return this;
   }
 
@@ -121,7 +127,8 @@ export class InsertCall extends AckCall implements DeferredInsert {
 
   /** Stops counting the message as pending for the chosen members. It counts as in flight once the inbox pushes it. */
   private releasePendingShared(): void {
-    for (const { storedQueue } of this.targets) if (storedQueue !== undefined) storedQueue.pendingShared--;
+    for (const { storedQueue } of this.targets)
+      if (storedQueue !== undefined) storedQueue.pendingShared -= this.publication.count;
   }
 
   drop(): void {
@@ -142,12 +149,16 @@ export class InsertCall extends AckCall implements DeferredInsert {
   }
 
   private onInserted(body: ByteReader): void {
+    const { publication } = this;
+    const mayDiffer = publication.count > 1 && publication.receivers === 0 && this.targets.length === 0;
     for (let index = 0; hasInserted(body); index++) {
       const { receivers, dropped, named } = readInserted(body);
-      this.publication.receivers += receivers;
+      publication.receivers += receivers;
+      if (receivers === 0 && mayDiffer && publication.failure === null)
+        publication.refusePart(index, FAILURE.NO_SUBSCRIBERS);
       if (dropped > 0) this.onDropped(dropped, named, index);
     }
-    this.sender.onInserted(this, body.remaining > 0);
+    this.sender.onInserted(this, body.remaining > 0 && body.u8() === TAKES_BATCHES);
   }
 
   /**

@@ -2,21 +2,22 @@ import type { ByteWriter } from '../../base/bytes.js';
 import { OP } from '../../contract/contract.js';
 import { INSERT_RESULT, type InsertResult, WAITS } from '../../contract/inbox.js';
 import {
-  BURST_MESSAGES_MAX,
+  BATCH_MESSAGES_MAX,
+  beginBatch,
+  endBatch,
   type InsertTarget,
   insertTarget,
-  writeBurstHead,
   writeInsertHead,
   writeTargets,
 } from '../../contract/inbox-messages.js';
-import { Message, writeMessageHead } from '../../contract/message.js';
+import { Message, writeMessageHead, writeMessageIn } from '../../contract/message.js';
 import { type EncodedSpans, hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
-import { BurstParts } from '../message/burst.js';
+import { forEachPacket } from '../message/batch.js';
 import type { Drops } from '../message/drops.js';
 import type { DeferredInsert, Publication } from '../message/publication.js';
 import { NO_SOURCE, type Source, type StoreRoute } from '../message/source.js';
 import type { InboxTarget } from '../message/subscriber.js';
-import type { Topic } from '../message/topic.js';
+import type { Tenant } from '../message/tenant.js';
 import type { Caller } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
 import type { ServingStores } from '../routing/serving-stores.js';
@@ -24,7 +25,7 @@ import type { DropLog } from './drop-log.js';
 import { DelayedCall, InsertCall, type InsertSender } from './insert-call.js';
 import type { QueueGates } from './queue-gates.js';
 
-/** Sends the INBOX_INSERT requests of a thread. A burst is one request, if its store takes bursts. */
+/** Sends the INBOX_INSERT requests of a thread. A batch is one request, if its store takes batches. */
 export class Inserts implements InsertSender {
   /** The number of requests that were sent. */
   sentCount = 0;
@@ -41,10 +42,9 @@ export class Inserts implements InsertSender {
   private readonly stores: ServingStores;
   /** The persistent members that were chosen for `gathering`. */
   private readonly chosen: InboxTarget[] = [];
-  /** For each store thread, whether its last reply has ended with TAKES_BURSTS. */
-  private readonly takesBursts: (boolean | undefined)[] = [];
+  /** For each store thread, whether its last reply has ended with TAKES_BATCHES. */
+  private readonly takesBatches: (boolean | undefined)[] = [];
   private readonly message = new Message();
-  private readonly parts = new BurstParts();
 
   constructor(
     { caller, stores }: Pick<Router, 'caller' | 'stores'>,
@@ -122,19 +122,19 @@ export class Inserts implements InsertSender {
     continueFlush?.();
   }
 
-  /** Returns the most messages that a source's next request for the topic may carry. */
-  messagesMax({ tenant, receivers }: Topic, route: StoreRoute): number {
-    const store = this.stores.forInsert(tenant, route, receivers.spans);
-    return this.takesBursts[store] === true ? BURST_MESSAGES_MAX : 1;
+  /** Returns the most messages that a source's next request for these spans may carry. */
+  messagesMax(tenant: Tenant, route: StoreRoute, spans: EncodedSpans | null): number {
+    const store = this.stores.forInsert(tenant, route, spans);
+    return this.takesBatches[store] === true ? BATCH_MESSAGES_MAX : 1;
   }
 
   onRefused({ store }: InsertCall): void {
-    this.takesBursts[store] = false;
+    this.takesBatches[store] = false;
   }
 
-  onInserted({ store, route }: InsertCall, takesBursts: boolean): void {
+  onInserted({ store, route }: InsertCall, takesBatches: boolean): void {
     if (route !== undefined) route.openInserts--;
-    this.takesBursts[store] = takesBursts;
+    this.takesBatches[store] = takesBatches;
   }
 
   onQueueFull(tenant: string, clientId: string, result: InsertResult): boolean {
@@ -185,14 +185,13 @@ export class Inserts implements InsertSender {
 
   /** Copies the payloads straight from the received packets into the frame. */
   private writeMessage(writer: ByteWriter, publication: Publication, noCapacity: number): void {
-    const { parts } = this;
     const { buffer, payloadStart, payloadEnd, count } = publication;
     const head = publication.toMessageHead(this.message);
     if (count === 1)
       return void writeMessageHead(writer, head, noCapacity).blob(buffer, payloadStart, payloadEnd);
-    writeBurstHead(writer, head, count, publication.payloadBytes, noCapacity);
-    for (let part = parts.first(publication); part !== null; part = parts.next())
-      writer.blob(buffer, part.payloadStart, part.payloadEnd);
+    const start = beginBatch(writer, head, count, publication.isMixed);
+    forEachPacket(publication, packet => writeMessageIn(writer, head, buffer, packet, noCapacity));
+    endBatch(writer, start);
   }
 }
 

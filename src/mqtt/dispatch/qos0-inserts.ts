@@ -5,7 +5,7 @@ import { INSERT_RESULT } from '../../contract/inbox.js';
 import { readInserted, writeInsert, writeTargets } from '../../contract/inbox-messages.js';
 import { Message, NO_CAPACITY } from '../../contract/message.js';
 import { type EncodedSpans, hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
-import { BurstParts, partOf } from '../message/burst.js';
+import { BatchParts, partOf } from '../message/batch.js';
 import type { Drops } from '../message/drops.js';
 import type { Publication } from '../message/publication.js';
 import type { Source, StoreRoute } from '../message/source.js';
@@ -37,7 +37,7 @@ class Line {
   }
 }
 
-/** A message or a burst on its way to the stores. */
+/** A message or a batch on its way to the stores. */
 class Qos0Insert {
   readonly copy: Publication;
   readonly tenant: Tenant;
@@ -78,7 +78,7 @@ export class Qos0Inserts {
   private readonly lines = new Map<string, Line>();
   private waitingBytes = 0;
   private readonly message = new Message();
-  private readonly parts = new BurstParts();
+  private readonly parts = new BatchParts();
 
   constructor(router: Qos0Inserts['router'], drops: Drops, dropLog: DropLog) {
     this.router = router;
@@ -107,7 +107,6 @@ export class Qos0Inserts {
     const { parts } = this;
     line.open.push(insert);
     line.openBytes += insert.requestBytes;
-    if (insert.copy.count === 1) return this.request(line, insert, insert.copy, 0);
     for (let part = parts.first(insert.copy), index = 0; part !== null; part = parts.next(), index++)
       this.request(line, insert, part, index);
   }

@@ -6,7 +6,7 @@ import { insertTarget, readTarget, writeTarget } from '../../contract/inbox-mess
 import { Message, readMessage } from '../../contract/message.js';
 import { encodeTake, readStatuses, TAKE } from '../../contract/remote.js';
 import { OfferReader, writeOffer } from '../../contract/shard.js';
-import { BurstParts } from '../message/burst.js';
+import { BatchParts, sliceOf } from '../message/batch.js';
 import type { Drops } from '../message/drops.js';
 import { FAILURE, failureOf } from '../message/failure.js';
 import { GroupRequest } from '../message/group-request.js';
@@ -59,7 +59,7 @@ export class SharedRouter {
   /** Returns the way to other nodes. Only a cluster has destinations that need it. */
   readonly egress: () => Egress;
   private readonly message = new Message();
-  private readonly parts = new BurstParts();
+  private readonly parts = new BatchParts();
   private readonly offered = new OfferReader();
   /** The other nodes whose reply to an offer is overdue. */
   readonly overduePeers = new Set<number>();
@@ -88,8 +88,30 @@ export class SharedRouter {
     const { parts } = this;
     publication.receivers++;
     if (publication.count === 1) return this.choose(publication, group, publisher);
+    if (publication.qos > 0) return this.deliverSlices(publication, group, publisher);
     for (let part = parts.first(publication); part !== null; part = parts.next())
       this.choose(part, group, publisher);
+  }
+
+  /** Gives each member its turn's share of a QoS 1 batch. All live members of the group are on this thread. */
+  private deliverSlices(batch: Publication, group: TopicGroup, publisher: Source): void {
+    const topic = batch.topic!;
+    const local = group.hasLiveMembers ? topic.tenant.groups.get(group.key) : undefined;
+    const storedMax = this.inserts.messagesMax(topic.tenant, publisher.storeRoute!, null);
+    for (let index = 0, start = batch.passStart; index < batch.count; ) {
+      const member = group.ordered
+        ? local?.pickForSource(group.sourceOf(publisher))
+        : (local?.pickWithCapacity(1, this.wallMs()) ?? local?.pickBusy());
+      let count = Math.min(batch.count - index, member?.subscriber.sharedBatchMax(member) ?? 1);
+      if (member?.subscriber.storedQueue) count = Math.min(count, storedMax);
+      if (!group.ordered) count = local?.extendTurn(count) ?? 1;
+      const slice = sliceOf(batch, start, count);
+      start = slice.passEnd;
+      if (member === undefined) this.deliverOffline(slice, group, publisher);
+      else this.deliverToMember(slice, publisher, member);
+      batch.awaitSlice(slice, index);
+      index += count;
+    }
   }
 
   private choose(publication: Publication, group: TopicGroup, publisher: Source): void {
@@ -277,6 +299,15 @@ export class SharedRouter {
     const delivery = member.subscriber.deliverShared(publication, member);
     if (delivery === 'store') this.store(publication, publisher, inboxOf(member, publication));
     else if (delivery === 'full') reportQueueFull(publication, publisher);
+    else if (delivery === 'singly') this.deliverSingly(publication, publisher, member);
+  }
+
+  private deliverSingly(slice: Publication, publisher: Source, member: Subscription): void {
+    const { parts } = this;
+    for (let part = parts.first(slice), index = 0; part !== null; part = parts.next(), index++) {
+      this.deliverToMember(part, publisher, member);
+      if (part.failure !== null) slice.refuseForFullQueue(index);
+    }
   }
 
   /** Handles SHARD_SHARED, in which another shard offers a message to this shard's members. */

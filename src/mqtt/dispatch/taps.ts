@@ -62,6 +62,17 @@ export class Taps {
     return this.of(topic).length > 0;
   }
 
+  /** Returns whether the name at [start, end) matches the same taps as a topic. */
+  areSame(topic: Topic, bytes: Buffer, start: number, end: number): boolean {
+    const matched = this.of(topic);
+    for (const tap of this.byTenant.get(topic.tenant.name) ?? NONE) {
+      let isMatch = false;
+      for (const filter of tap.filters) isMatch ||= matchesBytes(filter, bytes, start, end);
+      if (isMatch !== matched.includes(tap)) return false;
+    }
+    return true;
+  }
+
   /** Returns whether the publisher's thread has stored a QoS 0 message for a tap's owner, which then needs no live copy. */
   hasStoredFor(clientId: string, { qos, origin, topic }: Publication): boolean {
     // A message without an origin comes from a node that lacks the tap.

@@ -73,12 +73,17 @@ export class UnknownGroups implements Waiter {
   /** Takes a routed message if it must wait. Returns false if the caller must serve the groups now. */
   holds(publication: Publication, source: Source): boolean {
     const topic = publication.topic!;
-    if (publication.qos === 0 || (topic.hasAllGroups && !this.isBehind(topic))) return false;
+    if (publication.qos === 0 || !this.wouldHold(topic)) return false;
     const calls = this.waiting.get(topic.tenant.name) ?? new Fifo();
     this.waiting.set(topic.tenant.name, calls);
     calls.push(new GroupsCall(this.drops, publication, source));
     publication.waits++;
     return true;
+  }
+
+  /** Returns whether a QoS 1 or 2 message to a routed topic must wait. */
+  wouldHold(topic: Topic): boolean {
+    return !topic.hasAllGroups || this.isBehind(topic);
   }
 
   private isBehind({ tenant, receivers }: Topic): boolean {

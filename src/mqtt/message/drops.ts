@@ -74,7 +74,7 @@ export class Drops {
     this.counters = counters;
   }
 
-  /** Counts a message, or all messages of a burst, and tells the monitor. */
+  /** Counts a message, or all messages of a batch, and tells the monitor. */
   drop(reason: DropReason, message: Publication, party: DropParty, countedAs: CountedReason = reason): void {
     this.count(countedAs, message.count);
     if (countedAs === reason && reason !== 'no_receiver') this.noteLoss(reason, message, party);

@@ -24,6 +24,8 @@ function failure(
 export const FAILURE = {
   /** A queue is full. The other receivers have the message. */
   FULL: failure(STATUS.FULL, REASON.quotaExceeded),
+  /** Nobody subscribes to this message of a batch, although somebody does to another. It is no fault. */
+  NO_SUBSCRIBERS: failure(STATUS.OK, REASON.noMatchingSubscribers),
   /** A store or a link has not taken the message. */
   UNAVAILABLE: failure(STATUS.UNAVAILABLE),
   /** The store has no majority, and the source must try again. */

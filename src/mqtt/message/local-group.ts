@@ -1,12 +1,14 @@
 import type { Subscriber } from './subscriber.js';
 import type { Subscription } from './subscription.js';
-import { rendezvousWeight, STREAK_MAX } from './topic-group.js';
+import { rendezvousWeight } from './topic-group.js';
 
 /**
  * A busy member gets this many milliseconds' worth of its messages in a row, so that one write sends them and one
  * acknowledges them.
  */
 const TOGETHER_MS = 10;
+/** The most messages that a member gets in a row. */
+const STREAK_MAX = 256; // @tiny 1 2
 /** The interval at which a group's message rate is measured. */
 const PACE_MS = 100;
 /** The most members that are checked for capacity before another shard is asked or the message is queued. */
@@ -74,6 +76,20 @@ export class LocalGroup {
       return member;
     }
     return undefined;
+  }
+
+  /** Returns the next member although none has capacity, and begins its turn. */
+  pickBusy(): Subscription | undefined {
+    this.streakLeft = this.streak - 1;
+    return this.pickRoundRobin();
+  }
+
+  /** Returns how many of `count` messages the member gets that has just been picked for the first of them. */
+  extendTurn(count: number): number {
+    const more = Math.max(0, Math.min(count - 1, this.streakLeft));
+    this.streakLeft -= more;
+    this.counted += more;
+    return 1 + more;
   }
 
   /** Returns a member for a moved message: one with capacity, or else one that has just had some. */

@@ -47,11 +47,13 @@ export class MessageContent {
   passIdAt = 0;
   passIsV5 = false;
   /**
-   * The number of packets. Above 1 this is a burst (burst.ts), and `passEnd` and `payloadEnd` mark the end of its last
+   * The number of packets. Above 1 this is a batch (batch.ts), and `passEnd` and `payloadEnd` mark the end of its last
    * packet.
    */
   count = 1;
-  /** In a burst, the total bytes of the headers between the payloads. */
+  /** True if the packets of a batch may have different topics. */
+  isMixed = false;
+  /** In a batch, the total bytes of the headers between the payloads. */
   innerHeadBytes = 0;
   /** Null until the message is first encoded for a receiver. */
   encoding: Encoding | null = null;
@@ -97,7 +99,7 @@ export class MessageContent {
   }
 
   /**
-   * Copies a message into a small slab. A large one or a burst is copied with its header, so that it can be passed on
+   * Copies a message into a small slab. A large one or a batch is copied with its header, so that it can be passed on
    * without being copied again. `ownTopic` is the topic's name if a buffer of its own holds it already.
    */
   protected copyCompactly(from: MessageContent, ownTopic: Buffer | undefined): void {
@@ -125,6 +127,7 @@ export class MessageContent {
       this.passIdAt = from.passIdAt === 0 ? 0 : from.passIdAt + shift;
       this.passIsV5 = from.passIsV5;
       this.count = from.count;
+      this.isMixed = from.isMixed;
       this.innerHeadBytes = from.innerHeadBytes;
     }
     this.copyAttributes(from);

@@ -51,7 +51,7 @@ export class Publication extends MessageContent {
 
   /** The packet id to acknowledge for a QoS 1 or 2 PUBLISH, or 0 if there is none. */
   packetId = 0;
-  /** In a QoS 1 burst, the ids of the packets after the first. A subscriber's ids may replace them in `buffer`. */
+  /** In a QoS 1 batch, the ids of the packets after the first. A subscriber's ids may replace them in `buffer`. */
   laterPacketIds: number[] | null = null;
   /** The attachment of the persistent session in which the QoS 2 packet id must be marked as received, or 0. */
   markAttachment = 0;
@@ -64,8 +64,13 @@ export class Publication extends MessageContent {
   /** The number of receivers found so far. */
   receivers = 0;
   failure: Failure | null = null;
-  /** In a burst, the indexes of the messages that a full queue has dropped. */
-  queueFullIndexes: Set<number> | null = null;
+  /** In a batch, the failures that concern single messages, by their indexes. All of them have reason codes. */
+  partFailures: Map<number, Failure> | null = null;
+  /** The slices of a batch that have had to wait. Each counts as one reply. */
+  private slices: Publication[] | null = null;
+  /** The batch that waits for this slice, and the index that the slice's first message has there. */
+  wholeBatch: Publication | null = null;
+  private firstIndex = 0;
 
   // -- Its memory ----------------------------------------------------------------------------------------------
 
@@ -113,7 +118,8 @@ export class Publication extends MessageContent {
    * later, because then nothing refers to the bytes after it is finished.
    */
   holdIn(memory: ReceiveMemory): void {
-    if (this.waits > 0 && this.topic?.mayHaveGroups === false) this.loan = memory.lend(this.buffer);
+    const hasReceivers = this.slices !== null || this.topic?.mayHaveGroups === false;
+    if (this.waits > 0 && hasReceivers) this.loan = memory.lend(this.buffer);
     else memory.keep();
   }
 
@@ -129,15 +135,45 @@ export class Publication extends MessageContent {
     if (this.failure === null || failure.reasonCode === null || explains) this.failure = failure;
   }
 
-  /** Records that a full queue has dropped the message at `index` of a burst, or the only message. */
+  /** Records that a full queue has dropped the message at `index` of a batch, or the only message. */
   refuseForFullQueue(index: number): void {
     if (this.count === 1) this.refuse(FAILURE.FULL);
-    else (this.queueFullIndexes ??= new Set()).add(index);
+    else this.refusePart(index, FAILURE.FULL);
+  }
+
+  refusePart(index: number, failure: Failure): void {
+    (this.partFailures ??= new Map()).set(index, failure);
+  }
+
+  /** Makes the outcome of a dispatched slice, which begins at `index`, part of this batch's: now, or in `endSlice`. */
+  awaitSlice(slice: Publication, index: number): void {
+    slice.wholeBatch = this;
+    slice.firstIndex = index;
+    if (slice.waits === 0) return void slice.endSlice();
+    this.waits++;
+    (this.slices ??= []).push(slice);
+  }
+
+  /** Passes the failures of a finished slice to its batch, and returns that. */
+  endSlice(): Publication {
+    const { failure, partFailures, firstIndex } = this;
+    const batch = this.wholeBatch!;
+    if (this.mustBeResent || failure?.isTemporary) batch.refuse(failure!);
+    else if (failure !== null)
+      for (let at = 0; at < this.count; at++) batch.refusePart(firstIndex + at, failure);
+    if (partFailures !== null) for (const [at, one] of partFailures) batch.refusePart(firstIndex + at, one);
+    return batch;
+  }
+
+  override leaveSharedBuffer(): void {
+    super.leaveSharedBuffer();
+    for (const slice of this.slices ?? []) slice.leaveSharedBuffer();
   }
 
   /** Clears the derived fields before the object is refilled with another message of the same kind. */
   reset(): void {
     this.count = 1;
+    this.isMixed = false;
     this.innerHeadBytes = 0;
     this.target = TARGET.SUBSCRIBERS;
     this.group = this.origin = null;
@@ -146,7 +182,7 @@ export class Publication extends MessageContent {
     this.waits = 0;
     this.deferredInsert = null;
     this.receivers = 0;
-    this.failure = this.queueFullIndexes = null;
+    this.failure = this.partFailures = this.slices = null;
     this.encoding?.clear();
     this.cachedCopy = this.payloadHash = this.mayBeStatus = null;
   }
@@ -159,7 +195,7 @@ export class Publication extends MessageContent {
     return (this.cachedCopy = copy.cachedCopy = copy);
   }
 
-  /** Returns a copy of a message or a burst that keeps its topic, and outlasts the refilling of this object. */
+  /** Returns a copy of a message or a batch that keeps its topic, and outlasts the refilling of this object. */
   copyForLater(): Publication {
     const copy = new Publication();
     copy.copyCompactly(this, this.topic!.topicBytes);

@@ -20,11 +20,13 @@ export interface Subscriber {
    * full queue has dropped it.
    */
   deliver(publication: Publication, subscription: Subscription, isOwn: boolean): boolean;
-  /** Takes a burst in one piece. Returns false if its messages must be delivered one by one. */
-  deliverBurst(burst: Publication, subscription: Subscription, isOwn: boolean): boolean;
-  /** Takes a message for which its shared group has chosen it. */
+  /** Takes a batch in one piece. Returns false if its messages must be delivered one by one. */
+  deliverBatch(batch: Publication, subscription: Subscription, isOwn: boolean): boolean;
+  /** Takes a message for which its shared group has chosen it, or a batch of at most `sharedBatchMax` messages. */
   deliverShared(publication: Publication, member: Subscription): SharedDelivery;
 
+  /** Returns how many QoS 1 messages of a shared group fit into the window, or all of it if it is full. */
+  sharedBatchMax(member: Subscription): number;
   /** Returns whether a message of a shared group could be sent at this QoS without waiting. */
   hasCapacity(qos: number): boolean;
   /** Returns whether a message could wait, and leave half of the queue's limits to new messages. */
@@ -33,8 +35,11 @@ export interface Subscriber {
   hasShortQueue(bytesMax: number): boolean;
 }
 
-/** A member has dealt with a message, has dropped it because its queue is full, or needs it inserted into its stored queue. */
-export type SharedDelivery = 'done' | 'full' | 'store';
+/**
+ * A member has dealt with a message, has dropped it because its queue is full, or needs it inserted into its stored queue.
+ * It may also need the messages of a batch one by one.
+ */
+export type SharedDelivery = 'done' | 'full' | 'store' | 'singly';
 
 /** Counts the messages of shared groups that are on their way into a stored queue, because they take up its capacity. */
 export interface StoredQueue {

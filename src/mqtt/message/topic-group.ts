@@ -5,8 +5,8 @@ import { type GroupOffer, TAKE } from '../../contract/remote.js';
 import type { HostRoute } from '../../contract/routes.js';
 import type { EncodedSpans } from '../../contract/spans.js';
 
-/** The most messages that one destination or member gets in a row. */
-export const STREAK_MAX = 16; // @tiny 1 2
+/** The most messages that one destination gets in a row. */
+const STREAK_MAX = 16; // @tiny 1 2
 /** A uniform 32-bit number for a pair (Thaler and Ravishankar's highest random weight). */
 export function rendezvousWeight(source: number, member: number): number {
   let x = Math.imul(source ^ 0x9e3779b9, 0x85ebca6b) ^ Math.imul(member ^ 0x7f4a7c15, 0xc2b2ae35);
@@ -103,6 +103,10 @@ export class TopicGroup {
 
   get isStored(): boolean {
     return this.spans !== null;
+  }
+
+  get hasLiveMembers(): boolean {
+    return this.destinations.length > 0;
   }
 
   /** Returns true if the group has live members anywhere but on the thread `peer`. */

@@ -9,6 +9,8 @@ import type { Tenant } from './tenant.js';
 /** The third character of `spBv1.0/`. */
 const UPPER_B = 0x42;
 const BIRTH_LEVEL_END = Buffer.from('BIRTH/');
+/** V8 keeps typed arrays up to this size on its heap, where they are cheap and keep no other memory alive. */
+const HEAP_BYTES_MAX = 64;
 
 /** A publisher that waits for the lease, or for the receivers of a topic. */
 export interface Waiter {
@@ -46,8 +48,8 @@ export class Topic {
   seenPage = -1;
   receivers = NO_RECEIVERS;
   routesVersion = -1;
-  /** The shards that the match thread has named. `ThreadFilters` adds those that it knows to `receivers`. */
-  registered: Pick<Receivers, 'shards' | 'liveShards'> = NO_RECEIVERS;
+  /** The receivers that the match thread has named. `ThreadFilters` adds the shards that it knows to `receivers`. */
+  registered: Pick<Receivers, 'shards' | 'liveShards' | 'groups'> = NO_RECEIVERS;
   filtersVersion = -1;
   /** The last request to the match thread that the topic has waited for. */
   request: RouteRequest | null = null;
@@ -83,9 +85,16 @@ export class Topic {
   /** True for the topic of a Sparkplug NBIRTH or DBIRTH. Other names are not decoded for this. */
   get isBirth(): boolean {
     const { topicBytes } = this;
-    if (topicBytes[2] !== UPPER_B || !topicBytes.includes(BIRTH_LEVEL_END)) return false;
+    if (!mayBeBirth(topicBytes, 0, topicBytes.length)) return false;
     const parsed = parseTopic(this.name);
     return parsed !== undefined && isBirth(parsed);
+  }
+
+  /** Returns the topic for another name of the same batch, which has the same receivers. */
+  withName(topicBytes: Buffer): Topic {
+    const topic = new Topic(this.tenant, topicBytes);
+    topic.receivers = this.receivers;
+    return topic;
   }
 
   /** Returns whether the range [start, end) of `bytes` is the topic's name. Names tend to differ near their end. */
@@ -95,4 +104,21 @@ export class Topic {
     for (let i = end - start - 1; i >= 0; i--) if (topicBytes[i] !== bytes[start + i]) return false;
     return true;
   }
+}
+
+/** Returns false if the name at [start, end) is certainly not that of a special topic. */
+export function mayBeSpecial(bytes: Buffer, start: number, end: number): boolean {
+  return bytes[start] === DOLLAR || mayBeBirth(bytes, start, end);
+}
+
+function mayBeBirth(bytes: Buffer, start: number, end: number): boolean {
+  return bytes[start + 2] === UPPER_B && bytes.subarray(start, end).includes(BIRTH_LEVEL_END);
+}
+
+/** Copies a name. A long name that is not kept lies in the pool of small buffers, because memory of its own is slow. */
+export function copyOfName(bytes: Buffer, start: number, end: number, isKept: boolean): Buffer {
+  const length = end - start;
+  const copy = isKept || length <= HEAP_BYTES_MAX ? Buffer.alloc(length) : Buffer.allocUnsafe(length);
+  for (let i = 0; i < length; i++) copy[i] = bytes[start + i]!;
+  return copy;
 }

@@ -9,6 +9,7 @@ import { parseFilter } from '../../topic/topic.js';
 import type { Connection } from '../connection/connection.js';
 import { explainRefusals } from '../connection/reason-string.js';
 import type { Receiver } from '../connection/sender.js';
+import { BatchParts } from '../message/batch.js';
 import type { DropMonitor, DropParty } from '../message/drops.js';
 import type { Publication } from '../message/publication.js';
 import { Source } from '../message/source.js';
@@ -48,7 +49,8 @@ export class ShardMonitor implements DropMonitor {
   readonly events: ClientEvents | null;
   private readonly thread: MonitoredThread;
   private readonly tracer: Tracer;
-  private hasTraces = false;
+  private readonly parts = new BatchParts();
+  hasTraces = false;
 
   constructor(thread: MonitoredThread, report: (batch: TraceBatch) => void, events?: ClientEventOptions) {
     this.thread = thread;
@@ -171,7 +173,7 @@ export class ShardMonitor implements DropMonitor {
 
   // -- Messages ----------------------------------------------------------------------------------------------
 
-  /** Returns whether the packet was traced. It must not begin a burst then, because the next packet may be traced too. */
+  /** Returns whether the packet was traced. It must not begin a batch then, because the next packet may be traced too. */
   publishReceived(session: ConnectedClient, view: PublishView, topic: Topic): boolean {
     return this.tracer.publish(session, view, topic, 'received');
   }
@@ -246,7 +248,9 @@ export class ShardMonitor implements DropMonitor {
     reason: DropReason,
   ): void {
     this.tracer.dropped(client, socket, message, reason);
-    this.reportDrop(client, message.topicBytes, message.count, reason);
+    if (!message.isMixed) return this.reportDrop(client, message.topicBytes, message.count, reason);
+    for (let part = this.parts.first(message); part !== null; part = this.parts.next())
+      this.reportDrop(client, part.topicBytes, 1, reason);
   }
 
   private reportDrop(client: Client, topic: Buffer, count: number, reason: DropReason): void {

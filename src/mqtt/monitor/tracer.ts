@@ -3,7 +3,7 @@ import type { PublishView } from '../../codec/publish-view.js';
 import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';
 import type { Connection } from '../connection/connection.js';
-import { BurstParts } from '../message/burst.js';
+import { BatchParts } from '../message/batch.js';
 import type { Publication } from '../message/publication.js';
 import type { Topic } from '../message/topic.js';
 import type { Turns } from '../thread/turns.js';
@@ -21,7 +21,7 @@ export type MessageBytes = Pick<Publication, 'qos' | 'buffer' | 'payloadStart' |
 export class Tracer {
   private readonly turns: Turns;
   private readonly report: (batch: TraceBatch) => void;
-  private readonly parts = new BurstParts();
+  private readonly parts = new BatchParts();
   private traces: readonly Trace[] = [];
   /** The traces that select more than the messages that enter the broker. */
   private whole: readonly Trace[] = [];
@@ -87,7 +87,7 @@ export class Tracer {
     }
   }
 
-  /** Returns whether the topic may be one of births, which must not hide in a burst. */
+  /** Returns whether the topic may be one of births, which must not hide in a batch. */
   private reportBirth(tenant: string, topic: string, message: MessageBytes): boolean {
     if (this.decoding.length === 0 || !topic.includes('BIRTH/')) return false;
     for (const trace of this.decoding) trace.addBirth(this.turns.wallMs(), tenant, topic, message);
@@ -104,8 +104,9 @@ export class Tracer {
   ): void {
     if (identity === null) return;
     for (const trace of this.whole) {
-      if (!trace.selects(identity, socket, message.topicBytes)) continue;
+      if (!message.isMixed && !trace.selects(identity, socket, message.topicBytes)) continue;
       for (const part of this.partsOf(message)) {
+        if (message.isMixed && !trace.selects(identity, socket, part.topicBytes)) continue;
         if (!trace.take()) break;
         const properties = part.properties.subarray(part.propertiesStart, part.propertiesEnd);
         const expiry = part.remainingSeconds(this.turns.wallMs());
@@ -119,8 +120,9 @@ export class Tracer {
 
   dropped(client: Client, socket: TracedSocket | undefined, message: Publication, reason: DropReason): void {
     for (const trace of this.whole) {
-      if (!trace.selects(client, socket, message.topicBytes)) continue;
+      if (!message.isMixed && !trace.selects(client, socket, message.topicBytes)) continue;
       for (const part of this.partsOf(message)) {
+        if (message.isMixed && !trace.selects(client, socket, part.topicBytes)) continue;
         if (!trace.take()) break;
         const fields = { ...messageFields('dropped', part.topicBytes, part, DROP_TEXTS[reason]), reason };
         this.add(trace, client, socket, withPayload(trace, fields, part, part.publishedAtMs));
@@ -129,8 +131,7 @@ export class Tracer {
   }
 
   private *partsOf(message: Publication): Iterable<Publication> {
-    if (message.count === 1) yield message;
-    else for (let part = this.parts.first(message); part !== null; part = this.parts.next()) yield part;
+    for (let part = this.parts.first(message); part !== null; part = this.parts.next()) yield part;
   }
 
   packetReceived(connection: Connection, client: Client, packet: ControlPacket): void {

@@ -5,17 +5,22 @@ import { readPackets, readPublishTenant } from '../../contract/shard.js';
 import { readDeduplicationId } from '../../contract/will.js';
 import type { ReceiveMemory } from '../../transport/receive-memory.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
+import { type BatchRule, extendBatch, fillWithPacket } from '../message/batch.js';
 import { Publication } from '../message/publication.js';
 import type { Router } from '../routing/router.js';
 
 /** Delivers messages from the other mqtt threads of this node to the sessions of this thread. */
-export class Forwarded {
+export class Forwarded implements BatchRule {
+  readonly takesProperties = true;
   private readonly dispatcher: Dispatcher;
   private readonly router: Router;
   private readonly memory: ReceiveMemory;
   private readonly message = new Message();
-  /** This object can be reused for every SHARD_PACKETS, because a session that keeps a message copies it. */
+  /** These objects can be reused for every SHARD_PACKETS, because a session that keeps a message copies it. */
+  private readonly frame = new Publication();
   private readonly packets = new Publication();
+  /** The indexes of the current frame's messages that a full queue has dropped. */
+  private readonly dropped: number[] = [];
 
   constructor(dispatcher: Dispatcher, memory: ReceiveMemory) {
     this.dispatcher = dispatcher;
@@ -31,33 +36,58 @@ export class Forwarded {
     publication.deduplicationId = readDeduplicationId(reader);
     router.setTopic(publication, tenant);
     this.dispatcher.toThisThread(publication, publication.topic!, null);
-    if (callId !== 0) this.reply(peer, callId, publication);
+    this.noteDrops(publication, 0);
+    this.reply(peer, callId);
   }
 
-  /** Handles SHARD_PACKETS. The packets are copied out of the ring and passed on unchanged. */
+  /**
+   * Handles SHARD_PACKETS. The packets are copied out of the ring and passed on unchanged. Those of a mixed batch may have
+   * different subscribers on this thread, so they form new batches.
+   */
   onPackets(peer: number, callId: number, reader: ByteReader): void {
-    const { router, memory, packets } = this;
+    const { router, memory, frame, packets } = this;
     const tenant = router.tenant(readPublishTenant(reader));
     const { remaining } = reader;
     const at = memory.takePart(reader.bytes, reader.position, reader.end);
-    packets.reset();
-    const topicLength = readPackets(reader.over(memory.bytes, at, at + remaining), packets);
-    const topicEnd = packets.payloadStart - (packets.passIsV5 ? 1 : 0) - (packets.qos > 0 ? 2 : 0);
-    const topic = router.topicOf(tenant, memory.bytes, topicEnd - topicLength, topicEnd);
-    packets.buffer = memory.bytes;
-    packets.payloadEnd = packets.passEnd;
-    packets.passIdAt = packets.qos > 0 ? topicEnd : 0;
-    packets.topic = topic;
-    packets.topicBytes = topic.topicBytes;
-    this.dispatcher.toThisThread(packets, topic, null);
-    if (callId !== 0) this.reply(peer, callId, packets);
+    readPackets(reader.over(memory.bytes, at, at + remaining), frame);
+    frame.buffer = memory.bytes;
+    for (let start = frame.passStart, index = 0; index < frame.count; index += packets.count) {
+      const { topicStart, topicEnd } = fillWithPacket(packets, frame, start);
+      const topic = (packets.topic = router.topicOf(tenant, frame.buffer, topicStart, topicEnd));
+      packets.topicBytes = topic.topicBytes;
+      if (frame.isMixed) {
+        router.sameReceivers.begin(topic, true);
+        extendBatch(packets, frame.passEnd, frame.count, this);
+        router.sameReceivers.end();
+      } else {
+        packets.count = frame.count;
+        packets.innerHeadBytes = frame.innerHeadBytes;
+        packets.passEnd = packets.payloadEnd = frame.passEnd;
+      }
+      start = packets.passEnd;
+      this.dispatcher.toThisThread(packets, topic, null);
+      this.noteDrops(packets, index);
+    }
+    this.reply(peer, callId);
   }
 
-  private reply(peer: number, callId: number, { failure, queueFullIndexes }: Publication): void {
+  takesTopic(bytes: Buffer, start: number, end: number): boolean {
+    return this.router.sameReceivers.has(bytes, start, end);
+  }
+
+  private noteDrops({ failure, partFailures }: Publication, firstIndex: number): void {
+    if (failure !== null) this.dropped.push(firstIndex);
+    if (partFailures !== null) for (const index of partFailures.keys()) this.dropped.push(firstIndex + index);
+  }
+
+  private reply(peer: number, callId: number): void {
+    const { dropped } = this;
     const { caller } = this.router;
-    const dropped = failure === null ? queueFullIndexes : [0];
-    const writer = caller.beginReply(callId, dropped === null ? STATUS.OK : STATUS.FULL);
-    if (dropped !== null) for (const index of dropped) writer.u16(index);
-    caller.send(peer);
+    if (callId !== 0) {
+      const writer = caller.beginReply(callId, dropped.length === 0 ? STATUS.OK : STATUS.FULL);
+      for (const index of dropped) writer.u16(index);
+      caller.send(peer);
+    }
+    if (dropped.length > 0) dropped.length = 0;
   }
 }

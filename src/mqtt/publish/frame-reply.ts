@@ -8,7 +8,7 @@ import type { Caller } from '../peers/caller.js';
 export class FrameReply implements RemoteReply {
   /** Collects the statuses of the messages before the last. Null if the reply has a single status. */
   statuses: FrameStatuses | null = null;
-  /** The frame's last message or burst, once that has been submitted. */
+  /** The frame's last message or batch, once that has been submitted. */
   last: Publication | null = null;
   private readonly caller: Caller;
   private readonly peer: number;
@@ -24,11 +24,11 @@ export class FrameReply implements RemoteReply {
 
   onFinished(publication: Publication): void {
     const { statuses } = this;
-    const { count, queueFullIndexes } = publication;
+    const { count, partFailures } = publication;
     const isLast = publication === this.last;
     const listed = isLast ? count - 1 : count;
     if (statuses !== null && listed > 0) {
-      if (queueFullIndexes === null) statuses.add(statusAt(publication, 0), listed);
+      if (partFailures === null) statuses.add(statusAt(publication, 0), listed);
       else for (let index = 0; index < listed; index++) statuses.add(statusAt(publication, index));
     }
     if (isLast) this.send(publication, statusAt(publication, listed));
@@ -44,6 +44,6 @@ export class FrameReply implements RemoteReply {
   }
 }
 
-function statusAt({ queueFullIndexes, status }: Publication, index: number): Status {
-  return queueFullIndexes?.has(index) ? STATUS.FULL : status;
+function statusAt({ partFailures, status }: Publication, index: number): Status {
+  return partFailures?.get(index)?.status ?? status;
 }

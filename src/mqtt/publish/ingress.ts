@@ -3,7 +3,7 @@ import { duplicate } from '../../base/word-copy.js';
 import { FrameStatuses, HostPublish } from '../../contract/remote.js';
 import type { ReceiveMemory } from '../../transport/receive-memory.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
-import { extendBurst } from '../message/burst.js';
+import { extendBatch } from '../message/batch.js';
 import { GroupRequest } from '../message/group-request.js';
 import { Publication } from '../message/publication.js';
 import type { Tenant } from '../message/tenant.js';
@@ -205,7 +205,7 @@ export class Ingress {
       publication.passIsV5 = view.isV5;
       publication.passIdAt = view.qos === 0 ? 0 : view.topicEnd + shift;
       if (next < end && view.qos < 2 && group === null && sourceQueue.dispatchesAtOnce(topic)) {
-        extendBurst(publication, end + shift, PENDING_MAX);
+        extendBatch(publication, end + shift, PENDING_MAX, null);
         next = publication.passEnd - shift;
       }
       this.submit(sourceQueue, publication, next === end);

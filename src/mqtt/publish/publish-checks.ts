@@ -1,4 +1,3 @@
-import { isValidMqttUtf8 } from '../../base/utf8.js';
 import { REASON, type Violation } from '../../codec/codec.js';
 import { canPassThrough, type PublishView } from '../../codec/publish-view.js';
 import {
@@ -33,15 +32,6 @@ export function topicViolation(
  * stays open.
  */
 export const BY_LIMIT = 'limits';
-
-/** Returns whether a payload that is declared as UTF-8 is valid [MQTT-3.3.2-4]. U+0000 is legal in a payload. */
-export function isUtf8Payload(view: Pick<PublishView, 'buffer' | 'payloadStart' | 'payloadEnd'>): boolean {
-  const { buffer, payloadStart, payloadEnd } = view;
-  if (isValidMqttUtf8(buffer, payloadStart, payloadEnd)) return true;
-  // MQTT's rules for strings are stricter than UTF-8, so the check is repeated without the ban on U+0000.
-  const payload = buffer.subarray(payloadStart, payloadEnd);
-  return Buffer.from(payload.toString('utf8'), 'utf8').equals(payload);
-}
 
 /** Returns the end of the received packet if its bytes may be passed on unchanged, otherwise 0. */
 export function passThroughEnd(view: PublishView): number {

@@ -102,7 +102,7 @@ export abstract class Publisher extends Source {
       return this.submitRefused(publication);
     if (
       this.head === this.entries.length &&
-      this.router.isReady(publication.topic!) &&
+      (publication.count > 1 || this.router.isReady(publication.topic!)) &&
       this.gateOf(publication) === undefined
     ) {
       this.dispatch(publication);
@@ -221,7 +221,8 @@ export abstract class Publisher extends Source {
         continue;
       }
       if (this.stepsUnderWay > 0) break;
-      if (!this.router.cache.isRouted(topic)) {
+      // A batch has just been routed. Newer receivers of its first topic need not be those of its other topics.
+      if (publication.count === 1 && !this.router.cache.isRouted(topic)) {
         this.awaitReceivers(topic);
         awaitsRoutes = publication.qos > 0;
         break;
@@ -266,7 +267,8 @@ export abstract class Publisher extends Source {
   override settle(publication: Publication): void {
     publication.waits--;
     if (publication.waits > 0) return;
-    if (this.deferredCount > 0) {
+    if (publication.wholeBatch !== null) this.settle(publication.endSlice());
+    else if (this.deferredCount > 0) {
       this.insertDeferred();
       this.advance();
     } else if (!this.advancing) this.finish();

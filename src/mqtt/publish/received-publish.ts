@@ -8,7 +8,7 @@ import {
 } from '../../base/metrics.js';
 import { PUBLISH } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
-import { extendBurst } from '../message/burst.js';
+import { type BatchRule, extendBatch } from '../message/batch.js';
 import { refusalWith } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
 import type { Topic } from '../message/topic.js';
@@ -38,16 +38,17 @@ export function fill(publication: Publication, view: PublishView, topic: Topic, 
 }
 
 /**
- * Extends a freshly filled `publication` into a burst with up to `capacity` further packets, and counts them in the
+ * Extends a freshly filled `publication` into a batch with up to `capacity` further packets, and counts them in the
  * metrics.
  */
-export function takeBurst(
+export function takeBatch(
   publication: Publication,
   view: PublishView,
   capacity: number,
+  rule: BatchRule | null,
   { values }: CounterBlock,
 ): void {
-  extendBurst(publication, view.burstLimit, 1 + capacity);
+  extendBatch(publication, view.batchLimit, 1 + capacity, rule);
   const more = publication.count - 1;
   if (more === 0) return;
   const bytes = publication.passEnd - view.packetEnd;

@@ -202,6 +202,27 @@ export class LocalSubscribers {
     return subscriptionsOf(this.distinctFound().map(index => this.held.get(index)));
   }
 
+  /** Sets `out` to the table's values for a name. They may include filters that do not match. */
+  findCandidates(tenant: Tenant, name: LevelHashes, out: ValueList): void {
+    this.table.match(tenant.name, name, out);
+  }
+
+  /** Returns whether all candidates match the name at [start, end). */
+  allMatch({ values, count }: ValueList, bytes: Buffer, start: number, end: number): boolean {
+    for (let i = 0; i < count; i++)
+      if (!matchesBytes(this.held.get(values[i]! >> 1).filter, bytes, start, end)) return false;
+    return true;
+  }
+
+  /** Returns whether all candidates are of the tenant, and deliver every topic that they match. */
+  deliverAll({ values, count }: ValueList, tenant: Tenant): boolean {
+    for (let i = 0; i < count; i++) {
+      const held = this.held.get(values[i]! >> 1);
+      if (tenantOf(held) !== tenant.name || hasRestricted(held)) return false;
+    }
+    return true;
+  }
+
   /** Sets `found` to the places of the filters that match. */
   private find(tenant: string, topicBytes: Buffer): void {
     const { found } = this;

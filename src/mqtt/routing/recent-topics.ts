@@ -1,12 +1,10 @@
 import { type HashKeys, hashBytes, mix } from '../../topic/hash.js';
 import type { Tenant } from '../message/tenant.js';
-import { Topic } from '../message/topic.js';
+import { copyOfName, Topic } from '../message/topic.js';
 
 const PLACES = 16_384; // @tiny 2 16
 /** Longer names are not remembered, so that the names take at most 8 MiB. */
 const NAME_BYTES_MAX = 512; // @tiny 8 16
-/** V8 keeps typed arrays up to this size on its heap, where they are cheap and keep no other memory alive. */
-const HEAP_BYTES_MAX = 64;
 
 /**
  * Makes the `Topic` for a name, and remembers those that come again soon, so that they keep their receivers.
@@ -39,7 +37,7 @@ export class RecentTopics {
       return known;
     }
     const isKept = isRepeated && end - start <= NAME_BYTES_MAX;
-    const topic = new Topic(tenant, copyOf(bytes, start, end, isKept));
+    const topic = new Topic(tenant, copyOfName(bytes, start, end, isKept));
     if (isKept) {
       hashes[place * 2] = hash;
       this.topics[place] = topic;
@@ -51,12 +49,4 @@ export class RecentTopics {
   clear(): void {
     this.topics.fill(null);
   }
-}
-
-/** Copies a name. A long name that is not kept lies in the pool of small buffers, because memory of its own is slow. */
-function copyOf(bytes: Buffer, start: number, end: number, isKept: boolean): Buffer {
-  const length = end - start;
-  const copy = isKept || length <= HEAP_BYTES_MAX ? Buffer.alloc(length) : Buffer.allocUnsafe(length);
-  for (let i = 0; i < length; i++) copy[i] = bytes[start + i]!;
-  return copy;
 }

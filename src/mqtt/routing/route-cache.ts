@@ -9,6 +9,7 @@ import { type HashKeys, mix } from '../../topic/hash.js';
 import { matchesBytes } from '../../topic/topic.js';
 import { ValueList } from '../../topic/value-list.js';
 import type { Receivers } from '../message/receivers.js';
+import type { Tenant } from '../message/tenant.js';
 import { RouteRequest, type Topic } from '../message/topic.js';
 import type { TopicGroup } from '../message/topic-group.js';
 import { type Caller, callback } from '../peers/caller.js';
@@ -105,15 +106,21 @@ export class RouteCache {
 
   /** Finds a topic's signature, and returns a hash of everything that its response depends on. */
   private keyOf(topic: Topic): number {
-    const { table, signature } = this;
-    if (table === null || !table.isLoaded) return NO_KEY;
+    const { signature } = this;
     const { tenant, topicBytes } = topic;
-    if (!table.match(tenant.name, this.options.hashes.of(topicBytes), signature, WALK_NODES_MAX))
-      return NO_KEY;
-    signature.sort();
+    if (!this.findSignature(tenant, this.options.hashes.of(topicBytes), signature)) return NO_KEY;
     let hash = mix(tenant.hash ^ scopeOf(topic));
     for (let i = 0; i < signature.count; i++) hash = mix(hash ^ signature.values[i]!);
     return hash >>> 2;
+  }
+
+  /** Sets `out` to the signature of a name. Returns false if only the match thread can find it. */
+  findSignature(tenant: Tenant, name: LevelHashes, out: ValueList): boolean {
+    const { table } = this;
+    if (table === null || !table.isLoaded || !table.match(tenant.name, name, out, WALK_NODES_MAX))
+      return false;
+    out.sort();
+    return true;
   }
 
   private assign(topic: Topic, receivers: Receivers): void {

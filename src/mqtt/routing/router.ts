@@ -19,6 +19,7 @@ import { LocalRoutes } from './local-routes.js';
 import { LocalSubscribers } from './local-subscribers.js';
 import { RecentTopics } from './recent-topics.js';
 import { RouteCache } from './route-cache.js';
+import { SameReceivers } from './same-receivers.js';
 import { ServingStores } from './serving-stores.js';
 import { ThreadFilters, type ThreadFiltersMemory } from './thread-filters.js';
 
@@ -42,6 +43,7 @@ export class Router {
   readonly subscribers: LocalSubscribers;
   readonly cache: RouteCache;
   readonly cacheLease: CacheLease;
+  readonly sameReceivers: SameReceivers;
   /** Null in a cluster, and on a node with one mqtt thread. */
   readonly threadFilters: ThreadFilters | null;
   /** Undefined in a cluster. */
@@ -80,6 +82,7 @@ export class Router {
     this.cache = new RouteCache({ links, caller, keys, hashes, threadFilters, entriesMax, bytesMax });
     this.subscribers = new LocalSubscribers(keys, hashes, entriesMax, bytesMax, threadFilters);
     this.routes = new LocalRoutes(caller, links, threadFilters);
+    this.sameReceivers = new SameReceivers(this, keys);
   }
 
   tenant(name: string): Tenant {

@@ -13,7 +13,7 @@ export function subscriberListOf(topic: Topic, matched: readonly Subscription[])
 
 /**
  * Returns the subscriptions that may deliver a topic which they match. The list says how many sessions miss its
- * messages, so that counting them costs one addition per message or burst.
+ * messages, so that counting them costs one addition per message or batch.
  */
 function withoutDeniedReaders(topic: Topic, matched: readonly Subscription[]): SubscriberList {
   const readable = matched.filter(one => one.subscriber.readAcl?.allows(one, topic.name) !== false);

@@ -139,17 +139,29 @@ export class ThreadFilters implements TableLog {
   private findConsistently(topic: Topic, version: number): void {
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       topic.filtersVersion = version;
-      this.find(topic);
+      const shapes = this.shapesOf(topic.tenant);
+      this.find(shapes, this.hashes.of(topic.topicBytes));
       version = Atomics.load(this.head, VERSION);
       if (version === topic.filtersVersion) return;
     }
     for (let shard = 0; shard < this.links.shards.length; shard++) this.foundLive.push(shard);
   }
 
-  private find({ tenant, topicBytes }: Topic): void {
+  /**
+   * Sets `out` to a list that is equal for two names only if they reach the same threads. Returns false if the table has
+   * changed since `topic` was brought up to date.
+   */
+  findBeside(topic: Topic, name: LevelHashes, out: ValueList): boolean {
+    const { foundLive, foundForInbox } = this;
+    this.find(this.shapesOf(topic.tenant), name);
+    out.count = 0;
+    for (let i = 0; i < foundLive.count; i++) out.push(foundLive.values[i]!);
+    for (let i = 0; i < foundForInbox.count; i++) out.push(~foundForInbox.values[i]!);
+    return Atomics.load(this.head, VERSION) === topic.filtersVersion;
+  }
+
+  private find(shapes: readonly Shape[], hashes: LevelHashes): void {
     const { foundLive, foundForInbox, slots } = this;
-    const shapes = this.shapesOf(tenant);
-    const hashes = this.hashes.of(topicBytes);
     foundLive.count = foundForInbox.count = 0;
     for (const shape of shapes) {
       if (!shape.fits(hashes)) continue;

@@ -45,17 +45,17 @@ function isStoredByTap(
   );
 }
 
-export function deliverBurstTo(
-  session: OrderedSession & { writeBurst(burst: Publication, ids: readonly number[] | null): boolean },
-  burst: Publication,
+export function deliverBatchTo(
+  session: OrderedSession & { writeBatch(batch: Publication, ids: readonly number[] | null): boolean },
+  batch: Publication,
   subscription: Subscription,
   isOwn: boolean,
 ): boolean {
   if (isOwn || session.outputOrder !== null || session.queue.qos0Paths?.isMoving) return false;
-  if (burst.qos === 0) return session.writeBurst(burst, subscription.ids);
-  return (
-    burst.qos === 1 && subscription.qos > 0 && subscription.ids === null && session.queue.offerBurst(burst)
-  );
+  if (batch.qos > 0) return subscription.qos > 0 && session.queue.offerBatch(batch, subscription);
+  // A tap may have stored the messages for a bridge.
+  if (batch.origin !== null && session.connection.socket.bridge !== undefined) return false;
+  return session.writeBatch(batch, subscription.ids);
 }
 
 export function deliverSharedTo(
@@ -71,6 +71,7 @@ export function deliverSharedTo(
   else if (effective === 0) {
     if (!session.queue.qos0Paths?.take(publication, member)) deliverQos0(session, publication, member);
   } else if (session.queue.isStored) return 'store';
+  else if (publication.count > 1) return session.queue.offerBatch(publication, member) ? 'done' : 'singly';
   else if (!session.queue.offer(publication, member, effective)) return 'full';
   return 'done';
 }

@@ -48,7 +48,7 @@ export class DirectSession extends Session {
     return false;
   }
 
-  override writeBurst(): boolean {
+  override writeBatch(): boolean {
     return false;
   }
 }

@@ -1,6 +1,8 @@
 import { PUBACK, PUBREC, REASON } from '../../codec/codec.js';
 import { encodeExplainedAck } from '../../codec/encoder.js';
 import type { Connection } from '../connection/connection.js';
+import { partOf } from '../message/batch.js';
+import type { Failure } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
 import type { ThreadHooks } from '../monitor/shard-monitor.js';
 import type { InflightIn } from './inflight-in.js';
@@ -27,14 +29,18 @@ export function acknowledgePublish(session: Acknowledging, publication: Publicat
   }
   let reasonCode = isV5 && failure !== null ? failure.reasonCode! : 0;
   if (isV5 && failure === null && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
-  const lacking = isV5 ? publication.queueFullIndexes : null;
-  if (publication.count > 1 && reasonCode === 0 && lacking === null && session.hooks.monitor === null) {
+  const partFailures = isV5 ? publication.partFailures : null;
+  if (publication.count > 1 && reasonCode === 0 && partFailures === null && session.hooks.monitor === null) {
     session.inflightIn!.close(publication.count);
-    return session.connection.acknowledgeBurst(publication);
+    return session.connection.acknowledgeBatch(publication);
   }
   for (let at = 0; at < publication.count; at++) {
     const packetId = at === 0 ? publication.packetId : publication.laterPacketIds![at - 1]!;
-    respond(session, publication, packetId, lacking?.has(at) ? REASON.quotaExceeded : reasonCode);
+    const own = partFailures?.get(at);
+    const code = own?.reasonCode ?? reasonCode;
+    const message =
+      code === REASON.quotaExceeded && publication.isMixed ? partOf(publication, at) : publication;
+    respond(session, message, packetId, code, own ?? failure);
   }
 }
 
@@ -43,14 +49,15 @@ function respond(
   publication: Publication,
   packetId: number,
   reasonCode: number,
+  failure: Failure | null,
 ): void {
   const { qos } = publication;
   const { connection } = session;
   const type = qos === 1 ? PUBACK : PUBREC;
   session.inflightIn!.respond(qos, packetId, reasonCode);
   if (reasonCode !== REASON.quotaExceeded) return connection.sendAck(type, packetId, reasonCode);
-  countOverQuota(connection, publication);
-  const reasonString = publication.failure?.reasonString ?? null;
+  countOverQuota(connection, { failure, topic: publication.topic });
+  const reasonString = failure?.reasonString ?? null;
   if (reasonString === null || !connection.wantsProblems)
     return connection.sendAck(type, packetId, reasonCode);
   const explanation = { reasonCode, reasonString };
@@ -58,7 +65,10 @@ function respond(
 }
 
 /** Adds a message that a quota, a limit or a full queue has refused to the recent refusals. */
-export function countOverQuota(connection: Connection, { failure, topic }: Publication): void {
+export function countOverQuota(
+  connection: Connection,
+  { failure, topic }: Pick<Publication, 'failure' | 'topic'>,
+): void {
   const cause = failure?.reasonString ?? "a receiver's queue is full, or the store cannot take the message";
   connection.io.clientLog.count(connection, 'message', REASON.quotaExceeded, cause, topic?.name);
 }

@@ -8,25 +8,24 @@ import { type Decision, decide, failUndecided, whenDecided } from '../auth/async
 import { interceptPublish, Stopped } from '../auth/intercept.js';
 import { PublishAcl } from '../auth/publish-acl.js';
 import { releaseReceived } from '../delivery/inbox-requests.js';
-import { allowsBursts } from '../message/burst.js';
 import { TARGET } from '../message/kind.js';
 import type { Publication } from '../message/publication.js';
 import type { Topic } from '../message/topic.js';
-import { isUtf8Payload } from '../publish/publish-checks.js';
-import { count, fill, fillRefused, takeBurst } from '../publish/received-publish.js';
+import { count, fill, fillRefused } from '../publish/received-publish.js';
 import { respondInOrder } from '../retained/output-order.js';
 import { delayOf, finalTopicOf, wrapIfDelayed } from '../tenants/delayed-publish.js';
+import { beginBatch } from './batching.js';
 import { InflightIn } from './inflight-in.js';
 import type { Session } from './session.js';
 
 /**
- * Checks a client's PUBLISH and submits it for routing. Reading pauses if too much is pending afterwards. `mayBurst` is
+ * Checks a client's PUBLISH and submits it for routing. Reading pauses if too much is pending afterwards. `mayBatch` is
  * false if the authorizer must see the next message too, and `isRefused` is true if `Authorizer.decide` has refused this one.
  */
 export function receivePublish(
   session: Session,
   view: PublishView,
-  mayBurst: boolean,
+  mayBatch: boolean,
   isRefused = false,
 ): void {
   const { connection, io, hooks } = session;
@@ -48,9 +47,8 @@ export function receivePublish(
     (isRefused || !mayPublish(session, topic, view.qos, view.retain === 1))
   )
     return deny(session, view, topic);
-  if (view.payloadFormat === 1 && !isUtf8Payload(view))
-    return refuseInvalid(session, view, topic, 'payload_format');
-  if (hooks.intercept === null) route(session, view, topic, mayBurst && !isTraced);
+  if (!view.hasDeclaredFormat) return refuseInvalid(session, view, topic, 'payload_format');
+  if (hooks.intercept === null) route(session, view, topic, mayBatch && !isTraced);
   else intercept(session, view, topic);
 }
 
@@ -86,14 +84,14 @@ function wrapDelayed({ sessions, tenant, connection, identity }: Session, public
   );
 }
 
-function route(session: Session, view: PublishView, topic: Topic, mayBurst: boolean): void {
+function route(session: Session, view: PublishView, topic: Topic, mayBatch: boolean): void {
   const { connection, turns, io, hooks, sessions } = session;
   const isTraced = hooks.monitor?.publishAccepted(session, view, topic) === true;
   if (hooks.observer !== null) notifyPublished(session, view, topic);
   const publication = sessions.reusablePublication;
   fill(publication, view, topic, turns.wallMs());
   if (topic.isSpecial) wrapDelayed(session, publication);
-  else if (view.packetEnd < view.burstLimit && mayBurst && !isTraced) beginBurst(session, publication, view);
+  else if (view.packetEnd < view.batchLimit && mayBatch && !isTraced) beginBatch(session, publication, view);
   if (view.qos === 2) publication.markAttachment = session.attachment;
   if (session.submit(publication)) sessions.replaceReusable();
   if (
@@ -161,35 +159,6 @@ function closesUndecided(session: Session, view: PublishView, topic: Topic, deci
   logDenial(session, view, topic);
   failUndecided(session.connection);
   return true;
-}
-
-/**
- * Extends a publication into a burst, within the client's limits. No burst is formed if a plugin must see each message.
- */
-function beginBurst(session: Session, publication: Publication, view: PublishView): void {
-  const { observer } = session.hooks;
-  const { counters } = session.io;
-  const { router, dispatcher } = session;
-  const { throttle, policy, io } = session.connection;
-  const { limits } = policy;
-  const topic = publication.topic!;
-  if (observer !== null || !session.dispatchesAtOnce(topic) || dispatcher.taps.matches(topic)) return;
-  const subscribers = router.subscribers.of(topic).subscriptions;
-  if (!allowsBursts(topic.receivers, subscribers, view.qos)) return;
-  const inbound = view.qos > 0 ? session.inflightIn : null;
-  const { packetStart, packetEnd } = view;
-  let capacity = Math.min(
-    io.limits.pendingPublishMax - session.pendingCount,
-    limits.inflightInboundMax - (inbound?.open ?? 0),
-  );
-  if (throttle !== null) capacity = Math.min(capacity, throttle.inputCapacity(packetEnd - packetStart));
-  if (view.qos > 0 && topic.receivers.spans !== null)
-    capacity = Math.min(capacity, dispatcher.inserts.messagesMax(topic, session.storeRoute) - 1);
-  takeBurst(publication, view, capacity, counters);
-  if (throttle !== null) throttle.received(publication.count - 1, view.packetEnd - packetEnd);
-  if (inbound !== null) inbound.open += publication.count - 1;
-  session.connection.countMessagesReceived(view.qos, publication.count - 1);
-  session.connection.receivedPackets += publication.count - 1;
 }
 
 /**

@@ -20,6 +20,8 @@ interface Publishing {
 export class PublishedTopics {
   /** True if the last topic was refused by the configured limits rather than by the protocol. */
   beyondLimits = false;
+  /** The number of packets that will not try to form a batch with other topics (batching.ts). */
+  unmixedPackets = 0;
   private readonly session: Publishing;
   private incomingAliases: (Topic | undefined)[] | null = null;
   private lastTopic: Topic | null = null;

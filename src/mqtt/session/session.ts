@@ -4,12 +4,12 @@ import { STATUS } from '../../contract/contract.js';
 import type { ConnectionStamp, StatusStamp } from '../../contract/fence.js';
 import type { AttachReply } from '../../contract/inbox.js';
 import type { MessageHead } from '../../contract/message.js';
-import type { EntryHead } from '../../contract/queue-entry.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
 import type { Connection } from '../connection/connection.js';
 import type { Io } from '../connection/connection-output.js';
 import type { AuthVersions } from '../connection/listener-access.js';
+import type { SendOptions } from '../connection/sender.js';
 import { InboxQueue } from '../delivery/inbox-queue.js';
 import { releaseReceived } from '../delivery/inbox-requests.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
@@ -32,7 +32,7 @@ import { type OrderedStep, OutputOrder } from '../retained/output-order.js';
 import { RetainedFeed } from '../retained/retained-feed.js';
 import type { Watch, WatchedSession } from '../status/watches.js';
 import type { Turns } from '../thread/turns.js';
-import { deliverBurstTo, deliverSharedTo, deliverTo } from './deliver.js';
+import { deliverBatchTo, deliverSharedTo, deliverTo } from './deliver.js';
 import type { InflightIn } from './inflight-in.js';
 import { acknowledgePublish, countOverQuota } from './publish-ack.js';
 import { PublishedTopics } from './published-topics.js';
@@ -358,17 +358,24 @@ export class Session extends Publisher implements WatchedSession {
     return deliverTo(this, publication, subscription, isOwn);
   }
 
-  deliverBurst(burst: Publication, subscription: Subscription, isOwn: boolean): boolean {
-    return deliverBurstTo(this, burst, subscription, isOwn);
+  deliverBatch(batch: Publication, subscription: Subscription, isOwn: boolean): boolean {
+    return deliverBatchTo(this, batch, subscription, isOwn);
   }
 
   deliverShared(publication: Publication, member: Subscription): SharedDelivery {
     return deliverSharedTo(this, publication, member);
   }
 
+  sharedBatchMax(member: Subscription): number {
+    const { queue } = this;
+    if (member.qos === 0 || this.readAcl !== null) return 1;
+    const free = queue.freeForShared;
+    return free > 0 ? free : queue.inflightMax;
+  }
+
   hasCapacity(qos: number): boolean {
     if (this.connection.overflow !== null) return false;
-    return this.queue.canSendNow(qos) && (qos === 0 || this.queue.hasCapacityForShared);
+    return this.queue.canSendNow(qos) && (qos === 0 || this.queue.freeForShared > 0);
   }
 
   hasSpareCapacity(costBytes: number): boolean {
@@ -450,7 +457,7 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   /** Like `write`, for a message that is still in the frame of its push. Returns false if it needs a `Publication`. */
-  writeStored(bytes: Uint8Array, message: MessageHead, entry: EntryHead, packetId: number): boolean {
+  writeStored(bytes: Uint8Array, message: MessageHead, entry: SendOptions, packetId: number): boolean {
     const { connection } = this;
     if (connection.overflow !== null || message.retain || entry.retain === 1) return false;
     this.sessions.statuses.topics.onUnretained(
@@ -472,9 +479,9 @@ export class Session extends Publisher implements WatchedSession {
     this.sessions.statuses.onPartialLookup(this, filters);
   }
 
-  /** Appends a QoS 0 burst to the output. Returns false if its messages must be written one by one. */
-  writeBurst(burst: Publication, ids: readonly number[] | null): boolean {
-    return this.connection.sendBurst(burst, ids);
+  /** Appends a QoS 0 batch to the output. Returns false if its messages must be written one by one. */
+  writeBatch(batch: Publication, ids: readonly number[] | null): boolean {
+    return this.connection.sendBatch(batch, ids);
   }
 }
 

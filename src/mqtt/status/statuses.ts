@@ -31,6 +31,7 @@ import type { RetainedPrefixes } from '../../contract/retained-prefixes.js';
 import { isReplayId } from '../../contract/will.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { Dispatcher, StatusListener } from '../dispatch/dispatcher.js';
+import { forEachPacket } from '../message/batch.js';
 import { hashOfPayload } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
@@ -108,8 +109,13 @@ export class Statuses implements StatusListener {
   }
 
   /** Such a message may not bring its time of publication, which is no later than now. */
-  private onLiveUnretained({ topic, topicBytes }: Publication): void {
-    this.topics.onUnretained(topic!.tenant, topicBytes, 0, topicBytes.length, this.io.turns.wallMs());
+  private onLiveUnretained(publication: Publication): void {
+    const { topic, topicBytes, buffer, isMixed } = publication;
+    const nowMs = this.io.turns.wallMs();
+    if (!isMixed) return this.topics.onUnretained(topic!.tenant, topicBytes, 0, topicBytes.length, nowMs);
+    forEachPacket(publication, ({ topicStart, topicEnd }) =>
+      this.topics.onUnretained(topic!.tenant, buffer, topicStart, topicEnd, nowMs),
+    );
   }
 
   /** Opens checks for a status that a link may have lost. Returns the subscriptions that get it unchecked, for lack of memory. */

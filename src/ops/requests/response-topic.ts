@@ -91,11 +91,12 @@ export class ResponseTopic implements Subscriber {
     return undefined;
   }
 
-  deliverBurst(): boolean {
+  deliverBatch(): boolean {
     return false;
   }
 
   readonly deliverShared = inNoGroup;
+  readonly sharedBatchMax = inNoGroup;
   readonly hasCapacity = inNoGroup;
   readonly hasSpareCapacity = inNoGroup;
   readonly hasShortQueue = inNoGroup;

@@ -163,7 +163,7 @@ export class Client {
     if (!this.#world.isWorking || (this.#isListener && this.incarnation!.isSubscribed)) return;
     if (this.#questions.size + OPEN_MAX >= PACKET_IDS) return;
     const draw = this.#random.fraction();
-    if (draw < 0.12) this.#publishBurst(link);
+    if (draw < 0.12) this.#publishBatch(link);
     else if (draw < 0.6) this.#publish(link);
     else if (draw < 0.75) this.#subscribe(link);
     else if (draw < 0.8) this.#unsubscribe(link);
@@ -361,12 +361,16 @@ export class Client {
     if (this.#world.isAmbushed) ambushPublisher(this.#world, this);
   }
 
-  /** Fills the window with messages that the node can take as one burst. After a reconnect they are resent one by one. */
-  #publishBurst(link: Link): void {
+  /** Fills the window with messages that the node can take as one batch. After a reconnect they are resent one by one. */
+  #publishBatch(link: Link): void {
     // Topic 0 is left out, because its messages may be delayed ones.
-    const topic = `t/${this.id}/${1 + this.#random.below(TOPICS - 1)}`;
+    const draw = () => `t/${this.id}/${1 + this.#random.below(TOPICS - 1)}`;
     const messages: Publish[] = [];
-    while (this.#open.length < OPEN_MAX) {
+    for (
+      let topic = draw();
+      this.#open.length < OPEN_MAX;
+      topic = this.#random.chance(0.5) ? draw() : topic
+    ) {
       const sent = this.#world.truth.publish(topic, 1, false, this.#nowMs, 0);
       const id = this.#nextId();
       this.#open.push({ id, sent, isReceived: false });
@@ -380,7 +384,7 @@ export class Client {
         via: this.#connections,
       });
     }
-    if (messages.length > 0) link.up({ kind: 'burst', messages });
+    if (messages.length > 0) link.up({ kind: 'batch', messages });
     if (this.#world.isAmbushed) ambushPublisher(this.#world, this);
   }
 

@@ -16,7 +16,7 @@ import { weakKeys } from '../../topic/weak-keys.js';
 import { fail } from '../underlay/checkers.js';
 import type { Link, Packet } from './link.js';
 import { MatchThread } from './match.js';
-import { encodeBurst, fromMqtt, toMqtt } from './mqtt.js';
+import { encodeBatch, fromMqtt, toMqtt } from './mqtt.js';
 import type { StoreNode } from './node.js';
 
 /** The tenant of anonymous clients. Other clients give their tenant as the user name. */
@@ -151,7 +151,7 @@ export class Front {
     this.#isDue = true;
     if (packet.kind === 'closed') socket.cut();
     else if (packet.kind === 'look') this.#look(link, packet, new Uint8Array(), new Map());
-    else if (packet.kind === 'burst') socket.send(encodeBurst(packet.messages));
+    else if (packet.kind === 'batch') socket.send(encodeBatch(packet.messages));
     else socket.sendPacket(toMqtt(link.client.id, packet));
   }
 

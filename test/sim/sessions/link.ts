@@ -32,7 +32,7 @@ export type Packet =
   | { readonly kind: 'connack'; readonly ok: boolean; readonly present: boolean }
   | Publish
   /** These QoS 1 messages for one topic arrive in one read. */
-  | { readonly kind: 'burst'; readonly messages: readonly Publish[] }
+  | { readonly kind: 'batch'; readonly messages: readonly Publish[] }
   /** `isRefused` means that the message was not stored, as far as the node knows. */
   | { readonly kind: 'puback' | 'pubrec'; readonly id: number; readonly isRefused: boolean }
   | { readonly kind: 'pubrel' | 'pubcomp'; readonly id: number }

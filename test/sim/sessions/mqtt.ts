@@ -51,8 +51,8 @@ function paddedVia(text: string, via: number): string {
   return `${via}`.padEnd(/[147]$/.test(text) ? 256 : 0);
 }
 
-/** Encodes adjacent packets. A burst has no properties, so `via` is the second line of each payload. */
-export function encodeBurst(messages: readonly Publish[]): Buffer {
+/** Encodes adjacent packets. `via` is the second line of each payload, because a batch for other nodes has no properties. */
+export function encodeBatch(messages: readonly Publish[]): Buffer {
   const packets = messages.map(({ id, topic, text, via }): AnyPacket => {
     return { cmd: 'publish', messageId: id, qos: 1, topic, payload: `${text}\n${paddedVia(text, via)}` };
   });

@@ -1,4 +1,4 @@
-/** Checks that packets that are passed on as a burst have the same effects as when each arrives alone. */
+/** Checks that packets that are passed on as a batch have the same effects as when each arrives alone. */
 
 import fc from 'fast-check';
 import { generate } from 'mqtt-packet';
@@ -82,7 +82,7 @@ function effectsOf(version: 4 | 5, chunks: readonly Buffer[], limits: BrokerOpti
   };
 }
 
-const burst = fc.record({
+const batch = fc.record({
   topic: fc.constantFrom(...TOPICS),
   qos: fc.constantFrom<0 | 1>(0, 1),
   sizes: fc.array(fc.constantFrom(0, 3, 3, 120, 200, 9_000), { minLength: 1, maxLength: 6 }),
@@ -98,10 +98,10 @@ const tight = fc.constantFrom(
   { inflightOutboundMax: 2, queueMessagesMax: 1 },
 );
 
-it('clients and counters cannot tell a burst from single packets', { tags: 'slow' }, () => {
+it('clients and counters cannot tell a batch from single packets', { tags: 'slow' }, () => {
   const versions = fc.constantFrom<4 | 5>(4, 5);
-  const same = fc.property(versions, fc.array(burst), tight, fc.nat(), (version, bursts, limits, cut) => {
-    const packets = bursts.flatMap(({ topic, qos, sizes, more }) =>
+  const same = fc.property(versions, fc.array(batch), tight, fc.nat(), (version, batches, limits, cut) => {
+    const packets = batches.flatMap(({ topic, qos, sizes, more }) =>
       packetsOf(version, topic, qos, sizes, more),
     );
     const all = Buffer.concat(packets);
@@ -120,7 +120,7 @@ it('a client with two copies of each message gets them in the order of the messa
 it.each([
   { where: 'on its thread', shards: [0, 0], dispatches: 1 },
   { where: 'on two threads', shards: [0, 1], dispatches: 4 },
-])('a group $where shares the messages of a burst', ({ shards, dispatches }) => {
+])('a group $where shares the messages of a batch', ({ shards, dispatches }) => {
   const broker = new Broker({ shards: 2 });
   const members = shards.map((shard, at) => broker.connect({ shard, version: at === 0 ? 4 : 5 }));
   for (const member of members) member.subscribe('$share/g/job/+');
@@ -140,7 +140,7 @@ it.each([
 });
 
 it.each([0, 1] as const)(
-  'a burst of QoS %i for another node is routed once, and arrives whole',
+  'a batch of QoS %i for another node is routed once, and arrives whole',
   { tags: 'slow' },
   qos => {
     const { a, publisher, clients, dispatcher, carry } = open(5);
@@ -251,7 +251,7 @@ it.each([1, 40])(
   },
 );
 
-it('No Local holds for a burst of QoS 1', () => {
+it('No Local holds for a batch of QoS 1', () => {
   const broker = new Broker();
   const client = broker.connect({ version: 5 });
   client.subscribe('own', { qos: 1, nl: true });
@@ -299,7 +299,7 @@ it.each(
     ['a length with a needless byte', '328a00 0005 6661722f61 0009 00'],
     ['a packet that ends within its head', '3207 0005 6661722f61 0009 00'],
   ].map(([what, hex]) => [what!, Buffer.from(hex!.replaceAll(' ', ''), 'hex')] as const),
-)('%s within a burst ends the connection', (_, bad) => {
+)('%s within a batch ends the connection', (_, bad) => {
   const { a, publisher } = open(5);
   const good = packetsOf(5, 'far/a', 1, [1, 1]);
   publisher.socket.send(Buffer.concat([...good, bad]));
@@ -307,13 +307,13 @@ it.each(
   expect(publisher.closed).toBe(true);
 });
 
-it.each([0, 1] as const)('a burst of QoS %i stays one when the archive records each of its messages', qos => {
+it.each([0, 1] as const)('a batch of QoS %i stays one when the archive records each of its messages', qos => {
   const broker = new Broker();
   const publisher = broker.connect({ version: 4 });
   broker.connect({ version: 4 }).subscribe('all/a');
   publisher.publish('all/a', 'known');
   const { dispatcher } = broker.shards[0]!;
-  const recorder = new Recorder(() => 0, randomFor('bursts in the archive'));
+  const recorder = new Recorder(() => 0, randomFor('batches in the archive'));
   const sizes: number[] = [];
   recorder.filters = new Map([['default', ['all/#']]]);
   recorder.connect(({ buffer, ends }) => {

@@ -1,4 +1,4 @@
-/** Checks that a burst for persistent sessions is one request to the store, with the effects of single messages. */
+/** Checks that a batch for persistent sessions is one request to the store, with the effects of single messages. */
 
 import fc from 'fast-check';
 import { generate } from 'mqtt-packet';
@@ -18,7 +18,7 @@ function packetsOf(version: 4 | 5, topic: string, sizes: readonly number[]): Buf
   });
 }
 
-/** Returns a publisher whose thread knows that the store takes bursts. The absent session `away` has one message. */
+/** Returns a publisher whose thread knows that the store takes batches. The absent session `away` has one message. */
 function open(version: 4 | 5, limits: BrokerOptions['limits'] = {}, isKept = false) {
   const broker = new Broker({ shards: 2, limits });
   onTestFinished(() => broker.close());
@@ -38,7 +38,7 @@ function open(version: 4 | 5, limits: BrokerOptions['limits'] = {}, isKept = fal
   return { broker, publisher, send, answers, queued };
 }
 
-it.each([4, 5] as const)('a burst of MQTT level %i is stored in requests of up to 32 messages', version => {
+it.each([4, 5] as const)('a batch of MQTT level %i is stored in requests of up to 32 messages', version => {
   const { send, answers, queued } = open(version);
   const sizes = Array.from({ length: 70 }, (_, at) => 3 * at);
   expect(send(Buffer.concat(packetsOf(version, 't/a', sizes)))).toBe(3);
@@ -54,7 +54,7 @@ it('only the messages that a full queue drops get 0x97', () => {
   expect(queued()).toEqual(['first', 'a', 'cc', 'eee']);
 });
 
-it('a burst that the store refuses is not acknowledged, and counts as all of its messages', () => {
+it('a batch that the store refuses is not acknowledged, and counts as all of its messages', () => {
   const { broker, send, answers, queued } = open(4);
   broker.hasDiskSpace = false;
   send(Buffer.concat(packetsOf(4, 't/a', [1, 2, 3])));
@@ -64,7 +64,7 @@ it('a burst that the store refuses is not acknowledged, and counts as all of its
   expect(queued()).toEqual(['first']);
 });
 
-it("a burst beyond its tenant's quota is refused and counted message by message", () => {
+it("a batch beyond its tenant's quota is refused and counted message by message", () => {
   const { broker, send, answers, queued } = open(5);
   const record = { name: 'default', state: 'active', changedAtMs: 0, quotas: { queuedBytesMax: 1 } };
   broker.shards[0]!.tenants.apply([['$records/tenant/default', JSON.stringify(record)]]);
@@ -75,7 +75,7 @@ it("a burst beyond its tenant's quota is refused and counted message by message"
   expect(queued()).toEqual(['first']);
 });
 
-it('subscribers cannot tell a burst from single packets', { tags: 'slow' }, () => {
+it('subscribers cannot tell a batch from single packets', { tags: 'slow' }, () => {
   const effectsOf = (version: 4 | 5, limits: BrokerOptions['limits'], isKept: boolean, chunks: Buffer[]) => {
     const { broker, publisher, send, answers, queued } = open(version, limits, isKept);
     publisher.subscribe('t/b', { qos: 1, nl: true });
@@ -97,7 +97,7 @@ it('subscribers cannot tell a burst from single packets', { tags: 'slow' }, () =
       drops: Object.values(DROP).map(reason => broker.drops(reason)),
     };
   };
-  const burst = fc.tuple(
+  const batch = fc.tuple(
     fc.constantFrom('t/a', 't/b'),
     fc.array(fc.constantFrom(0, 3, 3, 120, 300, 5000), { minLength: 1, maxLength: 40 }),
   );
@@ -108,9 +108,9 @@ it('subscribers cannot tell a burst from single packets', { tags: 'slow' }, () =
     { queueBytesMax: 2048 },
   );
   const versions = fc.constantFrom<4 | 5>(4, 5);
-  const same = fc.property(versions, limits, fc.boolean(), fc.array(burst, { maxLength: 3 }), (...drawn) => {
-    const [version, limit, isKept, bursts] = drawn;
-    const packets = bursts.flatMap(([topic, sizes]) => packetsOf(version, topic, sizes));
+  const same = fc.property(versions, limits, fc.boolean(), fc.array(batch, { maxLength: 3 }), (...drawn) => {
+    const [version, limit, isKept, batches] = drawn;
+    const packets = batches.flatMap(([topic, sizes]) => packetsOf(version, topic, sizes));
     const single = effectsOf(version, limit, isKept, packets);
     expect(effectsOf(version, limit, isKept, [Buffer.concat(packets)])).toEqual(single);
   });

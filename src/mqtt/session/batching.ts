@@ -1,0 +1,113 @@
+import type { PublishView } from '../../codec/publish-view.js';
+import { WANTS } from '../../contract/interest.js';
+import { TOPIC_ERROR, topicNameError } from '../../topic/topic.js';
+import { PublishAcl } from '../auth/publish-acl.js';
+import type { BatchRule } from '../message/batch.js';
+import type { Publication } from '../message/publication.js';
+import { mayBeSpecial, type Topic } from '../message/topic.js';
+import { takeBatch } from '../publish/received-publish.js';
+import type { Session } from './session.js';
+
+/** After a topic with other receivers has followed a batch's first one, so many of a client's packets compare no topics. */
+const UNMIXED_PACKETS = 16; // @tiny 0 1
+
+/** Decides which of a client's packets join a batch (message/batch.ts). One object serves one batch after the other. */
+class ClientBatchRule implements BatchRule {
+  readonly takesProperties = true;
+  mayMix = false;
+  session: Session | null = null;
+  batch: Publication | null = null;
+
+  takesTopic(bytes: Buffer, start: number, end: number): boolean {
+    if (!this.mayMix) return false;
+    const session = this.session!;
+    const { topic, qos, isMixed } = this.batch!;
+    const { policy, access } = session.connection;
+    const { taps } = session.dispatcher;
+    const isAlike =
+      topicNameError(bytes, start, end, policy.topicLimits) === TOPIC_ERROR.none &&
+      !mayBeSpecial(bytes, start, end) &&
+      session.router.sameReceivers.has(bytes, start, end) &&
+      (taps.isEmpty || taps.areSame(topic!, bytes, start, end));
+    if (!isAlike && !isMixed) session.topics.unmixedPackets = UNMIXED_PACKETS;
+    if (!isAlike || access.permitsAll) return isAlike;
+    const name = bytes.toString('utf8', start, end);
+    return (session.publishAcl ??= new PublishAcl()).mayPublish(
+      access.authorizer,
+      session.identity,
+      name,
+      qos,
+      false,
+    );
+  }
+}
+
+const RULE = new ClientBatchRule();
+
+/** Extends a publication into a batch, within the client's limits. No batch is formed if a plugin must see each message. */
+export function beginBatch(session: Session, publication: Publication, view: PublishView): void {
+  const { router, dispatcher, connection, hooks } = session;
+  const { throttle, policy, io } = connection;
+  const { qos, packetStart, packetEnd } = view;
+  const topic = publication.topic!;
+  if (qos === 2 || view.retain === 1 || hooks.observer !== null) return;
+  if (!session.dispatchesAtOnce(topic) || !receiversTakeBatches(session, topic, qos)) return;
+  const inbound = qos > 0 ? session.inflightIn : null;
+  let capacity = Math.min(
+    io.limits.pendingPublishMax - session.pendingCount,
+    policy.limits.inflightInboundMax - (inbound?.open ?? 0),
+  );
+  if (throttle !== null) capacity = Math.min(capacity, throttle.inputCapacity(packetEnd - packetStart));
+  const { spans } = topic.receivers;
+  if (qos > 0 && spans !== null)
+    capacity = Math.min(
+      capacity,
+      dispatcher.inserts.messagesMax(topic.tenant, session.storeRoute, spans) - 1,
+    );
+  // A frame to another node has packets of one topic, without properties and without an origin.
+  if (!reachesOtherNodes(topic, qos)) {
+    RULE.session = session;
+    RULE.batch = publication;
+    RULE.mayMix = mayMix(session);
+    router.sameReceivers.begin(topic, false);
+    takeBatch(publication, view, capacity, RULE, io.counters);
+    router.sameReceivers.end();
+    RULE.session = RULE.batch = null;
+  } else if (!dispatcher.taps.matches(topic)) takeBatch(publication, view, capacity, null, io.counters);
+  const more = publication.count - 1;
+  if (throttle !== null) throttle.received(more, view.packetEnd - packetEnd);
+  if (inbound !== null) inbound.open += more;
+  connection.countMessagesReceived(qos, more);
+  connection.receivedPackets += more;
+}
+
+/** A trace and an authorizer that asks a server must each see the other topics by themselves. */
+function mayMix({ topics, hooks, connection }: Session): boolean {
+  if (topics.unmixedPackets === 0) return hooks.monitor?.hasTraces !== true && !connection.access.hasAsyncAcl;
+  topics.unmixedPackets--;
+  return false;
+}
+
+function reachesOtherNodes({ receivers: { hosts } }: Topic, qos: number): boolean {
+  return hosts.length > 0 && (qos === 0 || hosts.some(({ wants }) => (wants & WANTS.LIVE) !== 0));
+}
+
+/**
+ * Returns false if a message could wait for a gate or for its groups, or if a group could not take the batch apart. A group
+ * must be the only receiver, because a member with an ordinary subscription would get its two copies out of order. An offer
+ * that awaits a reply carries only one message.
+ */
+function receiversTakeBatches(session: Session, topic: Topic, qos: number): boolean {
+  const { router, dispatcher } = session;
+  const { taps, gates, unknownGroups } = dispatcher;
+  const { shards, hosts, spans } = topic.receivers;
+  if (qos > 0 && (unknownGroups.wouldHold(topic) || (gates.isAnyClosed && gates.closedFor(topic, session))))
+    return false;
+  const groups = taps.isEmpty ? topic.receivers.groups : taps.servedGroups(topic, session);
+  if (groups.length === 0) return true;
+  const { subscriptions } = router.subscribers.of(topic);
+  if (groups.length + subscriptions.length + shards.length + hosts.length > 1) return false;
+  const { links } = router;
+  if (qos === 0) return !groups[0]!.isOnOtherShard;
+  return spans === null && !groups[0]!.hasMembersBeside(links.shards[links.shard]!);
+}

@@ -1,0 +1,151 @@
+/** Tests an INBOX_INSERT that carries a batch. */
+import { expect, it } from 'vitest';
+import { type ByteReader, ByteWriter } from '../../src/base/bytes.js';
+import { OP, STATUS } from '../../src/contract/contract.js';
+import {
+  BATCH_QOS,
+  beginBatch,
+  endBatch,
+  hasInserted,
+  readInserted,
+  TAKES_BATCHES,
+  TAKES_PAYLOAD_BATCHES,
+  writeInsertHead,
+  writeTargets,
+} from '../../src/contract/inbox-messages.js';
+import { writeMessage } from '../../src/contract/message.js';
+import { SERVICE } from '../../src/kv/keys.js';
+import { BATCHES_VERSION, PAYLOAD_BATCHES_VERSION } from '../../src/kv/replicated/records.js';
+import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
+import { GatewayCluster } from './gateway-cluster.js';
+import { attach, insertRequest, payloads, pull, subscribe, to } from './inbox-calls.js';
+
+const CLIENTS = ['ann', 'bob', 'cid', 'xia', 'yan', 'zoe'];
+
+/** The layout that the mqtt threads of 0.11.0 write, and that is found in their logs. */
+function payloadBatch(...texts: string[]): (writer: ByteWriter) => void {
+  const payload = new ByteWriter().u8(texts.length);
+  for (const text of texts) payload.text(text);
+  return insertRequest(Object.assign(message('t', ''), { qos: BATCH_QOS, payload: payload.view() }));
+}
+
+/** Takes payloads, each with its topic before a colon unless that is `t`. */
+function batch(...texts: string[]): (writer: ByteWriter) => void {
+  const messages = texts.map(text => (text.includes(':') ? message(...text.split(':')) : message('t', text)));
+  const isMixed = texts.some(text => text.includes(':'));
+  return writer => {
+    writeInsertHead(writer, TENANT, 0, 0, '', true);
+    const start = beginBatch(writer, messages[0], messages.length, isMixed);
+    for (const one of messages) writeMessage(writer, one);
+    endBatch(writer, start);
+    writeTargets(writer, []);
+  };
+}
+
+const SHAPES = [false, true].flatMap(isSplit => [1000, 2].map(chunkSessions => ({ isSplit, chunkSessions })));
+
+function openStore({ isSplit, chunkSessions }) {
+  const store = new StoreHarness({ chunkSessions, inbox: { queueMessagesMax: 3 } });
+  if (isSplit) store.split(SERVICE.SESSIONS, `${TENANT}/m`);
+  store.pass(200);
+  return store;
+}
+
+/** Returns the numbers of receivers and drops for each message, and the layout that the reply invites. */
+function resultOf(reply: ByteReader): { counts: number[][]; invitation: number } {
+  expect(reply.u8()).toBe(STATUS.OK);
+  const counts: number[][] = [];
+  while (hasInserted(reply)) {
+    const { receivers, dropped } = readInserted(reply);
+    counts.push([receivers, dropped]);
+  }
+  return { counts, invitation: reply.remaining > 0 ? reply.u8() : 0 };
+}
+
+it.each(SHAPES.flatMap(shape => [batch, payloadBatch].map(make => ({ ...shape, make }))))(
+  'each message has its own result, and survives a restart: %o',
+  ({ make, ...shape }) => {
+    const store = openStore(shape);
+    for (const clientId of CLIENTS) subscribe(store, attach(store, { clientId }).attachment, to('t'));
+    const calls = [make('one', ''), make('three', 'four')].map(one => store.ask(1, OP.INBOX_INSERT, one));
+    store.settle();
+    const [all, none] = [
+      [CLIENTS.length, 0],
+      [0, CLIENTS.length],
+    ];
+    expect(calls.map(call => resultOf(store.reply(call)!))).toEqual([
+      { counts: [all, all], invitation: TAKES_BATCHES },
+      { counts: [all, none], invitation: TAKES_BATCHES },
+    ]);
+    const restarted = store.restarted();
+    for (const clientId of CLIENTS) {
+      pull(restarted, attach(restarted, { clientId }).attachment, 1, 100);
+      expect(payloads(restarted)).toEqual(['1:one', '2:', '3:three']);
+    }
+  },
+);
+
+it.each(SHAPES)('each message of a mixed batch goes to its own subscribers, in order: %o', shape => {
+  const store = openStore(shape);
+  const filters = { ann: 'a', bob: '+', cid: 'b', xia: 'b', yan: 'b', zoe: '+' };
+  for (const [clientId, filter] of Object.entries(filters))
+    subscribe(store, attach(store, { clientId }).attachment, to(filter));
+  const call = store.ask(
+    1,
+    OP.INBOX_INSERT,
+    batch('n/o:none', 'a:one', 'b:two', 'n/o:none', 'a:three', 'a:four'),
+  );
+  store.settle();
+  expect(resultOf(store.reply(call)!).counts).toEqual([
+    [0, 0],
+    [3, 0],
+    [5, 0],
+    [0, 0],
+    [3, 0],
+    [1, 2],
+  ]);
+  const restarted = store.restarted();
+  const queues = CLIENTS.map(clientId => {
+    pull(restarted, attach(restarted, { clientId }).attachment, 1, 100);
+    return payloads(restarted).join(' ');
+  });
+  const all = '1:one 2:two 3:three';
+  expect(queues).toEqual(['1:one 2:three 3:four', all, '1:two', '1:two', '1:two', all]);
+});
+
+it('a mixed batch waits behind a chunked message with the topic of its second message', () => {
+  const store = openStore({ isSplit: false, chunkSessions: 2 });
+  for (const clientId of CLIENTS) subscribe(store, attach(store, { clientId }).attachment, to('wide'));
+  store.ask(1, OP.INBOX_INSERT, insertRequest(message('wide', 'one')));
+  store.ask(1, OP.INBOX_INSERT, batch('other:none', 'wide:two'));
+  store.settle();
+  pull(store, attach(store, { clientId: 'zoe' }).attachment, 1, 100);
+  expect(payloads(store)).toEqual(['1:one', '2:two']);
+});
+
+it('a batch is stored once when the leader dies with it', () => {
+  const cluster = new GatewayCluster();
+  cluster.connect('ann', 't');
+  const leader = cluster.leaderOf('ann');
+  const call = cluster.gateway.ask(1, OP.INBOX_INSERT, batch('one', 'two'));
+  cluster.gateway.turn();
+  cluster.cutOff.add(leader);
+  expect(resultOf(cluster.reply(call)).counts).toHaveLength(2);
+  cluster.until(() => cluster.leaderOf('ann') >= 0);
+  cluster.pass(3000);
+  expect(payloads(cluster.gateway)).toEqual(['1:one', '2:two']);
+});
+
+it.each([
+  { version: PAYLOAD_BATCHES_VERSION - 1, make: payloadBatch, invitation: 0 },
+  { version: BATCHES_VERSION - 1, make: batch, invitation: TAKES_PAYLOAD_BATCHES },
+])(
+  'ranges of version $version refuse a layout that an older release cannot read',
+  ({ version, make, invitation }) => {
+    const cluster = new GatewayCluster(1, version);
+    cluster.connect('ann', 't');
+    expect(resultOf(cluster.reply(cluster.publish('t', 'single'))).invitation).toBe(invitation);
+    expect(cluster.call(OP.INBOX_INSERT, make('one', 'two')).u8()).toBe(STATUS.UNAVAILABLE);
+    expect(payloads(cluster.gateway)).toEqual(['1:single']);
+  },
+);

@@ -67,7 +67,12 @@ export const RECORDS_VERSION = 2;
  *      any retained message yields to a later status (retain/fence.ts),
  *      a shared group's message is stored only for a member that can queue it (inbox/state/subscribers.ts), and
  *      the id of a retained will is kept with the time of its first attempt (retain/retain.ts)
- *  15  the format of release 0.12.0, in which a standalone node stores the retained wills of clean sessions (retain/open-wills.ts)
+ *  15  a session names its owner (contract/owner.ts),
+ *      offline sessions and delayed messages grow within the queues' room (inbox/state/backlog-capacity.ts),
+ *      abandoned sessions can be ended (inbox/background/evictions.ts),
+ *      a subscription records how far its retained messages are queued (inbox/state/retained-cursors.ts),
+ *      a batch may have several topics (contract/inbox-messages.ts), and
+ *      a standalone node stores the retained wills of clean sessions (retain/open-wills.ts)
  */
 export const RANGE_VERSION = 15;
 export const BACKLOG_VERSION = 8;
@@ -110,5 +115,7 @@ export const SEGMENTS_VERSION = 12;
 export const WRITE_BACK_VERSION = 14;
 /** All nodes apply the stored access rules even if no chain names them (records/access.ts). */
 export const DEFAULT_RULES_VERSION = 15;
+/** All nodes know the stored client ids of bridges, and the pause after a restore (ops/bridges/client-ids.ts). */
+export const BRIDGE_RECORDS_VERSION = 15;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

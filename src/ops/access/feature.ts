@@ -1,10 +1,11 @@
 /** Users, rules, bans and API keys. They are records, which the mqtt threads and the API's gate enforce. */
 import { isAdminExposed } from '../../config/cluster.js';
-import { type FeatureContext, feature } from '../../control/control.js';
+import { feature } from '../../control/control.js';
 import { note } from '../../control/finding.js';
 import { DEFAULT_RULES_VERSION, FOREIGN_HASHES_VERSION } from '../../kv/replicated/records.js';
 import { withStoredChains } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
+import { hasFormat } from '../records/format.js';
 import { ApiKeys } from './keys.js';
 import { serveLockOuts } from './lock-outs.js';
 import type { AccessSources } from './routes.js';
@@ -33,14 +34,15 @@ export const accessFeature = feature({
       ...(await import('./key-routes.js')).keyRoutes(keys, env),
       ...(await import('./ban-routes.js')).banRoutes(sources),
       ...userRoutes(sources),
-      (await import('./import-route.js')).importRoute(sources, () =>
-        hasVersion(context, FOREIGN_HASHES_VERSION),
+      (await import('./import-route.js')).importRoute(
+        sources,
+        () => hasFormat(context, FOREIGN_HASHES_VERSION) === true,
       ),
       ...ruleRoutes({
         ...sources,
         forecastLockOuts,
         usesRulesByDefault: () => usesRulesByDefault(withStoredChains(config, records)),
-        isUpgraded: () => hasVersion(context, DEFAULT_RULES_VERSION),
+        isUpgraded: () => hasFormat(context, DEFAULT_RULES_VERSION) === true,
       }),
     ];
   },
@@ -50,9 +52,3 @@ export const accessFeature = feature({
     ...(isAdminExposed(config) ? [UNENCRYPTED] : []),
   ],
 });
-
-function hasVersion({ cluster, groups }: FeatureContext, wanted: number): boolean {
-  if (cluster === undefined) return true;
-  const { stores } = groups.all[0]!.statuses.view();
-  return stores.some(({ replicas }) => replicas.some(({ version }) => version >= wanted));
-}

@@ -19,14 +19,15 @@ import {
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
 import { NOTHING, nodeRequest, objectOf } from '../../control/nodes.js';
+import { BRIDGE_RECORDS_VERSION } from '../../kv/replicated/records.js';
 import { BRIDGE, type BridgeRecord, RESTORE_PAUSE, RESTORE_PAUSE_ID } from '../../records/definitions.js';
 import { prefixOf } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import { clientsFeature } from '../clients/feature.js';
 import { checkBridge } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
+import { hasFormat } from '../records/format.js';
 import { ClientIds } from './client-ids.js';
-import { knowsBridgeRecords } from './format.js';
 import type { HandOver, HandOverStep, Reorderings } from './hand-over.js';
 import { findLeftovers, type Owner } from './leftovers.js';
 import {
@@ -122,7 +123,7 @@ export class BridgeControl implements Hooks {
       records: context.use(recordsFeature).records,
       random: context.env.random,
       origin: originOf(config),
-      keepsRandomId: () => config.storage.kind === 'disk' && knowsBridgeRecords(context),
+      keepsRandomId: () => config.storage.kind === 'disk' && hasFormat(context, BRIDGE_RECORDS_VERSION),
       async hasSession(name, tenant) {
         const query = { tenant, clientIds: [BRIDGE_ID_PREFIX + name], limit: 1, mustBeComplete: true };
         return (await context.use(clientsFeature).clients.list(query)).items.length > 0;

@@ -57,6 +57,18 @@ groups:
         annotations:
           summary: "A backlog on {{ $labels.instance }} will soon be full, or makes its publishers wait."
           description: '"shoalmq status" names it, with the time that is left.'
+      - alert: ShoalmqOfflineSessionsFull
+        expr: max by (job, instance) (shoalmq_alarms{name="offline-sessions"}) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "Offline sessions have filled their room on {{ $labels.instance }}, or abandoned ones were ended."
+          description: '"shoalmq status" says what is short. End the sessions that nobody needs, or add room.'
+      - alert: ShoalmqClientIdsRefused
+        expr: max by (job, instance) (shoalmq_alarms{name="client-ids"}) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses clients whose client ids belong to other users."
+          description: '"shoalmq refusals" names the clients. Give each device its own client id.'
       - alert: ShoalmqQueuesFull
         expr: max by (job, instance) (shoalmq_alarms{name="full-queues"}) == 1
         for: 5m

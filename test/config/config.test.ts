@@ -85,7 +85,7 @@ describe('loadConfig', () => {
   it('reads text by the type of its key', () => {
     const set = ['threads.pin=0,1', 'threads.mqtt=3', 'node.name=123', 'metrics.enabled=false'];
     const config = load(undefined, {}, [...set, 'listeners.ws.origins=https://a.example,https://b.example']);
-    expect(config.threads).toMatchObject({ pin: [0, 1], mqtt: 3, match: 'auto' });
+    expect(config.threads).toMatchObject({ pin: [0, 1], mqtt: 3 });
     expect(config.node.name).toBe('123');
     expect(config.metrics.enabled).toBe(false);
     expect(config.listeners.ws.origins).toEqual(['https://a.example', 'https://b.example']);

@@ -203,7 +203,7 @@ export const SUBJECTS: readonly Subject[] = [
         'return Number(Atomics.add(this.tickets, 0, 1n));',
         'const ticket = Atomics.load(this.tickets, 0); Atomics.store(this.tickets, 0, ticket + 1n); return Number(ticket);',
       ),
-      'an older claim is not refused': edit(IDS, 'if (claim.ticket > ticket) return done(false);', ''),
+      'an older claim is not refused': edit(IDS, 'ticket > claim.ticket)', 'true)'),
     },
   },
   {

@@ -171,7 +171,7 @@ it('costs no thread, no library and no file until a reload turns it on, and none
   Object.assign(broker.options, { env: { NODE_OPTIONS: `--require ${preload}` } });
   const count = (event: string) => readFileSync(events, 'utf8').split(`${event}\n`).length - 1;
   const port = await freePort();
-  const off = { listeners: { tcp: { port } }, admin: { port: 0 } };
+  const off = { listeners: { tcp: { port }, ws: { enabled: false } }, admin: { port: 0 } };
   await broker.write(off).start();
   const client = await connect(at(port), { version: 5 });
   await client.publish('t', 'before', { qos: 1 });

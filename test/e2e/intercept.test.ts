@@ -17,7 +17,7 @@ it('refuses and moves the messages of clients and of a bridge, also delayed ones
   const closed = { kind: 'tcp', port: closedPort, auth: { aclFile: broker.file('acl', 'topic deny #\n') } };
   const configWith = (plugin: string) => ({
     // The rules of a listener with this name must not be taken for the bridge's.
-    listeners: { tcp: { port }, bridge: closed },
+    listeners: { tcp: { port }, ws: { enabled: false }, bridge: closed },
     auth: { plugin, anonymous: true },
     bridges: {
       site: {

@@ -27,7 +27,7 @@ class Site {
     this.port = await freePort();
     const passwordFile = broker.file('passwords', passwordsOf('all', 'some', 'none'));
     this.base = {
-      listeners: { tcp: { host: '127.0.0.1', port: this.port } },
+      listeners: { tcp: { host: '127.0.0.1', port: this.port }, ws: { enabled: false } },
       auth: { passwordFile, aclFile: broker.file('acl', ACL) },
     };
     await broker.write(this.base).start();
@@ -248,7 +248,7 @@ it('a queue serves a member that may read only its very filter, on a node that s
   const authorizer =
     "{ version: 0, mayPublish: () => true, maySubscribe: (_, filter) => filter === 'jobs/#' }";
   const plugin = broker.file('rights.mjs', `export const hooks = { authorizer: ${authorizer} };`);
-  const listeners = { tcp: { host: '127.0.0.1', port } };
+  const listeners = { tcp: { host: '127.0.0.1', port }, ws: { enabled: false } };
   await broker.write({ listeners, auth: { anonymous: true, plugin }, queues: { crew: CREW } }).start();
   const client = await connect(at(port), { version: 5 });
   await client.publish('jobs/a', 'kept', { qos: 1 });

@@ -13,7 +13,7 @@ import { LONG } from './tiers.js';
 it('an absent MQTT 3 client gets a raised limit, also in a backup and after a restart', LONG, async () => {
   const [broker, port] = [new FileBroker({ 'admin.port': 0 }), await freePort()];
   const config = (sessionExpirySecondsMax: number) => ({
-    listeners: { tcp: { host: '127.0.0.1', port } },
+    listeners: { tcp: { host: '127.0.0.1', port }, ws: { enabled: false } },
     limits: { sessionExpirySecondsMax },
   });
   const run = (...args: string[]) =>

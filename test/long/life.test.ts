@@ -12,7 +12,7 @@ import { lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
 /** The tests play each action on one topology. The search draws this many actions for any topology. */
 const BRIEF_ACTIONS: Readonly<Record<Topology, readonly Action[]>> = {
   'one-store': ['reload', 'stop', 'salvage', 'move'],
-  'several-stores': ['upgrade', 'go-back', 'quotas', 'import'],
+  'several-stores': ['upgrade', 'quotas', 'import'],
   cluster: ['define', 'stall', 'outage', 'drain', 'kill', 'restore'],
 };
 const DRAWN_ACTIONS = 7;
@@ -39,7 +39,7 @@ describe.skipIf(lacksProgram('cc') || lacksCommit(PREVIOUS_RELEASE))('a busy sys
   );
 
   it('keeps its guarantees in a rolling upgrade of three nodes', () =>
-    live('rolling', 'cluster', () => ['upgrade']));
+    live('rolling', 'cluster', () => ['upgrade', 'go-back']));
 });
 
 describe.skipIf(lacksProgram('mosquitto')).for([false, true])('mosquitto with queueQos0 %s', queuesQos0 => {

@@ -112,8 +112,6 @@ const QOS: readonly QoS[] = [0, 1, 2];
 const VERSIONS: readonly Version[] = [3, 4, 5, 5];
 const DEVICES_PER_SHARED_TOPIC = 30;
 const NEED_CLUSTER: readonly Action[] = ['drain', 'outage'];
-/** After these actions the data is no longer that of the previous release. */
-const PREVENT_GOING_BACK: readonly Action[] = ['restore', 'import', 'salvage', 'define'];
 
 export function drawPlan(random: SeededRandom, scope: Scope): Plan {
   const { topology } = scope;
@@ -142,11 +140,8 @@ function drawOrder(random: SeededRandom, { topology, actions }: Scope): Action[]
     .filter(action => topology === 'cluster' || !NEED_CLUSTER.includes(action));
   // Definitions are made early, so that they meet the other actions.
   order.sort((one, other) => Number(other === 'define') - Number(one === 'define'));
-  if (actions.includes('go-back')) {
-    const first = order.findIndex(action => PREVENT_GOING_BACK.includes(action));
-    // A cluster keeps today's promises only after the switch of its formats, which rules out going back.
-    order.splice(topology === 'cluster' ? 0 : first < 0 ? order.length : first, 0, 'go-back', 'upgrade');
-  }
+  // Only a cluster can postpone the switch of its formats. It keeps today's promises only after that, so it goes back at once.
+  if (actions.includes('go-back') && topology === 'cluster') order.unshift('go-back', 'upgrade');
   return actions.includes('upgrade') || actions.includes('go-back') ? ['upgrade', ...order] : order;
 }
 

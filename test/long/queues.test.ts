@@ -208,7 +208,11 @@ it('every job is acknowledged by a worker or dead-lettered, while workers and no
   }
   fleet.phase = 'draining';
   try {
-    await eventually(() => expect(fleet.unfinished()).toEqual([]));
+    // Poison jobs alone look like an outage of all workers, which uses up no attempts.
+    await eventually(async () => {
+      await apiOf(0).send('POST /api/v1/publish', { topic: 'jobs/0', payload: 'job', qos: 1 });
+      expect(fleet.unfinished()).toEqual([]);
+    });
     await sees(apiOf(1), 'crew', { depth: { messages: 0 }, inflight: 0 });
   } finally {
     fleet.phase = 'ended';

@@ -38,4 +38,58 @@ export const EXCEPTIONS: readonly Exception[] = [
     is: "openapi.json')).body).filter(one => ROUTES.map(nameOf).includes(nameOf(one)));",
     reason: 'This release adds routes.',
   },
+  {
+    file: 'e2e/api-walk.ts',
+    was: 'toEqual(ROUTES.map(nameOf).sort());',
+    is: 'toEqual(ROUTES.map(nameOf).filter(name => !/storage.(format|upgrade)/.test(name)).sort());',
+    reason: 'A standalone node upgrades its format by itself, so two routes are removed.',
+  },
+  {
+    file: 'e2e/api.test.ts',
+    was: "      warnings: [expect.stringContaining('auth.rights')],\n",
+    is: '',
+    reason: 'Stored rules apply without a chain.',
+  },
+  {
+    file: 'e2e/api.test.ts',
+    was: 'warnings: { length: 2 },',
+    is: 'warnings: { length: 1 },',
+    reason: 'Stored rules apply without a chain.',
+  },
+  {
+    file: 'e2e/api.test.ts',
+    was: 'no effect.*stored rules have no effect/',
+    is: 'no effect/',
+    reason: 'Stored rules apply without a chain.',
+  },
+  {
+    file: 'e2e/definitions.test.ts',
+    was: "toBe('1003\\n')",
+    is: "toBe('3\\n')",
+    reason: 'A data directory no longer has a mark that shuts out releases before 0.8.0.',
+  },
+  {
+    file: 'embed/plugins.test.ts',
+    was: "'shoalmq/dist/src/plugin/plugin.js'",
+    is: "'shoalmq/plugin'",
+    reason: 'The import path of 0.1.0 is removed.',
+  },
+  {
+    file: 'plugin/hooks.test.ts',
+    was: 'expect(decide({})).toEqual(',
+    is: 'expect(decide({})).toMatchObject(',
+    reason: 'A decision also says whether its user is verified.',
+  },
+  {
+    file: 'plugin/hooks.test.ts',
+    was: "expect(decide({ userName: 'a/b' })).toEqual(",
+    is: "expect(decide({ userName: 'a/b' })).toMatchObject(",
+    reason: 'A decision also says whether its user is verified.',
+  },
+  {
+    file: 'e2e/api-walk.ts',
+    was: '.error?.issues, what)',
+    is: '.error?.issues.find(({ path }) => !/^(sole|(messages|bytes|ageSeconds)Max|mayGrow|hasDefaultAttempts|waits|dropped|data_retention_period|max_shard_.*)$/.test(path.at(-1))), what)',
+    reason: 'These fields are removed, or describe limits that no longer have a default.',
+  },
 ];

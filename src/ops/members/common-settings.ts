@@ -6,6 +6,7 @@ import { TIME_SCALE, TIME_SCALE_VARIABLE } from '../../base/io/time-scale.js';
 import { fileVersion } from '../../base/io/watched-file.js';
 import { withHome } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
+import { LIMITS } from '../../config/limits.js';
 import type { Setting } from './contacts.js';
 
 /** These limits are chosen to fit a machine, so they may differ between nodes. */
@@ -26,7 +27,9 @@ export class CommonSettings {
 
   async read(): Promise<Setting[]> {
     const { limits, auth, services } = this.config;
-    const values: [string, unknown][] = Object.entries(limits)
+    // An optional limit has no key unless it is set.
+    const unset = Object.fromEntries(Object.keys(LIMITS).map(name => [name, undefined]));
+    const values: [string, unknown][] = Object.entries({ ...unset, ...limits })
       .filter(([name]) => !MACHINE_LIMITS.test(name))
       .map(([name, value]) => [`limits.${name}`, value]);
     values.push([TIME_SCALE_VARIABLE, TIME_SCALE]);

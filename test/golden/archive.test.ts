@@ -14,13 +14,8 @@ import {
 } from '../../src/archive/io/file-names.js';
 import { type FolderState, readState, writeState } from '../../src/archive/io/folder-state.js';
 import { appendBlock, readLog } from '../../src/archive/io/log-file.js';
-import {
-  readPeers,
-  readWatermark,
-  type Watermark,
-  writePeers,
-  writeWatermark,
-} from '../../src/archive/io/node-files.js';
+import { readPeers, writePeers } from '../../src/archive/io/peer-list.js';
+import { readWatermark, type SavedWatermark, writeWatermark } from '../../src/archive/io/watermark.js';
 import { blockOf, RecordView } from '../../src/archive/record.js';
 import { writeUuid } from '../../src/base/uuid.js';
 import { Golden } from './golden.js';
@@ -108,7 +103,7 @@ golden.format('checksums of a Parquet file', file('checked', writeChecked, readC
   footer: Buffer.from('footer\x06\0\0\0PAR1'),
 });
 
-golden.format<Watermark>('watermark', file('watermark.bin', writeWatermark, readWatermark), {
+golden.format<SavedWatermark>('watermark', file('watermark.bin', writeWatermark, readWatermark), {
   untilMs: NOW_MS,
   stoppedAtMs: NOW_MS + 1,
 });

@@ -6,32 +6,20 @@ import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { makeDirectoryDurably } from '../../base/io/durable-file.js';
 import { spaceOf } from '../../kv/io/disk.js';
 import { type FolderStatus, type Gap, LOG_BYTES_MAX, type TenantPlan } from '../archive.js';
-import { type Coverage, type Peer, updatePeers } from '../gaps.js';
+import type { Coverage, Peer } from '../gaps.js';
 import { RecordView } from '../record.js';
 import { BATCH_BYTES, type Batch, type Receipt } from '../recorder.js';
 import { judgeSpace, logBytesMaxOn, type Space } from '../space.js';
 import { folderNameOf } from './file-names.js';
 import { type FolderState, readState } from './folder-state.js';
-import {
-  readPeers,
-  readWatermark,
-  removeNodeFiles,
-  type Watermark,
-  writePeers,
-  writeWatermark,
-} from './node-files.js';
+import { PeerList } from './peer-list.js';
 import { type FolderContext, TenantFolder } from './tenant-folder.js';
+import { LATE_MS, Watermark } from './watermark.js';
 
 /** The logs are flushed this often. With the delay of a batch, a power cut loses well under ten seconds. */
 const FLUSH_MS = 4000;
-/** An idle archive advances its watermark only this often. */
-const IDLE_WATERMARK_MS = 60_000;
-/** A thread whose messages are this late counts as a gap until they arrive. */
-const LATE_MS = 10_000;
-const CLOCK_STEP_MS = 2000;
 /** A shutdown begins no conversion after this time. The next start converts the remaining logs. */
 const CLOSING_MS = 1000;
-const DAY_MS = 86_400_000;
 /** The settings of a folder whose own are lost. */
 const UNLIMITED = { filters: [], keepDays: 3650, bytesMax: Number.MAX_SAFE_INTEGER };
 
@@ -53,22 +41,17 @@ export interface ArchiveStatus {
 /** The archive of one node. It runs in a thread of its own, and therefore uses the synchronous file operations. */
 export class NodeArchive {
   readonly folders = new Map<string, TenantFolder>();
-  peers: readonly Peer[];
   private readonly options: NodeArchiveOptions;
   private readonly context: FolderContext;
   /** The names in the directory that have no valid state. */
   private readonly strays = new Set<string>();
   /** The buffer for the file that is being converted. */
   private readonly view = new RecordView(Buffer.allocUnsafeSlow(LOG_BYTES_MAX));
-  /** The port of each mqtt thread, with the date up to which it has handed over its messages. */
-  private readonly sources = new Map<MessagePort, number>();
-  private readonly openedAtMs = performance.now();
+  private readonly watermark: Watermark;
+  private readonly peerList: PeerList;
   private plans = new Map<string, TenantPlan>();
-  private savedPeers: string;
   private isShared = false;
-  private dateAheadMs: number;
   private flushedAtMs = performance.now();
-  private watermarkAtMs = Number.NEGATIVE_INFINITY;
   private hasNewMessages = false;
   private flushing: Promise<unknown> | undefined;
   private converting: Promise<void> | undefined;
@@ -78,14 +61,13 @@ export class NodeArchive {
   constructor(options: NodeArchiveOptions) {
     const { dir, storeDir } = options;
     this.options = options;
-    this.dateAheadMs = options.dateMs() - performance.now();
     makeDirectoryDurably(dir);
     this.isShared = storeDir !== undefined && statSync(storeDir).dev === statSync(dir).dev;
     this.context = { ...options, logBytesMax: logBytesMaxOn(this.disk?.totalBytes ?? 0) };
-    this.peers = readPeers(dir);
-    this.savedPeers = JSON.stringify(this.peers);
-    const previous = readWatermark(dir);
-    const gap = this.gapSince(previous);
+    this.peerList = new PeerList(dir);
+    this.watermark = new Watermark(dir, options.dateMs);
+    const { previous } = this.watermark;
+    const gap = this.watermark.gapBeforeStart(options.previousRunAtMs);
     for (const name of readdirSync(dir)) {
       const state = readState(join(dir, name));
       if (state === undefined) this.strays.add(name);
@@ -97,19 +79,7 @@ export class NodeArchive {
     // From here on, a crash must not look like the previous shutdown.
     // The date stays, because the mqtt threads may already have messages.
     if (previous !== undefined || this.folders.size === 0)
-      this.saveWatermark(previous?.untilMs ?? options.dateMs(), 0);
-  }
-
-  private gapSince(previous: Watermark | undefined): Gap | undefined {
-    const { previousRunAtMs, dateMs } = this.options;
-    const { untilMs = 0, stoppedAtMs = 0 } = previous ?? {};
-    const nowMs = dateMs();
-    // If the clock has been set back, the lost messages have later dates than the present.
-    const lastMs = untilMs > nowMs ? untilMs + IDLE_WATERMARK_MS + LATE_MS : nowMs;
-    const range = { fromMs: Math.min(untilMs, nowMs), toMs: lastMs + 1 };
-    if (stoppedAtMs === 0) return { ...range, reason: 'crash' };
-    // The node has run without this directory, for example as an older release.
-    return previousRunAtMs > stoppedAtMs ? { ...range, reason: 'not-recording' } : undefined;
+      this.watermark.save(previous?.untilMs ?? options.dateMs(), 0);
   }
 
   private openFolder(state: FolderState, isSaved: boolean): TenantFolder {
@@ -117,6 +87,10 @@ export class NodeArchive {
     const folder = new TenantFolder(path, state, isSaved, this.context);
     this.folders.set(state.tenant, folder);
     return folder;
+  }
+
+  get peers(): readonly Peer[] {
+    return this.peerList.all;
   }
 
   get status(): ArchiveStatus {
@@ -139,13 +113,7 @@ export class NodeArchive {
 
   coverageOf({ state }: TenantFolder): Coverage {
     const { periods, gaps, deletedUntilMs } = state;
-    const [fromMs, toMs] = [this.receivedUntilMs, this.options.dateMs()];
-    const late: Gap[] = toMs - fromMs > LATE_MS ? [{ fromMs, toMs, reason: 'overload' }] : [];
-    return { periods, gaps: [...gaps, ...late], deletedUntilMs };
-  }
-
-  private get receivedUntilMs(): number {
-    return Math.min(this.options.dateMs(), ...this.sources.values());
+    return { periods, gaps: [...gaps, ...this.watermark.lateGaps], deletedUntilMs };
   }
 
   /** `atMs` is the cluster time at which the mqtt threads were given the filters of these plans. */
@@ -188,16 +156,15 @@ export class NodeArchive {
 
   /** Receives the batches of one mqtt thread. */
   attach(port: MessagePort): void {
-    const { sources, options } = this;
-    sources.set(port, options.dateMs() - LATE_MS / 10);
+    this.watermark.sources.set(port, this.options.dateMs() - LATE_MS / 10);
     port.on('message', (batch: Batch) => this.receive(port, batch));
     port.on('close', () => this.detach(port));
   }
 
   /** A thread that ends without its last batch may have had further messages. */
   private detach(port: MessagePort): void {
-    const fromMs = this.sources.get(port);
-    if (this.sources.delete(port))
+    const fromMs = this.watermark.sources.get(port);
+    if (this.watermark.sources.delete(port))
       this.addGap({ fromMs: fromMs!, toMs: this.options.dateMs() + 1, reason: 'crash' });
   }
 
@@ -217,8 +184,8 @@ export class NodeArchive {
       this.folderOf(tenant)?.append(runs.length === 1 ? runs[0]! : Buffer.concat(runs), space);
     for (const { tenant, messages, ...gap } of losses) this.folderOf(tenant)?.lose(gap, messages);
     this.hasNewMessages ||= parts.size > 0;
-    if (isLast) this.sources.delete(port);
-    else this.sources.set(port, untilMs);
+    if (isLast) this.watermark.sources.delete(port);
+    else this.watermark.sources.set(port, untilMs);
     const bytes = buffer?.byteLength ?? 0;
     const receipt: Receipt = { bytes, buffer: bytes === BATCH_BYTES ? buffer : undefined };
     port.postMessage(receipt, receipt.buffer === undefined ? [] : [receipt.buffer]);
@@ -248,7 +215,7 @@ export class NodeArchive {
   /** The last messages of a recording that has just ended may still be in the mqtt threads. */
   private isUnused({ isRecording, files, state: { periods } }: TenantFolder): boolean {
     if (isRecording || files.all.length > 0) return false;
-    const delayMs = this.options.dateMs() - this.receivedUntilMs;
+    const delayMs = this.options.dateMs() - this.watermark.receivedUntilMs;
     return periods.length < 2 || periods.at(-1)!.fromMs < this.options.nowMs() - delayMs;
   }
 
@@ -295,7 +262,8 @@ export class NodeArchive {
   }
 
   private async flush(): Promise<boolean> {
-    const { receivedUntilMs, hasNewMessages } = this;
+    const { hasNewMessages } = this;
+    const { receivedUntilMs } = this.watermark;
     this.hasNewMessages = false;
     let isDurable = true;
     for (const folder of this.folders.values()) {
@@ -303,64 +271,35 @@ export class NodeArchive {
       isDurable = folder.flush() && isDurable;
       if (wasBusy) await nextTurn();
     }
-    const isDue = hasNewMessages || performance.now() - this.watermarkAtMs >= IDLE_WATERMARK_MS;
-    if (!isDurable || !isDue) return isDurable;
-    this.watermarkAtMs = performance.now();
-    this.saveWatermark(receivedUntilMs, 0);
-    return true;
+    if (isDurable) this.watermark.advance(receivedUntilMs, hasNewMessages);
+    return isDurable;
   }
 
-  private saveWatermark(untilMs: number, stoppedAtMs: number): void {
-    try {
-      writeWatermark(this.options.dir, { untilMs, stoppedAtMs });
-    } catch {
-      // An old watermark only widens the gap of a crash, and the folders report what is wrong with the disk.
-    }
-  }
-
-  /** The messages just before a step have timestamps by the old clock, so a query by the new one misses them. */
   private noteClockStep(): void {
-    const nowMs = this.options.dateMs();
-    const stepMs = nowMs - performance.now() - this.dateAheadMs;
-    this.dateAheadMs += stepMs;
-    if (Math.abs(stepMs) < CLOCK_STEP_MS) return;
-    const spanMs = Math.ceil(Math.min(Math.abs(stepMs), performance.now() - this.openedAtMs));
-    // After a step back, the watermark lies in the future until the next flush.
-    const toMs = nowMs + (stepMs < 0 ? LATE_MS : 1);
-    this.addGap({ fromMs: nowMs - spanMs - CLOCK_STEP_MS, toMs, reason: 'clock-step' });
-    for (const port of this.sources.keys()) this.sources.set(port, nowMs - CLOCK_STEP_MS);
-    this.flushedAtMs = this.watermarkAtMs = Number.NEGATIVE_INFINITY;
+    const gap = this.watermark.noteClockStep();
+    if (gap === undefined) return;
+    this.addGap(gap);
+    this.flushedAtMs = Number.NEGATIVE_INFINITY;
   }
 
   private notePeers(present: readonly string[]): void {
-    const nowMs = this.options.dateMs();
     let keepDays = 0;
     for (const { state } of this.folders.values()) keepDays = Math.max(keepDays, state.settings.keepDays);
-    // The other nodes may have begun to record before this one first looks at them.
-    const seenMs =
-      this.peers.length === 0 && performance.now() - this.openedAtMs < LATE_MS ? nowMs - LATE_MS : nowMs;
-    this.peers = updatePeers(this.peers, present, seenMs, nowMs - (keepDays + 1) * DAY_MS);
-    const json = JSON.stringify(this.peers);
-    try {
-      if (json !== this.savedPeers) writePeers(this.options.dir, this.peers);
-      this.savedPeers = json;
-    } catch {
-      // The next tick tries again.
-    }
+    this.peerList.update(present, this.options.dateMs(), keepDays);
   }
 
   /** Saves everything that the threads have sent, and converts the logs as far as time allows. */
   async close(): Promise<void> {
     const { options, folders } = this;
-    for (const port of [...this.sources.keys()]) {
+    for (const port of [...this.watermark.sources.keys()]) {
       for (let next = receiveMessageOnPort(port); next !== undefined; next = receiveMessageOnPort(port))
         this.receive(port, next.message);
       this.detach(port);
       port.close();
     }
     await this.flushing;
-    if (await this.flush()) this.saveWatermark(options.dateMs(), options.nowMs());
-    if (folders.size === 0) removeNodeFiles(options.dir);
+    if (await this.flush()) this.watermark.save(options.dateMs(), options.nowMs());
+    if (folders.size === 0) for (const file of [this.watermark, this.peerList]) file.remove();
     this.convertsUntilMs = performance.now() + CLOSING_MS;
     for (const { files } of folders.values()) files.open = undefined;
     await this.converting;

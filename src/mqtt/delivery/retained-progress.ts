@@ -1,4 +1,5 @@
-import { OPTION, type RetainedCursor } from '../../contract/subscription.js';
+import { NO_BYTES } from '../../base/bytes.js';
+import { OPTION } from '../../contract/subscription.js';
 import type { Subscription } from '../message/subscription.js';
 import { type Attachment, exchangeCursors, unmarkSubscriptions } from './inbox-requests.js';
 
@@ -15,6 +16,16 @@ export interface PageProgress {
   readonly next: { readonly subscription: Subscription; readonly cursor: Buffer } | undefined;
 }
 
+/** The lookup of a filter that is stored with the mark. */
+interface Lookup {
+  /** The subscription that has started the lookup. Another may have replaced it, and inherited the lookup. */
+  readonly origin: Subscription;
+  /** The filter's subscription, once the store has it. Nothing is recorded before, because its write would undo that. */
+  stored: Subscription | null;
+  cursor: Buffer;
+  isFinished: boolean;
+}
+
 /**
  * Records in a stored session how far its retained messages have been queued, so that the next connection can continue.
  *
@@ -24,10 +35,9 @@ export interface PageProgress {
  */
 export class RetainedProgress {
   private readonly queue: Holder;
-  /** The stored subscriptions that have the mark, by filter. */
-  private readonly marked = new Map<string, Subscription>();
-  /** The subscriptions whose mark is about to be removed. */
-  private readonly finished = new Set<Subscription>();
+  private readonly lookups = new Map<string, Lookup>();
+  /** The filters whose mark is about to be removed. */
+  private readonly finished = new Set<string>();
   private isInserting = false;
   private continueDetach: (() => void) | null = null;
 
@@ -35,20 +45,38 @@ export class RetainedProgress {
     this.queue = queue;
   }
 
-  /** Takes a subscription that the store has with the mark. */
-  add(subscription: Subscription): void {
-    this.marked.set(subscription.filter, subscription);
+  /** Takes a subscription that has the mark and starts a lookup. `onStored` must follow. */
+  begin(origin: Subscription): void {
+    this.lookups.set(origin.filter, { origin, stored: null, cursor: NO_BYTES, isFinished: false });
   }
 
-  isUnfinished(filter: string): boolean {
-    const subscription = this.marked.get(filter);
-    return subscription !== undefined && !this.finished.has(subscription);
+  /** Keeps an unfinished lookup for the subscription that replaces its own, and returns false if there is none. */
+  pass(filter: string): boolean {
+    const lookup = this.lookups.get(filter);
+    if (lookup === undefined || lookup.isFinished) return false;
+    lookup.stored = null;
+    return true;
+  }
+
+  /** Takes a subscription that the store has with the mark. Writing it has deleted the cursor. */
+  onStored(subscription: Subscription): void {
+    const lookup = this.lookups.get(subscription.filter);
+    if (lookup === undefined) return;
+    lookup.stored = subscription;
+    this.record(lookup);
+    this.flush();
+  }
+
+  /** Takes the cursor that an earlier connection has stored. */
+  onResumed(origin: Subscription, cursor: Buffer): void {
+    const lookup = this.lookupOf(origin);
+    if (lookup !== undefined) lookup.cursor = cursor;
   }
 
   /** Forgets a subscription that the client has replaced or removed, which must not be stored again. */
   forget(filter: string): void {
-    this.finished.delete(this.marked.get(filter)!);
-    this.marked.delete(filter);
+    this.finished.delete(filter);
+    this.lookups.delete(filter);
     this.releaseIfDone();
   }
 
@@ -60,7 +88,7 @@ export class RetainedProgress {
   onInserted(page: PageProgress | undefined): void {
     this.isInserting = false;
     if (page === undefined) {
-      for (const [filter, one] of this.marked) if (!this.finished.has(one)) this.marked.delete(filter);
+      for (const [filter, { isFinished }] of this.lookups) if (!isFinished) this.lookups.delete(filter);
     } else this.note(page);
     this.flush();
     const { continueDetach } = this;
@@ -76,11 +104,27 @@ export class RetainedProgress {
   }
 
   private note({ finished, next }: PageProgress): void {
-    const isMarked = (subscription: Subscription) => this.marked.get(subscription.filter) === subscription;
-    for (const subscription of finished) if (isMarked(subscription)) this.finished.add(subscription);
-    if (next === undefined || !isMarked(next.subscription)) return;
-    const cursor: RetainedCursor = { filter: next.subscription.filter, cursor: next.cursor };
-    exchangeCursors(this.queue, [cursor], null);
+    for (const origin of finished) {
+      const lookup = this.lookupOf(origin);
+      if (lookup === undefined) continue;
+      lookup.isFinished = true;
+      this.record(lookup);
+    }
+    const lookup = next && this.lookupOf(next.subscription);
+    if (lookup === undefined) return;
+    lookup.cursor = next!.cursor;
+    this.record(lookup);
+  }
+
+  private lookupOf(origin: Subscription): Lookup | undefined {
+    const lookup = this.lookups.get(origin.filter);
+    return lookup?.origin === origin ? lookup : undefined;
+  }
+
+  private record({ origin: { filter }, stored, cursor, isFinished }: Lookup): void {
+    if (stored === null) return;
+    if (isFinished) this.finished.add(filter);
+    else if (cursor.length > 0) exchangeCursors(this.queue, [{ filter, cursor }], null);
   }
 
   /** Returns true if a detach must wait for a page, and calls `detach` later. */
@@ -91,20 +135,19 @@ export class RetainedProgress {
   }
 
   private flush(): void {
-    const subscriptions = Array.from(this.finished, ({ filter, options, hasOwnCopy, ids }) => ({
-      filter,
-      options: options | (hasOwnCopy ? OPTION.OWN_COPY : 0),
-      subscriptionId: ids?.[0] ?? 0,
-    }));
+    const subscriptions = Array.from(this.finished, filter => {
+      const { options, hasOwnCopy, ids } = this.lookups.get(filter)!.stored!;
+      this.lookups.delete(filter);
+      return { filter, options: options | (hasOwnCopy ? OPTION.OWN_COPY : 0), subscriptionId: ids?.[0] ?? 0 };
+    });
     this.finished.clear();
-    for (const { filter } of subscriptions) this.marked.delete(filter);
     if (subscriptions.length > 0) unmarkSubscriptions(this.queue, subscriptions);
     this.releaseIfDone();
   }
 
   private releaseIfDone(): void {
     const { queue } = this;
-    if (this.marked.size === 0 && !this.isInserting && queue.retainedProgress === this)
+    if (this.lookups.size === 0 && !this.isInserting && queue.retainedProgress === this)
       queue.retainedProgress = null;
   }
 }

@@ -107,6 +107,8 @@ export class RetainedFeed implements PageReader {
   private readonly inInbox = new Map<string, Start[]>();
   /** The starts of the subscriptions that may have messages in a transient session's queue. */
   private starts: WeakMap<Subscription, Start> | null = null;
+  /** The subscriptions whose lookups have been inherited, by their heirs. */
+  private origins: WeakMap<Subscription, Subscription> | null = null;
 
   constructor(session: OrderedSession) {
     this.session = session;
@@ -134,11 +136,17 @@ export class RetainedFeed implements PageReader {
     while (subscribing.at(0)?.starts) for (const start of subscribing.shift()!.starts!) this.enqueue(start);
   }
 
-  /** Records the progress of a subscription that has been stored with `OPTION.AWAITS_RETAINED`, unless it has ended since. */
-  track(subscription: Subscription): void {
-    const { subscriptions, storedQueue } = this.session;
-    if (subscriptions.get(subscription.filter) !== subscription) return;
-    (storedQueue!.retainedProgress ??= new RetainedProgress(storedQueue!)).add(subscription);
+  /** Records the progress of a subscription that has `OPTION.AWAITS_RETAINED`. */
+  track(subscription: Subscription): RetainedProgress {
+    const queue = this.session.storedQueue!;
+    const progress = (queue.retainedProgress ??= new RetainedProgress(queue));
+    progress.begin(subscription);
+    return progress;
+  }
+
+  /** Lets the lookup of a replaced subscription go on, because `heir` gets no retained messages of its own. */
+  inherit(replaced: Subscription, heir: Subscription): void {
+    (this.origins ??= new WeakMap()).set(heir, this.origins.get(replaced) ?? replaced);
   }
 
   /** Continues the lookups that an earlier connection has left. The queue comes first, because its messages are older. */
@@ -146,7 +154,7 @@ export class RetainedFeed implements PageReader {
     const { session } = this;
     const subscriptions = filters.flatMap(filter => session.subscriptions.get(filter) ?? []);
     const request = new RetainedRequest(NO_TURN);
-    for (const subscription of subscriptions) this.track(subscription);
+    for (const subscription of subscriptions) this.track(subscription).onStored(subscription);
     this.subscribing.push(request);
     // The resumed queue may have retained messages that an earlier connection has looked up.
     this.mayBeOutdated = true;
@@ -157,6 +165,7 @@ export class RetainedFeed implements PageReader {
       const cursors = new Map(stored.map(({ filter, cursor }) => [filter, Buffer.from(cursor)]));
       const starts = subscriptions.map(subscription => {
         const cursor = cursors.get(subscription.filter) ?? NO_BYTES;
+        session.storedQueue!.retainedProgress?.onResumed(subscription, cursor);
         return { request, subscription, liveCount: 0, firstSeq: 1, cursor };
       });
       this.add(
@@ -168,13 +177,7 @@ export class RetainedFeed implements PageReader {
   }
 
   private enqueue(start: Start): void {
-    const { waiting, session } = this;
-    const { subscription } = start;
-    // The subscription that has replaced this one may want no retained messages of its own.
-    if (!this.isWanted(start)) {
-      start.subscription = session.subscriptions.get(subscription.filter) ?? subscription;
-      start.cursor = NO_BYTES;
-    }
+    const { waiting } = this;
     if (this.isWanted(start) && !waiting.has(start.subscription)) waiting.set(start.subscription, start);
     else start.request.endLookup();
   }
@@ -190,9 +193,9 @@ export class RetainedFeed implements PageReader {
   /** A subscription that has ended still gets its messages before the later answers, unless its rights must be checked. */
   private isWanted({ subscription, request }: Start): boolean {
     const { subscriptions, readAcl } = this.session;
-    return (
-      (request.step.isOrdered && readAcl === null) || subscriptions.get(subscription.filter) === subscription
-    );
+    if (request.step.isOrdered && readAcl === null) return true;
+    const current = subscriptions.get(subscription.filter);
+    return current === subscription || (current !== undefined && this.origins?.get(current) === subscription);
   }
 
   /** True while lookups are likely to be late. A refused one is repeated, so an old refusal is out of date. */

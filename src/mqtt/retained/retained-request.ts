@@ -6,7 +6,7 @@ import type { OrderedStep } from './output-order.js';
 /** A new subscription, and the point from which it has received live messages. */
 export interface Start {
   readonly request: RetainedRequest;
-  subscription: Subscription;
+  readonly subscription: Subscription;
   /** The number of messages that the feed had noted from the live path. */
   liveCount: number;
   /**

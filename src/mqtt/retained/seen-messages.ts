@@ -83,9 +83,11 @@ export class SeenMessages {
    */
   supersedes(publication: Publication, start: Start | undefined, current?: Subscription): boolean | 'tie' {
     const seen = this.latest?.get(publication.topicBytes.toString('utf8'));
-    if (seen === undefined || publication.publishedAtMs > seen.atMs) return false;
+    if (seen === undefined) return false;
     const own = hashOfPayload(publication);
     const last = seen.copies.at(-1)!;
+    // A message that its publisher has sent again is retained with a later time than its live copy.
+    if (publication.publishedAtMs > seen.atMs && own !== last.hash) return false;
     if (publication.publishedAtMs < seen.atMs) return true;
     // Within one millisecond the time gives no order, but a lookup has seen all that preceded its subscription.
     if (own !== last.hash && (start === undefined || !precedes(last, start))) return 'tie';

@@ -10,7 +10,10 @@ import { isForQueue } from './queue-subscriptions.js';
 
 /** Enters a session's subscriptions into this shard's index, and removes them. */
 
-/** Puts a subscription into this shard's index, in place of one with the same filter [MQTT-3.8.4-3]. */
+/**
+ * Puts a subscription into this shard's index, in place of one with the same filter [MQTT-3.8.4-3]. The caller decides what
+ * becomes of that one's retained messages.
+ */
 export function attach(
   session: Session,
   text: string,
@@ -32,7 +35,6 @@ export function attach(
   } else if (isForQueue(text)) stateOfTenant(tenant).hadQueueFilter = true;
   const subscription = new Subscription(session, text, options, id === 0 ? null : [id], group, null);
   session.subscriptions.set(subscription);
-  if (old !== undefined) endRetained(session, old);
   if (group !== null) group.add(subscription);
   else if (old !== undefined) session.router.subscribers.replace(old, subscription);
   else session.router.subscribers.add(subscription);
@@ -59,7 +61,7 @@ export function detach(session: Session, text: string): boolean {
 }
 
 /** Ends the lookup of a subscription that is replaced or removed. A stored one outlives its connection, as does its progress. */
-function endRetained(session: Session, subscription: Subscription): void {
+export function endRetained(session: Session, subscription: Subscription): void {
   session.retainedFeed?.prune(subscription);
   if (!session.ended) session.storedQueue?.retainedProgress?.forget(subscription.filter);
 }

@@ -15,7 +15,7 @@ import { RetainedFeed } from '../retained/retained-feed.js';
 import type { RetainedRequest, Start } from '../retained/retained-request.js';
 import { type Filter, wantsOf } from '../routing/local-routes.js';
 import type { Session } from '../session/session.js';
-import { attach, drop, mayFindRetained } from './attach.js';
+import { attach, drop, endRetained, mayFindRetained } from './attach.js';
 import { Control, explanation, respond } from './control.js';
 import { flagsOf, isWithinQuota, pruneDecisions, refusal } from './grant.js';
 import { isForQueue, NO_QUEUES, readsWholeQueue, resolveRequest } from './queue-subscriptions.js';
@@ -128,12 +128,13 @@ export class Subscribing extends Control {
   private grant(index: number, filter: Filter, options: number): Granted {
     const { session, packet } = this;
     const request = packet.subscriptions[index]!;
-    const isNew = session.subscriptions.get(request.filter) === undefined;
-    const isUnfinished = session.storedQueue?.retainedProgress?.isUnfinished(request.filter) === true;
-    const getsRetained = wantsRetained(request, filter, isNew || isUnfinished);
+    const old = session.subscriptions.get(request.filter);
+    const isNew = old === undefined;
+    const getsRetained = wantsRetained(request, filter, isNew);
     const subscription = attach(session, request.filter, filter, options, packet.subscriptionId);
-    const isMarked =
-      getsRetained && mayResume(session, subscription) && mayFindRetained(session, filter.filter);
+    const isMarked = getsRetained
+      ? startLookup(session, old, subscription, filter)
+      : !isNew && inheritLookup(session, old, subscription);
     const { liveCount } = session.retainedFeed!.seen;
     const start = { request: this.retained!, subscription, liveCount, firstSeq: undefined, cursor: NO_BYTES };
     if (isNew && filter.kind !== 'shared') session.outputOrder?.held.expect(start);
@@ -220,7 +221,9 @@ export class Subscribing extends Control {
       start.liveCount = feed.seen.liveCount;
       session.outputOrder?.held.expect(start);
     }
-    for (const { options, start } of granted) if (awaitsRetained({ options })) feed.track(start.subscription);
+    for (const { options, start } of granted)
+      if (awaitsRetained({ options }) && isCurrent(session, start.subscription))
+        session.storedQueue!.retainedProgress?.onStored(start.subscription);
     feed.add(
       this.retained!,
       granted
@@ -242,7 +245,7 @@ export class Subscribing extends Control {
       respond(session, SUBACK, encodeSuback(version, packetId, codes, packetBytesMax, reason));
     if (session.sessions.queueMembers === null) return;
     for (const { start } of this.granted)
-      if (session.subscriptions.get(start.subscription.filter) === start.subscription)
+      if (isCurrent(session, start.subscription))
         session.sessions.queueMembers.onSubscribed(start.subscription);
   }
 
@@ -271,6 +274,32 @@ export class Subscribing extends Control {
 /** Applies Retain Handling [MQTT-3.3.1-9..11]. Shared subscriptions get no retained messages [4.8.2]. */
 function wantsRetained({ retainHandling }: SubscriptionRequest, filter: Filter, isNew: boolean): boolean {
   return filter.kind !== 'shared' && (retainHandling === 1 ? isNew : retainHandling !== 2);
+}
+
+function isCurrent({ subscriptions }: Session, subscription: Subscription): boolean {
+  return subscriptions.get(subscription.filter) === subscription;
+}
+
+/** Returns whether a subscription that gets retained messages is to be stored with `OPTION.AWAITS_RETAINED`. */
+function startLookup(
+  session: Session,
+  old: Subscription | undefined,
+  subscription: Subscription,
+  { filter }: Filter,
+): boolean {
+  if (old !== undefined) endRetained(session, old);
+  const isMarked = mayResume(session, subscription) && mayFindRetained(session, filter);
+  if (isMarked) session.retainedFeed!.track(subscription);
+  return isMarked;
+}
+
+/** Gives a subscription the rest of the retained messages of the one that it replaces. Returns whether it keeps the mark. */
+function inheritLookup(session: Session, old: Subscription, subscription: Subscription): boolean {
+  const progress = session.storedQueue?.retainedProgress;
+  session.retainedFeed!.inherit(old, subscription);
+  if (mayResume(session, subscription) && progress?.pass(old.filter)) return true;
+  progress?.forget(old.filter);
+  return false;
 }
 
 /** Returns whether a later connection gets the rest of the retained messages. The broker's own sessions subscribe anew. */

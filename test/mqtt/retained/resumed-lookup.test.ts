@@ -82,14 +82,32 @@ it('gets no rest of a subscription that it has removed, and does not get the sub
   expect(resume()).toEqual([]);
 });
 
-it('gets the rest if it subscribes again with Retain Handling 1', () => {
-  subscribe(1).cut();
-  const device = broker.connect(DEVICE);
+it.each([1, 2])(
+  'gets each block once if it subscribes again with Retain Handling %i at every connection',
+  rh => {
+    subscribe(1).cut();
+    for (let count = 0; count < 3; count++) {
+      const device = broker.connect(DEVICE);
+      device.sendSubscribe('firmware/#', { qos: 1, rh });
+      broker.pump();
+      broker.advance(3000);
+      device.take('suback');
+      if (count === 2) expect(device.receive()).toEqual(BLOCKS);
+      device.cut();
+    }
+    expect(resume()).toEqual([]);
+  },
+);
+
+it.each([false, true])('does not begin again for Retain Handling 1, with a clean session: %s', clean => {
+  subscribe(1);
+  const device = broker.connect({ ...DEVICE, clientId: 'other', clean, expiry: clean ? 0 : 600 });
+  device.subscribe('firmware/#', { qos: 1 });
   device.sendSubscribe('firmware/#', { qos: 1, rh: 1 });
   broker.pump();
   broker.advance(3000);
   device.take('suback');
-  expect(new Set(device.receive())).toEqual(new Set(BLOCKS));
+  expect(device.receive()).toEqual(BLOCKS);
 });
 
 it.each([false, true])('looks nothing up again if nothing was retained, in a cluster: %s', isInCluster => {

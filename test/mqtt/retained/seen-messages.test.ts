@@ -26,3 +26,17 @@ it('skips a message that was received live, although an older one of its millise
   const start = { liveCount: 0, firstSeq: 8, subscription: { ids: [13] } };
   expect(seen.supersedes(messageOf('found'), start)).toBe(true);
 });
+
+it.each([
+  [7, true],
+  [8, false],
+])(
+  'a message that was retained by a later attempt than its queued copy, from %i on',
+  (firstSeq, isSkipped) => {
+    const seen = new SeenMessages();
+    seen.note(messageOf('resent'), null, 7);
+    const found = messageOf('resent');
+    found.publishedAtMs += 20;
+    expect(seen.supersedes(found, { liveCount: 0, firstSeq, subscription: {} })).toBe(isSkipped);
+  },
+);

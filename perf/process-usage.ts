@@ -11,3 +11,9 @@ export function cpuSecondsOf(pid: number): number {
 export function anonymousBytesOf(pid: number): number {
   return 1024 * Number(/RssAnon:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))![1]);
 }
+
+/** Returns the CPU time of this process's children that have ended. /proc counts it in hundredths of a second. */
+export function cpuSecondsOfEndedChildren(): number {
+  const [user, system] = readFileSync('/proc/self/stat', 'utf8').split(') ').at(-1)!.split(' ').slice(13);
+  return (Number(user) + Number(system)) / 100;
+}

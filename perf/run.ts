@@ -30,6 +30,7 @@ import { measureCluster } from './cluster.js';
 import { compareBuilds } from './compare.js';
 import { measureCores } from './cores/cores.js';
 import { measureDeployments } from './deployments.js';
+import { measureFeatures } from './features/features.js';
 import { measureFirmware } from './firmware.js';
 import { brokerAt } from './fleet/brokers.js';
 import { measureFleet } from './fleet/fleet.js';
@@ -238,6 +239,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   replicas: measureReplicas,
   clients: measureClients,
   sinks: measureSinks,
+  features: measureFeatures,
   tenants: measureTenants,
   deployments: measureDeployments,
 };

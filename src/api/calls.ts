@@ -35,18 +35,20 @@ export interface HttpRequest {
   /** The percent-encoded path, with its query. */
   readonly path: string;
   readonly body: object | undefined;
+  readonly headers?: Readonly<Record<string, string>> | undefined;
 }
 
-/** Puts the input of a call into the path, the query and the body of a request. */
+/** Puts the input of a call into the path, the query, the body and the headers of a request. */
 export function requestOf<Name extends RouteName>(name: Name, input?: InputOf<Name>): HttpRequest {
   const [method, pattern] = name.split(' ') as [Method, string];
-  const { body, ...query } = (input ?? {}) as Record<string, unknown>;
+  const { body, ifMatch, ...query } = (input ?? {}) as Record<string, unknown>;
   const path = pattern.replace(/:(\w+)/g, (_, parameter: string) => {
     const value = query[parameter];
     query[parameter] = undefined;
     return encodeURIComponent(String(value));
   });
-  return { method, path: withQuery(path, query), body: body as object | undefined };
+  const headers = ifMatch === undefined ? undefined : { 'If-Match': `"${ifMatch}"` };
+  return { method, path: withQuery(path, query), body: body as object | undefined, headers };
 }
 
 /** Appends the defined values of `query` to a path. A list repeats its parameter. */

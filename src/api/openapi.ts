@@ -26,6 +26,12 @@ const TAGS: Readonly<Record<string, readonly string[]>> = {
 };
 
 const REFUSAL = model('Refusal', { error: z.string().describe('A sentence that says what was wrong.') });
+const CONDITION = z.object({
+  'If-Match': z
+    .string()
+    .optional()
+    .describe('The version that the settings must have. Another one gives status 412.'),
+});
 const EMQX_REFUSAL = model('EmqxRefusal', { code: z.string(), message: z.string() });
 
 /** Returns whether a path belongs to the routes that imitate EMQX, whose refusals have another format. */
@@ -105,6 +111,7 @@ function operationOf(one: Route, schemas: Schemas): object {
       ...parametersOf('path', params),
       ...parametersOf('query', query),
       ...parametersOf('query', scope === 'tenant' ? TENANT_QUERY : undefined),
+      ...parametersOf('header', one.isVersioned ? CONDITION : undefined),
     ],
     ...(body && { requestBody: { required: !body.safeParse({}).success, content: content(body, 'Body') } }),
     responses: {
@@ -119,7 +126,7 @@ function operationOf(one: Route, schemas: Schemas): object {
 }
 
 /** A parameter arrives as text, but a client is told the type into which the schema converts it. */
-function parametersOf(place: 'path' | 'query', object: z.ZodType | undefined): object[] {
+function parametersOf(place: 'path' | 'query' | 'header', object: z.ZodType | undefined): object[] {
   if (object === undefined) return [];
   const { properties = {}, required = [] } = schemaOf(object);
   const { properties: converted = {} } = schemaOf(object, 'output');

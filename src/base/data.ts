@@ -27,4 +27,7 @@ export function recordOf<Value extends z.ZodType>(value: Value, keysMax: number)
 export const time = z.number().describe('Milliseconds since 1970.');
 export const texts = z.array(z.string());
 export const missing = texts.describe('The names of the nodes that did not answer.');
+export const version = z
+  .string()
+  .describe('The version of the stored settings, for If-Match. It is "none" without any.');
 export const warnings = texts.optional().describe('The reasons why the request may not do what was meant.');

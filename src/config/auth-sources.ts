@@ -177,13 +177,9 @@ export const rightsSources = chainOf(
 export function sourceErrors(key: string, source: string, { issues }: z.ZodError): string {
   const placeOf = (path: readonly PropertyKey[]) =>
     path.map(step => (typeof step === 'number' ? `[${step}]` : `.${shownKey(String(step))}`)).join('');
-  const textOf = (issue: z.core.$ZodIssue) => {
-    if (issue.code === 'unrecognized_keys')
-      return `Unrecognized key: ${issue.keys.map(name => JSON.stringify(shownKey(name))).join(', ')}`;
-    const unit = issue.path.length === 2 ? unitOf(String(issue.path[1])) : 'count';
-    return unit === 'count'
-      ? issue.message
-      : `${issue.message}; it takes ${EXAMPLES[unit]}, within its range`;
+  const textOf = ({ path, message, code }: z.core.$ZodIssue) => {
+    const unit = path.length === 2 && code === 'invalid_type' ? unitOf(String(path[1])) : 'count';
+    return unit === 'count' ? message : `must be ${EXAMPLES[unit]}, within its range`;
   };
   return issues.map(issue => `${key}${placeOf(issue.path)} (from ${source}): ${textOf(issue)}`).join('; ');
 }

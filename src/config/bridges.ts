@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { WHEN_FULL } from '../base/queue-limits.js';
+import { PLAIN_WORDS } from '../base/wording.js';
 import { matchesWholeEdgeNodes } from '../sparkplug/topics.js';
 import { checkTopicName, isReserved, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { splitShare } from './bridge-filter.js';
@@ -196,7 +197,7 @@ const keys = z.strictObject({
     'SASL mechanism for authentication at Kafka, used if "username" is set',
   ),
   table: text
-    .regex(/^[^.]+(\.[^.]+)?$/)
+    .regex(/^[^.]+(\.[^.]+)?$/, 'must be TABLE or SCHEMA.TABLE')
     .default('mqtt_messages')
     .describe(
       'PostgreSQL table that the sink writes to, as "TABLE" or "SCHEMA.TABLE". If you set "sparkplug: rows", the default table is "sparkplug_metrics" instead of "mqtt_messages"',
@@ -356,7 +357,7 @@ export const bridges = z.object({}).catchall(bridgeSchema);
 
 /** Returns the faults of the bridges, each with its key. They show no value, because that may be a secret. */
 export function bridgeErrors(all: object = {}): string[] {
-  const { data = {}, error } = bridges.safeParse(all);
+  const { data = {}, error } = bridges.safeParse(all, PLAIN_WORDS);
   const errors = (error?.issues ?? []).map(issue => {
     const { path } = issue;
     const message =

@@ -3,6 +3,7 @@ import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { ShoalError } from '../base/errors.js';
 import { readWritten, readWrittenSync, withHome } from '../base/io/written-file.js';
+import { PLAIN_WORDS } from '../base/wording.js';
 import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_ERROR, unquoted } from '../base/written-text.js';
 import { sourceErrors } from './auth-sources.js';
 import { bridgeErrors } from './bridges.js';
@@ -231,8 +232,11 @@ function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
     return { kind: 'value', value: holds === 'path' ? pathOf(String(parsed.data)) : parsed.data };
   }
   if (items)
-    return { kind: 'fault', text: sourceErrors(leaf.key, source, leaf.schema.safeParse(items).error!) };
-  const issues = holds === 'items' ? leaf.schema.safeParse(value).error?.issues : undefined;
+    return {
+      kind: 'fault',
+      text: sourceErrors(leaf.key, source, leaf.schema.safeParse(items, PLAIN_WORDS).error!),
+    };
+  const issues = holds === 'items' ? leaf.schema.safeParse(value, PLAIN_WORDS).error?.issues : undefined;
   if (issues?.[0]?.code === 'custom')
     return { kind: 'fault', text: `${leaf.key} (from ${source}) ${issues[0].message}` };
   const shown = isSecret ? HIDDEN : shownValue(value);

@@ -1,16 +1,19 @@
 import { z } from 'zod';
 import { isObject } from '../base/json.js';
+import { PLAIN_WORDS } from '../base/wording.js';
 import { ClientsError } from '../clients/clients.js';
 import { RecordsError } from '../records/records.js';
+import { VersionConflict } from '../records/versions.js';
 import { TENANT_PREFIX_LENGTH_MAX } from '../rpc/traffic.js';
 import { describeExtra, extrasOf, findLimit, shapeOf } from './extras.js';
 import { clean } from './finding.js';
 import { type Refusal, refusal } from './response.js';
 import type { ApiRequest, Caller, Reply, Route } from './route.js';
 import { isChange } from './route.js';
+import { expectedVersion, versionRefusal, withEntityTag, withoutState } from './versioned.js';
 
 /** A request as it arrives, before any schema has checked it. */
-export type RawRequest = Omit<ApiRequest, 'tenant'>;
+export type RawRequest = Omit<ApiRequest, 'tenant' | 'ifMatch'>;
 
 export const tenantId = z
   .string()
@@ -29,7 +32,7 @@ const STATUS_OF = { invalid: 400, 'not-found': 404, conflict: 409, full: 409, un
 const ISSUES_SHOWN_MAX = 3;
 const ISSUE_LENGTH_MAX = 200;
 /** An issue takes about a kilobyte, so the check of a large body stops at its first element of a wrong type. */
-const FIRST_ISSUE: z.core.ParseContextInternal<z.core.$ZodIssue> = { abortEarly: true };
+const FIRST_ISSUE: z.core.ParseContextInternal<z.core.$ZodIssue> = { ...PLAIN_WORDS, abortEarly: true };
 
 /** Returns the refusal for a caller whose role or tenant does not permit the route, or undefined if both do. */
 export function forbidden({ role, scope }: Route, caller: Caller | undefined): Refusal | undefined {
@@ -49,17 +52,21 @@ export function forbidden({ role, scope }: Route, caller: Caller | undefined): R
 export async function invoke(route: Route, raw: RawRequest): Promise<Reply> {
   const refused = forbidden(route, raw.caller);
   if (refused !== undefined) return refused;
-  const given = withTenantInPlace(route, raw);
+  const given = withTenantInPlace(route, { ...raw, body: withoutState(route, raw.body) });
   if ('status' in given) return given;
-  const params = route.params?.safeParse(raw.params);
+  const params = route.params?.safeParse(raw.params, PLAIN_WORDS);
   if (params?.success === false) return invalidParameter(params.error);
-  const query = route.query?.safeParse(given.query);
+  const query = route.query?.safeParse(given.query, PLAIN_WORDS);
   if (query?.success === false) return invalid('query', query.error);
-  const body = route.body?.safeParse(given.body ?? {}, route.bodyBytesMax === undefined ? {} : FIRST_ISSUE);
+  const body = route.body?.safeParse(
+    given.body ?? {},
+    route.bodyBytesMax === undefined ? PLAIN_WORDS : FIRST_ISSUE,
+  );
   if (body?.success === false) return invalid('body', body.error);
   const request = {
     ...raw,
     tenant: given.tenant,
+    ifMatch: expectedVersion(raw.headers),
     params: params?.data,
     query: query?.data,
     body: body?.data,
@@ -68,11 +75,12 @@ export async function invoke(route: Route, raw: RawRequest): Promise<Reply> {
   const limit = extras.length > 0 && isChange(route) && findLimit(extras, route, given, request);
   if (limit) return refusal(400, describeExtra(limit, route));
   try {
-    const reply = await route.handle(request);
+    const reply = withEntityTag(route, await route.handle(request));
     return extras.length === 0 ? reply : withWarning(reply, route, describeExtra(extras[0]!, route));
   } catch (error) {
     if (error instanceof RecordsError || error instanceof ClientsError)
       return refusal(STATUS_OF[error.kind], error.message);
+    if (error instanceof VersionConflict) return versionRefusal(error);
     throw error;
   }
 }
@@ -91,7 +99,7 @@ function withTenantInPlace(
   const { tenant: inBody, ...otherBody } = isObject(body) ? body : ({} as Fields);
   if (inQuery !== undefined && inBody !== undefined && inQuery !== inBody)
     return refusal(400, 'the query and the body name different tenants');
-  const named = TENANT_QUERY.safeParse({ tenant: inQuery ?? inBody });
+  const named = TENANT_QUERY.safeParse({ tenant: inQuery ?? inBody }, PLAIN_WORDS);
   if (!named.success) return invalid(inQuery === undefined ? 'body' : 'query', named.error);
   const tenant = named.data.tenant ?? caller?.tenant;
   if (tenant !== (caller?.tenant ?? tenant)) return refusal(403, 'the key is bound to another tenant');
@@ -118,12 +126,11 @@ function invalidParameter({ issues: [issue] }: z.ZodError): Refusal {
 }
 
 function invalid(part: string, { issues }: Pick<z.ZodError, 'issues'>): Refusal {
-  const errors = issues.slice(0, ISSUES_SHOWN_MAX).map(({ path, message }) => {
-    const error = message
-      .replace(/^Invalid input: /, '')
-      .replace(/^[A-Z](?=[a-z])/, first => first.toLowerCase());
-    return clean(path.length === 0 ? error : `${path.join('.')}: ${error}`).slice(0, ISSUE_LENGTH_MAX);
-  });
+  const errors = issues
+    .slice(0, ISSUES_SHOWN_MAX)
+    .map(({ path, message }) =>
+      clean(path.length === 0 ? message : `${path.join('.')}: ${message}`).slice(0, ISSUE_LENGTH_MAX),
+    );
   return refusal(400, `the ${part} is invalid: ${errors.join('; ')}`);
 }
 

@@ -63,6 +63,11 @@ export interface Definition<Params = unknown, Query = unknown, Body = unknown, R
   readonly isReadOnly?: boolean;
   /** True if any field of the body may hold a secret. The audit log then leaves the body out. */
   readonly hasSecretBody?: boolean;
+  /**
+   * True if the route changes stored settings. Its handler must check `request.ifMatch` (records/versions.ts). Its body may
+   * be a whole row of the matching GET, whose other fields are then ignored.
+   */
+  readonly isVersioned?: boolean;
   handle(request: ApiRequest<Params, Query, Body>): Awaitable<Reply<NoInfer<Frozen<Result>>>>;
 }
 
@@ -84,6 +89,8 @@ export interface ApiRequest<Params = unknown, Query = unknown, Body = unknown> {
   readonly caller: Caller | undefined;
   /** The caller's own tenant, or else the one that `?tenant=` names. It is undefined if there is neither. */
   readonly tenant: string | undefined;
+  /** The version that the settings must have, from the header If-Match. */
+  readonly ifMatch?: string | undefined;
   /** The request's headers, with names in lower case. */
   readonly headers: Readonly<Record<string, string | string[] | undefined>>;
   /** The IP address from which the request came. */
@@ -154,7 +161,7 @@ export function route<
     Signature<Verb, Path, QueryInput, BodyInput> & { readonly scope: Scope },
 ): TypedRoute<
   `${Verb} ${Path}`,
-  Params & QueryOf<Query, QueryInput> & TenantOf<Scope> & BodyOf<BodyInput>,
+  Params & QueryOf<Query, QueryInput> & TenantOf<Scope> & BodyOf<BodyInput> & ConditionOf<Verb>,
   Frozen<Result>
 > {
   return definition as never;
@@ -166,6 +173,7 @@ type QueryOf<Query, Input> = {
     | Query[Key & keyof Query]
     | (undefined extends Input[Key] ? undefined : never);
 };
+type ConditionOf<Verb> = Verb extends 'GET' ? unknown : { readonly ifMatch?: string | undefined };
 type TenantOf<Scope> = Scope extends 'tenant' ? { readonly tenant?: string | undefined } : unknown;
 export type BodyOf<Input> = unknown extends Input ? unknown : { readonly body: Frozen<Input> };
 

@@ -10,6 +10,7 @@
  * | widgets/ | tables, forms, charts and payloads, which the pages share |
  * | values/ | JSON, bytes, units and the tree of live topics. These files need no browser, and have unit tests |
  * | requests.ts, loading.ts, tracing.ts | calls of the API; hooks that load, refresh and page; the hook that follows a trace |
+ * | editing.ts | holds back a page's refreshes while a dialog is open |
  * | archive-search.ts | the conditions of a search in the archive, and its requests |
  * | location.ts | the page and its parameters, kept in the address after `#` |
  * | sign-on.ts | the way to the provider of single sign-on, and back |
@@ -29,7 +30,7 @@ import { render, type VNode } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import type { Caller } from '../control/route.js';
 import { LoginPage } from './pages/login.js';
-import { currentCaller, logIn, messageOf, onSessionEnded } from './requests.js';
+import { currentCaller, logIn, messageOf, onSessionEnded, onSessionReplaced } from './requests.js';
 import { Shell } from './shell.js';
 import { beginSignOn, finishSignOn, isBackFromProvider, SIGN_ON_LINK } from './sign-on.js';
 
@@ -68,4 +69,5 @@ function Dashboard({ first }: { readonly first: Start }): VNode {
 addEventListener('hashchange', () => {
   if (LOGIN_LINK.test(location.hash) || SIGN_ON_LINK.test(location.hash)) location.reload();
 });
+onSessionReplaced(() => location.reload());
 render(<Dashboard first={await start()} />, document.getElementById('app')!);

@@ -1,5 +1,6 @@
-import { useEffect, useState } from 'preact/hooks';
+import { useContext, useEffect, useRef, useState } from 'preact/hooks';
 import type { InputOf, ItemOf, ListName, Pages, ResultOf, RouteName } from '../api/calls.js';
+import { BehindDialogs, waitsForEditing } from './editing.js';
 import { type RequestError, read, readList } from './requests.js';
 
 export const REFRESH_MS = 3_000;
@@ -15,7 +16,7 @@ export interface Loaded<T> {
   reload(): void;
 }
 
-/** Calls a route unless `input` is undefined, and again `refreshMs` after each response while the page is visible. */
+/** Calls a route unless `input` is undefined, and again `refreshMs` after each response while the page is visible and has no open dialog. */
 export function useLoad<Name extends RouteName>(
   name: Name,
   input: InputOf<Name> | undefined,
@@ -33,18 +34,24 @@ export function useLoadWith<T>(
 ): Loaded<T> {
   const [state, setState] = useState<Omit<Loaded<T>, 'reload'> & { key?: string }>({});
   const [round, setRound] = useState(0);
+  const isBehindDialogs = useContext(BehindDialogs);
+  const shownKey = useRef<string | undefined>(undefined);
+  shownKey.current = state.data === undefined ? undefined : state.key;
   useEffect(() => {
     if (key === undefined) return;
     const ended = new AbortController();
     const { signal } = ended;
     let timer: number | undefined;
-    const load = async () => {
+    const isHeld = () => isBehindDialogs && shownKey.current === key && waitsForEditing(load, signal);
+    const load = async (): Promise<void> => {
       try {
         const data = await fetchData(signal);
+        if (isHeld()) return;
         if (!signal.aborted) setState({ key, data, atMs: Date.now() });
       } catch (failure) {
         const error = failure as RequestError;
         const isGone = error.status === 404;
+        if (isGone && isHeld()) return;
         if (!signal.aborted) setState(old => ({ ...(old.key === key && !isGone && old), key, error }));
       }
       if (!signal.aborted && refreshMs < NEVER)
@@ -103,6 +110,13 @@ export function usePagesWith<Page extends Pages<unknown>>(
     readPage(cursors.at(-1), signal),
   );
   const cursor = loaded.data?.cursor;
+  // A page whose last item has been deleted gives way to the previous one. A search may also end with an empty page.
+  const filledCursor = useRef<string | undefined>(undefined);
+  useEffect(() => {
+    if (loaded.data?.items.length) filledCursor.current = cursors.at(-1);
+    else if (loaded.data && !cursor && cursors.length > 0 && filledCursor.current === cursors.at(-1))
+      setTrail({ list, cursors: cursors.slice(0, -1) });
+  }, [loaded.data]);
   return {
     ...loaded,
     skipped: cursors.length * limit,

@@ -25,6 +25,17 @@ export class RequestError extends Error {
   }
 }
 
+/** The node has refused a change, because the settings no longer have the version on which it was based. */
+export class ConflictError extends RequestError {
+  /** Their present version. */
+  readonly version: string;
+
+  constructor(message: string, version: string) {
+    super(412, message);
+    this.version = version;
+  }
+}
+
 /** The session's cookie is sent to every port of the host. This token is kept for one origin, and proves the page. */
 const CSRF_TOKEN = 'shoalmq.csrf';
 /** A frozen node keeps its connections open, so only a deadline tells it from a working one. */
@@ -41,19 +52,23 @@ function noResponse(): never {
   throw new RequestError(NO_RESPONSE, 'the node does not answer; check that it is running');
 }
 
-async function send({ method, path, body }: HttpRequest, signal: AbortSignal | null): Promise<Response> {
+async function send(
+  { method, path, body, headers }: HttpRequest,
+  signal: AbortSignal | null,
+): Promise<Response> {
   // A browser resolves these segments, even when they are percent-encoded, and would call another route.
   if (/\/\.\.?(\/|$)/.test(path.split('?', 1)[0]!))
     throw new RequestError(400, 'a browser cannot address the names "." and ".."; use the command line');
   const response = await fetch(`.${path}`, {
     method,
-    headers: { 'X-CSRF-Token': localStorage.getItem(CSRF_TOKEN) ?? '' },
+    headers: { ...headers, 'X-CSRF-Token': localStorage.getItem(CSRF_TOKEN) ?? '' },
     body: body === undefined ? null : JSON.stringify(body),
     signal,
   }).catch(noResponse);
   if (response.ok) return response;
   if (response.status === 401 && path !== '/api/v1/session') sessionEnded();
-  const { error } = await response.json().catch(() => ({}));
+  const { error, version } = await response.json().catch(() => ({}));
+  if (response.status === 412 && version !== undefined) throw new ConflictError(error, version);
   throw new RequestError(response.status, error ?? `the node answered with status ${response.status}`);
 }
 
@@ -108,6 +123,11 @@ export async function* stream<Name extends RouteName>(
     rest = lines.pop()!;
     yield lines.filter(line => line !== '').map(line => JSON.parse(line));
   }
+}
+
+/** Calls `listener` when another tab logs in or out. All tabs share the session, so this one then has another caller too. */
+export function onSessionReplaced(listener: () => void): void {
+  addEventListener('storage', ({ key }) => key === CSRF_TOKEN && listener());
 }
 
 export async function logIn(body: InputOf<'POST /api/v1/session'>['body']): Promise<Caller> {

@@ -1,6 +1,7 @@
 import type { VNode } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { Caller } from '../control/route.js';
+import { BehindDialogs } from './editing.js';
 import { useLoad } from './loading.js';
 import { linkTo, usePlace } from './location.js';
 import { MENU, type MenuEntry } from './menu.js';
@@ -45,7 +46,9 @@ export function Shell({ caller }: { readonly caller: Caller }): VNode {
         </header>
         <main ref={main} tabIndex={-1}>
           {View ? (
-            <View key={tenant} params={params} />
+            <BehindDialogs.Provider value={true}>
+              <View key={tenant} params={params} />
+            </BehindDialogs.Provider>
           ) : (
             <Empty title="There is no such page for your key">Choose a page from the menu.</Empty>
           )}

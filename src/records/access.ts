@@ -33,6 +33,7 @@ export interface RuleList extends Subject {
 /** The id of a user is `TENANT/NAME`. */
 export const USER: RecordKind<User> = {
   name: 'user',
+  versionedPart: ({ changedAtMs }) => changedAtMs,
   read(json) {
     const { tenant, name, hash, scram, changedAtMs } = json as User;
     const isWhole = isUserHash(hash) && (scram === undefined || parseScram(scram) !== undefined);
@@ -45,6 +46,7 @@ export const USER: RecordKind<User> = {
 /** The id of a list of rules is `TENANT/KIND/NAME`. */
 export const RULE_LIST: RecordKind<RuleList> = {
   name: 'rules',
+  versionedPart: ({ rules }) => rules,
   read(json) {
     const list = json as RuleList;
     const rules = Array.isArray(list.rules) ? readRules(list.rules) : '';

@@ -27,12 +27,14 @@ export interface ChainRecord extends Chain {
 /** The id of a bridge is its name. */
 export const BRIDGE: RecordKind<BridgeRecord> = {
   name: 'bridge',
+  versionedPart: ({ changedAtMs }) => changedAtMs,
   read: json => (isObject((json as BridgeRecord).settings) ? (json as BridgeRecord) : undefined),
 };
 
 /** The id of a chain is `login` or `rights`. */
 export const CHAIN: RecordKind<ChainRecord> = {
   name: 'chain',
+  versionedPart: ({ changedAtMs }) => changedAtMs,
   read: json => ((json as ChainRecord).links.every(isObject) ? (json as ChainRecord) : undefined),
 };
 

@@ -6,6 +6,7 @@
  * | --- | --- |
  * | records.ts | `Records`: the node's copy, and atomic updates |
  * | replication.ts | keeps the copy equal to the cluster's map |
+ * | versions.ts | the versions by which a change of settings notices another one |
  * | sorted-keys.ts | the order of the keys, for pages and prefixes |
  * | budgets.ts | the limits on the number and size of records |
  * | lease.ts | decides whether the copy is current |
@@ -35,10 +36,11 @@ import { MAP_VALUE_BYTES_MAX, mapKeyError } from '../kv/map/map-codec.js';
 import { Budgets, bytesOf } from './budgets.js';
 import type { CopyState } from './lease.js';
 import { SortedKeys } from './sorted-keys.js';
+import { requireVersion, type Versioned } from './versions.js';
 
 export const RECORD_PREFIX = '$records/';
 
-export interface RecordKind<Value> {
+export interface RecordKind<Value> extends Versioned<Value> {
   /** The name consists of lower-case letters. */
   readonly name: string;
   /** Returns the value of a stored record, or undefined if the record is invalid. */
@@ -192,15 +194,18 @@ export class Records {
    * Replaces a record with the result of `decide`, and resolves to its previous value. Undefined stands for an absent
    * record. `decide` may be called several times, and returns its argument to change nothing.
    *
-   * @throws RecordsError.
+   * @param version The version that the record must have. It is checked atomically with the change.
+   * @throws RecordsError or VersionConflict.
    */
   async update<Value>(
     kind: RecordKind<Value>,
     id: string,
     decide: (present: Value | undefined) => Value | undefined,
+    version?: string,
   ): Promise<Value | undefined> {
     const previous = await this.updateText(prefixOf(kind) + id, text => {
       const present = readRecord(kind, text);
+      requireVersion(kind, present, version);
       const next = decide(present);
       return next === present ? text : JSON.stringify(next);
     });

@@ -13,6 +13,7 @@ export interface TenantRecord extends Settings {
 /** The id of a tenant is its name. A tenant needs no record: without one it is active, and has no settings. */
 export const TENANT: RecordKind<TenantRecord> = {
   name: 'tenant',
+  versionedPart: ({ quotas, limits, features }) => ({ quotas, limits, features }),
   read(json) {
     const { name, state, changedAtMs } = json as TenantRecord;
     const settings = changeSettings(NO_SETTINGS, json, true);

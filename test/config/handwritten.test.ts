@@ -115,7 +115,7 @@ auth: {login: [{timeoutMs: 2s, cacheSeconds: 1h, kind: HTTP, url: 'http://a/', b
     ['limits.idleProbeSeconds=500ms', 'a time such as 90 s'],
     ['limits.deadLetterSecondsMax=1M', 'a time such as 90 s'],
     ['limits.connectionsMax=10kB', 'allowed is a whole number 1 to 100000000'],
-    ['auth.login=[{kind: http, url: "http://a/", timeoutMs: 5 weeks}]', 'it takes a time such as 500 ms'],
+    ['auth.login=[{kind: http, url: "http://a/", timeoutMs: 5 weeks}]', 'must be a time such as 500 ms'],
   ])('refuse %s', (assignment, text) => {
     expect(() => load('', {}, [assignment])).toThrow(text);
   });

@@ -8,6 +8,7 @@ import { shownUrl } from '../../config/redaction.js';
 import { joinRaw, RAW_TYPE, splitRaw } from '../../control/raw-body.js';
 import type { Method } from '../../control/route.js';
 import {
+  type HttpRequest,
   type InputArguments,
   type InputOf,
   type ItemOf,
@@ -88,13 +89,13 @@ export function prefixOf(url: string): string {
  *
  * @throws ShoalError SHOAL_ADMIN_UNREACHABLE, or SHOAL_ADMIN_REFUSED with the node's error message.
  */
-export function call<Name extends RouteName>(
+export async function call<Name extends RouteName>(
   port: AdminPort,
   name: Name,
   ...[input]: InputArguments<Name>
 ): Promise<ResultOf<Name>> {
-  const { method, path, body } = requestOf(name, input);
-  return requestAdmin(port, method, path, body);
+  const [result] = await exchange<ResultOf<Name>>(port, requestOf(name, input));
+  return result;
 }
 
 /** Calls a route whose request or answer may have bytes behind its JSON. */
@@ -104,8 +105,11 @@ export function callWithBytes<Name extends RouteName>(
   input: InputOf<Name>,
   bytes?: Uint8Array,
 ): Promise<[result: ResultOf<Name>, bytes: Buffer]> {
-  const { method, path, body } = requestOf(name, input);
-  return exchange(port, method, path, bytes === undefined ? body : joinRaw(body ?? {}, [bytes]));
+  const request = requestOf(name, input);
+  return exchange(
+    port,
+    bytes === undefined ? request : { ...request, body: joinRaw(request.body ?? {}, [bytes]) },
+  );
 }
 
 /** Calls a route that answers with a page, until the list has `input.limit` items or ends. */
@@ -124,21 +128,16 @@ export async function requestAdmin<T>(
   path: string,
   body?: object,
 ): Promise<T> {
-  const [result] = await exchange<T>(port, method, path, body);
+  const [result] = await exchange<T>(port, { method, path, body });
   return result;
 }
 
-async function exchange<T>(
-  port: AdminPort,
-  method: Method,
-  path: string,
-  body?: object,
-): Promise<[T, Buffer]> {
+async function exchange<T>(port: AdminPort, request: HttpRequest): Promise<[T, Buffer]> {
   const signal = AbortSignal.timeout(RESPONSE_TIMEOUT_MS + (port.waitMs ?? 0));
   let response: IncomingMessage;
   const chunks: Buffer[] = [];
   try {
-    response = await send(port, method, path, body, signal);
+    response = await send(port, request, signal);
     await finished(response.on('data', chunk => chunks.push(chunk)));
   } catch (cause) {
     throw unreachable(port, cause, signal.aborted);
@@ -148,7 +147,7 @@ async function exchange<T>(
   const text = json.toString();
   const result = parsed(text);
   if (status === 204 || (status < 300 && result !== undefined)) return [result as T, bytes];
-  throw refused(port, path, status, text);
+  throw refused(port, request.path, status, text);
 }
 
 /**
@@ -165,7 +164,7 @@ export async function* streamAdmin<T>(
   const ended = new AbortController();
   const timer = setTimeout(() => ended.abort(), RESPONSE_TIMEOUT_MS);
   try {
-    const response = await send(port, method, path, body, ended.signal);
+    const response = await send(port, { method, path, body }, ended.signal);
     if (response.statusCode !== 200) throw refused(port, path, response.statusCode!, await textOf(response));
     clearTimeout(timer);
     let rest = '';
@@ -184,9 +183,7 @@ export async function* streamAdmin<T>(
 
 async function send(
   { url, token, certificate, scope = '' }: AdminPort,
-  method: Method,
-  path: string,
-  body: object | undefined,
+  { method, path, body, headers: conditions }: HttpRequest,
   signal: AbortSignal,
 ): Promise<IncomingMessage> {
   const origin = new URL('/', url);
@@ -198,6 +195,7 @@ async function send(
     ? `Basic ${Buffer.from(token).toString('base64')}`
     : `Bearer ${token}`;
   const headers = {
+    ...conditions,
     Authorization: authorization,
     'Content-Length': Buffer.byteLength(content),
     ...(isRaw && { 'Content-Type': RAW_TYPE }),
@@ -243,6 +241,7 @@ function refused({ url }: AdminPort, path: string, status: number, text: string)
 function remedyFor(path: string, status: number): string | undefined {
   if (status === 401 || status === 403)
     return 'Name a file with the right token or API key with --token-file.';
+  if (status === 412) return 'Look at the present settings, and run the command again.';
   return path.startsWith('/api/') && status < 500 ? 'Add --help to the command for examples.' : undefined;
 }
 

@@ -222,7 +222,7 @@ function LeftoverCard(props: {
             action="Hand over"
             title={`Hand the backlog of ${name} over?`}
             tenant={tenant}
-            onSubmit={handOver}
+            onSubmit={values => handOver(values)}
           >
             <Select label="To the sink" name="to" options={sinks.map(one => [one.name, one.name] as const)} />
           </Dialog>

@@ -11,8 +11,9 @@ interface DeletionProps<Loss> {
   /** Names what is deleted. A count is shown only for the target for which it was made. */
   readonly target: string;
   readonly count: (signal: AbortSignal) => Promise<Loss>;
+  readonly version?: string | undefined;
   /** The loss is undefined if the count has failed. */
-  readonly onSubmit: (loss: Loss | undefined) => Promise<string>;
+  readonly onSubmit: (loss: Loss | undefined, ifMatch: string | undefined) => Promise<string>;
   readonly children: (loss: Loss) => ComponentChildren;
 }
 
@@ -32,7 +33,7 @@ export function Deletion<Loss extends object>({
   return (
     <Dialog
       {...dialog}
-      onSubmit={() => dialog.onSubmit(loaded.data)}
+      onSubmit={(_, ifMatch) => dialog.onSubmit(loaded.data, ifMatch)}
       onToggle={opens => setState({ isOpen: opens, round: round + 1 })}
       isWaiting={loaded.data === undefined && loaded.error === undefined}
       isDangerous

@@ -1,6 +1,8 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { messageOf, RequestError } from '../requests.js';
+import { NO_VERSION } from '../../base/no-version.js';
+import { BehindDialogs, useEditing } from '../editing.js';
+import { ConflictError, messageOf, RequestError } from '../requests.js';
 import { amountIn, shownAmount } from '../values/amounts.js';
 import { rowsOf } from '../values/definitions.js';
 import { FieldError, placeErrors } from '../values/field-errors.js';
@@ -15,8 +17,12 @@ export type Values = Readonly<Record<string, string>>;
 interface FormProps {
   /** The label of the submit button. */
   readonly action: string;
-  /** A sentence that it returns is announced as the confirmation. */
-  readonly onSubmit: (values: Values) => unknown;
+  /** A sentence that it returns is announced as the confirmation. A change of stored settings passes `ifMatch` to its call. */
+  readonly onSubmit: (values: Values, ifMatch: string | undefined) => unknown;
+  /** The version of the stored settings that the form shows. A form that adds settings has `NO_VERSION`. */
+  readonly version?: string | undefined;
+  /** The warning of a form that adds settings, if they exist already. */
+  readonly existsText?: string;
   /** Returns a warning if the values would replace something. The operator must then submit them a second time. */
   readonly warningFor?: ((values: Values) => Promise<ComponentChildren>) | undefined;
   /** The label of the submit button after a warning. */
@@ -41,9 +47,21 @@ interface FormState {
   readonly error?: string;
   readonly warning?: ComponentChildren;
   readonly tested?: ComponentChildren;
+  /** The version of somebody else's change, of which the operator has been warned. */
+  readonly otherVersion?: string;
 }
 
-function stateAfter(error: unknown, names: readonly string[], values: Values, mainField?: string): FormState {
+function conflictText({ version, existsText, action }: FormProps, present: string): string {
+  if (present === NO_VERSION) return 'Somebody else has deleted this meanwhile. Nothing was changed.';
+  if (version === NO_VERSION && existsText !== undefined) return existsText;
+  const choice = action === 'Delete' ? 'delete it anyway' : 'replace it with yours';
+  return `Somebody else has changed these settings meanwhile, so nothing was changed. Cancel to see their change, or ${choice}.`;
+}
+
+function stateAfter(error: unknown, names: readonly string[], values: Values, props: FormProps): FormState {
+  const { mainField } = props;
+  if (error instanceof ConflictError)
+    return { warning: conflictText(props, error.version), otherVersion: error.version };
   if (error instanceof FieldError && names.includes(error.field))
     return { errors: { [error.field]: error.message } };
   if (!(error instanceof RequestError) || error.status !== 400) return { error: messageOf(error) };
@@ -73,7 +91,7 @@ function useForm(props: FormProps) {
     if (isTest) return { tested: await props.onTest!(values) };
     const warning = !state.warning && (await props.warningFor?.(values));
     if (warning) return { warning };
-    const confirmation = await props.onSubmit(values);
+    const confirmation = await props.onSubmit(values, state.otherVersion ?? props.version);
     if (typeof confirmation === 'string') announce(confirmation);
     return {};
   };
@@ -87,7 +105,7 @@ function useForm(props: FormProps) {
     const next =
       Object.keys(errors).length > 0
         ? { errors }
-        : await act(values, isTest).catch(error => stateAfter(error, names, values, props.mainField));
+        : await act(values, isTest).catch(error => stateAfter(error, names, values, props));
     setState(next);
     setOutcome(next);
   };
@@ -123,7 +141,9 @@ export function Form(props: FormProps): VNode {
           aria-disabled={props.isWaiting}
           class={props.isDangerous || state.warning ? 'danger' : 'primary'}
         >
-          {state.warning ? (props.warnedAction ?? 'Replace') : props.action}
+          {state.warning
+            ? (props.warnedAction ?? (props.isDangerous ? `${props.action} anyway` : 'Replace'))
+            : props.action}
         </button>
         {props.buttons}
       </div>
@@ -271,7 +291,7 @@ interface DialogProps extends Omit<FormProps, 'isStacked' | 'buttons'> {
   readonly onToggle?: (isOpen: boolean) => void;
 }
 
-/** Renders a button that opens a form in a dialog. The form is empty again each time. */
+/** Renders a button that opens a form in a dialog. The form is empty again each time. The page behind it stands still meanwhile. */
 export function Dialog({
   title,
   tenant,
@@ -287,9 +307,10 @@ export function Dialog({
   const titleId = useId();
   useEffect(() => dialog.current?.showModal(), [isOpen]);
   useLayoutEffect(() => onToggle?.(isOpen), [isOpen]);
+  useEditing(isOpen);
   const close = () => dialog.current?.close();
-  const submit = async (values: Values) => {
-    const confirmation = await form.onSubmit(values);
+  const submit = async (values: Values, ifMatch: string | undefined) => {
+    const confirmation = await form.onSubmit(values, ifMatch);
     close();
     return confirmation;
   };
@@ -318,9 +339,11 @@ export function Dialog({
               </p>
             )}
           </header>
-          <Form {...form} onSubmit={submit} buttons={cancel} isStacked>
-            {children}
-          </Form>
+          <BehindDialogs.Provider value={false}>
+            <Form {...form} onSubmit={submit} buttons={cancel} isStacked>
+              {children}
+            </Form>
+          </BehindDialogs.Provider>
         </dialog>
       )}
     </>

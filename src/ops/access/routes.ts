@@ -4,7 +4,7 @@ import { DELAYED_RULE_NOTE } from '../../auth/acl-file.js';
 import { SUBJECT_KINDS, type Subject } from '../../auth/chain/stored-rules.js';
 import { RULES_MAX, readRules } from '../../auth/chain/topic-rules.js';
 import type { Data } from '../../base/data.js';
-import { model, warnings } from '../../base/data.js';
+import { model, version, warnings } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
 import type { Finding } from '../../control/finding.js';
 import { pageOf, paging, readPage } from '../../control/paging.js';
@@ -27,6 +27,7 @@ import {
 import { bytesOf } from '../../records/budgets.js';
 import { prefixOf, type RecordKind, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
+import { nextChangeMs, requireVersion, versionOf } from '../../records/versions.js';
 import { DELAYED_PREFIX } from '../../topic/delay.js';
 import { type StoredSource, unrestrictedTenants } from './doctor.js';
 import type { LockOutForecast } from './lock-outs.js';
@@ -74,6 +75,7 @@ const user = model('User', {
   name: z.string(),
   scram: z.boolean(),
   changedAtMs: z.number(),
+  version,
 });
 
 export type UserRow = Data<typeof user>;
@@ -101,11 +103,13 @@ const ruleList = model('AccessRules', {
     .optional()
     .describe('The denials also apply to the user of this tenant whose whole name is TENANT/NAME.'),
   changedAtMs: z.number(),
+  version,
 });
 
 export type RuleRow = Data<typeof ruleList>;
 
 const REPLACEMENT = {
+  isVersioned: true,
   body: z.strictObject({
     rules: z.array(rule).max(RULES_MAX).describe('The first rule that matches decides.'),
     force: z
@@ -119,6 +123,9 @@ const REPLACEMENT = {
     dryRun: z.stringbool().default(false).describe('Store nothing, and only look for a lock-out.'),
   }),
   response: ruleList.extend({
+    replaced: ruleList.shape.rules
+      .optional()
+      .describe('The present rules, in a dry run. The version is theirs.'),
     lockOut: z.string().optional().describe('The reason why a dry run would be refused without force.'),
     warnings,
   }),
@@ -130,11 +137,12 @@ type Replacement = ApiRequest<
 >;
 
 export function userRoutes(sources: AccessSources) {
-  const shown = ({ tenant, name, scram, changedAtMs }: User) => ({
-    tenant,
-    name,
-    scram: scram !== undefined,
-    changedAtMs,
+  const shown = (one: User) => ({
+    tenant: one.tenant,
+    name: one.name,
+    scram: one.scram !== undefined,
+    changedAtMs: one.changedAtMs,
+    version: versionOf(USER, one),
   });
   return [
     route({
@@ -162,6 +170,7 @@ export function userRoutes(sources: AccessSources) {
         password: z.string().min(1).max(4_096),
         scram: z.boolean().default(false).describe('The user may also log in by SCRAM-SHA-256.'),
       }),
+      isVersioned: true,
       response: user.extend({ warnings }),
       handle: async request => {
         const { body } = request;
@@ -169,7 +178,7 @@ export function userRoutes(sources: AccessSources) {
         const id = userId({ tenant, name });
         const refused = invalid(userError(tenant, name)) ?? overLimit(sources.records, USER, id, request);
         if (refused !== undefined) return refused;
-        const stored = await storeUser(sources, { tenant, name }, body);
+        const stored = await storeUser(sources, { tenant, name }, body, request.ifMatch);
         return ok({ ...shown(stored), warnings: warningsOf(sources, 'users') });
       },
     }),
@@ -180,11 +189,12 @@ export function userRoutes(sources: AccessSources) {
       role: 'administrator',
       scope: 'tenant',
       params: z.object({ name }),
+      isVersioned: true,
       handle: async request => {
         const { tenant, name } = userNamed(request, one => sources.records.get(USER, userId(one)));
         const previous =
           !tenantError(tenant) &&
-          (await sources.records.update(USER, userId({ tenant, name }), () => undefined));
+          (await sources.records.update(USER, userId({ tenant, name }), () => undefined, request.ifMatch));
         return previous ? NO_CONTENT : refusal(404, 'this tenant has no such user');
       },
     }),
@@ -196,19 +206,21 @@ async function storeUser(
   { records, env }: AccessSources,
   user: UserName,
   { password, scram }: { readonly password: string; readonly scram: boolean },
+  ifMatch: string | undefined,
 ): Promise<User> {
   const { secretOf } = await import('../../auth/io/password-edit.js');
   const { isPasswordOf } = await import('../../auth/io/password-hash.js');
   const present = await records.getLatest(USER, userId(user));
+  requireVersion(USER, present, ifMatch);
   const kept = present !== undefined && (await isPasswordOf(present.hash, password)) ? present : undefined;
   if (kept !== undefined && scram === (kept.scram !== undefined)) return kept;
   const stored = {
     ...user,
     hash: kept?.hash ?? (await secretOf(password, 'argon2')),
     scram: scram ? await secretOf(password, 'scram') : undefined,
-    changedAtMs: Math.round(env.clock.wallMs()),
+    changedAtMs: nextChangeMs(env.clock.wallMs(), present),
   };
-  await records.update(USER, userId(user), () => stored);
+  await records.update(USER, userId(user), () => stored, ifMatch);
   return stored;
 }
 
@@ -226,6 +238,7 @@ export function ruleRoutes(sources: RuleSources) {
         const page = search(sources.records, RULE_LIST, ruleListId, request);
         return ok({
           ...page,
+          items: page.items.map(withVersion),
           warnings: warningsOf(
             sources,
             'rules',
@@ -271,15 +284,20 @@ function subjectRoutes<Path extends string, Params extends object>(
       ...common,
       method: 'DELETE',
       summary: `Delete the access rules of ${whom}`,
+      isVersioned: true,
       handle: async request => {
         const subject = subjectOf(request);
         const previous =
           !tenantError(subject.tenant) &&
-          (await sources.records.update(RULE_LIST, ruleListId(subject), () => undefined));
+          (await sources.records.update(RULE_LIST, ruleListId(subject), () => undefined, request.ifMatch));
         return previous ? NO_CONTENT : refusal(404, 'this tenant has no such rules');
       },
     }),
   ];
+}
+
+function withVersion(list: RuleList): RuleList & { readonly version: string } {
+  return { ...list, version: versionOf(RULE_LIST, list) };
 }
 
 async function replaceRules(sources: RuleSources, subject: Subject, request: Replacement) {
@@ -297,12 +315,15 @@ async function replaceRules(sources: RuleSources, subject: Subject, request: Rep
     changedAtMs: Math.round(sources.env.clock.wallMs()),
   };
   const { force = false } = request.body;
-  const begins = await beginsDenyingUnmatched(sources.records, stored, force);
+  const present = await sources.records.getLatest(RULE_LIST, id);
+  requireVersion(RULE_LIST, present, request.ifMatch);
+  const begins = await beginsDenyingUnmatched(sources.records, stored, force ? undefined : present);
   const forecast = begins && !force ? await sources.forecastLockOuts(stored) : undefined;
   const lockOut = forecast?.lockOut;
-  if (request.query.dryRun) return ok({ ...stored, lockOut });
+  if (request.query.dryRun)
+    return ok({ ...stored, version: versionOf(RULE_LIST, present), replaced: present?.rules, lockOut });
   if (lockOut !== undefined) return refusal(409, `${lockOut} ${LOCK_OUT_REMEDY}`);
-  await sources.records.update(RULE_LIST, id, () => stored);
+  await sources.records.update(RULE_LIST, id, () => stored, request.ifMatch);
   // The list comes first, so that the clients which it allows are never denied.
   const { tenant, changedAtMs } = stored;
   if (begins) await sources.records.update(UNMATCHED_DENIAL, tenant, mark => mark ?? { changedAtMs });
@@ -313,18 +334,21 @@ async function replaceRules(sources: RuleSources, subject: Subject, request: Rep
     delayWarning(stored),
     ...typoWarnings([stored]),
   ];
-  return ok({ ...stored, warnings: warningsOf(sources, 'rules', ...others) });
+  return ok({ ...withVersion(stored), warnings: warningsOf(sources, 'rules', ...others) });
 }
 
 /**
  * A tenant begins to deny unmatched topics with its first new `allow`. One that the list already has may come from a
  * release in which it had no effect, so neither a repeated script nor an added `deny` locks anybody out.
  */
-async function beginsDenyingUnmatched(records: Records, list: RuleList, force: boolean): Promise<boolean> {
+async function beginsDenyingUnmatched(
+  records: Records,
+  list: RuleList,
+  present: RuleList | undefined,
+): Promise<boolean> {
   const allowing = list.rules.filter(({ permission }) => permission === 'allow');
   if (allowing.length === 0 || (await records.getLatest(UNMATCHED_DENIAL, list.tenant))) return false;
-  const present = force ? [] : ((await records.getLatest(RULE_LIST, ruleListId(list)))?.rules ?? []);
-  return allowing.some(rule => !present.some(other => isDeepStrictEqual(rule, other)));
+  return allowing.some(rule => !present?.rules.some(other => isDeepStrictEqual(rule, other)));
 }
 
 /** Says why these lists do less than they seem to. */

@@ -7,6 +7,7 @@ import { clean, type Finding, wrong } from '../../control/finding.js';
 import { ok, type Response, refusal } from '../../control/response.js';
 import type { Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
+import { versionOf } from '../../records/versions.js';
 import { ARCHIVE, type ArchiveRecord, settingsInFile } from './record.js';
 import type { ArchiveService, NodeStatus } from './service.js';
 
@@ -25,6 +26,7 @@ export interface TenantReport extends ArchiveSettings {
   readonly tenant: string;
   /** It is absent if the asked node has no settings of the tenant. */
   readonly source?: 'file' | 'api' | undefined;
+  readonly version: string;
   readonly nodes: readonly (Omit<FolderStatus, 'tenant'> & { readonly node: string })[];
 }
 
@@ -68,7 +70,13 @@ export async function reportArchive(
       return { node, ...folder, problem: problem ?? found?.problem };
     });
     const source = inFile.has(name) ? 'file' : settings && 'api';
-    return { tenant: name, source, ...(settings ?? defaultsOf(context)), nodes };
+    return {
+      tenant: name,
+      source,
+      version: versionOf(ARCHIVE, stored.get(name)),
+      ...(settings ?? defaultsOf(context)),
+      nodes,
+    };
   });
   return { items, missing };
 }
@@ -89,6 +97,7 @@ export async function changeSettings(
   tenant: string,
   change: SettingsChange,
   isBound: boolean,
+  ifMatch?: string,
 ): Promise<Response<TenantReport & Pending>> {
   const { context, records, stored } = sources;
   if (settingsInFile(context.config).has(tenant))
@@ -101,13 +110,18 @@ export async function changeSettings(
   const allowedBytes = Math.max(context.config.archive.bytesMax, stored.get(tenant)?.settings?.bytesMax ?? 0);
   if (isBound && (change.bytesMax ?? 0) > allowedBytes)
     return refusal(403, `only a key for all tenants can raise bytesMax above ${bytesText(allowedBytes)}`);
-  const changedAtMs = await update(sources, tenant, ({ settings = defaultsOf(context) }) => ({
-    settings: {
-      filters: [...new Set(change.filters ?? settings.filters)],
-      keepDays: change.keepDays ?? settings.keepDays,
-      bytesMax: change.bytesMax ?? settings.bytesMax,
-    },
-  }));
+  const changedAtMs = await update(
+    sources,
+    tenant,
+    ({ settings = defaultsOf(context) }) => ({
+      settings: {
+        filters: [...new Set(change.filters ?? settings.filters)],
+        keepDays: change.keepDays ?? settings.keepDays,
+        bytesMax: change.bytesMax ?? settings.bytesMax,
+      },
+    }),
+    ifMatch,
+  );
   const pending = await awaitNodes(sources, tenant, status => status.appliedAtMs >= changedAtMs);
   return ok({ ...(await reportArchive(sources, tenant)).items[0]!, pending });
 }
@@ -165,12 +179,18 @@ async function update(
   { records, context }: ArchiveSources,
   tenant: string,
   changeOf: (present: ArchiveRecord) => Partial<ArchiveRecord>,
+  ifMatch?: string,
 ): Promise<number> {
   let changedAtMs = 0;
-  await records.update(ARCHIVE, tenant, (present = { tenant, changedAtMs: 0 }) => {
-    changedAtMs = Math.max(context.time.nowMs(), present.changedAtMs + 1);
-    return { ...present, ...changeOf(present), changedAtMs };
-  });
+  await records.update(
+    ARCHIVE,
+    tenant,
+    (present = { tenant, changedAtMs: 0 }) => {
+      changedAtMs = Math.max(context.time.nowMs(), present.changedAtMs + 1);
+      return { ...present, ...changeOf(present), changedAtMs };
+    },
+    ifMatch,
+  );
   return changedAtMs;
 }
 

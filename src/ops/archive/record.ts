@@ -20,6 +20,7 @@ export type ArchiveRecord = Data<typeof stored>;
 /** The settings and deletions that were made through the API. The id is the tenant. The record outlasts its tenant. */
 export const ARCHIVE: RecordKind<ArchiveRecord> = {
   name: 'archive',
+  versionedPart: ({ settings }) => settings,
   read: json => stored.safeParse(json).data,
 };
 

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { GAP_REASONS, MESSAGE_BYTES_MAX } from '../../archive/archive.js';
 import { ORDERS } from '../../archive/slices.js';
 import { Semaphore } from '../../auth/semaphore.js';
-import { missing, model, texts, time } from '../../base/data.js';
+import { missing, model, texts, time, version } from '../../base/data.js';
 import { properties, whole } from '../../clients/schemas.js';
 import { archiveKeys } from '../../config/archive.js';
 import { paging } from '../../control/paging.js';
@@ -43,6 +43,7 @@ const tenantReport = model('ArchiveTenant', {
   filters: texts.describe('The list is empty while nothing is recorded.'),
   keepDays: z.number(),
   bytesMax: z.number().describe('The limit on each node.'),
+  version,
   nodes: z.array(
     z.object({
       node: z.string(),
@@ -98,8 +99,9 @@ function settingsRoutes(sources: ArchiveSources) {
         bytesMax: archiveKeys.bytesMax.optional().describe('The limit on each node.'),
       }),
       response: tenantReport.extend({ pending }),
-      handle: ({ body, tenant, caller }) =>
-        changeSettings(sources, tenantIn({ tenant }), body, caller?.tenant !== undefined),
+      isVersioned: true,
+      handle: ({ body, tenant, caller, ifMatch }) =>
+        changeSettings(sources, tenantIn({ tenant }), body, caller?.tenant !== undefined, ifMatch),
     }),
     route({
       ...CHANGING,

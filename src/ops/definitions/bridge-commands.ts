@@ -3,6 +3,7 @@
 import { z } from 'zod';
 import { covers } from '../../auth/acl.js';
 import { ShoalError } from '../../base/errors.js';
+import { PLAIN_WORDS } from '../../base/wording.js';
 import { ClientsError } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
@@ -13,7 +14,8 @@ import { BIRTHS_ID_PREFIX, BRIDGE_ID_PREFIX, shownUrl, type TestResult } from '.
 import { tenantId } from '../../control/invoke.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { BRIDGE, type Settings, SINK_PERIODS } from '../../records/definitions.js';
-import { prefixOf, RecordsError } from '../../records/records.js';
+import { prefixOf, RecordsError, readRecord } from '../../records/records.js';
+import { nextChangeMs, requireVersion } from '../../records/versions.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { clientsFeature } from '../clients/feature.js';
 import { reportLetters } from '../dead-letters/report.js';
@@ -43,7 +45,7 @@ async function resolve(
   const written = withKeptSecrets(read as Settings, stored);
   const settings = hiddenKeyError(written) ?? checkBridge(name, written);
   if (typeof settings === 'string') throw new RecordsError('invalid', settings);
-  const [tenantIssue] = tenantId.safeParse(settings.tenant).error?.issues ?? [];
+  const [tenantIssue] = tenantId.safeParse(settings.tenant, PLAIN_WORDS).error?.issues ?? [];
   if (tenantIssue !== undefined) throw new RecordsError('invalid', tenantIssue.message);
   await readSecrets(name, settings).catch(error => {
     throw error instanceof ShoalError ? new RecordsError('invalid', error.message) : error;
@@ -69,26 +71,33 @@ export async function setBridge(
   definitions: Definitions,
   name: string,
   editOf: (stored: Settings | undefined) => Settings,
+  ifMatch?: string,
 ): Promise<Saved> {
   const { records, context } = definitions;
   requireNotInFile(requireEnabled(await requireSupport(definitions, [prefixOf(BRIDGE) + name])), name);
   const present = await records.getLatest(BRIDGE, name);
+  requireVersion(BRIDGE, present, ifMatch);
   const edit = editOf(present?.settings);
   const { written, settings } = await resolve(name, edit, present?.settings);
   const before = checkBridge(name, present?.settings);
   if (typeof before !== 'string') await requireKeptBacklog(definitions, name, before, settings);
   // A bridge that the operator adds is none of the restored ones.
   if (present === undefined) await exceptFromRestorePause(records, name);
-  await records.update(BRIDGE, name, latest => {
-    if (JSON.stringify(latest) !== JSON.stringify(present))
-      throw new RecordsError(
-        'conflict',
-        'another request has just changed this bridge; look at it, and try again',
-      );
-    if (storedBridgeNames(records).filter(other => other !== name).length >= BRIDGES_MAX && !latest)
-      throw new RecordsError('full', `${BRIDGES_MAX} bridges are stored already; delete one first`);
-    return { settings: written, changedAtMs: Math.round(context.env.clock.wallMs()) };
-  });
+  await records.update(
+    BRIDGE,
+    name,
+    latest => {
+      if (JSON.stringify(latest) !== JSON.stringify(present))
+        throw new RecordsError(
+          'conflict',
+          'another request has just changed this bridge; look at it, and try again',
+        );
+      if (storedBridgeNames(records).filter(other => other !== name).length >= BRIDGES_MAX && !latest)
+        throw new RecordsError('full', `${BRIDGES_MAX} bridges are stored already; delete one first`);
+      return { settings: written, changedAtMs: nextChangeMs(context.env.clock.wallMs(), latest) };
+    },
+    ifMatch,
+  );
   const { states, warnings } = await settle(definitions, nodes =>
     nodes.some(({ running }) => running[name] === true),
   );
@@ -173,6 +182,7 @@ export async function deleteBridge(
   definitions: Definitions,
   name: string,
   isDryRun: boolean,
+  ifMatch?: string,
 ): Promise<{ dropped: number; warnings?: string[] }> {
   const { records, requests, context } = definitions;
   const { clients } = context.use(clientsFeature);
@@ -191,7 +201,7 @@ export async function deleteBridge(
       ?.queuedMessages ?? 0;
   const dropped = isInFile ? 0 : (row?.backlog?.messages ?? (await queued()));
   if (isDryRun) return { dropped };
-  await records.updateText(key, () => undefined);
+  await records.updateText(key, text => void requireVersion(BRIDGE, readRecord(BRIDGE, text), ifMatch));
   // A runner that has not learnt of the deletion would open a new session.
   const { warnings } = await settle(
     definitions,

@@ -1,10 +1,12 @@
 /** Stores, tries and deletes chains. Each command throws a RecordsError to refuse, and answers when its change is in force. */
+
 import { isDeepStrictEqual } from 'node:util';
 import { withReadFields } from '../../config/readings.js';
 import type { ChainName, StoredChains } from '../../config/stored-chains.js';
 import { clean } from '../../control/finding.js';
 import { CHAIN, type Chain, type Settings } from '../../records/definitions.js';
 import { prefixOf, RecordsError, readRecord } from '../../records/records.js';
+import { nextChangeMs, requireVersion } from '../../records/versions.js';
 import { failureText } from '../servers/words.js';
 import type { Definitions } from './feature.js';
 import {
@@ -127,10 +129,12 @@ export async function setChain(
   definitions: Definitions,
   name: ChainName,
   edit: Chain & { readonly force?: boolean | undefined },
+  ifMatch?: string,
 ): Promise<Saved> {
   const { records, context } = definitions;
   const states = await requireSupport(definitions, [prefixOf(CHAIN) + name]);
   const present = await records.getLatest(CHAIN, name);
+  requireVersion(CHAIN, present, ifMatch);
   const chain = resolve(name, edit, present);
   const { connected, failures, hasBrokenSource } = await tryOn(definitions, states, name, chain);
   const warnings = [
@@ -145,18 +149,23 @@ export async function setChain(
       'conflict',
       `the chain would lock clients out. ${warnings.join(' ')} Correct the source, or store it anyway with --force ("force": true)`,
     );
-  await records.update(CHAIN, name, latest => {
-    if (!isDeepStrictEqual(latest, present))
-      throw new RecordsError(
-        'conflict',
-        'another request has just changed this chain; look at it, and try again',
-      );
-    const previous = latest && chainOf(latest);
-    // A repeated request must not take the place of the chain to which an undo returns.
-    return isDeepStrictEqual(previous, chain)
-      ? latest
-      : { ...chain, previous, changedAtMs: Math.round(context.env.clock.wallMs()) };
-  });
+  await records.update(
+    CHAIN,
+    name,
+    latest => {
+      if (!isDeepStrictEqual(latest, present))
+        throw new RecordsError(
+          'conflict',
+          'another request has just changed this chain; look at it, and try again',
+        );
+      const previous = latest && chainOf(latest);
+      // A repeated request must not take the place of the chain to which an undo returns.
+      return isDeepStrictEqual(previous, chain)
+        ? latest
+        : { ...chain, previous, changedAtMs: nextChangeMs(context.env.clock.wallMs(), latest) };
+    },
+    ifMatch,
+  );
   return settled(definitions, name, warnings);
 }
 
@@ -168,19 +177,21 @@ export async function removeChain(
   definitions: Definitions,
   name: ChainName,
   mode: 'undo' | 'delete',
+  ifMatch?: string,
 ): Promise<Saved> {
   const { records, context } = definitions;
   await records.updateText(prefixOf(CHAIN) + name, text => {
+    const present = readRecord(CHAIN, text);
+    requireVersion(CHAIN, present, ifMatch);
     if (text === undefined)
       throw new RecordsError('not-found', `no chain ${name} is stored; "shoalmq chains" shows the chains`);
     if (mode === 'delete') return undefined;
-    const present = readRecord(CHAIN, text);
     if (present === undefined)
       throw new RecordsError(
         'conflict',
         'the record of this chain is unreadable; set the chain again, or delete it',
       );
-    const changedAtMs = Math.round(context.env.clock.wallMs());
+    const changedAtMs = nextChangeMs(context.env.clock.wallMs(), present);
     return (
       present.previous && JSON.stringify({ ...present.previous, previous: chainOf(present), changedAtMs })
     );

@@ -1,6 +1,7 @@
 /** Describes the definitions without their secrets, and finds the nodes that do not use them. */
+
 import { z } from 'zod';
-import { type Data, model } from '../../base/data.js';
+import { type Data, model, version } from '../../base/data.js';
 import { CHAIN_NAMES, type ChainName } from '../../config/stored-chains.js';
 import { clean, type Finding, list, note, wrong } from '../../control/finding.js';
 import {
@@ -11,6 +12,7 @@ import {
   RESTORE_PAUSE_ID,
 } from '../../records/definitions.js';
 import type { Records } from '../../records/records.js';
+import { versionOf } from '../../records/versions.js';
 import type { SourceFailure } from '../servers/words.js';
 import type { Definitions } from './feature.js';
 import type { NodeState } from './node-state.js';
@@ -24,6 +26,7 @@ const common = {
   isStored: z.boolean().describe('True also if a configuration overrides the stored definition.'),
   problem: z.string().optional().describe('The reason why a node cannot apply the definition.'),
   changedAtMs: z.number().optional(),
+  version,
 };
 
 export const bridgeRow = model('BridgeDefinition', {
@@ -84,13 +87,16 @@ export async function reportDefinitions({
 }
 
 export function describeBridge(records: Records, states: States, name: string): BridgeDefinition {
-  const row = describeSettings(records, states, name);
+  const row = {
+    ...describeSettings(records, states, name),
+    version: versionOf(BRIDGE, records.get(BRIDGE, name)),
+  };
   const isPaused = isPausedByRestore(records.get(RESTORE_PAUSE, RESTORE_PAUSE_ID), name);
   return isPaused ? { ...row, isPausedByRestore: true } : row;
 }
 
 /** Settings that fail the schema are left out, because a secret may be anywhere in them. */
-function describeSettings(records: Records, states: States, name: string): BridgeDefinition {
+function describeSettings(records: Records, states: States, name: string): Omit<BridgeDefinition, 'version'> {
   const isStored = storedBridgeNames(records).includes(name);
   if (nodesWith(states, ({ configuredBridges }) => configuredBridges.includes(name)))
     return { name, source: 'file', isStored };
@@ -114,6 +120,7 @@ export function describeChain(records: Records, states: States, name: ChainName)
   const row = {
     name,
     isStored,
+    version: versionOf(CHAIN, record),
     anonymous: false,
     hasPrevious: record?.previous !== undefined,
     notes: notesOn(name, nodes, isStored),

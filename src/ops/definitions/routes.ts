@@ -88,8 +88,10 @@ function bridgeRoutes(definitions: Definitions) {
       summary: 'Add a bridge or a sink, or replace its settings and keep its backlog',
       body: bridge,
       hasSecretBody: true,
+      isVersioned: true,
       response,
-      handle: async ({ params, body }) => ok(await setBridge(definitions, params.name, () => body.settings)),
+      handle: async ({ params, body, ifMatch }) =>
+        ok(await setBridge(definitions, params.name, () => body.settings, ifMatch)),
     }),
     route({
       ...common,
@@ -120,7 +122,9 @@ function bridgeRoutes(definitions: Definitions) {
         dryRun: z.stringbool().default(false).describe('Only count the messages that would be dropped.'),
       }),
       response: z.object({ dropped: z.int(), warnings }),
-      handle: async ({ params, query }) => ok(await deleteBridge(definitions, params.name, query.dryRun)),
+      isVersioned: true,
+      handle: async ({ params, query, ifMatch }) =>
+        ok(await deleteBridge(definitions, params.name, query.dryRun, ifMatch)),
     }),
   ];
 }
@@ -139,7 +143,10 @@ function restorePauseRoutes(definitions: Definitions) {
       method: 'PUT',
       summary: 'Pause all present and future bridges and sinks before a restore',
       body: z.strictObject({
-        except: z.array(z.string().regex(BRIDGE_NAME)).max(EXCEPTIONS_MAX).default([]),
+        except: z
+          .array(z.string().regex(BRIDGE_NAME, 'must be the name of a bridge'))
+          .max(EXCEPTIONS_MAX)
+          .default([]),
       }),
       handle: ({ body }) => beginRestorePause(context, records, body.except).then(settled),
     }),
@@ -167,7 +174,9 @@ function chainRoutes(definitions: Definitions) {
       }),
       hasSecretBody: true,
       response,
-      handle: async ({ params, body }) => ok(await setChain(definitions, params.name, body)),
+      isVersioned: true,
+      handle: async ({ params, body, ifMatch }) =>
+        ok(await setChain(definitions, params.name, body, ifMatch)),
     }),
     route({
       ...common,
@@ -208,7 +217,8 @@ function chainRoutes(definitions: Definitions) {
       path: `${path}/undo`,
       summary: 'Return to the chain before the last change, or to none',
       response,
-      handle: async ({ params }) => ok(await removeChain(definitions, params.name, 'undo')),
+      isVersioned: true,
+      handle: async ({ params, ifMatch }) => ok(await removeChain(definitions, params.name, 'undo', ifMatch)),
     }),
     route({
       ...common,
@@ -216,7 +226,9 @@ function chainRoutes(definitions: Definitions) {
       path,
       summary: 'Delete a stored chain, so that only the configuration decides',
       response,
-      handle: async ({ params }) => ok(await removeChain(definitions, params.name, 'delete')),
+      isVersioned: true,
+      handle: async ({ params, ifMatch }) =>
+        ok(await removeChain(definitions, params.name, 'delete', ifMatch)),
     }),
   ];
 }

@@ -12,5 +12,6 @@ const stored = overdueRule.strip();
 /** A rule that was set by the API. Nodes of 0.10.0 copy and back up such records without reading them. */
 export const OVERDUE_RULE: RecordKind<Rule & { readonly exempt?: boolean | undefined }> = {
   name: 'overdue',
+  versionedPart: ({ periodSeconds }) => ({ periodSeconds }),
   read: json => stored.safeParse(json).data,
 };

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { type Data, model } from '../../base/data.js';
+import { type Data, model, version } from '../../base/data.js';
 import { quote } from '../../clients/words.js';
 import {
   hasPeriodOrIsExempt,
@@ -11,6 +11,7 @@ import { ok, type Refusal, refusal } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { RecordsError } from '../../records/records.js';
+import { versionOf } from '../../records/versions.js';
 import type { Rule } from '../devices/rules.js';
 import type { OverdueRules } from './feature.js';
 import { OVERDUE_RULE, ruleId } from './record.js';
@@ -25,6 +26,7 @@ const ruleRow = model('OverdueRule', {
   exempt: z.boolean(),
   source: z.enum(['file', 'api']),
   overdue: z.int().describe('The devices that were reported as overdue, and have not returned.'),
+  version,
 });
 
 export type RuleRow = Data<typeof ruleRow>;
@@ -37,6 +39,7 @@ function rowsOf(rules: OverdueRules): RuleRow[] {
     exempt: periodSeconds === undefined,
     source,
     overdue,
+    version: versionOf(OVERDUE_RULE, source === 'api' ? { tenant, prefix, periodSeconds } : undefined),
   }));
 }
 
@@ -76,16 +79,28 @@ export function overdueRoutes(rules: OverdueRules) {
       role: 'administrator',
       body: z.strictObject(overdueRuleKeys),
       response: ruleRow,
-      async handle({ body, tenant = DEFAULT_TENANT }) {
+      isVersioned: true,
+      async handle({ body, tenant = DEFAULT_TENANT, ifMatch }) {
         const rule = { ...body, tenant };
         if (!hasPeriodOrIsExempt(rule)) return refusal(400, `the rule ${PERIOD_OR_EXEMPT}`);
         if (rowOf(rules, rule)?.source === 'file') return inFile();
-        await rules.records.update(OVERDUE_RULE, ruleId(rule), present => {
-          if (present === undefined) assertRoom(rules, tenant);
-          return rule;
-        });
+        await rules.records.update(
+          OVERDUE_RULE,
+          ruleId(rule),
+          present => {
+            if (present === undefined) assertRoom(rules, tenant);
+            return rule;
+          },
+          ifMatch,
+        );
         const overdue = rowOf(rules, rule)?.overdue ?? 0;
-        return ok({ ...rule, exempt: rule.exempt === true, source: 'api', overdue } as const);
+        return ok({
+          ...rule,
+          exempt: rule.exempt === true,
+          source: 'api',
+          overdue,
+          version: versionOf(OVERDUE_RULE, rule),
+        } as const);
       },
     }),
     route({
@@ -94,11 +109,13 @@ export function overdueRoutes(rules: OverdueRules) {
       summary: 'Delete the rule for a prefix',
       role: 'administrator',
       query: z.object({ prefix: overdueRuleKeys.prefix }),
-      async handle({ query: { prefix }, tenant = DEFAULT_TENANT }) {
+      isVersioned: true,
+      async handle({ query: { prefix }, tenant = DEFAULT_TENANT, ifMatch }) {
         const previous = await rules.records.update(
           OVERDUE_RULE,
           ruleId({ tenant, prefix }),
           () => undefined,
+          ifMatch,
         );
         if (previous !== undefined) return NO_CONTENT;
         if (rowOf(rules, { tenant, prefix })?.source === 'file') return inFile();

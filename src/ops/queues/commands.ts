@@ -37,18 +37,24 @@ export async function declareQueue(
   sources: QueueSources,
   name: QueueName,
   decide: (present: Queue | undefined) => QueueSettings | Refusal,
+  ifMatch?: string,
 ): Promise<Response<QueueRow>> {
   const { records } = sources;
   if ((await copiesOf(sources, name)).some(({ source }) => source === 'file')) return inFile(name);
   let result!: Queue | Refusal;
-  await records.update(QUEUE, queueKey(name), present => {
-    const settings = decide(present);
-    result =
-      'status' in settings
-        ? settings
-        : (errorOf(records, name, present, settings) ?? queueOf(name, settings));
-    return 'status' in result ? present : result;
-  });
+  await records.update(
+    QUEUE,
+    queueKey(name),
+    present => {
+      const settings = decide(present);
+      result =
+        'status' in settings
+          ? settings
+          : (errorOf(records, name, present, settings) ?? queueOf(name, settings));
+      return 'status' in result ? present : result;
+    },
+    ifMatch,
+  );
   if ('status' in result) return result;
   const declared = declarationOf(result);
   const isCurrent = (copies: readonly NodeQueue[]) =>
@@ -84,8 +90,12 @@ function errorOf(
  *
  * @throws ClientsError or RecordsError.
  */
-export async function deleteQueue(sources: QueueSources, name: QueueName): Promise<Refusal | undefined> {
-  const previous = await sources.records.update(QUEUE, queueKey(name), () => undefined);
+export async function deleteQueue(
+  sources: QueueSources,
+  name: QueueName,
+  ifMatch?: string,
+): Promise<Refusal | undefined> {
+  const previous = await sources.records.update(QUEUE, queueKey(name), () => undefined, ifMatch);
   const isInFile = (await copiesOf(sources, name)).some(({ source }) => source === 'file');
   if (isInFile) return previous === undefined ? inFile(name) : undefined;
   // A runner that has not learnt of the deletion would open a new session.

@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { DEAD_LETTER_TOPIC_PREFIX, type QueueSettings, queueKeys } from '../../config/queues.js';
 import type { Queue, QueueName } from '../../contract/queues.js';
 import type { RecordKind } from '../../records/records.js';
+import { declarationOf } from './settings.js';
 
 /** EMQX allows these names. Those of the configuration file are among them. */
 export const queueName = z
@@ -18,6 +19,7 @@ export function queueOf({ tenant, name }: QueueName, settings: QueueSettings): Q
 /** A queue that was declared by the API. Its id is `TENANT/NAME`. */
 export const QUEUE: RecordKind<Queue> = {
   name: 'queue',
+  versionedPart: declarationOf,
   read(json) {
     const { data } = stored.safeParse(json);
     return data && queueOf(data, data);

@@ -1,14 +1,15 @@
 import { z } from 'zod';
-import { model } from '../../base/data.js';
+import { model, version } from '../../base/data.js';
 import { WHEN_FULL } from '../../base/queue-limits.js';
 import { queueKeys } from '../../config/queues.js';
 import { QUEUE_COUNTS, QUEUE_STATES, WORKER_PROBLEMS } from '../../contract/queues.js';
-import { ok } from '../../control/response.js';
+import { ok, type Response } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { versionOf } from '../../records/versions.js';
 import { declareQueue, deleteQueue, getQueue, type QueueSources } from './commands.js';
-import { queueName } from './record.js';
-import { reportQueues } from './report.js';
+import { QUEUE, queueName } from './record.js';
+import { type QueueRow, reportQueues } from './report.js';
 
 const depth = z
   .object({ messages: z.number(), bytes: z.number(), dropped: z.number() })
@@ -31,6 +32,7 @@ const queue = model('Queue', {
   ackTimeoutSeconds: z.number(),
   inflightMax: z.number(),
   deadLetterTopic: z.string(),
+  version,
   node: z.string().optional().describe('The node that runs the queue.'),
   state: z.enum(QUEUE_STATES),
   problem: z.string().optional(),
@@ -53,6 +55,17 @@ const queue = model('Queue', {
     .describe('The events since the queue started on its present node.'),
 });
 
+const withVersion = (row: QueueRow) => ({
+  ...row,
+  version: versionOf(QUEUE, row.source === 'api' ? row : undefined),
+});
+
+function shown(response: Response<QueueRow>): Response<ReturnType<typeof withVersion>> {
+  return 'error' in response.body
+    ? { status: response.status, body: response.body }
+    : ok(withVersion(response.body));
+}
+
 export function queueRoutes(sources: QueueSources) {
   const one = {
     path: '/api/v1/queues/:name',
@@ -73,7 +86,10 @@ export function queueRoutes(sources: QueueSources) {
           .describe('The jobs of queues that were removed from the configuration.'),
         missing: z.array(z.string()).describe('The names of the nodes that did not answer.'),
       }),
-      handle: async ({ tenant }) => ok(await reportQueues(sources, tenant)),
+      handle: async ({ tenant }) => {
+        const report = await reportQueues(sources, tenant);
+        return ok({ ...report, items: report.items.map(withVersion) });
+      },
     }),
     route({
       ...one,
@@ -81,7 +97,8 @@ export function queueRoutes(sources: QueueSources) {
       summary: 'Show a queue',
       role: 'viewer',
       response: queue,
-      handle: ({ params: { name }, tenant = DEFAULT_TENANT }) => getQueue(sources, { tenant, name }),
+      handle: ({ params: { name }, tenant = DEFAULT_TENANT }) =>
+        getQueue(sources, { tenant, name }).then(shown),
     }),
     route({
       ...one,
@@ -90,16 +107,18 @@ export function queueRoutes(sources: QueueSources) {
       role: 'administrator',
       body: z.strictObject(queueKeys),
       response: queue,
-      handle: ({ params: { name }, body, tenant = DEFAULT_TENANT }) =>
-        declareQueue(sources, { tenant, name }, () => body),
+      isVersioned: true,
+      handle: ({ params: { name }, body, tenant = DEFAULT_TENANT, ifMatch }) =>
+        declareQueue(sources, { tenant, name }, () => body, ifMatch).then(shown),
     }),
     route({
       ...one,
       method: 'DELETE',
       summary: 'Delete a queue with its jobs',
       role: 'administrator',
-      handle: async ({ params: { name }, tenant = DEFAULT_TENANT }) =>
-        (await deleteQueue(sources, { tenant, name })) ?? NO_CONTENT,
+      isVersioned: true,
+      handle: async ({ params: { name }, tenant = DEFAULT_TENANT, ifMatch }) =>
+        (await deleteQueue(sources, { tenant, name }, ifMatch)) ?? NO_CONTENT,
     }),
   ];
 }

@@ -1,14 +1,15 @@
 import { z } from 'zod';
-import { model } from '../../base/data.js';
+import { model, version, warnings } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
 import { ClientsError } from '../../clients/clients.js';
 import { tenantId } from '../../control/invoke.js';
 import { pageOf, paging, readPage } from '../../control/paging.js';
 import { ok, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
-import { RULE_LIST, UNMATCHED_DENIAL, USER } from '../../records/access.js';
+import { RULE_LIST, tenantError, UNMATCHED_DENIAL, USER } from '../../records/access.js';
 import { prefixOf, RecordsError } from '../../records/records.js';
 import { TENANT, TENANT_STATES, type TenantRecord } from '../../records/tenants.js';
+import { versionOf } from '../../records/versions.js';
 import type { UsageExchange } from '../../tenants/exchange.js';
 import { changeSettings, type Domain, NO_SETTINGS, SETTINGS, type Section } from '../../tenants/settings.js';
 import { holdsAnything, RESOURCES, STATISTIC, usageOf } from '../../tenants/tenants.js';
@@ -44,6 +45,7 @@ const tenant = model('Tenant', {
   limits: z.record(z.string(), z.union([z.number(), z.string()])),
   features: z.record(z.string(), z.boolean()),
   changedAtMs: z.number().optional().describe('It is absent if nothing is stored for the tenant.'),
+  version,
   usage: z
     .record(z.enum(RESOURCES), z.number())
     .describe('The usage on the whole cluster, up to two seconds ago.'),
@@ -108,18 +110,28 @@ function changeRoute(sources: TenantSources) {
         features: changesOf('features'),
       })
       .describe('A setting that is left out stays as it is, and null removes it.'),
-    response: tenant,
-    handle: async ({ params: { name }, body: { suspended, ...changes } }) => {
-      const previous = await sources.records.update(TENANT, name, present => {
-        if (present?.state === 'deleting') return present;
-        const settings = changeSettings(present ?? NO_SETTINGS, changes);
-        if (typeof settings === 'string') throw new RecordsError('invalid', settings);
-        const state = (suspended ?? present?.state === 'suspended') ? 'suspended' : 'active';
-        return { ...settings, name, state, changedAtMs: Math.round(sources.env.clock.wallMs()) } as const;
-      });
+    isVersioned: true,
+    response: tenant.extend({ warnings }),
+    handle: async ({ params: { name }, body: { suspended, ...changes }, ifMatch }) => {
+      const previous = await sources.records.update(
+        TENANT,
+        name,
+        present => {
+          if (present?.state === 'deleting') return present;
+          const settings = changeSettings(present ?? NO_SETTINGS, changes);
+          if (typeof settings === 'string') throw new RecordsError('invalid', settings);
+          const state = (suspended ?? present?.state === 'suspended') ? 'suspended' : 'active';
+          return { ...settings, name, state, changedAtMs: Math.round(sources.env.clock.wallMs()) } as const;
+        },
+        ifMatch,
+      );
       if (previous?.state === 'deleting')
         return refusal(409, 'the tenant is being deleted; delete it again to finish that');
-      return ok(rowOf(sources, name));
+      const limit = previous === undefined ? tenantError(name) : undefined;
+      return ok({
+        ...rowOf(sources, name),
+        warnings: limit === undefined ? undefined : [`Note that ${limit}.`],
+      });
     },
   });
 }
@@ -186,6 +198,12 @@ function isKnown(sources: TenantSources, name: string): boolean {
 
 function rowOf({ records, usage }: TenantSources, name: string): TenantRow {
   const statistics = usage.ofCluster(name);
-  const record = records.get(TENANT, name) ?? { ...NO_SETTINGS, state: 'active' };
-  return { ...record, name, usage: usageOf(statistics), refusals: statistics[STATISTIC.REFUSALS] ?? 0 };
+  const record = records.get(TENANT, name);
+  return {
+    ...(record ?? { ...NO_SETTINGS, state: 'active' }),
+    name,
+    version: versionOf(TENANT, record),
+    usage: usageOf(statistics),
+    refusals: statistics[STATISTIC.REFUSALS] ?? 0,
+  };
 }

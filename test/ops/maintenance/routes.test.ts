@@ -81,7 +81,7 @@ describe('a drain', () => {
   });
 
   it('says what is wrong with an order', async () => {
-    expect(await refused('/node/drain', { node: 'b' })).toMatch(/clientsPerSecond: expected number/);
+    expect(await refused('/node/drain', { node: 'b' })).toMatch(/clientsPerSecond: is missing/);
     expect(await refused('/node/drain', { node: 'd', ...RATE })).toBe(
       'no node of the cluster is called d; there are a, b, c',
     );

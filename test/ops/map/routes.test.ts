@@ -127,11 +127,11 @@ describe('the map, at the administration port', () => {
 
   it.each([
     ['get', { key: '' }, 'not be empty'],
-    ['get', { key: 7 }, 'key: expected string'],
+    ['get', { key: 7 }, 'key: must be a text'],
     ['put', { key: 'k'.repeat(513), value }, 'at most 512 bytes'],
-    ['put', { key: 'a' }, 'value: expected string'],
-    ['put', { key: 'a', value, expected: -1 }, 'expected: too small'],
-    ['delete', { key: 'a', expected: 'x' }, 'expected: expected number'],
+    ['put', { key: 'a' }, 'value: is missing'],
+    ['put', { key: 'a', value, expected: -1 }, 'expected: must be at least 0'],
+    ['delete', { key: 'a', expected: 'x' }, 'expected: must be a number'],
     ['get', { key: 'a', timeoutMs: 60_000 }, 'timeoutMs'],
     ['list', { prefix: 7 }, 'prefix'],
     ['list', { entriesMax: 0 }, 'entriesMax'],

@@ -144,7 +144,7 @@ describe('orders', () => {
   it('are refused with the reason when they are invalid', async () => {
     expect(await refusal('POST /kv/transfer', {})).toEqual([
       400,
-      expect.stringContaining('range: expected string, received undefined; to: expected string'),
+      expect.stringContaining('range: is missing; to: is missing'),
     ]);
     expect(await refusal('POST /kv/transfer', { range })).toEqual([400, expect.any(String)]);
     expect(await refusal('POST /kv/merge', { range: 7 })).toEqual([400, expect.any(String)]);

@@ -36,12 +36,15 @@ export const MESSAGE_BYTES_MAX = 2 * 2 ** 20;
 /** A log file has at most this size, and so have the records of a Parquet file. */
 export const LOG_BYTES_MAX = 8 * 2 ** 20;
 
-export interface ArchiveSettings {
-  /** Without filters, nothing is recorded, but the existing files stay until they expire. */
-  readonly filters: readonly string[];
+export interface Retention {
   readonly keepDays: number;
   /** The limit on each node. */
   readonly bytesMax: number;
+}
+
+export interface ArchiveSettings extends Retention {
+  /** Without filters, nothing is recorded, but the existing files stay until they expire. */
+  readonly filters: readonly string[];
 }
 
 /** An order to delete the messages before the date `beforeMs` from the files that existed at the cluster time `atMs`. */
@@ -120,6 +123,7 @@ export interface FolderStatus {
   readonly bytes: number;
   readonly files: number;
   readonly oldestMs?: number | undefined;
+  readonly newestMs?: number | undefined;
   readonly recordedMessages: number;
   readonly droppedMessages: number;
   /** True while some file still has messages that an operator has deleted. */

@@ -2,7 +2,7 @@
 import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { startBroker } from 'shoalmq';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished } from 'vitest';
 import { temporaryFolder } from '../archive/io/test-node.js';
 import {
   expectRows,
@@ -22,6 +22,7 @@ import { Broker, freePort, useBrokers } from './broker.js';
 import { connect, sleep } from './client/client.js';
 import { at, FileBroker } from './config-file.js';
 import { eventually, until } from './deadline.js';
+import { MachineClocks } from './machine-clocks.js';
 
 const brokers = useBrokers();
 const MIB = 2 ** 20;
@@ -156,7 +157,7 @@ it('keys see and change only what their roles and tenants allow, and a backup ha
   );
 });
 
-it('costs no thread, no library and no file until a reload turns it on, and none after it is off and empty', async () => {
+it('costs no thread, no library and no file until a reload turns it on, and none after its files would have expired', async () => {
   const broker = new FileBroker();
   const events = broker.file('events', '');
   const preload = broker.file(
@@ -168,7 +169,10 @@ it('costs no thread, no library and no file until a reload turns it on, and none
     session.on('Debugger.scriptParsed', ({ params }) => /hyparquet|workers.archive/.test(params.url) && note('library'));
     session.post('Debugger.enable');`,
   );
-  Object.assign(broker.options, { env: { NODE_OPTIONS: `--require ${preload}` } });
+  const clocks = new MachineClocks();
+  onTestFinished(() => clocks.close());
+  const env = { ...clocks.env, NODE_OPTIONS: `${clocks.env.NODE_OPTIONS} --require ${preload}` };
+  Object.assign(broker.options, { env });
   const count = (event: string) => readFileSync(events, 'utf8').split(`${event}\n`).length - 1;
   const port = await freePort();
   const off = { listeners: { tcp: { port }, ws: { enabled: false } }, admin: { port: 0 } };
@@ -188,7 +192,7 @@ it('costs no thread, no library and no file until a reload turns it on, and none
   await client.publish('t', 'after', { qos: 1 });
   await eventually(async () => expect((await findAll(broker.api, { filter: 't' })).gaps).toHaveLength(2));
   await expectTexts(broker.api, 'default', ['during']);
-  await broker.api.send(`DELETE /api/v1/archive/messages?beforeMs=${Date.now()}`);
+  clocks.advance(9 * 86_400_000);
   await eventually(() => expect([count('exit'), readdirSync(archiveOf(broker))]).toEqual([1, []]));
 });
 

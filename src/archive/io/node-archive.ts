@@ -20,6 +20,7 @@ import { LATE_MS, Watermark } from './watermark.js';
 const FLUSH_MS = 4000;
 /** A shutdown begins no conversion after this time. The next start converts the remaining logs. */
 const CLOSING_MS = 1000;
+const DAY_MS = 86_400_000;
 /** The settings of a folder whose own are lost. */
 const UNLIMITED = { filters: [], keepDays: 3650, bytesMax: Number.MAX_SAFE_INTEGER };
 
@@ -47,7 +48,7 @@ export class NodeArchive {
   private readonly strays = new Set<string>();
   /** The buffer for the file that is being converted. */
   private readonly view = new RecordView(Buffer.allocUnsafeSlow(LOG_BYTES_MAX));
-  private readonly watermark: Watermark;
+  readonly watermark: Watermark;
   private readonly peerList: PeerList;
   private plans = new Map<string, TenantPlan>();
   private isShared = false;
@@ -212,11 +213,11 @@ export class NodeArchive {
     this.convertDue();
   }
 
-  /** The last messages of a recording that has just ended may still be in the mqtt threads. */
-  private isUnused({ isRecording, files, state: { periods } }: TenantFolder): boolean {
+  /** An empty folder still explains its gaps, and names the nodes that may have files, until those have expired. */
+  private isUnused({ isRecording, files, state: { periods, settings } }: TenantFolder): boolean {
     if (isRecording || files.all.length > 0) return false;
-    const delayMs = this.options.dateMs() - this.watermark.receivedUntilMs;
-    return periods.length < 2 || periods.at(-1)!.fromMs < this.options.nowMs() - delayMs;
+    const offMs = this.options.nowMs() - (periods.at(-1)?.fromMs ?? 0);
+    return periods.length < 2 || offMs > (settings.keepDays + 1) * DAY_MS;
   }
 
   /** Deletes files while the stores need their space, and returns how much space there is then. */

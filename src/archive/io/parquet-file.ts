@@ -213,6 +213,16 @@ export function readParquet(path: string, wanted: RowFilter, view: RecordView, v
   }
 }
 
+/** Reads only the footer. */
+export function rowCountOf(path: string): number {
+  const fd = openSync(path, 'r');
+  try {
+    return Number(new ParquetReader(fd).metadata.num_rows);
+  } finally {
+    closeSync(fd);
+  }
+}
+
 function copyRows(
   column: <Value = Uint8Array>(name: string) => Value[],
   { filter, clientId }: RowFilter,

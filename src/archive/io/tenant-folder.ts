@@ -2,7 +2,15 @@ import { rmdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { makeDirectoryDurably } from '../../base/io/durable-file.js';
 import { isOutOfSpace, isSystemError } from '../../kv/io/disk.js';
-import type { ArchiveSettings, Deletion, FolderStatus, Gap, GapReason, TimeRange } from '../archive.js';
+import type {
+  ArchiveSettings,
+  Deletion,
+  FolderStatus,
+  Gap,
+  GapReason,
+  Retention,
+  TimeRange,
+} from '../archive.js';
 import { withGap } from '../gaps.js';
 import type { RecordView } from '../record.js';
 import type { Space } from '../space.js';
@@ -71,6 +79,7 @@ export class TenantFolder {
       bytes: files.bytes,
       files: files.all.length,
       oldestMs: files.all[0]?.firstMs,
+      newestMs: files.all.reduce((newestMs, { lastMs }) => Math.max(newestMs, lastMs), 0) || undefined,
       recordedMessages,
       droppedMessages,
       isDeleting: files.withDeletedMessages.length > 0,
@@ -134,7 +143,7 @@ export class TenantFolder {
     if (files.logBytes >= BACKLOG_LOGS_MAX * context.logBytesMax) return drop('overload');
     // A folder without a state would be taken for a foreign one, and never expire.
     if (this.savedState === undefined && !this.save()) return drop('disk');
-    const append = () => files.append(block, this.logBytesMax, context.nowMs());
+    const append = () => files.append(block, this.logBytesMaxOf(this.state.settings), context.nowMs());
     if (this.attempt('write a log file', append)) this.recordedMessages += block.messages;
     else drop('disk');
     // A flood must not use up the disk's margin between two ticks.
@@ -142,8 +151,8 @@ export class TenantFolder {
   }
 
   /** A small archive has small files, so that its size limit deletes only a small part at a time. */
-  private get logBytesMax(): number {
-    return Math.min(this.context.logBytesMax, this.state.settings.bytesMax / 8);
+  private logBytesMaxOf({ bytesMax }: Retention): number {
+    return Math.min(this.context.logBytesMax, bytesMax / 8);
   }
 
   lose(gap: Gap, messages: number): void {
@@ -172,25 +181,30 @@ export class TenantFolder {
   /** Closes an old log, and deletes the files that have expired or exceed the size limit. */
   maintain(space: Space): void {
     const { files, context } = this;
-    const { settings } = this.state;
+    if (files.open !== undefined && this.mustClose(files.open, context.nowMs())) files.open = undefined;
+    const bytes = Math.max(files.bytes - files.logBytes, this.logBytesMaxOf(this.state.settings));
+    this.frozenBytes = space === 'plenty' ? undefined : (this.frozenBytes ?? bytes);
+    this.delete(this.filesBeyond(this.state.settings));
+    this.delete(files.withDeletedMessages.filter(file => file.lastMs < files.deletedBeforeMs(file)));
+  }
+
+  /** Returns the files that would be deleted now under these limits. */
+  filesBeyond(limits: Retention): ArchiveFile[] {
+    const { files, context } = this;
     const nowMs = context.nowMs();
-    if (files.open !== undefined && this.mustClose(files.open, nowMs)) files.open = undefined;
     let bytes = files.bytes - files.logBytes;
-    const { logBytesMax } = this;
-    this.frozenBytes = space === 'plenty' ? undefined : (this.frozenBytes ?? Math.max(bytes, logBytesMax));
-    const bytesMax = Math.min(settings.bytesMax - logBytesMax, this.frozenBytes ?? settings.bytesMax);
+    const bytesMax = Math.min(limits.bytesMax - this.logBytesMaxOf(limits), this.frozenBytes ?? Infinity);
     const removed: ArchiveFile[] = [];
     for (const file of files.all) {
       // The log may have been open for longer under an earlier setting.
       const closedAtMs =
         file.serial + Math.max(context.logAgeMs, Math.min(file.lastMs - file.firstMs, DAY_MS));
-      const isExpired = nowMs - closedAtMs > settings.keepDays * DAY_MS;
+      const isExpired = nowMs - closedAtMs > limits.keepDays * DAY_MS;
       if (!isExpired && (file.isLog || bytes <= bytesMax)) break;
       removed.push(file);
       if (!file.isLog) bytes -= file.bytes;
     }
-    this.delete(removed);
-    this.delete(files.withDeletedMessages.filter(file => file.lastMs < files.deletedBeforeMs(file)));
+    return removed;
   }
 
   private mustClose(log: ArchiveFile, nowMs: number): boolean {

@@ -386,8 +386,22 @@ describe('retention', () => {
     node.configure([]);
     expect(await textsOf(node)).toEqual([second]);
     await node.pass(HOUR_MS + 1);
+    expect(await textsOf(node)).toEqual([]);
+    await node.pass(2 * DAY_MS);
     await node.stop();
     expect(readdirSync(node.dir)).toEqual([]);
+  });
+
+  it('keeps the gaps and the peers of an empty folder, whose recording has ended', async () => {
+    const node = new TestNode();
+    node.archive.tick(['b']);
+    await node.addFile();
+    node.configure(withSettings({ filters: [] }));
+    node.deleteBefore(node.dateMs);
+    await node.pass(DAY_MS);
+    await node.restart();
+    expect(await node.check()).toEqual({ faults: [], reasons: ['deleted', 'not-recording'] });
+    expect(node.archive.status.peers).toMatchObject([{ name: 'b' }]);
   });
 
   it('deletes the oldest files beyond the size limit, and no foreign file', async () => {

@@ -278,6 +278,12 @@ groups:
         annotations:
           summary: "The queue {{ $labels.queue }} of the tenant {{ $labels.tenant }} is full, and refuses jobs."
           description: Start more workers, or give the queue more room.
+      - alert: ShoalmqArchiveDropsMessages
+        expr: sum by (job, instance, tenant) (increase(shoalmq_archive_dropped_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The archive of {{ $labels.instance }} drops messages of the tenant {{ $labels.tenant }}."
+          description: '"shoalmq archive list" names the gaps and their reasons, and "shoalmq status" a remedy.'
       - alert: ShoalmqDevicesOverdue
         expr: max by (job, tenant, prefix) (shoalmq_devices_overdue) > 0
         labels: { severity: warning }

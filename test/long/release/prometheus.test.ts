@@ -66,12 +66,15 @@ describe.skipIf(lacksProgram('promtool'))('promtool', () => {
       ...['a', 'b'].map(node => constant(`shoalmq_dead_letters_messages{instance="${node}",source="up"}`, 3)),
       ...['idle', 'busy'].map(queue => constant(`shoalmq_queue_oldest_seconds{queue="${queue}"}`, 900)),
       { series: 'shoalmq_queue_acknowledged_total{queue="busy"}', values: '0+1x10' },
+      { series: 'shoalmq_archive_dropped_total{instance="a",tenant="flood"}', values: '0+1000x10' },
+      constant('shoalmq_archive_dropped_total{instance="b",tenant="earlier"}', 7),
     ];
     const exp_samples = [
       ...['BridgeDown', 'DeadLetters', 'QueueStalled'].map(name => ({
         labels: `{alertname="Shoalmq${name}"}`,
         value: 1,
       })),
+      { labels: '{alertname="ShoalmqArchiveDropsMessages",instance="a"}', value: 1 },
       { labels: '{alertname="ShoalmqDiskLow",instance="a"}', value: 1 },
       { labels: '{alertname="ShoalmqConnectionsNearLimit",instance="b"}', value: 1 },
     ];

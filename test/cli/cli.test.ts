@@ -45,7 +45,8 @@ describe('shoalmq', () => {
   it('lists every command under a task', async () => {
     const { stdout } = await run(['--help']);
     expect(stdout).toMatch(/^Run a broker:\n {2}start .*^Control access:\n {2}tenants /ms);
-    expect(stdout).not.toMatch(/^Commands:/m);
+    expect(stdout).not.toMatch(/^Commands:|^ {2}(kv|services|traffic) /m);
+    expect(stdout).toMatch(/^Advanced commands: kv, services, traffic /m);
   });
 
   it('says that the shoalmq.yaml of the current folder is not loaded', async () => {

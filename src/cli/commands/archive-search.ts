@@ -4,6 +4,7 @@ import { collectPages } from '../../archive/pages.js';
 import { ORDERS, type Order } from '../../archive/slices.js';
 import { ShoalError } from '../../base/errors.js';
 import { dateOrAge } from '../arguments.js';
+import { inTenantOf } from '../device-tenant.js';
 import { printReport } from '../node-requests.js';
 import { complain } from '../report.js';
 import { archivedText, gapLines } from '../tables/archive.js';
@@ -30,9 +31,12 @@ export function addArchiveSearches(archive: Command, requests: TenantRequests): 
   withConditions(
     requests.listCommand(archive, 'list [filter]', 'list past messages, or those that match a filter'),
     'newest',
-  ).action((filter: string | undefined, options: SearchOptions) => list(requests, filter, options));
+  ).action(async (filter: string | undefined, options: SearchOptions) =>
+    list(requests, filter, await inTenantOf(options, options.clientId)),
+  );
   withConditions(exportCommand(archive, requests), 'oldest').action(
-    (filter: string | undefined, options: SearchOptions & ExportOptions) => {
+    async (filter: string | undefined, given: SearchOptions & ExportOptions) => {
+      const options = await inTenantOf(given, given.clientId);
       const toMs = Math.min(options.to ?? Infinity, Date.now());
       return exportMessages(requests, { ...queryOf(filter, options), toMs }, options);
     },

@@ -5,6 +5,7 @@ import { counted, quote } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { byteCount } from '../arguments.js';
+import { inTenantOf } from '../device-tenant.js';
 import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { printReport, tenantOf, warnOfNewTenant } from '../node-requests.js';
 import { complain } from '../report.js';
@@ -16,7 +17,7 @@ import { addOverdueRuleCommands } from './overdue-rules.js';
 /** Defines the commands `shoalmq clients list`, `show`, `history`, `forget`, `kick` and `receivers`, and `shoalmq explain`. */
 
 const HELP = `
-Any node answers for the whole cluster. Without --tenant, a list covers all tenants and a client id means the default tenant.
+Any node answers for the whole cluster. Without --tenant, a list covers all tenants, and a client id is looked for in all.
 
   $ shoalmq clients list                        # connected clients and stored sessions
   $ shoalmq clients list sensor- --connected    # the connected clients whose ids begin with sensor-
@@ -31,7 +32,7 @@ Any node answers for the whole cluster. Without --tenant, a list covers all tena
   $ shoalmq explain sensor-17 home/kitchen/temperature    # would it get a message there, and if not, why?`;
 
 const EXPLAIN_HELP = `
-The command publishes nothing. Without --tenant, the client id and the topic are those of the default tenant.
+The command publishes nothing. Without --tenant, the client id is looked for in all tenants.
 
   $ shoalmq explain sensor-17 home/kitchen/temperature
   $ shoalmq explain sensor-17 firmware/latest --qos 0 --bytes 2000000
@@ -79,7 +80,11 @@ export function addClientCommands(program: Command): void {
   requests
     .command(clients, 'show <id>', 'show a client with its counters, subscriptions and queue')
     .action(async (id: string, options: TenantOptions) =>
-      printResult(options, await requests.request(options, 'GET /api/v1/clients/:id', { id }), detailsText),
+      printResult(
+        options,
+        await requests.request(await inTenantOf(options, id), 'GET /api/v1/clients/:id', { id }),
+        detailsText,
+      ),
     );
   addHistory(clients, requests);
   addOverdueRuleCommands(clients);
@@ -94,9 +99,9 @@ export function addClientCommands(program: Command): void {
     .option('--server-reference <address>', 'tell an MQTT 5 client to use this server instead')
     .option('--reason <text>', 'tell an MQTT 5 client why')
     .option(...DRY_RUN)
-    .action((id: string, options: KickOptions, command: Command) => {
+    .action(async (id: string, options: KickOptions, command: Command) => {
       if (options.dryRun && !options.endSession) command.error('error: --dry-run needs --end-session');
-      return kick(requests, id, options);
+      return kick(requests, id, await inTenantOf(options, id, 'changes'));
     });
   requests
     .listCommand(clients, 'receivers <topic>', 'list the subscriptions that would receive a topic')
@@ -113,7 +118,7 @@ export function addClientCommands(program: Command): void {
       const input = { id, topic, qos: Number(options.qos), payloadBytes: options.bytes };
       printReport(
         options,
-        await requests.request(options, 'GET /api/v1/clients/:id/explain', input),
+        await requests.request(await inTenantOf(options, id), 'GET /api/v1/clients/:id/explain', input),
         explanationText,
       );
     });
@@ -233,16 +238,22 @@ function addHistory(clients: Command, requests: TenantRequests): void {
       'show the state of a device and its last connections, also if it is gone',
     )
     .action(async (id: string, options: TenantOptions) =>
-      printReport(options, await requests.request(options, 'GET /api/v1/devices/:id', { id }), historyText),
+      printReport(
+        options,
+        await requests.request(await inTenantOf(options, id), 'GET /api/v1/devices/:id', { id }),
+        historyText,
+      ),
     );
   requests
     .command(clients, 'forget <id>', "delete the records of a device's past connections; its session stays")
     .option('--prefix', 'forget all devices whose ids begin with the argument')
     .option(...DRY_RUN)
-    .action((id: string, options: ForgetOptions, command: Command) => {
+    .action(async (id: string, options: ForgetOptions, command: Command) => {
       if (options.dryRun && !options.prefix) command.error('error: --dry-run needs --prefix');
       if (options.prefix && id === '') command.error('error: the prefix must not be empty');
-      return options.prefix ? forgetAll(requests, id, options) : forget(requests, id, options);
+      return options.prefix
+        ? forgetAll(requests, id, options)
+        : forget(requests, id, await inTenantOf(options, id, 'changes'));
     });
 }
 
@@ -287,11 +298,12 @@ async function kick(requests: TenantRequests, id: string, options: KickOptions):
     });
     return printDryRun(options, { sessions: 1, subscriptions: subscriptionCount, queuedMessages });
   }
+  const name = clean(options.tenant === undefined ? id : `${id} of the tenant ${options.tenant}`);
   if (options.endSession) {
     await requests.request(options, 'DELETE /api/v1/clients/:id/session', { id });
-    return printResult(options, { ended: true }, () => `the session of ${clean(id)} is ended`);
+    return printResult(options, { ended: true }, () => `the session of ${name} is ended`);
   }
   const body = { serverReference: options.serverReference, reason: options.reason };
   const kicked = await requests.request(options, 'POST /api/v1/clients/:id/kick', { id, body });
-  printReport(options, kicked, () => `${clean(id)} is disconnected; it may connect again`);
+  printReport(options, kicked, () => `${name} is disconnected; it may connect again`);
 }

@@ -35,6 +35,7 @@ import type { Nodes } from '../../control/nodes.js';
 import type { Threads, WorkerThread } from '../../control/threads.js';
 import { prefixOf, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
+import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
 import { DeviceFile } from './file.js';
 import { NodeRecords } from './node-records.js';
@@ -55,7 +56,13 @@ export const devicesFeature = feature({
     const records = await loadRecords(context);
     return new Devices(context.nodes, context.threads, records, context.use(recordsFeature).records);
   },
-  routes: async (devices, context) => (await import('./routes.js')).deviceRoutes(devices, context),
+  routes: async (devices, context) => [
+    ...(await import('./routes.js')).deviceRoutes(devices, context),
+    (await import('./tenant-route.js')).deviceTenantRoute(
+      devices.service,
+      context.use(clientsFeature).clients,
+    ),
+  ],
 });
 
 async function loadRecords({ config, env, node, origin, threads }: FeatureContext): Promise<NodeRecords> {
@@ -80,7 +87,7 @@ export class Devices implements Hooks {
   readonly records: NodeRecords;
   rules = new Rules<Rule>([]);
   private readonly nodes: Nodes;
-  private readonly service: DeviceService;
+  readonly service: DeviceService;
   /** True if the members have changed, so that some node may have missed a deletion. */
   private hasNewMembers = false;
   private timer: Closable | undefined;

@@ -79,6 +79,12 @@ export function serveDevices(nodes: Nodes, threads: Threads, records: NodeRecord
       handle: async ({ keys }) =>
         (await ofAllThreads(LOOK_UP_CONNECTED, keys))?.flat().concat(records.lookUp(keys)),
     }),
+    tenants: nodeRequest({
+      request: z.object({ clientId: z.string() }),
+      response: z.array(z.string()),
+      handle: async ({ clientId }) =>
+        (await ofAllThreads(FLUSH_ENDED, undefined)) && records.table.tenantsWith(clientId),
+    }),
     forget: nodeRequest({
       request: z.object({ deletions: z.array(deletion.readonly()) }),
       response: NOTHING,

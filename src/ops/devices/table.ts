@@ -1,7 +1,9 @@
 import { ByteWriter } from '../../base/bytes.js';
 import {
   addressAt,
+  byteString,
   CONNECTIONS_KEPT,
+  clientOfKey,
   connectionEnd,
   copyConnection,
   isBreak,
@@ -107,6 +109,14 @@ export class DeviceTable {
   get(key: string): string | undefined {
     const record = this.records.firstFrom(key);
     return record?.startsWith(key) ? record : undefined;
+  }
+
+  /** Returns the tenants that have a record with a client id. */
+  tenantsWith(clientId: string): string[] {
+    const rest = byteString(`${clientId}\0`);
+    return [...this.tenants.keys()]
+      .filter(prefix => this.get(prefix + rest) !== undefined)
+      .map(prefix => clientOfKey(prefix).tenant);
   }
 
   /** Returns up to `countMax` records that begin with `prefix` and are not below `from`. */

@@ -21,6 +21,15 @@ export const tenantId = z
   .max(TENANT_PREFIX_LENGTH_MAX)
   .refine(text => !/[\0\p{Cs}]/u.test(text), 'a tenant must not contain U+0000 or an unpaired surrogate');
 
+/** Refuses to create the tenant `*`, with which an operator would mean all tenants. */
+export function refuseWildcardTenant(tenant: string | undefined): Refusal | undefined {
+  if (tenant !== '*') return undefined;
+  return refusal(
+    400,
+    '"*" does not stand for all tenants; name one tenant, or use --all-tenants for access rules',
+  );
+}
+
 /** The query parameter that every route with the scope `tenant` takes. */
 export const TENANT_QUERY = z.object({
   tenant: tenantId.optional().describe('The tenant to act on. A key that is bound to a tenant needs none.'),
@@ -103,6 +112,9 @@ function withTenantInPlace(
   if (!named.success) return invalid(inQuery === undefined ? 'body' : 'query', named.error);
   const tenant = named.data.tenant ?? caller?.tenant;
   if (tenant !== (caller?.tenant ?? tenant)) return refusal(403, 'the key is bound to another tenant');
+  const wildcard =
+    caller?.tenant === undefined && ['PUT', 'POST'].includes(route.method) && refuseWildcardTenant(tenant);
+  if (wildcard) return wildcard;
   const fields = isField ? { ...otherBody, tenant } : otherBody;
   return { query: otherQuery, body: isObject(body) ? fields : body, tenant };
 }

@@ -3,6 +3,9 @@
 /** The tenant of every client that the authenticator does not assign to another. */
 export const DEFAULT_TENANT = 'default';
 
+/** Stands for all present and later tenants in access rules and sinks. No tenant has this name. */
+export const ALL_TENANTS = '';
+
 /**
  * Splits the login `tenant/user`. Any other text, also `default/user` and `tenant/`, is the whole name of a user of the
  * default tenant, so that no two logins name the same user.

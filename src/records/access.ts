@@ -4,7 +4,7 @@ import { type Credentials, parseScram, storedLoginError } from '../auth/credenti
 import { isUserHash } from '../auth/foreign-hashes.js';
 import type { StoredAccess } from '../auth/io/sources.js';
 import { mapKeyError } from '../kv/map/map-codec.js';
-import { joinLogin } from '../plugin/login-name.js';
+import { ALL_TENANTS, joinLogin } from '../plugin/login-name.js';
 import { DEFAULT_TENANT, type TopicRule } from '../plugin/plugin.js';
 import { prefixOf, type RecordChange, type RecordKind, type Records, readRecord } from './records.js';
 
@@ -43,7 +43,7 @@ export const USER: RecordKind<User> = {
   },
 };
 
-/** The id of a list of rules is `TENANT/KIND/NAME`. */
+/** The id of a list of rules is `TENANT/KIND/NAME`, where the tenant may be `ALL_TENANTS`. */
 export const RULE_LIST: RecordKind<RuleList> = {
   name: 'rules',
   versionedPart: ({ rules }) => rules,
@@ -56,8 +56,8 @@ export const RULE_LIST: RecordKind<RuleList> = {
 
 /**
  * Marks a tenant, whose name is the id, that denies the topics which no rule allows even if no chain names the stored
- * rules. Only the deletion of the tenant removes it. The kind sorts after `rules`, so a listing or a restore brings the
- * rules first.
+ * rules. Only the deletion of the tenant removes it, and the mark of `ALL_TENANTS` stays for good. The kind sorts after
+ * `rules`, so a listing or a restore brings the rules first.
  */
 export const UNMATCHED_DENIAL: RecordKind<{ readonly changedAtMs: number }> = {
   name: 'unmatched',
@@ -66,6 +66,22 @@ export const UNMATCHED_DENIAL: RecordKind<{ readonly changedAtMs: number }> = {
 
 export function hasStoredRules(records: Pick<Records, 'keys'>): boolean {
   return [prefixOf(RULE_LIST), prefixOf(UNMATCHED_DENIAL)].some(prefix => !records.keys(prefix).next().done);
+}
+
+/** Returns whether a key is that of a list of rules, or of the mark, for all tenants. */
+export function isAllTenantsKey(key: string): boolean {
+  return (
+    key.startsWith(`${prefixOf(RULE_LIST)}${ALL_TENANTS}/`) ||
+    key === prefixOf(UNMATCHED_DENIAL) + ALL_TENANTS
+  );
+}
+
+export function hasRulesForAllTenants(records: Pick<Records, 'usageByPrefix'>): boolean {
+  return records.usageByPrefix.has(`${prefixOf(RULE_LIST)}${ALL_TENANTS}/`);
+}
+
+export function deniesUnmatched(records: Pick<Records, 'get'>, tenant: string): boolean {
+  return [tenant, ALL_TENANTS].some(id => records.get(UNMATCHED_DENIAL, id) !== undefined);
 }
 
 export function userId({ tenant, name }: Pick<User, 'tenant' | 'name'>): string {

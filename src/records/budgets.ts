@@ -6,9 +6,9 @@ export const RECORDS_BYTES_MAX = 128 * 2 ** 20;
 export const IMPORT_RECORDS_MAX = 256;
 export const IMPORT_BYTES_MAX = 2 ** 20;
 
-/** Only the operator writes API keys, tenants, definitions and the bans for all tenants, whose ids have an empty tenant (bans.ts). */
+/** Only the operator writes API keys, tenants, definitions, and the bans and rules for all tenants, whose tenant is empty. */
 const OPERATOR_KEY =
-  /^\$records\/(key\/|tenant\/|archive\/|backup\/|bridge\/|chain\/|dates\/|clientid\/|pause\/|ban\/0\/\/)/;
+  /^\$records\/(key\/|tenant\/|archive\/|backup\/|bridge\/|chain\/|dates\/|clientid\/|pause\/|ban\/0\/\/|rules\/\/|unmatched\/$)/;
 const BAN_KEY = /^\$records\/ban\//;
 
 /** Returns the size of a record as the limits count it, which is 0 for an absent one. */

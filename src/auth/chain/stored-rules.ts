@@ -1,3 +1,4 @@
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { DEFAULT_TENANT, type Identity, type TopicRule } from '../../plugin/plugin.js';
 import type { RightsRequest, RightsSource, Verdict } from './rights-chain.js';
 import { ClientRules, ruleText } from './topic-rules.js';
@@ -6,6 +7,7 @@ import { ClientRules, ruleText } from './topic-rules.js';
 export const SUBJECT_KINDS = ['client', 'user', 'all'] as const;
 
 export interface Subject {
+  /** A tenant, or `ALL_TENANTS`. */
   readonly tenant: string;
   readonly kind: (typeof SUBJECT_KINDS)[number];
   /** The client id or user name. It is empty for the kind `all`. */
@@ -16,8 +18,8 @@ interface Compiled {
   /** The latest version at which these rules were found to be current. */
   version: number;
   readonly rules: ClientRules;
-  /** These rules count only where they deny. An allowing rule among them is an exception from the later ones. */
-  readonly denials: ClientRules | undefined;
+  /** These lists count only where they deny. An allowing rule is an exception from the later ones of its list. */
+  readonly denials: readonly ClientRules[];
 }
 
 interface List {
@@ -31,7 +33,10 @@ const DELETIONS_MAX = 4096; // @tiny 1 2
 /** An empty list under this key marks a tenant that denies the topics which no rule allows. */
 const UNMATCHED = 'unmatched';
 
-/** One thread's copy of the rules that are stored in the cluster. */
+/**
+ * One thread's copy of the rules that are stored in the cluster. The lists for all tenants deny before a tenant's own, and
+ * allow after them. Each of them denies by itself, because a tenant chooses the names of its users and clients.
+ */
 export class StoredRules implements RightsSource {
   version = 0;
   private readonly tenants = new Map<string, Map<string, List>>();
@@ -67,15 +72,18 @@ export class StoredRules implements RightsSource {
   }
 
   deniesUnmatched(tenant: string): boolean {
-    return this.tenants.get(tenant)?.has(UNMATCHED) === true;
+    const { tenants } = this;
+    return tenants.get(tenant)?.has(UNMATCHED) === true || tenants.get(ALL_TENANTS)?.has(UNMATCHED) === true;
   }
 
   changedFor(identity: Identity, since: number): boolean {
-    const { tenant } = identity;
-    const lists = this.tenants.get(tenant);
-    const versionOf = (key: string) =>
-      lists?.get(key)?.version ?? this.deletions.get(`${tenant}/${key}`) ?? this.forgottenVersion;
-    return keysOf(identity).some(key => versionOf(key) > since);
+    const versionOf = (tenant: string, key: string) =>
+      this.tenants.get(tenant)?.get(key)?.version ??
+      this.deletions.get(`${tenant}/${key}`) ??
+      this.forgottenVersion;
+    return keysOf(identity).some(
+      key => versionOf(identity.tenant, key) > since || versionOf(ALL_TENANTS, key) > since,
+    );
   }
 
   check(request: RightsRequest): Verdict {
@@ -110,24 +118,32 @@ export class StoredRules implements RightsSource {
 
   private find(request: RightsRequest): TopicRule | undefined {
     const compiled = this.compile(request.identity);
-    const first = compiled?.denials?.find(request);
-    return first?.permission === 'deny' ? first : compiled?.rules.find(request);
+    if (compiled === undefined) return undefined;
+    for (const list of compiled.denials) {
+      const first = list.find(request);
+      if (first?.permission === 'deny') return first;
+    }
+    return compiled.rules.find(request);
   }
 
   private compile(identity: Identity): Compiled | undefined {
-    const lists = this.tenants.get(identity.tenant);
-    if (lists === undefined) return undefined;
-    const { version } = this;
+    const { version, tenants } = this;
+    if (!tenants.has(identity.tenant) && !tenants.has(ALL_TENANTS)) return undefined;
     const found = this.compiled.get(identity);
     if (found !== undefined && (found.version === version || !this.changedFor(identity, found.version))) {
       found.version = version;
       return found;
     }
-    const [client = [], user = [], all = [], denials] = keysOf(identity).map(key => lists.get(key)?.rules);
+    const listsOf = (tenant: string) => keysOf(identity).map(key => tenants.get(tenant)?.get(key)?.rules);
+    const [client = [], user = [], all = [], ofWholeName] = listsOf(identity.tenant);
+    const common = listsOf(ALL_TENANTS).filter(list => list !== undefined);
+    const denials = [...common, ...(ofWholeName ? [[...client, ...user, ...ofWholeName]] : [])];
     const compiled = {
       version,
-      rules: new ClientRules([...client, ...user, ...all], identity),
-      denials: denials && new ClientRules([...client, ...user, ...denials], identity),
+      rules: new ClientRules([...client, ...user, ...all, ...common.flat()], identity),
+      denials: denials
+        .filter(list => list.some(({ permission }) => permission === 'deny'))
+        .map(list => new ClientRules(list, identity)),
     };
     this.compiled.set(identity, compiled);
     return compiled;

@@ -1,8 +1,9 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { call, callPages } from '../../api/io/client.js';
 import { parseRule, ruleLine, type TypedRule } from '../../auth/chain/rule-lines.js';
+import { rulePathOf } from '../../ops/access/rule-paths.js';
 import { type UserName, userNamed } from '../../ops/access/user-names.js';
-import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { ALL_TENANTS, DEFAULT_TENANT } from '../../plugin/login-name.js';
 import { DRY_RUN, printDryRun } from '../dry-run.js';
 import {
   type NodeRequestOptions,
@@ -33,6 +34,7 @@ A new password disconnects the user's clients.`;
 const ACL_HELP = `
   $ shoalmq acl set --user alice 'deny all home/secret/#' 'allow all home/#'
   $ shoalmq acl set --tenant acme 'allow publish devices/\${clientid}/#'    # for all clients of acme
+  $ shoalmq acl set --all-tenants 'allow all devices/\${username}/#'       # in every tenant, also later ones
   $ shoalmq acl set --client panel 'deny publish retain=true cmd/#' 'allow publish qos=0,1 cmd/#'
   $ shoalmq acl list
   $ shoalmq acl delete --user alice
@@ -41,12 +43,14 @@ A rule is allow or deny, then publish, subscribe or all, then optionally qos=0,1
 filter may have +, #, \${clientid} and \${username}; *, %c and %u are literal.
 
 The first rule that matches decides: those of the client id, then those of the user, then those for all. Rules apply
-at once. From its first allow rule on, a tenant denies every topic that no rule allows, also after its rules are deleted.`;
+at once. From its first allow rule on, a tenant denies every topic that no rule allows, also after its rules are deleted.
+A deny for all tenants is final, and an allow for all tenants applies where the tenant's own rules do not match.`;
 
 type Options = NodeRequestOptions & {
   dryRun?: true;
   json?: true;
   tenant?: string;
+  allTenants?: true;
   stdin?: true;
   force?: true;
   scram?: true;
@@ -96,12 +100,13 @@ function addAclCommands(program: Command): void {
       .option('--user <name>', 'the rules of this user; default: those for all clients of the tenant', named)
       .addOption(
         new Option('--client <id>', 'the rules of this client id').argParser(named).conflicts('user'),
-      );
+      )
+      .addOption(new Option('--all-tenants', 'the rules that apply within every tenant').conflicts('tenant'));
   targeted(define('set', 'replace the rules of a user, a client id or all clients'))
     .argument('<rules...>', 'rules such as "allow publish home/#"', withRule)
     .option('--force', "store the tenant's first allow rule although it may lock clients out")
     .action(async (rules: TypedRule[], options: Options) => {
-      const [path, subject] = subjectOf(options);
+      const [path, subject] = rulePathOf(subjectOf(options));
       const list = await call(portOf(options), `PUT ${path}`, {
         ...subject,
         body: { rules, force: options.force },
@@ -120,7 +125,7 @@ function addAclCommands(program: Command): void {
     .option(...DRY_RUN)
     .action(async (options: Options) => {
       if (options.dryRun) return printDryRun(options, { rules: await countRules(options) });
-      const [path, subject] = subjectOf(options);
+      const [path, subject] = rulePathOf(subjectOf(options));
       await call(portOf(options), `DELETE ${path}`, subject);
       print('the rules are deleted');
     });
@@ -133,15 +138,15 @@ async function countUsers(name: string, options: Options): Promise<number> {
 }
 
 async function countRules(options: Options): Promise<number> {
-  const { user, client } = options;
+  const { kind, name } = subjectOf(options);
   const tenant = await tenantOf(options);
-  const kind = user !== undefined ? 'user' : client !== undefined ? 'client' : 'all';
   const { items } = await callPages(portOf(options), 'GET /api/v1/access-rules', { tenant });
   const find = finderIn(items.filter(list => list.kind === kind));
+  if (options.allTenants) return find({ tenant: ALL_TENANTS, name })?.rules.length ?? 0;
   const subject =
-    user === undefined
-      ? { tenant: tenant ?? DEFAULT_TENANT, name: client ?? '' }
-      : userNamed({ params: { name: user }, tenant }, find);
+    kind === 'user'
+      ? userNamed({ params: { name }, tenant }, find)
+      : { tenant: tenant ?? DEFAULT_TENANT, name };
   return find(subject)?.rules.length ?? 0;
 }
 
@@ -154,7 +159,11 @@ function group(parent: Command, help: string) {
   parent.addHelpText('after', help);
   return (usage: string, description: string): Command =>
     withNodeOptions(parent.command(usage).description(description))
-      .option('--tenant <tenant>', usage === 'list' ? 'only this tenant' : 'the tenant; default: "default"')
+      .option(
+        '--tenant <tenant>',
+        usage === 'list' ? 'only this tenant' : 'the tenant; default: "default"',
+        named,
+      )
       .addHelpText('after', help);
 }
 
@@ -164,13 +173,9 @@ function named(text: string): string {
   return text;
 }
 
-function subjectOf({ user, client, tenant }: Options) {
-  const name = user ?? client;
-  if (name === undefined) return ['/api/v1/access-rules/all', { tenant }] as const;
-  return [
-    `/api/v1/access-rules/${user === undefined ? 'clients' : 'users'}/:name`,
-    { tenant, name },
-  ] as const;
+function subjectOf({ user, client, tenant, allTenants }: Options) {
+  const kind = user !== undefined ? 'user' : client !== undefined ? 'client' : 'all';
+  return { tenant: allTenants ? ALL_TENANTS : tenant, kind, name: user ?? client ?? '' } as const;
 }
 
 function withRule(line: string, earlier: TypedRule[] = []): TypedRule[] {

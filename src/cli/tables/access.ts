@@ -36,7 +36,7 @@ export function usersText(users: readonly UserRow[]): string {
 export function rulesText(lists: readonly RuleRow[]): string {
   const rows = lists.flatMap(({ tenant, kind, name, rules }) =>
     rules.map(({ permission, action, topic = '', qos, retain }) => [
-      tenant,
+      tenant || '(all)',
       `${kind} ${name}`.trimEnd(),
       permission,
       action,

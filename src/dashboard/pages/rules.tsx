@@ -2,6 +2,8 @@ import type { ComponentChildren, VNode } from 'preact';
 import { useRef } from 'preact/hooks';
 import type { ItemOf } from '../../api/calls.js';
 import { ruleLine, typoWarning } from '../../auth/chain/rule-lines.js';
+import { rulePathOf } from '../../ops/access/rule-paths.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { usePages } from '../loading.js';
 import { call, readList } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
@@ -32,17 +34,14 @@ function subjectOf({ tenant = '', kind, name = '' }: Values): Subject {
   return { tenant, kind: kind as RuleList['kind'], name };
 }
 
-function put({ tenant, kind, name }: Subject, text = '', { force = false, dryRun = false }) {
-  const body = { rules: parseRules(text), force };
-  return kind === 'all'
-    ? call('PUT /api/v1/access-rules/all', { tenant, dryRun, body })
-    : call(`PUT /api/v1/access-rules/${kind}s/:name`, { tenant, name, dryRun, body });
+function put(subject: Subject, text = '', { force = false, dryRun = false }) {
+  const [path, input] = rulePathOf(subject);
+  return call(`PUT ${path}`, { ...input, dryRun, body: { rules: parseRules(text), force } });
 }
 
-async function remove({ tenant, kind, name }: Subject): Promise<string> {
-  await (kind === 'all'
-    ? call('DELETE /api/v1/access-rules/all', { tenant })
-    : call(`DELETE /api/v1/access-rules/${kind}s/:name`, { tenant, name }));
+async function remove(subject: Subject): Promise<string> {
+  const [path, input] = rulePathOf(subject);
+  await call(`DELETE ${path}`, input);
   return 'The rules were deleted.';
 }
 
@@ -53,8 +52,8 @@ async function typosIn({ rules = '' }: Values): Promise<VNode[] | undefined> {
 
 async function warningFor(values: Values): Promise<ComponentChildren> {
   const { tenant, kind, name } = subjectOf(values);
-  const { items } = await readList('GET /api/v1/access-rules', { tenant });
-  const present = items.find(list => list.kind === kind && list.name === name);
+  const { items } = await readList('GET /api/v1/access-rules', { tenant: tenant || undefined });
+  const present = items.find(list => list.tenant === tenant && list.kind === kind && list.name === name);
   const typos = await typosIn(values);
   return present ? (
     <>
@@ -104,7 +103,8 @@ function useSaving(onChanged: () => void) {
   const force = useRef(false);
   const set = async (subject: Subject, { rules }: Values) => {
     const { warnings = [] } = await put(subject, rules, { force: force.current }).finally(onChanged);
-    return [`The rules are stored in the tenant ${subject.tenant}.`, ...warnings].join(' ');
+    const scope = subject.tenant === ALL_TENANTS ? 'for all tenants' : `in the tenant ${subject.tenant}`;
+    return [`The rules are stored ${scope}.`, ...warnings].join(' ');
   };
   const withLockOut = async (subject: Subject, { rules }: Values, warning: ComponentChildren) => {
     const { lockOut } = await put(subject, rules, { dryRun: true });
@@ -132,22 +132,22 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
         action="Change"
         title="Change these rules"
         mainField="rules"
-        tenant={list.tenant}
+        tenant={list.tenant || undefined}
         onSubmit={values => set(list, values)}
         warningFor={async values => withLockOut(list, values, await typosIn(values))}
         warnedAction="Save anyway"
       >
-        {subjectCell(list)}
+        {subjectCell(list)} {list.tenant === ALL_TENANTS && <Badge tone="warn">in all tenants</Badge>}
         <RulesField list={list} />
       </Dialog>{' '}
       <Dialog
         action="Delete"
         title={`Delete ${plural(list.rules.length, 'rule')}?`}
-        tenant={list.tenant}
+        tenant={list.tenant || undefined}
         onSubmit={() => remove(list).finally(paged.reload)}
         isDangerous
       >
-        {subjectCell(list)}
+        {subjectCell(list)} {list.tenant === ALL_TENANTS && <Badge tone="warn">in all tenants</Badge>}
         {rulesCell(list)}
         <p>Connected clients are checked against the remaining rules.</p>
       </Dialog>
@@ -163,7 +163,7 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
       warnedAction="Save anyway"
       isPrimary
     >
-      <TenantSelect value={firstTenant} />
+      <TenantSelect value={firstTenant} allowsAll />
       <Select label="For" name="kind" options={SUBJECTS} />
       <Input label="Name" name="name" blanks="ask" />
       <RulesField />

@@ -1,4 +1,5 @@
 import type { ComponentChildren, VNode } from 'preact';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import type { Paged } from '../loading.js';
 import { DEFAULT_TENANT, useSession } from '../session.js';
 import { count } from '../values/format.js';
@@ -101,7 +102,8 @@ export function useTenantColumn(): Column<{ readonly tenant?: string | undefined
     useSession().tenant === undefined && {
       title: 'Tenant',
       isNeededBy: ({ tenant = DEFAULT_TENANT }) => tenant !== DEFAULT_TENANT,
-      cell: ({ tenant }) => tenant !== undefined && <Name text={tenant} />,
+      cell: ({ tenant }) =>
+        tenant !== undefined && (tenant === ALL_TENANTS ? 'All tenants' : <Name text={tenant} />),
     }
   );
 }

@@ -115,6 +115,8 @@ export const SEGMENTS_VERSION = 12;
 export const WRITE_BACK_VERSION = 14;
 /** All nodes apply the stored access rules even if no chain names them (records/access.ts). */
 export const DEFAULT_RULES_VERSION = 15;
+/** Nodes of this version obey the rules and sinks for all tenants. */
+export const ALL_TENANTS_VERSION = 15;
 /** All nodes know the stored client ids of bridges, and the pause after a restore (ops/bridges/client-ids.ts). */
 export const BRIDGE_RECORDS_VERSION = 15;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */

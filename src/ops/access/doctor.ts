@@ -2,7 +2,7 @@ import type { Config } from '../../config/config.js';
 import { authSettingsOf, listenersUsing } from '../../config/listeners.js';
 import { configuredSources } from '../../config/stored-chains.js';
 import { clean, type Finding, list, note } from '../../control/finding.js';
-import { RULE_LIST, UNMATCHED_DENIAL, USER } from '../../records/access.js';
+import { deniesUnmatched, RULE_LIST, USER } from '../../records/access.js';
 import { prefixOf, type Records } from '../../records/records.js';
 
 /** The sources of the chains that consult stored records, each with the key that takes it. */
@@ -54,7 +54,7 @@ function tenantsWithIdleRules(records: Records): string[] {
   const hasAllow = (key: string) => records.stored.get(key)!.text.includes('"permission":"allow"');
   return [...records.usageByPrefix.keys()].flatMap(prefix => {
     const tenant = prefix.slice(prefixOf(RULE_LIST).length, -1);
-    if (!prefix.startsWith(prefixOf(RULE_LIST)) || records.get(UNMATCHED_DENIAL, tenant)) return [];
+    if (!prefix.startsWith(prefixOf(RULE_LIST)) || deniesUnmatched(records, tenant)) return [];
     for (const key of records.keys(prefix)) if (hasAllow(key)) return tenant;
     return [];
   });

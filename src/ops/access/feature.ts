@@ -3,9 +3,11 @@ import { isAdminExposed } from '../../config/cluster.js';
 import { feature } from '../../control/control.js';
 import { note } from '../../control/finding.js';
 import { DEFAULT_RULES_VERSION, FOREIGN_HASHES_VERSION } from '../../kv/replicated/records.js';
+import { hasRulesForAllTenants, isAllTenantsKey } from '../../records/access.js';
 import { withStoredChains } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
 import { hasFormat } from '../records/format.js';
+import { AllTenantsSupport } from './all-tenants.js';
 import { ApiKeys } from './keys.js';
 import { serveLockOuts } from './lock-outs.js';
 import type { AccessSources } from './routes.js';
@@ -18,10 +20,19 @@ const UNENCRYPTED = note(
 export const accessFeature = feature({
   name: 'access',
   start(context) {
-    const { records } = context.use(recordsFeature);
-    return { records, keys: new ApiKeys(records), forecastLockOuts: serveLockOuts(context, records) };
+    const { records, importChecks } = context.use(recordsFeature);
+    const allTenants = new AllTenantsSupport(context);
+    importChecks.push(async keys => {
+      if (keys.some(isAllTenantsKey)) await allTenants.require();
+    });
+    return {
+      records,
+      allTenants,
+      keys: new ApiKeys(records),
+      forecastLockOuts: serveLockOuts(context, records),
+    };
   },
-  async routes({ records, keys, forecastLockOuts }, context) {
+  async routes({ records, allTenants, keys, forecastLockOuts }, context) {
     const { config, env } = context;
     const { unusedSource, usesRulesByDefault } = await import('./doctor.js');
     const sources: AccessSources = {
@@ -41,14 +52,16 @@ export const accessFeature = feature({
       ...ruleRoutes({
         ...sources,
         forecastLockOuts,
+        requireAllTenantsSupport: () => allTenants.require(),
         usesRulesByDefault: () => usesRulesByDefault(withStoredChains(config, records)),
         isUpgraded: () => hasFormat(context, DEFAULT_RULES_VERSION) === true,
       }),
     ];
   },
-  findings: async ({ records }, { config }) => [
+  findings: async ({ records, allTenants }, { config }) => [
     ...(await import('./doctor.js')).accessFindings(withStoredChains(config, records), records),
     ...(await (await import('./typos.js')).typoFindings(records)),
+    ...(hasRulesForAllTenants(records) ? await allTenants.findings('the rules for all tenants') : []),
     ...(isAdminExposed(config) ? [UNENCRYPTED] : []),
   ],
 });

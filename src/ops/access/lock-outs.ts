@@ -6,10 +6,11 @@ import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { FeatureContext } from '../../control/control.js';
 import { clean, list } from '../../control/finding.js';
 import { nodeRequest, objectOf } from '../../control/nodes.js';
-import { RULE_LIST, type RuleList } from '../../records/access.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
+import { deniesUnmatched, RULE_LIST, type RuleList } from '../../records/access.js';
 import { prefixOf, type Records } from '../../records/records.js';
 import { clientsFeature } from '../clients/feature.js';
-import { FIND_LOCK_OUTS, type LockOuts } from './thread.js';
+import { FIND_LOCK_OUTS, type LockOuts, nameIn } from './thread.js';
 
 const DEADLINE_MS = 10_000;
 const SESSIONS_PER_PAGE = 100;
@@ -45,14 +46,17 @@ export function serveLockOuts(
     if (ofThreads.length > 0 && !ofThreads.some(({ isAffected }) => isAffected)) return { isAffected: false };
     const count = ofThreads.reduce((sum, thread) => sum + thread.count, 0);
     const examples = list(ofThreads.find(thread => thread.count > 0)?.clientIds ?? []);
-    const absent = await absentClient(use(clientsFeature).clients, added.tenant);
+    const absent = await absentClient(use(clientsFeature).clients, records, added.tenant);
     const sentences = [
       count > 0 && `That would lock out ${counted(count, 'connected client')}, such as ${examples}.`,
       absent !== undefined &&
         `Absent clients such as ${absent} cannot be checked, and lose the queued messages that no rule allows them.`,
       missing.length > 0 && `The clients of ${list(missing)} could not be checked.`,
     ].filter(Boolean);
-    const intro = `With its first new allow rule, the tenant ${added.tenant} denies every topic that no rule allows.`;
+    const intro =
+      added.tenant === ALL_TENANTS
+        ? 'With the first allow rule for all tenants, each of them denies every topic that no rule allows.'
+        : `With its first new allow rule, the tenant ${added.tenant} denies every topic that no rule allows.`;
     return {
       isAffected: true,
       lockOut: sentences.length === 0 ? undefined : clean([intro, ...sentences].join(' ')),
@@ -61,19 +65,24 @@ export function serveLockOuts(
 }
 
 function listsWith(records: Records, added: RuleList): string[] {
-  const keys = records.keys(`${prefixOf(RULE_LIST)}${added.tenant}/`);
-  return [...Array.from(keys, key => records.stored.get(key)!.text), JSON.stringify(added)];
+  const prefixes = added.tenant === ALL_TENANTS ? [''] : [`${ALL_TENANTS}/`, `${added.tenant}/`];
+  const keys = prefixes.flatMap(prefix => [...records.keys(prefixOf(RULE_LIST) + prefix)]);
+  return [...keys.map(key => records.stored.get(key)!.text), JSON.stringify(added)];
 }
 
-/** Returns the id of a client that is away, and has subscriptions. No rules apply to the broker's own sessions. */
-async function absentClient(clients: Clients, tenant: string): Promise<string | undefined> {
+/** Names a client that is away, and has subscriptions. No rules apply to the broker's own sessions. */
+async function absentClient(clients: Clients, records: Records, scope: string): Promise<string | undefined> {
+  const tenant = scope === ALL_TENANTS ? undefined : scope;
   let cursor: string | undefined;
   do {
     const page = await clients.list({ tenant, connected: false, limit: SESSIONS_PER_PAGE, cursor });
     const found = page.items.find(
-      one => one.subscriptionCount > 0 && !one.clientId.startsWith(BRIDGE_ID_PREFIX),
+      one =>
+        one.subscriptionCount > 0 &&
+        !one.clientId.startsWith(BRIDGE_ID_PREFIX) &&
+        !deniesUnmatched(records, one.tenant),
     );
-    if (found !== undefined) return found.clientId;
+    if (found !== undefined) return nameIn(scope, found);
     cursor = page.cursor;
   } while (cursor !== undefined);
   return undefined;

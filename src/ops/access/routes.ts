@@ -10,9 +10,11 @@ import type { Finding } from '../../control/finding.js';
 import { pageOf, paging, readPage } from '../../control/paging.js';
 import { ok, type Refusal, refusal } from '../../control/response.js';
 import { type ApiRequest, NO_CONTENT, route } from '../../control/route.js';
-import { joinLogin, splitLogin } from '../../plugin/login-name.js';
+import { ALL_TENANTS, joinLogin, splitLogin } from '../../plugin/login-name.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import {
+  deniesUnmatched,
+  hasRulesForAllTenants,
   NAME_LENGTH_MAX,
   RULE_LIST,
   type RuleList,
@@ -52,9 +54,15 @@ export interface RuleSources extends AccessSources {
   readonly usesRulesByDefault: () => boolean;
   /** Returns whether all nodes apply the stored rules without a chain. */
   readonly isUpgraded: () => boolean;
+  /** Rejects with a RecordsError if a node would ignore rules for all tenants. */
+  readonly requireAllTenantsSupport: () => Promise<void>;
 }
 
 const LOCK_OUT_REMEDY = `To add the rules of all clients first, begin with the rule "allow all #" for all clients, and delete it last. Or store the rules anyway with --force ("force": true).`;
+/** The rule "allow all #" for all tenants would open those that are restricted. */
+const ALL_TENANTS_REMEDY = `First give the tenants of these clients the rules that they need. Or store the rules anyway with --force ("force": true).`;
+const HAS_COMMON_RULES =
+  'Rules for all tenants apply too. The list without a tenant shows them to an operator of the whole cluster.';
 const NOT_UPGRADED =
   'Nodes of release 0.11.0 ignore the stored rules. Finish the upgrade of the cluster, or run "shoalmq chains set rights rules".';
 
@@ -94,7 +102,7 @@ const ruleFields = {
 // An unknown field may be a condition, and ignoring it would widen the rule.
 const rule = z.strictObject(ruleFields).meta({ id: 'AccessRule' });
 const ruleList = model('AccessRules', {
-  tenant: z.string(),
+  tenant: z.string().describe('It is empty for rules that apply within every tenant.'),
   kind: z.enum(SUBJECT_KINDS),
   name: z.string(),
   rules: z.array(z.object(ruleFields).partial({ topic: true })),
@@ -242,6 +250,9 @@ export function ruleRoutes(sources: RuleSources) {
           warnings: warningsOf(
             sources,
             'rules',
+            request.tenant !== undefined && hasRulesForAllTenants(sources.records)
+              ? HAS_COMMON_RULES
+              : undefined,
             ...effectWarnings(sources, page.items),
             ...typoWarnings(page.items),
           ),
@@ -251,6 +262,27 @@ export function ruleRoutes(sources: RuleSources) {
     ...subjectRoutes(sources, 'client', 'clients/:name', z.object({ name }), 'a client id'),
     ...subjectRoutes(sources, 'user', 'users/:name', z.object({ name }), 'a user'),
     ...subjectRoutes<'all', object>(sources, 'all', 'all', z.object({}), 'all clients of a tenant'),
+    ...subjectRoutes(
+      sources,
+      'client',
+      'all-tenants/clients/:name',
+      z.object({ name }),
+      'a client id in all tenants',
+    ),
+    ...subjectRoutes(
+      sources,
+      'user',
+      'all-tenants/users/:name',
+      z.object({ name }),
+      'a user name in all tenants',
+    ),
+    ...subjectRoutes<'all-tenants/all', object>(
+      sources,
+      'all',
+      'all-tenants/all',
+      z.object({}),
+      'all clients of all tenants',
+    ),
   ];
 }
 
@@ -261,13 +293,15 @@ function subjectRoutes<Path extends string, Params extends object>(
   params: z.ZodType<Params>,
   whom: string,
 ) {
+  const isForAllTenants = path.startsWith('all-tenants/');
   const common = {
     path: `/api/v1/access-rules/${path}`,
     role: 'administrator',
-    scope: 'tenant',
+    scope: isForAllTenants ? 'cluster' : 'tenant',
     params,
   } as const;
   const subjectOf = ({ params: { name = '' }, tenant }: ApiRequest<{ name?: string }>): Subject => {
+    if (isForAllTenants) return { tenant: ALL_TENANTS, kind, name };
     if (kind !== 'user') return { tenant: tenant ?? DEFAULT_TENANT, kind, name };
     const find = (one: UserName) => sources.records.get(RULE_LIST, ruleListId({ ...one, kind }));
     return { ...userNamed({ params: { name }, tenant }, find), kind };
@@ -290,7 +324,12 @@ function subjectRoutes<Path extends string, Params extends object>(
         const previous =
           !tenantError(subject.tenant) &&
           (await sources.records.update(RULE_LIST, ruleListId(subject), () => undefined, request.ifMatch));
-        return previous ? NO_CONTENT : refusal(404, 'this tenant has no such rules');
+        return previous
+          ? NO_CONTENT
+          : refusal(
+              404,
+              isForAllTenants ? 'there are no such rules for all tenants' : 'this tenant has no such rules',
+            );
       },
     }),
   ];
@@ -306,6 +345,8 @@ async function replaceRules(sources: RuleSources, subject: Subject, request: Rep
   if (typeof rules === 'string') return refusal(400, rules);
   const refused = invalid(tenantError(subject.tenant)) ?? overLimit(sources.records, RULE_LIST, id, request);
   if (refused !== undefined) return refused;
+  const isForAllTenants = subject.tenant === ALL_TENANTS;
+  if (isForAllTenants) await sources.requireAllTenantsSupport();
   const wholeNameTenant =
     rules.length === 0 ? undefined : wholeNameTenantOf(sources.records, subject, request);
   const stored = {
@@ -317,18 +358,25 @@ async function replaceRules(sources: RuleSources, subject: Subject, request: Rep
   const { force = false } = request.body;
   const present = await sources.records.getLatest(RULE_LIST, id);
   requireVersion(RULE_LIST, present, request.ifMatch);
-  const begins = await beginsDenyingUnmatched(sources.records, stored, force ? undefined : present);
+  const begins = await beginsDenyingUnmatched(
+    sources.records,
+    stored,
+    force || isForAllTenants ? undefined : present,
+  );
   const forecast = begins && !force ? await sources.forecastLockOuts(stored) : undefined;
   const lockOut = forecast?.lockOut;
   if (request.query.dryRun)
     return ok({ ...stored, version: versionOf(RULE_LIST, present), replaced: present?.rules, lockOut });
-  if (lockOut !== undefined) return refusal(409, `${lockOut} ${LOCK_OUT_REMEDY}`);
+  if (lockOut !== undefined)
+    return refusal(409, `${lockOut} ${isForAllTenants ? ALL_TENANTS_REMEDY : LOCK_OUT_REMEDY}`);
   await sources.records.update(RULE_LIST, id, () => stored, request.ifMatch);
   // The list comes first, so that the clients which it allows are never denied.
   const { tenant, changedAtMs } = stored;
   if (begins) await sources.records.update(UNMATCHED_DENIAL, tenant, mark => mark ?? { changedAtMs });
   const others = [
-    forecast?.isAffected ? `The tenant ${tenant} now denies every topic that no rule allows.` : undefined,
+    forecast?.isAffected
+      ? `${isForAllTenants ? 'Each tenant' : `The tenant ${tenant}`} now denies every topic that no rule allows.`
+      : undefined,
     ...effectWarnings(sources, [stored]),
     splitNameWarning(stored) ?? literalNameWarning(subject),
     delayWarning(stored),
@@ -347,7 +395,9 @@ async function beginsDenyingUnmatched(
   present: RuleList | undefined,
 ): Promise<boolean> {
   const allowing = list.rules.filter(({ permission }) => permission === 'allow');
-  if (allowing.length === 0 || (await records.getLatest(UNMATCHED_DENIAL, list.tenant))) return false;
+  if (allowing.length === 0) return false;
+  for (const id of new Set([list.tenant, ALL_TENANTS]))
+    if (await records.getLatest(UNMATCHED_DENIAL, id)) return false;
   return allowing.some(rule => !present?.rules.some(other => isDeepStrictEqual(rule, other)));
 }
 
@@ -356,7 +406,7 @@ function effectWarnings(sources: RuleSources, lists: readonly RuleList[]): strin
   if (lists.length === 0 || !sources.usesRulesByDefault()) return [];
   const allowing = lists.filter(({ rules }) => rules.some(({ permission }) => permission === 'allow'));
   const tenants = [...new Set(allowing.map(({ tenant }) => tenant))].filter(
-    tenant => sources.records.get(UNMATCHED_DENIAL, tenant) === undefined,
+    tenant => !deniesUnmatched(sources.records, tenant),
   );
   const { what, remedy } = unrestrictedTenants(tenants);
   return [
@@ -392,7 +442,7 @@ function splitNameWarning({ tenant, name, wholeNameTenant }: RuleList): string |
 
 function literalNameWarning({ tenant, kind, name }: Subject): string | undefined {
   const login = splitLogin(name);
-  if (kind !== 'user' || login.user === name || ![DEFAULT_TENANT, login.tenant].includes(tenant))
+  if (kind !== 'user' || login.user === name || ![DEFAULT_TENANT, ALL_TENANTS, login.tenant].includes(tenant))
     return undefined;
   const [whole, user, ofTenant] = [name, login.user, login.tenant].map(text => JSON.stringify(text));
   return `The rules are for a user whose whole name is ${whole}, and do not apply to ${user} of the tenant ${ofTenant}. If you mean that user, delete them, and set them for ${user} in that tenant.`;

@@ -4,13 +4,15 @@ import { StoredRules } from '../../auth/chain/stored-rules.js';
 import { NAMES_MAX } from '../../control/finding.js';
 import { type ThreadContext, type ThreadFeature, threadMessage } from '../../control/worker.js';
 import type { Session } from '../../mqtt/session/session.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import type { Action, Identity } from '../../plugin/plugin.js';
 import { RULE_LIST } from '../../records/access.js';
 import { readRecord } from '../../records/records.js';
 
 export interface LockOutTrial {
+  /** The tenant that would begin to deny unmatched topics, or `ALL_TENANTS`. */
   readonly tenant: string;
-  /** The texts of all rule lists that the tenant would have. A later list replaces an earlier one of its subject. */
+  /** The texts of all rule lists that would apply there. A later list replaces an earlier one of its subject. */
   readonly lists: readonly string[];
 }
 
@@ -18,7 +20,7 @@ export interface LockOuts {
   /** False if every listener has a source of rights, so that nothing would change. */
   readonly isAffected: boolean;
   readonly count: number;
-  /** The first few of the clients. */
+  /** The first few of the clients, as `nameIn` calls them. */
   readonly clientIds: readonly string[];
 }
 
@@ -27,6 +29,11 @@ export const FIND_LOCK_OUTS = threadMessage<LockOutTrial, LockOuts>('find-lock-o
 const CLIENTS_PER_TURN = 1_000;
 const ACTIONS = ['publish', 'subscribe'] as const;
 const QOS_LEVELS = [0, 1, 2];
+
+/** Names a client within a tenant, or among all tenants. */
+export function nameIn(scope: string, { tenant, clientId }: Pick<Identity, 'tenant' | 'clientId'>): string {
+  return scope === ALL_TENANTS ? `${clientId} of the tenant ${tenant}` : clientId;
+}
 
 export const accessInThread: ThreadFeature = context => {
   context.main.on(FIND_LOCK_OUTS, trial => findLockOuts(context, trial));
@@ -45,16 +52,18 @@ async function findLockOuts(
       list,
       list.rules.filter(({ permission }) => permission === 'allow'),
     );
+  const isConcerned = (one: string) =>
+    tenant === ALL_TENANTS ? !auth.stored.rules.deniesUnmatched(one) : one === tenant;
   const clientIds: string[] = [];
   let checked = 0;
   for (const { session, access, socket } of [...shard.server.connections.all()]) {
     const { hooks } = access.versions;
-    if (session === null || session.ended || session.identity.tenant !== tenant) continue;
+    if (session === null || session.ended || !isConcerned(session.identity.tenant)) continue;
     if (!hooks.hasOnlyStoredRules || socket.bridge || socket.isProgram) continue;
     // Placeholders need a grant, which a client has only while its listener has a chain.
     const peer = { remoteAddress: socket.remoteAddress, commonName: socket.certificate?.commonName ?? '' };
     const identity = identityAfterReload(session.identity, peer, hooks, hooks) ?? session.identity;
-    if (isLockedOut(session, identity, rules)) clientIds.push(identity.clientId);
+    if (isLockedOut(session, identity, rules)) clientIds.push(nameIn(tenant, identity));
     if (++checked % CLIENTS_PER_TURN === 0) await main.ownTurn();
   }
   return { isAffected, count: clientIds.length, clientIds: clientIds.slice(0, NAMES_MAX) };

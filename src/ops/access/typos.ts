@@ -2,6 +2,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { typoWarning } from '../../auth/chain/rule-lines.js';
 import { clean, type Finding, list, NAMES_MAX, note } from '../../control/finding.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { RULE_LIST, type RuleList } from '../../records/access.js';
 import { prefixOf, type Records, readRecord, type StoredRecord } from '../../records/records.js';
 
@@ -44,5 +45,6 @@ export async function typoFindings(records: Pick<Records, 'keys' | 'stored'>): P
 }
 
 function subjectText({ tenant, kind, name }: RuleList): string {
-  return clean(`${kind === 'all' ? 'all clients' : `the ${kind} ${name}`} of the tenant ${tenant}`);
+  const scope = tenant === ALL_TENANTS ? 'all tenants' : `the tenant ${tenant}`;
+  return clean(`${kind === 'all' ? 'all clients' : `the ${kind} ${name}`} of ${scope}`);
 }

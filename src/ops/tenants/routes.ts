@@ -2,10 +2,11 @@ import { z } from 'zod';
 import { model, version, warnings } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
 import { ClientsError } from '../../clients/clients.js';
-import { tenantId } from '../../control/invoke.js';
+import { refuseWildcardTenant, tenantId } from '../../control/invoke.js';
 import { pageOf, paging, readPage } from '../../control/paging.js';
 import { ok, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { RULE_LIST, tenantError, UNMATCHED_DENIAL, USER } from '../../records/access.js';
 import { prefixOf, RecordsError } from '../../records/records.js';
 import { TENANT, TENANT_STATES, type TenantRecord } from '../../records/tenants.js';
@@ -113,6 +114,8 @@ function changeRoute(sources: TenantSources) {
     isVersioned: true,
     response: tenant.extend({ warnings }),
     handle: async ({ params: { name }, body: { suspended, ...changes }, ifMatch }) => {
+      const wildcard = refuseWildcardTenant(name);
+      if (wildcard !== undefined && !isKnown(sources, name)) return wildcard;
       const previous = await sources.records.update(
         TENANT,
         name,
@@ -189,6 +192,7 @@ function knownTenants({ records, usage }: TenantSources): Set<string> {
   const [users, rules] = [prefixOf(USER), prefixOf(RULE_LIST)];
   for (const prefix of records.usageByPrefix.keys())
     if (prefix.startsWith(users) || prefix.startsWith(rules)) names.add(prefix.split('/', 3)[2]!);
+  names.delete(ALL_TENANTS);
   return names;
 }
 

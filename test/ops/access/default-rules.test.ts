@@ -8,7 +8,7 @@ import { accessFindings } from '../../../src/ops/access/doctor.js';
 import { type RuleSources, ruleRoutes } from '../../../src/ops/access/routes.js';
 import { type Identity, permitAll } from '../../../src/plugin/plugin.js';
 import { applyAccess } from '../../../src/records/access.js';
-import { Records } from '../../../src/records/records.js';
+import { Records, RecordsError } from '../../../src/records/records.js';
 import { call, SILENT } from '../../api/calls.js';
 import { fileWith } from '../../auth/chain/rig.js';
 import { ruleSources } from './sources.js';
@@ -37,6 +37,14 @@ async function start(values: Record<string, unknown> = {}, changes: Partial<Rule
     findings: () => accessFindings(config, records).map(({ what }) => what),
     set: (lines: string[], force?: boolean, query = {}) =>
       call(routes, 'PUT /api/v1/access-rules/all', { body: { rules: lines.map(parseRule), force }, query }),
+    /** Sets the rules of a subject such as `all`, `users/ann` or `all-tenants/all`. */
+    setFor(subject: string, lines: string[], request = {}) {
+      const [, path = subject, name] = /^(.*s)\/(?!all$)(\w+)$/.exec(subject) ?? [];
+      const body = { rules: lines.map(parseRule) };
+      const route = `PUT /api/v1/access-rules/${path}${name === undefined ? '' : '/:name'}`;
+      return call(routes, route, { params: name === undefined ? {} : { name }, body, ...request });
+    },
+    send: (route: string, request = {}) => call(routes, route, request),
     remove: () => call(routes, 'DELETE /api/v1/access-rules/all'),
     /** Stores a list as release 0.11.0 did. */
     inherit(...lines: string[]) {
@@ -124,4 +132,69 @@ it('a listener with rights of its own stays exempt', async () => {
   const node = await start({ 'listeners.tcp.auth.rights': [] });
   await node.set(['deny all private', 'allow all public']);
   expect(await node.authorizer()).toBe(permitAll);
+});
+
+describe('rules for all tenants', () => {
+  const ALL = 'all-tenants/all';
+  const ACME = { tenant: 'acme' };
+  const BOUND = { caller: { name: 'key', role: 'administrator', ...ACME } };
+
+  it('restrict every tenant, also after their deletion, and a tenant may add to them or narrow them', async () => {
+    const node = await start();
+    await node.setFor(ALL, ['allow all public']);
+    expect([await node.allowed(), await node.allowed(ACME)]).toEqual([['public'], ['public']]);
+    await node.setFor('all', ['deny all public', 'allow all other'], BOUND);
+    expect([await node.allowed(), await node.allowed(ACME)]).toEqual([['public'], ['other']]);
+    await node.send(`DELETE /api/v1/access-rules/${ALL}`);
+    expect([await node.allowed(), node.findings()]).toEqual([[], []]);
+  });
+
+  it('deny whatever a tenant allows, and whatever names it gives its users', async () => {
+    const node = await start();
+    await node.setFor(ALL, ['deny all private']);
+    expect(await node.allowed(ACME)).toEqual(['public', 'other']);
+    for (const subject of ['all', 'users/ann', 'clients/c'])
+      await node.setFor(subject, ['allow all #'], BOUND);
+    await node.setFor('all-tenants/users/ann', ['allow all #']);
+    expect(await node.allowed(ACME)).toEqual(['public', 'other']);
+    await node.setFor(ALL, ['allow all public', 'deny all #']);
+    expect(await node.allowed(ACME)).toEqual(['public']);
+  });
+
+  it('reach the clients that are connected', async () => {
+    const node = await start();
+    await node.setFor(ALL, ['deny all private']);
+    const hook = await node.authorizer();
+    const identity = { ...ACME, user: 'ann', clientId: 'c', attributes: {} };
+    const [version, before] = [hook.version, hook.mayPublish(identity, 'other', 0, false)];
+    await node.setFor('all-tenants/users/ann', ['deny all other']);
+    expect([
+      before,
+      hook.changedFor!(identity, version),
+      hook.mayPublish(identity, 'other', 0, false),
+    ]).toEqual([true, true, false]);
+  });
+
+  it('can be neither changed nor read with the key of a tenant', async () => {
+    const node = await start();
+    await node.setFor(ALL, ['deny all private']);
+    expect((await node.setFor(ALL, ['allow all #'], BOUND)).status).toBe(403);
+    expect((await node.send(`DELETE /api/v1/access-rules/${ALL}`, BOUND)).status).toBe(403);
+    expect((await node.send('GET /api/v1/access-rules', BOUND)).body).toMatchObject({
+      items: [],
+      warnings: [expect.stringContaining('Rules for all tenants apply too')],
+    });
+  });
+
+  it('are not stored if the request names a tenant, or if a node would ignore them', async () => {
+    const node = await start();
+    expect((await node.setFor(ALL, ['deny all #'], { query: ACME })).status).toBe(400);
+    expect((await node.setFor('all', ['deny all #'], { query: { tenant: '*' } })).status).toBe(400);
+    const mixed = await start(
+      {},
+      { requireAllTenantsSupport: () => Promise.reject(new RecordsError('conflict', 'old')) },
+    );
+    expect((await mixed.setFor(ALL, ['deny all #'])).status).toBe(409);
+    expect([await node.allowed(), await mixed.allowed()]).toEqual([TOPICS, TOPICS]);
+  });
 });

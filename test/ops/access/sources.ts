@@ -10,6 +10,7 @@ export function ruleSources(records: Records, changes: Partial<RuleSources> = {}
     forecastLockOuts: async () => ({ isAffected: false }),
     usesRulesByDefault: () => false,
     isUpgraded: () => true,
+    requireAllTenantsSupport: async () => {},
     ...changes,
   };
 }

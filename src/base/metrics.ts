@@ -502,7 +502,7 @@ export const LOG_LINES_DROPPED = counter(
 );
 // -- Monitoring --------------------------------------------------------------------------------------------
 /** The reasons why an event of a client is lost: the offsets within {@link EVENTS_LOST}. */
-export const EVENT_LOSS = { SYS_BACKLOG: 0, WEBHOOK: 1, TOO_MANY_DROPS: 2 } as const;
+export const EVENT_LOSS = { SYS_BACKLOG: 0, WEBHOOK: 1, TOO_MANY_DROPS: 2, STORE_BACKLOG: 3 } as const;
 export const EVENTS_LOST = counter('events_lost_total', 'Client events that were lost.', reasons(EVENT_LOSS));
 export const WEBHOOK_EVENTS = counter('webhook_events_total', 'Events that the webhook has accepted.');
 export const WEBHOOK_FAILURES = counter('webhook_failures_total', 'Requests to the webhook that failed.');

@@ -1,9 +1,9 @@
-import type { EventName } from '../base/event-names.js';
+import { DELIVERY_EVENT_NAMES, type EventName } from '../base/event-names.js';
 import { EVENT_TOPICS } from '../topic/topic.js';
 
 /** An event of a client, as subscribers and the webhook get it. Fields that EMQX has too have its names. */
 export interface ClientEvent {
-  readonly event: EventName;
+  readonly event: EventName | 'queued';
   readonly node: string;
   readonly tenant: string;
   readonly clientid: string;
@@ -21,8 +21,10 @@ export interface EventSettings {
 }
 
 /** Returns the events that have to be produced. There are none unless something takes them. */
-export function wantedEvents({ sys, names, webhook }: EventSettings): ReadonlySet<EventName> {
-  return new Set(sys || webhook.url !== undefined ? names : []);
+export function wantedEvents({ sys, names, webhook }: EventSettings): ReadonlySet<string> {
+  if (!sys && webhook.url === undefined) return new Set();
+  const choosesDeliveries = DELIVERY_EVENT_NAMES.some(name => names.includes(name));
+  return new Set(choosesDeliveries ? names : [...names, ...DELIVERY_EVENT_NAMES]);
 }
 
 /** A longer name is cut off, which keeps the topic within MQTT's limit. */

@@ -208,8 +208,19 @@ export class InboxCoprocessor implements Coprocessor {
         return void output.u53(this.meta.nextNumber(readNumbers(input)));
       case INBOX_COMMAND.ATTACH_AS:
         return lifecycle.attach(input, writer, output, readAttachment(input));
+      default:
+        this.applyRemoval(kind, input, writer, output);
+    }
+  }
+
+  /** Applies the commands that remove messages which no client has acknowledged. */
+  private applyRemoval(kind: number, input: ByteReader, writer: KvWriter, output: ByteWriter): void {
+    const { queue } = this;
+    switch (kind) {
       case INBOX_COMMAND.RETURN:
         return queue.returnAway(input, writer);
+      case INBOX_COMMAND.EXPIRE_MESSAGES:
+        return queue.expireMessages(input, writer);
       case INBOX_COMMAND.RETURN_DONE:
         return this.sessions.groupMessages.done(input, writer);
       case INBOX_COMMAND.DELAYED_DELETE:

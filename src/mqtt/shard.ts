@@ -110,7 +110,8 @@ export class Shard {
 
     const pressure = new Backpressure(this.wire, cluster?.egress ?? null);
     const io = ioOf(options, { turns, outbox, drops, pressure, workLimits });
-    const hooks = { observer: options.observer, intercept: options.intercept ?? null, monitor: null };
+    const { observer, intercept = null } = options;
+    const hooks = { observer, intercept, monitor: null, events: null, deliveries: null };
     const settings = { limits, features, topicLimits: io.topicLimits };
     const tenants = new ShardTenants(io, dispatcher, settings, keys, options.tenants);
     const records = { bans: new BanCheck(TICKS_PER_ROUND), gate: null };

@@ -69,6 +69,7 @@ import { InboxKeys } from '../../src/inbox/format/keys.js';
 import { releaseCommand } from '../../src/inbox/format/message-commands.js';
 import {
   evictCommand,
+  expireMessagesCommand,
   grantCommand,
   limitsCommand,
   WHOLE_BUDGET,
@@ -1064,4 +1065,16 @@ world.step('a batch with two topics is queued', () => {
     endBatch(writer, start);
     writeTargets(writer, []);
   });
+});
+
+world.step('a message expires in the queue of an absent client', () => {
+  startAnew(0xe8, 15);
+  join('sleeper', 'commands/#');
+  detach('sleeper', 700_000, WILL.DISCARD);
+  const expiring = message('commands/open', 'now', { publishedAtMs: world.nowMs, expirySeconds: 9 });
+  insert(expiring);
+  world.forget();
+  const command = expireMessagesCommand({ tenant: TENANT, clientId: 'sleeper' }, world.nowMs + 9000, [1, 4]);
+  holder.ranges.inbox.proposer.submitIn(wholeService(SERVICE.SESSIONS), command);
+  world.settle();
 });

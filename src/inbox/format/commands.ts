@@ -34,6 +34,7 @@ export const INBOX_COMMAND = {
   RETURN_DONE: 31,
   CAPACITY: 45,
   EVICT: 50,
+  EXPIRE_MESSAGES: 55,
 
   // See message-commands.ts.
   INSERT_CHUNK: 17,

@@ -163,6 +163,21 @@ export function readEvict(reader: ByteReader): Evict {
   };
 }
 
+/**
+ * EXPIRE_MESSAGES removes the listed messages from a detached session's queue, if they have expired and were never sent:
+ * tenant, client id, u53 nowMs, u32 n, n × u53 seq. It needs range version 15.
+ */
+export function expireMessagesCommand(client: Client, nowMs: number, seqs: readonly number[]): Uint8Array {
+  const writer = new ByteWriter(256).u8(INBOX_COMMAND.EXPIRE_MESSAGES);
+  writeSeqList(writer.text(client.tenant).text(client.clientId).u53(Math.floor(nowMs)), seqs);
+  return writer.view();
+}
+
+export function readExpireMessages(reader: ByteReader) {
+  const client = { tenant: reader.text(), clientId: reader.text() };
+  return { client, nowMs: reader.u53(), seqs: readSeqList(reader) };
+}
+
 // -- Returned messages (state/group-messages.ts), from range version 8 on ----------------------------------------
 
 /**

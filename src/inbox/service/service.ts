@@ -57,6 +57,7 @@ import { Attachments } from '../push/attachments.js';
 import { PushDispatcher } from '../push/dispatcher.js';
 import { PullServer } from '../push/pull-server.js';
 import type { ApplyListener, SessionEnd } from '../state/apply-listener.js';
+import { messageOf } from '../state/bodies.js';
 import type { ExpiryLimits } from '../state/expiry-limits.js';
 import type { QueueJournal } from '../state/journal.js';
 import type { SessionRecord } from '../state/session-record.js';
@@ -153,6 +154,8 @@ export class InboxService implements ApplyListener {
   readonly threads: ThreadCalls;
   /** The queued messages that were dropped since the last `measure`, by DROP. */
   private readonly drops: number[] = Object.values(DROP).fill(0);
+  /** Is told of each drop that this store counts. */
+  onDropped: ApplyListener['dropped'] | undefined;
   private readonly expiryLog: LimitedLog;
   private hasStarted = false;
   /** The attachments that may have lost their sessions. They may belong to this node or to another. */
@@ -209,13 +212,20 @@ export class InboxService implements ApplyListener {
       send: (peer, bytes, start, end) =>
         peer < 0 ? this.pullServer.send(peer, bytes, start, end) : send(peer, bytes, start, end),
       congested: peer => (peer < 0 ? this.pullServer.congested(peer) : congested(peer)),
-      expired: ({ tenant, clientId, attachment }, seqs) => {
-        this.drops[DROP.EXPIRED]! += seqs.length;
-        const command = new ByteWriter(64).u8(INBOX_COMMAND.ACKED);
-        writeSeqs(command, attachment, seqs);
-        this.proposer.submitIn(onlyKey(this.memory.keys.client(tenant, clientId)), command.view(), true);
-      },
+      expired: (session, seqs) => this.removeExpired(session, seqs),
     });
+  }
+
+  private removeExpired(session: SessionRecord, seqs: readonly number[]): void {
+    const { journal, engine } = this.options;
+    const { watcher, keys } = this.memory;
+    const entryAt = (seq: number) => journal.get(session, seq, engine)!;
+    this.drops[DROP.EXPIRED]! += seqs.length;
+    this.onDropped?.(session, DROP.EXPIRED, seqs.length, messageOf(entryAt(seqs[0]!), engine));
+    if (watcher !== undefined) for (const seq of seqs) watcher.skipped(session, seq, entryAt(seq), engine);
+    const command = new ByteWriter(64).u8(INBOX_COMMAND.ACKED);
+    writeSeqs(command, session.attachment, seqs);
+    this.proposer.submitIn(onlyKey(keys.client(session.tenant, session.clientId)), command.view(), true);
   }
 
   /** Registers for the events of the local replicas, and for the reads of other gateways. */
@@ -338,8 +348,10 @@ export class InboxService implements ApplyListener {
   }
 
   /** Every replica sees the drop, so only the leader counts it. */
-  dropped(client: Client, reason: Drop, messages: number): void {
-    if (this.sweeper.sweeps(this.sweeper.replicaOf(client))) this.drops[reason]! += messages;
+  dropped(client: Client, reason: Drop, messages: number, first?: Uint8Array): void {
+    if (!this.sweeper.sweeps(this.sweeper.replicaOf(client))) return;
+    this.drops[reason]! += messages;
+    this.onDropped?.(client, reason, messages, first);
   }
 
   /** Also logs the messages that expire with a session. Every replica sees the end, so only the leader reports it. */

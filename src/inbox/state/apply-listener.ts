@@ -10,8 +10,8 @@ export type SessionEnd = 'expired' | 'discarded' | 'disconnected' | 'evicted';
 export interface ApplyListener {
   /** Reports a message that is queued for an attached session. Sessions with the same options share the entry. */
   queued(session: SessionRecord, seq: number, entry: Uint8Array): void;
-  /** Reports accepted messages that a client does not get. */
-  dropped(client: Client, reason: Drop, messages: number): void;
+  /** Reports accepted messages that a client does not get. `first` is the encoded Message of the first, if it is at hand. */
+  dropped(client: Client, reason: Drop, messages: number, first?: Uint8Array): void;
   /** Reports each message for a queue that has reached half of its limits. */
   filling(session: SessionRecord): void;
   /** Reports that a connection has lost its session through a command that the connection did not send. */

@@ -2,13 +2,14 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { DROP } from '../../base/metrics.js';
 import { entryBytes } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
-import { copyOf, readOrdered53, tenantOf } from '../../kv/keys.js';
+import { copyOf, kindAt, readOrdered53, tenantOf } from '../../kv/keys.js';
 import { CAPACITY_VERSION, COLLECT_BYTES_VERSION } from '../../kv/replicated/records.js';
 import { removeStep } from '../../kv/replicated/spans.js';
-import { DATA, KIND } from '../format/keys.js';
+import { DATA, holdsEntry, KIND, NUMBER_BYTES } from '../format/keys.js';
 import type { DueEntries } from '../format/session-commands.js';
 import type { EndedMember } from '../format/values.js';
 import { garbageValue, readGarbageValue } from '../format/values.js';
+import { clientOf } from './client-walk.js';
 import { returnableTo } from './group-messages.js';
 import type { RangeMeta } from './range-meta.js';
 import type { SessionRecord } from './session-record.js';
@@ -76,9 +77,21 @@ export class Garbage {
     const member = readGarbageValue(value);
     if (member !== undefined) return this.stepWithGroups(key, member, writer);
     const { keys, journal, undeleted } = this.sessions;
-    const deleted = removeStep(writer, keys.dataBeside(key), entriesMax, journal.bodies, bytesMax);
+    const removed = (dataKey: Uint8Array, entry: Uint8Array) => {
+      journal.bodies.removed(dataKey, entry);
+      this.tellWatcher(dataKey, entry, writer);
+    };
+    const deleted = removeStep(writer, keys.dataBeside(key), entriesMax, { removed }, bytesMax);
     undeleted.subtract(key, deleted.keys);
     return deleted.isDone;
+  }
+
+  private tellWatcher(key: Uint8Array, entry: Uint8Array, writer: KvWriter): void {
+    const { watcher } = this.sessions;
+    if (watcher === undefined || key[kindAt(key)] !== KIND.CLIENTS || !holdsEntry(key)) return;
+    const client = { tenant: tenantOf(key), clientId: clientOf(key, key.indexOf(0, kindAt(key)) + 1) };
+    if (this.meta.placements.isMovedOut(client.tenant)) return;
+    watcher.removed(client, readOrdered53(key, key.length - NUMBER_BYTES), entry, 'session_gone', writer);
   }
 
   private stepWithGroups(garbage: Uint8Array, { clientId, sentSeq }: EndedMember, writer: KvWriter): boolean {
@@ -98,8 +111,10 @@ export class Garbage {
       writer.remove(key);
       if (key[start.length] !== DATA.QUEUED) continue;
       sessions.journal.bodies.count(entry, -1);
-      if (returnableTo(entry, readOrdered53(key, start.length + 1), sentSeq) === '') lost++;
-      else sessions.groupMessages.add(client, { number: meta.nextNumber(), entry }, writer);
+      if (returnableTo(entry, readOrdered53(key, start.length + 1), sentSeq) === '') {
+        lost++;
+        this.tellWatcher(key, entry, writer);
+      } else sessions.groupMessages.add(client, { number: meta.nextNumber(), entry }, writer);
     }
     sessions.undeleted.subtract(garbage, found.length);
     if (lost > 0) this.sessions.listener?.dropped(client, DROP.SESSION_GONE, lost);

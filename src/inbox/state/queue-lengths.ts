@@ -18,6 +18,11 @@ export class QueueLengths {
     return this.lengths.get(clientId) ?? 0;
   }
 
+  clientIds(): Iterable<string> {
+    this.catchUp();
+    return this.lengths.keys();
+  }
+
   set(clientId: string, length: number): void {
     this.catchUp();
     this.enter(clientId, length);

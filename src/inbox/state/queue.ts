@@ -12,14 +12,16 @@ import {
   readSeqCount,
   readSeqList,
 } from '../../contract/inbox-messages.js';
-import { entryBytes, isQos0Entry, isReference } from '../../contract/queue-entry.js';
+import { remainingSeconds } from '../../contract/message.js';
+import { entryBytes, isQos0Entry, isReference, lifetimeOf } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import { BODIES_VERSION, QOS0_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { type Client, DATA, PENDING_PUBREL_FROM } from '../format/keys.js';
 import { readMark } from '../format/message-commands.js';
-import { readReturn } from '../format/queue-commands.js';
+import { readExpireMessages, readReturn } from '../format/queue-commands.js';
 import { SIZE_PER_CAPACITY } from './backlog-capacity.js';
+import { messageOf } from './bodies.js';
 import { returnableTo } from './group-messages.js';
 import { Growth, policyOf } from './growth.js';
 import type { PublisherDedup } from './publisher-dedup.js';
@@ -37,6 +39,8 @@ export class Queue {
   readonly qos0: Qos0Queues;
   /** The request whose message is being queued, or undefined during an import. */
   private request: InsertReader | undefined;
+  /** True if the watcher must see that message in each queue (queue-watcher.ts). */
+  private isFollowed = false;
   private readonly sessions: Sessions;
   private readonly meta: RangeMeta;
   private readonly publishers: PublisherDedup;
@@ -51,7 +55,12 @@ export class Queue {
 
   /** Call it before a message is appended to the queues of its receivers. */
   beginMessage(request: InsertReader | undefined): void {
+    const { watcher } = this.sessions;
     this.request = request;
+    this.isFollowed =
+      watcher !== undefined &&
+      request !== undefined &&
+      watcher.follows(request.bytes, request.message.topicStart, request.message.topicEnd);
     this.growth.beginMessage(request?.message);
   }
 
@@ -105,6 +114,12 @@ export class Queue {
 
   /** Appends an entry from `QueueJournal.newEntry` to a session's queue, and returns one of INSERT_RESULT. */
   enqueue(session: SessionRecord, entry: Uint8Array, writer: KvWriter): InsertResult {
+    const result = this.admit(session, entry, writer);
+    if (this.isFollowed) this.sessions.watcher!.offered(session, entry, result, writer);
+    return result;
+  }
+
+  private admit(session: SessionRecord, entry: Uint8Array, writer: KvWriter): InsertResult {
     if (isQos0Entry(entry) && this.meta.version >= QOS0_VERSION)
       return this.qos0.enqueue(session, entry, writer);
     const bytes = entryBytes(entry);
@@ -226,8 +241,27 @@ export class Queue {
   }
 
   private dropOldest(session: SessionRecord, writer: KvWriter): boolean {
-    const oldest = this.sessions.journal.oldestSeq(session, writer);
-    return oldest >= 0 && this.unqueue(session, oldest, writer);
+    const { journal, watcher } = this.sessions;
+    const oldest = journal.oldestSeq(session, writer);
+    if (oldest < 0) return false;
+    watcher?.removed(session, oldest, journal.get(session, oldest, writer)!, 'displaced', writer);
+    return this.unqueue(session, oldest, writer);
+  }
+
+  /** Applies EXPIRE_MESSAGES. */
+  expireMessages(input: ByteReader, writer: KvWriter): void {
+    const { sessions, meta } = this;
+    const { client, nowMs, seqs } = readExpireMessages(input);
+    if (!meta.holds(client) || meta.placements.isMovedOut(client.tenant)) return;
+    const session = sessions.load(client.tenant, client.clientId, writer);
+    if (session === undefined || session.isAttached) return;
+    for (const seq of seqs) {
+      const entry = seq > session.sentSeq ? sessions.journal.get(session, seq, writer) : undefined;
+      if (entry === undefined || remainingSeconds(lifetimeOf(entry), nowMs) !== 0) continue;
+      sessions.watcher?.removed(session, seq, entry, 'expired', writer);
+      sessions.listener?.dropped(session, DROP.EXPIRED, 1, messageOf(entry, writer));
+      this.unqueue(session, seq, writer);
+    }
   }
 
   /** Removes a message from a session's queue. Returns false if the message is not there. */

@@ -24,6 +24,7 @@ import { DelayedMessages } from './delayed-messages.js';
 import { GatewayCounts } from './gateway-counts.js';
 import { GroupMessages } from './group-messages.js';
 import type { QueueJournal } from './journal.js';
+import type { QueueWatcher } from './queue-watcher.js';
 import type { RangeMeta } from './range-meta.js';
 import { type EntryVisitor, SessionLoader } from './session-loader.js';
 import { NOT_GROWN, SessionRecord } from './session-record.js';
@@ -66,6 +67,8 @@ export class Sessions {
   readonly deferredWills = new Map<string, Client>();
   /** The store's service. It is undefined while the store opens, which loads ranges but applies no command. */
   listener: ApplyListener | undefined;
+  /** Undefined while no topic is followed. */
+  watcher: QueueWatcher | undefined;
   /** Is told of each subscription that has entered the index (`by` is 1) or has left it (-1). */
   onSubscription: ((client: Client, filter: string, by: number) => void) | undefined;
   /** A shared scratch buffer for encoding values. Each use overwrites the previous one. */

@@ -54,7 +54,7 @@ export function removeStep(
   writer: KvWriter,
   { start, end }: Span,
   keysMax: number,
-  shared: SharedValues | undefined,
+  shared: Pick<SharedValues, 'removed'> | undefined,
   bytesMax = STEP_BYTES_MAX,
 ): { readonly keys: number; readonly isDone: boolean } {
   const keys: Uint8Array[] = [];

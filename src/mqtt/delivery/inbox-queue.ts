@@ -457,7 +457,10 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     // A redelivery is sent even if it is superseded, because the client may have begun to receive it.
     const isNeedless = !this.isNews(publication, head, seq) && dup === 0;
     if (!isNeedless && !mayRead) countDenied(session, publication);
-    if (isNeedless || !mayRead || !session.write(publication, qos, id, dup, retain, ids)) this.finish(id);
+    if (isNeedless || !mayRead || !session.write(publication, qos, id, dup, retain, ids)) {
+      session.hooks.deliveries?.unsent(this, publication, seq);
+      this.finish(id);
+    } else session.hooks.deliveries?.sent(this, publication, seq, id, isShared);
     return true;
   }
 

@@ -93,8 +93,8 @@ export class MemoryQueue extends SessionQueue {
   }
 
   offerBatch(batch: Publication, subscription: Subscription): boolean {
-    const { connection } = this.session;
-    if (connection.aliases !== null) return false;
+    const { connection, hooks } = this.session;
+    if (connection.aliases !== null || hooks.deliveries?.followsAnyOf(batch, subscription)) return false;
     const isUnchanged = subscription.ids === null && subscription.group === null;
     if (!isUnchanged || !this.canSendWhole(batch)) return this.enqueueBatch(batch, subscription);
     this.lastPacketId = renumber(batch, this, this.lastPacketId);
@@ -154,7 +154,12 @@ export class MemoryQueue extends SessionQueue {
 
   private transmit(publication: Publication, subscription: Subscription, qos: number, retain: number): void {
     const id = this.takeId(qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC);
-    if (!this.session.write(publication, qos, id, 0, retain, subscription.ids)) return this.release(id);
+    const { deliveries } = this.session.hooks;
+    if (!this.session.write(publication, qos, id, 0, retain, subscription.ids)) {
+      deliveries?.unsent(this, publication, 0);
+      return this.release(id);
+    }
+    deliveries?.sent(this, publication, 0, id, subscription.group !== null);
     if (subscription.group === null) return;
     this.sharedInFlight ??= new SharedInFlight();
     this.sharedInFlight.add(id, new QueuedMessage(publication.compactCopy(), subscription, qos, retain));
@@ -215,7 +220,10 @@ export class MemoryQueue extends SessionQueue {
       const { publication, subscription, qos, retain } = waiting.shift();
       if (session.retainedFeed?.shouldSendQueued(publication, retain, subscription) === false) continue;
       if (mayRead) this.transmit(publication, subscription, qos, retain);
-      else countDenied(session, publication);
+      else {
+        countDenied(session, publication);
+        session.hooks.deliveries?.unsent(this, publication, 0);
+      }
     }
   }
 
@@ -223,6 +231,11 @@ export class MemoryQueue extends SessionQueue {
   close(): void {
     const { session } = this;
     const unconfirmed = this.queuedCount + this.countUnconfirmed();
+    const { deliveries } = session.hooks;
+    this.followed?.abandon();
+    if (deliveries !== null)
+      for (const { publication, subscription } of this.waiting?.singleMessages ?? [])
+        if (subscription.group === null) deliveries.unsent(this, publication, 0, 'session_gone');
     const redeliveries = takeShared(this.sharedInFlight, this.waiting);
     this.sharedInFlight = null;
     assert(redeliveries.length <= unconfirmed, 'only an unconfirmed message moves to another member');

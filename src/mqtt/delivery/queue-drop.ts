@@ -8,4 +8,5 @@ export function countQueueDrop(session: QueueOwner, publication: Publication, bo
   connection.queueDropped++;
   session.dispatcher.dropLog.queueFull(session.tenant.name, session.clientId, bound);
   drops.drop('queue_full', publication, connection);
+  session.hooks.deliveries?.unsent(session.queue, publication, 0);
 }

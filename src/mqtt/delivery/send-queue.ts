@@ -74,6 +74,11 @@ export class SendQueue {
     return this.queue[this.head];
   }
 
+  /** The messages that are in no batch. */
+  get singleMessages(): QueuedMessage[] {
+    return this.queue.filter(entry => entry instanceof QueuedMessage);
+  }
+
   /** Returns the message behind `index` older ones. */
   at(index: number): QueuedMessage | undefined {
     if (index > 0 && this.count > this.queue.length - this.head) {

@@ -5,6 +5,7 @@ import type { Connection } from '../connection/connection.js';
 import type { Io } from '../connection/connection-output.js';
 import type { SendOptions } from '../connection/sender.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
+import type { FollowedPackets } from '../message/delivery-watcher.js';
 import type { Drops } from '../message/drops.js';
 import type { LocalGroup } from '../message/local-group.js';
 import type { Publication } from '../message/publication.js';
@@ -115,6 +116,8 @@ export abstract class SessionQueue extends InflightOut {
   lastPacketId = 0;
   /** Null unless the session is persistent, and has had `features.queueQos0`. */
   qos0Paths: Qos0Gate | null = null;
+  /** Null until a followed message is sent (message/delivery-watcher.ts). */
+  followed: FollowedPackets | null = null;
   protected route: StoreRoute | null = null;
 
   constructor(session: QueueOwner, inflightMax: number) {
@@ -179,8 +182,9 @@ export abstract class SessionQueue extends InflightOut {
   onAck(type: number, packetId: number, reasonCode: number): void {
     const state = this.stateOf(packetId);
     const awaited = type === PUBACK ? AWAITING.PUBACK : type === PUBREC ? AWAITING.PUBREC : AWAITING.PUBCOMP;
-    if (state !== awaited) this.onUnexpected(type, packetId, reasonCode, state);
-    else if (type === PUBREC && reasonCode < 0x80) this.onReceived(packetId);
+    if (state !== awaited) return this.onUnexpected(type, packetId, reasonCode, state);
+    this.followed?.acknowledged(packetId, reasonCode);
+    if (type === PUBREC && reasonCode < 0x80) this.onReceived(packetId);
     else this.onFinished(packetId, type);
   }
 

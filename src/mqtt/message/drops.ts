@@ -1,5 +1,6 @@
 import { type CounterBlock, DROP, DROPS, LIMIT_DROP, LIMIT_DROPS, LINK_DROPS } from '../../base/metrics.js';
 import type { DropReason } from '../../contract/drops.js';
+import type { DeliveryWatcher } from './delivery-watcher.js';
 import type { LossLog } from './loss-log.js';
 import type { Publication } from './publication.js';
 import { Source } from './source.js';
@@ -66,6 +67,7 @@ export interface DropMonitor {
 export class Drops {
   /** Null while nobody watches. */
   monitor: DropMonitor | null = null;
+  deliveries: DeliveryWatcher | null = null;
   readonly losses: LossLog;
   private readonly counters: CounterBlock;
 
@@ -79,6 +81,7 @@ export class Drops {
     this.count(countedAs, message.count);
     if (countedAs === reason && reason !== 'no_receiver') this.noteLoss(reason, message, party);
     this.monitor?.onDropped(reason, message, party);
+    this.deliveries?.dropped(reason, message);
   }
 
   private noteLoss(reason: DropReason, { topic }: Publication, party: DropParty): void {

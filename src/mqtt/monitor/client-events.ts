@@ -1,4 +1,4 @@
-import { DEFAULT_EVENT_NAMES, type EventName } from '../../base/event-names.js';
+import type { EventName } from '../../base/event-names.js';
 import { EVENT_LOSS, EVENTS_LOST } from '../../base/metrics.js';
 import type { Disconnect } from '../../clients/clients.js';
 import { REASON, type SubscriptionRequest } from '../../codec/codec.js';
@@ -21,6 +21,13 @@ export interface EventParts {
   readonly io: Io;
   readonly router: Router;
   readonly broker: BrokerPublisher;
+}
+
+/** Takes the events for the archive. It ignores those of a tenant whose events are not recorded. */
+export interface EventRecorder {
+  recordsEvents(tenant: string): boolean;
+  recordEvent(event: ClientEvent): void;
+  loseEvents(tenant: string, count: number): void;
 }
 
 export interface ClientEventOptions {
@@ -52,13 +59,15 @@ const REASON_BY_CODE = new Map<number, string>([
  * the work that causes it would enter the router twice.
  */
 export class ClientEvents {
+  recorder: EventRecorder | null = null;
   private readonly thread: EventParts;
   private readonly options: ClientEventOptions;
-  private readonly wanted: ReadonlySet<EventName>;
+  private readonly wanted: ReadonlySet<string>;
   private readonly message = new Message();
   private waiting: ClientEvent[] = [];
   private readonly drops = new Map<string, { readonly first: ClientEvent; count: number }>();
   private dropPeriodMs = 0;
+  private lastNumber = 0;
 
   constructor(thread: EventParts, options: ClientEventOptions) {
     this.thread = thread;
@@ -66,12 +75,13 @@ export class ClientEvents {
     this.wanted = wantedEvents(options.settings);
   }
 
-  /** False if the thread only publishes the events of overdue devices, and so need not watch its clients. */
+  /** True if some event needs the `ShardMonitor`, which is on the path of a message. */
   get watchesClients(): boolean {
-    return DEFAULT_EVENT_NAMES.some(name => this.wanted.has(name));
+    return ['subscribed', 'unsubscribed', 'dropped'].some(name => this.wanted.has(name));
   }
 
   connected(session: ConnectedClient & { readonly expirySeconds: number }): void {
+    if (!this.isTaken('connected', session)) return;
     const { cleanStart, silenceMsMax } = session.connection;
     this.add('connected', session, () => ({
       ...this.connectionFields(session),
@@ -82,6 +92,7 @@ export class ClientEvents {
   }
 
   disconnected(session: ConnectedClient, { by, reasonCode = REASON.unspecifiedError, reason }: Ending): void {
+    if (!this.isTaken('disconnected', session)) return;
     this.add('disconnected', session, () => ({
       ...this.connectionFields(session),
       reason:
@@ -118,11 +129,33 @@ export class ClientEvents {
   private add(event: EventName, { identity }: ConnectedClient, fieldsOf: () => object): void {
     if (!this.wanted.has(event)) return;
     const base = this.eventOf(event, identity.tenant, identity.clientId);
-    this.waiting.push({ ...base, username: identity.user, protocol: 'mqtt', ...fieldsOf() });
+    this.report({ ...base, username: identity.user, protocol: 'mqtt', ...fieldsOf() });
+  }
+
+  private isTaken(event: EventName, { identity }: ConnectedClient): boolean {
+    return this.wanted.has(event) || this.recorder?.recordsEvents(identity.tenant) === true;
+  }
+
+  /** Gives an event to the archive, `$SYS` and the webhook, as far as they take it. */
+  report(event: ClientEvent): void {
+    this.recorder?.recordEvent(event);
+    if (!this.wanted.has(event.event)) return;
+    this.waiting.push(event);
     this.thread.io.turns.endTurn();
   }
 
-  private eventOf(event: EventName, tenant: string, clientid: string): ClientEvent {
+  /** Accounts for events that a store has left out. */
+  lose(tenant: string, count: number): void {
+    this.thread.io.counters.values[EVENTS_LOST + EVENT_LOSS.STORE_BACKLOG]! += count;
+    this.recorder?.loseEvents(tenant, count);
+  }
+
+  /** Returns a number for the id of a message. */
+  nextNumber(): number {
+    return ++this.lastNumber;
+  }
+
+  eventOf(event: ClientEvent['event'], tenant: string, clientid: string): ClientEvent {
     return {
       event,
       node: this.options.node,

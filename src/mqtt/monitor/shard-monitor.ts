@@ -1,7 +1,6 @@
 import { type ConnectPacket, type ControlPacket, PINGREQ, PINGRESP, REASON } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
-import { wantedEvents } from '../../contract/events.js';
 import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';
 import type { GuardedIntercept } from '../../plugin/guard.js';
 import type { Observer } from '../../plugin/plugin.js';
@@ -10,6 +9,7 @@ import type { Connection } from '../connection/connection.js';
 import { explainRefusals } from '../connection/reason-string.js';
 import type { Receiver } from '../connection/sender.js';
 import { BatchParts } from '../message/batch.js';
+import type { DeliveryWatcher } from '../message/delivery-watcher.js';
 import type { DropMonitor, DropParty } from '../message/drops.js';
 import type { Publication } from '../message/publication.js';
 import { Source } from '../message/source.js';
@@ -31,6 +31,8 @@ export interface ThreadHooks {
   observer: Observer | null;
   intercept: GuardedIntercept | null;
   monitor: ShardMonitor | null;
+  events: ClientEvents | null;
+  deliveries: DeliveryWatcher<unknown> | null;
 }
 
 interface MonitoredThread extends EventParts {
@@ -41,11 +43,10 @@ const STRANGER: Client = { tenant: undefined, clientId: undefined };
 
 /**
  * Receives the packets, denials and drops of a shard, and passes them to its traces and its events. The shard and its
- * parts refer to it as `monitor` only while a trace runs, events are on or an observer wants the drops. Otherwise that
- * field is null.
+ * parts refer to it as `monitor` only while a trace runs, or while events or an observer want subscriptions or drops.
+ * Otherwise that field is null.
  */
 export class ShardMonitor implements DropMonitor {
-  /** Null if no events are wanted. */
   readonly events: ClientEvents | null;
   private readonly thread: MonitoredThread;
   private readonly tracer: Tracer;
@@ -55,7 +56,7 @@ export class ShardMonitor implements DropMonitor {
   constructor(thread: MonitoredThread, report: (batch: TraceBatch) => void, events?: ClientEventOptions) {
     this.thread = thread;
     this.tracer = new Tracer(thread.io.turns, report);
-    this.events = events && wantedEvents(events.settings).size > 0 ? new ClientEvents(thread, events) : null;
+    this.events = thread.hooks.events = events ? new ClientEvents(thread, events) : null;
     this.setTraces([]);
   }
 
@@ -70,8 +71,8 @@ export class ShardMonitor implements DropMonitor {
     const { thread } = this;
     const isWanted =
       this.hasTraces || this.events?.watchesClients || thread.hooks.observer?.dropped !== undefined;
-    for (const part of [thread.hooks, thread.io.drops, thread.io.sender])
-      part.monitor = isWanted ? this : null;
+    thread.hooks.monitor = thread.io.drops.monitor = isWanted ? this : null;
+    thread.io.sender.monitor = this.hasTraces ? this : null;
   }
 
   tick(): void {
@@ -125,9 +126,7 @@ export class ShardMonitor implements DropMonitor {
   }
 
   closed(connection: Connection): void {
-    const { ending, identity } = connection;
-    const { reason, reasonCode } = ending;
-    if (identity !== null) this.events?.disconnected({ identity, connection }, ending);
+    const { reason, reasonCode } = connection.ending;
     this.trace(connection, () => ({
       kind: 'closed',
       detail: reasonCode ? `${reason}: ${reasonText(reasonCode)}` : reason,
@@ -253,7 +252,7 @@ export class ShardMonitor implements DropMonitor {
       this.reportDrop(client, part.topicBytes, 1, reason);
   }
 
-  private reportDrop(client: Client, topic: Buffer, count: number, reason: DropReason): void {
+  reportDrop(client: Client, topic: Buffer, count: number, reason: DropReason): void {
     const { tenant, clientId } = client;
     this.events?.dropped(client, topic, count, reason);
     if (tenant !== undefined)

@@ -355,6 +355,8 @@ export class ClientConnection extends Connection implements WorkWaiter {
     this.openSocket = null;
     this.stopped = true;
     const discardsWill = this.discardInput();
+    const { identity } = this;
+    if (identity !== null) this.hooks.events?.disconnected({ identity, connection: this }, this.ending);
     this.hooks.monitor?.closed(this);
     const { session, connect } = this;
     if (session !== null) this.io.clientLog.lifecycle(this, 'a client is disconnected');

@@ -252,7 +252,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     const { storedQueue } = session;
     io.clientLog.lifecycle(connection, 'a client is connected');
     hooks.observer?.connected?.(session.identity);
-    hooks.monitor?.events?.connected(session);
+    hooks.events?.connected(session);
     const fields = successConnack(session, packet!, this.accepted!, present, agreed);
     const connack = encodeConnack(version, fields, connection.packetBytesMax);
     // Null means that the CONNACK exceeds the client's Maximum Packet Size [MQTT-3.1.2-24].

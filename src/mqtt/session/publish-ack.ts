@@ -30,7 +30,12 @@ export function acknowledgePublish(session: Acknowledging, publication: Publicat
   let reasonCode = isV5 && failure !== null ? failure.reasonCode! : 0;
   if (isV5 && failure === null && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
   const partFailures = isV5 ? publication.partFailures : null;
-  if (publication.count > 1 && reasonCode === 0 && partFailures === null && session.hooks.monitor === null) {
+  if (
+    publication.count > 1 &&
+    reasonCode === 0 &&
+    partFailures === null &&
+    !session.hooks.monitor?.hasTraces
+  ) {
     session.inflightIn!.close(publication.count);
     return session.connection.acknowledgeBatch(publication);
   }

@@ -460,6 +460,7 @@ export class Session extends Publisher implements WatchedSession {
   writeStored(bytes: Uint8Array, message: MessageHead, entry: SendOptions, packetId: number): boolean {
     const { connection } = this;
     if (connection.overflow !== null || message.retain || entry.retain === 1) return false;
+    if (this.hooks.deliveries?.follows(bytes, message.topicStart, message.topicEnd)) return false;
     this.sessions.statuses.topics.onUnretained(
       this.tenant,
       bytes,

@@ -379,7 +379,7 @@ class MqttWorker implements ThreadContext {
   };
 
   private readonly flushTurn = (): void => {
-    this.shard.hooks.monitor?.events?.flush();
+    this.shard.hooks.events?.flush();
     this.shard.flushTurn();
     this.links?.linkSet.flush();
     this.shard.sweepAhead();

@@ -25,6 +25,8 @@ import type { LinkPort } from '../../links/io/link-port.js';
 import { RECLAIMABLE_BYTES } from '../../ops/archive/thread-messages.js';
 import { CLIENTS_REQUEST } from '../../ops/clients/thread-messages.js';
 import { sessionEndReporter } from '../../ops/events/session-events.js';
+import { StoredMessages } from '../../ops/events/stored-messages.js';
+import { FOLLOWING, STORE_REPORT } from '../../ops/events/thread-messages.js';
 import { ExpiredSessions } from '../../ops/monitor/expired-sessions.js';
 import { FILLING_QUEUES, OFFLINE_SESSIONS } from '../../ops/monitor/thread.js';
 import { MESSAGES_MAY_WAIT } from '../../ops/records/thread-messages.js';
@@ -140,6 +142,7 @@ class StoreWorker {
   private readonly loop: TurnLoop;
   private readonly main: MainThread;
   private readonly expired: ExpiredSessions;
+  private readonly storedMessages: StoredMessages;
   private readonly memoryShortage: MemoryShortage;
   private readonly usage = new StoredUsage(usage => this.main.report(USAGE, usage));
   private readonly youngBuffers = new YoungBuffers();
@@ -193,6 +196,7 @@ class StoreWorker {
     checkStartMemory(input, engine, this.env.log);
     this.ranges = this.openRanges(input, metered);
     this.ranges.expiryLimits.nodeSeconds = limitsInForce(config.limits).sessionExpirySecondsMax;
+    this.storedMessages = this.openStoredMessages(config.node.name, metered);
     this.main.on(MESSAGES_MAY_WAIT, mayWait => this.setMayWait(mayWait));
     this.main.on(EXPIRY_LIMITS, changes => this.ranges.expiryLimits.apply(changes));
     this.main.on(QUEUE_QUOTAS, changes => this.ranges.inbox.capacityGrants.offlineQuotas.apply(changes));
@@ -217,6 +221,21 @@ class StoreWorker {
     if (this.ranges.raft.failures > 0)
       this.fail(new ShoalError('SHOAL_STORAGE_FULL', `not enough disk space to start in ${node.dataDir}`));
     else post(this.port, { kind: 'ready' });
+  }
+
+  private openStoredMessages(node: string, engine: SnapshotEngine): StoredMessages {
+    const { main, time } = this;
+    const messages = new StoredMessages({
+      node,
+      inbox: this.ranges.inbox,
+      engine,
+      nowMs: () => time.nowMs(),
+      dateMs: () => time.dateMs(),
+      schedule: flush => queueMicrotask(flush),
+      post: report => main.report(STORE_REPORT, report),
+    });
+    main.on(FOLLOWING, following => messages.follow(following));
+    return messages;
   }
 
   private setMayWait(mayWait: boolean): void {
@@ -476,6 +495,7 @@ class StoreWorker {
   private readonly tick = (): void => {
     try {
       this.ranges.tick();
+      this.storedMessages.tick();
       this.network?.proxy.tick();
       this.health?.tick();
       this.usage.tick(this.ranges);

@@ -1,10 +1,12 @@
 import type { ThreadFeature } from '../../control/worker.js';
 import { ShardMonitor } from '../../mqtt/monitor/shard-monitor.js';
-import { CLIENT_EVENTS } from '../events/thread-messages.js';
+import { followTopics } from '../events/sent-messages.js';
+import { CLIENT_EVENTS, STORE_REPORT } from '../events/thread-messages.js';
 import { RUNNING_TRACES, TRACE_BATCH } from './thread-messages.js';
 
 /** Serves traces and events with one `ShardMonitor`, so that the path of a message tests a single field for both. */
-export const tracesInThread: ThreadFeature = ({ main, shard, config }) => {
+export const tracesInThread: ThreadFeature = context => {
+  const { main, shard, config } = context;
   const monitor = new ShardMonitor(shard, batch => main.report(TRACE_BATCH, batch), {
     node: config.node.name,
     settings: config.events,
@@ -16,5 +18,18 @@ export const tracesInThread: ThreadFeature = ({ main, shard, config }) => {
     monitor.events?.publish(events);
     shard.turns.endTurn();
   });
-  return { reload: () => monitor.attach() };
+  main.on(STORE_REPORT, ({ events, drops, losses }) => {
+    shard.turns.beginTurn();
+    for (const event of events) monitor.events!.report(event);
+    for (const [tenant, count] of losses) monitor.events!.lose(tenant, count);
+    for (const drop of drops) monitor.reportDrop(drop, Buffer.from(drop.topic), drop.count, drop.reason);
+  });
+  const follow = () => followTopics(shard, monitor.events!, context.config.events.deliveryTopics);
+  follow();
+  return {
+    reload() {
+      monitor.attach();
+      follow();
+    },
+  };
 };

@@ -1,0 +1,171 @@
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import {
+  type DeliveryEvent,
+  type FollowedMessage,
+  storedIdOf,
+  transientIdPrefixOf,
+  UNDELIVERED_TEXTS,
+  type UndeliveredReason,
+} from '../../contract/deliveries.js';
+import type { DropReason } from '../../contract/drops.js';
+import { AWAITING } from '../../mqtt/delivery/inflight-out.js';
+import type { SessionQueue } from '../../mqtt/delivery/session-queue.js';
+import { BatchParts, forEachPacket } from '../../mqtt/message/batch.js';
+import type { DeliveryWatcher, FollowedPackets } from '../../mqtt/message/delivery-watcher.js';
+import type { Publication } from '../../mqtt/message/publication.js';
+import type { Subscription } from '../../mqtt/message/subscription.js';
+import type { ClientEvents } from '../../mqtt/monitor/client-events.js';
+import type { Shard } from '../../mqtt/shard.js';
+import { overlaps } from '../../topic/topic.js';
+import { followedMessageOf, isFollowed } from './followed-topics.js';
+
+type Report = (event: DeliveryEvent['event'], message: FollowedMessage, reason?: UndeliveredReason) => void;
+
+/** Makes a thread report what becomes of the messages that match these filters. Without a filter, that costs nothing. */
+export function followTopics(shard: Shard, events: ClientEvents, filters: readonly string[]): void {
+  const watcher = filters.length === 0 ? null : new SentMessages(shard, events, filters);
+  shard.hooks.deliveries = shard.drops.deliveries = watcher;
+}
+
+/** Reports the followed messages that the queues of an mqtt thread send or drop, and their acknowledgements. */
+class SentMessages implements DeliveryWatcher<SessionQueue> {
+  private readonly shard: Shard;
+  private readonly events: ClientEvents;
+  private readonly filters: readonly string[];
+  private readonly parts = new BatchParts();
+  /** Says whether a subscription can get followed messages. */
+  private readonly subscriptions = new WeakMap<Subscription, boolean>();
+  private lastDrop: { readonly message: Publication; readonly reason: DropReason } | undefined;
+
+  constructor(shard: Shard, events: ClientEvents, filters: readonly string[]) {
+    this.shard = shard;
+    this.events = events;
+    this.filters = filters;
+  }
+
+  follows(bytes: Uint8Array, topicStart: number, topicEnd: number): boolean {
+    return isFollowed(this.filters, bytes, topicStart, topicEnd);
+  }
+
+  private followsTopicOf({ topicBytes }: Publication): boolean {
+    return isFollowed(this.filters, topicBytes, 0, topicBytes.length);
+  }
+
+  followsAnyOf(batch: Publication, subscription: Subscription): boolean {
+    if (!batch.isMixed) return this.followsTopicOf(batch);
+    // All topics of a batch match the subscription's filter.
+    let mayMatch = this.subscriptions.get(subscription);
+    if (mayMatch === undefined) {
+      mayMatch = this.filters.some(filter => overlaps(filter, subscription.filter));
+      this.subscriptions.set(subscription, mayMatch);
+    }
+    return mayMatch && this.hasFollowedPacket(batch);
+  }
+
+  private hasFollowedPacket(batch: Publication): boolean {
+    let isFound = false;
+    forEachPacket(batch, ({ topicStart, topicEnd }) => {
+      isFound ||= this.follows(batch.buffer, topicStart, topicEnd);
+    });
+    return isFound;
+  }
+
+  sent(
+    queue: SessionQueue,
+    publication: Publication,
+    seq: number,
+    packetId: number,
+    isShared: boolean,
+  ): void {
+    if (!this.followsTopicOf(publication) || isInternal(queue)) return;
+    const message = this.describe(this.idOf(queue, publication, seq), publication);
+    const report = this.reporterOf(queue);
+    // A store reports its own queues, and a shared group may still give its message to another member.
+    if (seq === 0 && !isShared) report('queued', message);
+    const inFlight = (queue.followed ??= new InFlight(report)) as InFlight;
+    inFlight.messages.set(packetId, {
+      message,
+      movesOn: isShared && queue.stateOf(packetId) === AWAITING.PUBACK,
+    });
+  }
+
+  unsent(queue: SessionQueue, publication: Publication, seq: number, given?: UndeliveredReason): void {
+    if (!this.followsTopicOf(publication) || isInternal(queue)) return;
+    const dropped = this.lastDrop?.message === publication ? this.lastDrop.reason : '';
+    const reason = given ?? (dropped in UNDELIVERED_TEXTS ? (dropped as UndeliveredReason) : 'superseded');
+    this.lastDrop = undefined;
+    const message = this.describe(this.idOf(queue, publication, seq), publication);
+    this.reporterOf(queue)('undelivered', message, reason);
+  }
+
+  dropped(reason: DropReason, publication: Publication): void {
+    if (publication.qos === 0) return;
+    if (!(publication.isMixed ? this.hasFollowedPacket(publication) : this.followsTopicOf(publication)))
+      return;
+    if (reason !== 'no_receiver' && reason !== 'queue_quota')
+      this.lastDrop = { message: publication, reason };
+    // A retained message still waits for later subscribers.
+    else if (reason === 'queue_quota' || !publication.retain) this.reportWithoutReceiver(reason, publication);
+  }
+
+  private reportWithoutReceiver(reason: UndeliveredReason, publication: Publication): void {
+    const { events, parts } = this;
+    const tenant = publication.topic!.tenant.name;
+    for (let part = parts.first(publication); part !== null; part = parts.next()) {
+      if (!this.followsTopicOf(part)) continue;
+      const message = this.describe(`${Math.floor(part.publishedAtMs)}-n${events.nextNumber()}`, part);
+      events.report({ ...events.eventOf('undelivered', tenant, ''), ...message, reason });
+    }
+  }
+
+  private idOf({ session }: SessionQueue, { publishedAtMs }: Publication, seq: number): string {
+    if (seq > 0) return storedIdOf(publishedAtMs, seq);
+    return transientIdPrefixOf(session.connection.connectedAtMs) + this.events.nextNumber();
+  }
+
+  private describe(id: string, publication: Publication): FollowedMessage {
+    const { topicBytes, properties, propertiesStart, propertiesEnd, publishedAtMs } = publication;
+    const block = properties.subarray(propertiesStart, propertiesEnd);
+    return followedMessageOf(id, topicBytes, block, this.shard.turns.dateMs(publishedAtMs));
+  }
+
+  private reporterOf({ session: { tenant, clientId } }: SessionQueue): Report {
+    const { events } = this;
+    return (event, message, reason) =>
+      events.report({
+        ...events.eventOf(event, tenant.name, clientId),
+        ...message,
+        ...(reason && { reason }),
+      });
+  }
+}
+
+/** A sink or a bridge that copies a command is not its receiver. */
+function isInternal({ session }: SessionQueue): boolean {
+  return session.clientId.startsWith(BRIDGE_ID_PREFIX);
+}
+
+/** The window of the client bounds the number of these messages. */
+class InFlight implements FollowedPackets {
+  /** By packet id. A message `movesOn` if another member of its shared group gets it when this one leaves. */
+  readonly messages = new Map<number, { readonly message: FollowedMessage; readonly movesOn: boolean }>();
+  private readonly report: Report;
+
+  constructor(report: Report) {
+    this.report = report;
+  }
+
+  acknowledged(packetId: number, reasonCode: number): void {
+    const message = this.messages.get(packetId)?.message;
+    if (message === undefined) return;
+    this.messages.delete(packetId);
+    if (reasonCode < 0x80) this.report('delivered', message);
+    else this.report('undelivered', message, 'refused');
+  }
+
+  abandon(): void {
+    for (const { message, movesOn } of this.messages.values())
+      if (!movesOn) this.report('undelivered', message, 'session_gone');
+    this.messages.clear();
+  }
+}

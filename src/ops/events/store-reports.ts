@@ -1,0 +1,77 @@
+import { MODULE } from '../../contract/hosts.js';
+import type { FeatureContext } from '../../control/control.js';
+import { type NodeRequest, nodeRequest, objectOf } from '../../control/nodes.js';
+import { FOLLOWING, STORE_REPORT, type StoreReport } from './thread-messages.js';
+
+/** This many reports wait for the mqtt threads of a node that starts. A store bounds the size of each. */
+const WAITING_MAX = 64;
+const FORWARD_DEADLINE_MS = 5000;
+
+/** Tells the stores which topics are followed, and hands their reports to an mqtt thread, on another node if necessary. */
+export class StoreReports {
+  private readonly context: FeatureContext;
+  /** Undefined once the mqtt threads serve. */
+  private waiting: StoreReport[] | undefined = [];
+  private isServing = false;
+  private published = '';
+  private forward: NodeRequest<StoreReport, object> | undefined;
+
+  constructor(context: FeatureContext) {
+    this.context = context;
+    context.threads.onReport(STORE_REPORT, report => this.handOver(report));
+    this.configure();
+  }
+
+  configure(): void {
+    const { config, threads, nodes } = this.context;
+    const following = { filters: config.events.deliveryTopics, isServing: this.isServing };
+    if (following.filters.length > 0)
+      this.forward ??= nodes.serve('events', {
+        report: nodeRequest({
+          request: objectOf<StoreReport>(),
+          response: objectOf<object>(),
+          deadlineMs: FORWARD_DEADLINE_MS,
+          handle: report => {
+            this.handOver(report);
+            return {};
+          },
+        }),
+      }).report;
+    if (JSON.stringify(following) === this.published) return;
+    this.published = JSON.stringify(following);
+    threads.publishToStores(FOLLOWING, following, () => following);
+  }
+
+  /** The stores remove expired messages only while the node serves, because their events would otherwise be lost. */
+  setServing(isServing: boolean): void {
+    const { waiting = [] } = this;
+    this.waiting = undefined;
+    this.isServing = isServing;
+    this.configure();
+    for (const report of waiting) this.handOver(report);
+  }
+
+  private handOver(report: StoreReport): void {
+    const { waiting, context } = this;
+    if (waiting !== undefined) {
+      waiting.push(waiting.length < WAITING_MAX ? report : asLosses(report, waiting.pop()!));
+      return;
+    }
+    const [thread] = context.threads.mqtt;
+    if (thread !== undefined) return context.threads.send(thread, STORE_REPORT, report);
+    if (!context.config.services.mqtt.enabled) void this.send(report);
+  }
+
+  private async send(report: StoreReport): Promise<void> {
+    for (const { id, modules } of this.context.hosts().hosts)
+      if ((modules & MODULE.MQTT) !== 0 && (await this.forward?.request(id, report))?.kind === 'ok') return;
+  }
+}
+
+/** Returns `kept` with the events of `lost` counted as losses. */
+function asLosses(lost: StoreReport, kept: StoreReport): StoreReport {
+  const losses = new Map(kept.losses);
+  for (const [tenant, count] of [...lost.losses, ...lost.events.map(({ tenant }) => [tenant, 1] as const)])
+    losses.set(tenant, (losses.get(tenant) ?? 0) + count);
+  return { ...kept, losses: [...losses] };
+}

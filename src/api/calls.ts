@@ -98,11 +98,12 @@ export function countItems(
     limit: number;
     cursor: string | undefined;
   }) => Promise<{ readonly items: readonly unknown[]; readonly cursor?: string | undefined }>,
+  onCount?: (count: number) => void,
 ): Promise<number> {
   return countAll(async from => {
     const { items, cursor } = await read({ limit: PAGE_ITEMS, cursor: from });
     return { count: items.length, cursor };
-  });
+  }, onCount);
 }
 
 /** Repeats a change that works in steps until its response has no cursor, and adds up the counts. */
@@ -110,8 +111,26 @@ export async function countAll(
   step: (
     cursor: string | undefined,
   ) => Promise<{ readonly count: number; readonly cursor?: string | undefined }>,
-  from?: string,
+  onCount?: (count: number) => void,
 ): Promise<number> {
-  const { count, cursor } = await step(from);
-  return cursor === undefined ? count : count + (await countAll(step, cursor));
+  let total = 0;
+  let from: string | undefined;
+  do {
+    const { count, cursor } = await step(from);
+    total += count;
+    onCount?.(total);
+    from = cursor;
+  } while (from !== undefined);
+  return total;
+}
+
+/** Deletes messages in steps, so that no request takes long, and returns their number. */
+export function deleteInSteps(
+  step: (cursor: string) => Promise<{ readonly deleted: number; readonly cursor?: string | undefined }>,
+  onCount?: (count: number) => void,
+): Promise<number> {
+  return countAll(async (from = '') => {
+    const { deleted, cursor } = await step(from);
+    return { count: deleted, cursor };
+  }, onCount);
 }

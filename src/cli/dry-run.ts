@@ -2,7 +2,7 @@
  * The option `--dry-run` of the commands that delete. The commands count by reading, and add no parameter to a route that
  * deletes, because a node of an earlier release might ignore it.
  */
-import { counted } from '../clients/words.js';
+import { countText } from '../api/tenant-contents.js';
 import { printReport } from './node-requests.js';
 
 export const DRY_RUN = ['--dry-run', 'say how much would be deleted, and change nothing'] as const;
@@ -12,8 +12,7 @@ export function printDryRun(
   options: { readonly json?: true },
   counts: Readonly<Record<string, number>>,
 ): void {
-  const nounOf = (key: string) => key.slice(0, -1).replace(/[A-Z]/g, letter => ` ${letter.toLowerCase()}`);
-  const parts = Object.entries(counts).map(([key, count]) => counted(count, nounOf(key)));
+  const parts = Object.entries(counts).map(([key, count]) => countText(key, count));
   printReport(
     options,
     { wouldDelete: counts },

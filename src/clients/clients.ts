@@ -76,6 +76,10 @@ export interface Clients {
   getRetained(topic: TopicName): Promise<MessageView>;
   /** Deletes the retained messages that match a topic or filter, without telling subscribers. Returns their number. */
   deleteRetained(request: Scope & { readonly filter: string }): Promise<number>;
+  /** Does about a second's work of `deleteRetained`, `deleteStaleRetained` or `deleteDelayed`. A cursor continues it. */
+  deleteStep(
+    query: StaleQuery & { readonly kind: 'retained' | 'stale' | 'delayed'; readonly cursor: string },
+  ): Promise<{ readonly deleted: number; readonly cursor?: string | undefined }>;
   /** Deletes all retained messages of a tenant, including those whose topics begin with `$`. Returns their number. */
   clearRetained(scope: Scope): Promise<number>;
   /** Lists the levels directly below `parent` in the tree of retained topics, or the first levels without a parent. */

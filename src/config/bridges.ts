@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { WHEN_FULL } from '../base/queue-limits.js';
-import { PLAIN_WORDS } from '../base/wording.js';
+import { PLAIN_ERRORS } from '../base/schema-errors.js';
 import { matchesWholeEdgeNodes } from '../sparkplug/topics.js';
 import { checkTopicName, isReserved, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { splitShare } from './bridge-filter.js';
@@ -357,7 +357,7 @@ export const bridges = z.object({}).catchall(bridgeSchema);
 
 /** Returns the faults of the bridges, each with its key. They show no value, because that may be a secret. */
 export function bridgeErrors(all: object = {}): string[] {
-  const { data = {}, error } = bridges.safeParse(all, PLAIN_WORDS);
+  const { data = {}, error } = bridges.safeParse(all, PLAIN_ERRORS);
   const errors = (error?.issues ?? []).map(issue => {
     const { path } = issue;
     const message =

@@ -3,7 +3,7 @@ import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { ShoalError } from '../base/errors.js';
 import { readWritten, readWrittenSync, withHome } from '../base/io/written-file.js';
-import { PLAIN_WORDS } from '../base/wording.js';
+import { PLAIN_ERRORS } from '../base/schema-errors.js';
 import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_ERROR, unquoted } from '../base/written-text.js';
 import { sourceErrors } from './auth-sources.js';
 import { bridgeErrors } from './bridges.js';
@@ -234,9 +234,9 @@ function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
   if (items)
     return {
       kind: 'fault',
-      text: sourceErrors(leaf.key, source, leaf.schema.safeParse(items, PLAIN_WORDS).error!),
+      text: sourceErrors(leaf.key, source, leaf.schema.safeParse(items, PLAIN_ERRORS).error!),
     };
-  const issues = holds === 'items' ? leaf.schema.safeParse(value, PLAIN_WORDS).error?.issues : undefined;
+  const issues = holds === 'items' ? leaf.schema.safeParse(value, PLAIN_ERRORS).error?.issues : undefined;
   if (issues?.[0]?.code === 'custom')
     return { kind: 'fault', text: `${leaf.key} (from ${source}) ${issues[0].message}` };
   const shown = isSecret ? HIDDEN : shownValue(value);

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { WHEN_FULL } from '../base/queue-limits.js';
-import { PLAIN_WORDS } from '../base/wording.js';
+import { PLAIN_ERRORS } from '../base/schema-errors.js';
 import { checkTopicName, isReserved, matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { choice, optionalWhole, text, whole } from './values.js';
 
@@ -80,6 +80,6 @@ const QUEUES_MAX = 64;
 export function queueErrors(all: object = {}): string[] {
   if (Object.keys(all).length > QUEUES_MAX)
     return [`there are more than ${QUEUES_MAX} queues; the API can declare further ones`];
-  const { issues = [] } = queues.safeParse(all, PLAIN_WORDS).error ?? {};
+  const { issues = [] } = queues.safeParse(all, PLAIN_ERRORS).error ?? {};
   return issues.map(({ path, message }) => `queues.${path.join('.')} ${message}`);
 }

@@ -14,6 +14,7 @@ export class Reporter {
   private readonly shownUrl: () => string;
   private readonly onChanged: () => void;
   private readonly dropLogs = new Map<BridgeDrop, LimitedLog>();
+  private readonly startedAtMs: number;
   private sinceMs: number;
   private problem: string | undefined;
   private remedy: string | undefined;
@@ -23,12 +24,12 @@ export class Reporter {
     this.env = env;
     this.shownUrl = shownUrl;
     this.onChanged = onChanged;
-    this.sinceMs = env.clock.wallMs();
+    this.sinceMs = this.startedAtMs = env.clock.wallMs();
   }
 
   get status(): Omit<BridgeStatus, 'tenant' | Direction> {
-    const { name, state, sinceMs, problem, remedy, connects } = this;
-    return { name, url: this.shownUrl(), state, sinceMs, problem, remedy, connects };
+    const { name, state, sinceMs, startedAtMs, problem, remedy, connects } = this;
+    return { name, url: this.shownUrl(), state, sinceMs, startedAtMs, problem, remedy, connects };
   }
 
   setState(state: BridgeState, reason: string | undefined, remedy?: string): void {

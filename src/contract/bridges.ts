@@ -53,6 +53,8 @@ export interface BridgeStatus {
   readonly clientId?: string | undefined;
   readonly state: BridgeState;
   readonly sinceMs: number;
+  /** `connects`, `in` and `out` count from this time. A change of the settings, a pause or a move starts the bridge anew. */
+  readonly startedAtMs?: number | undefined;
   /** The reason why the bridge is not connected, or why a topic does not work although it is. */
   readonly problem?: string | undefined;
   /** The remedy for the problem, if the bridge knows one. */
@@ -72,7 +74,13 @@ export interface BridgeStatus {
   readonly missingBirths?: { readonly count: number; readonly edgeNodes: readonly string[] } | undefined;
   /** A node of release 0.4.0 leaves them out. */
   readonly topics?:
-    | readonly { readonly filter: string; readonly direction: string; readonly qos: number }[]
+    | readonly {
+        readonly filter: string;
+        readonly direction: string;
+        readonly qos: number;
+        readonly localPrefix?: string | undefined;
+        readonly remotePrefix?: string | undefined;
+      }[]
     | undefined;
   readonly in: FlowCounts;
   readonly out: FlowCounts;

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { isObject } from '../base/json.js';
-import { PLAIN_WORDS } from '../base/wording.js';
+import { PLAIN_ERRORS } from '../base/schema-errors.js';
 import { ClientsError } from '../clients/clients.js';
 import { RecordsError } from '../records/records.js';
 import { VersionConflict } from '../records/versions.js';
@@ -41,7 +41,7 @@ const STATUS_OF = { invalid: 400, 'not-found': 404, conflict: 409, full: 409, un
 const ISSUES_SHOWN_MAX = 3;
 const ISSUE_LENGTH_MAX = 200;
 /** An issue takes about a kilobyte, so the check of a large body stops at its first element of a wrong type. */
-const FIRST_ISSUE: z.core.ParseContextInternal<z.core.$ZodIssue> = { ...PLAIN_WORDS, abortEarly: true };
+const FIRST_ISSUE: z.core.ParseContextInternal<z.core.$ZodIssue> = { ...PLAIN_ERRORS, abortEarly: true };
 
 /** Returns the refusal for a caller whose role or tenant does not permit the route, or undefined if both do. */
 export function forbidden({ role, scope }: Route, caller: Caller | undefined): Refusal | undefined {
@@ -63,13 +63,13 @@ export async function invoke(route: Route, raw: RawRequest): Promise<Reply> {
   if (refused !== undefined) return refused;
   const given = withTenantInPlace(route, { ...raw, body: withoutState(route, raw.body) });
   if ('status' in given) return given;
-  const params = route.params?.safeParse(raw.params, PLAIN_WORDS);
+  const params = route.params?.safeParse(raw.params, PLAIN_ERRORS);
   if (params?.success === false) return invalidParameter(params.error);
-  const query = route.query?.safeParse(given.query, PLAIN_WORDS);
+  const query = route.query?.safeParse(given.query, PLAIN_ERRORS);
   if (query?.success === false) return invalid('query', query.error);
   const body = route.body?.safeParse(
     given.body ?? {},
-    route.bodyBytesMax === undefined ? PLAIN_WORDS : FIRST_ISSUE,
+    route.bodyBytesMax === undefined ? PLAIN_ERRORS : FIRST_ISSUE,
   );
   if (body?.success === false) return invalid('body', body.error);
   const request = {
@@ -108,7 +108,7 @@ function withTenantInPlace(
   const { tenant: inBody, ...otherBody } = isObject(body) ? body : ({} as Fields);
   if (inQuery !== undefined && inBody !== undefined && inQuery !== inBody)
     return refusal(400, 'the query and the body name different tenants');
-  const named = TENANT_QUERY.safeParse({ tenant: inQuery ?? inBody }, PLAIN_WORDS);
+  const named = TENANT_QUERY.safeParse({ tenant: inQuery ?? inBody }, PLAIN_ERRORS);
   if (!named.success) return invalid(inQuery === undefined ? 'body' : 'query', named.error);
   const tenant = named.data.tenant ?? caller?.tenant;
   if (tenant !== (caller?.tenant ?? tenant)) return refusal(403, 'the key is bound to another tenant');

@@ -1,4 +1,4 @@
-import { useEffect, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 
 export type Params = Readonly<Record<string, string | undefined>>;
 
@@ -25,12 +25,32 @@ function currentPlace(): Place {
   return { page, params: Object.fromEntries(given) };
 }
 
+let hasUnsavedEdits = false;
+
+/** Asks before the operator leaves a page whose form has edits. */
+export function useUnsavedEdits(hasEdits: boolean): void {
+  useLayoutEffect(() => {
+    if (!hasEdits) return;
+    const ask = (event: Event) => event.preventDefault();
+    hasUnsavedEdits = true;
+    addEventListener('beforeunload', ask);
+    return () => {
+      hasUnsavedEdits = false;
+      removeEventListener('beforeunload', ask);
+    };
+  }, [hasEdits]);
+}
+
 export function usePlace(): Place {
   const [place, setPlace] = useState(currentPlace);
   useEffect(() => {
-    const update = () => setPlace(currentPlace());
+    const update = ({ oldURL }: HashChangeEvent) => {
+      if (hasUnsavedEdits && !confirm('Leave this page, and discard your edits?'))
+        history.pushState(null, '', oldURL);
+      else setPlace(currentPlace());
+    };
     addEventListener('hashchange', update);
-    update();
+    setPlace(currentPlace());
     return () => removeEventListener('hashchange', update);
   }, []);
   return place;

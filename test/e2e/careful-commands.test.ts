@@ -59,7 +59,12 @@ describe('--dry-run', () => {
     ['queues delete crew', '1 queue, 1 job, 0 dead letters'],
     ['bridges delete far', '1 bridge, 0 messages'],
     ['clients kick lamp --end-session', '1 session, 1 subscription, 1 queued message'],
-    ['tenants delete acme --yes', '1 tenant, 0 stored sessions, 0 retained messages, 1 user'],
+    [
+      'tenants delete acme --yes',
+      '1 tenant, 0 stored sessions, 0 queued messages, 0 retained messages, 0 delayed messages, 0 archive files, ' +
+        '0 bridges and sinks, 0 messages that wait for bridges and sinks, 0 job queues, 0 jobs, 0 dead letters, 1 user, ' +
+        '2 access rules, 0 overdue rules, 0 bans, 0 API keys',
+    ],
     ['users delete acme/bob', '1 user'],
     ['users delete bob', '0 users'],
     ['acl delete --user acme/bob', '2 rules'],

@@ -3,6 +3,7 @@ import { call } from '../../api/io/client.js';
 import { counted } from '../../clients/words.js';
 import { type BridgesReport, droppedOf } from '../../contract/bridges.js';
 import { bridgeFindings } from '../../ops/bridges/report.js';
+import { withCount } from '../counting.js';
 import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { alignedTable } from '../tables/cluster.js';
@@ -38,13 +39,16 @@ async function handOver(
 ): Promise<void> {
   const request = { name, tenant: options.tenant, body: { to } };
   let count = 0;
-  for (let isDone = false; !isDone; ) {
-    const step = await call(portOf(options), 'POST /api/v1/bridges/:name/hand-over', request);
-    count += step.count;
-    isDone = step.isDone;
-    if (step.isOrdered === false && count > 0)
-      complain(`${to} may have written newer messages before these; their timestamps give the true order`);
-  }
+  await withCount('handed over', 'message', async onCount => {
+    for (let isDone = false; !isDone; ) {
+      const step = await call(portOf(options), 'POST /api/v1/bridges/:name/hand-over', request);
+      count += step.count;
+      onCount(count);
+      isDone = step.isDone;
+      if (step.isOrdered === false && count > 0)
+        complain(`${to} may have written newer messages before these; their timestamps give the true order`);
+    }
+  });
   print(`handed ${counted(count, 'message')} to ${to}`);
 }
 

@@ -9,6 +9,7 @@ import type { LetterView } from '../../ops/dead-letters/commands.js';
 import type { LettersReport } from '../../ops/dead-letters/report.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { wholeNumber } from '../arguments.js';
+import { withCount } from '../counting.js';
 import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { agrees } from '../node-requests.js';
 import { complain } from '../report.js';
@@ -72,10 +73,14 @@ function addChanges(letters: Command, requests: TenantRequests): void {
     .argument(...ONE)
     .option('--to <source>', 'send them to another bridge, sink or queue')
     .action(async (source: string, number: number | undefined, options: Options) => {
-      const count = await countAll(cursor =>
-        requests.request(options, 'POST /api/v1/dead-letters/resend', {
-          body: { source, number, to: options.to, cursor },
-        }),
+      const count = await withCount('sent', 'dead letter', onCount =>
+        countAll(
+          cursor =>
+            requests.request(options, 'POST /api/v1/dead-letters/resend', {
+              body: { source, number, to: options.to, cursor },
+            }),
+          onCount,
+        ),
       );
       if (count === 0) await hintAtOthers(requests, source, options);
       printResult(options, { count }, () => `sent ${counted(count, 'dead letter')} again`);
@@ -89,8 +94,12 @@ function addChanges(letters: Command, requests: TenantRequests): void {
       const present = () => countLetters(requests, source, number, options);
       if (options.dryRun) return printDryRun(options, { deadLetters: await present() });
       if (number === undefined && !options.yes) await confirmDeletion(source, present);
-      const count = await countAll(cursor =>
-        requests.request(options, 'DELETE /api/v1/dead-letters/messages', { source, number, cursor }),
+      const count = await withCount('deleted', 'dead letter', onCount =>
+        countAll(
+          cursor =>
+            requests.request(options, 'DELETE /api/v1/dead-letters/messages', { source, number, cursor }),
+          onCount,
+        ),
       );
       if (count === 0) await hintAtOthers(requests, source, options);
       printResult(options, { count }, () => `deleted ${counted(count, 'dead letter')}`);
@@ -124,8 +133,16 @@ function countLetters(
 ): Promise<number> {
   if (number !== undefined)
     return requests.request(options, 'GET /api/v1/dead-letters/message', { source, number }).then(() => 1);
-  return countItems(page =>
-    requests.request(options, 'GET /api/v1/dead-letters/messages', { ...page, source, payloadBytesMax: 0 }),
+  return withCount('counted', 'dead letter', onCount =>
+    countItems(
+      page =>
+        requests.request(options, 'GET /api/v1/dead-letters/messages', {
+          ...page,
+          source,
+          payloadBytesMax: 0,
+        }),
+      onCount,
+    ),
   );
 }
 

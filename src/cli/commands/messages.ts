@@ -1,11 +1,12 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
-import { countItems, type InputOf } from '../../api/calls.js';
+import { countItems, deleteInSteps, type InputOf } from '../../api/calls.js';
 import { ShoalError } from '../../base/errors.js';
 import { amountText } from '../../base/units.js';
 import { type MessageView, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { durationSeconds, readAll, secondCount } from '../arguments.js';
+import { withCount } from '../counting.js';
 import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { agrees, print, warnOfNewTenant } from '../node-requests.js';
 import { delayedText, payloadText, retainedText } from '../tables/clients.js';
@@ -53,8 +54,6 @@ const OLDER_THAN = [
   'only those that are older, such as 12h or 30d',
   ageSeconds,
 ] as const;
-/** A deletion by age reads all messages that match its filter before it answers. */
-const STALE_DELETION_MS_MAX = 600_000;
 
 const DELAYED_HELP = `
 A message for $delayed/SECONDS/TOPIC waits in the cluster, and is then published to TOPIC. A filter concerns TOPIC.
@@ -234,12 +233,12 @@ function addRetained(program: Command, requests: TenantRequests): void {
     .option(...DRY_RUN)
     .option(...OLDER_THAN)
     .action(async (filter: string, options: DeleteOptions & AgeOption) => {
-      const { messages, count, remove } = await retainedDeletion(requests, filter, options);
+      const { messages, count, step } = await retainedDeletion(requests, filter, options);
       if (options.dryRun) return printDryRun(options, { retainedMessages: await count() });
       if (!options.yes) await confirmDeletion(messages, filter, count);
       printResult(
         options,
-        await remove(),
+        await deleteMessages('retained', step),
         ({ deleted }) => `deleted ${counted(deleted, 'retained message')}`,
       );
     });
@@ -256,21 +255,19 @@ async function retainedDeletion(
     return {
       messages: 'retained messages',
       count: () => countMessages(requests, 'retained', filter, options),
-      remove: () => requests.request(options, 'DELETE /api/v1/retained', { filter }),
+      step: (cursor: string) => requests.request(options, 'DELETE /api/v1/retained', { filter, cursor }),
     };
   const list = (query: InputOf<'GET /api/v1/retained/stale'>) =>
     requests.request(options, 'GET /api/v1/retained/stale', { ...query, filter, payloadBytesMax: 0 });
   const { publishedBeforeMs } = await list({ olderThanSeconds, limit: 1 });
   return {
     messages: `retained messages older than ${amountText(olderThanSeconds, 'seconds')}`,
-    count: () => countItems(page => list({ ...page, publishedBeforeMs })),
-    remove: () =>
-      requests.request(
-        options,
-        'DELETE /api/v1/retained/stale',
-        { filter, publishedBeforeMs },
-        STALE_DELETION_MS_MAX,
+    count: () =>
+      withCount('counted', 'retained message', onCount =>
+        countItems(page => list({ ...page, publishedBeforeMs }), onCount),
       ),
+    step: (cursor: string) =>
+      requests.request(options, 'DELETE /api/v1/retained/stale', { filter, publishedBeforeMs, cursor }),
   };
 }
 
@@ -308,7 +305,9 @@ function addDelayed(program: Command, requests: TenantRequests): void {
       if (filter !== undefined && !yes) await confirmDeletion('delayed messages', filter, count);
       const response = await (filter === undefined
         ? requests.request(options, 'DELETE /api/v1/delayed/:id', { id: id! })
-        : requests.request(options, 'DELETE /api/v1/delayed', { filter }));
+        : deleteMessages('delayed', cursor =>
+            requests.request(options, 'DELETE /api/v1/delayed', { filter, cursor }),
+          ));
       printResult(options, response, ({ deleted }) => `deleted ${counted(deleted, 'delayed message')}`);
     });
 }
@@ -326,9 +325,19 @@ function countMessages(
   filter: string,
   options: TenantOptions,
 ): Promise<number> {
-  return countItems(page =>
-    requests.request(options, `GET /api/v1/${kind}`, { ...page, filter, payloadBytesMax: 0 }),
+  return withCount('counted', `${kind} message`, onCount =>
+    countItems(
+      page => requests.request(options, `GET /api/v1/${kind}`, { ...page, filter, payloadBytesMax: 0 }),
+      onCount,
+    ),
   );
+}
+
+async function deleteMessages(
+  kind: 'retained' | 'delayed',
+  step: Parameters<typeof deleteInSteps>[0],
+): Promise<{ deleted: number }> {
+  return { deleted: await withCount('deleted', `${kind} message`, onCount => deleteInSteps(step, onCount)) };
 }
 
 /** Throws unless the filter has no wildcard, or the operator agrees. */

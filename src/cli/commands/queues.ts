@@ -188,10 +188,20 @@ async function updateQueue(name: string, options: Options): Promise<void> {
 }
 
 /** Stores the settings and prints the queue. The options that are left out come from `kept`, or get their defaults. */
-async function putQueue(name: string, filter: string, options: Options, kept?: QueueRow): Promise<QueueRow> {
+async function putQueue(
+  name: string,
+  filter: string,
+  options: Options,
+  kept?: QueueRow & { readonly version: string },
+): Promise<QueueRow> {
   const settings = SETTINGS.map(([key, option]) => [key, options[option] ?? kept?.[key]]);
   const body = { filter, ...Object.fromEntries(settings) };
-  const row = await call(portOf(options), 'PUT /api/v1/queues/:name', { name, tenant: options.tenant, body });
+  const row = await call(portOf(options), 'PUT /api/v1/queues/:name', {
+    name,
+    tenant: options.tenant,
+    body,
+    ifMatch: kept?.version,
+  });
   printReport(options, row, () => queuesText({ items: [row], leftovers: [], missing: [] }));
   return row;
 }

@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import { type AdminPort, call } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
+import { NO_VERSION } from '../../base/no-version.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import type { Settings } from '../../records/definitions.js';
@@ -86,11 +87,14 @@ async function show(name: string, options: Options): Promise<void> {
   );
 }
 
-async function settingsOf(name: string, assignments: readonly string[], options: Options): Promise<Settings> {
+/** Returns the request for the stored settings with these changes. */
+async function requestOf(name: string, assignments: readonly string[], options: Options) {
   const entries: [string, unknown][] = assignments.map(split).map(([key, value]) => [key, value || null]);
   for (const [key, file] of (options.read ?? []).map(split)) entries.push([key, await readInput(file)]);
   if (options.topic) entries.push(['topics', options.topic.map(filter => ({ filter }))]);
-  return { ...(await find(portOf(options), name))?.settings, ...Object.fromEntries(entries) };
+  const present = await find(portOf(options), name);
+  const settings: Settings = { ...present?.settings, ...Object.fromEntries(entries) };
+  return { name, body: { settings }, ifMatch: present === undefined ? NO_VERSION : present.version };
 }
 
 /** The error does not quote the argument, because it may be a secret. */
@@ -103,16 +107,15 @@ function split(assignment: string): [key: string, value: string] {
 }
 
 async function set(name: string, assignments: string[], options: Options): Promise<void> {
-  const body = { settings: await settingsOf(name, assignments, options) };
   printReport(
     options,
-    await call(portOf(options), `PUT ${PATH}`, { name, body }),
+    await call(portOf(options), `PUT ${PATH}`, await requestOf(name, assignments, options)),
     () => 'the bridge is stored; "shoalmq bridges" shows its state',
   );
 }
 
 async function test(name: string, assignments: string[], options: Options): Promise<void> {
-  const body = { settings: await settingsOf(name, assignments, options) };
+  const { body } = await requestOf(name, assignments, options);
   const report = await call(portOf(options), `POST ${PATH}/test`, { name, body });
   printReport(options, report, ({ results }) =>
     results.map(({ node, url, response }) => clean(`${node} to ${url}: ${response}`)).join('\n'),

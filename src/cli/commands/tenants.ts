@@ -1,7 +1,7 @@
 import { type Command, InvalidArgumentError } from 'commander';
-import { countItems, type InputOf } from '../../api/calls.js';
-import { call, callPages } from '../../api/io/client.js';
-import { ShoalError } from '../../base/errors.js';
+import type { InputOf } from '../../api/calls.js';
+import { type AdminPort, call, callPages } from '../../api/io/client.js';
+import { contentsTexts, countTenant } from '../../api/tenant-contents.js';
 import { clean } from '../../control/finding.js';
 import {
   changeSettings,
@@ -11,15 +11,9 @@ import {
   type Section,
   valueOfText,
 } from '../../tenants/settings.js';
+import { confirmDeletion } from '../definitions.js';
 import { DRY_RUN, printDryRun } from '../dry-run.js';
-import {
-  agrees,
-  type NodeRequestOptions,
-  portOf,
-  print,
-  printReport,
-  withNodeOptions,
-} from '../node-requests.js';
+import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { tenantsText, tenantText } from '../tables/tenants.js';
 
@@ -79,7 +73,7 @@ export function addTenantCommands(program: Command): void {
     setSuspended(true),
   );
   reporting('resume <name>', "admit a suspended tenant's clients again").action(setSuspended(false));
-  define('delete <name>', 'delete a tenant with its sessions, retained messages, users, rules, bans and keys')
+  define('delete <name>', 'delete a tenant with all its messages and settings')
     .option('-y, --yes', 'do not ask')
     .option(...DRY_RUN)
     .action(deleteTenant);
@@ -87,23 +81,34 @@ export function addTenantCommands(program: Command): void {
 
 async function deleteTenant(name: string, options: Options): Promise<void> {
   const port = portOf(options);
-  const { usage } = await call(port, 'GET /api/v1/tenants/:name', { name });
-  if (options.dryRun)
-    return printDryRun(options, {
-      tenants: 1,
-      storedSessions: usage.persistentSessions,
-      retainedMessages: usage.retainedMessages,
-      users: await countItems(page => call(port, 'GET /api/v1/users', { ...page, tenant: name })),
-    });
-  const data = `${usage.persistentSessions} stored sessions and ${usage.retainedMessages} retained messages`;
-  const request = `Delete ${clean(name)} with ${data}, and its users, rules and keys? [y/N] `;
-  if (!options.yes && !(process.stdin.isTTY && (await agrees(request))))
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', {
-      remedy: 'Answer with "y", or add --yes.',
-    });
-  while (!(await call(port, 'DELETE /api/v1/tenants/:name', { name })).deleted)
-    complain('the deletion goes on');
+  const { version } = await call(port, 'GET /api/v1/tenants/:name', { name });
+  const count = () => countTenant((route, input) => call(port, route, input as never), name);
+  if (options.dryRun) {
+    const { counts, isComplete } = await count();
+    if (!isComplete) complain('there may be more that could not be counted');
+    return printDryRun(options, { tenants: 1, ...counts });
+  }
+  // A tenant whose data cannot be counted can still be deleted with --yes.
+  if (!options.yes)
+    await confirmDeletion(
+      `this deletes ${clean(name)} with ${contentsTexts(await count()).join(', ')}`,
+      options,
+    );
+  await finishDeletion(port, name, options.yes ? undefined : version);
   print(`the tenant ${clean(name)} is deleted`);
+}
+
+/** Deletes a tenant, and waits for the end. */
+export async function finishDeletion(
+  port: AdminPort,
+  name: string,
+  ifMatch: string | undefined,
+): Promise<void> {
+  let step = await call(port, 'DELETE /api/v1/tenants/:name', { name, ifMatch });
+  while (!step.deleted) {
+    complain(`the deletion of ${clean(name)} goes on${step.remaining ? `; ${step.remaining} remain` : ''}`);
+    step = await call(port, 'DELETE /api/v1/tenants/:name', { name });
+  }
 }
 
 function withSetting(entry: string, earlier: Changes): Changes {

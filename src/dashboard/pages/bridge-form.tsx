@@ -1,5 +1,6 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
+import { NO_VERSION } from '../../base/no-version.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeDefinition } from '../../ops/definitions/report.js';
 import type { Settings } from '../../records/definitions.js';
@@ -52,8 +53,8 @@ export function BridgeDialog({
     const settings = { ...settingsOf(fields[kind]!, values, stored), topics };
     return { name: bridge?.name ?? values.name!, body: { settings } };
   };
-  const save = async (values: Values) => {
-    const { name, warnings = [] } = await call(`PUT ${PATH}`, requestOf(values));
+  const save = async (values: Values, ifMatch: string | undefined) => {
+    const { name, warnings = [] } = await call(`PUT ${PATH}`, { ...requestOf(values), ifMatch });
     onChanged();
     return [`The bridge ${name} is saved.`, ...warnings].join(' ');
   };
@@ -68,9 +69,6 @@ export function BridgeDialog({
         </Notice>
       ),
     );
-  const warningFor = async ({ name }: Values) =>
-    (await call('GET /api/v1/definitions')).bridges.some(one => one.name === name) &&
-    'This bridge exists. The new settings replace its own, and its backlog goes to the new target.';
   return (
     <Dialog
       opener={bridge ? 'Change' : 'Add bridge'}
@@ -78,7 +76,8 @@ export function BridgeDialog({
       title={bridge ? `Change the bridge ${bridge.name}` : 'New bridge or sink'}
       onSubmit={save}
       onTest={test}
-      warningFor={bridge ? undefined : warningFor}
+      version={bridge?.version ?? NO_VERSION}
+      existsText="This bridge exists. The new settings replace its own, and its backlog goes to the new target."
       isPrimary={!bridge}
       isWide
     >
@@ -183,8 +182,10 @@ export function BridgeActions(props: Editing & { readonly bridge: BridgeDefiniti
     );
     return [`The bridge ${name} is ${paused ? 'paused' : 'resumed'}.`, ...warnings].join(' ');
   };
-  const remove = async () => {
-    const { dropped, warnings = [] } = await call(`DELETE ${PATH}`, { name }).finally(props.onChanged);
+  const remove = async (_: unknown, ifMatch: string | undefined) => {
+    const { dropped, warnings = [] } = await call(`DELETE ${PATH}`, { name, ifMatch }).finally(
+      props.onChanged,
+    );
     return [`The bridge ${name} was deleted with ${plural(dropped, 'message')}.`, ...warnings].join(' ');
   };
   return (
@@ -203,6 +204,7 @@ export function BridgeActions(props: Editing & { readonly bridge: BridgeDefiniti
         action="Delete"
         title={`Delete the bridge ${name}?`}
         target={name}
+        version={props.bridge.version}
         count={signal => read(`DELETE ${PATH}`, { name, dryRun: true }, signal)}
         onSubmit={remove}
       >

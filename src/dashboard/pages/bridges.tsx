@@ -127,6 +127,33 @@ function Footer({
   );
 }
 
+function topicLine({
+  filter,
+  direction,
+  qos,
+  localPrefix,
+  remotePrefix,
+}: NonNullable<Bridge['topics']>[number]): VNode {
+  return (
+    <div key={[direction, filter, localPrefix, remotePrefix].join()}>
+      <Name text={filter} />{' '}
+      <span class="muted">
+        {direction}, QoS {qos}
+        {localPrefix && (
+          <>
+            , prefix here <Name text={localPrefix} />
+          </>
+        )}
+        {remotePrefix && (
+          <>
+            , prefix there <Name text={remotePrefix} />
+          </>
+        )}
+      </span>
+    </div>
+  );
+}
+
 function BridgeCard({
   bridge,
   letters,
@@ -166,23 +193,17 @@ function BridgeCard({
         facts={{
           Target: <Name text={bridge.url} />,
           'Client id': bridge.clientId && <Name text={bridge.clientId} />,
-          Topics: bridge.topics?.map(({ filter, direction, qos }) => (
-            <div key={direction + filter}>
-              <Name text={filter} />{' '}
-              <span class="muted">
-                {direction}, QoS {qos}
-              </span>
-            </div>
-          )),
+          Topics: bridge.topics?.map(topicLine),
           Tenant: <Name text={bridge.tenant} />,
           Node: bridge.durable === false ? 'all, without a stored queue' : bridge.node,
           'In this state since': <When atMs={bridge.sinceMs} />,
+          'Counting began': bridge.startedAtMs === undefined ? undefined : <When atMs={bridge.startedAtMs} />,
           Sent: plural(bridge.out.forwarded, 'message'),
           Received: sinkKindOf(bridge.url) ? undefined : plural(bridge.in.forwarded, 'message'),
           Backlog: backlog ? `${plural(backlog.messages, 'message')}, ${size(backlog.bytes)}` : 'unknown',
           'Given up': plural(bridge.in.dropped.dead_letter + bridge.out.dropped.dead_letter, 'message'),
           'Dead letters': letters,
-          Dropped: drops.length === 0 ? 'none' : drops,
+          Dropped: drops.length === 0 ? 'none since the counting began' : drops,
         }}
       />
       {footer}

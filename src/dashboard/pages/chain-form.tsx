@@ -113,9 +113,9 @@ export function ChainDialog({
   });
   /** True once the operator has been warned of a failing server. */
   const force = useRef(false);
-  const save = async (values: Values) => {
+  const save = async (values: Values, ifMatch: string | undefined) => {
     const body = { ...chainOf(values), force: force.current };
-    const { warnings = [] } = await call(`PUT ${CHAIN_PATH}`, { name, body }).finally(onChanged);
+    const { warnings = [] } = await call(`PUT ${CHAIN_PATH}`, { name, body, ifMatch }).finally(onChanged);
     return warnings.join(' ') || 'The chain is in force.';
   };
   const warningFor = async (values: Values) => {
@@ -133,6 +133,7 @@ export function ChainDialog({
       warnedAction="Save anyway"
       title={`Sources of ${name === 'login' ? 'authentication' : 'permissions'}`}
       onSubmit={save}
+      version={chain.version}
       onTest={values => testChain(name, chainOf(values), values)}
       warningFor={warningFor}
       isPrimary={!chain.isStored}

@@ -66,8 +66,9 @@ function ChainCard(props: {
   const { name, source, changedAtMs } = chain;
   const { title, about } = TEXTS[name];
   const run =
-    (route: `POST ${typeof CHAIN_PATH}/undo` | `DELETE ${typeof CHAIN_PATH}`, done: string) => async () =>
-      (await call(route, { name }).finally(onChanged)).warnings?.join(' ') || done;
+    (route: `POST ${typeof CHAIN_PATH}/undo` | `DELETE ${typeof CHAIN_PATH}`, done: string) =>
+    async (_: unknown, ifMatch: string | undefined) =>
+      (await call(route, { name, ifMatch }).finally(onChanged)).warnings?.join(' ') || done;
   return (
     <Card title={title} aside={badgeOf(chain)}>
       <p class="muted">{about}</p>
@@ -89,6 +90,8 @@ function ChainCard(props: {
             <Dialog
               action="Undo"
               title="Undo the last change?"
+              version={chain.version}
+              warnedAction="Undo their change"
               onSubmit={run(`POST ${CHAIN_PATH}/undo`, 'The previous chain is in force.')}
             >
               <p>
@@ -100,6 +103,7 @@ function ChainCard(props: {
             <Dialog
               action="Delete"
               title="Delete this chain?"
+              version={chain.version}
               onSubmit={run(`DELETE ${CHAIN_PATH}`, 'The chain was deleted.')}
               isDangerous
             >
@@ -187,8 +191,8 @@ export function useLoginOffer(recordCount: number, onChanged: () => void): VNode
   if (!data?.isEnabled || chain === undefined || !isOpen(chain)) return undefined;
   if (recordCount === 0) return null;
   const anonymous = anonymousListenersOf(chain);
-  const accept = async () => {
-    const { warnings = [], notes } = await call(`PUT ${CHAIN_PATH}`, STORED_USERS);
+  const accept = async (_: unknown, ifMatch: string | undefined) => {
+    const { warnings = [], notes } = await call(`PUT ${CHAIN_PATH}`, { ...STORED_USERS, ifMatch });
     reload();
     onChanged();
     return [
@@ -204,7 +208,13 @@ export function useLoginOffer(recordCount: number, onChanged: () => void): VNode
           <strong>Authentication is not required, so a client with a wrong password is admitted too.</strong>
           <Forecast key={recordCount} />
         </div>
-        <Dialog action="Require authentication" title="Require authentication?" onSubmit={accept} isPrimary>
+        <Dialog
+          action="Require authentication"
+          title="Require authentication?"
+          onSubmit={accept}
+          version={chain.version}
+          isPrimary
+        >
           {anonymous ? (
             <Notice tone="warn">
               Passwords will be checked, but these listeners will still admit every client that sends no user

@@ -7,7 +7,7 @@ import { DEFAULT_TENANT, type PageProps, useSession } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
 import { count, plural, size, visible } from '../values/format.js';
 import { Deletion } from '../widgets/deletion.js';
-import { Dialog, Input, type Values } from '../widgets/forms.js';
+import { Dialog, Select, type Values } from '../widgets/forms.js';
 import { Await, Badge, Card, Empty, Facts, Heading, Link, Name, When } from '../widgets/layout.js';
 import { Message } from '../widgets/message.js';
 import { PayloadPreview } from '../widgets/payload.js';
@@ -165,6 +165,23 @@ function Letter({ tenant, source, number }: Source & { readonly number: number }
   );
 }
 
+/** Renders the list of the bridges, sinks and queues that can take dead letters. A tenant's key may use only its queues. */
+function Receivers({ tenant, source }: Source): VNode {
+  const bridges = useLoad(
+    'GET /api/v1/bridges',
+    useSession().caller.tenant === undefined ? { tenant } : undefined,
+    NEVER,
+  );
+  const queues = useLoad('GET /api/v1/queues', { tenant }, NEVER);
+  const names = [
+    source,
+    ...(bridges.data?.items ?? []).map(({ name }) => name),
+    ...(queues.data?.items ?? []).map(({ name }) => `queue/${name}`),
+  ];
+  const options = [...new Set(names)].map(name => [name, name] as const);
+  return <Select label="To the bridge, sink or queue" name="to" value={source} options={options} />;
+}
+
 /** Renders the buttons for one dead letter, or for all of a source. */
 function Actions(props: Source & { readonly number?: number; readonly onChanged: () => void }): VNode | null {
   const { tenant, source, number } = props;
@@ -172,8 +189,8 @@ function Actions(props: Source & { readonly number?: number; readonly onChanged:
   if (!mayChange || (caller.tenant !== undefined && !source.startsWith('queue/'))) return null;
   const [all, which] =
     number === undefined ? [' all', `all dead letters of ${source}`] : ['', 'this dead letter'];
-  const change = async (step: Parameters<typeof countAll>[0]) => {
-    const letters = await countAll(step);
+  const change = async (step: Parameters<typeof countAll>[0], onCount?: (count: number) => void) => {
+    const letters = await countAll(step, onCount);
     props.onChanged();
     health.reload();
     return plural(letters, 'dead letter');
@@ -184,9 +201,10 @@ function Actions(props: Source & { readonly number?: number; readonly onChanged:
     );
     return `Sent ${letters} again.`;
   };
-  const remove = async () => {
-    const letters = await change(cursor =>
-      call('DELETE /api/v1/dead-letters/messages', { tenant, source, number, cursor }),
+  const remove = async (_loss: unknown, _version: unknown, onProgress: (text: string) => void) => {
+    const letters = await change(
+      cursor => call('DELETE /api/v1/dead-letters/messages', { tenant, source, number, cursor }),
+      count => onProgress(`Deleted ${plural(count, 'dead letter')} so far…`),
     );
     return `Deleted ${letters}.`;
   };
@@ -201,7 +219,7 @@ function Actions(props: Source & { readonly number?: number; readonly onChanged:
         isPrimary
       >
         <p>No other subscriber gets them again. A message that still fails comes back here.</p>
-        <Input label="To the sink, or queue/NAME" name="to" value={source} required />
+        <Receivers tenant={tenant} source={source} />
       </Dialog>{' '}
       <Deletion
         action={`Delete${all}`}

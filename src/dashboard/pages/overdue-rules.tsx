@@ -1,7 +1,9 @@
 /** The rules that say how often devices must publish, and the dialogs that change them. */
+
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import type { ResultOf } from '../../api/calls.js';
+import { NO_VERSION } from '../../base/no-version.js';
 import { amountText } from '../../base/units.js';
 import type { Device } from '../../clients/devices.js';
 import { useLoad } from '../loading.js';
@@ -77,31 +79,27 @@ export function RuleFromEstimate({
   return <NewRule opener="Make a rule" draft={draft} onChanged={onChanged} />;
 }
 
-async function save(values: Values, onChanged: () => void): Promise<string> {
+async function save(values: Values, ifMatch: string | undefined, onChanged: () => void): Promise<string> {
   const { tenant, prefix = '', kind } = values;
   const body =
     kind === 'exempt'
       ? { prefix, exempt: true }
       : { prefix, periodSeconds: amountOf(values, 'periodSeconds') };
-  await call('PUT /api/v1/overdue-rules', { tenant, body });
+  await call('PUT /api/v1/overdue-rules', { tenant, body, ifMatch });
   onChanged();
   return `The rule for ${prefix === '' ? 'all devices' : prefix} was saved.`;
 }
 
 function NewRule(props: ChangeProps & { readonly opener: string; readonly draft: Draft }): VNode {
   const { opener, draft, onChanged } = props;
-  const warningFor = async ({ tenant, prefix }: Values) => {
-    const { items } = await call('GET /api/v1/overdue-rules', { tenant });
-    const isTaken = items.some(rule => rule.prefix === prefix && rule.source === 'api');
-    return isTaken && 'There is already a rule for exactly these client ids.';
-  };
   return (
     <Dialog
       opener={opener}
       action="Save"
       title="New rule"
-      warningFor={warningFor}
-      onSubmit={values => save(values, onChanged)}
+      version={NO_VERSION}
+      existsText="There is already a rule for exactly these client ids."
+      onSubmit={(values, ifMatch) => save(values, ifMatch, onChanged)}
     >
       <TenantSelect value={draft.tenant} />
       <Input
@@ -118,8 +116,7 @@ function NewRule(props: ChangeProps & { readonly opener: string; readonly draft:
 }
 
 function PeriodFields({ draft }: { readonly draft: Draft }): VNode {
-  // A refresh may bring another estimate, which must not replace what the operator has typed.
-  const [{ periodSeconds, exempt }] = useState(draft);
+  const { periodSeconds, exempt } = draft;
   const [kind, setKind] = useState(exempt ? 'exempt' : 'period');
   return (
     <>
@@ -141,8 +138,8 @@ function PeriodFields({ draft }: { readonly draft: Draft }): VNode {
 function RuleActions({ rule, onChanged }: ChangeProps & { readonly rule: Rule }): VNode {
   const { tenant, prefix } = rule;
   const devices = prefix === '' ? 'all devices' : <Name text={prefix} />;
-  const remove = async () => {
-    await call('DELETE /api/v1/overdue-rules', { tenant, prefix });
+  const remove = async (_: Values, ifMatch: string | undefined) => {
+    await call('DELETE /api/v1/overdue-rules', { tenant, prefix, ifMatch });
     onChanged();
     return 'The rule was deleted.';
   };
@@ -153,7 +150,8 @@ function RuleActions({ rule, onChanged }: ChangeProps & { readonly rule: Rule })
         action="Save"
         title={<>Rule for {devices}</>}
         tenant={tenant}
-        onSubmit={values => save({ ...values, tenant, prefix }, onChanged)}
+        version={rule.version}
+        onSubmit={(values, ifMatch) => save({ ...values, tenant, prefix }, ifMatch, onChanged)}
       >
         <PeriodFields draft={rule} />
       </Dialog>{' '}
@@ -161,6 +159,7 @@ function RuleActions({ rule, onChanged }: ChangeProps & { readonly rule: Rule })
         action="Delete"
         title={<>Delete the rule for {devices}?</>}
         tenant={tenant}
+        version={rule.version}
         onSubmit={remove}
         isDangerous
       >

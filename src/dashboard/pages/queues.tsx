@@ -1,9 +1,10 @@
 import type { VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
+import { NO_VERSION } from '../../base/no-version.js';
 import { declarationOf } from '../../ops/queues/settings.js';
 import { useLoad } from '../loading.js';
-import { call, read } from '../requests.js';
+import { ConflictError, call, read } from '../requests.js';
 import { useSession } from '../session.js';
 import { amountOf } from '../values/amounts.js';
 import { FieldError } from '../values/field-errors.js';
@@ -87,9 +88,9 @@ function limitsText({ messagesMax, bytesMax, ageSecondsMax }: Queue): string {
 
 function QueueCard({ queue, letters, onChanged }: CardProps): VNode {
   const { name, tenant, state, problem, depth, oldest, counts } = queue;
-  const edit = async (values: Values) => {
+  const edit = async (values: Values, ifMatch: string | undefined) => {
     const body = { ...declarationOf(queue), ...settingsOf(values) };
-    await call('PUT /api/v1/queues/:name', { name, tenant, body });
+    await call('PUT /api/v1/queues/:name', { name, tenant, body, ifMatch });
     onChanged();
     return `The queue ${name} was changed.`;
   };
@@ -137,7 +138,13 @@ function QueueCard({ queue, letters, onChanged }: CardProps): VNode {
       />
       {mayChange && queue.source === 'api' && (
         <div class="row">
-          <Dialog action="Change" title="Change this queue" tenant={tenant} onSubmit={edit}>
+          <Dialog
+            action="Change"
+            title="Change this queue"
+            tenant={tenant}
+            version={queue.version}
+            onSubmit={edit}
+          >
             <Settings queue={queue} />
           </Dialog>
           <QueueDeletion queue={queue} onChanged={onChanged} />
@@ -147,13 +154,13 @@ function QueueCard({ queue, letters, onChanged }: CardProps): VNode {
   );
 }
 
-function QueueDeletion({ queue: { name, tenant }, onChanged }: Omit<CardProps, 'letters'>): VNode {
+function QueueDeletion({ queue: { name, tenant, version }, onChanged }: Omit<CardProps, 'letters'>): VNode {
   const countLoss = async (signal: AbortSignal) => ({
     jobs: (await read('GET /api/v1/queues/:name', { name, tenant }, signal)).depth?.messages,
     ...(await countLetters({ tenant, source: `queue/${name}` }, signal)),
   });
-  const remove = async () => {
-    await call('DELETE /api/v1/queues/:name', { name, tenant });
+  const remove = async (_: unknown, ifMatch: string | undefined) => {
+    await call('DELETE /api/v1/queues/:name', { name, tenant, ifMatch });
     onChanged();
     return `The queue ${name} was deleted.`;
   };
@@ -163,6 +170,7 @@ function QueueDeletion({ queue: { name, tenant }, onChanged }: Omit<CardProps, '
       title={`Delete the queue ${name}?`}
       tenant={tenant}
       target={name}
+      version={version}
       count={countLoss}
       onSubmit={remove}
     >
@@ -179,11 +187,12 @@ function QueueDeletion({ queue: { name, tenant }, onChanged }: Omit<CardProps, '
 
 function NewQueue(props: { readonly tenant: string | undefined; readonly onAdded: () => void }): VNode {
   const add = async ({ tenant, name = '', filter = '', ...values }: Values) => {
-    const { items } = await call('GET /api/v1/queues', { tenant });
-    if (items.some(one => one.name === name))
-      throw new FieldError('name', `The queue ${name} exists already.`);
     const body = { filter, ...settingsOf(values) };
-    await call('PUT /api/v1/queues/:name', { name, tenant, body });
+    await call('PUT /api/v1/queues/:name', { name, tenant, body, ifMatch: NO_VERSION }).catch(error => {
+      throw error instanceof ConflictError
+        ? new FieldError('name', `The queue ${name} exists already.`)
+        : error;
+    });
     props.onAdded();
     return `Workers can now subscribe to $share/${name}/${filter}.`;
   };

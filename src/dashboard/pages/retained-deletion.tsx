@@ -1,5 +1,5 @@
 import type { VNode } from 'preact';
-import { countItems } from '../../api/calls.js';
+import { countItems, deleteInSteps } from '../../api/calls.js';
 import { amountText } from '../../base/units.js';
 import { call, read } from '../requests.js';
 import { useOneTenant } from '../session.js';
@@ -24,6 +24,8 @@ interface Loss {
 
 async function countLoss(selection: Selection, signal: AbortSignal): Promise<Loss> {
   const { tenant, filter, olderThanSeconds } = selection;
+  if (filter.startsWith('$SYS/'))
+    throw new Error('only the broker changes the topics below $SYS/, so they cannot be deleted');
   const publishedBeforeMs =
     olderThanSeconds === undefined
       ? undefined
@@ -42,10 +44,10 @@ async function countLoss(selection: Selection, signal: AbortSignal): Promise<Los
   return { messages, examples, publishedBeforeMs };
 }
 
-function remove({ olderThanSeconds, ...topics }: Selection, loss: Loss | undefined) {
-  if (olderThanSeconds === undefined) return call('DELETE /api/v1/retained', topics);
+function remove({ olderThanSeconds, ...topics }: Selection, loss: Loss | undefined, cursor: string) {
+  if (olderThanSeconds === undefined) return call('DELETE /api/v1/retained', { ...topics, cursor });
   const age = loss === undefined ? { olderThanSeconds } : { publishedBeforeMs: loss.publishedBeforeMs };
-  return call('DELETE /api/v1/retained/stale', { ...topics, ...age });
+  return call('DELETE /api/v1/retained/stale', { ...topics, ...age, cursor });
 }
 
 export function RetainedDeletion(
@@ -55,8 +57,11 @@ export function RetainedDeletion(
   const tenant = useOneTenant();
   const selection = { tenant, filter, olderThanSeconds };
   const age = olderThanSeconds !== undefined && ` older than ${amountText(olderThanSeconds, 'seconds')}`;
-  const onSubmit = async (loss: Loss | undefined) => {
-    const { deleted } = await remove(selection, loss);
+  const onSubmit = async (loss: Loss | undefined, _: unknown, onProgress: (text: string) => void) => {
+    const deleted = await deleteInSteps(
+      cursor => remove(selection, loss, cursor),
+      count => onProgress(`Deleted ${plural(count, 'retained message')} so far…`),
+    );
     onDeleted();
     return `Deleted ${plural(deleted, 'retained message')} of the tenant ${tenant}.`;
   };

@@ -34,37 +34,40 @@ function subjectOf({ tenant = '', kind, name = '' }: Values): Subject {
   return { tenant, kind: kind as RuleList['kind'], name };
 }
 
-function put(subject: Subject, text = '', { force = false, dryRun = false }) {
-  const [path, input] = rulePathOf(subject);
-  return call(`PUT ${path}`, { ...input, dryRun, body: { rules: parseRules(text), force } });
+function rulesIn({ rules = '' }: Values): ReturnType<typeof parseRules> {
+  const parsed = parseRules(rules);
+  if (parsed.length === 0)
+    throw new FieldError('rules', 'write at least one rule; to have none, press Delete in the list');
+  return parsed;
 }
 
-async function remove(subject: Subject): Promise<string> {
+function put(
+  subject: Subject,
+  values: Values,
+  how: { force?: boolean; dryRun?: boolean; ifMatch?: string | undefined },
+) {
   const [path, input] = rulePathOf(subject);
-  await call(`DELETE ${path}`, input);
+  const { force, ...conditions } = how;
+  return call(`PUT ${path}`, { ...input, ...conditions, body: { rules: rulesIn(values), force } });
+}
+
+async function remove(subject: Subject, ifMatch: string | undefined): Promise<string> {
+  const [path, input] = rulePathOf(subject);
+  await call(`DELETE ${path}`, { ...input, ifMatch });
   return 'The rules were deleted.';
 }
 
-async function typosIn({ rules = '' }: Values): Promise<VNode[] | undefined> {
-  const warnings = parseRules(rules).flatMap(rule => typoWarning(rule) ?? []);
-  return warnings.length === 0 ? undefined : warnings.map((text, at) => <p key={at}>{visible(text)}</p>);
-}
-
-async function warningFor(values: Values): Promise<ComponentChildren> {
-  const { tenant, kind, name } = subjectOf(values);
-  const { items } = await readList('GET /api/v1/access-rules', { tenant: tenant || undefined });
-  const present = items.find(list => list.tenant === tenant && list.kind === kind && list.name === name);
-  const typos = await typosIn(values);
-  return present ? (
-    <>
-      {typos}The new rules replace these: {rulesCell(present)}
-    </>
-  ) : (
-    typos
+/** Users may also come from tokens or a login server, so an unknown name is only worth a question. */
+async function unknownUserText({ tenant, kind, name }: Subject): Promise<string | false> {
+  if (kind !== 'user') return false;
+  const { items } = await readList('GET /api/v1/users', { tenant: tenant || undefined, nameContains: name });
+  return (
+    !items.some(user => user.name === name) &&
+    `No stored user is named ${name}. These rules apply only if somebody logs in under that name.`
   );
 }
 
-function rulesCell({ rules }: RuleList): VNode {
+function rulesCell({ rules }: Pick<RuleList, 'rules'>): VNode {
   return (
     <div>
       {rules.map((rule, at) => (
@@ -97,35 +100,44 @@ function RulesField({ list }: { readonly list?: RuleList }): VNode {
   );
 }
 
-/** Returns the functions that save a list, and that add a forecast of lock-outs to a dialog's warning. */
+/** Returns the functions that save a list, and that say what speaks against that. */
 function useSaving(onChanged: () => void) {
-  /** True once the operator has been warned of a lock-out. */
-  const force = useRef(false);
-  const set = async (subject: Subject, { rules }: Values) => {
-    const { warnings = [] } = await put(subject, rules, { force: force.current }).finally(onChanged);
+  /** The result of the last dry run, of which the operator has been warned. */
+  const tried = useRef<{ readonly lockOut?: string | undefined; readonly version?: string }>({});
+  const set = async (subject: Subject, values: Values, ifMatch = tried.current.version) => {
+    const force = tried.current.lockOut !== undefined;
+    const { warnings = [] } = await put(subject, values, { force, ifMatch }).finally(onChanged);
     const scope = subject.tenant === ALL_TENANTS ? 'for all tenants' : `in the tenant ${subject.tenant}`;
     return [`The rules are stored ${scope}.`, ...warnings].join(' ');
   };
-  const withLockOut = async (subject: Subject, { rules }: Values, warning: ComponentChildren) => {
-    const { lockOut } = await put(subject, rules, { dryRun: true });
-    force.current = lockOut !== undefined;
-    return lockOut === undefined ? (
-      warning
-    ) : (
+  const warningFor = async (subject: Subject, values: Values, isNew: boolean): Promise<ComponentChildren> => {
+    // Only the node knows whom a name such as acme/dev means.
+    const trial = await put(subject, values, { dryRun: true });
+    tried.current = trial;
+    const replaced = isNew ? trial.replaced : undefined;
+    const texts = [
+      trial.lockOut,
+      ...rulesIn(values).map(typoWarning),
+      isNew && replaced === undefined && (await unknownUserText(trial)),
+    ].filter(text => typeof text === 'string');
+    if (texts.length === 0 && replaced === undefined) return undefined;
+    return (
       <>
-        <p>{visible(lockOut)}</p>
-        {warning}
+        {texts.map(text => (
+          <p key={text}>{visible(text)}</p>
+        ))}
+        {replaced && <>The new rules replace these: {rulesCell({ rules: replaced })}</>}
       </>
     );
   };
-  return { set, withLockOut };
+  return { set, warningFor };
 }
 
 export function Rules({ nameContains }: { readonly nameContains: string | undefined }): VNode {
   const { tenant, mayChange } = useSession();
   const firstTenant = useOneTenant();
   const paged = usePages('GET /api/v1/access-rules', { tenant, nameContains }, PER_PAGE);
-  const { set, withLockOut } = useSaving(paged.reload);
+  const { set, warningFor } = useSaving(paged.reload);
   const actions = (list: RuleList) => (
     <>
       <Dialog
@@ -133,8 +145,9 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
         title="Change these rules"
         mainField="rules"
         tenant={list.tenant || undefined}
-        onSubmit={values => set(list, values)}
-        warningFor={async values => withLockOut(list, values, await typosIn(values))}
+        version={list.version}
+        onSubmit={(values, ifMatch) => set(list, values, ifMatch)}
+        warningFor={values => warningFor(list, values, false)}
         warnedAction="Save anyway"
       >
         {subjectCell(list)} {list.tenant === ALL_TENANTS && <Badge tone="warn">in all tenants</Badge>}
@@ -144,7 +157,8 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
         action="Delete"
         title={`Delete ${plural(list.rules.length, 'rule')}?`}
         tenant={list.tenant || undefined}
-        onSubmit={() => remove(list).finally(paged.reload)}
+        version={list.version}
+        onSubmit={(_, ifMatch) => remove(list, ifMatch).finally(paged.reload)}
         isDangerous
       >
         {subjectCell(list)} {list.tenant === ALL_TENANTS && <Badge tone="warn">in all tenants</Badge>}
@@ -158,8 +172,8 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
       action="Add rules"
       title="New rules"
       mainField="rules"
-      onSubmit={values => set(subjectOf(values), values)}
-      warningFor={async values => withLockOut(subjectOf(values), values, await warningFor(values))}
+      onSubmit={(values, ifMatch) => set(subjectOf(values), values, ifMatch)}
+      warningFor={async values => warningFor(subjectOf(values), values, true)}
       warnedAction="Save anyway"
       isPrimary
     >

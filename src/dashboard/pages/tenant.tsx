@@ -1,12 +1,12 @@
 import type { VNode } from 'preact';
-import { useState } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
 import type { InputOf, ResultOf } from '../../api/calls.js';
-import { countItems } from '../../api/calls.js';
+import { contentsTexts, countTenant } from '../../api/tenant-contents.js';
 import { unitOf } from '../../base/units.js';
 import { SECTIONS, SETTINGS, type Section } from '../../tenants/settings.js';
 import { RESOURCES } from '../../tenants/tenants.js';
 import { useLoad } from '../loading.js';
-import { goTo } from '../location.js';
+import { goTo, useUnsavedEdits } from '../location.js';
 import { call, read } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { count, plural, size } from '../values/format.js';
@@ -43,15 +43,31 @@ export function useMayManage(): boolean {
 interface TenantProps {
   readonly row: Tenant;
   /** Changes the tenant, and loads it again. */
-  readonly change: (changes: Changes) => Promise<void>;
+  readonly change: (changes: Changes, ifMatch?: string) => Promise<void>;
+}
+
+/** The texts that the operator has entered and not saved yet, by the paths of their settings. */
+interface EditProps {
+  readonly edits: Values;
+  readonly setEdits: (change: (old: Values) => Values) => void;
 }
 
 export function TenantPage({ params }: PageProps): VNode {
   const chosen = useOneTenant();
   const { name = chosen } = params;
+  return <OneTenant key={name} name={name} />;
+}
+
+function OneTenant({ name }: { readonly name: string }): VNode {
+  const [edits, setEdits] = useState<Values>({});
+  const hasEdits = Object.keys(edits).length > 0;
+  useUnsavedEdits(hasEdits);
   const loaded = useLoad('GET /api/v1/tenants/:name', { name });
-  const row = loaded.data;
-  const change = (body: Changes) => call('PUT /api/v1/tenants/:name', { name, body }).then(loaded.reload);
+  // The form stays while it has edits, even if somebody deletes the tenant.
+  const lastRow = useRef(loaded.data);
+  const row = (lastRow.current = loaded.data ?? (hasEdits ? lastRow.current : undefined));
+  const change = (body: Changes, ifMatch?: string) =>
+    call('PUT /api/v1/tenants/:name', { name, body, ifMatch }).then(loaded.reload);
   const title = (
     <>
       <Name text={name} /> {row && <TenantState state={row.state} />}
@@ -66,23 +82,31 @@ export function TenantPage({ params }: PageProps): VNode {
   return (
     <>
       <Heading title={title} about={about}>
-        {useMayManage() && row && <Actions row={row} change={change} />}
+        {useMayManage() && row && <Actions row={row} change={change} setEdits={setEdits} />}
       </Heading>
-      <Await loaded={loaded}>{shown => <SettingsForm key={name} row={shown} change={change} />}</Await>
+      <Await loaded={{ ...loaded, data: row }}>
+        {shown => <SettingsForm row={shown} change={change} edits={edits} setEdits={setEdits} />}
+      </Await>
     </>
   );
 }
 
-function Actions({ row: { name, state, usage }, change }: TenantProps): VNode {
+function Actions({
+  row: { name, state, version },
+  change,
+  setEdits,
+}: TenantProps & Pick<EditProps, 'setEdits'>): VNode {
   const suspend = (suspended: boolean) =>
     change({ suspended }).then(() => `The tenant ${name} is ${suspended ? 'suspended' : 'active again'}.`);
-  const countUsers = async (signal: AbortSignal) => ({
-    users: await countItems(page => read('GET /api/v1/users', { ...page, tenant: name }, signal)),
-  });
-  const remove = async () => {
-    const { deleted } = await call('DELETE /api/v1/tenants/:name', { name });
+  const remove = async (_: unknown, ifMatch: string | undefined, onProgress: (text: string) => void) => {
+    let step = await call('DELETE /api/v1/tenants/:name', { name, ifMatch });
+    while (!step.deleted) {
+      onProgress(`The deletion goes on${step.remaining ? `; ${step.remaining} remain` : ''}…`);
+      step = await call('DELETE /api/v1/tenants/:name', { name });
+    }
+    setEdits(() => ({}));
     goTo('tenants');
-    return deleted ? `The tenant ${name} was deleted.` : `The deletion of ${name} goes on.`;
+    return `The tenant ${name} was deleted.`;
   };
   return (
     <>
@@ -103,15 +127,19 @@ function Actions({ row: { name, state, usage }, change }: TenantProps): VNode {
         title="Delete this tenant with all its data?"
         tenant={name}
         target={name}
-        count={countUsers}
+        version={version}
+        count={signal => countTenant((route, input) => read(route, input, signal), name)}
         onSubmit={remove}
       >
-        {({ users }) => (
-          <p>
-            It loses {plural(usage.persistentSessions, 'stored session')},{' '}
-            {plural(usage.retainedMessages, 'retained message')}, {plural(users, 'user')}, and its rules, bans
-            and API keys. This cannot be undone.
-          </p>
+        {contents => (
+          <>
+            <p>This cannot be undone. The tenant loses:</p>
+            <ul>
+              {contentsTexts(contents).map(text => (
+                <li key={text}>{text}</li>
+              ))}
+            </ul>
+          </>
         )}
       </Deletion>
     </>
@@ -119,19 +147,24 @@ function Actions({ row: { name, state, usage }, change }: TenantProps): VNode {
 }
 
 /** Only the edited fields are sent, so the form neither hides nor undoes what somebody else changes meanwhile. */
-function SettingsForm({ row, change }: TenantProps): VNode {
+function SettingsForm({ row, change, edits, setEdits }: TenantProps & EditProps): VNode {
   const mayManage = useMayManage();
-  const [edits, setEdits] = useState<Values>({});
+  /** The tenant as the operator saw it when they first edited each setting. */
+  const [seen] = useState(() => new Map<string, Tenant>());
+  const edit = (path: string, text: string) => {
+    if (!(path in edits)) seen.set(path, row);
+    setEdits(old => ({ ...old, [path]: text }));
+  };
   const edited = Object.keys(edits).length;
-  const save = async () => {
+  const save = async (_: Values, otherVersion: string | undefined) => {
     const changes: Record<string, object> = {};
     for (const [path, text] of Object.entries(edits)) {
       const [section, key] = path.split('.') as [Section, string];
       changes[section] = { ...changes[section], [key]: parseSetting(section, key, text) };
     }
     if (edited === 0) return 'No setting was edited.';
-    await change(changes);
-    setEdits({});
+    await change(changes, otherVersion ?? (await versionToReplace(row, Object.keys(edits), seen)));
+    setEdits(() => ({}));
     return `Saved ${plural(edited, 'setting')} of the tenant ${row.name}.`;
   };
   const cards = SECTIONS.map(section => (
@@ -146,7 +179,7 @@ function SettingsForm({ row, change }: TenantProps): VNode {
             name={key}
             label={label}
             edit={edits[`${section}.${key}`]}
-            onEdit={text => setEdits(old => ({ ...old, [`${section}.${key}`]: text }))}
+            onEdit={text => edit(`${section}.${key}`, text)}
           />
         ))}
       </fieldset>
@@ -154,7 +187,7 @@ function SettingsForm({ row, change }: TenantProps): VNode {
   ));
   if (!mayManage) return <div class="stack">{cards}</div>;
   const discard = edited > 0 && (
-    <button type="button" onClick={() => setEdits({})}>
+    <button type="button" onClick={() => setEdits(() => ({}))}>
       Discard {plural(edited, 'edit')}
     </button>
   );
@@ -165,6 +198,20 @@ function SettingsForm({ row, change }: TenantProps): VNode {
       </Form>
     </div>
   );
+}
+
+/** Returns the present version, unless somebody has changed an edited setting. The outdated one then causes a conflict. */
+async function versionToReplace(
+  row: Tenant,
+  paths: readonly string[],
+  seen: ReadonlyMap<string, Tenant>,
+): Promise<string> {
+  const latest = await call('GET /api/v1/tenants/:name', { name: row.name }).catch(() => row);
+  const changed = paths.find(path => {
+    const [section, key] = path.split('.') as [Section, string];
+    return seen.get(path)![section][key] !== latest[section][key];
+  });
+  return (changed === undefined ? latest : seen.get(changed)!).version;
 }
 
 interface SettingProps {

@@ -19,6 +19,10 @@ const LISTED = [
   ['messagesOutPerSecond', 'Sent/s'],
 ] as const;
 
+async function warningFor({ name = '' }: Values): Promise<string | false> {
+  return name.includes('/') && 'A tenant with "/" in its name can have no stored users and no access rules.';
+}
+
 export function TenantsPage(): VNode {
   const paged = usePages('GET /api/v1/tenants', {}, PER_PAGE);
   const internalOf = useInternalSessions();
@@ -48,7 +52,14 @@ export function TenantsPage(): VNode {
     <>
       <Heading title="Tenants" about="Each tenant has its own clients, topics and stored data.">
         {useMayManage() && (
-          <Dialog action="Create tenant" title="New tenant" onSubmit={create} isPrimary>
+          <Dialog
+            action="Create tenant"
+            title="New tenant"
+            onSubmit={create}
+            warningFor={warningFor}
+            warnedAction="Create anyway"
+            isPrimary
+          >
             <Input label="Name" name="name" required />
           </Dialog>
         )}

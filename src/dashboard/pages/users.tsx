@@ -1,10 +1,11 @@
 import type { VNode } from 'preact';
 import { useRef } from 'preact/hooks';
 import type { ItemOf } from '../../api/calls.js';
+import { NO_VERSION } from '../../base/no-version.js';
 import { joinLogin } from '../../plugin/login-name.js';
 import { usePages } from '../loading.js';
 import { goTo } from '../location.js';
-import { call, readList } from '../requests.js';
+import { call } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { Checkbox, Dialog, Form, Input, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Name, When } from '../widgets/layout.js';
@@ -42,14 +43,6 @@ export function UsersPage({ params: { text } }: PageProps): VNode {
   );
 }
 
-async function warningFor({ tenant, name }: Values): Promise<string | false> {
-  const { items } = await readList('GET /api/v1/users', { tenant });
-  return (
-    items.some(user => user.name === name) &&
-    'This user exists. The new password replaces the old one, and the clients of the user are disconnected if the two differ.'
-  );
-}
-
 function PasswordFields({ scram }: { readonly scram: boolean }): VNode {
   return (
     <>
@@ -59,14 +52,19 @@ function PasswordFields({ scram }: { readonly scram: boolean }): VNode {
   );
 }
 
-function NewUser({ onSubmit }: { readonly onSubmit: (values: Values) => unknown }): VNode {
+function NewUser({
+  onSubmit,
+}: {
+  readonly onSubmit: (values: Values, ifMatch: string | undefined) => unknown;
+}): VNode {
   return (
     <Dialog
       action="Add user"
       title="New user"
       mainField="name"
       onSubmit={onSubmit}
-      warningFor={warningFor}
+      version={NO_VERSION}
+      existsText="This user exists. The new password replaces the old one, and the clients that have logged in with the old one are disconnected."
       isPrimary
     >
       <TenantSelect value={useOneTenant()} />
@@ -76,51 +74,70 @@ function NewUser({ onSubmit }: { readonly onSubmit: (values: Values) => unknown 
   );
 }
 
+interface ActionProps {
+  readonly user: User;
+  readonly isInForce: boolean;
+  readonly set: (values: Values, ifMatch: string | undefined) => unknown;
+  readonly onChanged: () => void;
+}
+
+function UserActions({ user, isInForce, set, onChanged }: ActionProps): VNode {
+  const remove = async ({ tenant, name }: User, ifMatch: string | undefined) => {
+    await call('DELETE /api/v1/users/:name', { tenant, name, ifMatch });
+    onChanged();
+    return `The user ${name} was deleted.`;
+  };
+  const { tenant, name } = user;
+  const effect = !isInForce ? (
+    <p>Nobody is disconnected, because the stored users are not in force.</p>
+  ) : (
+    <p>
+      The clients of <Name text={name} /> are disconnected.
+    </p>
+  );
+  return (
+    <>
+      <Dialog
+        action="Set password"
+        title="New password"
+        tenant={tenant}
+        version={user.version}
+        onSubmit={(values, ifMatch) => set({ ...values, tenant, name }, ifMatch)}
+      >
+        {effect}
+        <PasswordFields scram={user.scram} />
+      </Dialog>{' '}
+      <Dialog
+        action="Delete"
+        title="Delete this user?"
+        tenant={tenant}
+        version={user.version}
+        onSubmit={(_, ifMatch) => remove(user, ifMatch)}
+        isDangerous
+      >
+        {effect}
+        <p>
+          The access rules for <Name text={name} /> stay, and will apply to a new user of that name.
+        </p>
+      </Dialog>
+    </>
+  );
+}
+
 function Users({ nameContains }: { readonly nameContains: string | undefined }): VNode {
   const { tenant, mayChange } = useSession();
   const paged = usePages('GET /api/v1/users', { tenant, nameContains }, PER_PAGE);
   const offer = useLoginOffer(paged.data?.items.length ?? 0, paged.reload);
-  const set = async ({ tenant, name = '', password = '', scram }: Values) => {
+  const set = async ({ tenant, name = '', password = '', scram }: Values, ifMatch: string | undefined) => {
     const body = { password, scram: scram !== undefined };
-    const user = await call('PUT /api/v1/users/:name', { tenant, name, body });
+    const user = await call('PUT /api/v1/users/:name', { tenant, name, body, ifMatch });
     paged.reload();
     return `The password of ${user.name} in the tenant ${user.tenant} is set. The user logs in as ${joinLogin(user.tenant, user.name)}.`;
   };
-  const remove = async ({ tenant, name }: User) => {
-    await call('DELETE /api/v1/users/:name', { tenant, name });
-    paged.reload();
-    return `The user ${name} was deleted.`;
-  };
-  const actions = (user: User) => {
-    const { tenant, name } = user;
-    const effect = (
-      <p>
-        The clients of <Name text={name} /> are disconnected.
-      </p>
-    );
-    return (
-      <>
-        <Dialog
-          action="Set password"
-          title="New password"
-          tenant={tenant}
-          onSubmit={values => set({ ...values, tenant, name })}
-        >
-          {effect}
-          <PasswordFields scram={user.scram} />
-        </Dialog>{' '}
-        <Dialog
-          action="Delete"
-          title="Delete this user?"
-          tenant={tenant}
-          onSubmit={() => remove(user)}
-          isDangerous
-        >
-          {effect}
-        </Dialog>
-      </>
-    );
-  };
+  // The list has a warning while no listener consults the stored users.
+  const actions = (user: User) => (
+    <UserActions user={user} isInForce={!paged.data?.warnings} set={set} onChanged={paged.reload} />
+  );
   return (
     <Card title="Users" aside={mayChange && <NewUser onSubmit={set} />}>
       <PagedTable<User>

@@ -1,14 +1,17 @@
 /** The parts that the forms of bridges and of chains share. */
+
 import type { ComponentChildren, VNode } from 'preact';
 import type { ResultOf } from '../../api/calls.js';
+import { HIDDEN } from '../../config/redaction.js';
 import type { Field } from '../../ops/definitions/fields.js';
 import type { Settings } from '../../records/definitions.js';
 import { type Loaded, NEVER, useLoad } from '../loading.js';
-import { administersCluster, useSession } from '../session.js';
+import { administersCluster, DEFAULT_TENANT, useSession } from '../session.js';
 import { CAPTIONS, GROUPS } from '../values/definition-labels.js';
 import { fieldText, parseField } from '../values/definitions.js';
 import { Input, Select, TextArea, type Values } from './forms.js';
 import { Notice } from './layout.js';
+import { TenantSelect } from './tenant-choice.js';
 
 export type FieldsByKind = Readonly<Record<string, readonly Field[]>>;
 
@@ -63,11 +66,16 @@ export function SettingsFields(props: {
   const setCount = others.filter(({ key }) => key in settings).length;
   return (
     <>
-      <div class="pairs">{inputs(Object.keys(main))}</div>
+      <div class="pairs" onBeforeInput={selectHiddenSecret}>
+        {inputs(Object.keys(main))}
+      </div>
       {props.children}
       {others.length > 0 && (
         // A browser cannot report an invalid field that is folded away.
-        <details onInvalidCapture={event => event.currentTarget.setAttribute('open', '')}>
+        <details
+          onBeforeInput={selectHiddenSecret}
+          onInvalidCapture={event => event.currentTarget.setAttribute('open', '')}
+        >
           <summary>TLS and further settings{setCount > 0 && ` (${setCount} set)`}</summary>
           <p class="muted">
             An empty field keeps its default. Sizes and times take units, such as 256 kB or 30 d.
@@ -84,6 +92,20 @@ export function SettingsFields(props: {
   );
 }
 
+/** Makes an edit replace the whole text that stands for a stored secret, so that no rest of that text becomes the secret. */
+function selectHiddenSecret({ target, inputType }: InputEvent): void {
+  const control = target as HTMLInputElement;
+  const { value, selectionStart, selectionEnd } = control;
+  if (selectionStart === null || selectionEnd === null) return;
+  let [start, end] = [selectionStart, selectionEnd];
+  // A new line may begin beside a secret.
+  const reach = inputType === 'insertLineBreak' ? 0 : 1;
+  for (let at = value.indexOf(HIDDEN); at >= 0; at = value.indexOf(HIDDEN, at + 1))
+    if (selectionStart < at + HIDDEN.length + reach && selectionEnd > at - reach)
+      [start, end] = [Math.min(start, at), Math.max(end, at + HIDDEN.length)];
+  if (start !== selectionStart || end !== selectionEnd) control.setSelectionRange(start, end);
+}
+
 function Setting(props: {
   readonly field: Field;
   readonly name: string;
@@ -92,6 +114,7 @@ function Setting(props: {
 }): VNode {
   const { field, name, value, example } = props;
   const { key, type, isSecret } = field;
+  if (name === 'tenant') return <TenantSelect value={value || DEFAULT_TENANT} />;
   const { label, hint } = CAPTIONS[key]!;
   const common = {
     label,

@@ -13,7 +13,11 @@ interface DeletionProps<Loss> {
   readonly count: (signal: AbortSignal) => Promise<Loss>;
   readonly version?: string | undefined;
   /** The loss is undefined if the count has failed. */
-  readonly onSubmit: (loss: Loss | undefined, ifMatch: string | undefined) => Promise<string>;
+  readonly onSubmit: (
+    loss: Loss | undefined,
+    ifMatch: string | undefined,
+    onProgress: (text: string) => void,
+  ) => Promise<string>;
   readonly children: (loss: Loss) => ComponentChildren;
 }
 
@@ -25,6 +29,7 @@ export function Deletion<Loss extends object>({
   ...dialog
 }: DeletionProps<Loss>): VNode {
   const [{ isOpen, round }, setState] = useState({ isOpen: false, round: 0 });
+  const [progress, setProgress] = useState('');
   const loaded = useLoadWith(
     isOpen ? JSON.stringify([round, dialog.tenant, target]) : undefined,
     NEVER,
@@ -33,12 +38,15 @@ export function Deletion<Loss extends object>({
   return (
     <Dialog
       {...dialog}
-      onSubmit={(_, ifMatch) => dialog.onSubmit(loaded.data, ifMatch)}
+      onSubmit={(_, ifMatch) =>
+        dialog.onSubmit(loaded.data, ifMatch, setProgress).finally(() => setProgress(''))
+      }
       onToggle={opens => setState({ isOpen: opens, round: round + 1 })}
       isWaiting={loaded.data === undefined && loaded.error === undefined}
       isDangerous
     >
       <Await loaded={loaded}>{children}</Await>
+      {progress && <p role="status">{progress}</p>}
     </Dialog>
   );
 }

@@ -51,11 +51,10 @@ interface FormState {
   readonly otherVersion?: string;
 }
 
-function conflictText({ version, existsText, action }: FormProps, present: string): string {
+function conflictText({ version, existsText }: FormProps, present: string): string {
   if (present === NO_VERSION) return 'Somebody else has deleted this meanwhile. Nothing was changed.';
   if (version === NO_VERSION && existsText !== undefined) return existsText;
-  const choice = action === 'Delete' ? 'delete it anyway' : 'replace it with yours';
-  return `Somebody else has changed these settings meanwhile, so nothing was changed. Cancel to see their change, or ${choice}.`;
+  return 'Somebody else has changed these settings meanwhile. If you go on, their change is lost. Leave the form to see it.';
 }
 
 function stateAfter(error: unknown, names: readonly string[], values: Values, props: FormProps): FormState {

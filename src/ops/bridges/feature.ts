@@ -160,7 +160,13 @@ export class BridgeControl implements Hooks {
   }
 
   private topicsOf(name: string): BridgeStatus['topics'] {
-    return this.configured[name]!.topics.map(({ filter, direction, qos }) => ({ filter, direction, qos }));
+    return this.configured[name]!.topics.map(({ filter, direction, qos, localPrefix, remotePrefix }) => ({
+      filter,
+      direction,
+      qos,
+      localPrefix: localPrefix || undefined,
+      remotePrefix: remotePrefix || undefined,
+    }));
   }
 
   /**

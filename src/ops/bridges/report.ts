@@ -190,7 +190,7 @@ function stateFinding(
   if (state === 'paused')
     return note(
       `The bridge ${name} is paused.${waiting}`,
-      `Resume it before its queue is full: "shoalmq bridges resume ${name}".`,
+      `Resume it before its queue is full, in the dashboard or with "shoalmq bridges resume ${name}".`,
     );
   if (problem === undefined) return undefined;
   if (state === 'connected')

@@ -26,6 +26,10 @@ const bridge = z.object({
     .describe('The node that runs the bridge. If all nodes do, it is one that has a problem.'),
   state: z.enum(BRIDGE_STATES),
   sinceMs: z.number(),
+  startedAtMs: z
+    .number()
+    .optional()
+    .describe('The counts begin at this time, which is that of the last change, pause or move.'),
   problem: z.string().optional(),
   remedy: z.string().optional(),
   connects: z.number(),
@@ -55,7 +59,17 @@ const bridge = z.object({
     .describe(
       'The Sparkplug edge nodes whose data a sink writes without names or types. At most 20 are named.',
     ),
-  topics: z.array(z.object({ filter: z.string(), direction: z.string(), qos: z.number() })).optional(),
+  topics: z
+    .array(
+      z.object({
+        filter: z.string(),
+        direction: z.string(),
+        qos: z.number(),
+        localPrefix: z.string().optional(),
+        remotePrefix: z.string().optional(),
+      }),
+    )
+    .optional(),
 });
 
 export function bridgeRoutes(bridges: BridgeControl, context: Pick<FeatureContext, 'time'>) {

@@ -18,6 +18,7 @@ import {
   deleteDelayed,
   deleteRetained,
   deleteStaleRetained,
+  deleteStep,
   getDelayed,
   getRetained,
   listChildren,
@@ -163,6 +164,11 @@ function messaging(access: ClusterAccess): Omit<Clients, Reading | Steering> {
     async deleteStaleRetained(query) {
       checkDeletion(query.filter);
       return deleteStaleRetained(begin(access, query), query);
+    },
+    async deleteStep(query) {
+      if (query.kind === 'delayed') checkRetainedFilter(query.filter, limits);
+      else checkDeletion(query.filter);
+      return deleteStep(begin(access, query), query);
     },
     clearRetained: async scope => deleteRetained(begin(access, scope), { ...scope, filter: EVERY_TOPIC }),
     async delayed(query) {

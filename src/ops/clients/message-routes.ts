@@ -28,6 +28,11 @@ const PUBLISHING = {
   bodyBytesMax: PUBLISH_BODY_BYTES_MAX,
 } as const;
 
+const cursor = paging.cursor.describe(
+  'Works for about a second, and returns the cursor of the next step if there is one. Begin with an empty cursor.',
+);
+const deletion = z.object({ deleted: z.number(), cursor: z.string().optional() });
+
 export function messageRoutes(clients: Clients) {
   return [
     ...publishRoutes(clients),
@@ -158,13 +163,12 @@ function retainedRoutes(clients: Clients) {
       summary: 'Delete retained messages, without telling subscribers',
       role: 'administrator',
       scope: 'tenant',
-      query: z.object({ filter: z.string().describe('A topic, or a topic filter.') }),
-      response: z.object({ deleted: z.number() }),
-      handle: ({ query, tenant }) =>
-        clients
-          .deleteRetained({ ...query, tenant })
-          .then(deleted => ({ deleted }))
-          .then(ok),
+      query: z.object({ filter: z.string().describe('A topic, or a topic filter.'), cursor }),
+      response: deletion,
+      handle: ({ query: { cursor, ...query }, tenant }) =>
+        cursor === undefined
+          ? clients.deleteRetained({ ...query, tenant }).then(deleted => ok({ deleted }))
+          : clients.deleteStep({ ...query, tenant, cursor, kind: 'retained' }).then(ok),
     }),
   ];
 }
@@ -201,10 +205,12 @@ function staleRoutes(clients: Clients) {
       summary: 'Delete the retained messages that are older than an age, without telling subscribers',
       role: 'administrator',
       scope: 'tenant',
-      query: z.object({ ...age, filter: z.string().describe('A topic, or a topic filter.') }),
-      response: z.object({ deleted: z.number() }),
-      handle: ({ query, tenant }) =>
-        clients.deleteStaleRetained({ ...query, tenant }).then(deleted => ok({ deleted })),
+      query: z.object({ ...age, filter: z.string().describe('A topic, or a topic filter.'), cursor }),
+      response: deletion,
+      handle: ({ query: { cursor, ...query }, tenant }) =>
+        cursor === undefined
+          ? clients.deleteStaleRetained({ ...query, tenant }).then(deleted => ok({ deleted }))
+          : clients.deleteStep({ ...query, tenant, cursor, kind: 'stale' }).then(ok),
     }),
   ];
 }
@@ -235,8 +241,15 @@ function delayedRoutes(clients: Clients) {
       ...deleting,
       path: '/api/v1/delayed',
       summary: 'Delete the delayed messages of some topics',
-      query: z.object({ filter: z.string().describe('A topic or a filter, without $delayed/SECONDS/.') }),
-      handle: ({ query, tenant }) => clients.deleteDelayed({ ...query, tenant }).then(response),
+      query: z.object({
+        filter: z.string().describe('A topic or a filter, without $delayed/SECONDS/.'),
+        cursor,
+      }),
+      response: deletion,
+      handle: ({ query: { cursor, ...query }, tenant }) =>
+        cursor === undefined
+          ? clients.deleteDelayed({ ...query, tenant }).then(response)
+          : clients.deleteStep({ ...query, tenant, cursor, kind: 'delayed' }).then(ok),
     }),
     route({
       ...VIEWING,

@@ -14,7 +14,7 @@ import {
   type TopicName,
 } from '../../clients/clients.js';
 import { type DelayedScan, type RetainedSearch, SLICE_BYTES_MAX } from '../../clients/requests.js';
-import { SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
+import { type Scan, SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
 import { quote } from '../../clients/words.js';
 import { idOfText } from '../../contract/delayed.js';
 import { demand } from './checks.js';
@@ -126,23 +126,43 @@ export function listChildren(
   );
 }
 
+/** Deletes one slice, and returns an item for each deleted message. */
+type Deleter = (scan: Scan) => Promise<Slice<unknown>>;
+
 export function deleteRetained(context: RequestContext, query: Query<'deleteRetained'>): Promise<number> {
-  return deleteInSlices(context, 'deleteRetained', { tenant: tenantIn(query), filter: query.filter });
+  return deleteAll(retainedDeleter(context, { tenant: tenantIn(query), filter: query.filter }));
 }
 
 export async function deleteStaleRetained(context: RequestContext, query: StaleQuery): Promise<number> {
-  return deleteInSlices(context, 'deleteStaleRetained', await staleSearchOf(context, query));
+  return deleteAll(retainedDeleter(context, await staleSearchOf(context, query)));
 }
 
-async function deleteInSlices(
+export async function deleteStep(context: RequestContext, query: Query<'deleteStep'>) {
+  const search = { tenant: tenantIn(query), filter: query.filter };
+  const deleter =
+    query.kind === 'delayed'
+      ? delayedDeleter(context, search)
+      : retainedDeleter(context, query.kind === 'stale' ? await staleSearchOf(context, query) : search);
+  const { items, cursor } = await context.page(
+    { cursor: query.cursor, limit: Number.MAX_SAFE_INTEGER },
+    deleter,
+  );
+  if (query.kind === 'delayed') requireDelayedStore(context, items.length);
+  return { deleted: items.length, cursor };
+}
+
+function retainedDeleter(
   context: RequestContext,
-  kind: 'deleteRetained' | 'deleteStaleRetained',
   search: Pick<RetainedSearch, 'tenant' | 'filter' | 'publishedBeforeMs'>,
-): Promise<number> {
-  const request = { ...search, limit: SLICE_ITEMS_MAX, payloadBytesMax: 0 };
+): Deleter {
+  const kind = search.publishedBeforeMs === undefined ? 'deleteRetained' : 'deleteStaleRetained';
+  return async scan => unwrap(await context.requestAny(kind, { ...search, ...scan, payloadBytesMax: 0 }));
+}
+
+async function deleteAll(deleter: Deleter): Promise<number> {
   let deleted = 0;
   for (let from: string | undefined = ''; from !== undefined; ) {
-    const slice: Slice<string> = unwrap(await context.requestAny(kind, { ...request, from }));
+    const slice: Slice<unknown> = await deleter({ from, limit: SLICE_ITEMS_MAX });
     deleted += slice.items.length;
     from = slice.next;
   }
@@ -173,20 +193,33 @@ export async function getDelayed(context: RequestContext, name: Query<'getDelaye
 export async function deleteDelayed(context: RequestContext, query: Query<'deleteDelayed'>): Promise<number> {
   const { id, filter } = query;
   const tenant = tenantIn(query);
-  const remove = async (all: readonly DelayedView[]) =>
-    all.length === 0
-      ? 0
-      : unwrap(await context.requestAny('deleteDelayed', { tenant, ids: all.map(one => one.id) }));
-  if (id !== undefined) return remove([await getDelayed(context, { tenant, id })]);
-  let deleted = 0;
-  for (let from: string | undefined = ''; from !== undefined; ) {
-    const scan: DelayedScan = { tenant, filter, from, limit: SLICE_ITEMS_MAX, payloadBytesMax: 0 };
-    const slice = await readDelayed(context, scan);
-    deleted += await remove(slice.items);
-    from = slice.next;
-  }
+  if (id !== undefined) return removeDelayed(context, tenant, [await getDelayed(context, { tenant, id })]);
+  const deleted = await deleteAll(delayedDeleter(context, { tenant, filter }));
   // Without a filter a tenant is being deleted, which must also work beside nodes of 0.3.0. They never answer.
-  if (deleted === 0 && filter !== undefined && context.silent.length > 0)
-    throw context.notFound('no delayed message matches');
+  if (filter !== undefined) requireDelayedStore(context, deleted);
   return deleted;
+}
+
+/** A node that did not answer may have the only replica, so finding nothing then proves nothing. */
+function requireDelayedStore(context: RequestContext, deleted: number): void {
+  if (deleted === 0 && context.silent.length > 0) throw context.notFound('no delayed message matches');
+}
+
+function delayedDeleter(context: RequestContext, search: Pick<DelayedScan, 'tenant' | 'filter'>): Deleter {
+  return async scan => {
+    const slice = await readDelayed(context, { ...search, ...scan, payloadBytesMax: 0 });
+    return {
+      ...slice,
+      items: slice.items.slice(0, await removeDelayed(context, search.tenant, slice.items)),
+    };
+  };
+}
+
+async function removeDelayed(
+  context: RequestContext,
+  tenant: string,
+  all: readonly DelayedView[],
+): Promise<number> {
+  if (all.length === 0) return 0;
+  return unwrap(await context.requestAny('deleteDelayed', { tenant, ids: all.map(one => one.id) }));
 }

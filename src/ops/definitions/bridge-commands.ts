@@ -3,7 +3,8 @@
 import { z } from 'zod';
 import { covers } from '../../auth/acl.js';
 import { ShoalError } from '../../base/errors.js';
-import { PLAIN_WORDS } from '../../base/wording.js';
+import { PLAIN_ERRORS } from '../../base/schema-errors.js';
+import { recordTopicOf } from '../../bridge/sync-record.js';
 import { ClientsError } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
@@ -45,7 +46,7 @@ async function resolve(
   const written = withKeptSecrets(read as Settings, stored);
   const settings = hiddenKeyError(written) ?? checkBridge(name, written);
   if (typeof settings === 'string') throw new RecordsError('invalid', settings);
-  const [tenantIssue] = tenantId.safeParse(settings.tenant, PLAIN_WORDS).error?.issues ?? [];
+  const [tenantIssue] = tenantId.safeParse(settings.tenant, PLAIN_ERRORS).error?.issues ?? [];
   if (tenantIssue !== undefined) throw new RecordsError('invalid', tenantIssue.message);
   await readSecrets(name, settings).catch(error => {
     throw error instanceof ShoalError ? new RecordsError('invalid', error.message) : error;
@@ -220,6 +221,11 @@ export async function deleteBridge(
   if (!isInFile && row?.missingBirths !== undefined)
     await clients.endSession({ tenant, clientId: BIRTHS_ID_PREFIX + name }).catch(error => {
       if (!(error instanceof ClientsError)) throw error;
+    });
+  if (!isInFile)
+    await clients.deleteRetained({ tenant, filter: recordTopicOf(name) }).catch(error => {
+      if (!(error instanceof ClientsError)) throw error;
+      warnings.push(`The retained message ${recordTopicOf(name)} remains, because ${error.message}.`);
     });
   const { items: sources } = await reportLetters(context.use(clientsFeature).access, tenant);
   const letters = sources.find(({ source }) => source === name);

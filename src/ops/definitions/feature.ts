@@ -113,13 +113,14 @@ export class Definitions {
       return {
         what: `The node refuses clients, because it cannot apply the stored logins or rights: ${clean(ofChain)}.`,
         remedy:
-          'Correct the chain with "shoalmq chains set", or take the change back with "shoalmq chains undo".',
+          'Correct the chain or undo its last change, in the dashboard or with "shoalmq chains set" and "shoalmq chains undo".',
       };
     const [ofBridge] = this.context.use(bridgesFeature).problems;
     return (
       ofBridge && {
         what: `The node cannot apply the stored bridge ${clean(ofBridge.join(': '))}.`,
-        remedy: 'Define the bridge again with "shoalmq bridges set". Its backlog is kept meanwhile.',
+        remedy:
+          'Define the bridge again, in the dashboard or with "shoalmq bridges set". Its backlog is kept meanwhile.',
       }
     );
   }

@@ -42,6 +42,31 @@ const client = z.strictObject({
     .describe('A topic or filter for which the rights are tried too.'),
 });
 
+const trial = z.object({
+  connected: z.int(),
+  disconnected: z.int().describe('The connected clients that would have to log in again.'),
+  refused: z.int().describe('Those of them that the chain refuses whatever their password.'),
+  verdicts: z.array(
+    z.object({
+      action: z.enum(['connect', 'publish', 'subscribe']),
+      isAllowed: z.boolean(),
+      reason: z.string(),
+    }),
+  ),
+  subscriptions: z
+    .object({
+      checked: z.int(),
+      denied: z.int().describe('Those of them that the chain does not allow as a whole.'),
+      queuedMessages: z.int().describe('The messages that wait in memory for the clients of those.'),
+      unchecked: z.int().describe('The further ones for which no answer came in time.'),
+    })
+    .optional()
+    .describe('The subscriptions of the connected clients, for a chain of rights.'),
+  failures: failuresSchema,
+  warnings,
+  missing: reportSchema.shape.missing,
+});
+
 export function definitionRoutes(definitions: Definitions) {
   return [
     route({
@@ -185,30 +210,7 @@ function chainRoutes(definitions: Definitions) {
       summary: 'Try a login against a chain, count the clients that it would disconnect, and store nothing',
       body: chain.extend({ client: client.optional() }),
       hasSecretBody: true,
-      response: z.object({
-        connected: z.int(),
-        disconnected: z.int().describe('The connected clients that would have to log in again.'),
-        refused: z.int().describe('Those of them that the chain refuses whatever their password.'),
-        verdicts: z.array(
-          z.object({
-            action: z.enum(['connect', 'publish', 'subscribe']),
-            isAllowed: z.boolean(),
-            reason: z.string(),
-          }),
-        ),
-        subscriptions: z
-          .object({
-            checked: z.int(),
-            denied: z.int().describe('Those of them that the chain does not allow as a whole.'),
-            queuedMessages: z.int().describe('The messages that wait in memory for the clients of those.'),
-            unchecked: z.int().describe('The further ones for which no answer came in time.'),
-          })
-          .optional()
-          .describe('The subscriptions of the connected clients, for a chain of rights.'),
-        failures: failuresSchema,
-        warnings,
-        missing: reportSchema.shape.missing,
-      }),
+      response: trial,
       handle: async ({ params, body }) => ok(await tryChain(definitions, params.name, body, body.client)),
     }),
     route({

@@ -1,5 +1,5 @@
 /** Checks definitions with the configuration's schema, and reads the stored ones. No problem's text quotes a value. */
-import { PLAIN_WORDS } from '../../base/wording.js';
+import { PLAIN_ERRORS } from '../../base/schema-errors.js';
 import { loginSources, rightsSources, sourceErrors } from '../../config/auth-sources.js';
 import { type BridgeSettings, bridgeErrors, bridgeSchema } from '../../config/bridges.js';
 import type { Config } from '../../config/config.js';
@@ -52,7 +52,7 @@ export function checkChain(name: ChainName, chain: Chain | undefined): CheckedCh
   if (chain.anonymous && name !== 'login') return failed('only the chain of logins takes anonymous');
   const local = chain.links.map(localKeyError).find(Boolean);
   if (local !== undefined) return failed(local);
-  const { data, error } = SOURCE_SCHEMAS[name].safeParse(chain.links, PLAIN_WORDS);
+  const { data, error } = SOURCE_SCHEMAS[name].safeParse(chain.links, PLAIN_ERRORS);
   if (error !== undefined) return failed(sourceErrors(`auth.${name}`, 'the definition', error));
   return { links: data, anonymous: chain.anonymous === true };
 }

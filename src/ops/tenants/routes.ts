@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { model, version, warnings } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
 import { ClientsError } from '../../clients/clients.js';
+import { counted } from '../../clients/words.js';
 import { refuseWildcardTenant, tenantId } from '../../control/invoke.js';
 import { pageOf, paging, readPage } from '../../control/paging.js';
 import { ok, refusal } from '../../control/response.js';
@@ -145,13 +146,6 @@ function deletionRoute(sources: TenantSources) {
   const running = new Map<string, Promise<string>>();
   const run = async (name: string) => {
     try {
-      const fresh: TenantRecord = {
-        ...NO_SETTINGS,
-        name,
-        state: 'deleting',
-        changedAtMs: Math.round(env.clock.wallMs()),
-      };
-      await records.update(TENANT, name, () => fresh);
       await sources.eraseArchive(name);
       await deleteTenant(sources, name);
       return '';
@@ -169,17 +163,25 @@ function deletionRoute(sources: TenantSources) {
   return route({
     ...named,
     method: 'DELETE',
-    summary: 'Delete a tenant with its sessions, retained and delayed messages, users, rules, bans and keys',
+    summary: 'Delete a tenant with all its messages and settings',
     role: 'administrator',
     scope: 'cluster',
+    isVersioned: true,
     response: z.object({
+      remaining: z.string().optional().describe('Says how much is left while the deletion goes on.'),
       deleted: z.boolean().describe('False means that the deletion goes on. Ask again to wait for it.'),
     }),
-    handle: async ({ params: { name } }) => {
+    handle: async ({ params: { name }, ifMatch }) => {
+      const changedAtMs = Math.round(env.clock.wallMs());
+      const deleting: TenantRecord = { ...NO_SETTINGS, name, state: 'deleting', changedAtMs };
+      if (!running.has(name)) await records.update(TENANT, name, () => deleting, ifMatch);
       if (!running.has(name)) running.set(name, run(name));
       const failure = await timers.inTime(running.get(name)!, DELETION_WAIT_MS);
       if (failure) return refusal(503, `the deletion has stopped, and must be repeated: ${failure}`);
-      return ok({ deleted: failure !== undefined });
+      if (failure !== undefined) return ok({ deleted: true });
+      const { persistentSessions, retainedMessages } = usageOf(sources.usage.ofCluster(name));
+      const remaining = `${counted(persistentSessions, 'stored session')} and ${counted(retainedMessages, 'retained message')}`;
+      return ok({ deleted: false, remaining });
     },
   });
 }

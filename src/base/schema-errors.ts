@@ -5,7 +5,7 @@ import { amountText, unitOf } from './units.js';
 type Issue = z.core.$ZodRawIssue;
 
 /** The options of `safeParse` wherever a person reads the result. A schema's own message takes precedence. */
-export const PLAIN_WORDS = { error: (issue: Issue): string => issueText(issue) };
+export const PLAIN_ERRORS = { error: (issue: Issue): string => issueText(issue) };
 
 const TYPES: Readonly<Record<string, string>> = {
   string: 'a text',

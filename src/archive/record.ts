@@ -14,6 +14,7 @@ import type { ArchivedMessage } from './archive.js';
 
 export const HEAD_BYTES = UUID_BYTES + 15;
 export const EXPIRY_BYTES = 5;
+export const NO_PROPERTIES = '{}';
 const EXPIRY_PROPERTY = 0x02;
 const RETAIN_FLAG = 4;
 
@@ -22,7 +23,7 @@ export function writeExpiry(bytes: Buffer, at: number, seconds: number): number 
   return bytes.writeUInt32BE(seconds, at + 1);
 }
 
-export function propertiesOf(block: Buffer): MessageProperties {
+function propertiesOf(block: Buffer): MessageProperties {
   if (block[0] !== EXPIRY_PROPERTY) return decodeProperties(block);
   return { ...decodeProperties(block.subarray(EXPIRY_BYTES)), messageExpiryInterval: block.readUInt32BE(1) };
 }
@@ -63,6 +64,12 @@ export class RecordView {
 
   get payload(): Buffer {
     return this.bytes.subarray(this.payloadStart, this.end);
+  }
+
+  get propertiesJson(): string {
+    const { propertiesStart, payloadStart } = this;
+    if (propertiesStart === payloadStart) return NO_PROPERTIES;
+    return JSON.stringify(propertiesOf(this.bytes.subarray(propertiesStart, payloadStart)));
   }
 
   read(start: number): this {

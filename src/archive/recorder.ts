@@ -13,7 +13,9 @@ import { EXPIRY_BYTES, HEAD_BYTES, RecordView, writeExpiry } from './record.js';
 
 /** The size of a batch, unless a single message needs more. */
 export const BATCH_BYTES = 256 * 1024;
-const SPARE_BUFFERS_MAX = 2;
+const SPARE_BUFFERS_MAX = 4;
+/** Batches travel as copies, so only this much is sent ahead of the receipts. */
+const WINDOW_BYTES = 4 * 2 ** 20;
 
 /** Messages that a thread has not recorded. */
 export interface Loss {
@@ -34,15 +36,20 @@ export interface Batch {
   /** Every earlier message of the thread is in this batch or an earlier one, or counts as a loss. */
   readonly untilMs: number;
   readonly isLast: boolean;
+  readonly number: number;
+  /** Shared memory with the number of the last batch that any archive thread has taken, so that none is written twice. */
+  readonly taken: Float64Array;
 }
 
 /** The archive thread's reply to a batch. It returns a buffer of the usual size for reuse. */
 export interface Receipt {
-  readonly bytes: number;
   readonly buffer: ArrayBuffer | undefined;
 }
 
-/** Copies the matching messages of one mqtt thread into batches. It never waits, and reports what it has to drop. */
+/**
+ * Copies the matching messages of one mqtt thread into batches. It never waits, and reports what it has to drop. It keeps each
+ * batch until its receipt, so that the batch outlasts the death of the archive thread.
+ */
 export class Recorder implements MessageRecorder {
   /** The filters of each tenant that is recorded. */
   filters: ReadonlyMap<string, readonly string[]> = new Map();
@@ -52,10 +59,15 @@ export class Recorder implements MessageRecorder {
   private readonly parts = new BatchParts();
   private readonly spare: ArrayBuffer[] = [];
   private readonly losses = new Map<string, Loss>();
+  private readonly taken = new Float64Array(new SharedArrayBuffer(8));
+  /** The batches without a receipt, the oldest first. */
+  private unconfirmed: Batch[] = [];
   private send: ((batch: Batch) => void) | undefined;
   private unconfirmedBytesMax = 0;
   private unconfirmedBytes = 0;
-  private unconfirmedBatches = 0;
+  private sentBatches = 0;
+  private sentBytes = 0;
+  private batches = 0;
   private view: RecordView | undefined;
   private tenants: string[] = [];
   private ends: number[] = [];
@@ -67,30 +79,40 @@ export class Recorder implements MessageRecorder {
     this.repeats = new DeduplicationIds(random);
   }
 
-  /** Begins to send to a new archive thread. That thread reports the unconfirmed batches of its predecessor as a gap. */
+  /** Begins to send to a new archive thread, first the batches that its predecessor has not confirmed. */
   connect(send: (batch: Batch) => void, unconfirmedBytesMax: number): void {
     this.send = send;
     this.unconfirmedBytesMax = unconfirmedBytesMax;
-    this.unconfirmedBytes = this.unconfirmedBatches = 0;
+    this.sentBatches = this.sentBytes = 0;
+    this.unconfirmed = this.unconfirmed.filter(
+      ({ buffer, losses }) => buffer !== undefined || losses.length > 0,
+    );
+    this.sendUpTo(WINDOW_BYTES);
   }
 
   disconnect(): void {
     this.send = undefined;
   }
 
-  confirm({ bytes, buffer }: Receipt): void {
-    this.unconfirmedBatches--;
+  confirm(receipt: Receipt): void {
+    const { buffer } = this.unconfirmed.shift()!;
+    const bytes = buffer?.byteLength ?? 0;
+    this.sentBatches--;
+    this.sentBytes -= bytes;
     this.unconfirmedBytes -= bytes;
-    if (buffer !== undefined && this.spare.length < SPARE_BUFFERS_MAX) this.spare.push(buffer);
+    for (const one of [buffer, receipt.buffer])
+      if (one?.byteLength === BATCH_BYTES && this.spare.length < SPARE_BUFFERS_MAX) this.spare.push(one);
+    this.sendUpTo(WINDOW_BYTES);
   }
 
   /** Sends what has been gathered, unless the archive thread is behind. Call it a few times per second. */
   tick(): void {
-    if (this.unconfirmedBatches === 0) this.flush(false);
+    if (this.unconfirmed.length === 0) this.flush(false);
   }
 
   close(): void {
     this.flush(true);
+    this.sendUpTo(Number.POSITIVE_INFINITY);
     this.disconnect();
   }
 
@@ -139,11 +161,14 @@ export class Recorder implements MessageRecorder {
   private reserve(bytes: number): RecordView | undefined {
     const { view } = this;
     if (view !== undefined && view.end + bytes <= view.bytes.length) return view;
-    if (this.send === undefined || this.unconfirmedBytes >= this.unconfirmedBytesMax) return undefined;
+    if (this.unconfirmedBytes >= this.unconfirmedBytesMax) return undefined;
     if (view !== undefined) this.flush(false);
+    return (this.view = new RecordView(this.allocate(bytes)));
+  }
+
+  private allocate(bytes: number): Buffer {
     const spare = bytes <= BATCH_BYTES ? this.spare.pop() : undefined;
-    const buffer = spare ? Buffer.from(spare) : Buffer.allocUnsafeSlow(Math.max(bytes, BATCH_BYTES));
-    return (this.view = new RecordView(buffer));
+    return spare ? Buffer.from(spare) : Buffer.allocUnsafeSlow(Math.max(bytes, BATCH_BYTES));
   }
 
   private lose(tenant: string, reason: GapReason): void {
@@ -158,16 +183,28 @@ export class Recorder implements MessageRecorder {
   }
 
   private flush(isLast: boolean): void {
-    const { send, tenants, ends } = this;
-    if (send === undefined) return;
+    const { tenants, ends, taken } = this;
     const buffer = this.view?.bytes.buffer as ArrayBuffer | undefined;
-    this.unconfirmedBatches++;
+    const [losses, untilMs] = [[...this.losses.values()], this.dateMs()];
+    this.unconfirmed.push({ buffer, tenants, ends, losses, untilMs, isLast, number: ++this.batches, taken });
     this.unconfirmedBytes += buffer?.byteLength ?? 0;
-    send({ buffer, tenants, ends, losses: [...this.losses.values()], untilMs: this.dateMs(), isLast });
     this.losses.clear();
     this.view = undefined;
     this.tenants = [];
     this.ends = [];
+    this.sendUpTo(WINDOW_BYTES);
+  }
+
+  private sendUpTo(windowBytes: number): void {
+    const { send, unconfirmed } = this;
+    while (send !== undefined && this.sentBatches < unconfirmed.length && this.sentBytes < windowBytes) {
+      const batch = unconfirmed[this.sentBatches++]!;
+      const records = batch.buffer && Buffer.from(batch.buffer, 0, batch.ends.at(-1));
+      const copy = records && this.allocate(records.length);
+      records?.copy(copy!);
+      this.sentBytes += batch.buffer?.byteLength ?? 0;
+      send({ ...batch, buffer: copy?.buffer as ArrayBuffer | undefined });
+    }
   }
 }
 

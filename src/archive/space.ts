@@ -24,8 +24,8 @@ export interface DiskUse {
 }
 
 /**
- * With `plenty`, the tenants grow up to their limits. With `tight`, a tenant's new files replace its own old ones, so that
- * no tenant displaces another. With `full`, nothing is recorded, and on a shared disk the largest tenant loses its oldest files.
+ * With `plenty`, the tenants grow up to their limits. With `tight`, new files replace old ones. With `full`, nothing is
+ * recorded, and on a shared disk the archive shrinks.
  */
 export type Space = 'plenty' | 'tight' | 'full';
 

@@ -27,22 +27,39 @@ export function messageOf(input: NewMessage, nowMs: number): Message {
   return message;
 }
 
+/** Writes into one buffer, because a message can have 200,000 user properties. */
 export function encodeProperties(properties: MessageProperties): Buffer {
   const { payloadFormatIndicator, contentType, responseTopic, correlationDataBase64 } = properties;
-  const parts: Uint8Array[] = [];
-  const add = (identifier: number, ...fields: Buffer[]) => {
-    parts.push(Uint8Array.of(identifier));
-    for (const field of fields) parts.push(Uint8Array.of(field.length >> 8, field.length & 255), field);
+  const { userProperties = [] } = properties;
+  let bytes = 2;
+  for (const text of [contentType, responseTopic, correlationDataBase64])
+    if (text !== undefined) bytes += 3 + Buffer.byteLength(text);
+  for (const [name, value] of userProperties) bytes += 5 + Buffer.byteLength(name) + Buffer.byteLength(value);
+  const block = Buffer.allocUnsafe(bytes);
+  let at = 0;
+  const addField = (text: string, encoding: BufferEncoding = 'utf8'): void => {
+    const length = block.write(text, at + 2, encoding);
+    block[at++] = length >> 8;
+    block[at++] = length;
+    at += length;
   };
-  if (payloadFormatIndicator !== undefined)
-    parts.push(Uint8Array.of(PROPERTY.FORMAT, payloadFormatIndicator));
-  if (contentType !== undefined) add(PROPERTY.CONTENT_TYPE, Buffer.from(contentType));
-  if (responseTopic !== undefined) add(PROPERTY.RESPONSE_TOPIC, Buffer.from(responseTopic));
-  if (correlationDataBase64 !== undefined)
-    add(PROPERTY.CORRELATION, Buffer.from(correlationDataBase64, 'base64'));
-  for (const [name, value] of properties.userProperties ?? [])
-    add(PROPERTY.USER, Buffer.from(name), Buffer.from(value));
-  return Buffer.concat(parts);
+  const add = (identifier: number, text: string | undefined, encoding?: BufferEncoding): void => {
+    if (text === undefined) return;
+    block[at++] = identifier;
+    addField(text, encoding);
+  };
+  if (payloadFormatIndicator !== undefined) {
+    block[at++] = PROPERTY.FORMAT;
+    block[at++] = payloadFormatIndicator;
+  }
+  add(PROPERTY.CONTENT_TYPE, contentType);
+  add(PROPERTY.RESPONSE_TOPIC, responseTopic);
+  add(PROPERTY.CORRELATION, correlationDataBase64, 'base64');
+  for (const [name, value] of userProperties) {
+    add(PROPERTY.USER, name);
+    addField(value);
+  }
+  return block.subarray(0, at);
 }
 
 /** Decodes a property block, which the broker checked when the message arrived. */

@@ -74,7 +74,7 @@ describe.skipIf(lacksProgram('duckdb'))('the archive of a cluster', () => {
     await expectWhole(hosts);
     await eventually(() => {
       for (const tenant of ['leaving', 'staying'])
-        expect(readdirSync(join(dirOf(absent), tenant))).toEqual(['state.json']);
+        expect(readdirSync(join(dirOf(absent), tenant))).toEqual(['_state.json']);
     });
     await publishOnAbsent('leaving', 'new');
     await expectTexts(api, 'leaving', ['new']);

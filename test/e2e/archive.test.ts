@@ -252,7 +252,7 @@ it.each([true, false])(
     const folder = temporaryFolder();
     const settings = { 'archive.filters': ['#'], ...(hasDir && { 'archive.dir': join(folder, 'archive') }) };
     const broker = await startBroker({ dataDir: folder, settings });
-    const state = join(folder, 'archive/default/state.json');
+    const state = join(folder, 'archive/default/_state.json');
     if (hasDir) await until('it records', () => existsSync(state));
     await broker.publish('t', 'embedded', { qos: 1 });
     await broker.close();

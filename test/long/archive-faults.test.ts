@@ -41,7 +41,7 @@ it('kills lose at most the last ten seconds, which lie in gaps', async () => {
   const owed = { fromMs: 0, toMs: Date.now() - LOST_MS_MAX };
   for (let round = 0; round < cases(3); round++) {
     await publisher.more(10 + random.below(100));
-    while (!existsSync(join(folder, 'unfinished.tmp'))) await sleep(1);
+    while (!existsSync(join(folder, '_unfinished.tmp'))) await sleep(1);
     await broker.kill9();
     await broker.launch();
   }

@@ -13,8 +13,8 @@ import { LOG_BYTES_MAX } from '../archive.js';
 const BLOCK_BYTES = 4096;
 /** A footer ends with the length of its other bytes, and `PAR1`. */
 const FOOTER_END_BYTES = 8;
-/** The JSON of a message's properties can have six times their size. */
-export const PART_BYTES_MAX = 2 * LOG_BYTES_MAX;
+/** The JSON of a message's properties can have six times their size, and a row group has up to 3 MiB. */
+export const PART_BYTES_MAX = 3 * LOG_BYTES_MAX;
 
 export class CheckedWriter {
   private readonly fd: number;

@@ -1,6 +1,7 @@
 /**
  * The names of the archive's folders and files. The name of a Parquet file has the dates of its oldest and its newest
- * message, so that a query opens only the files of its time range, and the archive needs no index.
+ * message, so that a query opens only the files of its time range, and the archive needs no index. All other names in
+ * a tenant's folder begin with an underscore, so that pandas and Spark skip them.
  */
 import { createHash } from 'node:crypto';
 
@@ -16,7 +17,7 @@ export interface ArchiveFile {
   bytes: number;
 }
 
-const LOG_NAME = /^(\d{1,15})-([\da-f]{8})\.log$/;
+const LOG_NAME = /^_(\d{1,15})-([\da-f]{8})\.log$/;
 const PARQUET_NAME = /^(\d{8}T\d{6}\.\d{3}Z)_(\d{8}T\d{6}\.\d{3}Z)_(\d{1,15})-([\da-f]{8})\.parquet$/;
 /** Windows reserves these names for devices. */
 const DEVICE_NAME = /^(con|prn|aux|nul|com\d|lpt\d)$/;
@@ -30,7 +31,7 @@ export function folderNameOf(tenant: string): string {
 
 export function fileNameOf({ serial, tag, isLog, firstMs, lastMs }: ArchiveFile): string {
   const textOf = (ms: number) => new Date(ms).toISOString().replace(/[-:]/g, '');
-  return isLog ? `${serial}-${tag}.log` : `${textOf(firstMs)}_${textOf(lastMs)}_${serial}-${tag}.parquet`;
+  return isLog ? `_${serial}-${tag}.log` : `${textOf(firstMs)}_${textOf(lastMs)}_${serial}-${tag}.parquet`;
 }
 
 /** Returns undefined for a foreign name. The size, and the dates of a log, are left 0. */

@@ -4,9 +4,9 @@ import { writeDurablySync } from '../../base/io/durable-file.js';
 import type { ArchiveSettings } from '../archive.js';
 import type { Coverage } from '../gaps.js';
 
-export const STATE_FILE = 'state.json';
+export const STATE_FILE = '_state.json';
 
-/** The content of a tenant's `state.json`. Its periods begin at cluster times. */
+/** The content of a tenant's `_state.json`. Its periods begin at cluster times. */
 export interface FolderState extends Coverage {
   readonly format: 1;
   readonly tenant: string;
@@ -18,9 +18,9 @@ export interface FolderState extends Coverage {
 }
 
 /** Returns undefined if the folder has no valid state. */
-export function readState(folder: string): FolderState | undefined {
+export function readState(folder: string, name = STATE_FILE): FolderState | undefined {
   try {
-    const state = JSON.parse(readFileSync(join(folder, STATE_FILE), 'utf8')) as FolderState;
+    const state = JSON.parse(readFileSync(join(folder, name), 'utf8')) as FolderState;
     const { format, tenant, createdAtMs, deletedUntilMs, parquetFiles, settings, periods, gaps } = state;
     const times = [...periods.map(one => one.fromMs), ...gaps.flatMap(one => [one.fromMs, one.toMs])];
     const numbers = [

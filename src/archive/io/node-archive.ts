@@ -1,17 +1,18 @@
-import { readdirSync, statfsSync, statSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { makeDirectoryDurably } from '../../base/io/durable-file.js';
-import { spaceOf } from '../../kv/io/disk.js';
 import { type FolderStatus, type Gap, LOG_BYTES_MAX, type TenantPlan } from '../archive.js';
+import { FileGuard, type GuardState } from '../file-guard.js';
 import type { Coverage, Peer } from '../gaps.js';
 import { RecordView } from '../record.js';
 import { BATCH_BYTES, type Batch, type Receipt } from '../recorder.js';
-import { judgeSpace, logBytesMaxOn, type Space } from '../space.js';
+import { DiskShare } from './disk-share.js';
 import { folderNameOf } from './file-names.js';
 import { type FolderState, readState } from './folder-state.js';
+import { migrateNames } from './migrate-names.js';
 import { PeerList } from './peer-list.js';
 import { type FolderContext, TenantFolder } from './tenant-folder.js';
 import { LATE_MS, Watermark } from './watermark.js';
@@ -24,8 +25,9 @@ const DAY_MS = 86_400_000;
 /** The settings of a folder whose own are lost. */
 const UNLIMITED = { filters: [], keepDays: 3650, bytesMax: Number.MAX_SAFE_INTEGER };
 
-export interface NodeArchiveOptions extends Omit<FolderContext, 'logBytesMax'> {
+export interface NodeArchiveOptions extends Omit<FolderContext, 'logBytesMax' | 'guard'> {
   readonly dir: string;
+  readonly guard?: GuardState;
   /** The directory of the stores, if they use a disk. */
   readonly storeDir: string | undefined;
   /** The latest cluster time at which the node is known to have served clients before this object existed, or 0. */
@@ -50,8 +52,8 @@ export class NodeArchive {
   private readonly view = new RecordView(Buffer.allocUnsafeSlow(LOG_BYTES_MAX));
   readonly watermark: Watermark;
   private readonly peerList: PeerList;
+  private readonly share: DiskShare;
   private plans = new Map<string, TenantPlan>();
-  private isShared = false;
   private flushedAtMs = performance.now();
   private hasNewMessages = false;
   private flushing: Promise<unknown> | undefined;
@@ -63,13 +65,15 @@ export class NodeArchive {
     const { dir, storeDir } = options;
     this.options = options;
     makeDirectoryDurably(dir);
-    this.isShared = storeDir !== undefined && statSync(storeDir).dev === statSync(dir).dev;
-    this.context = { ...options, logBytesMax: logBytesMaxOn(this.disk?.totalBytes ?? 0) };
+    this.share = new DiskShare(dir, storeDir, this.folders);
+    this.context = { ...options, logBytesMax: this.share.logBytesMax, guard: new FileGuard(options.guard) };
+    this.context.guard.current = '';
     this.peerList = new PeerList(dir);
     this.watermark = new Watermark(dir, options.dateMs);
     const { previous } = this.watermark;
     const gap = this.watermark.gapBeforeStart(options.previousRunAtMs);
     for (const name of readdirSync(dir)) {
+      migrateNames(join(dir, name));
       const state = readState(join(dir, name));
       if (state === undefined) this.strays.add(name);
       if (state === undefined || folderNameOf(state.tenant) !== name) continue;
@@ -96,13 +100,7 @@ export class NodeArchive {
 
   get status(): ArchiveStatus {
     const folders = Array.from(this.folders.values(), folder => folder.status);
-    return { folders, reclaimableBytes: this.isShared ? this.bytes : 0, peers: this.peers };
-  }
-
-  private get bytes(): number {
-    let bytes = 0;
-    for (const { files } of this.folders.values()) bytes += files.bytes;
-    return bytes;
+    return { folders, reclaimableBytes: this.share.reclaimableBytes, peers: this.peers };
   }
 
   /** Returns undefined for a tenant without a folder, and for a deleted one. */
@@ -173,24 +171,31 @@ export class NodeArchive {
     for (const folder of this.folders.values()) folder.addGap(gap);
   }
 
-  private receive(port: MessagePort, { buffer, tenants, ends, losses, untilMs, isLast }: Batch): void {
+  private receive(port: MessagePort, batch: Batch): void {
+    const { buffer, untilMs, isLast, number, taken } = batch;
+    if (number > taken[0]!) {
+      taken[0] = number;
+      this.write(batch);
+    }
+    if (isLast) this.watermark.sources.delete(port);
+    else this.watermark.sources.set(port, untilMs);
+    const receipt: Receipt = { buffer: buffer?.byteLength === BATCH_BYTES ? buffer : undefined };
+    port.postMessage(receipt, receipt.buffer === undefined ? [] : [receipt.buffer]);
+    if (buffer !== undefined) this.convertDue();
+  }
+
+  private write({ buffer, tenants, ends, losses }: Batch): void {
     const parts = new Map<string, Buffer[]>();
     for (const [at, tenant] of tenants.entries()) {
       const start = ends[at - 1] ?? 0;
       if (!parts.has(tenant)) parts.set(tenant, []);
       parts.get(tenant)!.push(Buffer.from(buffer!, start, ends[at]! - start));
     }
-    const space = parts.size === 0 ? 'plenty' : this.makeRoom();
+    const space = parts.size === 0 ? 'plenty' : this.share.makeRoom();
     for (const [tenant, runs] of parts)
       this.folderOf(tenant)?.append(runs.length === 1 ? runs[0]! : Buffer.concat(runs), space);
     for (const { tenant, messages, ...gap } of losses) this.folderOf(tenant)?.lose(gap, messages);
     this.hasNewMessages ||= parts.size > 0;
-    if (isLast) this.watermark.sources.delete(port);
-    else this.watermark.sources.set(port, untilMs);
-    const bytes = buffer?.byteLength ?? 0;
-    const receipt: Receipt = { bytes, buffer: bytes === BATCH_BYTES ? buffer : undefined };
-    port.postMessage(receipt, receipt.buffer === undefined ? [] : [receipt.buffer]);
-    if (parts.size > 0) this.convertDue();
   }
 
   /** Does the periodic work. Call it once per second, with the names of the other nodes that serve clients. */
@@ -205,11 +210,11 @@ export class NodeArchive {
   }
 
   private maintain(): void {
-    const space = this.makeRoom();
     for (const [tenant, folder] of this.folders) {
-      folder.maintain(space);
+      folder.maintain();
       if (this.isUnused(folder) && folder.erase()) this.folders.delete(tenant);
     }
+    this.share.makeRoom();
     this.convertDue();
   }
 
@@ -218,31 +223,6 @@ export class NodeArchive {
     if (isRecording || files.all.length > 0) return false;
     const offMs = this.options.nowMs() - (periods.at(-1)?.fromMs ?? 0);
     return periods.length < 2 || offMs > (settings.keepDays + 1) * DAY_MS;
-  }
-
-  /** Deletes files while the stores need their space, and returns how much space there is then. */
-  private makeRoom(): Space {
-    const { isShared, disk } = this;
-    // The next write reports what is wrong with the directory.
-    if (disk === undefined) return 'tight';
-    // Some file systems report freed space only later.
-    const availableBytes = disk.freeBytes + this.bytes;
-    for (;;) {
-      const archiveBytes = this.bytes;
-      const space = judgeSpace({ ...disk, freeBytes: availableBytes - archiveBytes, archiveBytes, isShared });
-      if (space !== 'full' || !isShared) return space;
-      const [largest] = [...this.folders.values()].sort((one, other) => other.files.bytes - one.files.bytes);
-      if (!largest?.giveWay()) return space;
-    }
-  }
-
-  private get disk(): ReturnType<typeof spaceOf> | undefined {
-    const { dir } = this.options;
-    try {
-      return spaceOf(dir, statfsSync(dir));
-    } catch {
-      return undefined;
-    }
   }
 
   private convertDue(): void {

@@ -6,63 +6,21 @@
  * The reader uses the parts of hyparquet that return bytes. Its queries decode texts, which would drop a leading U+FEFF.
  */
 import { closeSync, fsyncSync, openSync } from 'node:fs';
-import { constants, gunzipSync, gzipSync } from 'node:zlib';
-import {
-  type FileMetaData,
-  parquetMetadata,
-  parquetSchema,
-  type RowGroup,
-  type SchemaElement,
-} from 'hyparquet';
+import { constants, gunzipSync } from 'node:zlib';
+import { type FileMetaData, parquetMetadata, parquetSchema, type RowGroup } from 'hyparquet';
 import { hashParquetValue, readBloomFilter, sbbfContains } from 'hyparquet/src/bloom.js';
 import { readColumn } from 'hyparquet/src/column.js';
 import { DEFAULT_PARSERS } from 'hyparquet/src/convert.js';
-import { ByteWriter, type ColumnSource, ParquetWriter } from 'hyparquet-writer';
-import { bufferOf, NO_BYTES } from '../../base/bytes.js';
+import { NO_BYTES } from '../../base/bytes.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
-import { UUID_BYTES } from '../../base/uuid.js';
 import { matchesBytes } from '../../topic/topic.js';
-import { blockOf, propertiesOf, type RecordView } from '../record.js';
+import { blockOf, NO_PROPERTIES, type RecordView } from '../record.js';
 import { CheckedReader, CheckedWriter, PART_BYTES_MAX } from './checked-file.js';
+import { ParquetEncoder, textColumn } from './parquet-encoder.js';
 import { pause } from './pause.js';
 
 const GROUP_ROWS_MAX = 2048;
 const GROUP_BYTES = 1024 * 1024;
-/** Longer topics are cut in the statistics. */
-const STATISTICS_BYTES_MAX = 256;
-const NO_PROPERTIES = '{}';
-
-const text = (name: string, repetition_type: 'REQUIRED' | 'OPTIONAL'): SchemaElement => ({
-  name,
-  type: 'BYTE_ARRAY',
-  converted_type: 'UTF8',
-  repetition_type,
-});
-
-const COLUMNS: readonly SchemaElement[] = [
-  {
-    name: 'id',
-    type: 'FIXED_LEN_BYTE_ARRAY',
-    type_length: UUID_BYTES,
-    logical_type: { type: 'UUID' },
-    repetition_type: 'REQUIRED',
-  },
-  text('tenant', 'REQUIRED'),
-  text('topic', 'REQUIRED'),
-  text('clientid', 'OPTIONAL'),
-  text('username', 'OPTIONAL'),
-  {
-    name: 'timestamp',
-    type: 'INT64',
-    converted_type: 'TIMESTAMP_MILLIS',
-    logical_type: { type: 'TIMESTAMP', isAdjustedToUTC: true, unit: 'MILLIS' },
-    repetition_type: 'REQUIRED',
-  },
-  { name: 'qos', type: 'INT32', repetition_type: 'REQUIRED' },
-  { name: 'retain', type: 'BOOLEAN', repetition_type: 'REQUIRED' },
-  text('properties', 'REQUIRED'),
-  { name: 'payload', type: 'BYTE_ARRAY', repetition_type: 'REQUIRED' },
-];
 
 /** Writes the records at the offsets `starts` as a new file, and flushes it. Other work can run between its row groups. */
 export async function writeParquet(
@@ -71,26 +29,15 @@ export async function writeParquet(
   view: RecordView,
   starts: readonly number[],
 ): Promise<number> {
-  const output = new ByteWriter(GROUP_BYTES / 4);
-  const writer = new ParquetWriter({
-    writer: output,
-    schema: [{ name: 'root', num_children: COLUMNS.length }, ...COLUMNS],
-    codec: 'GZIP',
-    compressors: { GZIP: bytes => gzipSync(bytes, { level: 1 }) },
-    statistics: false,
-    statisticsTruncateLength: STATISTICS_BYTES_MAX,
-  });
+  const encoder = new ParquetEncoder(tenant);
   const fd = openSync(path, 'wx', PRIVATE_FILE);
   const file = new CheckedWriter(fd);
   try {
     for (const group of rowGroupsOf(view, starts)) {
       await pause();
-      await writer.write({ columnData: columnsOf(tenant, view, group), rowGroupSize: group.length });
-      file.write(output.getBytes());
-      output.index = 0;
+      file.write(await encoder.rowGroup(view, group));
     }
-    await writer.finish();
-    const bytes = file.end(bufferOf(output.getBytes()));
+    const bytes = file.end(await encoder.end());
     fsyncSync(fd);
     return bytes;
   } finally {
@@ -128,69 +75,6 @@ function* rowGroupsOf(view: RecordView, starts: readonly number[]): Generator<nu
     for (let bytes = 0; to < last && bytes < GROUP_BYTES; to++)
       bytes += view.read(sorted[to]!).end - view.start;
     yield sorted.slice(from, to);
-  }
-}
-
-function columnsOf(tenant: string, view: RecordView, starts: readonly number[]): ColumnSource[] {
-  const { buffer, byteOffset } = view.bytes;
-  const part = (start: number, end: number) => new Uint8Array(buffer, byteOffset + start, end - start);
-  const [topics, clients, users] = [new TextColumn(view), new TextColumn(view), new TextColumn(view)];
-  const [ids, payloads]: [Uint8Array[], Uint8Array[]] = [[], []];
-  const [timestamps, qos, retain, properties]: [bigint[], number[], boolean[], string[]] = [[], [], [], []];
-  for (const start of starts) {
-    const { topicStart, clientStart, userStart, propertiesStart, payloadStart, end } = view.read(start);
-    ids.push(part(start, start + UUID_BYTES));
-    topics.add(topicStart, clientStart);
-    clients.add(clientStart, userStart);
-    users.add(userStart, propertiesStart);
-    timestamps.push(BigInt(view.timestamp));
-    qos.push(view.qos);
-    retain.push(view.retain);
-    const block =
-      propertiesStart === payloadStart ? null : view.bytes.subarray(propertiesStart, payloadStart);
-    properties.push(block === null ? NO_PROPERTIES : JSON.stringify(propertiesOf(block)));
-    payloads.push(part(payloadStart, end));
-  }
-  const columns: ColumnSource[] = [
-    { name: 'id', data: ids, encoding: 'PLAIN' },
-    { name: 'tenant', data: starts.map(() => tenant), encoding: 'RLE_DICTIONARY' },
-    { name: 'topic', data: topics.data, encoding: topics.encoding, statistics: true },
-    { name: 'clientid', data: clients.data, encoding: clients.encoding, bloomFilter: true },
-    { name: 'username', data: users.data },
-    { name: 'timestamp', data: timestamps, encoding: 'PLAIN', statistics: true },
-    { name: 'qos', data: qos, encoding: 'RLE_DICTIONARY' },
-    { name: 'retain', data: retain },
-    { name: 'properties', data: properties, encoding: 'RLE_DICTIONARY' },
-    { name: 'payload', data: payloads, encoding: 'PLAIN' },
-  ];
-  return columns.map(source => ({ ...source, offsetIndex: false }));
-}
-
-/** Collects the values of a column of names, in which an empty name is null. Adjacent equal names share one view. */
-class TextColumn {
-  readonly data: (Uint8Array | null)[] = [];
-  private readonly bytes: Buffer;
-  private last: Uint8Array = NO_BYTES;
-  private runs = 0;
-
-  constructor({ bytes }: RecordView) {
-    this.bytes = bytes;
-  }
-
-  /** Saves the library the search for a dictionary if few names repeat. */
-  get encoding(): 'RLE_DICTIONARY' | 'PLAIN' {
-    return this.runs > 0 && this.runs * 4 < this.data.length ? 'RLE_DICTIONARY' : 'PLAIN';
-  }
-
-  add(start: number, end: number): void {
-    const { bytes, last } = this;
-    let at = end - start - 1;
-    if (last.length === end - start) while (at >= 0 && last[at] === bytes[start + at]) at--;
-    if (at >= 0) {
-      this.last = new Uint8Array(bytes.buffer, bytes.byteOffset + start, end - start);
-      this.runs++;
-    }
-    this.data.push(start === end ? null : this.last);
   }
 }
 
@@ -306,7 +190,7 @@ class ParquetReader {
     const { bloom_filter_offset: offset, bloom_filter_length: length } = chunkOf(group, 'clientid');
     if (offset === undefined || length === undefined) return true;
     const bloom = readBloomFilter(readerOf(this.file.read(Number(offset), length)));
-    this.clientHash ??= hashParquetValue(clientId, text('clientid', 'OPTIONAL'));
+    this.clientHash ??= hashParquetValue(clientId, textColumn('clientid', 'OPTIONAL'));
     return bloom === undefined || sbbfContains(bloom.blocks, this.clientHash!);
   }
 

@@ -5,6 +5,7 @@ import { syncDirectory, syncFile } from '../../base/io/durable-file.js';
 import { isSystemError } from '../../kv/io/disk.js';
 import { matchesBytes } from '../../topic/topic.js';
 import type { Deletion, TimeRange } from '../archive.js';
+import type { FileGuard } from '../file-guard.js';
 import { RecordView } from '../record.js';
 import { DamagedFileError } from './checked-file.js';
 import { type ArchiveFile, fileNameOf, parseFileName } from './file-names.js';
@@ -14,13 +15,19 @@ import { type RowFilter, readParquet, writeParquet } from './parquet-file.js';
 /** A conversion sorts the rows of a log in memory, so their number is limited too. */
 const LOG_ROWS_MAX = 65_536;
 /** The name of a Parquet file until it is complete. */
-const UNFINISHED = 'unfinished.tmp';
+const UNFINISHED = '_unfinished.tmp';
 const ALL_ROWS: RowFilter = { filter: undefined, clientId: undefined };
 
 /** The records of one tenant from one batch. */
 export interface Block extends TimeRange {
   readonly records: Buffer;
   readonly messages: number;
+}
+
+/** The offsets of a file's records in a buffer. */
+interface Loaded {
+  readonly starts: number[];
+  readonly isWhole: boolean;
 }
 
 export function blockOfRecords(records: Buffer): Block {
@@ -55,10 +62,12 @@ export class TenantFiles {
   open: ArchiveFile | undefined;
   deletion: Deletion | undefined;
   private readonly logs = new Set<ArchiveFile>();
+  private readonly guard: FileGuard;
   private openRows = 0;
   private hasNewName = false;
 
-  constructor(folder: string) {
+  constructor(folder: string, guard: FileGuard) {
+    this.guard = guard;
     this.folder = folder;
   }
 
@@ -180,7 +189,19 @@ export class TenantFiles {
   }
 
   /** Reads the selected messages of a file into the view's buffer, and returns their offsets. */
-  load(file: ArchiveFile, wanted: RowFilter, view: RecordView): { starts: number[]; isWhole: boolean } {
+  load(file: ArchiveFile, wanted: RowFilter, view: RecordView): Loaded {
+    const { guard } = this;
+    const [name, converting] = [fileNameOf(file), guard.current];
+    if (guard.isFatal(name)) throw new DamagedFileError('the file needs more memory than the archive has');
+    guard.current = name;
+    try {
+      return this.read(file, wanted, view);
+    } finally {
+      guard.current = converting;
+    }
+  }
+
+  private read(file: ArchiveFile, wanted: RowFilter, view: RecordView): Loaded {
     const starts: number[] = [];
     const fromMs = this.deletedBeforeMs(file);
     const take = () => view.timestamp >= fromMs && starts.push(view.start);
@@ -205,12 +226,14 @@ export class TenantFiles {
       result.lastMs = Math.max(result.lastMs, view.timestamp);
     }
     const unfinished = join(this.folder, UNFINISHED);
+    this.guard.current = fileNameOf(file);
     try {
       result.bytes = await writeParquet(unfinished, tenant, view, starts);
       // The file may have been deleted in the meantime.
       if (!this.all.includes(file)) return;
       renameSync(unfinished, this.pathOf(result));
     } finally {
+      this.guard.current = '';
       rmSync(unfinished, { force: true });
     }
     this.all[this.all.indexOf(file)] = result;
@@ -220,7 +243,7 @@ export class TenantFiles {
     rmSync(this.pathOf(file), { force: true });
   }
 
-  private loadForConversion(file: ArchiveFile, view: RecordView): ReturnType<TenantFiles['load']> {
+  private loadForConversion(file: ArchiveFile, view: RecordView): Loaded {
     try {
       return this.load(file, ALL_ROWS, view);
     } catch (error) {

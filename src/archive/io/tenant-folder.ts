@@ -11,11 +11,12 @@ import type {
   Retention,
   TimeRange,
 } from '../archive.js';
+import type { FileGuard } from '../file-guard.js';
 import { withGap } from '../gaps.js';
 import type { RecordView } from '../record.js';
 import type { Space } from '../space.js';
 import { gapText } from '../words.js';
-import type { ArchiveFile } from './file-names.js';
+import { type ArchiveFile, fileNameOf } from './file-names.js';
 import { type FolderState, STATE_FILE, writeState } from './folder-state.js';
 import { blockOfRecords, recordsFrom, TenantFiles } from './tenant-files.js';
 
@@ -35,6 +36,7 @@ export interface FolderContext {
   readonly logAgeMs: number;
   /** The size at which a log is converted. */
   readonly logBytesMax: number;
+  readonly guard: FileGuard;
   /** Returns cluster time. */
   nowMs(): number;
   dateMs(): number;
@@ -49,8 +51,6 @@ export class TenantFolder {
   acceptsFromMs: number | undefined;
   private readonly context: FolderContext;
   private savedState: FolderState | undefined;
-  /** The size of the Parquet files when the disk became tight. */
-  private frozenBytes: number | undefined;
   private problem: { readonly text: string; readonly untilMs: number } | undefined;
   /** The `atMs` of the last deletion that has been applied. */
   private deletedAtMs: number | undefined;
@@ -61,7 +61,7 @@ export class TenantFolder {
   private droppedMessages = 0;
 
   constructor(path: string, state: FolderState, isSaved: boolean, context: FolderContext) {
-    this.files = new TenantFiles(path);
+    this.files = new TenantFiles(path, context.guard);
     this.state = state;
     this.savedState = isSaved ? state : undefined;
     this.context = context;
@@ -102,6 +102,9 @@ export class TenantFolder {
     if (!isRead || this.files.parquetFiles < this.state.parquetFiles)
       this.addGap({ fromMs: 0, toMs, reason: 'damaged' });
     this.save();
+    // The other tenants catch up before this one can end the thread again.
+    if (this.files.all.some(file => this.context.guard.isSuspect(fileNameOf(file))))
+      this.convertsFromMs = this.context.nowMs() + RETRY_MS;
   }
 
   /** The mqtt threads have had the settings since `atMs`. Without settings, the recording ends and the last limits stay. */
@@ -146,8 +149,6 @@ export class TenantFolder {
     const append = () => files.append(block, this.logBytesMaxOf(this.state.settings), context.nowMs());
     if (this.attempt('write a log file', append)) this.recordedMessages += block.messages;
     else drop('disk');
-    // A flood must not use up the disk's margin between two ticks.
-    if (space === 'tight') this.maintain(space);
   }
 
   /** A small archive has small files, so that its size limit deletes only a small part at a time. */
@@ -179,11 +180,9 @@ export class TenantFolder {
   }
 
   /** Closes an old log, and deletes the files that have expired or exceed the size limit. */
-  maintain(space: Space): void {
+  maintain(): void {
     const { files, context } = this;
     if (files.open !== undefined && this.mustClose(files.open, context.nowMs())) files.open = undefined;
-    const bytes = Math.max(files.bytes - files.logBytes, this.logBytesMaxOf(this.state.settings));
-    this.frozenBytes = space === 'plenty' ? undefined : (this.frozenBytes ?? bytes);
     this.delete(this.filesBeyond(this.state.settings));
     this.delete(files.withDeletedMessages.filter(file => file.lastMs < files.deletedBeforeMs(file)));
   }
@@ -193,7 +192,7 @@ export class TenantFolder {
     const { files, context } = this;
     const nowMs = context.nowMs();
     let bytes = files.bytes - files.logBytes;
-    const bytesMax = Math.min(limits.bytesMax - this.logBytesMaxOf(limits), this.frozenBytes ?? Infinity);
+    const bytesMax = limits.bytesMax - this.logBytesMaxOf(limits);
     const removed: ArchiveFile[] = [];
     for (const file of files.all) {
       // The log may have been open for longer under an earlier setting.
@@ -216,8 +215,9 @@ export class TenantFolder {
 
   /** Deletes the oldest file to make room for other data, and returns whether it could. */
   giveWay(): boolean {
-    this.frozenBytes = undefined;
-    return this.files.all.length > 0 && this.delete(this.files.all.slice(0, 1));
+    if (this.files.all.length === 0) return false;
+    this.report('its share of the disk is full, so files are deleted before keepDays and bytesMax');
+    return this.delete(this.files.all.slice(0, 1));
   }
 
   /** Deletes the folder with the archive's files, and returns whether it could. */

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { MessagePort } from 'node:worker_threads';
 import type { TenantPlan } from '../../archive/archive.js';
+import { FileGuard } from '../../archive/file-guard.js';
 import type { ArchiveStatus } from '../../archive/io/node-archive.js';
 import type { ArchivePool, TaskInput, TaskName, TaskOutput } from '../../archive/io/tasks.js';
 import { everyTick } from '../../base/io/every-tick.js';
@@ -34,12 +35,19 @@ interface Run {
   tickingSinceMs?: number | undefined;
 }
 
+interface Failure {
+  readonly text: string;
+  /** The monotonic time from which a new thread may start. */
+  readonly retriesAtMs: number;
+}
+
 /** Runs the archive thread while any tenant is recorded or has files, and tells the mqtt threads what to record. */
 export class ArchiveRunner {
   /** The status after the last tick. */
   status = NO_FILES;
   private readonly context: FeatureContext;
   private readonly dir: string | undefined;
+  private readonly guard = new FileGuard();
   private plans: readonly TenantPlan[] = [];
   private filters = new Map<string, readonly string[]>();
   private mayHaveFiles = false;
@@ -47,7 +55,7 @@ export class ArchiveRunner {
   private runs = 0;
   /** Resolves when the previous thread has ended, so that two threads never use the directory at once. */
   private ended = Promise.resolve();
-  private failure: { readonly text: string; readonly atMs: number } | undefined;
+  private failure: Failure | undefined;
   private timer: Closable | undefined;
   private isClosed = false;
 
@@ -58,7 +66,7 @@ export class ArchiveRunner {
       config.archive.dir ?? (hasDataFiles(config) ? join(config.node.dataDir, 'archive') : undefined);
     threads.onReport(RECORDER_PORT, ({ run, port }) => {
       if (run !== this.run?.number) return port.close();
-      this.tell('attach', port, [port]);
+      void this.tell('attach', port, [port]);
     });
     void this.lookForFiles();
   }
@@ -100,7 +108,8 @@ export class ArchiveRunner {
         settings?.filters.length ? [[tenant, settings.filters]] : [],
       ),
     );
-    if (this.run !== undefined) this.tell('configure', { plans: recorded, atMs: this.context.time.nowMs() });
+    if (this.run !== undefined)
+      void this.tell('configure', { plans: recorded, atMs: this.context.time.nowMs() });
     this.startIfNeeded();
     if (this.dir !== undefined && (hadFilters || this.filters.size > 0)) this.publish();
   }
@@ -113,7 +122,13 @@ export class ArchiveRunner {
     run = this.run,
   ): Promise<TaskOutput<Name>> {
     if (run === undefined) throw new Error('the archive thread does not run');
-    return (await (await run.pool).run({ name, input }, { transferList })) as TaskOutput<Name>;
+    try {
+      return (await (await run.pool).run({ name, input }, { transferList })) as TaskOutput<Name>;
+    } catch (error) {
+      // The pool reports the death of its thread only to the tasks that were under way.
+      if (isOutOfMemory(error as Error)) this.fail(run, error as Error);
+      throw error;
+    }
   }
 
   /** Gives the thread a task without which it cannot go on. */
@@ -121,23 +136,24 @@ export class ArchiveRunner {
     name: Name,
     input: TaskInput<Name>,
     transferList?: MessagePort[],
-  ): void {
+  ): Promise<unknown> {
     const { run } = this;
-    this.call(name, input, transferList).catch(error => this.fail(run!, error));
+    return this.call(name, input, transferList).catch(error => this.fail(run!, error));
   }
 
   private startIfNeeded(): void {
     const { dir, context, failure } = this;
     if (this.run !== undefined || dir === undefined || this.isClosed) return;
     if (this.filters.size === 0 && !this.mayHaveFiles) return;
-    if (failure !== undefined && context.env.clock.monotonicMs() - failure.atMs < RESTART_MS) return;
+    if (failure !== undefined && context.env.clock.monotonicMs() < failure.retriesAtMs) return;
     const { config, origin, time, node } = context;
     const run: Run = { number: ++this.runs, pool: this.ended.then(() => node.openArchivePool()) };
     this.run = run;
     this.mayHaveFiles = true;
     run.pool.then(pool => pool.on('error', error => this.fail(run, error))).catch(() => undefined);
-    this.tell('open', {
+    void this.tell('open', {
       dir,
+      guard: this.guard.state,
       origin,
       storeDir: config.storage.kind === 'disk' ? config.node.dataDir : undefined,
       logAgeMs: config.archive.fileSeconds * 1000,
@@ -145,7 +161,7 @@ export class ArchiveRunner {
       previousRunAtMs:
         failure === undefined ? time.previousRunAtMs - config.shutdown.timeoutMs : time.nowMs(),
     });
-    this.tell('configure', { plans: this.plans, atMs: time.nowMs() });
+    void this.tell('configure', { plans: this.plans, atMs: time.nowMs() });
     this.timer ??= everyTick(TICK_MS, () => void this.tick());
     this.publish();
     // Another node may leave before the timer first fires, and its messages must then be named as a gap.
@@ -192,16 +208,21 @@ export class ArchiveRunner {
 
   private fail(run: Run, error: Error): void {
     if (run !== this.run) return;
+    this.failure = this.noteDeath(error);
+    this.end(run, Promise.resolve());
+    this.publish();
+  }
+
+  private noteDeath(error: Error): Failure {
     const { env } = this.context;
-    if (this.failure === undefined)
-      env.log.error({ dir: this.dir, err: error }, 'the archive has stopped, and is started again');
+    const file = isOutOfMemory(error) ? this.guard.blame() : undefined;
+    if (this.failure === undefined || file !== undefined)
+      env.log.error({ dir: this.dir, file, err: error }, 'the archive has stopped, and is started again');
     const cause = /^E[A-Z]+\b/.exec(error.message)?.[0];
     const text = cause
       ? `the archive cannot use its directory (${cause})`
       : 'the archive thread has failed; see the log';
-    this.failure = { text, atMs: env.clock.monotonicMs() };
-    this.end(run, Promise.resolve());
-    this.publish();
+    return { text, retriesAtMs: env.clock.monotonicMs() + (file === undefined ? RESTART_MS : 0) };
   }
 
   private stop(run: Run): void {
@@ -234,6 +255,10 @@ export class ArchiveRunner {
     const destroyed = run?.pool.then(pool => pool.destroy());
     await Promise.race([destroyed, sleep(TERMINATE_MS, undefined, { ref: false })]);
   }
+}
+
+function isOutOfMemory({ code }: NodeJS.ErrnoException): boolean {
+  return code === 'ERR_WORKER_OUT_OF_MEMORY';
 }
 
 function withoutFilters(plan: TenantPlan): TenantPlan {

@@ -16,6 +16,7 @@
  */
 import {
   existsSync,
+  mkdirSync,
   readdirSync,
   readFileSync,
   renameSync,
@@ -25,16 +26,17 @@ import {
   truncateSync,
   writeFileSync,
 } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, it, vi } from 'vitest';
-import { readParquet } from '../../../src/archive/io/parquet-file.js';
+import { FileGuard } from '../../../src/archive/file-guard.js';
+import { readParquet, rowCountOf } from '../../../src/archive/io/parquet-file.js';
 import { RecordView } from '../../../src/archive/record.js';
 import { IS_POSIX, lacksProc } from '../../requirements.js';
 import { cases, randomFor } from '../../seed.js';
 import { faultsOf, LOST_MS_MAX } from '../ledger.js';
-import { DAY_MS, HOUR_MS, MIB, SECOND_MS, SETTINGS, TENANT, TestNode } from './test-node.js';
+import { DAY_MS, HOUR_MS, MIB, SECOND_MS, SETTINGS, TENANT, TestNode, type TestThread } from './test-node.js';
 
 const COMPLETE = { faults: [], reasons: [] };
 const withSettings = (changes: object) => [{ tenant: TENANT, settings: { ...SETTINGS, ...changes } }];
@@ -221,6 +223,22 @@ describe('a crash', () => {
     expect(await node.check()).toEqual({ faults: [], reasons: ['crash'] });
   });
 
+  it.each([false, true])(
+    'of the archive thread loses and repeats no batch that has no receipt (it was written: %s)',
+    async isWritten => {
+      const node = new TestNode();
+      const [thread] = node.threads as [TestThread];
+      const texts = [await node.addFile(), node.publish()];
+      await thread.loseReceipt(isWritten);
+      // These fill several batches while no archive thread exists.
+      for (let count = 0; count < 5; count++) texts.push(node.publish({ bytes: MIB }));
+      thread.connect(node.archive, 32 * MIB);
+      await node.restart();
+      const rows = node.files('.parquet').reduce((sum, path) => sum + rowCountOf(path), 0);
+      expect([await textsOf(node), rows]).toEqual([texts, texts.length]);
+    },
+  );
+
   it('of an mqtt thread is a gap, and costs the other threads nothing', async () => {
     const node = new TestNode(undefined, { threads: 2 });
     const first = await node.addFile();
@@ -286,6 +304,21 @@ describe('damage', () => {
     expect(await textsOf(node)).toEqual([first, last]);
   });
 
+  it('is assumed of a file only after two threads have died of it, and the file stays', async () => {
+    const guard = new FileGuard();
+    const node = new TestNode(undefined, { guard: guard.state });
+    const texts = [await node.addFile(), await node.addFile()];
+    const [path] = node.files('.parquet') as [string];
+    for (const expected of [texts, texts.slice(1)]) {
+      expect(guard.blame()).toBeUndefined();
+      guard.current = basename(path);
+      guard.blame();
+      await node.restart();
+      expect([await textsOf(node), (await node.check()).faults]).toEqual([expected, []]);
+    }
+    expect(existsSync(path)).toBe(true);
+  });
+
   it('of any one bit of a Parquet file is noticed', async () => {
     const node = new TestNode();
     await node.addFile();
@@ -339,7 +372,7 @@ describe('damage', () => {
     },
   );
 
-  it.each(['acme/state.json', 'watermark.bin'])('of %s keeps the messages, and hides no gap', async file => {
+  it.each(['acme/_state.json', 'watermark.bin'])('of %s keeps the messages, and hides no gap', async file => {
     const node = new TestNode();
     const kept = await node.addFile();
     node.publish({ bytes: 2 * MIB });
@@ -369,6 +402,22 @@ describe('damage', () => {
     node.start();
     expect(await node.check()).toEqual({ faults: [], reasons: ['damaged'] });
     expect(await textsOf(node)).toEqual([first, last]);
+  });
+});
+
+describe('the directory', () => {
+  it('gets the present names for its own files only, also after an interrupted renaming', async () => {
+    const node = new TestNode();
+    const texts = [await node.addFile(), node.publish()];
+    await node.pass();
+    await node.kill();
+    const [log] = node.files('.log') as [string];
+    renameSync(log, join(node.folderOf(), basename(log).slice(1)));
+    const foreign = join(node.dir, 'other/state.json');
+    mkdirSync(join(node.dir, 'other'));
+    writeFileSync(foreign, '{}');
+    node.start();
+    expect([await textsOf(node), existsSync(foreign)]).toEqual([texts, true]);
   });
 });
 
@@ -587,7 +636,7 @@ describe('tenants', () => {
     node.start();
     expect(await textsOf(node)).toEqual([]);
     expect(existsSync(node.folderOf()) && readdirSync(node.folderOf())).toEqual(
-      settings ? ['state.json'] : false,
+      settings ? ['_state.json'] : false,
     );
   });
 

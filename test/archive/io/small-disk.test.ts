@@ -53,18 +53,18 @@ describe.skipIf(lacksSmallDisk())('a small disk', () => {
     await node.pass();
     const filler = disk.fill(MIB / 2);
     await node.pass(3600 * SECOND_MS);
-    expect(readdirSync(node.folderOf()).sort()).toEqual([expect.stringMatching(/log$/), 'state.json']);
+    expect(readdirSync(node.folderOf()).sort()).toEqual([expect.stringMatching(/log$/), '_state.json']);
     rmSync(filler);
     await node.pass(60 * SECOND_MS);
     expect([node.files('.log'), await textsOf(node, TENANT)]).toEqual([[], [text]]);
   });
 
   it.each([true, false])(
-    "does not let a flood displace another tenant's files (shared: %s)",
+    'does not let a flood displace a tenant that has less than an equal share (shared: %s)',
     async isShared => {
       const { node } = open(32, isShared);
       const own: string[] = [];
-      for (let count = 0; count < 20; count++) own.push(await node.addFile({ bytes: MIB / 2 }));
+      for (let count = 0; count < 8; count++) own.push(await node.addFile({ bytes: MIB / 2 }));
       const kept = await textsOf(node, TENANT);
       expect(kept).toEqual(own);
       for (let round = 0; round < 4; round++) {
@@ -77,6 +77,28 @@ describe.skipIf(lacksSmallDisk())('a small disk', () => {
       expect(await textsOf(node, TENANT)).toEqual(kept);
       expect(await textsOf(node, BUSY)).toContain(last);
       expect((await node.check(BUSY)).faults).toEqual([]);
+    },
+  );
+
+  it.each([true, false])(
+    'lets a later tenant grow to an equal share, and no further (shared: %s)',
+    { tags: 'long' },
+    async isShared => {
+      const { node } = open(32, isShared);
+      const fill = async (tenant: string, files: number) => {
+        for (let count = 0; count < files; count++) await node.addFile({ tenant, bytes: MIB });
+        await node.pass();
+      };
+      await fill(BUSY, 28);
+      expect(node.warnings).toContainEqual(expect.stringContaining('deleted before keepDays'));
+      const whole = (await textsOf(node, BUSY)).length;
+      await fill(TENANT, 4);
+      expect(await node.check()).toEqual({ faults: [], reasons: [] });
+      await fill(TENANT, 16);
+      for (const tenant of [TENANT, BUSY]) {
+        expect(Math.abs((await textsOf(node, tenant)).length - whole / 2)).toBeLessThanOrEqual(1);
+        expect(await node.check(tenant)).toEqual({ faults: [], reasons: ['deleted'] });
+      }
     },
   );
 });

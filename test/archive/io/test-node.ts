@@ -8,6 +8,7 @@ import { performance } from 'node:perf_hooks';
 import { MessageChannel, type MessagePort } from 'node:worker_threads';
 import { onTestFinished, vi } from 'vitest';
 import type { ArchivedMessage, ArchiveSettings, Gap, TenantPlan } from '../../../src/archive/archive.js';
+import type { GuardState } from '../../../src/archive/file-guard.js';
 import { clusterGaps, gapsOf } from '../../../src/archive/gaps.js';
 import { folderNameOf } from '../../../src/archive/io/file-names.js';
 import { NodeArchive } from '../../../src/archive/io/node-archive.js';
@@ -91,6 +92,15 @@ export class TestThread {
     while (this.unconfirmed > 0) await once(this.port, 'message');
   }
 
+  /** Sends a batch, whose receipt is lost together with the connection. The archive gets the batch only if `arrives`. */
+  async loseReceipt(arrives: boolean): Promise<void> {
+    this.port.removeAllListeners('message');
+    if (!arrives) this.farEnd.removeAllListeners('message');
+    this.recorder.tick();
+    await once(this.farEnd, 'message');
+    await this.cut();
+  }
+
   /** Ends the connection without a last batch. */
   async cut(): Promise<void> {
     const closed = once(this.farEnd, 'close');
@@ -105,6 +115,7 @@ export interface TestNodeOptions {
   /** True if the stores use the same disk. */
   readonly isShared?: boolean;
   readonly threads?: number;
+  readonly guard?: GuardState;
   readonly unconfirmedBytesMax?: number;
 }
 
@@ -151,6 +162,7 @@ export class TestNode {
       storeDir: isShared ? this.dir : undefined,
       logAgeMs: HOUR_MS,
       previousRunAtMs,
+      guard: this.options.guard,
       nowMs: () => this.nowMs,
       dateMs: () => this.dateMs,
       warn: (_, message) => this.warnings.push(message),

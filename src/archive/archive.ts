@@ -11,7 +11,9 @@
  * | recorder.ts | the part in each mqtt thread |
  * | gaps.ts, joined-gaps.ts, words.ts | the times for which messages may be missing, and their descriptions |
  * | slices.ts, series.ts | the merging of pages, and the downsampling of charts |
- * | pages.ts, export.ts, io/dates.ts | the parts that the command and the dashboard share: paging, CSV and NDJSON, dates |
+ * | payload-paths.ts, readings.ts | the numbers in payloads |
+ * | pages.ts, export.ts, changes.ts | shared by the command and the dashboard: paging, CSV and NDJSON, deletions |
+ * | ranges.ts, io/typed-times.ts, io/dates.ts | also shared: the range of a search, and the reading and writing of times |
  * | space.ts | how much of its disk the archive may use |
  * | io/tasks.ts, io/node-archive.ts | the archive thread: its tasks, its input and its periodic work |
  * | io/tenant-folder.ts, io/folder-state.ts | the retention and the gaps of one tenant |

@@ -89,9 +89,10 @@ export function clusterGaps(
   const all = [...answers.values()];
   const peers = all.flatMap(answer => answer.peers);
   const earliestMs = Math.min(range.toMs, ...all.flatMap(({ sinceMs }) => sinceMs ?? []));
-  const gaps: ClusterGap[] = [
-    { fromMs: 0, toMs: earliestMs, reason: 'not-recording', nodes: [...answers.keys()] },
-  ];
+  const gaps: ClusterGap[] = [];
+  // Without an answer, nothing is known of the recording, unless the cluster has no node that could record.
+  if (answers.size > 0 || missing.length === 0)
+    gaps.push({ fromMs: 0, toMs: earliestMs, reason: 'not-recording', nodes: [...answers.keys()] });
   for (const [name, { sinceMs = range.toMs, gaps: own }] of answers) {
     const seen = peers.filter(peer => peer.name === name).map(({ fromMs }) => fromMs);
     const fromMs = Math.max(earliestMs, seen.length === 0 ? 0 : Math.min(...seen));

@@ -1,16 +1,17 @@
 /** Follows the cursors of a search through the API, for the command and the dashboard. This file also runs in a browser. */
 import type { ArchivedMessage, ClusterGap, TimeRange } from './archive.js';
 import { joinGaps } from './joined-gaps.js';
+import { recordedFromMs } from './ranges.js';
 import type { Order } from './slices.js';
 
 /** A larger page would keep the main thread of the node busy. */
 const PAGE_MESSAGES = 1000;
-/** The count before a deletion stops here, because it reads every message. */
-export const COUNTED_MESSAGES_MAX = 10_000;
 
 export interface Completeness {
   readonly gaps: readonly ClusterGap[];
   readonly missing: readonly string[];
+  /** The topics that the search has left out at all times. */
+  readonly notes?: readonly string[] | undefined;
 }
 
 export interface MessagePage extends Completeness {
@@ -52,6 +53,7 @@ export async function followPages(
       reachedMs: page.reachedMs,
       gaps: joinGaps([...outcome.gaps, ...page.gaps]),
       missing: [...new Set([...outcome.missing, ...page.missing])].sort(),
+      notes: page.notes,
     };
     await take?.(page.items, outcome);
   } while (outcome.cursor !== undefined && outcome.messages < limit);
@@ -65,12 +67,6 @@ export async function collectPages(read: PageReader, limits: SearchLimits): Prom
   return { items, ...rest };
 }
 
-/** Returns the nodes whose files a search could not read. A node that was stopped is not `missing`, but has a gap. */
-export function absentNodes({ gaps, missing }: Completeness): string[] {
-  const stopped = gaps.flatMap(({ reason, nodes }) => (reason === 'node-left' ? nodes : []));
-  return [...new Set([...missing, ...stopped])].sort();
-}
-
 /** Returns the share of its range that a search has read, from 0 to 1. The time before the recording does not count. */
 export function shareRead(
   { reachedMs, gaps }: SearchOutcome,
@@ -78,10 +74,7 @@ export function shareRead(
   order: Order,
 ): number {
   if (reachedMs === undefined) return 1;
-  let beginMs = fromMs;
-  for (const gap of gaps)
-    if (gap.fromMs <= beginMs && (gap.reason === 'not-recording' || gap.reason === 'deleted'))
-      beginMs = Math.max(beginMs, gap.toMs);
+  const beginMs = recordedFromMs(fromMs, gaps);
   const share = Math.min(1, Math.max(0, (reachedMs - beginMs) / Math.max(1, toMs - beginMs)));
   return order === 'oldest' ? share : 1 - share;
 }

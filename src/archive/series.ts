@@ -1,19 +1,15 @@
-/** Reduces the numbers in the messages of a topic to the points of a chart. */
+/** Reduces the readings in the messages of a topic to the points of a chart. */
 import type { TimeRange } from './archive.js';
+import { FIELDS_MAX, ReadingFinder } from './payload-paths.js';
 
-/** A chart has the first this many numbers that its messages contain. */
-const PATHS_MAX = 32;
-const PATH_LENGTH_MAX = 256;
-const DEPTH_MAX = 16;
-/** Larger payloads are not charted, because parsing them would take too long. */
-const PAYLOAD_BYTES_MAX = 64 * 1024;
-const DECIMAL = /^\s*[+-]?(\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?\s*$/i;
-const PLAIN_KEY = /^[\p{L}_][\p{L}\d_-]*$/u;
+/** A chart has the points of this many paths. It only names the others. */
+const SERIES_MAX = 32;
 
 export interface SeriesQuery extends TimeRange {
   readonly tenant: string;
   readonly topic: string;
-  /** Selects one number, such as `.axes[0].speed`. A payload that is a single number has the path `.`. */
+  readonly clientId?: string | undefined;
+  /** Selects one reading, such as `.axes[0].speed`. */
   readonly path?: string | undefined;
   readonly buckets: number;
 }
@@ -23,6 +19,17 @@ export type Point = readonly [timestamp: number, value: number];
 export interface Series {
   readonly path: string;
   readonly points: readonly Point[];
+  /** The number of messages with this reading. A node of release 0.11 does not count them. */
+  readonly messages?: number | undefined;
+}
+
+/** The chart of some messages. Each series has all their readings with its path. */
+export interface Chart {
+  readonly messages: number;
+  readonly series: readonly Series[];
+  /** The paths of all readings, with or without a series. */
+  readonly paths: readonly string[];
+  readonly hasMorePaths: boolean;
 }
 
 interface Bucket {
@@ -30,68 +37,117 @@ interface Bucket {
   highest: Point;
 }
 
-/** Divides a time into equal buckets, and keeps the lowest and the highest value of each, so that no peak is lost. */
-export class Downsampler {
-  private readonly query: SeriesQuery;
-  private readonly byPath = new Map<string, (Bucket | undefined)[]>();
+/**
+ * Keeps the lowest and the highest value of each bucket, so that no peak is lost, and the last value. The buckets widen
+ * only as far as the points require, so a long range costs a short recording no resolution.
+ */
+class Line {
+  messages: number | undefined = 0;
+  private readonly bucketsMax: number;
+  private buckets = new Map<number, Bucket>();
+  private widthMs = 1;
+  private last: Point | undefined;
 
-  constructor(query: SeriesQuery) {
-    this.query = query;
+  constructor(bucketsMax: number) {
+    this.bucketsMax = bucketsMax;
   }
 
-  /** Adds the numbers of a JSON or decimal payload. Numbers in quotes count, because many devices send them so. */
-  addPayload(timestamp: number, payload: Buffer): void {
-    if (payload.length > PAYLOAD_BYTES_MAX) return;
-    const text = payload.toString();
-    this.addValue(timestamp, '', /^\s*[[{"]/.test(text) ? parseJson(text) : text, 0);
-  }
-
-  /** Adds the result of another downsampler for the same query. */
-  addSeries({ path, points }: Series): void {
-    for (const point of points) this.add(path, point);
-  }
-
-  get series(): Series[] {
-    const pointsOf = ({ lowest, highest }: Bucket): Point[] => {
-      if (lowest === highest) return [lowest];
-      return lowest[0] <= highest[0] ? [lowest, highest] : [highest, lowest];
-    };
-    return Array.from(this.byPath, ([path, buckets]) => ({
-      path,
-      points: buckets.flatMap(bucket => (bucket === undefined ? [] : pointsOf(bucket))),
-    }));
-  }
-
-  private addValue(timestamp: number, path: string, value: unknown, depth: number): void {
-    if (typeof value === 'number' || (typeof value === 'string' && DECIMAL.test(value)))
-      return this.add(path || '.', [timestamp, Number(value)]);
-    if (typeof value !== 'object' || value === null || depth === DEPTH_MAX) return;
-    const isArray = Array.isArray(value);
-    for (const [key, inner] of Object.entries(value)) {
-      const step = isArray ? `[${key}]` : PLAIN_KEY.test(key) ? `.${key}` : `[${JSON.stringify(key)}]`;
-      if (path.length + step.length <= PATH_LENGTH_MAX)
-        this.addValue(timestamp, path + step, inner, depth + 1);
+  add(point: Point): void {
+    if (this.last === undefined || point[0] >= this.last[0]) this.last = point;
+    this.put(point);
+    while (this.buckets.size > this.bucketsMax) {
+      const points = this.extremes;
+      this.widthMs *= 2;
+      this.buckets = new Map();
+      for (const one of points) this.put(one);
     }
   }
 
-  private add(path: string, point: Point): void {
-    const { byPath, query } = this;
+  get points(): Point[] {
+    const earlier = this.extremes.filter(point => point !== this.last);
+    return [...earlier.sort(([one], [other]) => one - other), this.last!];
+  }
+
+  private get extremes(): Point[] {
+    return [...this.buckets.values()].flatMap(({ lowest, highest }) =>
+      lowest === highest ? [lowest] : [lowest, highest],
+    );
+  }
+
+  private put(point: Point): void {
     const [timestamp, value] = point;
-    if (!Number.isFinite(value) || path !== (query.path ?? path)) return;
-    if (!byPath.has(path) && byPath.size < PATHS_MAX) byPath.set(path, []);
-    const buckets = byPath.get(path);
-    if (buckets === undefined) return;
-    const at = Math.floor(((timestamp - query.fromMs) / (query.toMs - query.fromMs)) * query.buckets);
-    const bucket = (buckets[at] ??= { lowest: point, highest: point });
-    if (value < bucket.lowest[1]) bucket.lowest = point;
-    if (value > bucket.highest[1]) bucket.highest = point;
+    const at = Math.floor(timestamp / this.widthMs);
+    const bucket = this.buckets.get(at);
+    if (bucket === undefined) this.buckets.set(at, { lowest: point, highest: point });
+    else if (value < bucket.lowest[1]) bucket.lowest = point;
+    else if (value > bucket.highest[1]) bucket.highest = point;
   }
 }
 
-function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
+/** Builds a chart from payloads, or from the charts of other downsamplers for the same query. */
+export class Downsampler {
+  private readonly query: SeriesQuery;
+  private readonly finder: ReadingFinder;
+  /** A path that has no series has no line. */
+  private readonly byPath = new Map<string, Line | undefined>();
+  private messages = 0;
+  private timestamp = 0;
+  private hasMorePaths = false;
+  /** True once a chart has been added that may have left out series, so that a new path could lack its values. */
+  private isClosed = false;
+
+  constructor(query: SeriesQuery) {
+    this.query = query;
+    this.finder = new ReadingFinder(query.path, (path, reading) => {
+      const line = this.lineOf(path);
+      if (line === undefined) return;
+      line.add([this.timestamp, reading]);
+      line.messages!++;
+    });
+  }
+
+  addPayload(timestamp: number, payload: Buffer): void {
+    this.messages++;
+    this.timestamp = timestamp;
+    this.finder.read(payload);
+  }
+
+  /** A series that the other chart may have left out is dropped, because it would lack values without a gap. */
+  addChart({ messages, series, paths = [], hasMorePaths = false }: Chart): void {
+    const { byPath } = this;
+    this.messages += messages;
+    this.hasMorePaths ||= hasMorePaths;
+    for (const one of series) {
+      const line = this.lineOf(one.path);
+      if (line === undefined) continue;
+      for (const point of one.points) line.add(point);
+      const isCounted = line.messages !== undefined && one.messages !== undefined;
+      line.messages = isCounted ? line.messages! + one.messages! : undefined;
+    }
+    if (series.length < SERIES_MAX && !hasMorePaths) return;
+    this.isClosed = true;
+    for (const path of paths) this.lineOf(path);
+    const present = new Set(series.map(({ path }) => path));
+    for (const path of byPath.keys()) if (!present.has(path)) byPath.set(path, undefined);
+  }
+
+  get chart(): Chart {
+    const { messages, byPath } = this;
+    const series = [...byPath].flatMap(([path, line]) =>
+      line === undefined ? [] : { path, points: line.points, messages: line.messages },
+    );
+    const hasMorePaths = this.hasMorePaths || this.finder.hasMore;
+    return { messages, series, paths: [...byPath.keys()], hasMorePaths };
+  }
+
+  private lineOf(path: string): Line | undefined {
+    const { byPath } = this;
+    const known = byPath.get(path);
+    if (known !== undefined || byPath.has(path)) return known;
+    const line = byPath.size < SERIES_MAX && !this.isClosed ? new Line(this.query.buckets) : undefined;
+    // The whole payload is a path too.
+    if (byPath.size <= FIELDS_MAX) byPath.set(path, line);
+    else this.hasMorePaths = true;
+    return line;
   }
 }

@@ -1,5 +1,4 @@
 import { InvalidArgumentError } from 'commander';
-import { DATE_EXAMPLES, parseDate } from '../archive/io/dates.js';
 import { ShoalError } from '../base/errors.js';
 import { EXAMPLES, parseAmount, type Unit, unitOf } from '../base/units.js';
 
@@ -37,17 +36,6 @@ export function durationSeconds(words: string): number {
   const seconds = /[a-z]/i.test(words) ? parseAmount(words, 'seconds') : undefined;
   if (seconds && Number.isSafeInteger(seconds)) return seconds;
   throw new InvalidArgumentError(`It takes ${EXAMPLES.seconds}, in whole seconds above 0.`);
-}
-
-/**
- * Parses a date or an age into milliseconds since 1970.
- *
- * @throws InvalidArgumentError.
- */
-export function dateOrAge(words: string): number {
-  const dateMs = parseDate(words, Date.now());
-  if (dateMs === undefined) throw new InvalidArgumentError(`It takes ${DATE_EXAMPLES}.`);
-  return dateMs;
 }
 
 /**

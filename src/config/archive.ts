@@ -1,6 +1,7 @@
 /** Declares the keys inside `archive`, of which the API takes those of a tenant too. docs/archive.md explains them. */
 import { z } from 'zod';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
+import { KEEP_DAYS_MAX, SIZE_BYTES } from './archive-limits.js';
 import { live, path, text, whole, withFacts } from './values.js';
 
 const MIB = 2 ** 20;
@@ -16,12 +17,8 @@ const filters = z
       .refine(isFilter, 'must be a valid topic filter, and not begin with $share, $queue or $SYS'),
   )
   .max(64);
-const keepDays = z.number().int().min(1).max(3650);
-const bytesMax = z
-  .number()
-  .int()
-  .min(16 * MIB)
-  .max(2 ** 44);
+const keepDays = z.number().int().min(1).max(KEEP_DAYS_MAX);
+const bytesMax = z.number().int().min(SIZE_BYTES.min).max(SIZE_BYTES.max);
 
 export const archiveKeys = { filters, keepDays, bytesMax };
 

@@ -1,7 +1,10 @@
 /** The conditions of a search in the archive, as the address has them, and the requests of that search. */
 import type { InputOf, ResultOf } from '../api/calls.js';
-import { DATE_EXAMPLES, localText, parseDate } from '../archive/io/dates.js';
+import type { TimeRange } from '../archive/archive.js';
+import { localText, utcText } from '../archive/io/dates.js';
+import { parseTime } from '../archive/io/typed-times.js';
 import type { PageReader } from '../archive/pages.js';
+import { fixRange } from '../archive/ranges.js';
 import type { Order } from '../archive/slices.js';
 import { type Loaded, NEVER, useLoadWith } from './loading.js';
 import { read } from './requests.js';
@@ -10,6 +13,8 @@ import { useOneTenant } from './session.js';
 /** A node that does not answer delays a page by this time. */
 const PAGE_WAIT_MS = 5_000;
 const NIGHT_HOURS = { from: 18, to: 8 };
+/** The ages that a search offers as its beginning. */
+export const PERIODS = { '1h': 'Last hour', '1d': 'Last day', '7d': 'Last week' };
 
 export interface Conditions {
   readonly filter?: string | undefined;
@@ -24,17 +29,26 @@ export interface ArchiveSearch extends Conditions {
   readonly tenant: string;
 }
 
+/** A search whose times are dates. Its pages, its chart and its export have the same messages. */
+export interface FixedSearch extends ArchiveSearch {
+  readonly range: TimeRange;
+  /** The node's date at the search. A repeated search has another one, and so begins with its first page. */
+  readonly nowMs: number;
+}
+
 export type ArchiveState = ResultOf<'GET /api/v1/archive'>['items'][number] & {
   /** The nodes that did not report their sizes. A search names the nodes that it lacks by itself. */
   readonly unreported: readonly string[];
+  readonly left: readonly string[];
+  readonly nowMs: number;
 };
 
 export async function readArchive(
   tenant: string,
   signal = new AbortController().signal,
 ): Promise<ArchiveState> {
-  const { items, missing } = await read('GET /api/v1/archive', { tenant }, signal);
-  return { ...items[0]!, unreported: missing };
+  const { items, missing, left, nowMs } = await read('GET /api/v1/archive', { tenant }, signal);
+  return { ...items[0]!, unreported: missing, left, nowMs };
 }
 
 export function useArchive(tenant: string, refreshMs = NEVER): Loaded<ArchiveState> {
@@ -46,27 +60,65 @@ export function isInUse({ source, nodes }: ArchiveState): boolean {
   return source !== undefined || nodes.some(({ files }) => files > 0);
 }
 
-/** @throws Error unless the text is a date or an age. */
-export function dateIn(text: string): number {
-  const dateMs = parseDate(text, Date.now());
-  if (dateMs === undefined) throw new Error(`a time must be ${DATE_EXAMPLES}`);
-  return dateMs;
+export function conditionsOf({ filter, clientId, from, to, order }: Conditions): Conditions {
+  return { filter, clientId, from, to, order };
 }
 
-/** Turns ages into dates. @throws Error if a time is invalid, or if the range is empty. */
-export function rangeOf({ from, to }: Conditions): {
-  readonly fromMs: number;
-  readonly toMs: number | undefined;
-} {
-  const [fromMs, toMs] = [from ? dateIn(from) : 0, to ? dateIn(to) : undefined];
-  if (fromMs >= (toMs ?? Date.now())) throw new Error(`"From" must be earlier than ${to ? '"To"' : 'now'}`);
-  return { fromMs, toMs };
+/** Names the list of a search in the browser's history. */
+export function listOf(search: FixedSearch): string {
+  return JSON.stringify(['archive', search]);
+}
+
+/**
+ * Fixes the range of a search by the node's clock, and again on `reload`. Back and the browser's reload return to a later page
+ * of the list together with the range of that page.
+ */
+export function useFixedSearch(search: ArchiveSearch): Loaded<FixedSearch> {
+  const key = JSON.stringify(['search', search]);
+  const keep = (fixed: FixedSearch | undefined) =>
+    history.replaceState({ ...history.state, [key]: fixed }, '');
+  const loaded = useLoadWith(key, NEVER, async signal => {
+    const kept: FixedSearch | undefined = history.state?.[key];
+    if (kept !== undefined && history.state[listOf(kept)]?.length > 0) return kept;
+    const [from, to] = [search.from, search.to].map(text => (text ? parseTime(text) : undefined));
+    const archive = await readArchive(search.tenant, signal);
+    const { nowMs } = archive;
+    const range = fixRange(from, to, archive);
+    if (range.fromMs >= range.toMs)
+      throw new Error(
+        `"From" must be earlier than ${range.toMs < nowMs ? '"To"' : `now, which is ${localText(nowMs)} on the node`}`,
+      );
+    const fixed = { ...search, range, nowMs };
+    if (!signal.aborted) keep(fixed);
+    return fixed;
+  });
+  const reload = () => {
+    keep(undefined);
+    loaded.reload();
+  };
+  // The results of the previous search must not pass for those of one that has failed.
+  return { ...loaded, data: loaded.error ? undefined : loaded.data, atMs: undefined, reload };
+}
+
+/** Returns the conditions for a range, widened to whole seconds. */
+export function timesOf({ fromMs, toMs }: TimeRange): Conditions {
+  const [from, to] = [Math.floor(fromMs / 1000), Math.ceil(toMs / 1000)].map(seconds => {
+    const text = localText(seconds * 1000);
+    try {
+      parseTime(text);
+      return text;
+    } catch {
+      // The local time occurs twice, because the clocks were set back.
+      return utcText(seconds * 1000);
+    }
+  });
+  return { from, to };
 }
 
 /** Returns the conditions for the time from 18:00 yesterday to 08:00 today. */
-export function lastNight(): Conditions {
+export function lastNight(nowMs: number): Conditions {
   const [from, to] = [NIGHT_HOURS.from - 24, NIGHT_HOURS.to].map(hour =>
-    localText(new Date().setHours(hour, 0, 0, 0)).replace(/:00$/, ''),
+    localText(new Date(nowMs).setHours(hour, 0, 0, 0)).replace(/:00$/, ''),
   );
   return { from, to };
 }

@@ -86,6 +86,12 @@ describe('the gaps of a cluster', () => {
     expect(gapsWith({ fromMs: 200 }, undefined, ['two'])).toEqual(['no-answer 100-1000 two']);
   });
 
+  it('say nothing of the recording if no node answers', () => {
+    expect(clusterGaps(new Map(), ['one'], range)).toEqual([
+      { ...range, reason: 'no-answer', nodes: ['one'] },
+    ]);
+  });
+
   it('have the whole range if no node has ever recorded', () => {
     expect(clusterGaps(new Map([['one', { gaps: [], peers: [] }]]), [], range)).toEqual([
       { ...range, reason: 'not-recording', nodes: ['one'] },

@@ -1,8 +1,8 @@
 /** Runs `shoalmq archive` against a standalone node. */
+import { randomBytes } from 'node:crypto';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { parseDate } from '../../src/archive/io/dates.js';
 import { followPages, shareRead } from '../../src/archive/pages.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { useBroker } from '../e2e/broker.js';
@@ -67,7 +67,24 @@ describe('shoalmq archive', () => {
       TOPICS.slice(7).reverse(),
       TOPICS.slice(0, 7).reverse(),
     ]);
-    expect((await run('list --limit 3')).stderr).toContain(`--cursor ${first.cursor}`);
+    const continuation = /--cursor .*/.exec((await run('list --limit 3 --from 1h')).stderr)![0];
+    expect(continuation).toMatch(/--from \d{4}\S+Z --to \d{4}\S+Z$/);
+    expect((await json(`list --from 1h ${continuation}`)).items).toEqual(rest.items);
+  });
+
+  it.each([
+    ['list --from 2027-01-03 22:40:02', 'Put both in quotes, as in "2027-01-03 22:40:02"'],
+    ['export a --from 2027-01-03 8:00 --to 2027-01-04 9:00', 'Put both in quotes'],
+    ['delete --yes --before 2027-01-03 22:40', 'Put both in quotes'],
+    ['list a b', 'too many arguments'],
+    ['delete --yes --before 6m', '--before cannot take "6m": "m" could mean minutes or months'],
+    ['list --from 2999-01-01', '--from is not earlier than now'],
+    ['on plant/*', '* is no wildcard'],
+    ['on home/a,home/b', 'looks like several'],
+    ['on --size 500', 'a size from 16 MiB'],
+    ['on --days 0', 'days from 1 to 3650'],
+  ])('refuses "%s" with its cause', async (line, cause) => {
+    expect(await run(line)).toMatchObject({ code: 1, stderr: expect.stringContaining(cause) });
   });
 
   it('prints no control character of a client', async () => {
@@ -107,7 +124,7 @@ describe('shoalmq archive', () => {
       encoding: 'plain',
     });
     expect(stderr).toMatch(
-      /only some topics were recorded: -plant\/#\n.*exported 10 messages.*during the gaps/,
+      /note: .* only these topics were recorded: -plant\/#\n.*exported 10 messages.*during the gaps/,
     );
   });
 
@@ -147,6 +164,11 @@ describe('shoalmq archive', () => {
     writeFileSync(join(broker.dataDir, 'key'), `k:${body.secret}`);
     expect(await json('on b --token-file key')).toMatchObject({ tenant: 'acme', filters: ['a', 'b'] });
     expect((await json('list --token-file key')).items).toEqual([]);
+    await run('on $aws/# # --tenant acme');
+    expect((await run('list # --tenant acme')).stderr).toContain(
+      '# does not match these recorded topics: $aws/#',
+    );
+    await run('off $aws/# # --tenant acme');
     expect(await json('off a --tenant acme')).toMatchObject({ filters: ['b'], pending: [] });
     expect((await run('off a --tenant acme')).stderr).toContain('"a" is not one of the recorded filters');
   });
@@ -161,23 +183,40 @@ describe('shoalmq archive', () => {
       stderr: expect.stringContaining('add --yes'),
     });
     expect((await json('list')).items).toHaveLength(10);
-    expect((await run(`delete --before ${middle} --yes`)).stdout).toMatch(/^deleted the archived messages/);
+    expect((await run(`delete --before ${middle} --yes`)).stdout).toMatch(/^deleted .* \(4 messages\)/);
     expect(topicsOf(await json('list --order oldest'))).toEqual(TOPICS.slice(4));
   });
-});
 
-it.each([
-  ['12h', 1e12 - 43_200_000],
-  ['now', 1e12],
-  ['2027-01-03T22:00+02:00', Date.UTC(2027, 0, 3, 20)],
-  ['2027-01-03 22:00:05', new Date(2027, 0, 3, 22, 0, 5).getTime()],
-  ['2027-01-03', new Date(2027, 0, 3).getTime()],
-  ...['6m', '12', '2027-02-30', '2027-13-01', '2027-01-03T25:00', '03.01.2027', ''].map(text => [
-    text,
-    undefined,
-  ]),
-])('reads the time "%s" as %s', (text, dateMs) => {
-  expect(parseDate(text, 1e12)).toBe(dateMs);
+  it('counts what a lower limit deletes, and asks only if that is something', async () => {
+    await run('on big --size 1GiB');
+    const device = await connect(broker, { version: 5 });
+    for (let sent = 0; sent < 26; sent++) await device.publish('big', randomBytes(1_000_000), { qos: 1 });
+    await run('off');
+    const present = async () => (await json('delete --before now --dry-run')).wouldDelete.archivedMessages;
+    expect(await present()).toBe(32);
+    const folder = join(broker.settings()['node.dataDir'], 'archive/default');
+    await eventually(() => expect(readdirSync(folder).filter(name => name.endsWith('.log'))).toEqual([]));
+    expect(await json('on big --days 2')).toMatchObject({ keepDays: 2 });
+    const lost = (await json('on --size 16MiB --dry-run')).wouldDelete.archivedMessages;
+    expect(lost).toBeGreaterThan(10);
+    expect(await run('on --size 16MiB')).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining(`(${lost} messages of tenant default), add --yes`),
+    });
+    expect(await present()).toBe(32);
+    expect((await run('on --size 16MiB --yes')).stderr).toContain(`have deleted ${lost} messages`);
+    expect(await present()).toBe(32 - lost);
+  });
+
+  it('deletes up to the present for a future date, and names the tenants that record', async () => {
+    await run('off');
+    expect((await run('delete --before 2999-01-01 --yes')).stdout).not.toContain('2999');
+    expect((await run('list --tenant default')).stderr).toContain('were deleted');
+    expect(await run('list --client-id tracker-17')).toMatchObject({
+      code: 1,
+      stderr: expect.stringMatching(/the tenant default records nothing.*--tenant: acme/s),
+    });
+  });
 });
 
 it('continues a search after an empty page, and joins the gaps of all pages', async () => {

@@ -4,7 +4,7 @@ import { amountText, parseAmount } from '../../src/base/units.js';
 import { connectionsText } from '../../src/dashboard/values/connections.js';
 import { certificateCommands, isHost, TLS_LINES } from '../../src/dashboard/values/first-steps.js';
 import { findingsText } from '../../src/dashboard/values/format.js';
-import { jsonLines, numbersIn } from '../../src/dashboard/values/json.js';
+import { defaultPath, jsonLines, numbersIn } from '../../src/dashboard/values/json.js';
 import { LEVELS_MAX, LiveTree, matches, VALUES_PER_TOPIC_MAX } from '../../src/dashboard/values/live-tree.js';
 import { matches as brokerMatches } from '../../src/topic/topic.js';
 import { blocks } from '../markdown.js';
@@ -29,6 +29,7 @@ describe('the layout of JSON', () => {
       '.a[0]': 12.5,
       '.a[1]': -3e-7,
       '.a[2]["b c"]': 41,
+      '.on': 1,
       '.d': 1234,
     });
     for (let length = 1; length < text.length; length++) {
@@ -40,9 +41,23 @@ describe('the layout of JSON', () => {
     }
   });
 
+  it('reads the numbers of common firmware like the archive', () => {
+    expect(Object.fromEntries(numbersIn('\ufeff{"a":nan,"b":"ON","c":2}\0'))).toEqual({ '.b': 1, '.c': 2 });
+  });
+
   it.each(['', '{"a" 1}', '[1,]', '[1] x', '{', ']', '1,2'])('takes %j for text', text => {
     expect(jsonLines(text)).toBeUndefined();
   });
+});
+
+it.each([
+  [['.end_device_ids.dev_eui', '.uplink_message.f_port', '.uplink_message.f_cnt', '.humid'], '.humid'],
+  [['.deviceInfo.devEui', '.devAddr', '.constant', '.fCnt', '.object.temperature'], '.object.temperature'],
+  [['.tid', '.tst', '.lat'], '.lat'],
+  [['.ts', '.constant'], '.constant'],
+  [['.id'], '.id'],
+])('a chart of %j begins with %s', (paths, path) => {
+  expect(defaultPath(paths, one => one !== '.constant')).toBe(path);
 });
 
 describe('amounts with units', () => {

@@ -6,21 +6,24 @@ import { performance } from 'node:perf_hooks';
 import { partitionPoint } from '../../base/search.js';
 import { type ArchivedMessage, type Gap, LOG_BYTES_MAX, type Selection } from '../archive.js';
 import { RecordView } from '../record.js';
-import { Downsampler, type Series, type SeriesQuery } from '../series.js';
+import { type Chart, Downsampler, type SeriesQuery } from '../series.js';
 import { boundsOf, mergeSlices, type PageQuery, precedes, type Slice, sliceOf } from '../slices.js';
 import type { ArchiveFile } from './file-names.js';
+import { rowCountOf } from './parquet-file.js';
 import { pause } from './pause.js';
 import type { TenantFiles } from './tenant-files.js';
 import { rangeOf } from './tenant-folder.js';
 
 const CALL_MS = 500;
 
-export interface SeriesPart {
-  readonly series: readonly Series[];
-  readonly messages: number;
+/** The result for some files of a query that reads all its files, the newest first. */
+export interface Part {
   /** The serial of the next file, and the date up to which files are still unread. It is absent at the end. */
   readonly rest?: { readonly serial: number; readonly toMs: number } | undefined;
 }
+
+export type SeriesPart = Part & Chart;
+export type CountPart = Part & { readonly messages: number };
 
 export class Search {
   private readonly view = new RecordView(Buffer.allocUnsafeSlow(LOG_BYTES_MAX));
@@ -68,7 +71,7 @@ export class Search {
     }
   }
 
-  /** Reads the files up to the serial `serialMax`, the newest first. */
+  /** Reads the files up to the serial `serialMax`. */
   async series(
     files: TenantFiles,
     query: SeriesQuery,
@@ -76,27 +79,35 @@ export class Search {
     damaged: Gap[],
   ): Promise<SeriesPart> {
     const { view } = this;
+    const { topic: filter, clientId, fromMs, toMs } = query;
     const sampler = new Downsampler(query);
-    const candidates = files.all.filter(file => file.serial <= serialMax && overlapsRange(file, query));
-    const deadlineMs = performance.now() + CALL_MS;
-    let messages = 0;
-    while (candidates.length > 0 && performance.now() <= deadlineMs) {
-      await pause();
-      for (const start of this.load(
-        files,
-        candidates.pop()!,
-        { filter: query.topic },
-        damaged,
-      ).toReversed()) {
+    const candidates = files.all.filter(file => overlapsRange(file, query));
+    const rest = await readPart(candidates, serialMax, file => {
+      for (const start of this.load(files, file, { filter, clientId }, damaged)) {
         const { timestamp } = view.read(start);
-        if (timestamp < query.fromMs || timestamp >= query.toMs) continue;
-        sampler.addPayload(timestamp, view.payload);
-        messages++;
+        if (timestamp >= fromMs && timestamp < toMs) sampler.addPayload(timestamp, view.payload);
       }
-    }
-    const toMs = candidates.reduce((latest, { lastMs }) => Math.max(latest, lastMs + 1), 0);
-    const rest = candidates.length === 0 ? undefined : { serial: candidates.at(-1)!.serial, toMs };
-    return { series: sampler.series, messages, rest };
+    });
+    return { ...sampler.chart, rest };
+  }
+
+  /** Counts the messages before `toMs` in the `chosen` files up to the serial `serialMax`. */
+  async count(
+    files: TenantFiles,
+    chosen: readonly ArchiveFile[],
+    { toMs, serialMax }: { readonly toMs: number; readonly serialMax: number },
+    damaged: Gap[],
+  ): Promise<CountPart> {
+    const { view } = this;
+    let messages = 0;
+    const candidates = chosen.filter(({ firstMs }) => firstMs < toMs);
+    const rest = await readPart(candidates, serialMax, file => {
+      const isWhole = !file.isLog && file.lastMs < toMs && file.firstMs >= files.deletedBeforeMs(file);
+      messages +=
+        (isWhole ? rowsIn(files.pathOf(file)) : undefined) ??
+        this.load(files, file, {}, damaged).filter(start => view.read(start).timestamp < toMs).length;
+    });
+    return { messages, rest };
   }
 
   /** Returns the offsets of a file's selected messages. They are valid until the next `await`. */
@@ -128,6 +139,30 @@ export class Search {
     }
     if (!this.loaded?.isWhole) damaged.push({ ...rangeOf(file), reason: 'damaged' });
     return this.loaded?.starts ?? [];
+  }
+}
+
+async function readPart(
+  files: readonly ArchiveFile[],
+  serialMax: number,
+  read: (file: ArchiveFile) => void,
+): Promise<Part['rest']> {
+  const unread = files.filter(({ serial }) => serial <= serialMax);
+  const deadlineMs = performance.now() + CALL_MS;
+  while (unread.length > 0 && performance.now() <= deadlineMs) {
+    await pause();
+    read(unread.pop()!);
+  }
+  const toMs = unread.reduce((latest, { lastMs }) => Math.max(latest, lastMs + 1), 0);
+  return unread.length === 0 ? undefined : { serial: unread.at(-1)!.serial, toMs };
+}
+
+/** Returns undefined if the file is damaged, or has been replaced. Loading it tells which. */
+function rowsIn(path: string): number | undefined {
+  try {
+    return rowCountOf(path);
+  } catch {
+    return undefined;
   }
 }
 

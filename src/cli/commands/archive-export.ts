@@ -8,6 +8,7 @@ import { EXPORT_FORMATS, type ExportFormat, formatterOf } from '../../archive/ex
 import { localText, utcText } from '../../archive/io/dates.js';
 import { followPages, type SearchOutcome, shareRead } from '../../archive/pages.js';
 import type { Order } from '../../archive/slices.js';
+import { isLoss } from '../../archive/words.js';
 import { ShoalError } from '../../base/errors.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
@@ -67,7 +68,7 @@ export async function exportMessages(
   const outcome = await (output === undefined ? writeAll(writeOutput) : intoFile(output, writeAll));
   for (const line of gapLines(outcome)) complain(line);
   const { messages, gaps, missing } = outcome;
-  const caveat = gaps.length === 0 ? '' : '; more may have been published during the gaps';
+  const caveat = gaps.some(isLoss) ? '; more may have been published during the gaps' : '';
   const summary = `exported ${counted(messages, 'message')} from before ${localText(query.toMs)}${caveat}`;
   if (output === undefined) complain(summary);
   else printReport(options, { messages, gaps, missing }, () => summary);

@@ -1,21 +1,30 @@
-/** Defines the commands `shoalmq archive …`, except for those that read messages. */
-import type { Command } from 'commander';
+/** Defines the commands `shoalmq archive …`, except for those that read or delete messages. */
+import { type Command, InvalidArgumentError } from 'commander';
 import type { InputOf } from '../../api/calls.js';
 import { type AdminPort, call } from '../../api/io/client.js';
-import { localText } from '../../archive/io/dates.js';
-import { absentNodes, COUNTED_MESSAGES_MAX, followPages, type PageReader } from '../../archive/pages.js';
-import { NOT_REPLICATED, nodesText, pendingText } from '../../archive/words.js';
+import { countText, isLower } from '../../archive/changes.js';
+import { doubtAbout, leftText, NOT_REPLICATED, pendingText } from '../../archive/words.js';
 import { ShoalError } from '../../base/errors.js';
-import { bytesText } from '../../base/units.js';
-import { counted, quote, silenceOf } from '../../clients/words.js';
+import { amountText, bytesText } from '../../base/units.js';
+import { quote, silenceOf } from '../../clients/words.js';
+import { KEEP_DAYS_MAX, SIZE_BYTES } from '../../config/archive-limits.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { byteCount, dateOrAge, wholeNumber } from '../arguments.js';
-import { DRY_RUN, printDryRun } from '../dry-run.js';
-import { agrees, printReport, tenantOf, warn, warnOfNewTenant } from '../node-requests.js';
+import { byteCount } from '../arguments.js';
+import { DRY_RUN } from '../dry-run.js';
+import { printReport, tenantOf, warn, warnOfNewTenant } from '../node-requests.js';
 import { complain } from '../report.js';
 import { archiveText, settingsText, type TenantReport } from '../tables/archive.js';
 import { type TenantOptions, TenantRequests } from '../tenant-requests.js';
+import {
+  addArchiveDeletion,
+  awaitNodes,
+  confirmLoss,
+  countLoss,
+  type DeletingOptions,
+  printLoss,
+  ROUTE_WAIT_MS,
+} from './archive-deletion.js';
 import { addArchiveSearches } from './archive-search.js';
 
 const HELP = `
@@ -31,14 +40,12 @@ backups do not contain them. For messages that must survive the loss of a node, 
   $ shoalmq archive delete --before 30d
   $ shoalmq archive off                                  # the files stay until they expire
 
-A time is an age such as 30min, 12h or 7d, or a date. Dates are local, unless they end with Z or an offset such as +02:00.
+A time is a date, or an age such as 30min, 12h or 7d by the node's clock. A date is local, unless it ends with Z or an offset.
 Standard error names the gaps, which are the times for which messages may be missing. docs/archive.md has the details.`;
 
-/** A change waits this long for all nodes to apply it. */
-const APPLY_MS = 10_000;
+const NO_LOSS = { messages: 0, isComplete: true, gaps: [], missing: [] };
 
-type SettingsOptions = TenantOptions & { readonly days?: number; readonly size?: number };
-type DeleteOptions = TenantOptions & { readonly before: number; readonly yes?: true; readonly dryRun?: true };
+type SettingsOptions = DeletingOptions & { readonly days?: number; readonly size?: number };
 
 export function addArchiveCommands(program: Command): void {
   const requests = new TenantRequests(HELP, '"shoalmq archive --help" has examples.');
@@ -53,26 +60,33 @@ export function addArchiveCommands(program: Command): void {
       printReport(options, report, archiveText);
       if (report.missing.length > 0)
         complain(clean(`this is incomplete, because ${silenceOf(report.missing)}`));
+      if (report.left?.length > 0) complain(clean(leftText(report.left)));
     });
   requests
     .command(archive, 'on [filters...]', 'add topic filters to the recording, or change its limits')
-    .option('--days <days>', 'delete messages after this many days', wholeNumber)
-    .option(
-      '--size <bytes>',
-      'delete the oldest files beyond this size on each node, such as 5GiB',
-      byteCount,
-    )
+    .option('--days <days>', 'delete messages after this many days', days)
+    .option('--size <bytes>', 'delete the oldest files beyond this size on each node, such as 5GiB', size)
+    .option('-y, --yes', 'do not ask before a lower limit deletes messages, and take each filter as it is')
+    .option(...DRY_RUN)
     .action((filters: string[], options: SettingsOptions) => turnOn(requests, filters, options));
   requests
     .command(archive, 'off [filters...]', 'stop recording these filters, or all; the files stay')
     .action((filters: string[], options: TenantOptions) => turnOff(requests, filters, options));
   addArchiveSearches(archive, requests);
-  requests
-    .command(archive, 'delete', "delete all of a tenant's archived messages before a time")
-    .requiredOption('--before <time>', 'a date, an age such as 30d, or now', dateOrAge)
-    .option('-y, --yes', 'do not ask')
-    .option(...DRY_RUN)
-    .action((options: DeleteOptions) => deleteBefore(requests, options));
+  addArchiveDeletion(archive, requests);
+}
+
+function days(words: string): number {
+  const count = /^\d+d?$/.test(words) ? Number.parseInt(words, 10) : 0;
+  if (count >= 1 && count <= KEEP_DAYS_MAX) return count;
+  throw new InvalidArgumentError(`It takes a whole number of days from 1 to ${KEEP_DAYS_MAX}.`);
+}
+
+function size(words: string): number {
+  const bytes = byteCount(words);
+  if (bytes >= SIZE_BYTES.min && bytes <= SIZE_BYTES.max) return bytes;
+  const [min, max] = [SIZE_BYTES.min, SIZE_BYTES.max].map(one => amountText(one, 'bytes'));
+  throw new InvalidArgumentError(`It takes a size from ${min} to ${max}, with its unit, such as 500MiB.`);
 }
 
 async function reportOf(requests: TenantRequests, options: TenantOptions): Promise<TenantReport> {
@@ -82,12 +96,26 @@ async function reportOf(requests: TenantRequests, options: TenantOptions): Promi
 
 async function turnOn(requests: TenantRequests, added: string[], options: SettingsOptions): Promise<void> {
   await warnOfNewTenant(options);
-  const filters = [...new Set([...(await reportOf(requests, options)).filters, ...added])];
+  const present = await reportOf(requests, options);
+  const [doubt] = added.flatMap(filter =>
+    present.filters.includes(filter) ? [] : (doubtAbout(filter) ?? []),
+  );
+  if (doubt !== undefined && !options.yes)
+    throw new ShoalError('SHOAL_ADMIN_REFUSED', clean(doubt), {
+      remedy: `Write each filter as an argument of its own, such as 'plant/#'. If your topics do have this name, add --yes.`,
+    });
+  const filters = [...new Set([...present.filters, ...added])];
   if (filters.length === 0)
     throw new ShoalError('SHOAL_ADMIN_REFUSED', 'no topic filter is given', {
       remedy: `Name the topics to record, as in "shoalmq archive on 'plant/#'".`,
     });
-  await change(requests, options, { filters, keepDays: options.days, bytesMax: options.size });
+  const limits = { keepDays: options.days, bytesMax: options.size };
+  const loss = isLower(limits, present) ? await countLoss(requests, options, limits) : NO_LOSS;
+  if (options.dryRun) return printLoss(options, loss);
+  const isLoss = loss.messages > 0 || !loss.isComplete;
+  if (isLoss) await confirmLoss(options, 'the archived messages beyond the new limits', loss);
+  const pending = await change(requests, options, present, { filters, ...limits });
+  if (isLoss && pending.length === 0) complain(`the lower limits have deleted ${countText(loss)}`);
   warn(`${NOT_REPLICATED} docs/sinks.md describes sinks.`);
 }
 
@@ -104,62 +132,23 @@ async function turnOff(requests: TenantRequests, removed: string[], options: Ten
     );
   if (report.source === undefined) return printReport(options, { ...report, pending: [] }, settingsText);
   const filters = removed.length === 0 ? [] : report.filters.filter(filter => !removed.includes(filter));
-  await change(requests, options, { filters });
+  await change(requests, options, report, { filters });
 }
 
+/** Returns the nodes that have not applied the change. */
 async function change(
   requests: TenantRequests,
   options: TenantOptions,
+  { version: ifMatch }: TenantReport,
   body: InputOf<'PUT /api/v1/archive'>['body'],
-): Promise<void> {
-  const report = await requests.request(options, 'PUT /api/v1/archive', { body }, APPLY_MS);
+): Promise<readonly string[]> {
+  const stored = await requests.request(options, 'PUT /api/v1/archive', { body, ifMatch }, ROUTE_WAIT_MS);
+  const report = { ...stored, pending: await awaitNodes(requests, options, stored.pending) };
   printReport(options, report, settingsText);
   if (report.pending.length > 0) warn(`The change is stored, but ${pendingText(report.pending)}.`);
   for (const { node, problem } of report.nodes)
     if (problem !== undefined) warn(`The archive of node ${node} lacks messages: ${problem}.`);
-}
-
-async function deleteBefore(requests: TenantRequests, options: DeleteOptions): Promise<void> {
-  const beforeMs = Math.max(1, options.before);
-  const read: PageReader = page =>
-    requests.request(options, 'GET /api/v1/archive/messages', {
-      ...page,
-      toMs: beforeMs,
-      payloadBytesMax: 0,
-    });
-  if (options.dryRun) {
-    const outcome = await followPages(read, {});
-    printDryRun(options, { archivedMessages: outcome.messages });
-    const absent = absentNodes(outcome);
-    if (absent.length > 0) warn(`The count lacks the messages of ${nodesText(absent)}.`);
-    return;
-  }
-  const subject = `the archived messages before ${localText(beforeMs)}`;
-  if (!options.yes) await confirmDeletion(subject, read, options);
-  const { pending } = await requests.request(
-    options,
-    'DELETE /api/v1/archive/messages',
-    { beforeMs },
-    APPLY_MS,
-  );
-  printReport(options, { pending }, () =>
-    pending.length === 0
-      ? `deleted ${subject}`
-      : clean(`the deletion of ${subject} is stored, but ${pendingText(pending)}`),
-  );
-}
-
-async function confirmDeletion(subject: string, read: PageReader, options: TenantOptions): Promise<void> {
-  if (process.stdin.isTTY) {
-    const outcome = await followPages(read, { limit: COUNTED_MESSAGES_MAX });
-    const isAll = outcome.cursor === undefined && absentNodes(outcome).length === 0;
-    const count = `${isAll ? '' : 'at least '}${counted(outcome.messages, 'message')}`;
-    const tenant = clean((await tenantOf(options)) ?? DEFAULT_TENANT);
-    if (await agrees(`Delete ${subject} (${count} of tenant ${tenant})? [y/N] `)) return;
-  }
-  throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', {
-    remedy: `To delete ${subject}, add --yes.`,
-  });
+  return report.pending;
 }
 
 /** Warns if a node that leaves for good has files. A node of an earlier release refuses the request, and has none. */

@@ -3,7 +3,7 @@ import type { ResultOf } from '../../api/calls.js';
 import { localText } from '../../archive/io/dates.js';
 import { inWholeSeconds } from '../../archive/joined-gaps.js';
 import type { Completeness, MessagePage } from '../../archive/pages.js';
-import { gapLine } from '../../archive/words.js';
+import { gapLine, isLoss } from '../../archive/words.js';
 import { bytesText } from '../../base/units.js';
 import { counted, quote, silenceOf } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
@@ -44,11 +44,14 @@ function nodesTable({ nodes }: TenantReport): string {
   return [alignedTable([header, ...rows], new Set([2, 3, 5, 6]), NAME_MAX), ...problems].join('\n');
 }
 
-export function archivedText({ items, gaps }: MessagePage): string {
-  if (items.length === 0)
-    return gaps.length === 0
+export function archivedText({ items, gaps, notes = [] }: MessagePage): string {
+  if (items.length === 0) {
+    if (gaps.some(isLoss))
+      return 'The archive has no matching message, but such messages may have been published during its gaps.';
+    return gaps.length + notes.length === 0
       ? 'No message matches, and the archive has no gap in this time.'
-      : 'The archive has no matching message, but such messages may have been published during its gaps.';
+      : 'No message on the recorded topics matches.';
+  }
   const rows = items.map(message => [
     localText(message.timestamp),
     message.topic,
@@ -59,8 +62,11 @@ export function archivedText({ items, gaps }: MessagePage): string {
   return alignedTable([['TIME', 'TOPIC', 'QOS', 'FROM', 'PAYLOAD'], ...rows], new Set(), NAME_MAX);
 }
 
-/** Returns one line for each gap, and one for the nodes that did not answer. */
-export function gapLines({ gaps, missing }: Completeness): string[] {
+/** Returns one line for each gap and note, and one for the nodes that did not answer. */
+export function gapLines({ gaps, missing, notes = [] }: Completeness): string[] {
   const silence = missing.length === 0 ? [] : [`the result is incomplete, because ${silenceOf(missing)}`];
-  return [...inWholeSeconds(gaps).map(gap => `gap ${gapLine(gap, localText)}`), ...silence].map(clean);
+  const lines = inWholeSeconds(gaps).map(gap =>
+    isLoss(gap) ? `gap ${gapLine(gap, localText)}` : `note: ${gapLine({ ...gap, nodes: [] }, localText)}`,
+  );
+  return [...lines, ...notes.map(note => `note: ${note}`), ...silence].map(clean);
 }

@@ -11,6 +11,7 @@ import type {
   SubscriptionView,
   Traffic,
 } from '../../clients/clients.js';
+import { escapedText } from '../../clients/payload-text.js';
 import { counted, optionsOf, stateName } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
@@ -178,7 +179,7 @@ export function textOf({
   const bytes = Buffer.from(payloadBase64, 'base64');
   const cuts = bytes.length < payloadBytes ? [0, 1, 2, 3] : [0];
   const whole = cuts.map(cut => bytes.subarray(0, bytes.length - cut)).find(isUtf8);
-  return whole === undefined || whole.includes(0) ? undefined : whole.toString();
+  return whole === undefined || whole.includes(0) ? escapedText(bytes) : whole.toString();
 }
 
 export function payloadText(message: MessageView): string {

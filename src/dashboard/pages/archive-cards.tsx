@@ -1,18 +1,27 @@
 /** The archive's parts of the pages of a topic and of a device. */
 import type { VNode } from 'preact';
+import { useEffect, useRef, useState } from 'preact/hooks';
+import { collectPages } from '../../archive/pages.js';
 import {
+  type ArchiveSearch,
   type ArchiveState,
+  type FixedSearch,
   isInUse,
   lastNight,
+  PERIODS,
   readArchive,
+  readerOf,
   useArchive,
+  useFixedSearch,
   useSearchPlace,
 } from '../archive-search.js';
+import { type Loaded, NEVER, useLoadWith } from '../loading.js';
 import { useSession } from '../session.js';
 import { shownAmount } from '../values/amounts.js';
 import { plural } from '../values/format.js';
 import { matches } from '../values/live-tree.js';
-import { ArchiveChart, ArchivedMessages } from '../widgets/archive.js';
+import { ArchivedMessages } from '../widgets/archive.js';
+import { ArchiveChart } from '../widgets/archive-chart.js';
 import { Dialog } from '../widgets/forms.js';
 import { Await, Card, Link, Name } from '../widgets/layout.js';
 import { NotReplicated, saveSettings } from './archive-settings.js';
@@ -29,9 +38,12 @@ export function TopicArchive({
 }): VNode | null {
   const loaded = useArchive(tenant);
   const placeOf = useSearchPlace(tenant);
-  if (/^\$SYS(\/|$)/.test(topic)) return null;
-  const search = { tenant, filter: topic };
   const isRecorded = loaded.data?.filters.some(filter => matches(filter, topic));
+  const mayHaveOld = loaded.data !== undefined && isInUse(loaded.data) && !isRecorded;
+  const old = useLoadWith(mayHaveOld ? JSON.stringify([tenant, topic]) : undefined, NEVER, signal =>
+    collectPages(readerOf({ tenant, filter: topic, payloadBytesMax: 0 }, signal), { limit: 1 }),
+  );
+  if (/^\$SYS(\/|$)/.test(topic)) return null;
   const buttons = loaded.data && isInUse(loaded.data) && (
     <span class="row">
       <Link {...placeOf({ filter: topic })}>Search and export</Link>
@@ -41,18 +53,60 @@ export function TopicArchive({
   return (
     <Card title="Past messages" aside={buttons}>
       <Await loaded={loaded}>
-        {archive =>
-          isRecorded ? (
-            <>
-              <ArchiveChart key={`chart ${loaded.atMs}`} search={search} />
-              <ArchivedMessages key={loaded.atMs} search={search} perPage={TOPIC_MESSAGES_PER_PAGE} />
-            </>
-          ) : (
-            <Unrecorded topic={topic} archive={archive} onChange={loaded.reload} />
-          )
-        }
+        {archive => (
+          <>
+            {!isRecorded && <Unrecorded topic={topic} archive={archive} onChange={loaded.reload} />}
+            {(isRecorded || old.data?.items[0] || old.error) && (
+              <TopicMessages topic={topic} tenant={tenant} round={loaded.atMs} />
+            )}
+          </>
+        )}
       </Await>
     </Card>
+  );
+}
+
+/** Repeats a search whenever `round` changes. */
+function useRepeatedSearch(search: ArchiveSearch, round: unknown): Loaded<FixedSearch> {
+  const fixed = useFixedSearch(search);
+  const shownRound = useRef(round);
+  useEffect(() => {
+    if (round !== shownRound.current) fixed.reload();
+    shownRound.current = round;
+  }, [round]);
+  return fixed;
+}
+
+function TopicMessages(props: {
+  readonly topic: string;
+  readonly tenant: string;
+  readonly round: unknown;
+}): VNode {
+  const [from, setFrom] = useState('');
+  const fixed = useRepeatedSearch(
+    { tenant: props.tenant, filter: props.topic, from: from || undefined },
+    props.round,
+  );
+  return (
+    <>
+      <div class="inline">
+        <span class="tabs">
+          {Object.entries({ ...PERIODS, '': 'Any time' }).map(([age, label]) => (
+            <button key={age} type="button" aria-pressed={age === from} onClick={() => setFrom(age)}>
+              {label}
+            </button>
+          ))}
+        </span>
+      </div>
+      <Await loaded={fixed}>
+        {search => (
+          <>
+            <ArchiveChart search={search} />
+            <ArchivedMessages search={search} perPage={TOPIC_MESSAGES_PER_PAGE} />
+          </>
+        )}
+      </Await>
+    </>
   );
 }
 
@@ -65,8 +119,8 @@ function Unrecorded(props: {
   const { tenant, source, keepDays, bytesMax } = props.archive;
   const record = async () => {
     // Somebody may have changed the filters since this page has loaded them.
-    const { filters } = await readArchive(tenant);
-    const confirmation = await saveSettings(tenant, { filters: [...filters, topic] });
+    const { filters, version } = await readArchive(tenant);
+    const confirmation = await saveSettings(tenant, { filters: [...filters, topic] }, version);
     props.onChange();
     return confirmation;
   };
@@ -100,7 +154,7 @@ export function DeviceMessages({ id, tenant }: { readonly id: string; readonly t
   const placeOf = useSearchPlace(tenant);
   const buttons = loaded.data && isInUse(loaded.data) && (
     <span class="row">
-      <Link {...placeOf({ clientId: id, ...lastNight() })}>Last night</Link>·
+      <Link {...placeOf({ clientId: id, ...lastNight(loaded.data.nowMs) })}>Last night</Link>·
       <Link {...placeOf({ clientId: id })}>Search and export</Link>
       <Refresh onClick={loaded.reload} />
     </span>
@@ -110,11 +164,7 @@ export function DeviceMessages({ id, tenant }: { readonly id: string; readonly t
       <Await loaded={loaded}>
         {archive =>
           isInUse(archive) ? (
-            <ArchivedMessages
-              key={loaded.atMs}
-              search={{ tenant, clientId: id }}
-              perPage={DEVICE_MESSAGES_PER_PAGE}
-            />
+            <ClientMessages search={{ tenant, clientId: id }} round={loaded.atMs} />
           ) : (
             <p class="muted">
               Messages are not recorded, because the <Link {...placeOf({})}>archive</Link> is off.
@@ -123,6 +173,14 @@ export function DeviceMessages({ id, tenant }: { readonly id: string; readonly t
         }
       </Await>
     </Card>
+  );
+}
+
+function ClientMessages(props: { readonly search: ArchiveSearch; readonly round: unknown }): VNode {
+  return (
+    <Await loaded={useRepeatedSearch(props.search, props.round)}>
+      {search => <ArchivedMessages search={search} perPage={DEVICE_MESSAGES_PER_PAGE} />}
+    </Await>
   );
 }
 

@@ -4,7 +4,8 @@ import { useEffect, useState } from 'preact/hooks';
 import { EXPORT_FORMATS, type ExportFormat, formatterOf } from '../../archive/export.js';
 import { localText, utcText } from '../../archive/io/dates.js';
 import { followPages, type SearchOutcome, shareRead } from '../../archive/pages.js';
-import { type ArchiveSearch, rangeOf, readerOf } from '../archive-search.js';
+import { isLoss } from '../../archive/words.js';
+import { type FixedSearch, readerOf } from '../archive-search.js';
 import { messageOf } from '../requests.js';
 import { plural, size, visible } from '../values/format.js';
 import { Gaps } from '../widgets/archive.js';
@@ -21,15 +22,12 @@ type ExportState =
   | { readonly kind: 'failed'; readonly error: string };
 
 async function exportFile(
-  search: ArchiveSearch,
+  search: FixedSearch,
   format: ExportFormat,
   signal: AbortSignal,
   onProgress: (state: ExportState) => void,
 ): Promise<SearchOutcome> {
-  const { tenant, filter, clientId, order = 'newest' } = search;
-  const { fromMs, toMs = Infinity } = rangeOf(search);
-  // Without a fixed end, the export of a busy broker would never catch up.
-  const range = { fromMs, toMs: Math.min(toMs, Date.now()) };
+  const { tenant, filter, clientId, order = 'newest', range } = search;
   const { header, lineOf } = formatterOf(format, tenant, utcText);
   const parts = [new Blob([header])];
   let bytes = 0;
@@ -53,7 +51,7 @@ async function exportFile(
 }
 
 /** An export ends when this component leaves the page. */
-export function Export({ search }: { readonly search: ArchiveSearch }): VNode {
+export function Export({ search }: { readonly search: FixedSearch }): VNode {
   const [order, setOrder] = useState<{ readonly format: ExportFormat } | undefined>(undefined);
   const [state, setState] = useState<ExportState | undefined>(undefined);
   useEffect(() => {
@@ -89,7 +87,9 @@ export function Export({ search }: { readonly search: ArchiveSearch }): VNode {
           {state?.kind === 'saved' && `The file has ${plural(state.outcome.messages, 'message')}.`}
         </span>
       </div>
-      {state?.kind === 'saved' && <Gaps gaps={state.outcome.gaps} title="The file may lack messages" />}
+      {state?.kind === 'saved' && (
+        <Gaps gaps={state.outcome.gaps.filter(isLoss)} title="The file may lack messages" />
+      )}
       {state?.kind === 'failed' && <Notice tone="bad">The export has failed. {visible(state.error)}</Notice>}
     </>
   );

@@ -1,20 +1,26 @@
 /** The settings of a tenant's archive, its size on each node, and the deletion of its messages. */
 import type { VNode } from 'preact';
-import { useEffect, useRef } from 'preact/hooks';
+import { useRef } from 'preact/hooks';
 import type { InputOf } from '../../api/calls.js';
+import { awaitPending, type Count, countText, isLower } from '../../archive/changes.js';
 import { localText } from '../../archive/io/dates.js';
-import { absentNodes, COUNTED_MESSAGES_MAX, followPages } from '../../archive/pages.js';
-import { NOT_REPLICATED, pendingText } from '../../archive/words.js';
+import { parseTime } from '../../archive/io/typed-times.js';
+import { pastDateOf } from '../../archive/ranges.js';
+import { doubtAbout, leftText, NOT_REPLICATED, nodesText, pendingText } from '../../archive/words.js';
 import { silenceOf } from '../../clients/words.js';
-import { type ArchiveState, dateIn, isInUse, readerOf } from '../archive-search.js';
+import { SIZE_BYTES } from '../../config/archive-limits.js';
+import { type ArchiveState, isInUse, readArchive } from '../archive-search.js';
 import type { Loaded } from '../loading.js';
-import { call } from '../requests.js';
+import { call, messageOf } from '../requests.js';
 import { useSession } from '../session.js';
 import { amountOf, shownAmount } from '../values/amounts.js';
 import { count, plural, size, visible } from '../values/format.js';
 import { Amount, Dialog, Input, TextArea, type Values } from '../widgets/forms.js';
 import { Await, Badge, Card, Link, Name, Notice } from '../widgets/layout.js';
 import { Table } from '../widgets/table.js';
+import { announce } from '../widgets/toast.js';
+
+const POLL_MS = 1000;
 
 interface ChangeProps {
   readonly archive: ArchiveState;
@@ -29,16 +35,29 @@ export function NotReplicated(): VNode {
   );
 }
 
+/** Waits for the nodes that are still applying a stored change, and returns those that cannot do so now. */
+function awaitNodes(tenant: string, pending: readonly string[]): Promise<readonly string[]> {
+  const readNodes = async () => (await readArchive(tenant)).nodes;
+  return awaitPending(pending, readNodes, busy => {
+    announce(`The change is stored. Waiting for ${nodesText(busy)}…`);
+    return new Promise(resolve => setTimeout(resolve, POLL_MS));
+  });
+}
+
 /** Returns the confirmation, which names the nodes that have not applied the change or cannot record. */
 export async function saveSettings(
   tenant: string,
   body: InputOf<'PUT /api/v1/archive'>['body'],
+  ifMatch: string | undefined,
+  loss?: Count,
 ): Promise<string> {
-  const { pending, filters, nodes } = await call('PUT /api/v1/archive', { tenant, body });
+  const { filters, nodes, ...stored } = await call('PUT /api/v1/archive', { tenant, body, ifMatch });
+  const pending = await awaitNodes(tenant, stored.pending);
   const failing = nodes.find(({ problem }) => problem !== undefined);
   if (pending.length > 0) return `The change is stored, but ${pendingText(pending)}.`;
   if (failing) return `The change is stored, but node ${failing.node} has a problem: ${failing.problem}.`;
-  return filters.length === 0 ? 'The recording is off.' : 'The recording is on.';
+  const deleted = loss === undefined ? '' : ` The lower limits have deleted ${countText(loss)}.`;
+  return `The recording is ${filters.length === 0 ? 'off' : 'on'}.${deleted}`;
 }
 
 export function Recording(props: {
@@ -65,6 +84,9 @@ export function Recording(props: {
             <Sizes nodes={archive.nodes} />
             {archive.unreported.length > 0 && (
               <Notice tone="warn">This is incomplete, because {silenceOf(archive.unreported)}.</Notice>
+            )}
+            {archive.left.length > 0 && (
+              <Notice tone="warn">{visible(messageOf(leftText(archive.left)))}</Notice>
             )}
           </>
         )}
@@ -107,14 +129,28 @@ function Sizes({ nodes }: Pick<ArchiveState, 'nodes'>): VNode {
 
 export function Settings({ archive, onChange }: ChangeProps): VNode {
   const { tenant, filters, keepDays, bytesMax } = archive;
-  const save = async (values: Values) => {
-    const confirmation = await saveSettings(tenant, {
-      filters: values
-        .filters!.split(/\r?\n/)
-        .flatMap(line => (filters.includes(line) ? line : line.trim() || [])),
-      keepDays: amountOf(values, 'keepDays'),
-      bytesMax: amountOf(values, 'bytesMax'),
-    });
+  const loss = useRef<Count | undefined>(undefined);
+  const limitsIn = (values: Values) => ({
+    keepDays: amountOf(values, 'keepDays'),
+    bytesMax: amountOf(values, 'bytesMax'),
+  });
+  const filtersIn = (values: Values) =>
+    values.filters!.split(/\r?\n/).flatMap(line => (filters.includes(line) ? line : line.trim() || []));
+  const warningFor = async (values: Values) => {
+    const limits = limitsIn(values);
+    const found =
+      isLower(limits, archive) && (await call('GET /api/v1/archive/count', { tenant, ...limits }));
+    loss.current = found && (found.messages > 0 || !found.isComplete) ? found : undefined;
+    const [doubt] = filtersIn(values).flatMap(one => (filters.includes(one) ? [] : (doubtAbout(one) ?? [])));
+    const warnings = [
+      doubt && `${visible(doubt)}. Write each filter on its own line, unless your topics do have this name.`,
+      loss.current && `The lower limits delete ${countText(loss.current)}.`,
+    ];
+    return warnings.filter(Boolean).join(' ');
+  };
+  const save = async (values: Values, ifMatch: string | undefined) => {
+    const body = { filters: filtersIn(values), ...limitsIn(values) };
+    const confirmation = await saveSettings(tenant, body, ifMatch, loss.current);
     onChange();
     return confirmation;
   };
@@ -125,6 +161,9 @@ export function Settings({ archive, onChange }: ChangeProps): VNode {
       isPrimary={filters.length === 0}
       title="Settings of the archive"
       tenant={tenant}
+      version={archive.version}
+      warningFor={warningFor}
+      warnedAction="Save anyway"
       onSubmit={save}
       mainField="filters"
     >
@@ -141,6 +180,7 @@ export function Settings({ archive, onChange }: ChangeProps): VNode {
         label="Size on each node"
         name="bytesMax"
         value={bytesMax}
+        min={SIZE_BYTES.min}
         hint="Beyond either limit, the oldest files are deleted."
         required
       />
@@ -150,29 +190,21 @@ export function Settings({ archive, onChange }: ChangeProps): VNode {
 }
 
 function ArchiveDeletion({ archive: { tenant }, onChange }: ChangeProps): VNode {
-  const counting = useRef<{ readonly beforeMs: number; readonly ended: AbortController } | undefined>(
-    undefined,
-  );
-  const endCount = () => counting.current?.ended.abort();
-  useEffect(() => endCount, []);
-  const readerBefore = (toMs: number, signal: AbortSignal) =>
-    readerOf({ tenant, toMs, payloadBytesMax: 0 }, signal);
+  const counted = useRef<{ readonly beforeMs: number; readonly loss: Count } | undefined>(undefined);
   // An age is fixed as a date here, so that the deletion takes no message that was too young for the count.
   const warningFor = async ({ before = '' }: Values) => {
-    const { beforeMs, ended } = (counting.current = {
-      beforeMs: Math.max(1, dateIn(before)),
-      ended: new AbortController(),
-    });
-    const found = await followPages(readerBefore(beforeMs, ended.signal), { limit: COUNTED_MESSAGES_MAX });
-    const isAll = found.cursor === undefined && absentNodes(found).length === 0;
-    return `This deletes ${isAll ? '' : 'at least '}${plural(found.messages, 'message')} from before ${localText(beforeMs)}.`;
+    const beforeMs = Math.max(1, pastDateOf(parseTime(before), (await readArchive(tenant)).nowMs));
+    const loss = await call('GET /api/v1/archive/count', { tenant, beforeMs });
+    counted.current = { beforeMs, loss };
+    return `This deletes ${countText(loss)} from before ${localText(beforeMs)}.`;
   };
   const remove = async () => {
-    const { beforeMs } = counting.current!;
-    const { pending } = await call('DELETE /api/v1/archive/messages', { tenant, beforeMs });
+    const { beforeMs, loss } = counted.current!;
+    const stored = await call('DELETE /api/v1/archive/messages', { tenant, beforeMs });
+    const pending = await awaitNodes(tenant, stored.pending);
     onChange();
     return pending.length === 0
-      ? `Deleted the messages before ${localText(beforeMs)}.`
+      ? `Deleted ${countText(loss)} from before ${localText(beforeMs)}.`
       : `The deletion is stored, but ${pendingText(pending)}.`;
   };
   return (
@@ -184,10 +216,9 @@ function ArchiveDeletion({ archive: { tenant }, onChange }: ChangeProps): VNode 
       tenant={tenant}
       warningFor={warningFor}
       onSubmit={remove}
-      onToggle={endCount}
     >
       <p>All nodes delete the archived messages of all topics before this time.</p>
-      <Input label="Before" name="before" placeholder="2027-01-03, 30d or now" check={dateIn} required />
+      <Input label="Before" name="before" placeholder="2027-01-03, 30d or now" check={parseTime} required />
     </Dialog>
   );
 }

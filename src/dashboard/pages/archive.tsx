@@ -1,18 +1,23 @@
 import type { VNode } from 'preact';
-import { useState } from 'preact/hooks';
+import { localText } from '../../archive/io/dates.js';
+import { parseTime } from '../../archive/io/typed-times.js';
 import {
   type ArchiveSearch,
-  dateIn,
+  type FixedSearch,
   isInUse,
   lastNight,
+  listOf,
+  PERIODS,
   useArchive,
+  useFixedSearch,
   useSearchPlace,
 } from '../archive-search.js';
 import { goTo } from '../location.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
-import { ArchiveChart, ArchivedMessages } from '../widgets/archive.js';
+import { ArchivedMessages } from '../widgets/archive.js';
+import { ArchiveChart } from '../widgets/archive-chart.js';
 import { Form, Input, Select, type Values } from '../widgets/forms.js';
-import { Card, Empty, Heading, Link, Name } from '../widgets/layout.js';
+import { Await, Card, Empty, Heading, Link, Name } from '../widgets/layout.js';
 import { Export } from './archive-export.js';
 import { Recording, Settings } from './archive-settings.js';
 
@@ -34,12 +39,10 @@ export function ArchivePage({ params: { of, filter, clientId, from, to, order } 
   };
   const loaded = useArchive(tenant, REFRESH_MS);
   const archive = loaded.data;
-  // The results are loaded anew when their key changes.
-  const [round, setRound] = useState(0);
-  const key = JSON.stringify([search, round]);
+  const fixed = useFixedSearch(search);
   const onChange = () => {
     loaded.reload();
-    setRound(old => old + 1);
+    fixed.reload();
   };
   const about = (
     <>
@@ -73,17 +76,9 @@ export function ArchivePage({ params: { of, filter, clientId, from, to, order } 
       {archive && isInUse(archive) && (
         <>
           <Card>
-            <SearchFields search={search} onRepeat={onChange} />
+            <SearchFields search={search} nowMs={archive.nowMs} onRepeat={onChange} />
           </Card>
-          {filter !== undefined && !/[#+]/.test(filter) && (
-            <Card title="Chart of the topic" aside={<Name text={filter} />}>
-              <ArchiveChart key={key} search={search} />
-            </Card>
-          )}
-          <Card key={key} title="Messages">
-            <Export search={search} />
-            <ArchivedMessages search={search} perPage={PER_PAGE} />
-          </Card>
+          <Await loaded={fixed}>{one => <Results key={listOf(one)} search={one} />}</Await>
         </>
       )}
       <Recording loaded={loaded} onChange={onChange} />
@@ -91,10 +86,34 @@ export function ArchivePage({ params: { of, filter, clientId, from, to, order } 
   );
 }
 
-function SearchFields(props: { readonly search: ArchiveSearch; readonly onRepeat: () => void }): VNode {
+function Results({ search }: { readonly search: FixedSearch }): VNode {
+  const { filter, range } = search;
+  const end = localText(range.toMs);
+  const times = range.fromMs === 0 ? `Before ${end}` : `${localText(range.fromMs)} to ${end}`;
+  return (
+    <>
+      {filter !== undefined && !/[#+]/.test(filter) && (
+        <Card title="Chart of the topic" aside={<Name text={filter} />}>
+          <ArchiveChart search={search} />
+        </Card>
+      )}
+      <Card title="Messages" aside={<span class="muted">{times}</span>}>
+        <Export search={search} />
+        <ArchivedMessages search={search} perPage={PER_PAGE} />
+      </Card>
+    </>
+  );
+}
+
+function SearchFields(props: {
+  readonly search: ArchiveSearch;
+  readonly nowMs: number;
+  readonly onRepeat: () => void;
+}): VNode {
   const { tenant, ...conditions } = props.search;
   const { filter, clientId, from, to, order = 'newest' } = conditions;
   const placeOf = useSearchPlace(tenant);
+  const night = lastNight(props.nowMs);
   const submit = (values: Values) => {
     const before = location.hash;
     const place = placeOf({ ...values, order: values.order === 'oldest' ? 'oldest' : undefined });
@@ -106,8 +125,8 @@ function SearchFields(props: { readonly search: ArchiveSearch; readonly onRepeat
       <Form action="Search" onSubmit={submit}>
         <Input label="Topic filter" name="filter" blanks="ask" value={filter} placeholder="all topics" />
         <Input label="Client id" name="clientId" blanks="ask" value={clientId} placeholder="all clients" />
-        <Input label="From" name="from" value={from} placeholder="any time" check={dateIn} />
-        <Input label="To" name="to" value={to} placeholder="now" check={dateIn} />
+        <Input label="From" name="from" value={from} placeholder="any time" check={parseTime} />
+        <Input label="To" name="to" value={to} placeholder="now" check={parseTime} />
         <Select
           label="Order"
           name="order"
@@ -117,8 +136,14 @@ function SearchFields(props: { readonly search: ArchiveSearch; readonly onRepeat
       </Form>
       <p class="muted">
         A time is an age such as <code>12h</code> or <code>7d</code>, or a local date such as{' '}
-        <code>{lastNight().from}</code>.{' '}
-        <Link {...placeOf({ ...conditions, ...lastNight() })}>Last night</Link>
+        <code>{night.from}</code>.{' '}
+        {Object.entries(PERIODS).map(([age, label]) => [
+          <Link key={age} {...placeOf({ ...conditions, from: age, to: undefined })}>
+            {label}
+          </Link>,
+          ' · ',
+        ])}
+        <Link {...placeOf({ ...conditions, ...night })}>Last night</Link>
       </p>
     </>
   );

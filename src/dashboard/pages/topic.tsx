@@ -6,7 +6,7 @@ import { NEVER, useLoad, usePages } from '../loading.js';
 import { call } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
 import type { TraceEvent } from '../tracing.js';
-import { base64OfHex, isCut, payloadOf, textOf } from '../values/bytes.js';
+import { base64OfHex, isCut, payloadOf } from '../values/bytes.js';
 import { FieldError } from '../values/field-errors.js';
 import { count, precise, timeOfDay } from '../values/format.js';
 import { defaultPath, jsonLines, numbersIn, pathLabel } from '../values/json.js';
@@ -154,7 +154,9 @@ function numbersOf(message: TraceEvent): ReadonlyMap<string, number> {
     const { sparkplug } = message;
     numbersByMessage.set(
       message,
-      sparkplug ? numbersOfMetrics(sparkplug) : numbersIn(textOf(payload) ?? '', isCut(payload)),
+      sparkplug
+        ? numbersOfMetrics(sparkplug)
+        : numbersIn(new TextDecoder().decode(payload.bytes), isCut(payload)),
     );
   }
   return numbersByMessage.get(message)!;

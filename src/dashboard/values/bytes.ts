@@ -1,3 +1,5 @@
+import { escapedText } from '../../clients/payload-text.js';
+
 /** A payload, or its beginning. */
 export interface PayloadBytes {
   readonly bytes: Uint8Array;
@@ -29,6 +31,11 @@ export function textOf(payload: PayloadBytes): string | undefined {
   } catch {
     return undefined;
   }
+}
+
+/** Like `textOf`, but a text may have a few other bytes, which are written as escapes. */
+export function shownTextOf(payload: PayloadBytes): string | undefined {
+  return textOf(payload) ?? escapedText(payload.bytes);
 }
 
 export function hexOf(bytes: Uint8Array): string {

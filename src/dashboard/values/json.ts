@@ -2,6 +2,7 @@
  * Lays out JSON without converting it. `JSON.parse` would round large numbers, reorder and merge keys, and refuse a
  * payload of which only the beginning is known.
  */
+import { readingOf, repaired } from '../../archive/readings.js';
 import { visible } from './format.js';
 
 export interface JsonLine {
@@ -82,22 +83,32 @@ function isJson(text: string): boolean {
   }
 }
 
-const DECIMAL = /^\s*[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?\s*$/i;
-
-/** Returns the numbers of a payload by their paths. Numbers in quotes count, because many devices send them so. */
-export function numbersIn(text: string, isCut = false): Map<string, number> {
-  const values = jsonLines(text, isCut)?.map(
+/** Returns the readings of a payload by their paths. */
+export function numbersIn(payload: string, isCut = false): Map<string, number> {
+  const whole = repaired(payload);
+  const values = jsonLines(whole, isCut)?.map(
     ({ path, kind, text }) => [path, kind === 'string' ? text.slice(1, -1) : text] as const,
   );
   const numbers = new Map<string, number>();
-  for (const [path, value] of values ?? (isCut ? [] : [['.', text] as const]))
-    if (DECIMAL.test(value) && Number.isFinite(Number(value))) numbers.set(path, Number(value));
+  for (const [path, value] of values ?? (isCut ? [] : [['.', whole] as const])) {
+    const reading = readingOf(value);
+    if (reading !== undefined) numbers.set(path, reading);
+  }
   return numbers;
 }
 
-/** Chooses the number for a chart. The time in a payload would be a straight line, so another number comes first. */
-export function defaultPath(paths: readonly string[]): string | undefined {
-  return paths.find(path => !/\.(ts|time|timestamp)$/i.test(path)) ?? paths[0];
+/** The last words of the names of identifiers, times and counters, such as those of a LoRaWAN uplink. */
+const NO_MEASUREMENT =
+  /^(ts|tst|time|timestamp|at|t?id|uuid|(dev|join|app)?eui|(dev)?addr|mac|imei|serial|sn|version|seq|f?cnt|f?port)$/i;
+
+/** Chooses the number that a chart shows first: a measurement, and if possible one that `varies`. */
+export function defaultPath(
+  paths: readonly string[],
+  varies: (path: string) => boolean = () => true,
+): string | undefined {
+  const lastWordOf = (path: string) => path.match(/[A-Z]?[a-z]+|[A-Z]+/g)?.at(-1) ?? '';
+  const measured = paths.filter(path => !NO_MEASUREMENT.test(lastWordOf(path)));
+  return measured.find(varies) ?? measured[0] ?? paths[0];
 }
 
 export function pathLabel(path: string): string {

@@ -21,6 +21,8 @@ interface ChartProps {
   readonly range?: TimeRange;
   /** The times for which values may be missing. They are shaded. */
   readonly gaps?: readonly TimeRange[];
+  /** Gets the time across which the operator has dragged. */
+  readonly onZoom?: (range: TimeRange) => void;
 }
 
 export const [TEAL, VIOLET, RED] = ['#15a0b5', '#8b6cf0', '#e5534b'];
@@ -30,6 +32,7 @@ const POINTS_MIN = 12;
 const SECONDS_MIN = 10;
 const DAY_SECONDS = 86_400;
 const DIGIT_PIXELS = 7;
+const DRAG_PIXELS_MIN = 5;
 const GAP_PIXELS_MIN = 3;
 const GAP_COLOUR = '#e6a23c40';
 const AXIS = {
@@ -44,6 +47,9 @@ function shade(plot: uPlot, gaps: readonly TimeRange[]): void {
   const widthMin = GAP_PIXELS_MIN * devicePixelRatio;
   ctx.save();
   ctx.beginPath();
+  ctx.rect(bbox.left, bbox.top, bbox.width, bbox.height);
+  ctx.clip();
+  ctx.beginPath();
   for (const { fromMs, toMs } of gaps) {
     const [left, right] = [plot.valToPos(fromMs / 1000, 'x', true), plot.valToPos(toMs / 1000, 'x', true)];
     ctx.rect(left, bbox.top, Math.max(widthMin, right - left), bbox.height);
@@ -54,7 +60,7 @@ function shade(plot: uPlot, gaps: readonly TimeRange[]): void {
 }
 
 function optionsOf(
-  { lines, format, isMeasured, range, gaps = [] }: ChartProps,
+  { lines, format, isMeasured, range, gaps = [], onZoom }: ChartProps,
   width: number,
 ): uPlot.Options {
   const time = (seconds: number, hasSeconds: boolean) =>
@@ -67,17 +73,26 @@ function optionsOf(
     day(seconds) === day(Date.now() / 1000)
       ? time(seconds, true)
       : `${day(seconds)}, ${time(seconds, false)}`;
+  const zoom = (plot: uPlot) => {
+    const { left, width: pixels } = plot.select;
+    const msAt = (position: number) => 1000 * plot.posToVal(position, 'x');
+    if (pixels > 0) onZoom?.({ fromMs: msAt(left), toMs: msAt(left + pixels) });
+  };
   return {
     width,
     height: HEIGHT,
     padding: [10, 24, 0, 0],
-    cursor: { y: false, drag: { x: false }, sync: { key: 'time' } },
-    hooks: { drawAxes: [plot => shade(plot, gaps)] },
+    cursor: onZoom
+      ? { y: false, drag: { x: true, setScale: false, dist: DRAG_PIXELS_MIN } }
+      : { y: false, drag: { x: false }, sync: { key: 'time' } },
+    hooks: { drawAxes: [plot => shade(plot, gaps)], setSelect: [zoom] },
     scales: {
       // Without a span of its own, a single point would get an axis of years.
       x: {
         range: (_, min, max) =>
-          range ? [range.fromMs / 1000, range.toMs / 1000] : [Math.min(min, max - SECONDS_MIN), max],
+          range
+            ? [Math.min(range.fromMs / 1000, range.toMs / 1000 - SECONDS_MIN), range.toMs / 1000]
+            : [Math.min(min, max - SECONDS_MIN), max],
       },
       y: isMeasured ? {} : { range: (_, _min, max) => [0, Math.max(4, (max ?? 0) * 1.1)] },
     },

@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { cut, hexOf, isCut, type PayloadBytes, textOf } from '../values/bytes.js';
+import { cut, hexOf, isCut, type PayloadBytes, shownTextOf, textOf } from '../values/bytes.js';
 import { size, visible } from '../values/format.js';
 import { type JsonLine, jsonLines } from '../values/json.js';
 import { CopyButton } from './copy.js';
@@ -16,7 +16,7 @@ const HEX_LINE_BYTES = 8;
 export function PayloadPreview({ payload }: { readonly payload: PayloadBytes }): VNode {
   if (payload.length === 0) return <span class="muted">empty</span>;
   const shown = cut(payload, PREVIEW_BYTES);
-  const text = textOf(shown);
+  const text = shownTextOf(shown);
   if (text !== undefined)
     return <bdi class="preview">{`${visible(text, true)}${isCut(shown) ? '…' : ''}`}</bdi>;
   return (
@@ -43,11 +43,11 @@ interface PayloadProps {
 export function Payload({ payload, previous }: PayloadProps): VNode {
   const [chosen, choose] = useState('');
   const shown = cut(payload, SHOWN_BYTES_MAX);
-  const text = textOf(shown);
+  const text = shownTextOf(shown);
   const lines = linesOf(payload);
   const forms = [lines && 'JSON', text !== undefined && 'Text', 'Hex'].filter(one => typeof one === 'string');
   const form = forms.includes(chosen) ? chosen : forms[0];
-  const copied = () => (form === 'Hex' ? undefined : textOf(payload)) ?? hexOf(payload.bytes);
+  const copied = () => (form === 'Hex' ? undefined : shownTextOf(payload)) ?? hexOf(payload.bytes);
   return (
     <figure class="payload">
       <figcaption class="row">

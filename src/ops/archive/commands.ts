@@ -1,9 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ArchiveSettings, FolderStatus } from '../../archive/archive.js';
+import type { NodeState } from '../../archive/changes.js';
 import { bytesText } from '../../base/units.js';
 import { quote } from '../../clients/words.js';
 import type { FeatureContext } from '../../control/control.js';
 import { clean, type Finding, wrong } from '../../control/finding.js';
+import type { Responses } from '../../control/nodes.js';
 import { ok, type Response, refusal } from '../../control/response.js';
 import type { Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
@@ -27,12 +29,14 @@ export interface TenantReport extends ArchiveSettings {
   /** It is absent if the asked node has no settings of the tenant. */
   readonly source?: 'file' | 'api' | undefined;
   readonly version: string;
-  readonly nodes: readonly (Omit<FolderStatus, 'tenant'> & { readonly node: string })[];
+  readonly nodes: readonly (Omit<FolderStatus, 'tenant'> & NodeState)[];
 }
 
 export interface ArchiveReport {
   readonly items: readonly TenantReport[];
   readonly missing: readonly string[];
+  readonly left: readonly string[];
+  readonly nowMs: number;
 }
 
 /** The nodes that have not applied a change yet. They do so when they can. */
@@ -63,11 +67,14 @@ export async function reportArchive(
     tenant === undefined ? [...new Set([...inFile.keys(), ...withSettings, ...withFiles])] : [tenant];
   const items = tenants.sort().map((name): TenantReport => {
     const settings = inFile.get(name) ?? stored.get(name)?.settings;
-    const nodes = responses.flatMap(({ name: node, value: { servesClients, folders, problem } }) => {
+    const nodes = responses.flatMap(({ name: node, value }) => {
+      const { servesClients, folders, problem, appliedAtMs } = value;
       const found = folders.find(one => one.tenant === name);
       if (found === undefined && !servesClients) return [];
       const { tenant: _, ...folder } = found ?? { ...NO_FOLDER, tenant: name };
-      return { node, ...folder, problem: problem ?? found?.problem };
+      const hasApplied =
+        tenant === undefined ? undefined : appliedAtMs >= (stored.get(name)?.changedAtMs ?? 0);
+      return { node, ...folder, hasApplied, problem: problem ?? found?.problem };
     });
     const source = inFile.has(name) ? 'file' : settings && 'api';
     return {
@@ -78,7 +85,23 @@ export async function reportArchive(
       nodes,
     };
   });
-  return { items, missing };
+  const left = absentPeers(responses).filter(name => !missing.includes(name));
+  return { items, missing, left, nowMs: dateNow(context) };
+}
+
+export function dateNow({ time }: Pick<FeatureContext, 'time'>): number {
+  return time.dates.dateOf(time.nowMs());
+}
+
+/** Returns the nodes that may have files, and have not answered. One that was stopped is no member, and so is not `missing`. */
+function absentPeers(responses: Responses<NodeStatus>['responses']): string[] {
+  const peers = new Set(responses.flatMap(({ value }) => value.peers));
+  return [...peers].filter(peer => !responses.some(({ name }) => name === peer)).sort();
+}
+
+/** Returns the settings that apply to a tenant. */
+export function settingsOf({ context, stored }: ArchiveSources, tenant: string): ArchiveSettings {
+  return settingsInFile(context.config).get(tenant) ?? stored.get(tenant)?.settings ?? defaultsOf(context);
 }
 
 function defaultsOf({ config: { archive } }: FeatureContext): ArchiveSettings {
@@ -133,10 +156,7 @@ export async function deleteBefore(
   dateMs: number,
 ): Promise<Pending> {
   const { time } = sources.context;
-  // A node that was stopped is no member, and so is not missing from any answer.
-  const { responses } = await sources.service.status.requestAll({ tenant });
-  const answering = new Set(responses.map(({ name }) => name));
-  const absent = responses.flatMap(({ value }) => value.peers).filter(name => !answering.has(name));
+  const absent = absentPeers((await sources.service.status.requestAll({ tenant })).responses);
   const atMs = time.nowMs();
   const beforeMs = Math.min(dateMs, time.dates.dateOf(atMs) + 1);
   const changedAtMs = await update(sources, tenant, ({ deletion }) => {

@@ -5,7 +5,7 @@
  * | --- | --- |
  * | record.ts | the settings and deletions of each tenant, from the configuration file and from the records |
  * | runner.ts, thread.ts | the archive thread, and its connections to the mqtt threads |
- * | service.ts, queries.ts | the answers of one node, and their merging |
+ * | service.ts, queries.ts, turns.ts | the answers of one node, their merging, and the tenants' shares of the queries |
  * | commands.ts | the changes of settings, the deletions, the report and its findings |
  */
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';

@@ -1,24 +1,26 @@
 /** Merges the answers of all nodes to a query. */
-import type { ClusterGap, TimeRange } from '../../archive/archive.js';
+import type { ClusterGap, GapReason, Selection, TimeRange } from '../../archive/archive.js';
+import type { Count } from '../../archive/changes.js';
 import { clusterGaps } from '../../archive/gaps.js';
+import type { Part } from '../../archive/io/search.js';
+import type { CountQuery } from '../../archive/io/tasks.js';
 import { joinGaps } from '../../archive/joined-gaps.js';
 import type { Completeness, MessagePage } from '../../archive/pages.js';
-import { Downsampler, type Series, type SeriesQuery } from '../../archive/series.js';
+import { recordedFromMs } from '../../archive/ranges.js';
+import { type Chart, Downsampler, type SeriesQuery } from '../../archive/series.js';
 import { mergeSlices, type PageQuery, timestampOf } from '../../archive/slices.js';
+import { doubtAbout, isLoss } from '../../archive/words.js';
 import { MODULE } from '../../contract/hosts.js';
 import type { FeatureContext } from '../../control/control.js';
-import type { NodeName } from '../../control/nodes.js';
-import type { ArchiveService, Known, NodeAnswer } from './service.js';
+import type { NodeName, NodeRequest } from '../../control/nodes.js';
+import type { ArchiveService, Known, NodeAnswer, PartRequest } from './service.js';
 
-/** A chart reads files for at most this long, and reports the rest of its range as a gap. */
-const SERIES_MS_MAX = 10_000;
+/** A chart or a count reads files for at most this long, and reports the rest of its range as a gap. */
+const READING_MS_MAX = 10_000;
+/** In these gaps, messages may exist that a count has not seen. */
+const UNCOUNTED: readonly GapReason[] = ['no-answer', 'node-left', 'timeout', 'damaged'];
 
 type QueryContext = Pick<FeatureContext, 'nodes' | 'hosts' | 'time' | 'env'>;
-
-export interface Chart extends Completeness {
-  readonly series: readonly Series[];
-  readonly messages: number;
-}
 
 export async function findMessages(
   service: ArchiveService,
@@ -40,40 +42,87 @@ export async function chartTopic(
   context: QueryContext,
   query: SeriesQuery & Known,
   signal: AbortSignal,
-): Promise<Chart> {
-  const { nodes, env } = context;
-  const deadlineMs = env.clock.monotonicMs() + SERIES_MS_MAX;
+): Promise<Chart & Completeness> {
   const sampler = new Downsampler(query);
+  const completeness = await readParts(service.series, context, query, signal, part => {
+    // A node of release 0.11 ignores the client id, and would add the messages of other clients.
+    if (query.clientId !== undefined && part.paths === undefined) return false;
+    sampler.addChart(part);
+    return true;
+  });
+  return { ...sampler.chart, ...completeness };
+}
+
+export async function countMessages(
+  service: ArchiveService,
+  context: QueryContext,
+  query: CountQuery & Known,
+  signal: AbortSignal,
+): Promise<Count & Completeness> {
+  let messages = 0;
+  const { gaps, missing } = await readParts(service.count, context, query, signal, part => {
+    messages += part.messages;
+    return true;
+  });
+  const uncounted = gaps.filter(({ reason }) => UNCOUNTED.includes(reason));
+  return { messages, isComplete: uncounted.length === 0, gaps: uncounted, missing };
+}
+
+/** Lets each node read its files part by part. A node counts as missing once `take` has refused one of its parts. */
+async function readParts<Query extends TimeRange & Known, Result extends Part>(
+  ask: NodeRequest<PartRequest<Query>, NodeAnswer<Result>>,
+  context: QueryContext,
+  query: Query,
+  signal: AbortSignal,
+  take: (part: Result) => boolean,
+): Promise<Completeness> {
+  const { nodes, env } = context;
+  const deadlineMs = env.clock.monotonicMs() + READING_MS_MAX;
   const answers = new Map<string, NodeAnswer<unknown>>();
   const missing = nodes.lost();
   const further: ClusterGap[] = [];
-  let messages = 0;
   const readNode = async ({ id, name }: NodeName): Promise<unknown> => {
     for (let serialMax = Number.MAX_SAFE_INTEGER; ; ) {
-      const outcome = await service.series.request(id, { ...query, serialMax });
+      const outcome = await ask.request(id, { ...query, serialMax });
       if (outcome.kind !== 'ok') return missing.push(name);
       const { result, gaps } = outcome.value;
+      if (result !== undefined && !take(result)) return missing.push(name);
       answers.set(name, outcome.value);
-      further.push(
-        ...gaps.filter(({ reason }) => reason === 'damaged').map(gap => ({ ...gap, nodes: [name] })),
-      );
-      for (const series of result?.series ?? []) sampler.addSeries(series);
-      messages += result?.messages ?? 0;
+      // Only the part that has met them knows these gaps.
+      const met = gaps.filter(({ reason }) => reason === 'damaged' || reason === 'overload');
+      further.push(...met.map(gap => ({ ...gap, nodes: [name] })));
       if (result?.rest === undefined) return;
+      const { serial, toMs } = result.rest;
       if (signal.aborted || env.clock.monotonicMs() > deadlineMs)
-        return further.push({
-          fromMs: query.fromMs,
-          toMs: result.rest.toMs,
-          reason: 'timeout',
-          nodes: [name],
-        });
-      serialMax = result.rest.serial;
+        return further.push({ fromMs: query.fromMs, toMs, reason: 'timeout', nodes: [name] });
+      serialMax = serial;
     }
   };
   await Promise.all(nodes.members().map(readNode));
   const completeness = completenessOf(context, answers, missing.sort(), query);
-  const gaps = joinGaps([...completeness.gaps, ...further], query);
-  return { series: sampler.series, messages, gaps, missing: completeness.missing };
+  return { gaps: joinGaps([...completeness.gaps, ...further], query), missing: completeness.missing };
+}
+
+/** Says which topics a search leaves out although no gap shows it. `recorded` has the present filters. */
+export function notesOn(
+  { filter, fromMs, toMs }: Omit<Selection, 'tenant'>,
+  gaps: readonly ClusterGap[],
+  recorded: readonly string[],
+): string[] {
+  if (filter === undefined) {
+    const isExplained = !gaps.every(isLoss) || recordedFromMs(fromMs, gaps) >= toMs;
+    return isExplained
+      ? []
+      : ['a topic that begins with $ is recorded only if a filter names it, because # does not match it'];
+  }
+  const unmatched = /^[+#]/.test(filter) ? recorded.filter(one => one.startsWith('$')) : [];
+  const doubt = doubtAbout(filter);
+  return [
+    ...(unmatched.length === 0
+      ? []
+      : [`${filter[0]} does not match these recorded topics: ${unmatched.join(', ')}`]),
+    ...(doubt === undefined ? [] : [doubt]),
+  ];
 }
 
 /** A node without clients has no messages, so its silence is no gap. */

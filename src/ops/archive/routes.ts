@@ -1,27 +1,34 @@
 import { z } from 'zod';
 import { GAP_REASONS, MESSAGE_BYTES_MAX } from '../../archive/archive.js';
+import { stepsOf } from '../../archive/payload-paths.js';
 import { ORDERS } from '../../archive/slices.js';
-import { Semaphore } from '../../auth/semaphore.js';
 import { missing, model, texts, time, version } from '../../base/data.js';
 import { properties, whole } from '../../clients/schemas.js';
 import { archiveKeys } from '../../config/archive.js';
 import { paging } from '../../control/paging.js';
-import { ok, type Response, refusal } from '../../control/response.js';
+import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { checkTopicName, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import { checkText, demand } from '../clients/checks.js';
 import { tenantIn } from '../clients/request-context.js';
-import { type ArchiveSources, changeSettings, deleteBefore, reportArchive } from './commands.js';
-import { chartTopic, findMessages } from './queries.js';
+import {
+  type ArchiveSources,
+  changeSettings,
+  dateNow,
+  deleteBefore,
+  reportArchive,
+  settingsOf,
+} from './commands.js';
+import { chartTopic, countMessages, findMessages, notesOn } from './queries.js';
+import { QueryTurns } from './turns.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
 const CHANGING = { role: 'administrator', scope: 'tenant' } as const;
-/** A query holds a page of every node, so only a few run at a time. */
-const QUERIES_RUNNING_MAX = 4;
-const QUERIES_WAITING_MAX = 64;
 const DAY_MS = 86_400_000;
 
-const date = whole.max(2 ** 48 - 1);
+const DATE_MAX = 2 ** 48 - 1;
+
+const date = whole.max(DATE_MAX);
 
 const gaps = z
   .array(
@@ -51,9 +58,14 @@ const tenantReport = model('ArchiveTenant', {
       bytes: z.number(),
       files: z.number(),
       oldestMs: time.optional(),
+      newestMs: time.optional(),
       recordedMessages: z.number().describe('Since the start of the node.'),
       droppedMessages: z.number().describe('Since the start of the node.'),
       isDeleting: z.boolean().describe('True while some file still has messages that were deleted.'),
+      hasApplied: z
+        .boolean()
+        .optional()
+        .describe('Whether the node has the latest change. It is present if the request names a tenant.'),
       problem: z.string().optional(),
     }),
   ),
@@ -73,7 +85,13 @@ const archivedMessage = model('ArchivedMessage', {
 });
 
 export function archiveRoutes(sources: ArchiveSources) {
-  return [...settingsRoutes(sources), ...queryRoutes(sources)];
+  const turns = new QueryTurns();
+  return [
+    ...settingsRoutes(sources),
+    messagesRoute(sources, turns),
+    seriesRoute(sources, turns),
+    countRoute(sources, turns),
+  ];
 }
 
 function settingsRoutes(sources: ArchiveSources) {
@@ -82,7 +100,14 @@ function settingsRoutes(sources: ArchiveSources) {
       ...VIEWING,
       path: '/api/v1/archive',
       summary: 'Show the settings of the archive, and its size on each node',
-      response: z.object({ items: z.array(tenantReport), missing }),
+      response: z.object({
+        items: z.array(tenantReport),
+        missing,
+        left: texts.describe('The nodes that have been stopped or removed, and may have files.'),
+        nowMs: time.describe(
+          "The date by this node's clock, from which the range of a search should be taken.",
+        ),
+      }),
       handle: async ({ tenant }) => ok(await reportArchive(sources, tenant)),
     }),
     route({
@@ -122,7 +147,11 @@ const messagesQuery = z.object({
   filter: z.string().optional().describe('A topic or a topic filter. By default, all topics.'),
   clientId: z.string().min(1).optional(),
   fromMs: date.default(0).describe('The earliest timestamp, in milliseconds since 1970.'),
-  toMs: date.default(2 ** 48 - 1).describe('Only earlier timestamps match.'),
+  toMs: date
+    .default(DATE_MAX)
+    .describe(
+      'Only earlier timestamps match. Unless it is in the future, all queries of a range find the same messages.',
+    ),
   order: z.enum(ORDERS).default('newest'),
   limit: paging.limit,
   cursor: z
@@ -149,81 +178,134 @@ const messagePage = model('ArchivedMessagePage', {
     .describe('The timestamp up to which the search has come. It is absent at the end.'),
   gaps,
   missing,
+  notes: texts.describe(
+    'Sentences about the topics that the search leaves out, such as those that # does not match.',
+  ),
 });
 
 const seriesQuery = z.object({
   topic: z.string(),
+  clientId: z.string().min(1).optional(),
   path: z
     .string()
     .optional()
-    .describe('One number of the payload, such as .axes[0].speed. By default, the first 32.'),
+    .describe('One number of the payload, such as .axes[0].speed. By default, up to 32 of them.'),
   fromMs: date.optional().describe('By default, a day before toMs.'),
   toMs: date.optional().describe('By default, now.'),
   buckets: whole
     .min(1)
     .max(1000)
     .default(300)
-    .describe('Each bucket yields its lowest and its highest value.'),
+    .describe('The most parts into which the time is divided. Each yields its lowest and its highest value.'),
 });
 
-function queryRoutes({ service, context, stored }: ArchiveSources) {
-  const known = (tenant: string) => ({ tenant, changedAtMs: stored.get(tenant)?.changedAtMs ?? 0 });
-  const queries = new Semaphore(QUERIES_RUNNING_MAX, QUERIES_WAITING_MAX);
-  async function inTurn<Body>(signal: AbortSignal, run: () => Promise<Body>): Promise<Response<Body>> {
-    if (!(await queries.enter()))
-      return refusal(503, 'too many queries of the archive are waiting; try again');
-    try {
-      return signal.aborted ? refusal(503, 'the request was cancelled') : ok(await run());
-    } finally {
-      queries.leave();
-    }
-  }
-  return [
-    route({
-      ...VIEWING,
-      path: '/api/v1/archive/messages',
-      summary: 'List archived messages by topic filter, client id and time',
-      query: messagesQuery,
-      response: messagePage,
-      handle({ query, tenant, signal }) {
-        const parsed = parseFilter(query.filter ?? '#', PROTOCOL_TOPIC_LIMITS);
-        demand(
-          parsed.kind === 'plain',
-          `the filter ${parsed.kind === 'invalid' ? parsed.why : 'cannot be shared'}`,
-        );
-        demand(query.fromMs < query.toMs, 'fromMs must be earlier than toMs');
-        checkText('the client id', query.clientId);
-        return inTurn(signal, () =>
-          findMessages(service, context, { ...query, ...known(tenantIn({ tenant })) }),
-        );
-      },
+const chart = model('ArchiveSeries', {
+  fromMs: time,
+  toMs: time,
+  messages: z.number().describe('The number of messages in the range, with or without numbers.'),
+  series: z.array(
+    z.object({
+      path: z.string(),
+      points: z.array(z.tuple([time, z.number()])).describe('The last point is the last value.'),
+      messages: z.number().optional().describe('The number of messages that have this number.'),
     }),
-    route({
-      ...VIEWING,
-      path: '/api/v1/archive/series',
-      summary: 'Get the numbers in the archived messages of a topic, downsampled for a chart',
-      query: seriesQuery,
-      response: model('ArchiveSeries', {
-        fromMs: time,
-        toMs: time,
-        messages: z.number().describe('The number of messages in the range, with or without numbers.'),
-        series: z.array(z.object({ path: z.string(), points: z.array(z.tuple([time, z.number()])) })),
-        gaps,
-        missing,
-      }),
-      handle({ query, tenant, signal }) {
-        const check = checkTopicName(query.topic, PROTOCOL_TOPIC_LIMITS);
-        if (check.kind === 'invalid') demand(false, `the topic ${check.why}`);
-        const { toMs = context.time.dates.dateOf(context.time.nowMs()) + 1 } = query;
-        const { fromMs = Math.max(0, toMs - DAY_MS) } = query;
-        demand(fromMs < toMs, 'fromMs must be earlier than toMs');
-        const full = { ...query, fromMs, toMs, ...known(tenantIn({ tenant })) };
-        return inTurn(signal, async () => ({
-          fromMs,
-          toMs,
-          ...(await chartTopic(service, context, full, signal)),
-        }));
-      },
+  ),
+  paths: texts.describe('The paths of the numbers in these messages, also of those without a series.'),
+  hasMorePaths: z.boolean().describe('True if the messages have too many fields to list them all.'),
+  gaps,
+  missing,
+});
+
+function known({ stored }: ArchiveSources, tenant: string | undefined) {
+  const name = tenantIn({ tenant });
+  return { tenant: name, changedAtMs: stored.get(name)?.changedAtMs ?? 0 };
+}
+
+function messagesRoute(sources: ArchiveSources, turns: QueryTurns) {
+  const { service, context } = sources;
+  return route({
+    ...VIEWING,
+    path: '/api/v1/archive/messages',
+    summary: 'List archived messages by topic filter, client id and time',
+    query: messagesQuery,
+    response: messagePage,
+    handle({ query, tenant, signal }) {
+      const parsed = parseFilter(query.filter ?? '#', PROTOCOL_TOPIC_LIMITS);
+      demand(
+        parsed.kind === 'plain',
+        `the filter ${parsed.kind === 'invalid' ? parsed.why : 'cannot be shared'}`,
+      );
+      demand(query.fromMs < query.toMs, 'fromMs must be earlier than toMs');
+      checkText('the client id', query.clientId);
+      const full = { ...query, ...known(sources, tenant) };
+      return turns.run(full.tenant, signal, async () => {
+        const page = await findMessages(service, context, full);
+        const past = { ...query, toMs: Math.min(query.toMs, dateNow(context)) };
+        return { ...page, notes: notesOn(past, page.gaps, settingsOf(sources, full.tenant).filters) };
+      });
+    },
+  });
+}
+
+function seriesRoute(sources: ArchiveSources, turns: QueryTurns) {
+  const { service, context } = sources;
+  return route({
+    ...VIEWING,
+    path: '/api/v1/archive/series',
+    summary: 'Get the numbers in the archived messages of a topic, downsampled for a chart',
+    query: seriesQuery,
+    response: chart,
+    handle({ query, tenant, signal }) {
+      const check = checkTopicName(query.topic, PROTOCOL_TOPIC_LIMITS);
+      if (check.kind === 'invalid') demand(false, `the topic ${check.why}`);
+      checkText('the client id', query.clientId);
+      demand(stepsOf(query.path ?? '.') !== undefined, 'the path must have a form such as .axes[0].speed');
+      const { toMs = dateNow(context) + 1 } = query;
+      const { fromMs = Math.max(0, toMs - DAY_MS) } = query;
+      demand(fromMs < toMs, 'fromMs must be earlier than toMs');
+      const full = { ...query, fromMs, toMs, ...known(sources, tenant) };
+      return turns.run(full.tenant, signal, async () => ({
+        fromMs,
+        toMs,
+        ...(await chartTopic(service, context, full, signal)),
+      }));
+    },
+  });
+}
+
+function countRoute(sources: ArchiveSources, turns: QueryTurns) {
+  const { service, context } = sources;
+  return route({
+    ...VIEWING,
+    path: '/api/v1/archive/count',
+    summary: 'Count the archived messages that a deletion or lower limits would delete',
+    query: z.object({
+      beforeMs: date.min(1).default(DATE_MAX).describe('Only earlier messages count.'),
+      keepDays: whole
+        .pipe(archiveKeys.keepDays)
+        .optional()
+        .describe('Only the messages beyond this limit count.'),
+      bytesMax: whole
+        .pipe(archiveKeys.bytesMax)
+        .optional()
+        .describe('Only the messages beyond this limit count.'),
     }),
-  ];
+    response: model('ArchiveCount', {
+      messages: z.number(),
+      isComplete: z.boolean().describe('False if the gaps may have further messages.'),
+      gaps,
+      missing,
+    }),
+    handle({ query: { beforeMs, keepDays, bytesMax }, tenant, signal }) {
+      const range = { fromMs: 0, toMs: beforeMs, ...known(sources, tenant) };
+      const present = settingsOf(sources, range.tenant);
+      const limits =
+        (keepDays ?? bytesMax) === undefined
+          ? undefined
+          : { keepDays: keepDays ?? present.keepDays, bytesMax: bytesMax ?? present.bytesMax };
+      return turns.run(range.tenant, signal, () =>
+        countMessages(service, context, { ...range, limits }, signal),
+      );
+    },
+  });
 }

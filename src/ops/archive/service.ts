@@ -2,8 +2,8 @@
 import { z } from 'zod';
 import type { FolderStatus, Gap, Selection } from '../../archive/archive.js';
 import { gapsOf, type NodeGaps } from '../../archive/gaps.js';
-import type { SeriesPart } from '../../archive/io/search.js';
-import type { Found } from '../../archive/io/tasks.js';
+import type { CountPart, SeriesPart } from '../../archive/io/search.js';
+import type { CountQuery, Found } from '../../archive/io/tasks.js';
 import type { SeriesQuery } from '../../archive/series.js';
 import type { PageQuery, Slice } from '../../archive/slices.js';
 import { loadCollector } from '../../base/io/collector.js';
@@ -40,12 +40,14 @@ export interface Known {
   readonly changedAtMs: number;
 }
 
-type SeriesRequest = SeriesQuery & Known & { readonly serialMax: number };
+/** Asks for the files up to a serial. */
+export type PartRequest<Query> = Query & Known & { readonly serialMax: number };
 
 export interface ArchiveService {
   readonly status: NodeRequest<{ tenant?: string | undefined }, NodeStatus>;
   readonly page: NodeRequest<PageQuery & Known, NodeAnswer<Slice>>;
-  readonly series: NodeRequest<SeriesRequest, NodeAnswer<SeriesPart>>;
+  readonly series: NodeRequest<PartRequest<SeriesQuery>, NodeAnswer<SeriesPart>>;
+  readonly count: NodeRequest<PartRequest<CountQuery>, NodeAnswer<CountPart>>;
 }
 
 export function serveArchive(
@@ -86,20 +88,7 @@ export function serveArchive(
       request: z.object({ tenant: z.string().optional() }),
       response: objectOf<NodeStatus>(),
       deadlineMs: 2 * STATUS_DEADLINE_MS,
-      async handle({ tenant }) {
-        const appliedAtMs = (tenant !== undefined && stored.get(tenant)?.changedAtMs) || 0;
-        const isAsked = runner.isRunning && runner.problem === undefined;
-        const current = isAsked
-          ? await inTime(runner.call('status', undefined), STATUS_DEADLINE_MS)
-          : undefined;
-        const folders = (current ?? runner.status).folders.filter(
-          one => one.tenant === (tenant ?? one.tenant),
-        );
-        const isLate = isAsked && current === undefined;
-        const { problem, hasRun } = runner;
-        const peers = (current ?? runner.status).peers.map(({ name }) => name);
-        return { servesClients, folders, problem, hasRun, peers, appliedAtMs: isLate ? 0 : appliedAtMs };
-      },
+      handle: ({ tenant }) => statusOf(runner, stored, servesClients, tenant),
     }),
     page: nodeRequest({
       request: objectOf<PageQuery & Known>(),
@@ -108,12 +97,34 @@ export function serveArchive(
       handle: query => answer(query, () => runner.call('page', query)),
     }),
     series: nodeRequest({
-      request: objectOf<SeriesRequest>(),
+      request: objectOf<PartRequest<SeriesQuery>>(),
       response: objectOf<NodeAnswer<SeriesPart>>(),
       deadlineMs: QUERY_DEADLINE_MS,
       handle: query => answer({ ...query, filter: query.topic }, () => runner.call('series', query)),
     }),
+    count: nodeRequest({
+      request: objectOf<PartRequest<CountQuery>>(),
+      response: objectOf<NodeAnswer<CountPart>>(),
+      deadlineMs: QUERY_DEADLINE_MS,
+      handle: query => answer(query, () => runner.call('count', query)),
+    }),
   });
+}
+
+async function statusOf(
+  runner: ArchiveRunner,
+  stored: ReadonlyMap<string, ArchiveRecord>,
+  servesClients: boolean,
+  tenant: string | undefined,
+): Promise<NodeStatus> {
+  const appliedAtMs = (tenant !== undefined && stored.get(tenant)?.changedAtMs) || 0;
+  const isAsked = runner.isRunning && runner.problem === undefined;
+  const current = isAsked ? await inTime(runner.call('status', undefined), STATUS_DEADLINE_MS) : undefined;
+  const folders = (current ?? runner.status).folders.filter(one => one.tenant === (tenant ?? one.tenant));
+  const isLate = isAsked && current === undefined;
+  const { problem, hasRun } = runner;
+  const peers = (current ?? runner.status).peers.map(({ name }) => name);
+  return { servesClients, folders, problem, hasRun, peers, appliedAtMs: isLate ? 0 : appliedAtMs };
 }
 
 /** Resolves to undefined if the archive thread fails or takes longer. The runner logs a failure of the thread. */

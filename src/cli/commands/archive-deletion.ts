@@ -1,0 +1,102 @@
+/** Defines `shoalmq archive delete`, and the steps that lowering a limit shares with it. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Command } from 'commander';
+import type { InputOf, ResultOf } from '../../api/calls.js';
+import { awaitPending, countText } from '../../archive/changes.js';
+import { localText } from '../../archive/io/dates.js';
+import { pastDateOf } from '../../archive/ranges.js';
+import { nodesText, pendingText } from '../../archive/words.js';
+import { ShoalError } from '../../base/errors.js';
+import { clean } from '../../control/finding.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
+import { agrees, printReport, tenantOf } from '../node-requests.js';
+import { complain } from '../report.js';
+import { PROGRESS_INTERVAL_MS } from '../state/progress.js';
+import { gapLines } from '../tables/archive.js';
+import type { TenantOptions, TenantRequests } from '../tenant-requests.js';
+import { presentOf, timeIn, withQuotingAdvice } from './archive-range.js';
+
+/** A change waits this long for all nodes to apply it, and a count reads files for as long. */
+export const ROUTE_WAIT_MS = 15_000;
+const POLL_MS = 1000;
+
+export type DeletingOptions = TenantOptions & { readonly yes?: true; readonly dryRun?: true };
+type Loss = ResultOf<'GET /api/v1/archive/count'>;
+
+export function addArchiveDeletion(archive: Command, requests: TenantRequests): void {
+  withQuotingAdvice(
+    requests.command(archive, 'delete', "delete all of a tenant's archived messages before a time"),
+  )
+    .requiredOption('--before <time>', 'a date, an age such as 30d, or now')
+    .option('-y, --yes', 'do not ask')
+    .option(...DRY_RUN)
+    .action((options: DeletingOptions & { before: string }) =>
+      deleteBefore(requests, options.before, options),
+    );
+}
+
+async function deleteBefore(requests: TenantRequests, before: string, options: DeletingOptions) {
+  const time = await timeIn('--before', before);
+  const beforeMs = Math.max(1, pastDateOf(time, (await presentOf(requests, options)).nowMs));
+  const loss = await countLoss(requests, options, { beforeMs });
+  if (options.dryRun) return printLoss(options, loss);
+  const subject = `the archived messages before ${localText(beforeMs)}`;
+  await confirmLoss(options, subject, loss);
+  const stored = await requests.request(
+    options,
+    'DELETE /api/v1/archive/messages',
+    { beforeMs },
+    ROUTE_WAIT_MS,
+  );
+  const pending = await awaitNodes(requests, options, stored.pending);
+  printReport(options, { pending }, () =>
+    pending.length === 0
+      ? `deleted ${subject} (${countText(loss)})`
+      : clean(`the deletion of ${subject} is stored, but ${pendingText(pending)}`),
+  );
+}
+
+export function countLoss(
+  requests: TenantRequests,
+  options: TenantOptions,
+  query: InputOf<'GET /api/v1/archive/count'>,
+): Promise<Loss> {
+  return requests.request(options, 'GET /api/v1/archive/count', query, ROUTE_WAIT_MS);
+}
+
+export function printLoss(options: TenantOptions, loss: Loss): void {
+  printDryRun(options, { archivedMessages: loss.messages });
+  for (const line of gapLines(loss)) complain(`not counted: ${line}`);
+}
+
+/** @throws ShoalError unless the operator agrees. */
+export async function confirmLoss(options: DeletingOptions, subject: string, loss: Loss): Promise<void> {
+  if (options.yes) return;
+  const tenant = clean((await tenantOf(options)) ?? DEFAULT_TENANT);
+  const counted = `${subject} (${countText(loss)} of tenant ${tenant})`;
+  if (process.stdin.isTTY && (await agrees(`Delete ${counted}? [y/N] `))) return;
+  throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was changed', {
+    remedy: `To delete ${counted}, add --yes.`,
+  });
+}
+
+/** Waits for the nodes that are still applying a stored change, and returns those that cannot do so now. */
+export async function awaitNodes(
+  requests: TenantRequests,
+  options: TenantOptions,
+  pending: readonly string[],
+): Promise<readonly string[]> {
+  let printedMs = Number.NEGATIVE_INFINITY;
+  const readNodes = async () => {
+    const tenant = (await tenantOf(options)) ?? DEFAULT_TENANT;
+    return (await requests.request(options, 'GET /api/v1/archive', { tenant })).items[0]!.nodes;
+  };
+  return awaitPending(pending, readNodes, busy => {
+    if (performance.now() - printedMs >= PROGRESS_INTERVAL_MS) {
+      printedMs = performance.now();
+      complain(clean(`waiting for ${nodesText(busy)}; the work goes on if you press Ctrl-C`));
+    }
+    return sleep(POLL_MS);
+  });
+}

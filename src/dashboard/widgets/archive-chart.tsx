@@ -1,0 +1,141 @@
+/** The chart of the archived messages of one topic. */
+import type { VNode } from 'preact';
+import { useMemo, useState } from 'preact/hooks';
+import type { ResultOf } from '../../api/calls.js';
+import type { ClusterGap, TimeRange } from '../../archive/archive.js';
+import { recordedFromMs } from '../../archive/ranges.js';
+import type { Point, Series } from '../../archive/series.js';
+import { conditionsOf, type FixedSearch, timesOf, useSearchPlace } from '../archive-search.js';
+import { NEVER, useLoadWith } from '../loading.js';
+import { goTo } from '../location.js';
+import { read } from '../requests.js';
+import { count, plural, precise } from '../values/format.js';
+import { defaultPath, pathLabel } from '../values/json.js';
+import { Gaps } from './archive.js';
+import { Chart, TEAL } from './chart.js';
+import { Select } from './forms.js';
+import { Await } from './layout.js';
+
+/** The route of a chart reads files for at most this long. */
+const SERIES_WAIT_MS = 15_000;
+/** The node uses at least half of these. */
+const BUCKETS = 600;
+
+type Answer = ResultOf<'GET /api/v1/archive/series'>;
+
+/** Renders the numbers of the topic in `search.filter`. */
+export function ArchiveChart({ search }: { readonly search: FixedSearch }): VNode {
+  const { tenant, filter: topic = '', clientId, range } = search;
+  const [chosen, choose] = useState('');
+  const useAnswer = (isNeeded: boolean, path?: string) =>
+    useLoadWith(isNeeded ? JSON.stringify([search, path]) : undefined, NEVER, signal => {
+      const query = { tenant, topic, clientId, path, buckets: BUCKETS, ...range };
+      return read('GET /api/v1/archive/series', query, signal, SERIES_WAIT_MS);
+    });
+  const first = useAnswer(true);
+  const { paths = [], series = [], hasMorePaths } = first.data ?? {};
+  const varies = (path: string) =>
+    new Set(series.find(one => one.path === path)?.points.map(([, value]) => value)).size > 1;
+  const path = paths.includes(chosen) ? chosen : defaultPath(paths, varies);
+  const isFurther = path !== undefined && !series.some(one => one.path === path);
+  const further = useAnswer(isFurther, path);
+  return (
+    <>
+      {(paths.length > 1 || hasMorePaths) && (
+        <div class="inline">
+          <Select
+            label="Number"
+            name="number"
+            value={path}
+            options={paths.map(one => [one, pathLabel(one)] as const)}
+            onChange={choose}
+            hint={
+              hasMorePaths && 'The messages have too many fields to offer them all. An export has every one.'
+            }
+          />
+        </div>
+      )}
+      <Await loaded={isFurther ? further : first}>
+        {answer => {
+          const shown = answer.series.find(one => one.path === path);
+          return (
+            <>
+              {shown === undefined ? (
+                <p class="muted">
+                  There is no chart, because the archive has {plural(answer.messages, 'message')} in this time
+                  {answer.messages > 0 && ', and no number in them'}.
+                </p>
+              ) : (
+                <Numbers
+                  key={JSON.stringify([search, path])}
+                  search={search}
+                  answer={answer}
+                  series={shown}
+                />
+              )}
+              <Gaps gaps={answer.gaps} title="Values may be missing" />
+            </>
+          );
+        }}
+      </Await>
+    </>
+  );
+}
+
+function Numbers(props: {
+  readonly search: FixedSearch;
+  readonly answer: Answer;
+  readonly series: Series;
+}): VNode {
+  const { search, answer, series } = props;
+  const { path, points } = series;
+  const placeOf = useSearchPlace(search.tenant);
+  const { atMs, values } = useMemo(() => lineOf(points, answer.gaps), [points]);
+  const numbers = points.map(([, value]) => value);
+  const leftOut = answer.messages - (series.messages ?? answer.messages);
+  // The time before the recording would squeeze the values to the edge.
+  const beginMs = search.from === undefined ? Infinity : recordedFromMs(answer.fromMs, answer.gaps);
+  const zoom = (range: TimeRange) => {
+    const { to, params } = placeOf({ ...conditionsOf(search), ...timesOf(range) });
+    goTo(to, params);
+  };
+  return (
+    <div>
+      <Chart
+        label={`Archived values of ${pathLabel(path)}`}
+        atMs={atMs}
+        lines={[{ label: pathLabel(path), values, colour: TEAL }]}
+        format={precise}
+        range={{ fromMs: Math.min(beginMs, points[0]![0]), toMs: answer.toMs }}
+        gaps={answer.gaps}
+        onZoom={zoom}
+        isMeasured
+      />
+      <p class="muted">
+        {plural(answer.messages, 'message')}, with values from {precise(Math.min(...numbers))} to{' '}
+        {precise(Math.max(...numbers))}.{' '}
+        {leftOut > 0 && (
+          <strong>
+            The chart leaves out {count(leftOut)} of them, in which this number is missing or cannot be read.{' '}
+          </strong>
+        )}
+        Drag across the chart to search a shorter time.
+      </p>
+    </div>
+  );
+}
+
+/** Interrupts the line at each gap that lies between two points, because it would suggest values there. */
+function lineOf(points: readonly Point[], gaps: readonly ClusterGap[]) {
+  const breaksMs = gaps
+    .filter(
+      ({ fromMs, toMs }) =>
+        points.findIndex(([atMs]) => atMs >= fromMs) > 0 &&
+        !points.some(([atMs]) => atMs >= fromMs && atMs < toMs),
+    )
+    .map(({ fromMs }) => fromMs);
+  const all = [...points, ...breaksMs.map(atMs => [atMs, null] as const)].sort(
+    ([one], [other]) => one - other,
+  );
+  return { atMs: all.map(([atMs]) => atMs), values: all.map(([, value]) => value) };
+}

@@ -51,8 +51,11 @@ export interface PacketSink {
   postpones?(buffer: Buffer, start: number, bodyStart: number, end: number): boolean;
   /** One PUBLISH; the view is reused and is valid during the call. */
   onPublish(publish: PublishView): void;
-  /** PUBACK, PUBREC, PUBREL or PUBCOMP, by its packet type number; the reason code is 0 before MQTT 5. */
-  onAck(type: number, packetId: number, reasonCode: number): void;
+  /**
+   * PUBACK, PUBREC, PUBREL or PUBCOMP, by its packet type number; the reason code is 0 before MQTT 5. `isFollowed` is true if
+   * the next packet has arrived, and has the same type.
+   */
+  onAck(type: number, packetId: number, reasonCode: number, isFollowed: boolean): void;
   onPingreq(): void;
   onPacket(packet: ControlPacket): void;
   /** Called at most once, and no call follows it. */
@@ -177,7 +180,7 @@ export class Decoder {
     if (this.readHeader(buffer, start, end, sink) === 0) return;
     this.packetBytes = end - start;
     const type = buffer[start]! >> 4;
-    if (type >= PUBACK && type <= PUBCOMP) this.decodeAck(type, buffer, end, sink);
+    if (type >= PUBACK && type <= PUBCOMP) this.decodeAck(type, buffer, end, false, sink);
     else this.decodeOther(buffer[start]!, buffer, end, sink);
   }
 
@@ -294,7 +297,8 @@ export class Decoder {
         at = this.decodePublish(buffer, at, packetEnd, end, sink);
         continue;
       }
-      if (type >= PUBACK && type <= PUBCOMP) this.decodeAck(type, buffer, packetEnd, sink);
+      if (type >= PUBACK && type <= PUBCOMP)
+        this.decodeAck(type, buffer, packetEnd, isRepeated(buffer, at, packetEnd, end), sink);
       else this.decodeOther(buffer[at]!, buffer, packetEnd, sink);
       at = packetEnd;
     }
@@ -354,7 +358,7 @@ export class Decoder {
   }
 
   /** PUBACK, PUBREC, PUBREL, PUBCOMP (MQTT 5, 3.4 to 3.7). */
-  private decodeAck(type: number, buffer: Buffer, end: number, sink: PacketSink): void {
+  private decodeAck(type: number, buffer: Buffer, end: number, isFollowed: boolean, sink: PacketSink): void {
     const start = this.bodyStart;
     const length = end - start;
     if (length < 2 || (length > 2 && this.version !== 5)) {
@@ -372,7 +376,7 @@ export class Decoder {
       return;
     }
     const violation = length > 3 ? checkAckProperties(buffer, start + 3, end) : null;
-    if (violation === null) sink.onAck(type, packetId, reasonCode);
+    if (violation === null) sink.onAck(type, packetId, reasonCode, isFollowed);
     else this.violate(violation, sink);
   }
 
@@ -437,6 +441,12 @@ for (const reasonCode of [
   ACK_REASONS[reasonCode] = (1 << PUBACK) | (1 << PUBREC);
 }
 ACK_REASONS[REASON.packetIdentifierNotFound] = (1 << PUBREL) | (1 << PUBCOMP);
+
+/** Returns whether a whole packet with the first two bytes of the one at `start` lies between `next` and `end`. */
+function isRepeated(buffer: Buffer, start: number, next: number, end: number): boolean {
+  const isShort = buffer[start + 1]! < 0x80 && 2 * next - start <= end;
+  return isShort && buffer[next] === buffer[start] && buffer[next + 1] === buffer[start + 1];
+}
 
 function tooLarge(what: string, bytes: number, key: string, bytesMax: number): Violation {
   const reason = `${what} is larger than limits.${key}: it has ${bytes} bytes, and ${bytesMax} are allowed`;

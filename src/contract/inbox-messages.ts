@@ -455,10 +455,6 @@ export function hasReturnedSeqs(reader: ByteReader): boolean {
   return reader.remaining > 0;
 }
 
-export function writeSeq(writer: ByteWriter, attachment: number, seq: number): void {
-  writer.u53(attachment).u32(1).u53(seq);
-}
-
 export function readSeqCount(reader: ByteReader): number {
   return reader.u32();
 }

@@ -152,6 +152,10 @@ export function isReference(entry: Uint8Array): boolean {
   return (entry[FLAGS_AT]! & FLAG.REFERENCE) !== 0;
 }
 
+export function isReferenceAt({ bytes, position }: ByteReader): boolean {
+  return (bytes[position + FLAGS_AT]! & FLAG.REFERENCE) !== 0;
+}
+
 export function makeReference(message: Uint8Array, digest: Uint8Array): Uint8Array {
   HEAD.read(READER.over(message));
   const reference = Buffer.alloc(REFERENCE_BYTES);

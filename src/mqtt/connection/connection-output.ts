@@ -165,7 +165,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
   }
 
   /** Returns whether `sendBatch` would accept `bytes` bytes of packets like the given one. */
-  acceptsBatch({ passIsV5 }: Publication, bytes: number): boolean {
+  acceptsBatch({ passIsV5 }: Pick<Publication, 'passIsV5'>, bytes: number): boolean {
     const capacity = Math.min(this.packetBytesMax, this.bufferBytesMax - this.waitingBytes);
     return (
       this.openSocket !== null &&

@@ -132,7 +132,7 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
   /** The names of the client, as far as they are known. */
   abstract get client(): ClientName;
   abstract onPublish(view: PublishView): void;
-  abstract onAck(type: number, packetId: number, reasonCode: number): void;
+  abstract onAck(type: number, packetId: number, reasonCode: number, isFollowed: boolean): void;
   abstract onPingreq(): void;
   abstract onPacket(packet: ControlPacket): void;
   abstract onViolation(violation: Violation): void;

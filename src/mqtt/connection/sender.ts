@@ -187,16 +187,40 @@ export class Sender {
     const length = publishLength(stored);
     const fits = length <= receiver.packetBytesMax && length <= SLAB_BYTES;
     if (fits) {
-      outbox.freeCapacity();
-      // Transports may write from the turn's input memory, which spares a large packet a second copy.
-      const isLarge = length >= SHARED_BYTES_MIN;
-      const at = isLarge ? outbox.received.reserve(length) : outbox.reserve(length);
-      const buffer = isLarge ? outbox.received.bytes : outbox.memory.encoded;
+      const at = this.reserve(length);
+      const buffer = this.reservedFor(length);
       outbox.append(receiver, buffer, at, writePublish(stored, buffer, at));
       this.count(receiver, qos, length, 1, message.payloadEnd - message.payloadStart);
     }
     stored.topic = stored.properties = stored.payload = NO_BYTES;
     return fits;
+  }
+
+  /** Sends a copy of `count` finished packets of QoS 1, which take at most `SLAB_BYTES`. */
+  sendCopy(
+    packets: Buffer,
+    start: number,
+    end: number,
+    receiver: Receiver,
+    count: number,
+    payloadBytes: number,
+  ): void {
+    const at = this.reserve(end - start);
+    const buffer = this.reservedFor(end - start);
+    this.outbox.append(receiver, buffer, at, at + packets.copy(buffer, at, start, end));
+    this.count(receiver, 1, end - start, count, payloadBytes);
+  }
+
+  /** Transports may write from the turn's input memory, which spares large output a second copy. */
+  private reserve(length: number): number {
+    const { outbox } = this;
+    outbox.freeCapacity();
+    return length >= SHARED_BYTES_MIN ? outbox.received.reserve(length) : outbox.reserve(length);
+  }
+
+  /** Returns the buffer in which `reserve` has just allocated that length. */
+  private reservedFor(length: number): Buffer {
+    return length >= SHARED_BYTES_MIN ? this.outbox.received.bytes : this.outbox.memory.encoded;
   }
 
   /** Makes the checks of `send` for a message that is sent later. It will have no alias, which would change its size. */

@@ -1,13 +1,13 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
-import { PUBACK, PUBREL } from '../../codec/codec.js';
+import { PUBREL } from '../../codec/codec.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { type AttachReply, writeDetach } from '../../contract/inbox.js';
-import { writeSeq, writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
-import { recipientOf, writePull } from '../../contract/inbox-push.js';
+import { writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
+import { CREDIT_BYTES, recipientOf, writePull } from '../../contract/inbox-push.js';
 import { MessageHead } from '../../contract/message.js';
 import { QOS0_MODE } from '../../contract/qos0.js';
-import { EntryHead } from '../../contract/queue-entry.js';
+import { EntryHead, isReferenceAt } from '../../contract/queue-entry.js';
 import { awaitsRetained, OPTION } from '../../contract/subscription.js';
 import { matches } from '../../topic/topic.js';
 import type { LocalGroup } from '../message/local-group.js';
@@ -22,6 +22,7 @@ import type { Handover } from './handover.js';
 import type { InboxQueues } from './inbox-queues.js';
 import { deleteSubscriptions, type QueueMark, setQueueLimits } from './inbox-requests.js';
 import { AWAITING } from './inflight-out.js';
+import { Prefetched } from './prefetched.js';
 import { Qos0Paths, queuesQos0 } from './qos0-paths.js';
 import { countDenied, subscriptionsTo } from './read-acl.js';
 import type { RetainedProgress } from './retained-progress.js';
@@ -74,6 +75,10 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   /** True while the queue waits for the content of a message (message-reader.ts). */
   isReading = false;
   private credit = 0;
+  /** The further credit of a fast client, which lasts while the store is busy with a turn (inbox-queues.ts). */
+  extraCredit = 0;
+  /** The messages behind the waiting ones that have no objects yet. There are such messages only while some wait. */
+  private prefetched: Prefetched | null = null;
   /** The shared-group messages for this session whose INBOX_INSERT is still unanswered. */
   pendingShared = 0;
   /**
@@ -97,6 +102,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private readonly creditMax: number;
   /** The sequence numbers of finished messages, which are reported to the inbox at the end of the turn. */
   private finished = NO_SEQS;
+  /** The ids whose PUBREC is reported with them. */
+  private received: number[] | null = null;
   /** The filters of the shared groups that the client has left, and the messages that are to be returned to them. */
   private left: { readonly filters: string[]; readonly seqs: number[] } | null = null;
 
@@ -244,8 +251,9 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private pull(fromSeq: number): void {
     const { router } = this.session;
     const { mayReadAhead } = this.session.io.pressure;
-    const credit = mayReadAhead ? this.creditMax : CREDIT_MIN;
-    if (this.credit > credit >> 1 || this.waitingCredit >= (mayReadAhead ? CREDIT_AHEAD : 1)) return;
+    const credit = mayReadAhead ? this.creditMax + this.extraCredit : CREDIT_MIN;
+    const waitingMax = mayReadAhead ? CREDIT_AHEAD + this.extraCredit : 1;
+    if (this.credit > credit >> 1 || this.waitingCredit >= waitingMax) return;
     const grant = credit - this.credit;
     this.credit = credit;
     writePull(router.caller.begin(OP.INBOX_PULL, null), this.attachment, fromSeq, grant);
@@ -260,11 +268,26 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     caller.send(this.store);
   }
 
-  /**
-   * Sends the pushed entry at which `reader` stands, without a copy or an object. Returns false if the entry has to wait
-   * or to be checked, and the caller must then `add` it.
-   */
-  sendPushed(seq: number, reader: ByteReader): boolean {
+  /** Sends or keeps the pushed entry that `reader` spans, without an object. If it returns false, the caller must `add` it. */
+  takePushed(seq: number, reader: ByteReader): boolean {
+    if (this.isEmpty) {
+      if (!this.sendPushed(seq, reader)) return false;
+    } else {
+      if (this.extraCredit === 0 || reader.remaining > CREDIT_BYTES || isReferenceAt(reader)) return false;
+      (this.prefetched ??= new Prefetched()).push(seq, reader);
+      this.waitingCredit++;
+    }
+    this.onArrived(seq);
+    return true;
+  }
+
+  private onArrived(seq: number): void {
+    this.pushedSeq = seq;
+    if (this.pendingNamed > 0) this.pendingNamed--;
+  }
+
+  /** Returns false if the entry has to wait or to be checked. */
+  private sendPushed(seq: number, reader: ByteReader): boolean {
     const id = idOf(seq);
     if (seq <= this.sentSeq || !this.canSendNow(1) || this.mustCheck(seq)) return false;
     const head = new EntryHead(reader);
@@ -272,9 +295,33 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     MESSAGE.read(reader);
     if (!this.session.writeStored(reader.bytes, MESSAGE, head, id)) return false;
     this.takeSeq(seq, head.qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC);
-    this.pushedSeq = this.sentSeq = seq;
-    if (this.pendingNamed > 0) this.pendingNamed--;
+    this.sentSeq = seq;
     return true;
+  }
+
+  /** Sends prefetched messages, and lets the first one that cannot be sent so wait. Returns false if there is none. */
+  private sendPrefetched(): boolean {
+    const { prefetched } = this;
+    if (prefetched === null) return false;
+    for (; !prefetched.isEmpty; prefetched.shift(), this.waitingCredit--)
+      if (!this.sendPushed(prefetched.seq, prefetched.entry)) return this.unpackOne(prefetched);
+    this.prefetched = null;
+    return false;
+  }
+
+  private unpackOne(prefetched: Prefetched): true {
+    const entry = this.all.readEntry(prefetched.entry);
+    this.addWaiting(prefetched.seq, entry);
+    this.all.cache.settle(entry.message);
+    prefetched.shift();
+    this.waitingCredit--;
+    return true;
+  }
+
+  private unpackAll(): void {
+    const { prefetched } = this;
+    while (prefetched?.isEmpty === false) this.unpackOne(prefetched);
+    this.prefetched = null;
   }
 
   /** Returns true if a message may be held back, returned or dropped although the window and the socket have room. */
@@ -286,10 +333,14 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
 
   /** Adds a pushed message. `onPushed` follows after the last one of a push. */
   add(seq: number, entry: PushedEntry): void {
-    if (this.pendingNamed > 0) this.pendingNamed--;
+    this.unpackAll();
+    this.onArrived(seq);
+    this.addWaiting(seq, entry);
+  }
+
+  private addWaiting(seq: number, entry: PushedEntry): void {
     this.all.cache.hold(entry.message);
     this.waitingCredit += entry.credit;
-    this.pushedSeq = seq;
     const delivery = new StoredDelivery(seq, entry);
     if (this.waiting === NO_DELIVERIES) this.waiting = [delivery];
     else this.waiting.push(delivery);
@@ -342,6 +393,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   /** The unsent messages stay in the inbox. */
   close(): void {
     this.all.remove(this);
+    this.prefetched = null;
     while (this.head < this.waiting.length) this.forget(this.waiting[this.head++]!);
     for (const { entry } of this.overtaken?.takeAll() ?? []) this.all.cache.release(entry.message);
   }
@@ -360,6 +412,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   /** Returns the unsent messages of the shared group `key` that the inbox has pushed so far. */
   yieldToIdle(key: string, done: () => void): void {
     this.left ??= { filters: [], seqs: [] };
+    this.unpackAll();
     const kept: StoredDelivery[] = [];
     for (const one of this.waiting.slice(this.head)) {
       if (one.entry.head.group === key && this.mayReturn(one)) this.returnOne(one);
@@ -384,6 +437,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private returnLeft(): void {
     // The inbox still has the subscriptions that `leaveGroups` has removed here, and would push their messages again.
     if (this.session.connection.readAhead?.hasLeft) return;
+    this.unpackAll();
     const unread: StoredDelivery[] = [];
     this.waiting = this.waiting.slice(this.head).filter(one => {
       const { message } = one.entry;
@@ -409,7 +463,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   pump(): void {
     const { waiting, session } = this;
     if (this.isPaused) return;
-    while (this.head < waiting.length && !this.isWindowFull && session.canWrite()) {
+    while ((!this.isEmpty || this.sendPrefetched()) && !this.isWindowFull && session.canWrite()) {
       const next = waiting[this.head]!;
       if (next.isDropped) this.head++;
       else if (!this.send(next)) break;
@@ -535,29 +589,33 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
 
   // -- acknowledgements --------------------------------------------------------------------------------------
 
-  override onAck(type: number, packetId: number, reasonCode: number): void {
-    super.onAck(type, packetId, reasonCode);
-    this.session.resumeOrdered();
-  }
-
   /** PUBREL is sent only after the inbox has durably recorded the receipt. */
   protected onReceived(id: number): void {
+    this.advance(id, AWAITING.STORED_PUBREC);
+    if (this.received === null) this.all.reportLater(this);
+    (this.received ??= []).push(id);
+  }
+
+  private flushReceived(ids: readonly number[]): void {
     const { session } = this;
     const { caller } = session.router;
     const onReply = (status: Status) => {
       if (session.ended) return;
-      if (status === STATUS.OK) this.sendPubrel(id);
-      else session.onStoreLost(lossOf(status));
+      if (status !== STATUS.OK) return session.onStoreLost(lossOf(status));
+      for (const id of ids) this.sendPubrel(id);
     };
     const call = callback(onReply, reason => session.onStoreLost(reason));
-    this.advance(id, AWAITING.STORED_PUBREC);
-    writeSeq(caller.begin(OP.INBOX_RECEIVED, call), this.attachment, this.seqOf(id));
+    this.received = null;
+    writeSeqs(
+      caller.begin(OP.INBOX_RECEIVED, call),
+      this.attachment,
+      ids.map(id => this.seqOf(id)),
+    );
     caller.send(this.store);
   }
 
-  protected onFinished(id: number, type: number): void {
+  protected onFinished(id: number): void {
     this.finish(id);
-    if (type !== PUBACK || this.waiting.length > 0) this.pump();
   }
 
   private finish(id: number): void {
@@ -581,11 +639,13 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     super.release(id);
   }
 
-  /** Reports the finished and returned messages to the inbox. It is called at the end of the turn and before a detach. */
+  /** Reports the received, finished and returned messages to the inbox, at the end of the turn and before a detach. */
   flushFinished(): void {
+    if (this.received !== null) this.flushReceived(this.received);
     const { finished } = this;
     const returned = this.left?.seqs ?? NO_SEQS;
     if (finished.length + returned.length === 0) return;
+    this.all.countFinished(this, finished.length);
     const { router } = this.session;
     const writer = router.caller.begin(OP.INBOX_ACKED, null);
     writeSeqs(writer, this.attachment, finished);

@@ -10,6 +10,11 @@ import { STALLED_TICKS } from './queue-budget.js';
 import type { PushedEntry, StoredDelivery } from './stored-delivery.js';
 
 const LIMITS_RETRY_TICKS = 20;
+/** A client is fast if it finishes at least so many messages in one turn. */
+const FAST_MESSAGES_MIN = 16; // @tiny 1 2
+/** Its extra credit is what it finishes in this share of a tick, which is longer than a store's turn with its flush. */
+const EXTRA_CREDIT_SHARE = 1 / 8; // @tiny 1 4
+const EXTRA_CREDIT_MAX = 2048; // @tiny 2 16
 
 /** The stored queues of one shard, by store thread and attachment. Attachments are unique only within one store. */
 export class InboxQueues {
@@ -19,6 +24,8 @@ export class InboxQueues {
   /** The queues whose messages wait, each with the oldest of these and the ticks for which it has been the oldest. */
   private readonly watched = new Map<InboxQueue, { oldest: StoredDelivery | undefined; ticks: number }>();
   private readonly lackingFlags = new Set<InboxQueue>();
+  /** The queues of fast clients, with the messages that each has finished in this tick. */
+  private readonly fast = new Map<InboxQueue, number>();
   private ticks = 0;
   private readonly byStore: (Map<number, InboxQueue> | undefined)[] = [];
 
@@ -59,7 +66,7 @@ export class InboxQueues {
       if (batch.skippedSeq > 0) queue.skipTo(batch.skippedSeq);
       while (batch.nextDelivery()) {
         const { seq, index } = batch;
-        if (entries[index] === undefined && queue.sendPushed(seq, batch.entry)) entries[index] = null;
+        if (entries[index] === undefined && queue.takePushed(seq, batch.entry)) entries[index] = null;
         else queue.add(seq, (entries[index] ??= this.readEntry(batch.entry)));
       }
       queue.onPushed(batch.credit);
@@ -68,7 +75,8 @@ export class InboxQueues {
     cache.trim();
   }
 
-  private readEntry(reader: ByteReader): PushedEntry {
+  /** The caller must `settle` the entry's message. */
+  readEntry(reader: ByteReader): PushedEntry {
     const { cache } = this;
     const credit = creditFor(reader.remaining);
     const head = new EntryHead(reader);
@@ -113,6 +121,22 @@ export class InboxQueues {
     for (const queue of finished) queue.flushFinished();
   }
 
+  countFinished(queue: InboxQueue, count: number): void {
+    if (count >= FAST_MESSAGES_MIN) this.fast.set(queue, (this.fast.get(queue) ?? 0) + count);
+  }
+
+  private setExtraCredits(): void {
+    for (const [queue, count] of this.fast) {
+      const creditMax = Math.min(
+        EXTRA_CREDIT_MAX,
+        Math.max(0, queue.session.prefetchMax - queue.inflightMax),
+      );
+      queue.extraCredit = Math.min(Math.floor(count * EXTRA_CREDIT_SHARE), creditMax);
+      if (count === 0) this.fast.delete(queue);
+      else this.fast.set(queue, 0);
+    }
+  }
+
   /** Watches a queue whose messages wait, until it has sent them all. */
   watch(queue: InboxQueue): void {
     if (!this.watched.has(queue)) this.watched.set(queue, { oldest: queue.nextToSend, ticks: 0 });
@@ -132,6 +156,7 @@ export class InboxQueues {
   tick(): void {
     this.cache.trim();
     this.reader.tick();
+    this.setExtraCredits();
     if (this.lackingFlags.size > 0 && ++this.ticks % LIMITS_RETRY_TICKS === 0) this.repeatLimits();
     for (const [queue, seen] of this.watched) {
       const { session, nextToSend } = queue;

@@ -1,5 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { admissionOf, exceedsStrictLimit } from '../../base/queue-limits.js';
+import { SLAB_BYTES } from '../../transport/receive-memory.js';
 import type { LocalGroup } from '../message/local-group.js';
 import type { Publication } from '../message/publication.js';
 import { StoreRoute } from '../message/source.js';
@@ -137,6 +138,30 @@ export class MemoryQueue extends SessionQueue {
     return this.session.readAcl !== null || this.session.retainedFeed !== null;
   }
 
+  /** Sends as many packets of a batch as fit into the window, unchanged but for their ids. Returns false if it may not. */
+  private transmitSlice(batch: QueuedBatch): boolean {
+    const { connection, io } = this.session;
+    const { buffer, start, end } = batch;
+    if (batch.ids !== null || connection.throttle !== null || io.sender.monitor !== null) return false;
+    if (end - start > SLAB_BYTES || !connection.acceptsBatch(batch, end - start)) return false;
+    const count = Math.min(batch.count, this.inflightMax - this.inflightCount);
+    const shared = batch.subscription.group && (this.sharedInFlight ??= new SharedInFlight());
+    let payloadBytes = 0;
+    batch.hold();
+    for (let left = count; left > 0; left--) {
+      const packet = batch.locate(batch.start);
+      const id = this.takeId(AWAITING.PUBACK);
+      buffer[packet.topicEnd] = id >> 8;
+      buffer[packet.topicEnd + 1] = id;
+      payloadBytes += packet.payloadEnd - packet.payloadStart;
+      shared?.add(id, batch);
+      this.waiting!.shiftFrom(batch, packet);
+    }
+    io.sender.sendCopy(buffer, start, batch.start, connection, count, payloadBytes);
+    batch.release();
+    return true;
+  }
+
   /** Sends the next message of a batch from its bytes. Returns false if the message needs an object. */
   private transmitNext(batch: QueuedBatch): boolean {
     const { lastPacketId } = this;
@@ -214,7 +239,8 @@ export class MemoryQueue extends SessionQueue {
     const { session, waiting } = this;
     while (waiting !== null && waiting.count > 0 && !this.isWindowFull && session.canWrite()) {
       const { oldest } = waiting;
-      if (oldest instanceof QueuedBatch && !this.checksQueued && this.transmitNext(oldest)) continue;
+      const isPlain = oldest instanceof QueuedBatch && !this.checksQueued;
+      if (isPlain && (this.transmitSlice(oldest) || this.transmitNext(oldest))) continue;
       const mayRead = session.readAcl === null || session.readAcl.allowsQueued(waiting.at(0)!.copy);
       if (mayRead === undefined) break;
       const { publication, subscription, qos, retain } = waiting.shift();
@@ -251,7 +277,6 @@ export class MemoryQueue extends SessionQueue {
   protected onFinished(packetId: number): void {
     this.release(packetId);
     this.sharedInFlight?.delete(packetId);
-    this.resume();
   }
 
   // -- shared groups -----------------------------------------------------------------------------------------

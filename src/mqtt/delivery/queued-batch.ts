@@ -22,15 +22,16 @@ export class QueuedBatch {
   readonly ids: readonly number[] | null;
   readonly publishedAtMs: number;
   readonly buffer: Buffer;
+  readonly passIsV5: boolean;
   /** The offset of the next message. */
   start = 0;
+  readonly end: number;
   /** The number of messages that are still queued. */
   count: number;
   /** The tick of the `QueueBudget` in which the batch entered its queue. */
   queuedAtTick = 0;
   /** The queue is one user of the buffer, and each message that a shared group may need again is another. */
   private users = 1;
-  private readonly isV5: boolean;
   private readonly origin: Buffer | null;
 
   constructor(batch: Publication, subscription: Subscription) {
@@ -38,9 +39,10 @@ export class QueuedBatch {
     this.ids = subscription.ids;
     this.publishedAtMs = batch.publishedAtMs;
     this.count = batch.count;
-    this.isV5 = batch.passIsV5;
+    this.passIsV5 = batch.passIsV5;
     this.origin = batch.origin;
-    this.buffer = BUFFERS.take(batch.passEnd - batch.passStart);
+    this.end = batch.passEnd - batch.passStart;
+    this.buffer = BUFFERS.take(this.end);
     batch.buffer.copy(this.buffer, 0, batch.passStart, batch.passEnd);
   }
 
@@ -64,7 +66,7 @@ export class QueuedBatch {
 
   /** Returns the offsets of the message at `start`. They are valid until the next call on any batch. */
   locate(start: number): MessageHead {
-    locatePacket(this.buffer, start, this.isV5, HEAD);
+    locatePacket(this.buffer, start, this.passIsV5, HEAD);
     HEAD.publishedAtMs = this.publishedAtMs;
     return HEAD;
   }

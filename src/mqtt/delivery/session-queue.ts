@@ -178,14 +178,14 @@ export abstract class SessionQueue extends InflightOut {
 
   // -- acknowledgements --------------------------------------------------------------------------------------
 
-  /** Handles PUBACK, PUBREC and PUBCOMP. */
+  /** Handles PUBACK, PUBREC and PUBCOMP. The caller then calls `resume`. */
   onAck(type: number, packetId: number, reasonCode: number): void {
     const state = this.stateOf(packetId);
     const awaited = type === PUBACK ? AWAITING.PUBACK : type === PUBREC ? AWAITING.PUBREC : AWAITING.PUBCOMP;
     if (state !== awaited) return this.onUnexpected(type, packetId, reasonCode, state);
     this.followed?.acknowledged(packetId, reasonCode);
     if (type === PUBREC && reasonCode < 0x80) this.onReceived(packetId);
-    else this.onFinished(packetId, type);
+    else this.onFinished(packetId);
   }
 
   private onUnexpected(type: number, packetId: number, reasonCode: number, state: number): void {
@@ -201,8 +201,8 @@ export abstract class SessionQueue extends InflightOut {
 
   /** Records that the client has received a QoS 2 message, and then calls `sendPubrel`. */
   protected abstract onReceived(packetId: number): void;
-  /** Frees the id of a message for which the last acknowledgement, of this type, has arrived. */
-  protected abstract onFinished(packetId: number, type: number): void;
+  /** Frees the id of a message for which the last acknowledgement has arrived. */
+  protected abstract onFinished(packetId: number): void;
 
   protected sendPubrel(packetId: number): void {
     this.advance(packetId, AWAITING.PUBCOMP);

@@ -157,13 +157,16 @@ export class ClientConnection extends Connection implements WorkWaiter {
     else receivePublish(this.session, view, true);
   }
 
-  onAck(type: number, packetId: number, reasonCode: number): void {
+  /** A series of acknowledgements refills the window once, so that the next messages leave in one piece. */
+  onAck(type: number, packetId: number, reasonCode: number, isFollowed: boolean): void {
+    const { session } = this;
     this.countReceived(type);
     this.hooks.monitor?.ack(this, 'in', type, packetId, reasonCode);
-    if (this.session === null) return this.failAsEarly();
-    if (type === PUBREL) receivePubrel(this.session, packetId);
-    else if (type !== PUBACK || !this.sessions.queueMembers?.onPuback(this.session, packetId, reasonCode))
-      this.session.queue.onAck(type, packetId, reasonCode);
+    if (session === null) return this.failAsEarly();
+    if (type === PUBREL) return receivePubrel(session, packetId);
+    if (type !== PUBACK || !this.sessions.queueMembers?.onPuback(session, packetId, reasonCode))
+      session.queue.onAck(type, packetId, reasonCode);
+    if (!isFollowed || this.stopped) session.queue.resume();
   }
 
   onPingreq(): void {

@@ -1,7 +1,7 @@
 /** The queues of attached sessions beyond the queue limits, on which all replicas must agree. */
 import { expect, it } from 'vitest';
 import { OP } from '../../../src/contract/contract.js';
-import { writeSeq } from '../../../src/contract/inbox-messages.js';
+import { writeSeqs } from '../../../src/contract/inbox-messages.js';
 import { BudgetDivider, BudgetMeter, GRACE_MS } from '../../../src/inbox/backlog/backlog-usage.js';
 import { budgetPartOf } from '../../../src/inbox/state/growth.js';
 import { SessionRecord } from '../../../src/inbox/state/session-record.js';
@@ -86,7 +86,7 @@ it.each([
     const readers = ['ann', 'zoe'].map(clientId => cluster.connect(clientId, clientId));
     expect([publish('ann', 20), publish('zoe', 4)]).toEqual([10, 14]);
     for (const attachment of readers)
-      cluster.gateway.ask(1, OP.INBOX_ACKED, writer => writeSeq(writer, attachment, 1));
+      cluster.gateway.ask(1, OP.INBOX_ACKED, writer => writeSeqs(writer, attachment, [1]));
     cluster.pass(exceededMs);
     expect([publish('ann', 20), publish('zoe', 20)]).toEqual(queued);
     const [first, ...others] = cluster.states(SERVICE.SESSIONS).slice(0, 3);

@@ -66,12 +66,20 @@ export class AclAuthorizer implements Authorizer {
     return (access & WRITE) !== 0 && (access & DENY) === 0;
   }
 
+  mayPublishAll(identity: Identity, filter: string): boolean {
+    return this.allowsAll(identity, filter, WRITE);
+  }
+
   maySubscribe(identity: Identity, filter: string): boolean {
+    return this.allowsAll(identity, filter, READ);
+  }
+
+  private allowsAll(identity: Identity, filter: string, access: number): boolean {
     const levels = filter.split('/');
     let allowed = false;
     for (const rule of this.rulesOf(identity).rules) {
       if ((rule.access & DENY) !== 0 && intersects(rule.levels, levels)) return false;
-      allowed ||= (rule.access & READ) !== 0 && covers(rule.levels, levels);
+      allowed ||= (rule.access & access) !== 0 && covers(rule.levels, levels);
     }
     return allowed;
   }

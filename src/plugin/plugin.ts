@@ -214,6 +214,8 @@ export interface Authorizer {
    * has not asked for this connection, and returns false only if the subscription may deliver no topic at all.
    */
   confirm?(identity: Identity, filter: string, qos: number): boolean | Promise<boolean>;
+  /** Lets a built-in authorizer say that `mayPublish` allows every topic of a filter. False leaves that open. */
+  mayPublishAll?(identity: Identity, filter: string, qos: number, retain: boolean): boolean;
   /** Lets a built-in authorizer replace `maySubscribe` for one topic of a subscription that is too wide. */
   mayReceive?(identity: Identity, topic: string, filter: string, qos: number): boolean;
   /**

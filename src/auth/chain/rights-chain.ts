@@ -11,6 +11,8 @@ export interface RightsRequest {
   readonly retain: boolean;
   /** The filter of the subscription, if the question is whether it may deliver the single topic `topic`. */
   readonly filter?: string;
+  /** True if the action is a PUBLISH to any topic of the filter `topic`. */
+  readonly isForAll?: boolean;
 }
 
 export type Verdict = 'allow' | 'deny' | 'pass';
@@ -25,6 +27,8 @@ export interface RightsSource {
   /** The server that the source asks, if it has one. */
   readonly server?: OutsideServer | undefined;
   readonly version: number;
+  /** True if `check` takes requests with `isForAll`. It must then deny those of which it would deny any topic. */
+  readonly takesFilters?: boolean;
   /** Answers from the source's rules, or says that only `request` has the response. */
   check(request: RightsRequest): Verdict | 'ask';
   /** Throws or rejects with an {@link UnavailableError} if there is no response. */
@@ -130,6 +134,15 @@ export class RightsChain implements Authorizer {
   mayPublish(identity: Identity, topic: string, qos: number, retain: boolean): boolean {
     const verdict = this.check({ identity, action: 'publish', topic, qos, retain })?.verdict;
     return verdict === 'allow' || verdict === 'ask';
+  }
+
+  mayPublishAll(identity: Identity, topic: string, qos: number, retain: boolean): boolean {
+    for (const { rights } of this.sources) {
+      if (rights.takesFilters !== true) return false;
+      const verdict = rights.check({ identity, action: 'publish', topic, qos, retain, isForAll: true });
+      if (verdict !== 'pass') return verdict === 'allow';
+    }
+    return false;
   }
 
   maySubscribe(identity: Identity, topic: string, qos: number): boolean {

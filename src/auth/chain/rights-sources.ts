@@ -21,6 +21,7 @@ export function loginRights(isAlone: boolean): RightsSource {
   const find = (request: RightsRequest) => rulesOf(request.identity).find(request);
   return {
     version: 0,
+    takesFilters: true,
     check(request) {
       const { grant } = request.identity;
       if (grant?.isSuperuser) return 'allow';
@@ -41,6 +42,7 @@ export function defaultRights(rules: StoredRules, isAlone: boolean): RightsSourc
     get version() {
       return rules.version;
     },
+    takesFilters: true,
     check(request) {
       const { tenant, grant } = request.identity;
       const verdict = rules.check(request);
@@ -59,9 +61,11 @@ export function aclFileRights(acl: AclAuthorizer): RightsSource {
     get version() {
       return acl.version;
     },
+    takesFilters: true,
     check(request) {
-      if (isAllowedBy(acl, request)) return 'allow';
-      return acl.denyingRule(request.identity, request.topic) === undefined ? 'pass' : 'deny';
+      const { identity, topic, isForAll } = request;
+      if (isForAll ? acl.mayPublishAll(identity, topic) : isAllowedBy(acl, request)) return 'allow';
+      return acl.denyingRule(identity, topic) === undefined ? 'pass' : 'deny';
     },
     allowsPart: ({ identity, topic }) => acl.mayReadPart(identity, topic),
     explain: ({ identity, topic }) => JSON.stringify(`deny ${acl.denyingRule(identity, topic)?.filter}`),

@@ -39,6 +39,7 @@ const UNMATCHED = 'unmatched';
  */
 export class StoredRules implements RightsSource {
   version = 0;
+  readonly takesFilters = true;
   private readonly tenants = new Map<string, Map<string, List>>();
   /** The version at which each list was deleted, by `TENANT/KEY`, oldest first. */
   private readonly deletions = new Map<string, number>();

@@ -21,6 +21,7 @@ export function withCertificateRights(inner: Authorizer, isAware: (tenant: strin
     },
     takesWider: inner.takesWider === true,
     mayPublish: inner.mayPublish.bind(inner),
+    mayPublishAll: (...question) => inner.mayPublishAll?.(...question) === true,
     maySubscribe(identity, filter, qos) {
       const births = birthsOf(identity, filter);
       return (

@@ -21,7 +21,7 @@ class ClientBatchRule implements BatchRule {
   takesTopic(bytes: Buffer, start: number, end: number): boolean {
     if (!this.mayMix) return false;
     const session = this.session!;
-    const { topic, qos, isMixed } = this.batch!;
+    const { topic, qos, retain, isMixed } = this.batch!;
     const { policy, access } = session.connection;
     const { taps } = session.dispatcher;
     const isAlike =
@@ -31,14 +31,8 @@ class ClientBatchRule implements BatchRule {
       (taps.isEmpty || taps.areSame(topic!, bytes, start, end));
     if (!isAlike && !isMixed) session.topics.unmixedPackets = UNMIXED_PACKETS;
     if (!isAlike || access.permitsAll) return isAlike;
-    const name = bytes.toString('utf8', start, end);
-    return (session.publishAcl ??= new PublishAcl()).mayPublish(
-      access.authorizer,
-      session.identity,
-      name,
-      qos,
-      false,
-    );
+    const acl = (session.publishAcl ??= new PublishAcl());
+    return acl.mayPublishTo(access.authorizer, session.identity, bytes, start, end, qos, retain);
   }
 }
 

@@ -30,26 +30,29 @@ export class Activity {
   private firstPublishedTick = NEVER;
   private publishedTick = NEVER;
   private publishes = 0;
-  /** The gap between two messages that has the most weight. */
+  /** The gap between two messages that has the most weight, and the next one in case an outage has caused the first. */
   private gapFromTick = 0;
   private gapUntilTick = 0;
+  private nextGapFromTick = 0;
+  private nextGapUntilTick = 0;
   private recentMessagesIn = 0;
   private recentBytesIn = 0;
   private recentMessagesOut = 0;
   private recentBytesOut = 0;
 
-  /** Adds the traffic since the last call. */
+  /** Adds the traffic since the last call. A device whose messages were all refused has not published. */
   addTraffic(
     nowMs: number,
     messagesIn: number,
     bytesIn: number,
     messagesOut: number,
     bytesOut: number,
+    refusedMessages = 0,
   ): void {
     const tick = Math.max(0, (nowMs - this.connectedAtMs) / TICK_MS) | 0;
     const weight = trafficWeight((tick - this.countedTick) * TICK_MS);
     this.countedTick = tick;
-    if (messagesIn > 0) this.notePublish(tick);
+    if (messagesIn > refusedMessages) this.notePublish(tick);
     this.recentMessagesIn = bitsOf(numberOf(this.recentMessagesIn) * weight + messagesIn);
     this.recentBytesIn = bitsOf(numberOf(this.recentBytesIn) * weight + bytesIn);
     this.recentMessagesOut = bitsOf(numberOf(this.recentMessagesOut) * weight + messagesOut);
@@ -57,21 +60,36 @@ export class Activity {
   }
 
   private notePublish(tick: number): void {
-    const { publishedTick, gapFromTick, gapUntilTick } = this;
+    const { publishedTick, gapFromTick, gapUntilTick, nextGapFromTick, nextGapUntilTick } = this;
     if (tick <= publishedTick) return;
     this.publishedTick = tick;
     this.publishes = Math.min(this.publishes + 1, PUBLISHES_MAX);
-    if (publishedTick === NEVER) this.firstPublishedTick = this.gapFromTick = this.gapUntilTick = tick;
+    if (publishedTick === NEVER) this.firstPublishedTick = tick;
     else if (tick - publishedTick >= weightedGap(gapUntilTick - gapFromTick, tick - gapUntilTick)) {
+      this.nextGapFromTick = gapFromTick;
+      this.nextGapUntilTick = gapUntilTick;
       this.gapFromTick = publishedTick;
       this.gapUntilTick = tick;
+    } else if (
+      tick - publishedTick >=
+      weightedGap(nextGapUntilTick - nextGapFromTick, tick - nextGapUntilTick)
+    ) {
+      this.nextGapFromTick = publishedTick;
+      this.nextGapUntilTick = tick;
     }
   }
 
   private timeline(): Timeline {
     const { connectedAtMs, publishes } = this;
-    const ticks = [this.firstPublishedTick, this.gapFromTick, this.gapUntilTick, this.publishedTick];
-    ticks.length = 2 * Math.min(publishes, 2);
+    const ticks = publishes === 0 ? [] : [this.firstPublishedTick, this.publishedTick];
+    if (publishes > 1) ticks.splice(1, 0, this.gapFromTick, this.gapUntilTick);
+    if (publishes > 2)
+      ticks.splice(
+        this.nextGapFromTick < this.gapFromTick ? 1 : 3,
+        0,
+        this.nextGapFromTick,
+        this.nextGapUntilTick,
+      );
     const spans = ticks.map(tick => secondOf(connectedAtMs + tick * TICK_MS));
     return { isSingle: true, firstSecond: secondOf(connectedAtMs), connectedAtMs, publishes, spans };
   }

@@ -26,6 +26,8 @@ export class ConnectionStats extends Activity {
   meteredBytesIn = 0;
   meteredMessagesOut = 0;
   meteredBytesOut = 0;
+  /** The received messages that were denied or invalid, since the traffic was last metered. */
+  unmeteredRefusals = 0;
   /** Null unless the client or its tenant has a rate limit. */
   throttle: Throttle | null = null;
   cleanStart = false;

@@ -308,6 +308,7 @@ export function dropReceived(
  */
 function refusePublish(session: Session, view: PublishView, reasonCode: number): void {
   session.connection.receivedDropped++;
+  session.connection.unmeteredRefusals++;
   if (view.qos === 0) return;
   // An earlier attempt may have reached some sessions. Without the release they would miss the next message with this
   // id.

@@ -376,7 +376,9 @@ function meter(connection: Connection, account: TenantAccount): void {
   account.count(RATE.BYTES_IN, bytesIn);
   account.count(RATE.MESSAGES_OUT, messagesOut);
   account.count(RATE.BYTES_OUT, bytesOut);
-  connection.addTraffic(connection.turns.wallMs(), messagesIn, bytesIn, messagesOut, bytesOut);
+  const { turns, unmeteredRefusals } = connection;
+  connection.addTraffic(turns.wallMs(), messagesIn, bytesIn, messagesOut, bytesOut, unmeteredRefusals);
+  connection.unmeteredRefusals = 0;
   connection.meteredMessagesIn = received;
   connection.meteredBytesIn = decodedBytes;
   connection.meteredMessagesOut = sent;

@@ -35,14 +35,6 @@ export function weightedGap(length: number, age: number): number {
   return length > 0 ? length * 0.5 ** (age / (HALVING_LENGTHS * length)) : 0;
 }
 
-/** Returns the longest weighted gap in seconds, as of the last PUBLISH. */
-export function longestGap({ spans }: Timeline): number {
-  let longest = 0;
-  for (let at = 2; at < spans.length; at += 2)
-    longest = Math.max(longest, weightedGap(spans[at]! - spans[at - 1]!, spans.at(-1)! - spans[at]!));
-  return longest;
-}
-
 export function joinTimelines(one: Timeline, other: Timeline): Timeline {
   const spans = unionOf(one.spans, other.spans);
   while (spans.length > 2 * (GAPS_MAX + 1)) closeFaintestGap(spans);

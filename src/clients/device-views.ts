@@ -14,6 +14,7 @@ export type TrafficView = keyof typeof TRAFFIC_VIEWS;
 
 export const DEVICE_VIEWS = [
   'overdue',
+  'grace',
   'gone',
   'silent',
   'never-published',
@@ -34,6 +35,7 @@ export function noDeviceText(view: DeviceView): string {
   if (isTrafficView(view)) return 'No client has recent traffic of this kind';
   return {
     overdue: 'No device is known to be overdue',
+    grace: 'No late device is in a grace period',
     gone: 'No device is known to be gone',
     silent: 'No connected client has published',
     'never-published': 'No connected client is without a PUBLISH',

@@ -44,13 +44,16 @@ const device = model('Device', {
     .describe(
       'A `lost` device has left without a DISCONNECT. A stop, a drain or a kick leaves it `sent-away`. It is `unknown` if it may be connected to a missing node.',
     ),
-  lastPublishAtMs: time.optional().describe('It is absent if no PUBLISH is on record.'),
+  lastPublishAtMs: time
+    .optional()
+    .describe('It is absent if no PUBLISH is on record. Refused ones do not count.'),
   expected: expectation
     .optional()
     .describe('It is absent if the device is exempt, or has neither a rule nor an estimate.'),
+  exemptBy: z.string().optional().describe('The prefix of the rule that exempts the device.'),
   folded: model('FoldedIds', { ids: z.int(), prefix: z.string() })
     .optional()
-    .describe('With `fold`, the number and the first word of the changing ids that this item stands for.'),
+    .describe('The number and the common beginning of the changing ids that this item stands for.'),
   reconnects: z.int().describe('The connects after a loss or a takeover, in about the last hour.'),
   sharedBy: texts.optional().describe('The addresses of the devices that appear to share this client id.'),
   traffic: recentTraffic,
@@ -74,12 +77,14 @@ export const deviceRanking = model('DeviceRanking', {
     possiblyOverdue: z.int().describe('The late devices that may have published to a missing node.'),
     inGrace: z.int().describe("The late devices that may still return after the broker's downtime."),
     recorded: z.int().describe('The client ids that have a past connection on record.'),
+    recordedConnected: z.int().describe('The recorded client ids that are connected.'),
     gone: z.int().describe('The devices that have left, and are connected to no answering node.'),
     lost: z.int().describe('The gone devices without a DISCONNECT, apart from ids that look random.'),
     silent: z.int().describe('The connected devices whose last PUBLISH is older than `silentSeconds`.'),
     neverPublished: z.int(),
     reconnecting: z.int().describe('The devices with three or more `reconnects`.'),
   }),
+  recordedTenants: texts.optional().describe('With a `prefix`, the tenants of the recorded client ids.'),
   traffic: recentTraffic,
   ...coverage,
 });

@@ -23,12 +23,18 @@ export function hasPeriodOrIsExempt(rule: z.infer<z.ZodObject<typeof overdueRule
   return (rule.periodSeconds === undefined) === (rule.exempt === true);
 }
 
+/** Stored rules of earlier releases may have a `*`, so only new rules and those of the file are checked for one. */
+export const NO_WILDCARDS =
+  'is the beginning of the client ids, and has no wildcards. Write meter- instead of meter-*';
+
 export const overdueRule = z
   .strictObject({ tenant: text.max(255).default('default'), ...overdueRuleKeys })
   .refine(hasPeriodOrIsExempt, PERIOD_OR_EXEMPT);
 
 const rules = z
-  .array(overdueRule)
+  .array(
+    overdueRule.refine(({ prefix }) => !prefix.includes('*'), { path: ['prefix'], message: NO_WILDCARDS }),
+  )
   .max(OVERDUE_RULES_MAX)
   .refine(
     all => new Set(all.map(({ tenant, prefix }) => `${tenant}\0${prefix}`)).size === all.length,

@@ -164,6 +164,10 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('a mixed fleet on %i node
 
   it('reports exactly the broken devices once the slow meters have a rule', async () => {
     await press('Add rule');
+    await dialog().getByLabel('Client id begins with').fill('meter-*');
+    await dialog().getByLabel('Overdue after').fill('1 min');
+    await press('Save', dialog());
+    await sees('has no wildcards');
     await dialog().getByLabel('Client id begins with').fill('meter-');
     await dialog().getByLabel('Overdue after').fill('1 s');
     await press('Save', dialog());
@@ -197,7 +201,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('a mixed fleet on %i node
     expect((await rules()).map(({ prefix }) => prefix)).toEqual(['laptop-', 'meter-', 'tracker-101']);
   });
 
-  it('folds one-time ids into a row, and forgets them after a preview', async () => {
+  it('folds changing ids into a row, and forgets them after a preview', async () => {
     const recorded = async (prefix: string) =>
       (await api().send(`GET /api/v1/devices?prefix=${prefix}`)).body.counts.recorded;
     fleet.get('lamp-').die();
@@ -205,11 +209,11 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('a mixed fleet on %i node
     const lamps = fleet.get('lamp-').connections;
     await visit('clients?view=reconnecting');
     await row('plug-')
-      .getByText(/latest of \d+ one-time ids/)
+      .getByText(/latest of \d+ changing ids/)
       .waitFor();
     await picture('reconnecting');
     await visit('clients?view=gone&prefix=lamp');
-    await sees(`latest of ${lamps} one-time ids`);
+    await sees(`latest of ${lamps} changing ids`);
     expect(await ids()).toHaveLength(1);
     await press('Forget', row('lamp-'));
     await sees(`the past connections of ${lamps} client ids`);
@@ -221,8 +225,12 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('a mixed fleet on %i node
     await visit('clients?view=gone&prefix=sensor-10');
     await press('Forget all that match');
     await sees('5 devices with this prefix are overdue');
+    await dialog().locator('.notice').getByText('sensor-104').waitFor();
     await picture('forget-overdue');
     await submit('Cancel');
+    await visit(`client?id=${(await api().send('GET /api/v1/devices?prefix=plug-')).body.items[0].clientId}`);
+    await sees(/This is one of \d+ changing ids/);
+    await picture('changing-id');
     await expectOverdue(BROKEN);
   });
 

@@ -61,7 +61,9 @@ export class PeriodicDevice {
     const { name, number, habit } = this;
     const { host, ports } = this.brokers[this.turn++ % this.brokers.length];
     const localAddress = `127.0.${1 + Math.floor(number / 250)}.${1 + (number % 250)}`;
-    const clientId = habit.drawsIds ? name + ((this.turn * 40_503) % 0x1_0000).toString(16) : name;
+    const clientId = habit.drawsIds
+      ? name + (0x1000_0000 + ((this.turn * 2_654_435_761) % 0xf000_0000)).toString(16)
+      : name;
     const socket = connect({ host, port: ports.tcp, localAddress }).on('error', () => undefined);
     socket.once('data', () => this.connections++);
     socket.on('data', () => {

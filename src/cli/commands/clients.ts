@@ -1,13 +1,14 @@
 import { type Command, Option } from 'commander';
-import { ShoalError } from '../../base/errors.js';
 import { type DeviceView, TRAFFIC_VIEWS, type TrafficView } from '../../clients/device-views.js';
+import type { DeviceRanking } from '../../clients/devices.js';
 import { counted, quote } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { byteCount } from '../arguments.js';
+import { confirmDeletion } from '../definitions.js';
 import { inTenantOf } from '../device-tenant.js';
 import { DRY_RUN, printDryRun } from '../dry-run.js';
-import { printReport, tenantOf, warnOfNewTenant } from '../node-requests.js';
+import { printReport, tenantOf, warn, warnOfNewTenant } from '../node-requests.js';
 import { complain } from '../report.js';
 import { clientsText, detailsText, explanationText, receiversText } from '../tables/clients.js';
 import { historyText, rankingText } from '../tables/devices.js';
@@ -41,6 +42,8 @@ The command publishes nothing. Without --tenant, the client id is looked for in 
 const REMEDY =
   '"shoalmq clients list" shows the clients and their tenants, and --help how the command is used.';
 
+const NAMED_MAX = 5;
+
 interface ListOptions extends PageOptions {
   readonly contains?: string;
   readonly connected?: true;
@@ -62,6 +65,7 @@ interface ListOptions extends PageOptions {
 
 interface ForgetOptions extends TenantOptions {
   readonly prefix?: true;
+  readonly yes?: true;
   readonly dryRun?: true;
 }
 
@@ -247,6 +251,7 @@ function addHistory(clients: Command, requests: TenantRequests): void {
   requests
     .command(clients, 'forget <id>', "delete the records of a device's past connections; its session stays")
     .option('--prefix', 'forget all devices whose ids begin with the argument')
+    .option('-y, --yes', 'do not ask for confirmation at a terminal')
     .option(...DRY_RUN)
     .action(async (id: string, options: ForgetOptions, command: Command) => {
       if (options.dryRun && !options.prefix) command.error('error: --dry-run needs --prefix');
@@ -273,18 +278,32 @@ async function forget(requests: TenantRequests, id: string, options: TenantOptio
   printReport(options, result, () => forgottenText(done, result.missing, 'it'));
 }
 
+function forgettingWarnings({ counts: { recordedConnected }, items, total }: DeviceRanking): string[] {
+  const names = items.map(({ clientId }) => quote(clientId)).join(', ');
+  return [
+    recordedConnected > 0 && `the prefix also covers ${counted(recordedConnected, 'connected device')}`,
+    total > 0 &&
+      `the prefix covers ${counted(total, 'overdue device')}, which may no longer be reported: ${names}${total > items.length ? ' and others' : ''}`,
+  ].filter(warning => warning !== false);
+}
+
 async function forgetAll(requests: TenantRequests, prefix: string, options: ForgetOptions): Promise<void> {
-  if (options.dryRun) {
+  const asks = process.stdin.isTTY && !options.yes;
+  if (options.dryRun || asks) {
     // Without a tenant, the ranking would count all tenants.
     const scope = { ...options, tenant: (await tenantOf(options)) ?? DEFAULT_TENANT };
-    const { counts, missing } = await requests.request(scope, 'GET /api/v1/devices', { prefix, limit: 1 });
-    if (counts.recorded === undefined)
-      throw new ShoalError('SHOAL_ADMIN_REFUSED', 'the node cannot forget devices by prefix', {
-        remedy: 'Upgrade the node, or ask an upgraded one.',
-      });
-    if (missing.length > 0)
-      complain(`no answer from ${clean(missing.join(', '))}: its devices are not counted`);
-    return printDryRun(options, { deviceRecords: counts.recorded });
+    const query = { view: 'overdue', prefix, limit: NAMED_MAX } as const;
+    const ranking = await requests.request(scope, 'GET /api/v1/devices', query);
+    if (ranking.missing.length > 0)
+      complain(`no answer from ${clean(ranking.missing.join(', '))}: its devices are not counted`);
+    for (const warning of forgettingWarnings(ranking)) warn(warning);
+    const { recorded } = ranking.counts;
+    if (options.dryRun) return printDryRun(options, { deviceRecords: recorded });
+    if (recorded > 0)
+      await confirmDeletion(
+        `this deletes the past connections of ${counted(recorded, 'client id')}`,
+        options,
+      );
   }
   const result = await requests.request(options, 'DELETE /api/v1/devices', { prefix });
   const done = `the past connections of ${counted(result.forgotten, 'device')} with the prefix ${quote(prefix)} are forgotten`;

@@ -9,7 +9,7 @@ import {
   TRAFFIC_VIEWS,
 } from '../../clients/device-views.js';
 import type { Device, DeviceRanking } from '../../clients/devices.js';
-import { counted } from '../../clients/words.js';
+import { counted, quote } from '../../clients/words.js';
 import type { RuleRow } from '../../ops/overdue/routes.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { alignedTable } from './cluster.js';
@@ -118,6 +118,12 @@ export function historyText(device: Device): string {
           ['expected within', expectationText(device)!],
           ['overdue', overdueText(device)!],
         ]
+      : []),
+    ...(device.exemptBy === undefined
+      ? []
+      : [['overdue', `never, by the rule for ${quote(device.exemptBy)}`]]),
+    ...(device.folded
+      ? [['changing ids', `${device.folded.ids} that begin with ${quote(device.folded.prefix)}`]]
       : []),
     ['reconnects', `${device.reconnects} in about an hour`],
     ['from client', `${counted(messagesIn, 'message')}, ${bytesIn} bytes in about 5 min`],

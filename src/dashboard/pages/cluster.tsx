@@ -7,7 +7,7 @@ import { call } from '../requests.js';
 import { useSession } from '../session.js';
 import { amountOf } from '../values/amounts.js';
 import { compact, count, percent, plural, size, visible } from '../values/format.js';
-import { Amount, Dialog, type Values } from '../widgets/forms.js';
+import { Amount, Checkbox, Dialog, type Values } from '../widgets/forms.js';
 import { LastBackup } from '../widgets/last-backup.js';
 import { Await, Badge, Card, Empty, Facts, Heading, Name, Notice, type Tone } from '../widgets/layout.js';
 import { type Column, Table } from '../widgets/table.js';
@@ -113,6 +113,7 @@ function NodeCard(props: NodeProps): VNode {
       node,
       clientsPerSecond: amountOf(values, 'clientsPerSecond')!,
       noticeSeconds: amountOf(values, 'noticeSeconds'),
+      forced: values.forced !== undefined,
     };
     await call('POST /node/drain', { body });
     onChange();
@@ -151,6 +152,7 @@ function NodeCard(props: NodeProps): VNode {
           </p>
           <Amount label="Notice" name="noticeSeconds" value={10} required />
           <Amount label="Clients per second" name="clientsPerSecond" value={500} min={1} required />
+          <Checkbox label="Drain it even if the cluster needs it (--force)" name="forced" />
         </Dialog>
       )}
       {mayChange && tone === 'warn' && (

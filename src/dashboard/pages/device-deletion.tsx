@@ -1,25 +1,46 @@
 import type { VNode } from 'preact';
+import type { DeviceRanking } from '../../clients/devices.js';
 import { call, read } from '../requests.js';
-import { plural } from '../values/format.js';
+import { count, plural } from '../values/format.js';
 import { Deletion } from '../widgets/deletion.js';
-import { foldedText } from '../widgets/devices.js';
+import { foldedText, keyOfDevice } from '../widgets/devices.js';
 import { Name, Notice } from '../widgets/layout.js';
 
 const EXAMPLES_MAX = 5;
 
 interface Selection {
-  readonly tenant: string;
+  /** Undefined for all tenants. */
+  readonly tenant: string | undefined;
   readonly prefix: string;
 }
 
-/** The examples are folded, so that one-time ids do not hide a real device with the same prefix. */
-async function countLoss(selection: Selection, signal: AbortSignal) {
-  const query = { ...selection, view: 'gone', limit: EXAMPLES_MAX } as const;
-  const [{ counts, missing }, { items, total }] = await Promise.all([
-    read('GET /api/v1/devices', query, signal),
-    read('GET /api/v1/devices', { ...query, fold: true }, signal),
+interface Loss extends DeviceRanking {
+  readonly overdue: DeviceRanking;
+}
+
+/** The examples are folded, so that changing ids do not hide a device with a fixed id. */
+async function countLoss(selection: Selection, signal: AbortSignal): Promise<Loss> {
+  const query = { ...selection, limit: EXAMPLES_MAX, fold: true };
+  const [gone, overdue] = await Promise.all([
+    read('GET /api/v1/devices', { ...query, view: 'gone' }, signal),
+    read('GET /api/v1/devices', { ...query, view: 'overdue' }, signal),
   ]);
-  return { counts, missing, items, total };
+  return { ...gone, overdue };
+}
+
+async function forget({ tenant, prefix }: Selection, loss: Loss | undefined): Promise<string> {
+  const tenants = tenant === undefined ? loss?.recordedTenants : [tenant];
+  if (tenants === undefined) throw new Error('Nothing was forgotten. Choose one tenant, or try again.');
+  let total = 0;
+  const silent = new Set<string>();
+  for (const one of tenants) {
+    const { forgotten, missing } = await call('DELETE /api/v1/devices', { tenant: one, prefix });
+    total += forgotten;
+    for (const node of missing) silent.add(node);
+  }
+  const later =
+    silent.size === 0 ? '' : ` ${[...silent].join(', ')} did not answer, and will forget them later.`;
+  return `The past connections of ${plural(total, 'client id')} are forgotten.${later}`;
 }
 
 /** Renders the button and the dialog that forget the past connections of all client ids with a prefix. */
@@ -27,13 +48,6 @@ export function DeviceDeletion(
   props: Selection & { readonly action: string; readonly onDeleted: () => void },
 ): VNode {
   const { action, onDeleted, ...selection } = props;
-  const forget = async () => {
-    const { forgotten, missing } = await call('DELETE /api/v1/devices', selection);
-    onDeleted();
-    const later =
-      missing.length === 0 ? '' : ` ${missing.join(', ')} did not answer, and will forget them later.`;
-    return `The past connections of ${plural(forgotten, 'client id')} are forgotten.${later}`;
-  };
   return (
     <Deletion
       action={action}
@@ -45,30 +59,61 @@ export function DeviceDeletion(
       tenant={selection.tenant}
       target={selection.prefix}
       count={signal => countLoss(selection, signal)}
-      onSubmit={forget}
+      onSubmit={loss => forget(selection, loss).finally(onDeleted)}
     >
-      {({ counts, items, total }) => (
-        <>
-          <p>
-            All nodes delete the past connections of <strong>{plural(counts.recorded, 'client id')}</strong>.
-            Sessions and open connections stay.
-          </p>
-          <div>
-            {items.map(({ clientId, folded }) => (
-              <div key={clientId}>
-                <Name text={folded ? `${folded.prefix}…` : clientId} /> {folded && foldedText(folded)}
-              </div>
-            ))}
-            {total > items.length && <div class="muted">and {plural(total - items.length, 'other')}</div>}
-          </div>
-          {counts.overdue > 0 && (
-            <Notice tone="warn">
-              {plural(counts.overdue, 'device')} with this prefix {counts.overdue === 1 ? 'is' : 'are'}{' '}
-              overdue. A device that is forgotten while it is absent is no longer reported.
-            </Notice>
-          )}
-        </>
-      )}
+      {loss => <Preview loss={loss} namesTenants={selection.tenant === undefined} />}
     </Deletion>
+  );
+}
+
+function Preview({ loss, namesTenants }: { readonly loss: Loss; readonly namesTenants: boolean }): VNode {
+  const { counts, recordedTenants: tenants = [], overdue } = loss;
+  const { recorded, recordedConnected } = counts;
+  return (
+    <>
+      <p>
+        All nodes delete the past connections of <strong>{plural(recorded, 'client id')}</strong>
+        {namesTenants && tenants.length > 0 && (
+          <>
+            {' '}
+            in the {tenants.length === 1 ? 'tenant' : 'tenants'}{' '}
+            {tenants
+              .slice(0, EXAMPLES_MAX)
+              .map((name, at) => [at > 0 && ', ', <Name key={name} text={name} />])}
+            {tenants.length > EXAMPLES_MAX && ` and ${count(tenants.length - EXAMPLES_MAX)} more`}
+          </>
+        )}
+        . Sessions and open connections stay.
+      </p>
+      <Examples ranking={loss} />
+      {recordedConnected > 0 && (
+        <Notice tone="warn">
+          Of these, {count(recordedConnected)} {recordedConnected === 1 ? 'is' : 'are'} connected now, and not
+          in this list. Their past connections are deleted too.
+        </Notice>
+      )}
+      {overdue.total > 0 && (
+        <Notice tone="warn">
+          {plural(overdue.total, 'device')} with this prefix {overdue.total === 1 ? 'is' : 'are'}{' '}
+          {counts.possiblyOverdue > 0 && 'possibly '}overdue. A device that is forgotten while it is absent is
+          no longer reported.
+          <Examples ranking={overdue} />
+        </Notice>
+      )}
+    </>
+  );
+}
+
+function Examples({ ranking: { items, total } }: { readonly ranking: DeviceRanking }): VNode {
+  return (
+    <div>
+      {items.map(device => (
+        <div key={keyOfDevice(device)}>
+          <Name text={device.folded ? `${device.folded.prefix}…` : device.clientId} />{' '}
+          {device.folded && foldedText(device.folded)}
+        </div>
+      ))}
+      {total > items.length && <div class="muted">and {plural(total - items.length, 'other')}</div>}
+    </div>
   );
 }

@@ -6,10 +6,11 @@ import { useLoad } from '../loading.js';
 import { call } from '../requests.js';
 import { useHasSeveralNodes, useSession } from '../session.js';
 import { plural, visible } from '../values/format.js';
-import { DeviceState, periodText, STATUSES } from '../widgets/devices.js';
+import { DeviceState, foldedText, periodText, STATUSES } from '../widgets/devices.js';
 import { Dialog } from '../widgets/forms.js';
 import { Await, Card, Link, Name, Notice, When } from '../widgets/layout.js';
 import { Table } from '../widgets/table.js';
+import { DeviceDeletion } from './device-deletion.js';
 import { RuleFromEstimate } from './overdue-rules.js';
 
 /** Renders the state of a device and its last connections to any node. */
@@ -39,6 +40,7 @@ export function DeviceHistory({ id, tenant }: { readonly id: string; readonly te
         <Await loaded={loaded}>
           {device => (
             <>
+              <ChangingIds device={device} onChanged={loaded.reload} />
               <Expectation device={device} onChanged={loaded.reload} />
               <History device={device} />
             </>
@@ -49,9 +51,42 @@ export function DeviceHistory({ id, tenant }: { readonly id: string; readonly te
   );
 }
 
+function ChangingIds(props: { readonly device: Device; readonly onChanged: () => void }): VNode | null {
+  const { tenant, folded } = props.device;
+  const { mayChange } = useSession();
+  if (folded === undefined) return null;
+  return (
+    <div class="row">
+      <p class="offer">This is one of {foldedText(folded)}, which are judged together as one device.</p>
+      {mayChange && folded.prefix !== '' && (
+        <DeviceDeletion
+          action="Forget all"
+          tenant={tenant}
+          prefix={folded.prefix}
+          onDeleted={props.onChanged}
+        />
+      )}
+    </div>
+  );
+}
+
+function RuleLink({ prefix }: { readonly prefix: string | undefined }): VNode {
+  return (
+    <Link to="clients" params={{ view: 'overdue' }}>
+      rule for {prefix ? <Name text={prefix} /> : 'all devices'}
+    </Link>
+  );
+}
+
 /** Says whether the device publishes as often as expected, and where that expectation comes from. */
 function Expectation(props: { readonly device: Device; readonly onChanged: () => void }): VNode | null {
-  const { expected } = props.device;
+  const { expected, exemptBy } = props.device;
+  if (exemptBy !== undefined)
+    return (
+      <p>
+        By the <RuleLink prefix={exemptBy} />, this device is never overdue.
+      </p>
+    );
   if (expected === undefined) return null;
   const { status, source, prefix, dueAtMs } = expected;
   const due = <When atMs={dueAtMs} />;
@@ -61,17 +96,19 @@ function Expectation(props: { readonly device: Device; readonly onChanged: () =>
     grace: <>After the broker's downtime, this device becomes overdue {due}.</>,
     unknown: 'This device is overdue, unless it is on a node that does not answer.',
   }[status];
-  const rule = (
-    <Link to="clients" params={{ view: 'overdue' }}>
-      rule for {prefix ? <Name text={prefix} /> : 'all devices'}
-    </Link>
-  );
   return (
     <Notice tone={STATUSES[status][0]}>
       <div class="row">
         <p class="offer">
-          <strong>{verdict}</strong> {source === 'rule' ? <>By the {rule}</> : 'By an estimate'}, it should
-          publish at least every {periodText(expected)}.
+          <strong>{verdict}</strong>{' '}
+          {source === 'rule' ? (
+            <>
+              By the <RuleLink prefix={prefix} />
+            </>
+          ) : (
+            'By an estimate'
+          )}
+          , it should publish at least every {periodText(expected)}.
         </p>
         <RuleFromEstimate {...props} />
       </div>

@@ -41,6 +41,10 @@ const TRAFFIC_TITLES: Readonly<Record<TrafficView, string>> = {
 /** The tabs of the page Clients. Some have several views. */
 const TABS = {
   overdue: { title: 'Devices that have not published for longer than expected', views: undefined },
+  grace: {
+    title: "Late devices that have one period to return after the broker's downtime",
+    views: undefined,
+  },
   gone: { title: 'Devices that have left, first those without a DISCONNECT', views: undefined },
   silent: {
     title: 'Connected clients by their last PUBLISH',
@@ -50,7 +54,11 @@ const TABS = {
   'messages-in': { title: 'Traffic of about the last five minutes', views: TRAFFIC_TITLES },
 };
 
-export function tabOf(view: DeviceView): keyof typeof TABS {
+export function tabOf(view: DeviceView): DeviceView {
+  return view === 'grace' ? 'overdue' : listOf(view);
+}
+
+function listOf(view: DeviceView): keyof typeof TABS {
   if (isTrafficView(view)) return 'messages-in';
   return view === 'never-published' ? 'silent' : view;
 }
@@ -63,7 +71,7 @@ export function DeviceList({
   const limit = more ? ROWS.MORE : ROWS.FIRST;
   const query = { view, prefix, limit, tenant, fold: true };
   const loaded = useLoad('GET /api/v1/devices', query, RANKING_REFRESH_MS);
-  const { title, views } = TABS[tabOf(view)];
+  const { title, views } = TABS[listOf(view)];
   const search = (values: Values) => {
     goTo('clients', { view, ...values });
     loaded.reload();
@@ -80,7 +88,7 @@ export function DeviceList({
   const deletion = mayChange && view === 'gone' && prefix !== '' && first && (
     <DeviceDeletion
       action="Forget all that match"
-      tenant={first.tenant}
+      tenant={tenant}
       prefix={prefix}
       onDeleted={loaded.reload}
     />
@@ -111,6 +119,7 @@ export function DeviceList({
               <Coverage
                 view={view}
                 ranking={ranking}
+                prefix={prefix}
                 more={more ? undefined : { view, prefix, more: 'true' }}
               />
             </>
@@ -128,11 +137,23 @@ interface RankingProps {
 }
 
 /** Says what a list leaves out. `more` has the parameters of a longer list, if there is one. */
-function Coverage({ view, ranking, more }: RankingProps & { readonly more: Params | undefined }): VNode {
+function Coverage({
+  view,
+  ranking,
+  prefix,
+  more,
+}: RankingProps & { readonly prefix: string; readonly more: Params | undefined }): VNode {
   const { items, total, counts, recordedSinceMs } = ranking;
   return (
     <p class="muted">
-      {view === 'overdue' && counts.inGrace > 0 && `${graceText(counts.inGrace)}. `}
+      {view === 'overdue' && counts.inGrace > 0 && (
+        <>
+          <Link to="clients" params={{ view: 'grace', prefix }}>
+            {graceText(counts.inGrace)}
+          </Link>
+          .{' '}
+        </>
+      )}
       The records began <When atMs={recordedSinceMs} />.{' '}
       {total > items.length && `These are the first ${count(items.length)} of ${count(total)}. `}
       {total > items.length && more && (
@@ -222,6 +243,7 @@ const COLUMN = {
     title: 'Last PUBLISH',
     cell: ({ lastPublishAtMs: atMs }) => (atMs ? <When atMs={atMs} /> : 'none on record'),
   },
+  due: { title: 'Becomes overdue', cell: ({ expected }) => <When atMs={expected!.dueAtMs} /> },
   period: {
     title: 'Overdue after',
     cell: ({ expected }) =>
@@ -234,10 +256,11 @@ const COLUMN = {
 } as const satisfies Readonly<Record<string, Column<Device>>>;
 
 function columnsOf(view: DeviceView, { items, counts, traffic }: DeviceRanking): Column<Device>[] {
-  const { state, status, reason, left, connected, reconnects, lastPublish, period } = COLUMN;
+  const { state, status, reason, left, connected, reconnects, lastPublish, period, due } = COLUMN;
   if (isTrafficView(view)) return trafficColumns(view, traffic);
   if (view === 'overdue')
     return [state, { ...status, isNeededBy: one => !isOverdue(one) }, lastPublish, period];
+  if (view === 'grace') return [state, lastPublish, period, due];
   if (view === 'gone') return [state, status, left, reason];
   if (view === 'reconnecting') return [state, status, reconnects, reason];
   // The longest silence comes first, so these are the devices that the Overview counts.

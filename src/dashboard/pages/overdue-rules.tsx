@@ -73,7 +73,8 @@ export function RuleFromEstimate({
   device,
   onChanged,
 }: ChangeProps & { readonly device: Device }): VNode | null {
-  const { tenant, clientId: prefix, expected } = device;
+  const { tenant, clientId, folded, expected } = device;
+  const prefix = folded?.prefix ?? clientId;
   if (!useSession().mayChange || expected?.source !== 'estimate') return null;
   const draft = { tenant, prefix, periodSeconds: expected.periodSeconds, exempt: false };
   return <NewRule opener="Make a rule" draft={draft} onChanged={onChanged} />;

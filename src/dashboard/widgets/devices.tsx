@@ -47,9 +47,8 @@ export function OverdueStatus({ device: { expected } }: { readonly device: Devic
   return <Badge tone={tone}>{text}</Badge>;
 }
 
-/** Identifies a row across refreshes. The client id of a folded row changes with each connection. */
-export function keyOfDevice({ tenant, clientId, folded, connections: [latest] }: Device): string {
-  return JSON.stringify(folded ? [tenant, folded.prefix, latest!.user, latest!.address] : [tenant, clientId]);
+export function keyOfDevice({ tenant, clientId }: Device): string {
+  return `${tenant}\0${clientId}`;
 }
 
 /** Returns the period of a rule exactly, and that of an estimate rounded. */
@@ -58,7 +57,7 @@ export function periodText({ source, periodSeconds }: Expectation): string {
 }
 
 export function foldedText({ ids }: NonNullable<Device['folded']>): string {
-  return plural(ids, 'one-time id');
+  return plural(ids, 'changing id');
 }
 
 export function graceText(devices: number): string {
@@ -98,8 +97,12 @@ export function DeviceCounts(): VNode {
         </ViewLink>
         {counts.overdue > 0 && <MostOverdue total={counts.overdue} />}
         {counts.possiblyOverdue > 0 && counted('overdue', counts.possiblyOverdue, 'possibly overdue')}
-        {counts.inGrace > 0 && <span>{graceText(counts.inGrace)}</span>}
-        {warnings && <Badge tone="warn">incomplete</Badge>}
+        {counts.inGrace > 0 && <ViewLink view="grace">{graceText(counts.inGrace)}</ViewLink>}
+        {warnings && (
+          <ViewLink view="overdue">
+            <Badge tone="warn">incomplete</Badge> Why?
+          </ViewLink>
+        )}
       </div>
       <div class="row counts">
         {counted('gone', counts.lost, `${missing.length === 0 ? '' : 'possibly '}gone without a DISCONNECT`)}

@@ -1,87 +1,215 @@
 /**
- * Recognises the *one-time ids* of a device that picks a new client id for each connection.
+ * Turns client ids into devices. Most ids are a device each, but some firmware picks a new id for each connection.
  *
- * A sensor that has kept its only connection for a month has been seen once too, and many such sensors may share the address
- * of a router. So an id is one-time only if it has replaced another such id, or was replaced by one: both have the same user,
- * address and first word, and the one began after the other had ended. An id replaces at most one other.
+ * A wrong guess would hide a dead device, so ids are folded into one device only if all of this holds:
+ * - Each has had one connection, and all have the same user, address, rule and stem.
+ * - Their tails look random, and alike (id-shapes.ts).
+ * - Few ids of that look have connected twice. Otherwise the tails are fixed, as parts of MAC addresses are.
+ * - They form a long chain, in which each follows the one before (id-chains.ts).
  */
-import { OUTCOME, type Summary } from '../../clients/device-record.js';
-import { hasEstimate } from './expectations.js';
+import {
+  clientOfKey,
+  isUnlisted,
+  joinSummaries,
+  OUTCOME,
+  STANDING,
+  type Summary,
+} from '../../clients/device-record.js';
+import { CHAIN_IDS_MIN, chainsOf, type SingleId } from './id-chains.js';
+import { stemOf, TailShape, wordOf } from './id-shapes.js';
+import type { Rules } from './rules.js';
 
-/** At most this many ids are compared with each other. Neighbours in the order of keys come together. */
+/** At most this many ids are compared with each other. Ids with one stem are neighbours in the order of keys. */
 const HELD_MAX = 16_384; // @tiny 64 128
 /** A held id takes about this much of the heap, with its summary. */
 const HELD_BYTES = 1024;
-/** Connected ids cannot have replaced each other, so this many in a row are passed on before they burden the heap. */
+/** Only the key of an id that has returned is held, which takes this share of `HELD_BYTES`. */
+const RETURNED_WEIGHT = 1 / 8;
+/** Connected ids cannot follow each other, so this many in a row are passed on before they burden the heap. */
 const CONNECTED_MAX = 512; // @tiny 32 64
+/** Random ids seldom repeat. If this share of them has, they are fixed. */
+const RETURNED_SHARE = 1 / 4;
 
-interface HeldId {
-  readonly key: string;
-  readonly summary: Summary;
-  readonly fromMs: number;
-  readonly untilMs: number;
-  isOneTime: boolean;
+/** A device with changing ids. It goes by its latest key, and its summary joins those of all its ids. */
+export interface FoldedDevice {
+  key: string;
+  summary: Summary;
+  ids: number;
+  /** The beginning that its client ids share. */
+  readonly prefix: string;
 }
 
-/** `device` is undefined unless the id is a one-time id. It is the same text for all ids of one device. */
-type Visitor = (key: string, summary: Summary, device: string | undefined) => void;
-
-/** Returns the first word of a client id with its separator, such as `lamp-`. A hexadecimal number is no word. */
-export function firstWordOf(clientId: string): string {
-  const word = /^[a-z\d]+[-_/:.|]/i.exec(clientId)?.[0] ?? '';
-  return /[g-z]/i.test(word) ? word : '';
+export interface DeviceVisitor {
+  /** Is called once for each device. `folded` is undefined if the device has a fixed id. */
+  device(key: string, summary: Summary, folded: FoldedDevice | undefined): void;
+  /** Is called for each changing id, before its device is complete. */
+  changingId(key: string, summary: Summary, folded: FoldedDevice): void;
 }
 
-/** A dead connection may linger until its keep-alive expires, so a regular publisher's ends with its last message. */
-function endOf(summary: Summary): number {
-  if (summary.outcome === OUTCOME.CONNECTED) return Number.POSITIVE_INFINITY;
-  return hasEstimate(summary) ? summary.publishedAtMs : summary.atMs;
+/** The shape of some changing ids, and their devices, the most recently active first. */
+interface Family {
+  readonly shape: TailShape;
+  readonly devices: FoldedDevice[];
 }
 
-function markReplacements(ids: HeldId[]): void {
-  const byEnd = ids.filter(({ untilMs }) => Number.isFinite(untilMs));
-  if (ids.length === 1 || byEnd.length === 0) return;
-  byEnd.sort((one, other) => other.untilMs - one.untilMs);
-  const ended: HeldId[] = [];
-  for (const id of ids.sort((one, other) => one.fromMs - other.fromMs)) {
-    while (byEnd.length > 0 && byEnd.at(-1)!.untilMs <= id.fromMs) ended.push(byEnd.pop()!);
-    const replaced = ended.pop();
-    if (replaced !== undefined) replaced.isOneTime = id.isOneTime = true;
+function groupBy<Item, Name>(items: readonly Item[], nameOf: (item: Item) => Name): Map<Name, Item[]> {
+  const groups = new Map<Name, Item[]>();
+  for (const item of items) {
+    const name = nameOf(item);
+    if (groups.get(name)?.push(item) === undefined) groups.set(name, [item]);
+  }
+  return groups;
+}
+
+/** The held ids that have one stem and one rule. */
+class StemGroup {
+  /** It begins with the tenant, as a key does. */
+  readonly stem: string;
+  singles: SingleId[] = [];
+  /** The keys of the ids that have had several connections. */
+  returned: string[] = [];
+  private readonly visitor: DeviceVisitor;
+  /** A group that exceeds the memory is judged in parts, and the later parts continue these families. */
+  private readonly families = new Map<string, Family[]>();
+
+  constructor(stem: string, visitor: DeviceVisitor) {
+    this.stem = stem;
+    this.visitor = visitor;
+  }
+
+  get weight(): number {
+    return this.singles.length + this.returned.length * RETURNED_WEIGHT;
+  }
+
+  /** Passes on the held ids. */
+  judge(): void {
+    const { singles, families } = this;
+    const folded = new Set<SingleId>();
+    const mayFold = families.size > 0 || singles.length >= CHAIN_IDS_MIN;
+    if (
+      mayFold &&
+      (families.size > 0 || singles.some(({ summary }) => summary.outcome !== OUTCOME.CONNECTED))
+    )
+      for (const [origin, ids] of groupBy(
+        singles,
+        ({ summary }) => `${isUnlisted(summary)} ${summary.origin}`,
+      )) {
+        for (const [word, some] of groupBy(ids, ({ key }) => wordOf(key.slice(this.stem.length, -1))))
+          if (word !== '') this.fold(this.stem + word, origin, some, folded);
+        this.fold(this.stem, origin, ids, folded);
+      }
+    for (const id of singles) if (!folded.has(id)) this.visitor.device(id.key, id.summary, undefined);
+    this.singles = [];
+    this.returned = [];
+  }
+
+  finish(): void {
+    this.judge();
+    for (const { devices } of [...this.families.values()].flat())
+      for (const device of devices) this.visitor.device(device.key, device.summary, device);
+  }
+
+  /** Finds the chains among ids that begin with `stem`, and adds their ids to `folded`. */
+  private fold(stem: string, origin: string, ids: readonly SingleId[], folded: Set<SingleId>): void {
+    const name = `${stem}\0${origin}`;
+    const known = this.families.get(name) ?? [];
+    if (known.length === 0 && ids.length < CHAIN_IDS_MIN) return;
+    const tailOf = (key: string) => key.slice(stem.length, -1);
+    const tails = ids.flatMap(id => (folded.has(id) ? [] : tailOf(id.key)));
+    const found = TailShape.allOf(tails, CHAIN_IDS_MIN).map((shape): Family => ({ shape, devices: [] }));
+    const families = [...known, ...found];
+    for (const { shape, devices } of families) {
+      const byLikeness = groupBy(ids, id =>
+        folded.has(id) ? 'different' : shape.likenessOf(tailOf(id.key)),
+      );
+      const alike = byLikeness.get('alike') ?? [];
+      const isProven = devices.length > 0;
+      if (alike.length < (isProven ? 1 : CHAIN_IDS_MIN)) continue;
+      const returned = this.returned.filter(
+        key => key.startsWith(stem) && shape.likenessOf(tailOf(key)) === 'alike',
+      );
+      if (!isProven && returned.length >= alike.length * RETURNED_SHARE) continue;
+      const chains = chainsOf(byLikeness, isProven);
+      chains.sort((one, other) => other.at(-1)!.summary.atMs - one.at(-1)!.summary.atMs);
+      for (const [at, chain] of chains.entries()) {
+        for (const id of chain) folded.add(id);
+        devices[at] = this.join(devices[at], chain, stem);
+      }
+    }
+    const proven = families.filter(({ devices }) => devices.length > 0);
+    if (proven.length > 0) this.families.set(name, proven);
+  }
+
+  private join(earlier: FoldedDevice | undefined, chain: readonly SingleId[], stem: string): FoldedDevice {
+    const device = earlier ?? { ...chain[0]!, ids: 0, prefix: clientOfKey(stem).clientId };
+    for (const { key, summary } of chain) {
+      this.visitor.changingId(key, summary, device);
+      const copy = { ...summary };
+      device.summary = device.ids++ === 0 ? copy : joinSummaries(device.summary, copy);
+      if (device.summary === copy) device.key = key;
+      // Nothing is expected of ids that the broker has assigned, however many there are.
+      if (isUnlisted(summary)) device.summary.standing = STANDING.RANDOM;
+    }
+    return device;
   }
 }
 
-/** Passes each device on to a visitor. It holds back the ids with one connection until `flush`. */
+/** Takes ids in the order of their keys, and passes devices on to a visitor. It holds some back until `finish`. */
 export class ChangingIds {
-  private readonly visit: Visitor;
+  private readonly rules: Rules;
+  private readonly visitor: DeviceVisitor;
   private readonly heldMax: number;
-  private readonly groups = new Map<string, HeldId[]>();
+  private readonly groups = new Map<string, StemGroup>();
   private held = 0;
   private hasEnded = false;
 
-  constructor(bytesMax: number, visit: Visitor) {
-    this.visit = visit;
+  constructor(bytesMax: number, rules: Rules, visitor: DeviceVisitor) {
+    this.rules = rules;
+    this.visitor = visitor;
     this.heldMax = Math.min(Math.max(bytesMax / HELD_BYTES, CONNECTED_MAX), HELD_MAX);
   }
 
   add(key: string, summary: Summary): void {
-    if (summary.origin === undefined) return this.visit(key, summary, undefined);
-    const idAt = key.indexOf('\0') + 1;
-    const name = `${key.slice(0, idAt)}${firstWordOf(key.slice(idAt))}\0${summary.origin}`;
-    const fromMs = summary.timeline!.connectedAtMs;
-    const id = { key, summary, fromMs, untilMs: Math.max(endOf(summary), fromMs + 1), isOneTime: false };
-    const group = this.groups.get(name);
-    if (group === undefined) this.groups.set(name, [id]);
-    else group.push(id);
-    this.hasEnded ||= Number.isFinite(id.untilMs);
-    if (++this.held >= (this.hasEnded ? this.heldMax : CONNECTED_MAX)) this.flush();
+    const group = this.groupOf(key);
+    if (summary.origin === undefined) {
+      this.visitor.device(key, summary, undefined);
+      group.returned.push(key);
+      this.held += RETURNED_WEIGHT;
+    } else {
+      group.singles.push({ key, summary });
+      this.hasEnded ||= summary.outcome !== OUTCOME.CONNECTED;
+      this.held++;
+    }
+    if (this.held >= this.heldMaxNow) this.makeRoom(key);
   }
 
-  flush(): void {
-    for (const [name, ids] of this.groups) {
-      markReplacements(ids);
-      for (const { key, summary, isOneTime } of ids) this.visit(key, summary, isOneTime ? name : undefined);
-    }
+  finish(): void {
+    for (const group of this.groups.values()) group.finish();
     this.groups.clear();
+  }
+
+  private get heldMaxNow(): number {
+    return this.hasEnded ? this.heldMax : CONNECTED_MAX;
+  }
+
+  private groupOf(key: string): StemGroup {
+    const stem = stemOf(key.slice(0, -1));
+    const name = `${stem}\0${this.rules.of(key)?.prefix ?? ''}`;
+    let group = this.groups.get(name);
+    if (group === undefined) this.groups.set(name, (group = new StemGroup(stem, this.visitor)));
+    return group;
+  }
+
+  /** Finishes the groups that no key from this one on can belong to. Only if that frees little, it judges a part of the others. */
+  private makeRoom(key: string): void {
+    const { groups } = this;
+    this.held = 0;
+    for (const [name, group] of groups) {
+      if (key.startsWith(group.stem)) this.held += group.weight;
+      else if (groups.delete(name)) group.finish();
+    }
+    if (this.held < this.heldMaxNow / 2) return;
+    for (const group of groups.values()) group.judge();
     this.held = 0;
     this.hasEnded = false;
   }

@@ -17,17 +17,18 @@ type SavedDowntime = Data<typeof savedDowntime>;
 
 /** Answers warn of a crash, and of a node that has left, for this long. */
 export const WARNING_MS = 86_400_000;
-const OUTAGES_MAX = 16;
+const OUTAGES_MAX = 64;
 /** A process has stood still if a timer is late by its own interval and this much more. */
 const STALL_MS = 3_000;
 const PRESENT = Number.POSITIVE_INFINITY;
 
-/** Returns outages in their order, with those that overlap merged into one. */
+/** Returns outages in their order, with those that overlap merged into one. A loss of records absorbs no real downtime. */
 export function mergeOutages(outages: readonly Outage[]): Outage[] {
   const merged: [number, number][] = [];
   for (const [fromMs, untilMs] of outages.toSorted((one, other) => one[0] - other[0])) {
     const last = merged.at(-1);
-    if (last === undefined || fromMs > last[1]) merged.push([fromMs, untilMs]);
+    if (last === undefined || fromMs > last[1] || (last[0] === 0 && fromMs > 0))
+      merged.push([fromMs, untilMs]);
     else last[1] = Math.max(last[1], untilMs);
   }
   return merged;

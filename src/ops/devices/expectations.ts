@@ -1,28 +1,13 @@
 /** Decides whether a device is overdue. The decision is pure, and takes the joined summary of all nodes. */
 import { isUnlisted, OUTCOME, type Summary, timelineOf } from '../../clients/device-record.js';
-import { longestGap } from '../../clients/device-timeline.js';
 import type { Expectation } from '../../clients/devices.js';
 import { mergeOutages, type Outage } from './downtime.js';
+import { estimatedSeconds } from './estimate.js';
 import type { Rules } from './rules.js';
-
-/** An estimate needs this many gaps between messages. */
-const GAPS_MIN = 8;
-/** An estimate allows this multiple of the longest recent gap, which forgives one missed report. */
-const GAP_FACTOR = 2.5;
-const ESTIMATE_SECONDS_MIN = 60;
 
 /** Returns the time of the last PUBLISH, or that of the first connection if there is none. */
 export function silentSinceMs(summary: Summary): number {
   return summary.publishedAtMs || timelineOf(summary).firstSecond * 1000;
-}
-
-export function hasEstimate({ timeline }: Summary): boolean {
-  return timeline !== undefined && timeline.publishes > GAPS_MIN;
-}
-
-function estimatedSeconds(summary: Summary): number | undefined {
-  if (!hasEstimate(summary)) return undefined;
-  return Math.max(ESTIMATE_SECONDS_MIN, Math.ceil(GAP_FACTOR * longestGap(summary.timeline!)));
 }
 
 /** The expectations of all devices at one moment. */
@@ -39,11 +24,11 @@ export class Expectations {
     this.nowMs = nowMs;
   }
 
-  /** Returns undefined if nothing is expected of the device. A one-time id (changing-ids.ts) has no estimate. */
-  of(key: string, summary: Summary, isOneTime: boolean): Expectation | undefined {
+  /** Returns undefined if nothing is expected of the device. */
+  of(key: string, summary: Summary): Expectation | undefined {
     if (isUnlisted(summary)) return undefined;
     const rule = this.rules.of(key);
-    const periodSeconds = rule !== undefined || isOneTime ? rule?.periodSeconds : estimatedSeconds(summary);
+    const periodSeconds = rule ? rule.periodSeconds : estimatedSeconds(summary.timeline, this.outages);
     if (periodSeconds === undefined) return undefined;
     const periodMs = periodSeconds * 1000;
     const lateAtMs = silentSinceMs(summary) + periodMs;

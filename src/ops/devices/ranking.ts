@@ -3,7 +3,6 @@ import {
   breakWeight,
   clientOfKey,
   isBreak,
-  joinSummaries,
   OUTCOME,
   type RecentTraffic,
   STANDING,
@@ -13,6 +12,7 @@ import {
 import { type DeviceView, TRAFFIC_VIEWS } from '../../clients/device-views.js';
 import type { Device, DeviceConnection, Expectation } from '../../clients/devices.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import type { DeviceVisitor, FoldedDevice } from './changing-ids.js';
 import { type Expectations, silentSinceMs } from './expectations.js';
 
 const RECONNECTS_MIN = 3;
@@ -28,22 +28,17 @@ export interface RankingSettings {
   readonly view: DeviceView;
   readonly limit: number;
   readonly silentSeconds: number;
-  /** True if the changing ids of one device are ranked and counted as one. */
+  /** True if the changing ids of one device are ranked and counted as one. Whether it is late is always judged so. */
   readonly fold?: boolean | undefined;
-}
-
-/** The changing ids of one device. It goes by the key of the latest. */
-interface Fold {
-  key: string;
-  summary: Summary;
-  ids: number;
 }
 
 export interface Ranked {
   readonly key: string;
   readonly score: number;
-  readonly isOneTime: boolean;
-  readonly fold: Fold | undefined;
+  /** It is set if the item stands for all ids of a device. */
+  readonly folded: FoldedDevice | undefined;
+  /** True if the item is only one of a device's ids, of which nothing is expected. */
+  readonly isPart: boolean;
 }
 
 function highestFirst(one: Ranked, other: Ranked): number {
@@ -51,13 +46,14 @@ function highestFirst(one: Ranked, other: Ranked): number {
 }
 
 /** Keeps the highest devices of one view, and the counts of all views. */
-export class Ranking {
+export class Ranking implements DeviceVisitor {
   readonly counts = {
     overdue: 0,
     overdueByEstimate: 0,
     possiblyOverdue: 0,
     inGrace: 0,
     recorded: 0,
+    recordedConnected: 0,
     gone: 0,
     lost: 0,
     silent: 0,
@@ -66,6 +62,8 @@ export class Ranking {
   };
   readonly traffic: RecentTraffic = { messagesIn: 0, bytesIn: 0, messagesOut: 0, bytesOut: 0 };
   total = 0;
+  /** The tenants of the recorded ids, each as the beginning of a key. */
+  readonly recordedTenants = new Set<string>();
   private readonly settings: RankingSettings;
   private readonly expectations: Expectations;
   private readonly nowMs: number;
@@ -73,7 +71,6 @@ export class Ranking {
   private readonly top: Ranked[] = [];
   /** A device must be higher than this one to enter `top`. */
   private lowest: Ranked | undefined;
-  private readonly folds = new Map<string, Fold>();
 
   constructor(settings: RankingSettings, expectations: Expectations) {
     this.settings = settings;
@@ -82,37 +79,42 @@ export class Ranking {
     this.silentUntilMs = this.nowMs - settings.silentSeconds * 1000;
   }
 
-  /** `device` is set for a one-time id, and is the same for all ids of its device. Rules judge each id, folded or not. */
-  add(key: string, summary: Summary, device: string | undefined): void {
-    const isOneTime = device !== undefined;
-    const isFolded = isOneTime && this.settings.fold === true;
-    this.countOverdue(this.expectations.of(key, summary, isOneTime));
-    if (summary.outcome !== OUTCOME.CONNECTED || summary.timeline?.isSingle === false) this.counts.recorded++;
-    if (!isFolded) this.count(key, summary);
-    if (!isFolded || this.settings.view === 'overdue') this.rank(key, summary, isOneTime, undefined);
-    if (isFolded) this.addToFold(device, key, summary);
+  device(key: string, summary: Summary, folded: FoldedDevice | undefined): void {
+    const isWhole = folded === undefined || this.settings.fold === true;
+    this.countOverdue(this.expectations.of(key, summary));
+    if (folded === undefined) this.countRecord(key, summary);
+    if (isWhole) this.count(key, summary);
+    if (isWhole || this.isOfLateDevices) this.rank(key, summary, folded, false);
   }
 
-  /** Returns the highest devices. Call it once, after the last `add`. */
-  finish(): Ranked[] {
-    for (const fold of this.folds.values()) {
-      this.count(fold.key, fold.summary);
-      if (this.settings.view !== 'overdue') this.rank(fold.key, fold.summary, true, fold);
-    }
-    return this.cut();
+  changingId(key: string, summary: Summary): void {
+    this.countRecord(key, summary);
+    if (this.settings.fold) return;
+    this.count(key, summary);
+    if (!this.isOfLateDevices) this.rank(key, summary, undefined, true);
+  }
+
+  /** Returns the highest devices. */
+  cut(): Ranked[] {
+    this.top.sort(highestFirst).splice(this.settings.limit);
+    return this.top;
   }
 
   /** Returns undefined if the device does not belong to the view. */
-  scoreOf(key: string, summary: Summary, isOneTime: boolean): number | undefined {
+  scoreOf(key: string, summary: Summary): number | undefined {
     const { nowMs } = this;
     const { view } = this.settings;
     const { outcome, standing, atMs, publishedAtMs } = summary;
     switch (view) {
       case 'overdue': {
-        const expected = this.expectations.of(key, summary, isOneTime);
+        const expected = this.expectations.of(key, summary);
         if (expected?.status !== 'overdue' && expected?.status !== 'unknown') return undefined;
         const periods = (nowMs - silentSinceMs(summary)) / 1000 / expected.periodSeconds;
         return expected.status === 'overdue' ? periods : -1 / periods;
+      }
+      case 'grace': {
+        const expected = this.expectations.of(key, summary);
+        return expected?.status === 'grace' ? -expected.dueAtMs : undefined;
       }
       case 'gone': {
         const rank = Math.min(outcome, OUTCOME.LOST) * (STANDING.ESTABLISHED + 1) + standing;
@@ -133,26 +135,25 @@ export class Ranking {
     }
   }
 
-  private rank(key: string, summary: Summary, isOneTime: boolean, fold: Fold | undefined): void {
-    const score = this.scoreOf(key, summary, isOneTime);
+  private get isOfLateDevices(): boolean {
+    return this.settings.view === 'overdue' || this.settings.view === 'grace';
+  }
+
+  private rank(key: string, summary: Summary, folded: FoldedDevice | undefined, isPart: boolean): void {
+    const score = this.scoreOf(key, summary);
     if (score === undefined) return;
     this.total++;
-    const ranked = { key, score, isOneTime, fold };
+    const ranked = { key, score, folded, isPart };
     if (this.lowest !== undefined && highestFirst(ranked, this.lowest) > 0) return;
     if (this.top.push(ranked) === 2 * this.settings.limit) this.lowest = this.cut().at(-1);
   }
 
-  private cut(): Ranked[] {
-    this.top.sort(highestFirst).splice(this.settings.limit);
-    return this.top;
-  }
-
-  private addToFold(device: string, key: string, summary: Summary): void {
-    const fold = this.folds.get(device);
-    if (fold === undefined) return void this.folds.set(device, { key, summary, ids: 1 });
-    fold.ids++;
-    fold.summary = joinSummaries(fold.summary, summary);
-    if (fold.summary === summary) fold.key = key;
+  private countRecord(key: string, { outcome, timeline }: Summary): void {
+    const isOpen = outcome === OUTCOME.CONNECTED;
+    if (isOpen && timeline?.isSingle !== false) return;
+    this.counts.recorded++;
+    if (isOpen) this.counts.recordedConnected++;
+    this.recordedTenants.add(key.slice(0, key.indexOf('\0')));
   }
 
   private countOverdue(expected: Expectation | undefined): void {
@@ -219,9 +220,15 @@ export interface KnownDevice {
   readonly connections: readonly DeviceConnection[];
 }
 
-export function describeDevice(known: KnownDevice, expectations: Expectations, isOneTime: boolean): Device {
+export function describeDevice(
+  known: KnownDevice,
+  expectations: Expectations,
+  folded?: FoldedDevice,
+): Device {
   const { nowMs, isWhole } = expectations;
-  const { key, summary } = known;
+  const { key } = known;
+  const { summary } = folded ?? known;
+  const rule = expectations.rules.of(key);
   const endOf = ({ endedAtMs }: DeviceConnection) => endedAtMs ?? Number.MAX_SAFE_INTEGER;
   const connections = [...known.connections]
     .sort((one, other) => endOf(other) - endOf(one) || other.connectedAtMs - one.connectedAtMs)
@@ -232,7 +239,9 @@ export function describeDevice(known: KnownDevice, expectations: Expectations, i
     ...clientOfKey(key),
     state: isConnected(summary, nowMs) ? 'connected' : absence,
     lastPublishAtMs: summary.publishedAtMs || undefined,
-    expected: expectations.of(key, summary, isOneTime),
+    expected: expectations.of(key, summary),
+    exemptBy: rule?.periodSeconds === undefined ? rule?.prefix : undefined,
+    folded: folded && { ids: folded.ids, prefix: folded.prefix },
     reconnects,
     sharedBy: reconnects >= RECONNECTS_MIN ? sharersOf(connections) : undefined,
     traffic: roundedTraffic(summary, trafficWeight(nowMs - summary.atMs)),

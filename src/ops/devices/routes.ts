@@ -37,9 +37,9 @@ function clientOf(clientId: string, tenant: string | undefined): ClientKey {
   return { tenant: tenantIn({ tenant }), clientId };
 }
 
-/** Only the ids around it reveal a one-time id. That search is worthwhile if the estimate would otherwise blame the id. */
-function mayBeOneTime({ expected, connections }: Device): boolean {
-  return expected?.source === 'estimate' && expected.status !== 'on-time' && connections.length === 1;
+/** Only the ids around it reveal a changing id. That search is worthwhile unless the id is in use or on time. */
+function mayBeChanging({ state, expected, connections }: Device): boolean {
+  return connections.length === 1 && (expected ? expected.status !== 'on-time' : state !== 'connected');
 }
 
 export function deviceRoutes(devices: Pick<Devices, 'survey'>, context: Pick<FeatureContext, 'time'>) {
@@ -76,8 +76,8 @@ export function deviceRoutes(devices: Pick<Devices, 'survey'>, context: Pick<Fea
         const survey = await devices.survey();
         const history = await survey.history(client);
         if (history !== undefined) {
-          const isOneTime = mayBeOneTime(history) && (await inTurn(() => survey.isOneTime(client)));
-          return ok(dated(isOneTime ? { ...history, expected: undefined } : history));
+          const fold = mayBeChanging(history) ? await inTurn(() => survey.foldOf(client)) : undefined;
+          return ok(dated({ ...history, ...fold }));
         }
         const { missing, warnings = [] } = survey.coverage();
         const absent = `tenant ${quote(client.tenant)} has no connection of ${quote(client.clientId)} on record`;

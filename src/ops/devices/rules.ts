@@ -1,3 +1,4 @@
+import { partitionPoint } from '../../base/search.js';
 import { byteString } from '../../clients/device-record.js';
 
 /** States how long the devices of a tenant whose ids begin with a prefix may go without publishing. */
@@ -50,12 +51,6 @@ export class Rules<One extends Rule = Rule> {
 
   of(key: string): One | undefined {
     const { entries } = this;
-    let [low, high] = [0, entries.length];
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      if (entries[middle]!.keyPrefix <= key) low = middle + 1;
-      else high = middle;
-    }
-    return low === 0 ? undefined : longestMatch(key, entries[low - 1])?.rule;
+    return longestMatch(key, entries[partitionPoint(entries, ({ keyPrefix }) => keyPrefix <= key) - 1])?.rule;
   }
 }

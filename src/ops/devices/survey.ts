@@ -1,15 +1,16 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { duration } from '../../base/duration.js';
-import { byteString, deviceKey, joinSummaries, type Summary } from '../../clients/device-record.js';
+import { byteString, clientOfKey, deviceKey, joinSummaries } from '../../clients/device-record.js';
 import type { Device, DeviceHistory, DeviceRanking } from '../../clients/devices.js';
 import type { ClientKey } from '../../clients/scan.js';
 import { silenceOf } from '../../clients/words.js';
 import type { NodeName, Responses } from '../../control/nodes.js';
 import type { RpcResult } from '../../rpc/failure.js';
-import { ChangingIds, firstWordOf } from './changing-ids.js';
+import { ChangingIds, type DeviceVisitor, type FoldedDevice } from './changing-ids.js';
 import { type Deletion, Deletions } from './deletions.js';
 import { WARNING_MS } from './downtime.js';
 import { Expectations } from './expectations.js';
+import { stemOf, widened } from './id-shapes.js';
 import type { NodeRecords } from './node-records.js';
 import {
   describeDevice,
@@ -81,21 +82,28 @@ export class Survey {
     return this.silent.size + this.departed.length === 0;
   }
 
-  /** Calls `visit` for each device whose key has a prefix, in order. */
-  scan(keyPrefix: string, visit: (key: string, summary: Summary) => void): Promise<void> {
-    return joinRows(this.sources(keyPrefix), keyPrefix, visit, nextTurn);
+  /** Passes the devices whose keys have a prefix to a visitor. */
+  async scan(keyPrefix: string, visitor: DeviceVisitor): Promise<void> {
+    const ids = new ChangingIds(this.bytesMax, this.expectations.rules, visitor);
+    await joinRows(this.sources(keyPrefix), keyPrefix, (key, summary) => ids.add(key, summary), nextTurn);
+    ids.finish();
+  }
+
+  /** Returns whether some client id of a tenant begins with a prefix. */
+  async knowsPrefix(tenant: string, prefix: string): Promise<boolean> {
+    const keyPrefix = byteString(`${tenant}\0${prefix}`);
+    const slices = await Promise.all(this.sources(keyPrefix).map(source => source(keyPrefix)));
+    return slices.some(slice => slice?.rows);
   }
 
   async rank(query: RankingQuery): Promise<DeviceRanking> {
     const { tenant, prefix = '' } = query;
     const ranking = new Ranking(query, this.expectations);
-    const ids = new ChangingIds(this.bytesMax, (key, summary, device) => ranking.add(key, summary, device));
-    const idPrefix = byteString(prefix);
-    await this.scan(tenant === undefined ? '' : byteString(`${tenant}\0${prefix}`), (key, summary) => {
-      if (prefix === '' || key.startsWith(idPrefix, key.indexOf('\0') + 1)) ids.add(key, summary);
-    });
-    ids.flush();
-    const top = ranking.finish();
+    await this.scan(
+      tenant === undefined ? '' : byteString(`${tenant}\0${widened(prefix)}`),
+      prefix === '' ? ranking : onlyWithPrefix(byteString(prefix), ranking),
+    );
+    const top = ranking.cut();
     const items: Device[] = [];
     for (let at = 0; at < top.length; at += LOOKED_UP_MAX)
       items.push(...(await this.describe(top.slice(at, at + LOOKED_UP_MAX), ranking)));
@@ -103,6 +111,10 @@ export class Survey {
       items,
       total: ranking.total - (top.length - items.length),
       counts: ranking.counts,
+      recordedTenants:
+        prefix === ''
+          ? undefined
+          : Array.from(ranking.recordedTenants, key => clientOfKey(key).tenant).sort(),
       traffic: roundedTraffic(ranking.traffic),
       ...this.coverage(),
     };
@@ -110,33 +122,33 @@ export class Survey {
 
   private async describe(top: readonly Ranked[], ranking: Ranking): Promise<Device[]> {
     const found = await this.lookUp(top.map(({ key }) => key));
-    return top.flatMap(({ key, isOneTime, fold }, at) => {
-      const known = found[at] && { ...found[at], summary: fold?.summary ?? found[at].summary };
+    return top.flatMap(({ key, folded, isPart }, at) => {
+      const known = found[at];
       // The sources were read at different times, so a device that has just moved may have seemed to be gone.
-      if (known === undefined || ranking.scoreOf(key, known.summary, isOneTime) === undefined) return [];
-      const device = describeDevice(known, this.expectations, isOneTime);
-      return fold ? { ...device, folded: { ids: fold.ids, prefix: firstWordOf(device.clientId) } } : device;
+      if (known === undefined || ranking.scoreOf(key, (folded ?? known).summary) === undefined) return [];
+      const device = describeDevice(known, this.expectations, folded);
+      return isPart ? { ...device, expected: undefined } : device;
     });
   }
 
   async history(client: ClientKey): Promise<DeviceHistory | undefined> {
     const [known] = await this.lookUp([deviceKey(client)]);
-    return known && { ...describeDevice(known, this.expectations, false), ...this.coverage() };
+    return known && { ...describeDevice(known, this.expectations), ...this.coverage() };
   }
 
-  /** Returns whether the id is one of the changing ids of a device. It takes as long as a ranking. */
-  async isOneTime(client: ClientKey): Promise<boolean> {
+  /** Returns what is expected of the whole device, if the id is one of its changing ids. It can take as long as a ranking. */
+  async foldOf(client: ClientKey): Promise<Pick<Device, 'expected' | 'folded'> | undefined> {
     const wanted = deviceKey(client);
-    let isOneTime = false;
-    const ids = new ChangingIds(
-      this.bytesMax,
-      (key, _, device) => (isOneTime ||= key === wanted && device !== undefined),
-    );
-    await this.scan(byteString(`${client.tenant}\0${firstWordOf(client.clientId)}`), (key, summary) =>
-      ids.add(key, summary),
-    );
-    ids.flush();
-    return isOneTime;
+    let device: FoldedDevice | undefined;
+    await this.scan(stemOf(wanted.slice(0, -1)), {
+      device: () => undefined,
+      changingId(key, _, folded) {
+        if (key === wanted) device = folded;
+      },
+    });
+    if (device === undefined) return undefined;
+    const { key, summary, ids, prefix } = device;
+    return { expected: this.expectations.of(key, summary), folded: { ids, prefix } };
   }
 
   /** Forgets the devices of a tenant whose ids have a prefix, and returns how many had a past connection. */
@@ -224,6 +236,22 @@ export class Survey {
     this.expectations.isWhole = false;
     return undefined;
   }
+}
+
+/** Passes on the ids that begin with a prefix, and the devices that have such an id. */
+function onlyWithPrefix(idPrefix: string, visitor: DeviceVisitor): DeviceVisitor {
+  const matches = (key: string) => key.startsWith(idPrefix, key.indexOf('\0') + 1);
+  const matching = new WeakSet<FoldedDevice>();
+  return {
+    device(key, summary, folded) {
+      if (folded === undefined ? matches(key) : matching.has(folded)) visitor.device(key, summary, folded);
+    },
+    changingId(key, summary, folded) {
+      if (!matches(key)) return;
+      matching.add(folded);
+      visitor.changingId(key, summary, folded);
+    },
+  };
 }
 
 function gapsOf(name: string, { nowMs, keepMs, gapUntilMs, evictedUntilMs }: NodeState): string[] {

@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto';
 import type { Log } from '../../base/env.js';
 import { clientOfKey, type Summary } from '../../clients/device-record.js';
 import type { ClientEvent } from '../../contract/events.js';
+import type { FoldedDevice } from '../devices/changing-ids.js';
 import { silentSinceMs } from '../devices/expectations.js';
 import { describeDevice, type KnownDevice } from '../devices/ranking.js';
 import type { ReportedChanges, ReportedDevices } from '../devices/reported.js';
@@ -20,6 +21,14 @@ export interface EventOutput {
 
 /** A device is `released` without an event if its rule is gone or allows more now, or if its record has expired. */
 type Change = 'overdue' | 'returned' | 'released';
+
+/** A key whose state may have changed. `folded` is set if it is one of the changing ids of a device. */
+interface Candidate {
+  readonly key: string;
+  readonly folded?: FoldedDevice;
+  /** True if the device is reported as overdue under another of its ids. */
+  readonly isSuperseded?: boolean;
+}
 
 export class Check {
   /** The changes that the check has made to the reported devices. */
@@ -40,52 +49,86 @@ export class Check {
     this.recordedSinceMs = survey.coverage().recordedSinceMs;
   }
 
-  /** A scan reads its sources at different times, so a lookup confirms each change. */
+  /** A scan reads its sources at different times, so a lookup confirms each change. For changing ids, a second scan does. */
   async run(mayGoOn: () => boolean): Promise<void> {
-    const keys = await this.findCandidates();
-    for (let at = 0; at < keys.length; at += LOOKED_UP_MAX) {
-      const batch = keys.slice(at, at + LOOKED_UP_MAX);
-      const found = await this.survey.lookUp(batch);
+    let candidates = await this.findCandidates();
+    if (candidates.some(({ folded }) => folded !== undefined)) {
+      const first = new Set(candidates.map(({ key }) => key));
+      candidates = (await this.findCandidates()).filter(({ key }) => first.has(key));
+    }
+    for (let at = 0; at < candidates.length; at += LOOKED_UP_MAX) {
+      const batch = candidates.slice(at, at + LOOKED_UP_MAX);
+      const found = await this.survey.lookUp(batch.map(({ key }) => key));
       if (!mayGoOn()) return;
-      this.output.report(batch.flatMap((key, index) => this.apply(key, found[index]) ?? []));
+      this.output.report(batch.flatMap((candidate, index) => this.apply(candidate, found[index]) ?? []));
     }
   }
 
-  private async findCandidates(): Promise<string[]> {
+  private async findCandidates(): Promise<Candidate[]> {
     const { survey } = this;
-    const keys: string[] = [];
+    const candidates: Candidate[] = [];
     const unseen = new Set(this.reported.sinceMs.keys());
+    const reportedIds = new Map<FoldedDevice, string[]>();
+    const consider = (candidate: Candidate, summary: Summary | undefined) => {
+      if (this.changeOf(candidate, summary) !== undefined) candidates.push(candidate);
+    };
     const { keyPrefixes } = survey.expectations.rules;
+    this.devices = 0;
     for (const prefix of keyPrefixes.length > SCANS_MAX ? [''] : keyPrefixes)
-      await survey.scan(prefix, (key, summary) => {
-        this.devices++;
-        unseen.delete(key);
-        if (this.changeOf(key, summary) !== undefined) keys.push(key);
+      await survey.scan(prefix, {
+        changingId: (key, _, folded) => {
+          if (unseen.delete(key)) reportedIds.set(folded, [...(reportedIds.get(folded) ?? []), key]);
+        },
+        device: (key, summary, folded) => {
+          this.devices += folded?.ids ?? 1;
+          unseen.delete(key);
+          if (folded === undefined) consider({ key }, summary);
+          else for (const one of this.idsToJudge(folded, reportedIds.get(folded))) consider(one, summary);
+        },
       });
-    for (const key of unseen) if (this.changeOf(key, undefined) !== undefined) keys.push(key);
-    return keys;
+    for (const key of unseen) consider({ key }, undefined);
+    return candidates;
   }
 
-  private changeOf(key: string, summary: Summary | undefined): Change | undefined {
+  /**
+   * A device with changing ids is reported under its latest id, and returns under the same one. Several of its ids may have
+   * been reported before their chain was long enough.
+   */
+  private idsToJudge(folded: FoldedDevice, reportedIds: readonly string[] = []): Candidate[] {
+    const sinceMs = silentSinceMs(folded.summary);
+    const standing = reportedIds.find(key => this.reported.sinceMs.get(key)! >= sinceMs) ?? folded.key;
+    return [...new Set([...reportedIds, standing])].map(key => ({
+      key,
+      folded,
+      isSuperseded: key !== standing,
+    }));
+  }
+
+  private changeOf({ key, isSuperseded }: Candidate, summary: Summary | undefined): Change | undefined {
     const { survey, reported } = this;
     const sinceMs = reported.sinceMs.get(key);
-    const status = summary && survey.expectations.of(key, summary, true)?.status;
+    if (survey.expectations.rules.of(key)?.periodSeconds === undefined)
+      return sinceMs === undefined ? undefined : 'released';
+    const status = summary && survey.expectations.of(key, summary)?.status;
     if (sinceMs === undefined) {
       if (status !== 'overdue') return undefined;
       this.hasOverflowed ||= reported.isFull;
       return reported.isFull ? undefined : 'overdue';
     }
-    if (survey.expectations.rules.of(key)?.periodSeconds === undefined) return 'released';
-    if (status === 'on-time' && summary!.publishedAtMs > sinceMs) return 'returned';
+    if ((status === 'on-time' || isSuperseded) && summary!.publishedAtMs > sinceMs) return 'returned';
+    if (isSuperseded) return 'released';
     if (!survey.isComplete) return undefined;
     // A crash may have lost the record, and the device's return must still be reported.
     if (summary === undefined) return sinceMs < this.recordedSinceMs ? 'released' : undefined;
     return status === 'on-time' && silentSinceMs(summary) <= sinceMs ? 'released' : undefined;
   }
 
-  private apply(key: string, known: KnownDevice | undefined): ClientEvent | undefined {
+  private apply(candidate: Candidate, found: KnownDevice | undefined): ClientEvent | undefined {
     const { reported, survey } = this;
-    const change = this.changeOf(key, known?.summary);
+    const { key, folded } = candidate;
+    const known = found && folded ? { ...found, summary: folded.summary } : found;
+    if (folded !== undefined && known === undefined) return undefined;
+    const change = this.changeOf(candidate, known?.summary);
     if (change === undefined) return undefined;
     const sinceMs = reported.sinceMs.get(key) ?? silentSinceMs(known!.summary);
     const entry = [key, change === 'overdue' ? sinceMs : null] as const;
@@ -98,7 +141,7 @@ export class Check {
   private eventOf(event: 'overdue' | 'returned', known: KnownDevice, sinceMs: number): ClientEvent {
     const { expectations } = this.survey;
     const { node, dateOf } = this.output;
-    const { state, expected, lastPublishAtMs, connections } = describeDevice(known, expectations, true);
+    const { state, expected, lastPublishAtMs, connections } = describeDevice(known, expectations);
     const { tenant, clientId } = clientOfKey(known.key);
     return {
       id: createHash('sha256').update(`${event} ${sinceMs} ${known.key}`).digest('hex').slice(0, 24),

@@ -33,7 +33,7 @@ export class OverdueRules implements Hooks {
   /** The stored rules, by the keys of their records. */
   readonly stored = new Map<string, DeclaredRule>();
   private readonly context: FeatureContext;
-  private readonly devices: Devices;
+  readonly devices: Devices;
   private readonly watch: Watch;
   private rules = new Rules<DeclaredRule>([]);
   private isOpen = false;

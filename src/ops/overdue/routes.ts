@@ -1,8 +1,10 @@
 import { z } from 'zod';
-import { type Data, model, version } from '../../base/data.js';
+import { type Data, model, version, warnings } from '../../base/data.js';
+import { amountText } from '../../base/units.js';
 import { quote } from '../../clients/words.js';
 import {
   hasPeriodOrIsExempt,
+  NO_WILDCARDS,
   OVERDUE_RULES_MAX,
   overdueRuleKeys,
   PERIOD_OR_EXEMPT,
@@ -60,6 +62,29 @@ function assertRoom({ stored }: OverdueRules, tenant: string): void {
   );
 }
 
+/** Says why a rule may not report its devices. */
+function warningsOf({ devices }: OverdueRules, { prefix, periodSeconds = 0 }: Rule): string[] {
+  const rule = prefix === '' ? 'The rule for all devices' : `The rule for ${quote(prefix)}`;
+  const keepSeconds = devices.records.options.keepMs / 1000;
+  return [
+    prefix.includes('*') &&
+      `${rule} takes its * literally. Replace it with a rule for the text before the *.`,
+    periodSeconds > 0 &&
+      periodSeconds >= keepSeconds &&
+      `${rule} cannot report a disconnected device, because its history is deleted after ${keepSeconds / 86_400} days. Raise devices.keepDays above ${amountText(periodSeconds, 'seconds')}.`,
+  ].filter(warning => warning !== false);
+}
+
+function listed(texts: readonly string[]): readonly string[] | undefined {
+  return texts.length > 0 ? texts : undefined;
+}
+
+/** A client id may contain the wildcards of MQTT and SQL, so a prefix may end with one if a known id begins with it. */
+async function hasWildcard({ devices }: OverdueRules, { tenant, prefix }: Rule): Promise<boolean> {
+  if (prefix.includes('*')) return true;
+  return /[#+%]$/.test(prefix) && !(await (await devices.survey()).knowsPrefix(tenant, prefix));
+}
+
 export function overdueRoutes(rules: OverdueRules) {
   const common = { path: '/api/v1/overdue-rules', scope: 'tenant' } as const;
   return [
@@ -68,9 +93,11 @@ export function overdueRoutes(rules: OverdueRules) {
       method: 'GET',
       summary: 'List the rules that say when a device is overdue',
       role: 'viewer',
-      response: z.object({ items: z.array(ruleRow) }),
-      handle: ({ tenant }) =>
-        ok({ items: rowsOf(rules).filter(row => (tenant ?? row.tenant) === row.tenant) }),
+      response: z.object({ items: z.array(ruleRow), warnings }),
+      handle({ tenant }) {
+        const items = rowsOf(rules).filter(row => (tenant ?? row.tenant) === row.tenant);
+        return ok({ items, warnings: listed(items.flatMap(rule => warningsOf(rules, rule))) });
+      },
     }),
     route({
       ...common,
@@ -78,12 +105,14 @@ export function overdueRoutes(rules: OverdueRules) {
       summary: 'Set the period of the devices with a prefix, or exempt them',
       role: 'administrator',
       body: z.strictObject(overdueRuleKeys),
-      response: ruleRow,
+      response: z.object({ ...ruleRow.shape, warnings }),
       isVersioned: true,
       async handle({ body, tenant = DEFAULT_TENANT, ifMatch }) {
         const rule = { ...body, tenant };
         if (!hasPeriodOrIsExempt(rule)) return refusal(400, `the rule ${PERIOD_OR_EXEMPT}`);
         if (rowOf(rules, rule)?.source === 'file') return inFile();
+        if (rowOf(rules, rule) === undefined && (await hasWildcard(rules, rule)))
+          return refusal(400, `prefix: ${NO_WILDCARDS}`);
         await rules.records.update(
           OVERDUE_RULE,
           ruleId(rule),
@@ -100,6 +129,7 @@ export function overdueRoutes(rules: OverdueRules) {
           source: 'api',
           overdue,
           version: versionOf(OVERDUE_RULE, rule),
+          warnings: listed(warningsOf(rules, rule)),
         } as const);
       },
     }),

@@ -5,6 +5,9 @@
  * their copies. The candidate with the newest copy checks, and among equals the one that has been a candidate longest. A node
  * that returns thus takes over only after it has the latest copy. This needs no quorum. If the checking node dies before it
  * has copied a change, or if the network is partitioned, another node repeats an event, with the same id.
+ *
+ * control/election.ts cannot make this choice. It picks the oldest candidate by gossip, whatever copy that one has, so a node
+ * that has missed a copy would repeat `overdue` events and omit `returned` ones. Raft would need a quorum for each event.
  */
 import { z } from 'zod';
 import type { Data } from '../../base/data.js';

@@ -230,6 +230,10 @@ it('forgets the devices of one tenant by prefix', async () => {
   for (const id of ['lamp-1', 'lamp-2', 'lantern']) rig.connect(id).cut();
   rig.connect('lamp-3', '10.0.0.1', { username: 'acme/ann' }).cut();
   for (const id of ['lamp-2', 'lamp-4']) rig.connect(id);
+  expect(await rig.rank('gone', { prefix: 'lamp-' })).toMatchObject({
+    counts: { recorded: 3, recordedConnected: 1 },
+    recordedTenants: ['acme', 'default'],
+  });
   expect(await (await rig.devices.survey()).forgetAll('default', 'lamp-')).toBe(2);
   expect(await rig.rank('gone')).toMatchObject({ ids: ['lamp-3', 'lantern'], counts: { recorded: 2 } });
 });
@@ -250,4 +254,17 @@ it('expects nothing of an assigned id, and learns the gaps of a device across th
   expect((await rig.rank('overdue')).items).toMatchObject([
     { clientId: 'sleeper', expected: { periodSeconds: 54_000 }, connections: { length: 3 } },
   ]);
+});
+
+it('counts no refused message as a report', async () => {
+  const rig = new DeviceRig();
+  await rig.records.open();
+  rig.devices.rules = new Rules([{ tenant: 'default', prefix: '', periodSeconds: 5 }]);
+  const [denied, mixed] = ['denied', 'mixed'].map(id => rig.connect(id));
+  for (let turn = 0; turn < 8; turn++) {
+    for (const client of [denied, mixed]) client.publish('$SYS/reserved', '');
+    mixed.publish('t', '');
+    rig.wait(1_000);
+  }
+  expect((await rig.rank('overdue')).ids).toEqual(['denied']);
 });

@@ -1,7 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { rankingText } from '../../../src/cli/tables/devices.js';
-import { deviceKey, OUTCOME } from '../../../src/clients/device-record.js';
-import { ChangingIds, firstWordOf } from '../../../src/ops/devices/changing-ids.js';
+import { deviceKey } from '../../../src/clients/device-record.js';
 import { Rules } from '../../../src/ops/devices/rules.js';
 import { cases, randomFor } from '../../seed.js';
 import { DAY, Fleet, HOUR, MINUTE, SECOND, type SimulatedConnection } from './fleet.js';
@@ -46,7 +45,8 @@ describe('rules', () => {
       counts: { overdue: 3, overdueByEstimate: 0 },
     });
     expect(rankingText('overdue', ranking)).toMatch(/\nmute +connected .* never +60 min \(rule\)/);
-    expect(await fleet.expected('fast-test')).toBeUndefined();
+    const history = await (await fleet.survey()).history({ tenant: 'default', clientId: 'fast-test' });
+    expect(history).toMatchObject({ expected: undefined, exemptBy: 'fast-test' });
   });
 });
 
@@ -88,69 +88,46 @@ describe('the estimate', () => {
   });
 });
 
-describe('changing ids', () => {
-  it('are never overdue by estimate, and fold into one row, unlike dead sensors behind the same router', async () => {
-    const fleet = new Fleet(3);
-    const sensors = ['sensor-1', 'sensor-2', 'sensor-3'].map(id => fleet.connect(id));
-    report(fleet, 10, ...sensors);
-    for (const sensor of sensors) fleet.end(sensor);
-    for (let turn = 0; turn < 6; turn++) {
-      const lamp = fleet.connect(`lamp-${(turn * 5) % 7}`, turn % 3);
-      report(fleet, 10, lamp);
-      if (turn < 5) fleet.end(lamp);
-    }
-    expect((await fleet.rank()).ids).toEqual(['sensor-1', 'sensor-2', 'sensor-3']);
-    expect(await (await fleet.survey()).isOneTime({ tenant: 'default', clientId: 'lamp-0' })).toBe(true);
-    expect(await (await fleet.survey()).isOneTime({ tenant: 'default', clientId: 'sensor-1' })).toBe(false);
-    expect((await fleet.rank({ view: 'gone' })).counts).toMatchObject({ lost: 8, reconnecting: 0 });
-    expect(await fleet.rank({ view: 'reconnecting', fold: true })).toMatchObject({
-      items: [{ clientId: 'lamp-4', state: 'connected', folded: { ids: 6, prefix: 'lamp-' } }],
-      counts: { lost: 3, overdue: 3, recorded: 8 },
-    });
-  });
-
-  it('are one sender among the loudest, and stay apart from other addresses', async () => {
-    const fleet = new Fleet(1);
-    const sensor = fleet.connect('sensor');
-    for (let turn = 0; turn < 20; turn++, fleet.nowMs += SECOND) {
-      fleet.visit(`mosq-${turn}`, 0, `10.0.0.${turn < 15 ? 1 : 2}`);
-      if (turn % 2 === 0) fleet.publish(sensor);
-    }
-    expect((await fleet.rank({ view: 'messages-in' })).total).toBe(21);
-    expect((await fleet.rank({ view: 'messages-in', fold: true })).items).toMatchObject([
-      { clientId: 'mosq-14', folded: { ids: 15 }, traffic: { messagesIn: 14 } },
-      { clientId: 'sensor' },
-      { clientId: 'mosq-19', folded: { ids: 5 } },
-    ]);
-  });
-
-  it('are not looked for among a whole fleet of connected devices, which would all be held in memory', () => {
-    let visited = 0;
-    const ids = new ChangingIds(2 ** 26, () => visited++);
-    const summary = { outcome: OUTCOME.CONNECTED, origin: '10.0.0.1', timeline: { connectedAtMs: 1 } };
-    for (let at = 0; at < 5000; at++) ids.add(`default\0sensor-${at}\0`, summary as never);
-    expect(visited).toBeGreaterThan(4000);
-  });
-
-  it('are compared in smaller groups on a node with little memory', () => {
-    const heldWith = (bytesMax: number) => {
-      let held = 5000;
-      const ids = new ChangingIds(bytesMax, () => held--);
-      const summary = { outcome: OUTCOME.LOST, atMs: 2, origin: '10.0.0.1', timeline: { connectedAtMs: 1 } };
-      for (let at = 0; at < 5000; at++) ids.add(`default\0sensor-${at}\0`, summary as never);
-      return held;
-    };
-    expect(heldWith(2 ** 26)).toBe(5000);
-    expect(heldWith(2 ** 21)).toBeLessThan(2048);
-  });
-
-  it('have a first word unless they begin with a number', () => {
-    const ids = ['mqttjs_1f', 'ESP8266Client-a', 'a1b2c3d4-0000', 'paho123'];
-    expect(ids.map(firstWordOf)).toEqual(['mqttjs_', 'ESP8266Client-', '', '']);
-  });
-});
-
 describe('downtime', () => {
+  function stopFor(fleet: Fleet, ms: number): void {
+    const { downtime } = fleet.nodes[0].records;
+    downtime.noteDown(fleet.nowMs);
+    downtime.noteUp((fleet.nowMs += ms));
+  }
+
+  it.each([
+    ['a restart', 90 * SECOND, true],
+    ['a day without a broker', DAY, true],
+    ['a freeze that the connection survives', HOUR, false],
+  ])('changes no estimate: %s', async (_, downMs, reconnects) => {
+    const fleet = new Fleet(1);
+    let sensor = fleet.connect('sensor');
+    report(fleet, 20, sensor);
+    if (reconnects) fleet.end(sensor);
+    stopFor(fleet, downMs);
+    if (reconnects) sensor = fleet.connect('sensor');
+    report(fleet, 1, sensor);
+    expect((await fleet.expected('sensor')).periodSeconds).toBe(150);
+    // A later loss of records must not hide the outage.
+    fleet.nodes[0].records.downtime.add(0, fleet.nowMs + 5 * SECOND);
+    report(fleet, 2, sensor);
+    expect((await fleet.expected('sensor')).periodSeconds).toBe(150);
+  });
+
+  it('lowers no estimate: a night with a restart, and the reports to another node during a long outage', async () => {
+    const fleet = new Fleet(2);
+    const printer = fleet.connect('printer', 1);
+    report(fleet, 20, printer);
+    fleet.nowMs += 6 * HOUR;
+    stopFor(fleet, MINUTE);
+    fleet.nowMs += 6 * HOUR;
+    report(fleet, 1, printer);
+    expect((await fleet.expected('printer')).periodSeconds).toBeGreaterThan(30 * 3_600);
+    fleet.nodes[0].records.downtime.noteDown(fleet.nowMs);
+    for (let visit = 0; visit < 12; visit++, fleet.nowMs += 4 * MINUTE) fleet.visit('sleeper', 1);
+    expect((await fleet.expected('sleeper')).periodSeconds).toBe(600);
+  });
+
   it('gives a device one period to return, unless it was overdue before', async () => {
     const fleet = new Fleet(2);
     fleet.setRules({ '': 10 * MINUTE });
@@ -162,6 +139,7 @@ describe('downtime', () => {
     downtime.noteUp((fleet.nowMs += HOUR));
     fleet.nowMs += 10 * MINUTE;
     expect(await fleet.rank()).toMatchObject({ ids: ['long-dead'], counts: { inGrace: 2 } });
+    expect((await fleet.rank({ view: 'grace' })).ids).toEqual(['dead', 'healthy']);
     fleet.visit('healthy', 1);
     fleet.nowMs += SECOND;
     expect(await fleet.check()).toEqual(['dead overdue', 'long-dead overdue']);

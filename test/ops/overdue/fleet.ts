@@ -69,9 +69,9 @@ export class Fleet {
     activity.addTraffic(this.nowMs, 1, 20, 0, 0);
   }
 
-  end(connection: SimulatedConnection): void {
+  end(connection: SimulatedConnection, outcome: number = OUTCOME.LOST): void {
     connection.node.open.delete(connection.key);
-    this.write(writer.reset(), connection, OUTCOME.LOST);
+    this.write(writer.reset(), connection, outcome);
     connection.node.records.table.add(writer.view().toString('latin1'));
   }
 

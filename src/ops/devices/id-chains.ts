@@ -1,0 +1,148 @@
+/** Judges by their times which client ids with one connection each belong to one device. They form a *chain*. */
+
+import { partitionPoint } from '../../base/search.js';
+import { OUTCOME, type Summary } from '../../clients/device-record.js';
+import type { Likeness } from './id-shapes.js';
+
+/** A chain has at least this many ids if they follow each other at a steady pace. */
+export const CHAIN_IDS_MIN = 8;
+/** A chain without a steady pace needs more ids, and must have outlasted the first reports of a new fleet. */
+const UNSTEADY_IDS_MIN = 32;
+const UNSTEADY_MS_MIN = 86_400_000;
+/** A pace is steady if this share of the pauses is usual. */
+const STEADY_SHARE = 2 / 3;
+/** A usual pause differs from the median by at most this share of a cycle, and the resolution of the times. */
+const TOLERANCE_SHARE = 1 / 6;
+const RESOLUTION_MS = 1_000;
+/** An id is long-lived if its connection has lasted this many times as long as the median, and some seconds more. */
+const LONG_LIVED_FACTOR = 16;
+const LONG_LIVED_MARGIN_MS = 5_000;
+
+/** A client id that has had one connection. */
+export interface SingleId {
+  readonly key: string;
+  readonly summary: Summary;
+}
+
+function startOf({ summary }: SingleId): number {
+  return summary.timeline!.connectedAtMs;
+}
+
+/** A dead connection may linger until its keep-alive expires, so a lost one ends with its last message. */
+function durationMsOf(id: SingleId): number {
+  const { outcome, publishedAtMs, atMs } = id.summary;
+  return Math.max(1, ((outcome === OUTCOME.LOST && publishedAtMs) || atMs) - startOf(id));
+}
+
+function endOf(id: SingleId): number {
+  return id.summary.outcome === OUTCOME.CONNECTED ? Number.POSITIVE_INFINITY : startOf(id) + durationMsOf(id);
+}
+
+/** Returns the time between two connections. It is negative if they overlap. */
+function pauseMs(earlier: SingleId, later: SingleId): number {
+  const { atMs } = earlier.summary;
+  const endMs = endOf(earlier);
+  return startOf(later) - (atMs <= startOf(later) ? Math.max(atMs, endMs) : endMs);
+}
+
+function medianOf(values: readonly number[]): number {
+  return Float64Array.from(values).sort()[values.length >> 1]!;
+}
+
+function byStart(one: SingleId, other: SingleId): number {
+  return startOf(one) - startOf(other);
+}
+
+/** Lets each id follow the one that has ended last before it. Ids that overlap belong to different sequences. */
+function sequencesOf(ids: readonly SingleId[]): SingleId[][] {
+  const byEnd = ids.filter(id => Number.isFinite(endOf(id))).sort((one, other) => endOf(other) - endOf(one));
+  const sequenceOf = new Map<SingleId, SingleId[]>();
+  const ended: SingleId[][] = [];
+  for (const id of ids.toSorted(byStart)) {
+    while (byEnd.length > 0 && endOf(byEnd.at(-1)!) <= startOf(id)) ended.push(sequenceOf.get(byEnd.pop()!)!);
+    const sequence = ended.pop() ?? [];
+    sequence.push(id);
+    sequenceOf.set(id, sequence);
+  }
+  return [...new Set(sequenceOf.values())];
+}
+
+/** The usual pause between the connections of a sequence. */
+class Pace {
+  readonly isSteady: boolean;
+  private readonly usualMs: number;
+  private readonly toleranceMs: number;
+
+  constructor(ids: readonly SingleId[]) {
+    const pauses = ids.slice(1).map((id, at) => pauseMs(ids[at]!, id));
+    this.usualMs = medianOf(pauses);
+    this.toleranceMs = (this.usualMs + medianOf(ids.map(durationMsOf))) * TOLERANCE_SHARE + RESOLUTION_MS;
+    const usual = ids.filter((id, at) => this.isUsual(ids[at - 1], id));
+    this.isSteady = usual.length >= pauses.length * STEADY_SHARE;
+  }
+
+  /** Returns whether an id comes when one is expected, and leaves room for its neighbours. */
+  fits(before: SingleId | undefined, id: SingleId, after: SingleId | undefined): boolean {
+    const shortestMs = Math.max(0, this.usualMs - this.toleranceMs);
+    if (before !== undefined && pauseMs(before, id) < shortestMs) return false;
+    if (after !== undefined && pauseMs(id, after) < shortestMs) return false;
+    return this.isUsual(before, id) || this.isUsual(id, after);
+  }
+
+  /** Returns whether an id lies between two others that keep the pace without it. */
+  isExtra(before: SingleId | undefined, id: SingleId, after: SingleId | undefined): boolean {
+    return this.isUsual(before, after) && !this.isUsual(before, id) && !this.isUsual(id, after);
+  }
+
+  private isUsual(earlier: SingleId | undefined, later: SingleId | undefined): boolean {
+    if (earlier === undefined || later === undefined) return false;
+    return Math.abs(pauseMs(earlier, later) - this.usualMs) <= this.toleranceMs;
+  }
+}
+
+/** Inserts the ids that fit into a chain, and returns the others. `mayStand` says whether an id may have no neighbour on a side. */
+function insertFitting(
+  chain: SingleId[],
+  pace: Pace,
+  ids: readonly SingleId[],
+  mayStand: (id: SingleId, side: 'first' | 'last') => boolean,
+): SingleId[] {
+  return ids.filter(id => {
+    const at = partitionPoint(chain, one => startOf(one) < startOf(id));
+    if ((at === 0 && !mayStand(id, 'first')) || (at === chain.length && !mayStand(id, 'last'))) return true;
+    if (!pace.fits(chain[at - 1], id, chain[at])) return true;
+    chain.splice(at, 0, id);
+    return false;
+  });
+}
+
+/**
+ * Returns the chains among some ids, each in the order of time. The evidence is the short-lived ids that look alike. Another
+ * id joins a chain only where it keeps the pace, and a name only between two ids. With `isProven`, every sequence is a chain.
+ */
+export function chainsOf(
+  byLikeness: ReadonlyMap<Likeness, readonly SingleId[]>,
+  isProven: boolean,
+): SingleId[][] {
+  const alike = byLikeness.get('alike')!;
+  const names = new Set(byLikeness.get('name'));
+  const longLivedMs = medianOf(alike.map(durationMsOf)) * LONG_LIVED_FACTOR + LONG_LIVED_MARGIN_MS;
+  const mayStand = (id: SingleId, side: 'first' | 'last') =>
+    !names.has(id) && (side === 'last' || durationMsOf(id) <= longLivedMs);
+  let unplaced = [
+    ...names,
+    ...(byLikeness.get('short') ?? []),
+    ...alike.filter(id => durationMsOf(id) > longLivedMs),
+  ];
+  return sequencesOf(alike.filter(id => durationMsOf(id) <= longLivedMs)).flatMap(ids => {
+    if (ids.length < CHAIN_IDS_MIN) return isProven ? [ids] : [];
+    const pace = new Pace(ids);
+    const hasLasted = startOf(ids.at(-1)!) - startOf(ids[0]!) >= UNSTEADY_MS_MIN;
+    if (!pace.isSteady) return isProven || (hasLasted && ids.length >= UNSTEADY_IDS_MIN) ? [ids] : [];
+    const chain = ids.filter((id, at) => !pace.isExtra(ids[at - 1], id, ids[at + 1]));
+    // One id may be the neighbour that the next one needs, on either side.
+    unplaced = insertFitting(chain, pace, unplaced.sort(byStart), mayStand);
+    unplaced = insertFitting(chain, pace, unplaced.reverse(), mayStand);
+    return [chain];
+  });
+}

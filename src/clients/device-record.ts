@@ -38,6 +38,7 @@ export const STANDING = {
 export const TRAFFIC_PERIOD_MS = 300_000;
 const BREAKS_PERIOD_MS = 3_600_000;
 
+/** A record has these many recent connections, and may have one older one that has ended more unusually than the newest. */
 export const CONNECTIONS_KEPT = 5;
 
 export interface RecentTraffic {
@@ -82,6 +83,9 @@ const COMMON_REASONS = [
   'the server shuts down',
   'another node is to serve this client',
 ];
+/** The severities of those texts. Any other reason of the server or the network has the highest. */
+const COMMON_SEVERITIES = [0, 1, 1, 2, 0, 0, 0];
+const SEVERITY_MAX = 2;
 /** Fills the fields for the end of a connection in the row of an open one. */
 export const OPEN: DisconnectReason = { by: 'client', reasonCode: undefined, reason: COMMON_REASONS[0]! };
 const CAUSES = ['client', 'server', 'network', 'takeover'] as const;
@@ -266,6 +270,26 @@ export function readConnections(record: string): PastConnection[] {
     connections.push({ connectedAtMs, atMs, by, reasonCode, reason, user, address, port });
   }
   return connections;
+}
+
+/** Returns 0 for a normal end or an open connection, and more for an end that is likelier to explain an outage. */
+export function severityOf({
+  by,
+  reason = '',
+}: {
+  by?: string | undefined;
+  reason?: string | undefined;
+}): number {
+  if (by !== 'server' && by !== 'network') return 0;
+  return COMMON_SEVERITIES[COMMON_REASONS.indexOf(reason)] ?? SEVERITY_MAX;
+}
+
+/** Like `severityOf`, for the connection that begins at `start`. */
+export function severityAt(record: string, start: number): number {
+  const cause = timesIn(record, start) + 16;
+  const by = CAUSES[record.charCodeAt(cause)];
+  if (by !== 'server' && by !== 'network') return 0;
+  return COMMON_SEVERITIES[record.charCodeAt(cause + 2)] ?? SEVERITY_MAX;
 }
 
 /** Returns the position behind the connection that begins at `start`. */

@@ -16,6 +16,7 @@ import {
   STANDING,
   SUMMARY_BYTES,
   type Summary,
+  severityAt,
   writeByteString,
   writeConnection,
   writeRow,
@@ -200,6 +201,8 @@ export class DeviceTable {
     copyConnection(writer, ended, start, joined);
     copyConnection(writer, known, start);
     writeByteString(writer, known, connectionEnd(known, start), end);
+    const unusual = mostUnusualFrom(known, end, severityAt(ended, start));
+    if (unusual > 0) writeByteString(writer, known, unusual, connectionEnd(known, unusual));
     const record = this.written();
     this.count(record, 1, joined);
     return record;
@@ -281,4 +284,16 @@ function tenantPrefixOf(record: string): string {
 /** Returns the lowest position above all records of a device. It takes a record or a key. */
 export function positionAfter(record: string): string {
   return `${record.slice(0, keyEnd(record) - 1)}\x01`;
+}
+
+/** Returns the position of the newest connection with the highest severity above `floor`, from `start` on, or 0. */
+function mostUnusualFrom(record: string, start: number, floor: number): number {
+  let found = 0;
+  for (let at = start, highest = floor; at < record.length; at = connectionEnd(record, at)) {
+    const severity = severityAt(record, at);
+    if (severity <= highest) continue;
+    highest = severity;
+    found = at;
+  }
+  return found;
 }

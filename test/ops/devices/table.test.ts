@@ -3,6 +3,7 @@ import { ByteWriter } from '../../../src/base/bytes.js';
 import {
   deviceKey,
   OUTCOME,
+  readConnections,
   readSummary,
   STANDING,
   writeConnection,
@@ -98,4 +99,32 @@ it('keeps the deletion of a tenant however many devices are forgotten', () => {
   deletions.add(Array.from({ length: FLOOD }, (_, at) => [`other\0${at}\0`, 2 + at]));
   expect(deletions.all.length).toBeLessThan(FLOOD / 2);
   expect([deletions.all[0], deletions.all.at(-1)[1]]).toEqual([['acme\0', 1], FLOOD + 1]);
+});
+
+it('keeps the most unusual end of a device behind its recent connections', () => {
+  const table = new DeviceTable(BYTES_MAX);
+  const key = deviceKey({ tenant: 'acme', clientId: 'tracker' });
+  const ENDS = {
+    normal: ['client', 'the client sent DISCONNECT'],
+    cut: ['network', 'the client closed its socket without a DISCONNECT'],
+    silent: ['server', 'no packet arrived within one and a half times the keep-alive'],
+  } as const;
+  const connectionsAfter = (name: keyof typeof ENDS, times = 1) => {
+    const [by, reason] = ENDS[name];
+    for (let left = times; left > 0; left--) {
+      atMs += 60_000;
+      const outcome = by === 'client' ? OUTCOME.DISCONNECTED : OUTCOME.LOST;
+      writeRow(writer.reset(), key, { ...new Activity().summaryAt(atMs), outcome });
+      const origin = { user: '', address: '10.0.0.1', port: 1 };
+      writeConnection(writer, { by, reason, reasonCode: undefined, connectedAtMs: atMs, atMs, ...origin });
+      table.add(writer.view().toString('latin1'));
+    }
+    return readConnections(table.get(key)!);
+  };
+  expect(connectionsAfter('cut', 18)).toHaveLength(5);
+  const [timeOut] = connectionsAfter('silent');
+  expect(connectionsAfter('normal', 18).slice(5)).toEqual([timeOut]);
+  expect(connectionsAfter('cut', 18).slice(5)).toEqual([timeOut]);
+  const [later] = connectionsAfter('silent');
+  expect(connectionsAfter('normal', 18).slice(5)).toEqual([later]);
 });

@@ -1,12 +1,16 @@
 import type { Random } from '../base/env.js';
 import { writeUtf8 } from '../base/short-text.js';
 import { writeUuid } from '../base/uuid.js';
+import { EVENTS_FILTER } from '../contract/deliveries.js';
+import { type ClientEvent, topicOf } from '../contract/events.js';
+import { Message } from '../contract/message.js';
 import { decodeOrigin, USER_LENGTH_MAX } from '../contract/origin.js';
 import type { MessageRecorder } from '../mqtt/dispatch/dispatcher.js';
 import { BatchParts } from '../mqtt/message/batch.js';
 import { DeduplicationIds } from '../mqtt/message/deduplication-ids.js';
-import type { Publication } from '../mqtt/message/publication.js';
+import { Publication } from '../mqtt/message/publication.js';
 import type { Source } from '../mqtt/message/source.js';
+import type { EventRecorder } from '../mqtt/monitor/client-events.js';
 import { matchesBytes } from '../topic/topic.js';
 import { type GapReason, MESSAGE_BYTES_MAX } from './archive.js';
 import { EXPIRY_BYTES, HEAD_BYTES, RecordView, writeExpiry } from './record.js';
@@ -16,6 +20,7 @@ export const BATCH_BYTES = 256 * 1024;
 const SPARE_BUFFERS_MAX = 4;
 /** Batches travel as copies, so only this much is sent ahead of the receipts. */
 const WINDOW_BYTES = 4 * 2 ** 20;
+const RECORDED_EVENTS = new Set(['connected', 'disconnected', 'queued', 'delivered', 'undelivered']);
 
 /** Messages that a thread has not recorded. */
 export interface Loss {
@@ -50,7 +55,7 @@ export interface Receipt {
  * Copies the matching messages of one mqtt thread into batches. It never waits, and reports what it has to drop. It keeps each
  * batch until its receipt, so that the batch outlasts the death of the archive thread.
  */
-export class Recorder implements MessageRecorder {
+export class Recorder implements MessageRecorder, EventRecorder {
   /** The filters of each tenant that is recorded. */
   filters: ReadonlyMap<string, readonly string[]> = new Map();
   private readonly dateMs: () => number;
@@ -127,6 +132,23 @@ export class Recorder implements MessageRecorder {
       if (!isMixed || matchesAny(filters, part.topicBytes)) this.add(tenant.name, part, clientId, user);
   }
 
+  recordsEvents(tenant: string): boolean {
+    return this.filters.get(tenant)?.includes(EVENTS_FILTER) === true;
+  }
+
+  /** Records an event as a message of the client that it concerns, so that one search finds all about a device. */
+  recordEvent(event: ClientEvent): void {
+    if (!RECORDED_EVENTS.has(event.event) || !this.recordsEvents(event.tenant)) return;
+    const message = new Message();
+    message.topic = Buffer.from(topicOf(event));
+    message.payload = Buffer.from(JSON.stringify(event));
+    this.add(event.tenant, Publication.of(message), event.clientid, '');
+  }
+
+  loseEvents(tenant: string, count: number): void {
+    if (this.recordsEvents(tenant)) this.lose(tenant, 'overload', count);
+  }
+
   private add(tenant: string, message: Publication, clientId: string, user: string): void {
     const { topicBytes, propertiesStart, propertiesEnd, payloadStart, payloadEnd, expirySeconds } = message;
     const contentBytes = topicBytes.length + (propertiesEnd - propertiesStart) + (payloadEnd - payloadStart);
@@ -171,7 +193,7 @@ export class Recorder implements MessageRecorder {
     return spare ? Buffer.from(spare) : Buffer.allocUnsafeSlow(Math.max(bytes, BATCH_BYTES));
   }
 
-  private lose(tenant: string, reason: GapReason): void {
+  private lose(tenant: string, reason: GapReason, messages = 1): void {
     const nowMs = this.dateMs();
     const key = `${reason}/${tenant}`;
     let loss = this.losses.get(key);
@@ -179,7 +201,7 @@ export class Recorder implements MessageRecorder {
       this.losses.set(key, (loss = { tenant, reason, fromMs: nowMs, toMs: 0, messages: 0 }));
     loss.fromMs = Math.min(loss.fromMs, nowMs);
     loss.toMs = Math.max(loss.toMs, nowMs + 1);
-    loss.messages++;
+    loss.messages += messages;
   }
 
   private flush(isLast: boolean): void {

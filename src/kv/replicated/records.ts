@@ -71,6 +71,7 @@ export const RECORDS_VERSION = 2;
  *      offline sessions and delayed messages grow within the queues' room (inbox/state/backlog-capacity.ts),
  *      abandoned sessions can be ended (inbox/background/evictions.ts),
  *      a subscription records how far its retained messages are queued (inbox/state/retained-cursors.ts),
+ *      messages can expire in the queue of an absent client (ops/events/expiries.ts),
  *      a batch may have several topics (contract/inbox-messages.ts), and
  *      a standalone node stores the retained wills of clean sessions (retain/open-wills.ts)
  */
@@ -109,6 +110,8 @@ export const RETAINED_CURSOR_VERSION = 15;
  * the queues' room (inbox/state/backlog-capacity.ts), and abandoned ones can be ended (inbox/background/evictions.ts).
  */
 export const ROOM_VERSION = 15;
+/** A range applies EXPIRE_MESSAGES, and all nodes accept an archive that records events (contract/deliveries.ts). */
+export const DELIVERIES_VERSION = 15;
 /** No older release can open a store with a range of this version, so its redo log may have segments (io/log-segments.ts). */
 export const SEGMENTS_VERSION = 12;
 /** Likewise, its redo log may be stepped (io/logged-file.ts). */

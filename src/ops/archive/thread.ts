@@ -30,7 +30,8 @@ class RecorderLink {
   apply({ run, filters, unconfirmedBytesMax }: Recording): void {
     const { recorder, context } = this;
     recorder.filters = filters;
-    context.shard.dispatcher.recorder = filters.size === 0 ? null : recorder;
+    const { dispatcher, hooks } = context.shard;
+    dispatcher.recorder = hooks.events!.recorder = filters.size === 0 ? null : recorder;
     if (run === this.connection?.run) return;
     this.disconnect();
     if (run === undefined) return;

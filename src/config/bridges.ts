@@ -73,7 +73,18 @@ const keys = z.strictObject({
   topics: withFacts({ holds: 'items' }, z.array(topic).min(1).max(256)).describe(
     'topic filters to forward, each with its direction, QoS and prefixes (docs/bridges.md)',
   ),
-  tenant: text.max(255).default('default').describe('tenant whose topics are bridged'),
+  tenant: text
+    .max(255)
+    .refine(
+      name => name !== '*',
+      'must name one tenant; for a sink for all tenants, set allTenants to true instead',
+    )
+    .default('default')
+    .describe('tenant whose topics are bridged'),
+  allTenants: z
+    .boolean()
+    .optional()
+    .describe('let a sink write the messages of all tenants, including later ones'),
   paused: z.boolean().optional().describe('collect outgoing messages, but do not connect to the target'),
   version: z
     .preprocess(String, z.enum(['5', '3.1.1']))
@@ -230,6 +241,7 @@ const KIND_NAMES: Readonly<Record<Kind, string>> = {
   http: 'HTTP',
 };
 const SINK_KEYS = [
+  'allTenants',
   'durable',
   'whenFull',
   'sparkplug',
@@ -314,6 +326,14 @@ export const bridgeSchema = keys
         one => one.direction === 'out' && one.retain && one.localPrefix + one.remotePrefix === '',
       ),
     'only sends, and keeps each topic as it is, so its topics take only filter and qos',
+  )
+  .refine(
+    ({ allTenants, tenant }) => !allTenants || tenant === 'default',
+    'takes only one of tenant and allTenants',
+  )
+  .refine(
+    ({ allTenants, sparkplug }) => !allTenants || sparkplug === undefined,
+    'can decode Sparkplug only for one tenant; remove allTenants or sparkplug',
   )
   .refine(({ durable, storeQos0 }) => durable || !storeQos0, 'cannot have storeQos0 without being durable')
   .refine(

@@ -61,19 +61,22 @@ export function encodeBatch(items: readonly Numbered[], bytes: number): Buffer {
   return writer.bytes.subarray(0, writer.length);
 }
 
-/** Without `timestamps`, the records have their cluster times. */
+/** `tenants` is the tenant of all records, or that of each. Without `timestamps`, the records have their cluster times. */
 export function decodeBatch(
   batch: Buffer,
   bridge: string,
-  tenant: string,
+  tenants: string | readonly string[],
   checksum: Checksum,
   timestamps?: readonly number[],
 ): SinkRecord[] {
   const reader = new ByteReader(batch);
   const message = new Message();
-  const seed = seedOf(bridge, tenant, checksum);
+  let tenant = '';
+  let seed = 0;
   const records: SinkRecord[] = [];
   while (reader.remaining > 0) {
+    const next = typeof tenants === 'string' ? tenants : tenants[records.length]!;
+    if (next !== tenant) [tenant, seed] = [next, seedOf(bridge, next, checksum)];
     const start = reader.position;
     const number = reader.u53();
     const { topic, payload, origin, qos, retain, publishedAtMs, expirySeconds } = readMessage(

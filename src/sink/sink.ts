@@ -4,9 +4,11 @@
  * | file | contents |
  * | --- | --- |
  * | sink.ts, batch-limits.ts | form the batches, and repeat those that fail |
+ * | holdings.ts | counts the messages in memory, in all and for each tenant |
  * | triage.ts, rejection-time.ts | decide whether a rejected record is given up |
  * | sink-dates.ts | gives a repeated record the same timestamp, also after a step of the clock |
  * | io/sink-bridge.ts | connects a sink to its session, its target and its dead letters |
+ * | io/tenant-sessions.ts | the sessions of a sink for all tenants |
  * | io/sink-thread.ts, io/targets.ts | the two sides of the thread that runs the libraries |
  * | io/target.ts, io/kafka-target.ts, io/postgres-target.ts, io/http-target.ts | one connection of a sink |
  * | io/kafka-batch.ts, io/postgres-arrays.ts, io/http-body.ts | the formats of their batches |
@@ -24,6 +26,7 @@
  * - A target that rejects a batch gets smaller ones, until it rejects a single record. triage.ts then decides whether the
  *   record or the target is at fault. Its probes are the only exception to the order.
  * - Memory is bounded. Stored messages stay in their queue while the sink is full, and others are dropped and counted.
+ * - In a sink for all tenants, a tenant takes no more of that memory than it leaves free, but always gets one stored message in.
  */
 
 import type { Env } from '../base/env.js';
@@ -32,6 +35,7 @@ import { OWN_BYTES_DEFAULT, OWN_MESSAGES_DEFAULT } from '../base/queue-limits.js
 import { NUMBER_BITS } from '../base/uuid.js';
 import type { Forecast } from '../clients/clients.js';
 import { later, refused } from '../clients/forecast.js';
+import { tenantOfBridge } from '../config/bridge-tenants.js';
 import type { BridgeSettings } from '../config/bridges.js';
 import { Backoff } from '../connector/backoff.js';
 import { SEE_BRIDGES } from '../connector/connector.js';
@@ -46,6 +50,7 @@ import {
 } from '../contract/bridges.js';
 import type { Publication } from '../mqtt/message/publication.js';
 import { BatchLimits } from './batch-limits.js';
+import { type Holding, Holdings } from './holdings.js';
 import { RejectionTime } from './rejection-time.js';
 import { type SavedDates, SinkDates } from './sink-dates.js';
 import { type Candidate, LONE_MS, Triage } from './triage.js';
@@ -81,6 +86,8 @@ export interface Write {
   readonly batch: Uint8Array;
   /** The timestamp of each record, as a date. The batch has cluster times, from which the ids follow. */
   readonly timestamps: readonly number[];
+  /** The tenant of each record. It is undefined unless the sink is for all tenants. */
+  readonly tenants?: readonly string[] | undefined;
   /** The JSON that replaces the payload of each record. It is undefined unless the sink decodes. */
   readonly json?: readonly (string | undefined)[] | undefined;
   /** True if the batch before is still under way. This one is then written only if that one is stored. */
@@ -94,6 +101,8 @@ export interface SinkMessage {
   /** The sequence number in the session's queue, or 0 if the message is not stored. */
   readonly seq: number;
   readonly id?: RecordId | undefined;
+  /** Only the messages of a sink for all tenants have one. */
+  readonly tenant?: string | undefined;
   /** The decoded payload. A dead letter and the record's id keep to the original. */
   readonly json?: string | undefined;
   acknowledge(): void;
@@ -106,7 +115,12 @@ export interface SinkOptions {
   readonly savedDates: SavedDates;
   /** Calls `done` once, in a later turn. The outcomes come in the order of the batches. */
   write(write: Write, done: (outcome: Outcome) => void): void;
-  deadLetter(publication: Publication, reason: string, done: () => void, numbered: Numbered): void;
+  deadLetter(
+    publication: Publication,
+    reason: string,
+    done: () => void,
+    numbered: Numbered & Pick<SinkMessage, 'tenant'>,
+  ): void;
   /** Asks for a call of `flush` at the end of the turn. */
   flushSoon(): void;
   onStateChanged(): void;
@@ -115,6 +129,8 @@ export interface SinkOptions {
 interface Item extends Numbered, Candidate {
   readonly message: SinkMessage;
   readonly bytes: number;
+  /** The tenant's part of the sink's holdings, if the message has a tenant. */
+  readonly part: Holding | undefined;
   /** The connection of the local session through which a stored message came. */
   readonly connection: number;
   /** The number of times that the target has rejected the message alone. */
@@ -132,6 +148,7 @@ const SEARCH_MESSAGES = 16_000;
 const SEARCH_BYTES = 64 * 1024 * 1024;
 /** A sink is behind if its oldest message has waited this much longer than `lingerMs`. */
 const BEHIND_MS = 10_000;
+const NOTHING = { messages: 0, bytes: 0 };
 
 export class Sink {
   private readonly options: SinkOptions;
@@ -140,9 +157,9 @@ export class Sink {
   private readonly backoff: Backoff;
   private readonly counts = noFlowCounts();
   private readonly waiting = new Fifo<Item>();
-  /** The messages that wait, are under way, or are being kept as dead letters. */
-  private readonly stored = { messages: 0, bytes: 0 };
-  private readonly unstored = { messages: 0, bytes: 0 };
+  private readonly holdings = new Holdings();
+  private readonly stored = this.holdings.stored;
+  private readonly unstored = this.holdings.unstored;
   /** The batches that were passed to `write` and have no outcome, at most two. */
   private readonly underWay: Item[][] = [];
   private readonly limits: BatchLimits;
@@ -165,7 +182,6 @@ export class Sink {
   private loneDueMs = 0;
   private checkDueMs = 0;
   private urlIndex = 0;
-  private connection = 0;
   private lastNumber: number;
   /** Undefined until the local session has first connected or failed. A sink that is not durable needs none. */
   private local: { readonly isReady: boolean; readonly problem?: string | undefined } | undefined;
@@ -190,7 +206,7 @@ export class Sink {
     const { settings, counts, subscribedAtMs, rejectionLagMs } = this;
     const status = {
       ...this.reporter.status,
-      tenant: settings.tenant,
+      tenant: tenantOfBridge(settings),
       in: noFlowCounts(),
       out: counts,
       rejectionLagMs,
@@ -209,10 +225,22 @@ export class Sink {
 
   /** True while the sink takes no further stored messages. One message always fits. */
   get isFull(): boolean {
-    const { stored, settings } = this;
+    return this.isFullWith(this.stored.messages, this.stored.bytes);
+  }
+
+  /** Like `isFull`, for one tenant's session. Such a session holds a message, whose acknowledgement lets it go on. */
+  isFullFor(tenant: string): boolean {
+    const { stored } = this;
+    const own = this.holdings.of(tenant)?.stored;
+    if (own === undefined || own.messages === 0) return false;
+    return this.isFullWith(stored.messages + own.messages, stored.bytes + own.bytes);
+  }
+
+  private isFullWith(messages: number, bytes: number): boolean {
+    const { settings } = this;
     const bytesMax = BATCHES_HELD * settings.batchBytesMax;
-    if (this.isSearching) return stored.bytes >= Math.max(bytesMax, SEARCH_BYTES);
-    return stored.bytes >= bytesMax || stored.messages >= BATCHES_HELD * settings.batchMessagesMax;
+    if (this.isSearching) return bytes >= Math.max(bytesMax, SEARCH_BYTES);
+    return bytes >= bytesMax || messages >= BATCHES_HELD * settings.batchMessagesMax;
   }
 
   /** True while the sink reads further ahead than usual, to find a message that its target takes. */
@@ -247,7 +275,7 @@ export class Sink {
     if (
       this.isFailing ||
       this.settings.paused ||
-      this.dropOf(false, bytesOf(message.publication)) !== undefined
+      this.dropOf(false, bytesOf(message.publication), message.tenant) !== undefined
     )
       return false;
     this.push(message);
@@ -258,7 +286,7 @@ export class Sink {
     const { publication, seq, id } = message;
     const bytes = bytesOf(publication) + (message.json === undefined ? 0 : Buffer.byteLength(message.json));
     // A message with an id was moved here by the operator, and waits whatever the settings say.
-    const drop = id === undefined ? this.dropOf(seq !== 0, bytes) : undefined;
+    const drop = id === undefined ? this.dropOf(seq !== 0, bytes, message.tenant) : undefined;
     if (drop !== undefined) {
       this.countDrop(drop, publication);
       return message.acknowledge();
@@ -276,38 +304,47 @@ export class Sink {
   }
 
   private take(message: SinkMessage, bytes: number): Item {
-    const { publication, seq, id } = message;
-    const item = {
+    const { publication, seq, id, tenant } = message;
+    const part = this.holdings.addFor(tenant, seq !== 0, 1, bytes);
+    return {
       message,
       publication,
       bytes,
       number: seq || ++this.lastNumber,
       id,
-      connection: this.connection,
+      tenant,
+      part,
+      connection: this.connectionOf(part),
       attempts: 0,
       timestamp: undefined,
       stream: undefined,
     };
-    this.count(item, 1);
-    return item;
   }
 
-  private dropOf(isStored: boolean, bytes: number): 'offline' | 'congested' | undefined {
+  private dropOf(
+    isStored: boolean,
+    bytes: number,
+    tenant: string | undefined,
+  ): 'offline' | 'congested' | undefined {
     const { settings, unstored } = this;
     if (this.isFailing && !settings.queueWhileDisconnected && !this.triage.needsMessage) return 'offline';
     if (isStored || unstored.messages === 0) return undefined;
+    const own = tenant === undefined ? unstored : (this.holdings.of(tenant)?.unstored ?? NOTHING);
+    const reservedBytes = tenant === undefined ? 0 : own.bytes;
     const fits =
-      unstored.bytes + bytes <= Math.min(UNSTORED_BYTES_MAX, settings.queueBytesMax ?? OWN_BYTES_DEFAULT);
-    return fits && unstored.messages < (settings.queueMessagesMax ?? OWN_MESSAGES_DEFAULT)
+      unstored.bytes + reservedBytes + bytes <= UNSTORED_BYTES_MAX &&
+      own.bytes + bytes <= (settings.queueBytesMax ?? OWN_BYTES_DEFAULT);
+    return fits && own.messages < (settings.queueMessagesMax ?? OWN_MESSAGES_DEFAULT)
       ? undefined
       : 'congested';
   }
 
-  /** Says what the sink would do with a message that it got now. */
-  forecast(qos: number, payloadBytes: number): Forecast {
-    const { url, problem, settings } = this;
+  /** Says what the sink would do with a message that it got now. A `tenant` learns nothing of the target that it shares. */
+  forecast(qos: number, payloadBytes: number, tenant?: string): Forecast {
+    const { settings } = this;
+    const [url, problem] = tenant === undefined ? [this.url, this.problem] : ['its target', undefined];
     const down = `the bridge cannot write to ${url}${problem === undefined ? '' : ` (${problem.reason})`}`;
-    const drop = this.dropOf(settings.durable && (qos > 0 || settings.storeQos0), payloadBytes);
+    const drop = this.dropOf(settings.durable && (qos > 0 || settings.storeQos0), payloadBytes, tenant);
     if (drop === 'offline')
       return refused(
         'bridge-down',
@@ -331,10 +368,17 @@ export class Sink {
 
   /** Forgets the stored messages, because their queue sends them again to the next connection. */
   forgetStored(): void {
-    this.connection++;
+    this.holdings.forgetStored();
     this.subscribedAtMs = undefined;
+    this.dropForgotten();
+  }
+
+  forgetStoredOf(tenant: string): void {
+    if (this.holdings.forgetStoredOf(tenant)) this.dropForgotten();
+  }
+
+  private dropForgotten(): void {
     this.triage.reset();
-    this.stored.messages = this.stored.bytes = 0;
     this.putBack(this.waiting.takeAll());
   }
 
@@ -387,7 +431,16 @@ export class Sink {
     if (!isPipelined) this.startedMs = this.nowMs;
     const json = this.settings.sparkplug && batch.map(({ message }) => message.json);
     const timestamps = batch.map(item => (item.timestamp ??= this.timestampOf(item)));
-    const write = { url, batch: encodeBatch(batch, bytes), timestamps, json, isPipelined, reconnects };
+    const tenants = this.settings.allTenants ? batch.map(({ tenant }) => tenant!) : undefined;
+    const write = {
+      url,
+      batch: encodeBatch(batch, bytes),
+      timestamps,
+      tenants,
+      json,
+      isPipelined,
+      reconnects,
+    };
     this.options.write(write, outcome => {
       if (underWay[0] !== batch) return;
       underWay.shift();
@@ -529,8 +582,13 @@ export class Sink {
     this.waiting.prepend(items.filter(item => this.isCurrent(item)));
   }
 
-  private isCurrent({ message, connection }: Item): boolean {
-    return message.seq === 0 || connection === this.connection;
+  private isCurrent({ message, part, connection }: Item): boolean {
+    return message.seq === 0 || connection === this.connectionOf(part);
+  }
+
+  /** Both counts only rise, so their sum changes whenever one of them does. */
+  private connectionOf(part: Holding | undefined): number {
+    return this.holdings.connection + (part?.connection ?? 0);
   }
 
   private finish(item: Item): void {
@@ -539,10 +597,8 @@ export class Sink {
     item.message.acknowledge();
   }
 
-  private count({ message, bytes }: Item, sign: 1 | -1): void {
-    const held = message.seq === 0 ? this.unstored : this.stored;
-    held.messages += sign;
-    held.bytes += sign * bytes;
+  private count({ message, tenant, bytes }: Item, sign: 1 | -1): void {
+    this.holdings.addFor(tenant, message.seq !== 0, sign, sign * bytes);
   }
 
   private countDrop(reason: BridgeDrop, { topicBytes }: Publication, detail?: string): void {

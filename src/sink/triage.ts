@@ -11,6 +11,8 @@ import type { Publication } from '../mqtt/message/publication.js';
 
 export interface Candidate {
   readonly publication: Publication;
+  /** Only the messages of a sink for all tenants have one. */
+  readonly tenant?: string | undefined;
   /** The publisher and the topic, within which the order holds. It is computed when it is first needed. */
   stream: string | undefined;
 }
@@ -155,6 +157,8 @@ export class Triage<Item extends Candidate> {
    * backlog with bad messages is probed in its order, because picking the good ones would fill the sink with the others.
    */
   private chooseProbe(): Item | undefined {
+    const ofOtherTenant = this.untriedOfOtherTenant();
+    if (ofOtherTenant !== undefined) return ofOtherTenant;
     const streams = new Set<string>();
     let best: Item | undefined;
     let bestTurn = this.roundTurn;
@@ -167,6 +171,16 @@ export class Triage<Item extends Candidate> {
       if (lastTurn < bestTurn) [best, bestTurn] = [item, lastTurn];
     }
     return best;
+  }
+
+  /** One tenant's run of bad messages must not make the target seem to fail for all. */
+  private untriedOfOtherTenant(): Item | undefined {
+    const { waiting } = this;
+    if (waiting.at(0)?.tenant === undefined) return undefined;
+    const suspected = new Set(Array.from(this.suspects.keys(), ({ tenant }) => tenant));
+    for (let at = 0; at < waiting.length; at++)
+      if (!suspected.has(waiting.at(at)!.tenant)) return waiting.at(at);
+    return undefined;
   }
 }
 

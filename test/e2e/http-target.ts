@@ -20,6 +20,7 @@ export interface SinkTarget {
 /** Stores what it is posted. It refuses a body above 1 MiB, as nginx does by default. */
 export class HttpServer implements SinkTarget {
   port = 0;
+  connectionCount = 0;
   /** Returns another status than 200 for a request that is to be refused. */
   statusOf: (
     records: readonly SinkRecord[],
@@ -37,6 +38,7 @@ export class HttpServer implements SinkTarget {
   async start(): Promise<void> {
     this.port ||= await freePort();
     this.server = this.tls ? createSecureServer(this.tls, this.onRequest) : createServer(this.onRequest);
+    this.server.on('connection', () => this.connectionCount++);
     await once(this.server.listen(this.port, '127.0.0.1'), 'listening');
   }
 

@@ -40,6 +40,13 @@ it.skipIf(lacksCommit(PREVIOUS_RELEASE))(
       expect.stringMatching(/such as device\..*clients of old could not/),
     ]);
 
+    const refusal = { status: 409, body: { error: expect.stringContaining('upgrade old') } };
+    expect(await put(a, 'all-tenants/all', 'deny', 'private')).toMatchObject(refusal);
+    const settings = { url: 'http://127.0.0.1:1', topics: [{ filter: '#' }], allTenants: true };
+    expect(await new ApiClient(a).send('PUT /api/v1/definitions/bridges/all', { settings })).toMatchObject(
+      refusal,
+    );
+
     await Promise.all([a.kill9(), old.kill9()]);
     await eventually(async () => expect(await loginCode(b)).toBe(0x88));
     await device.ping();

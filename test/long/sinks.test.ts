@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { ApiClient } from '../e2e/api-client.js';
 import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
 import { connect } from '../e2e/client/client.js';
 import { eventually } from '../e2e/deadline.js';
@@ -32,6 +33,22 @@ describe.skipIf(lacksPostgres())('a bridge to PostgreSQL', () => {
   afterAll(() => postgres.remove());
 
   sinkSuite(postgres, start, SMOKE);
+
+  it('writes the tenant of each row of a batch', async () => {
+    const broker = await start({
+      tenants: { ...postgres.settings('tenants'), allTenants: true, lingerMs: 2_000 },
+    });
+    const tenants = ['acme', 'a,"b"'];
+    for (const tenant of tenants)
+      await new ApiClient(broker).send('POST /api/v1/publish', {
+        tenant,
+        topic: 'tenants/x',
+        payload: tenant,
+        qos: 1,
+      });
+    const rows = await readWhenThere(postgres, 'tenants', 2);
+    expect(rows.map(({ tenant, payload }) => [tenant, `${payload}`])).toEqual(tenants.map(one => [one, one]));
+  });
 
   it('creates the table of the manual, and stores JSON as jsonb', async () => {
     await create('manual');

@@ -59,7 +59,7 @@ function bridgesText(report: BridgesReport): string {
     const statistics = [row.backlog?.messages ?? '-', row.out.forwarded, row.in.forwarded, dropped];
     return [
       row.name,
-      row.tenant,
+      row.tenant || '(all)',
       row.url,
       row.durable === false ? '(all)' : (row.node ?? '-'),
       row.state,

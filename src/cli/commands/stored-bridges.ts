@@ -15,6 +15,7 @@ const HELP = `
   $ shoalmq bridges test archive url=postgres://shoal@db/iot --topic 'sensors/#' --read password=secret.txt
   $ shoalmq bridges set archive url=postgres://shoal@db/iot --topic 'sensors/#' --read password=secret.txt
   $ shoalmq bridges set archive lingerMs=2s table=      # changes one key, and returns another to its default
+  $ shoalmq bridges set fleet url=kafka://kafka:9092/up allTenants=true --topic 'devices/+/up/#'
   $ shoalmq bridges set cloud url=mqtts://example.com 'topics=[{filter: commands/#, direction: in}]' --read caPem=ca.pem
 
 The keys are those of bridges.NAME in "shoalmq config-keys", except for the names of files. Keys that you do not

@@ -19,9 +19,21 @@ const KINDS: Values = { mqtt: 'MQTT broker', postgres: 'PostgreSQL', kafka: 'Kaf
 const LOGIN = { username: '', password: '' };
 const MAIN_FIELDS: Readonly<Record<string, Values>> = {
   mqtt: { url: 'mqtt://broker.example.com:1883', ...LOGIN, version: '', tenant: '' },
-  postgres: { url: 'postgres://db.example.com:5432/iot', ...LOGIN, table: '', tenant: '' },
-  kafka: { url: 'kafka://kafka.example.com:9092/telemetry', ...LOGIN, saslMechanism: '', tenant: '' },
-  http: { url: 'https://example.com/ingest', headers: 'Authorization: Bearer …', format: '', tenant: '' },
+  postgres: { url: 'postgres://db.example.com:5432/iot', ...LOGIN, table: '', tenant: '', allTenants: '' },
+  kafka: {
+    url: 'kafka://kafka.example.com:9092/telemetry',
+    ...LOGIN,
+    saslMechanism: '',
+    tenant: '',
+    allTenants: '',
+  },
+  http: {
+    url: 'https://example.com/ingest',
+    headers: 'Authorization: Bearer …',
+    format: '',
+    tenant: '',
+    allTenants: '',
+  },
 };
 
 export interface Editing {
@@ -96,7 +108,9 @@ function BridgeFields({
   const { tenant } = useSession();
   const stored = bridge?.settings;
   const [kind, setKind] = useState<string>(kindOf(stored));
-  const shown = fields[kind]!.filter(({ key }) => key !== 'paused' && !(stored && key === 'tenant'));
+  const shown = fields[kind]!.filter(
+    ({ key }) => key !== 'paused' && !(stored && ['tenant', 'allTenants'].includes(key)),
+  );
   return (
     <>
       <div class="pairs">

@@ -1,9 +1,11 @@
 import type { ComponentChildren, VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
+import { servesTenant } from '../../config/bridge-tenants.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import { BRIDGE_ID_PREFIX, type Leftover } from '../../contract/bridges.js';
 import type { BridgeDefinition } from '../../ops/definitions/report.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { useLoad } from '../loading.js';
 import { call } from '../requests.js';
 import { useSession } from '../session.js';
@@ -194,7 +196,7 @@ function BridgeCard({
           Target: <Name text={bridge.url} />,
           'Client id': bridge.clientId && <Name text={bridge.clientId} />,
           Topics: bridge.topics?.map(topicLine),
-          Tenant: <Name text={bridge.tenant} />,
+          Tenant: bridge.tenant === ALL_TENANTS ? 'All tenants' : <Name text={bridge.tenant} />,
           Node: bridge.durable === false ? 'all, without a stored queue' : bridge.node,
           'In this state since': <When atMs={bridge.sinceMs} />,
           'Counting began': bridge.startedAtMs === undefined ? undefined : <When atMs={bridge.startedAtMs} />,
@@ -218,7 +220,7 @@ function LeftoverCard(props: {
 }): VNode {
   const { tenant, name, backlog } = props.leftover;
   const { mayChange, caller } = useSession();
-  const sinks = props.bridges.filter(one => one.tenant === tenant && sinkKindOf(one.url));
+  const sinks = props.bridges.filter(one => servesTenant(one, tenant) && sinkKindOf(one.url));
   const handOver = async ({ to = '' }: Values, before = 0): Promise<string> => {
     const step = await call('POST /api/v1/bridges/:name/hand-over', { name, tenant, body: { to } });
     if (!step.isDone) return handOver({ to }, before + step.count);

@@ -1,5 +1,6 @@
 import type { VNode } from 'preact';
 import { countAll, type ItemOf } from '../../api/calls.js';
+import { servesTenant } from '../../config/bridge-tenants.js';
 import { NEVER, useLoad, usePages } from '../loading.js';
 import { goTo } from '../location.js';
 import { call, read } from '../requests.js';
@@ -31,11 +32,11 @@ export function KeptLetters({
   source,
   all,
 }: Source & { readonly all: readonly ItemOf<'GET /api/v1/dead-letters'>[] | undefined }): VNode {
-  const row = all?.find(one => one.tenant === tenant && one.source === source);
-  if (row === undefined) return <span>{all ? 'none' : 'unknown'}</span>;
+  const rows = all?.filter(one => servesTenant({ tenant }, one.tenant) && one.source === source) ?? [];
+  if (rows.length === 0) return <span>{all ? 'none' : 'unknown'}</span>;
   return (
-    <Link to={PAGE} params={{ source, of: tenant }}>
-      {count(row.messages)} kept
+    <Link to={PAGE} params={rows.length === 1 ? { source, of: rows[0]!.tenant } : {}}>
+      {count(rows.reduce((sum, row) => sum + row.messages, 0))} kept
     </Link>
   );
 }

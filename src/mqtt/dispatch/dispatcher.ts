@@ -238,7 +238,7 @@ export class Dispatcher {
       if (clientId === source.clientId) continue;
       if (receive === undefined && !(storesQos0 && publication.qos === 0 && !topic.isReserved)) continue;
       for (let part = parts.first(publication); part !== null; part = parts.next())
-        if (receive !== undefined) receive(part.compactCopy());
+        if (receive !== undefined) receive(part.compactCopy(), topic.tenant.name);
         else this.inserts.insertTapped(part, source, clientId, propertyOf?.(part.topic!, source));
       publication.receivers++;
     }

@@ -82,14 +82,14 @@ export class QueueGates {
   /** Closes the gates of a topic, because its tenant's quota has no room. Returns false if the topic has none. */
   closeAll(topic: Topic): boolean {
     const awaited = this.taps.of(topic).filter(({ waitsWhenFull }) => waitsWhenFull);
-    for (const { tenant, clientId } of awaited) this.close(tenant, clientId);
+    for (const { clientId } of awaited) this.close(topic.tenant.name, clientId);
     return awaited.length > 0;
   }
 
   /** Returns a closed gate in the way of a publisher's messages to a topic, if there is one. */
   closedFor(topic: Topic, publisher: Source): Gate | undefined {
-    for (const { tenant, clientId, waitsWhenFull } of this.taps.of(topic)) {
-      const gate = waitsWhenFull ? this.find(tenant, clientId) : undefined;
+    for (const { clientId, waitsWhenFull } of this.taps.of(topic)) {
+      const gate = waitsWhenFull ? this.find(topic.tenant.name, clientId) : undefined;
       if (gate !== undefined && !publisher.drains(clientId)) return gate;
     }
     return undefined;

@@ -1,5 +1,6 @@
 import type { Forecast } from '../../clients/clients.js';
 import { encodeOrigin, type Origin } from '../../contract/origin.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { groupKey, matchesBytes } from '../../topic/topic.js';
 import type { Publication } from '../message/publication.js';
 import { NONE } from '../message/receivers.js';
@@ -13,6 +14,7 @@ import type { TopicGroup } from '../message/topic-group.js';
  * also from a node that lacks the tap.
  */
 export interface Tap {
+  /** A tenant, or `ALL_TENANTS`. */
   readonly tenant: string;
   /** The client id of the tap's owner, whose own messages the tap ignores. */
   readonly clientId: string;
@@ -22,15 +24,15 @@ export interface Tap {
   /** Returns an encoded user property for the stored copy of such a message, which precedes the publisher's properties. */
   readonly propertyOf?: ((topic: Topic, source: Source) => Buffer | undefined) | undefined;
   /** Says what `receive` would do with a message. */
-  readonly forecast?: (qos: number, payloadBytes: number) => Forecast;
+  readonly forecast?: (qos: number, payloadBytes: number, tenant: string) => Forecast;
   /** True if clients wait while the owner's session is full (mqtt/dispatch/queue-gates.ts). */
   readonly waitsWhenFull?: boolean;
   /** The shared group whose members get the messages from the owner, and therefore not from their publishers. */
   readonly group?: string;
   /** Gets a copy of each message in the publisher's thread. */
-  readonly receive?: ((publication: Publication) => void) | undefined;
+  readonly receive?: ((publication: Publication, tenant: string) => void) | undefined;
   /** Gives such an owner a message from another queue, with its record id. Returns false if it does not take it. */
-  readonly offer?: (publication: Publication, id: readonly number[]) => boolean;
+  readonly offer?: (publication: Publication, id: readonly number[], tenant: string) => boolean;
 }
 
 /** The taps of one thread. */
@@ -39,6 +41,8 @@ export class Taps {
   isEmpty = true;
   private readonly byFeature = new Map<string, readonly Tap[]>();
   private readonly byTenant = new Map<string, Tap[]>();
+  /** The taps for all tenants. The lists of `byTenant` include them. */
+  private common: readonly Tap[] = NONE;
   private readonly origins = new WeakMap<Origin, Buffer>();
   private lastTopic: Topic | null = null;
   private lastMatched: readonly Tap[] = NONE;
@@ -48,12 +52,14 @@ export class Taps {
     const { byFeature, byTenant } = this;
     byFeature.set(feature, taps);
     byTenant.clear();
-    for (const tap of [...byFeature.values()].flat()) {
-      const ofTenant = byTenant.get(tap.tenant) ?? [];
+    const all = [...byFeature.values()].flat();
+    this.common = all.filter(({ tenant }) => tenant === ALL_TENANTS);
+    for (const tap of all.filter(({ tenant }) => tenant !== ALL_TENANTS)) {
+      const ofTenant = byTenant.get(tap.tenant) ?? [...this.common];
       ofTenant.push(tap);
       byTenant.set(tap.tenant, ofTenant);
     }
-    this.isEmpty = byTenant.size === 0;
+    this.isEmpty = all.length === 0;
     this.lastTopic = null;
     this.lastMatched = NONE;
   }
@@ -65,7 +71,7 @@ export class Taps {
   /** Returns whether the name at [start, end) matches the same taps as a topic. */
   areSame(topic: Topic, bytes: Buffer, start: number, end: number): boolean {
     const matched = this.of(topic);
-    for (const tap of this.byTenant.get(topic.tenant.name) ?? NONE) {
+    for (const tap of this.inTenant(topic.tenant.name)) {
       let isMatch = false;
       for (const filter of tap.filters) isMatch ||= matchesBytes(filter, bytes, start, end);
       if (isMatch !== matched.includes(tap)) return false;
@@ -81,7 +87,7 @@ export class Taps {
   }
 
   offerOf(tenant: string, clientId: string): Tap['offer'] {
-    return this.byTenant.get(tenant)?.find(tap => tap.clientId === clientId)?.offer;
+    return this.inTenant(tenant).find(tap => tap.clientId === clientId)?.offer;
   }
 
   /** Returns those of a topic's shared groups that the publisher serves itself. */
@@ -95,7 +101,11 @@ export class Taps {
   }
 
   ofOwner(tenant: string, clientId: string): readonly Tap[] {
-    return this.byTenant.get(tenant)?.filter(tap => tap.clientId === clientId) ?? NONE;
+    return this.inTenant(tenant).filter(tap => tap.clientId === clientId);
+  }
+
+  private inTenant(tenant: string): readonly Tap[] {
+    return this.byTenant.get(tenant) ?? this.common;
   }
 
   of(topic: Topic): readonly Tap[] {
@@ -103,8 +113,8 @@ export class Taps {
     if (topic === this.lastTopic) return this.lastMatched;
     const isMatching = (filter: string) => matchesBytes(filter, topic.topicBytes);
     this.lastTopic = topic;
-    this.lastMatched =
-      this.byTenant.get(topic.tenant.name)?.filter(tap => tap.filters.some(isMatching)) ?? NONE;
+    const taps = this.inTenant(topic.tenant.name);
+    this.lastMatched = taps.length === 0 ? NONE : taps.filter(tap => tap.filters.some(isMatching));
     return this.lastMatched;
   }
 

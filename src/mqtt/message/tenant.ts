@@ -10,6 +10,8 @@ import type { LocalRoute } from './local-route.js';
 /** The settings and quotas of a tenant that apply when a message is stored. */
 export interface TenantQuotas {
   readonly policy: { readonly quotas: Quotas; readonly features: Features };
+  /** True if the tenant has a connection to this thread. */
+  readonly isConnected: boolean;
   /** The kinds of queue that have used up `quotas.queuedBytesMax`, as flags of NO_CAPACITY. */
   readonly noCapacity: number;
   /** False once the tenant's queues hold so much that the rest of its quota is kept for QoS 1 and 2. */

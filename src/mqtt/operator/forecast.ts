@@ -86,7 +86,7 @@ export class Forecaster {
       .find(({ forecast }) => forecast);
     if (tap === undefined) return undefined;
     return tap.filters.some(filter => matches(filter, topic))
-      ? tap.forecast!(qos, payloadBytes)
+      ? tap.forecast!(qos, payloadBytes, this.account.name)
       : refused('no-subscription', 'no filter of the sink matches the topic', 'Add one to its topics.');
   }
 

@@ -16,6 +16,7 @@ import { BrokerPublisher } from '../publish/broker-publisher.js';
 import { topicViolation } from '../publish/publish-checks.js';
 import type { Shard } from '../shard.js';
 import { delayOf, wrapIfDelayed } from '../tenants/delayed-publish.js';
+import { UNPREPARED } from '../tenants/preparation.js';
 
 const CERTIFICATES_RESERVED = `only the broker publishes below ${CERTIFICATES} while features.sparkplugAware is on`;
 
@@ -28,6 +29,8 @@ export async function publish(
   request: RequestOf<'publish'>,
 ): Promise<Outcome<PublishResult[]>> {
   const { router, dispatcher, counters } = shard;
+  if (shard.server.preparation.isDue(request.tenant) && shard.tenants.isActive(request.tenant))
+    return publishWhenPrepared(shard, request);
   const account = shard.tenants.accountOf(request.tenant);
   const { policy } = account;
   if (policy.refusal !== undefined) return { kind: 'conflict', message: policy.refusal };
@@ -53,6 +56,18 @@ export async function publish(
     return result;
   });
   return { kind: 'ok', value: await Promise.all(results) };
+}
+
+function publishWhenPrepared(shard: Shard, request: RequestOf<'publish'>): ReturnType<typeof publish> {
+  return new Promise(resolve =>
+    shard.server.preparation.wait(request.tenant, isPrepared => {
+      shard.turns.beginTurn();
+      resolve(
+        isPrepared ? publish(shard, request) : { kind: 'unavailable', message: `${UNPREPARED}; try again` },
+      );
+      shard.turns.endTurn();
+    }),
+  );
 }
 
 function allows(

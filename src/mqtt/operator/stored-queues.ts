@@ -30,7 +30,9 @@ import { withClientId } from './session-changes.js';
 export async function appendEntries(shard: Shard, request: RequestOf<'appendEntries'>): Promise<Appended[]> {
   const offer = shard.dispatcher.taps.offerOf(request.tenant, request.clientId);
   if (offer !== undefined)
-    return request.entries.map(one => (offer(Publication.of(messageIn(one)), one.ids) ? 'queued' : 'full'));
+    return request.entries.map(one =>
+      offer(Publication.of(messageIn(one)), one.ids, request.tenant) ? 'queued' : 'full',
+    );
   return Promise.all(request.entries.map(one => append(shard, request, messageIn(one), one.ids)));
 }
 

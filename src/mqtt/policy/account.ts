@@ -281,6 +281,10 @@ export class TenantAccount {
     return this.waiting === null && RATES.every(isUnused);
   }
 
+  get isConnected(): boolean {
+    return this.own[AMOUNT.CONNECTIONS]! > 0;
+  }
+
   /** True if the tenant has a connection or stored data anywhere in the cluster. */
   get holdsAnything(): boolean {
     return holdsAnything(this.own) || holdsAnything(this.others);

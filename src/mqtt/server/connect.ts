@@ -25,6 +25,7 @@ import type { Policy } from '../policy/policy.js';
 import { Resuming } from '../retained/output-order.js';
 import type { Session } from '../session/session.js';
 import { recheck } from '../subscriptions/recheck.js';
+import { UNPREPARED } from '../tenants/preparation.js';
 import { REDIRECTED, redirectionCode } from '../tenants/shard-tenants.js';
 import type { ClientConnection } from './client-connection.js';
 import { checkConnect, KEEP_ALIVE_NEVER, negotiateKeepAlive, successConnack } from './negotiation.js';
@@ -181,6 +182,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     if (this.clientId.startsWith(BRIDGE_ID_PREFIX) && this.isScreened)
       return this.refuse(REASON.clientIdentifierNotValid, 'the client identifier is reserved for a bridge');
     const { tenant, user, attributes, grant } = accepted;
+    if (this.connection.server.preparation.isDue(tenant) && this.awaitsPreparation(accepted)) return;
     const plain = { tenant, user, clientId: this.clientId, attributes: attributes ?? NO_ATTRIBUTES };
     const identity = grant ? { ...plain, grant } : plain;
     this.accepted = accepted;
@@ -189,6 +191,20 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     if (!this.enterTenant(identity)) return;
     this.opener = new SessionOpener(this.connection.sessions, this, this.packet!, identity);
     this.opener.open();
+  }
+
+  /** Returns true if the handshake goes on later. The sessions of sinks and queues are part of the preparation. */
+  private awaitsPreparation(accepted: Accepted): boolean {
+    const { turns, socket, sessions, server } = this.connection;
+    if (socket.bridge?.receiver !== undefined || !sessions.tenants.isActive(accepted.tenant)) return false;
+    server.preparation.wait(accepted.tenant, isPrepared => {
+      if (this.isOver) return;
+      turns.beginTurn();
+      if (isPrepared) this.onAuthenticated(accepted);
+      else this.refuse(REASON.serverUnavailable, UNPREPARED);
+      turns.endTurn();
+    });
+    return true;
   }
 
   /** Applies the tenant's settings to the connection. Returns false if they refuse the client. */

@@ -15,6 +15,7 @@ import type { ListenerAccess } from '../connection/listener-access.js';
 import type { Session } from '../session/session.js';
 import type { ShardSessions } from '../session/sessions.js';
 import { closeIfExpired, recheck, recheckRights } from '../subscriptions/recheck.js';
+import { TenantPreparation } from '../tenants/preparation.js';
 import type { Turns } from '../thread/turns.js';
 import { ClientConnection } from './client-connection.js';
 import { Dismissals } from './dismissals.js';
@@ -49,6 +50,7 @@ export class Server implements Sweeper<ClientConnection> {
   readonly takeConnect: () => boolean;
   readonly sessions: ShardSessions;
   readonly records: LoginRecords;
+  readonly preparation = new TenantPreparation();
   readonly connections: ConnectionTable<ClientConnection>;
   readonly disconnects: DisconnectLog;
   readonly dismissals: Dismissals;

@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
+import { namesWithTenantSessions, tenantOfBridge } from '../../config/bridge-tenants.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';
 import { isClustered } from '../../config/cluster.js';
@@ -23,6 +24,7 @@ import { BRIDGE_RECORDS_VERSION } from '../../kv/replicated/records.js';
 import { BRIDGE, type BridgeRecord, RESTORE_PAUSE, RESTORE_PAUSE_ID } from '../../records/definitions.js';
 import { prefixOf } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
+import { accessFeature } from '../access/feature.js';
 import { clientsFeature } from '../clients/feature.js';
 import { checkBridge } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
@@ -40,6 +42,7 @@ import {
   withLosses,
 } from './report.js';
 import { keepSinkDates } from './sink-dates.js';
+import { SinkTenants } from './sink-tenants.js';
 import { ASSIGNED_BRIDGES, BRIDGE_STATUSES, LEFTOVERS, originOf } from './thread.js';
 
 const TICK_MS = 250;
@@ -65,7 +68,11 @@ export const bridgesFeature = feature({
     const known = items
       .filter(({ state }) => isComplete || state !== 'unassigned')
       .filter(({ tenant }) => use(recordsFeature).records.get(TENANT, tenant)?.state !== 'suspended');
-    return bridgeFindings({ items: known, leftovers, missing }, env.clock.wallMs());
+    const common = Object.keys(bridges.all).filter(name => bridges.all[name]!.allTenants);
+    return [
+      ...bridgeFindings({ items: known, leftovers, missing }, env.clock.wallMs()),
+      ...(common.length > 0 ? await use(accessFeature).allTenants.findings('the sinks for all tenants') : []),
+    ];
   },
 });
 
@@ -84,6 +91,7 @@ export class BridgeControl implements Hooks {
   private isOpen = false;
   private readonly election: Election;
   private readonly clientIds: ClientIds;
+  private readonly sinkTenants: SinkTenants;
   /** The bridges that this node has won, and cannot run before their client ids are chosen. */
   private withoutClientId: readonly string[] = [];
   /** The names and client ids of the bridges that each thread was last given, as JSON. */
@@ -119,6 +127,7 @@ export class BridgeControl implements Hooks {
       context.use(recordsFeature).records.watch(BRIDGE, (key, record) => this.onRecord(key, record));
     context.use(recordsFeature).records.watch(RESTORE_PAUSE, () => this.isOpen && this.configure(this.all));
     keepSinkDates(context);
+    this.sinkTenants = new SinkTenants(context, () => namesWithTenantSessions(this.all));
     this.clientIds = new ClientIds({
       records: context.use(recordsFeature).records,
       random: context.env.random,
@@ -210,7 +219,11 @@ export class BridgeControl implements Hooks {
   }
 
   private get configuredRows(): Owner[] {
-    return Object.entries(this.configured).map(([name, { tenant, durable }]) => ({ name, tenant, durable }));
+    return Object.entries(this.configured).map(([name, one]) => ({
+      name,
+      tenant: tenantOfBridge(one),
+      durable: one.durable,
+    }));
   }
 
   private watchLeftoversIn(ms: number): void {
@@ -243,11 +256,11 @@ export class BridgeControl implements Hooks {
   get statuses(): BridgeStatus[] {
     const running = this.running;
     return Object.entries(this.configured).map(
-      ([name, { tenant, url }]) =>
+      ([name, settings]) =>
         running.find(status => status.name === name) ?? {
           name,
-          tenant,
-          url: shownUrl(url[0]!),
+          tenant: tenantOfBridge(settings),
+          url: shownUrl(settings.url[0]!),
           ...this.stateWithoutThread(name),
           sinceMs: this.configuredAtMs,
           connects: 0,
@@ -304,7 +317,7 @@ export class BridgeControl implements Hooks {
   }
 
   private update(): void {
-    const { configured, stored } = this;
+    const { configured } = this;
     // Every mqtt thread runs the bridges that are not durable by itself.
     const won = this.election.assign(Object.keys(configured).filter(name => configured[name]!.durable));
     const assigned = won.map(names => names.flatMap(name => this.entryOf(name)));
@@ -312,8 +325,16 @@ export class BridgeControl implements Hooks {
     const text = JSON.stringify(
       assigned.map(entries => entries.map(([name, { clientId }]) => [name, clientId])),
     );
-    if (text === this.assigned) return;
+    if (text !== this.assigned) this.publish(assigned);
     this.assigned = text;
+    const common = namesWithTenantSessions(Object.fromEntries(assigned.flat()));
+    const hasStarted = (name: string) =>
+      this.running.some(one => one.name === name && one.state !== 'starting');
+    if (common.length > 0) this.sinkTenants.tick(!common.every(hasStarted));
+  }
+
+  private publish(assigned: readonly [name: string, settings: BridgeSettings][][]): void {
+    const { stored } = this;
     const byThread = assigned.map(entries => Object.fromEntries(entries));
     const pause = this.context.use(recordsFeature).records.get(RESTORE_PAUSE, RESTORE_PAUSE_ID);
     this.context.threads.publish(ASSIGNED_BRIDGES, { byThread, stored, pause });

@@ -93,7 +93,7 @@ function successorIn(
     throw new ClientsError('not-found', `tenant ${quote(tenant)} has no sink ${quote(to)}`);
   if (sink.state === 'starting' || sink.state === 'unassigned')
     throw new ClientsError('conflict', `the sink ${quote(to)} has not started; try again`);
-  return sink;
+  return { ...sink, tenant };
 }
 
 /** Returns true if the sink has certainly got the message through a subscription of its own. */

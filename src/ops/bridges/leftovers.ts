@@ -2,6 +2,7 @@
  * Finds the sessions of bridges that were renamed or removed. Such a session goes on collecting, because its bridge may have
  * been taken out only for a while. It refuses no publisher when it is full.
  */
+import { servesTenant } from '../../config/bridge-tenants.js';
 import { BRIDGE_ID_PREFIX, type BridgeRow, type Leftover } from '../../contract/bridges.js';
 import { ownSessions } from '../clients/own-queues.js';
 import { type ClusterAccess, RequestContext } from '../clients/request-context.js';
@@ -20,7 +21,7 @@ export async function findLeftovers(
     { tenant, prefix: BRIDGE_ID_PREFIX },
     key =>
       !nameOf(key).includes('/') &&
-      !rows.some(row => row.tenant === key.tenant && row.name === nameOf(key) && row.durable !== false),
+      !rows.some(row => servesTenant(row, key.tenant) && row.name === nameOf(key) && row.durable !== false),
   );
   return sessions.map(one => ({
     tenant: one.tenant,

@@ -1,8 +1,9 @@
 /** Joins the nodes' reports on their bridges, and finds what is wrong with them. */
 
 import { duration } from '../../base/duration.js';
-import { type Clients, ClientsError } from '../../clients/clients.js';
+import type { Clients } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
+import { servesTenant } from '../../config/bridge-tenants.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import {
   type Backlog,
@@ -17,7 +18,8 @@ import {
 } from '../../contract/bridges.js';
 import { clean, type Finding, note, since, wrong } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
-import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { ALL_TENANTS, DEFAULT_TENANT } from '../../plugin/login-name.js';
+import { bridgeSessions } from './sessions.js';
 
 /** The count of a bridge's lost messages when its node last looked, and the time at which that count last rose. */
 export interface Losses {
@@ -101,9 +103,9 @@ export async function reportBridges(
       .flatMap(({ name, value }) =>
         value.map(one => (one.state === 'unassigned' ? one : { ...one, node: name })),
       )
-      .filter(row => tenant === undefined || row.tenant === tenant),
+      .filter(row => tenant === undefined || servesTenant(row, tenant)),
   );
-  const items = (await withBacklogs(clients, rows)).map(({ losses, ...row }) => ({
+  const items = (await withBacklogs(clients, rows, tenant)).map(({ losses, ...row }) => ({
     ...row,
     // A node of release 0.11.0 reports the path too.
     url: shownUrl(row.url),
@@ -112,34 +114,32 @@ export async function reportBridges(
   return { items, missing };
 }
 
+/** The backlog of a sink for all tenants is the sum of its queues, or its queue in the given tenant. */
 export async function withBacklogs<Row extends BridgeStatus>(
   clients: Pick<Clients, 'list'>,
   rows: readonly Row[],
+  tenant?: string,
 ): Promise<(Row & BridgeRow)[]> {
-  if (rows.length === 0) return [];
-  const clientIds = rows.map(({ name }) => BRIDGE_ID_PREFIX + name);
-  const sessions = await clients.list({ clientIds, limit: SESSIONS_MAX }).then(
-    ({ items }) => items,
-    error => {
-      if (error instanceof ClientsError) return [];
-      throw error;
-    },
+  const sessions = await bridgeSessions(
+    clients,
+    rows.map(({ name }) => name),
+    tenant,
   );
-  return rows.map((row, at) => {
-    const found = sessions.find(
-      ({ tenant, clientId }) => tenant === row.tenant && clientId === clientIds[at],
+  return rows.map(row => {
+    const own = sessions.filter(
+      one => servesTenant(row, one.tenant) && one.clientId === BRIDGE_ID_PREFIX + row.name,
     );
-    const backlog: Backlog | undefined = found && {
-      messages: found.queuedMessages + (row.unstored?.messages ?? 0),
-      bytes: found.queuedBytes + (row.unstored?.bytes ?? 0),
-      dropped: found.queueDropped,
+    const sumOf = (key: 'queuedMessages' | 'queuedBytes' | 'queueDropped') =>
+      own.reduce((sum, one) => sum + one[key], 0);
+    const unstored = row.tenant === (tenant ?? row.tenant) ? row.unstored : undefined;
+    const backlog: Backlog = {
+      messages: sumOf('queuedMessages') + (unstored?.messages ?? 0),
+      bytes: sumOf('queuedBytes') + (unstored?.bytes ?? 0),
+      dropped: sumOf('queueDropped'),
     };
-    return { ...row, backlog: row.backlog ?? backlog };
+    return { ...row, backlog: row.backlog ?? (own.length > 0 ? backlog : undefined) };
   });
 }
-
-/** A bridge that has changed its tenant leaves a session in the old one, so there can be more sessions than bridges. */
-const SESSIONS_MAX = 1_000;
 
 export function bridgeFindings({ items, leftovers = [] }: BridgesReport, atMs: number): Finding[] {
   const ofRows = items.flatMap(row => {
@@ -178,7 +178,7 @@ function lagFinding({ name, rejectionLagMs }: BridgeRow): Finding | undefined {
 }
 
 function stateFinding(
-  { name, url, state, sinceMs, problem, remedy, backlog }: BridgeRow,
+  { name, tenant, url, state, sinceMs, problem, remedy, backlog }: BridgeRow,
   atMs: number,
 ): Finding | undefined {
   if (state === 'unassigned')
@@ -196,7 +196,9 @@ function stateFinding(
   if (state === 'connected')
     return wrong(
       `The bridge ${name} is connected, but ${clean(problem)}.`,
-      "Grant the subscription to the bridge's user, or remove the topic from the bridge.",
+      tenant === ALL_TENANTS
+        ? 'The sink keeps trying by itself. Check the stores of that tenant with "shoalmq cluster doctor".'
+        : "Grant the subscription to the bridge's user, or remove the topic from the bridge.",
     );
   return wrong(
     `The bridge ${name} to ${url} has been disconnected${since(sinceMs, atMs)}: ${clean(problem)}.${waiting}`,

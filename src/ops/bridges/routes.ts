@@ -17,7 +17,7 @@ const backlog = z
 
 const bridge = z.object({
   name: z.string(),
-  tenant: z.string(),
+  tenant: z.string().describe('It is empty for a sink for all tenants.'),
   url: z.string(),
   clientId: z.string().optional().describe('The client id at the other broker.'),
   node: z
@@ -88,10 +88,12 @@ export function bridgeRoutes(bridges: BridgeControl, context: Pick<FeatureContex
           .describe('The queues of bridges that were renamed or removed, if there are any.'),
         missing: z.array(z.string()).describe('The names of the nodes that did not answer.'),
       }),
-      async handle({ tenant }) {
+      async handle({ tenant, caller }) {
         const report = await bridges.report(tenant);
+        // The counts and problems of a sink for all tenants concern the other tenants too.
+        const items = report.items.filter(row => row.tenant === (caller?.tenant ?? row.tenant));
         // A hand-over compares `subscribedAtMs` with the times of messages, so the report has it in cluster time.
-        return ok(context.time.dates.within(report));
+        return ok(context.time.dates.within({ ...report, items }));
       },
     }),
     route({

@@ -6,6 +6,7 @@ import { testBroker } from '../../bridge/io/broker-test.js';
 import { RemoteStream } from '../../bridge/io/remote-stream.js';
 import { retainedReader } from '../../bridge/io/retained-reader.js';
 import { tapsOfBridge } from '../../bridge/stored-qos0.js';
+import { hasTenantSessions, tenantOfBridge } from '../../config/bridge-tenants.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';
 import { DeadLetters } from '../../connector/io/dead-letters.js';
@@ -20,6 +21,8 @@ import { SinkBridge, tapsOfDurable } from '../../sink/io/sink-bridge.js';
 import { type SinkPool, SinkThread } from '../../sink/io/sink-thread.js';
 import type { SavedDates } from '../../sink/sink-dates.js';
 import { MessageCounter } from '../../sparkplug/message-counts.js';
+
+import type { Collected, TenantList } from './thread.js';
 
 const TICK_MS = 100;
 const TICKS_PER_REPORT = 10;
@@ -39,6 +42,7 @@ export interface RunnerOptions {
 interface Running {
   readonly status: BridgeStatus;
   readonly tap?: Tap | undefined;
+  collects?(tenant: string): boolean;
   tick(): void;
   close(successor?: SinkBridge): void | Promise<void>;
 }
@@ -53,6 +57,7 @@ export class BridgeRunner {
   private readonly closing = new Set<Promise<void>>();
   private readonly sinkThread: SinkThread;
   private readonly counter: MessageCounter;
+  private readonly tenants = { names: new Set<string>(), isComplete: false };
   private configured: Bridges = {};
   private timer: NodeJS.Timeout | undefined;
   private ticks = 0;
@@ -72,6 +77,7 @@ export class BridgeRunner {
       if (!isDeepStrictEqual(settings, wanted[name])) this.retire(name, wanted[name]);
     for (const [name, settings] of Object.entries(wanted))
       if (!running.has(name)) running.set(name, { bridge: this.create(name, settings), settings });
+    if (this.collecting.length === 0) Object.assign(this.tenants, { names: new Set(), isComplete: false });
     for (const [name, before] of Object.entries(this.configured))
       if (!countsSameMessages(before, configured[name])) this.counter.forget(name);
     // A reload changes the configuration in place.
@@ -89,11 +95,35 @@ export class BridgeRunner {
     this.report();
   }
 
+  /** The running sinks that keep a session in each tenant. */
+  private get collecting() {
+    return [...this.running].filter(([, { settings }]) => hasTenantSessions(settings));
+  }
+
+  /** Lets the sinks for all tenants open sessions in these, and returns where they have subscribed so far. */
+  collect({ tenants, isComplete }: TenantList): Collected[] {
+    const { collecting } = this;
+    const { names } = this.tenants;
+    if (collecting.length === 0) return [];
+    const countBefore = names.size;
+    for (const tenant of tenants) if (this.options.shard.tenants.isActive(tenant)) names.add(tenant);
+    this.tenants.isComplete ||= isComplete;
+    if (names.size > countBefore) for (const [, { bridge }] of collecting) bridge.tick();
+    return collecting.map(([sink, { bridge }]) => ({
+      sink,
+      tenants: tenants.filter(one => bridge.collects!(one)),
+    }));
+  }
+
   /** Closes a bridge. A sink that only changes its settings passes the messages in its memory on. */
   private retire(name: string, next: BridgeSettings | undefined): void {
     const { running, closing } = this;
     const { bridge, settings } = running.get(name)!;
-    const isChanged = next?.tenant === settings.tenant && isSink(next) && isSink(settings);
+    const isChanged =
+      next !== undefined &&
+      tenantOfBridge(next) === tenantOfBridge(settings) &&
+      isSink(next) &&
+      isSink(settings);
     const successor = isChanged ? this.createSink(name, next) : undefined;
     if (successor === undefined) running.delete(name);
     else running.set(name, { bridge: successor, settings: next! });
@@ -120,6 +150,8 @@ export class BridgeRunner {
   }
 
   private readonly tick = (): void => {
+    const { names } = this.tenants;
+    for (const tenant of names) if (!this.options.shard.tenants.isActive(tenant)) names.delete(tenant);
     for (const { bridge } of this.running.values()) bridge.tick();
     if (++this.ticks % TICKS_PER_REPORT === 0) this.report();
   };
@@ -137,6 +169,7 @@ export class BridgeRunner {
       env,
       thread: this.sinkThread,
       savedDates: this.options.savedDatesOf(name),
+      tenants: this.tenants,
       onStateChanged: this.report,
     });
   }

@@ -1,4 +1,5 @@
 import { Dates, type Period } from '../../base/dates.js';
+import { namesWithTenantSessions } from '../../config/bridge-tenants.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';
 import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
@@ -27,6 +28,27 @@ export const LEFTOVERS = threadMessage<readonly string[]>('leftover-bridges');
 /** The saved dates of all sinks, by their names, and a sink's request to replace its own (sink-dates.ts). */
 export const SINK_DATES = threadMessage<ReadonlyMap<string, readonly Period[]>>('sink-dates');
 export const SAVE_SINK_DATES = threadMessage<readonly [sink: string, readonly Period[]]>('save-sink-dates');
+
+export interface TenantList {
+  readonly tenants: readonly string[];
+  /** True if the list has all tenants that are in use. */
+  readonly isComplete: boolean;
+}
+
+/** The requested tenants in which a sink has subscribed. */
+export interface Collected {
+  readonly sink: string;
+  readonly tenants: readonly string[];
+}
+
+/** These four serve the sinks for all tenants (sink-tenants.ts). */
+export const COLLECT_TENANTS = threadMessage<TenantList, Collected[]>('collect-tenants');
+export const CONNECTED_TENANTS = threadMessage<undefined, string[]>('connected-tenants');
+export const PREPARE_TENANT = threadMessage<string>('prepare-tenant');
+export const PREPARED_TENANTS = threadMessage<{
+  readonly tenants: readonly string[];
+  readonly isPrepared: boolean;
+}>('prepared-tenants');
 
 /** Returns the name of the cluster, or of a standalone node. */
 export function originOf(config: Config): string {
@@ -65,7 +87,12 @@ export const bridgesInThread: ThreadFeature = context => {
         new loaded.BridgeRunner({ shard, env, origin, report, openSinkPool, savedDatesOf, isReadingRecords }),
     ));
   const all = () => ({ ...stored, ...context.config.bridges });
+  let sinksOfAllTenants = '';
   const update = async () => {
+    const sinks = namesWithTenantSessions(all()).join();
+    if (sinks !== sinksOfAllTenants)
+      shard.server.preparation.reset(sinks === '' ? null : tenant => main.report(PREPARE_TENANT, tenant));
+    sinksOfAllTenants = sinks;
     const loaded = await (Object.keys({ ...all(), ...assigned }).length > 0 ? load() : runner);
     if (!isClosed) loaded?.assign(withPause(assigned, pause), withPause(all(), pause));
   };
@@ -79,6 +106,13 @@ export const bridgesInThread: ThreadFeature = context => {
   });
   main.on(AWAIT_BRIDGES, async () => void (await runner));
   main.on(TEST_BRIDGE, async ({ name, settings }) => (await load()).test(name, settings));
+  main.on(COLLECT_TENANTS, async list => (await runner)?.collect(list) ?? []);
+  main.on(CONNECTED_TENANTS, () =>
+    [...shard.router.allTenants].flatMap(({ name, account }) => (account?.isConnected ? name : [])),
+  );
+  main.on(PREPARED_TENANTS, ({ tenants, isPrepared }) => {
+    for (const tenant of tenants) shard.server.preparation.onAnswer(tenant, isPrepared);
+  });
   main.on(LEFTOVERS, sessions => {
     shard.dispatcher.inserts.leftovers = sessions.length === 0 ? null : new Set(sessions);
   });

@@ -4,6 +4,7 @@ import { everyTick } from '../../base/io/every-tick.js';
 import { DROP, DROPS } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
 import { PAGE_ITEMS_MAX } from '../../clients/clients.js';
+import { servesTenant } from '../../config/bridge-tenants.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import { QUEUE_SOURCE_PREFIX } from '../../contract/dead-letters.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
@@ -98,7 +99,7 @@ export class DeadLetterControl implements Hooks, LetterSources {
     if (rows.every(isQueue)) return rows;
     const { items, leftovers = [], missing } = await this.bridges.report();
     const isKnown = ({ tenant, source }: SourceRow) =>
-      [...items, ...leftovers].some(one => one.tenant === tenant && one.name === source);
+      [...items, ...leftovers].some(one => servesTenant(one, tenant) && one.name === source);
     return missing.length > 0 ? rows : rows.filter(row => isQueue(row) || isKnown(row));
   }
 

@@ -7,17 +7,20 @@ import { PLAIN_ERRORS } from '../../base/schema-errors.js';
 import { recordTopicOf } from '../../bridge/sync-record.js';
 import { ClientsError } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
+import { tenantOfBridge } from '../../config/bridge-tenants.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import { BRIDGES_MAX, type BridgeSettings, bridgeSchema } from '../../config/bridges.js';
 import { withReadFields } from '../../config/readings.js';
 import { readSecrets } from '../../connector/io/secrets.js';
-import { BIRTHS_ID_PREFIX, BRIDGE_ID_PREFIX, shownUrl, type TestResult } from '../../contract/bridges.js';
+import { BIRTHS_ID_PREFIX, shownUrl, type TestResult } from '../../contract/bridges.js';
 import { tenantId } from '../../control/invoke.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { BRIDGE, type Settings, SINK_PERIODS } from '../../records/definitions.js';
 import { prefixOf, RecordsError, readRecord } from '../../records/records.js';
 import { nextChangeMs, requireVersion } from '../../records/versions.js';
+import { accessFeature } from '../access/feature.js';
 import { bridgesFeature } from '../bridges/feature.js';
+import { allBridgeSessions, endBridgeSessions } from '../bridges/sessions.js';
 import { clientsFeature } from '../clients/feature.js';
 import { reportLetters } from '../dead-letters/report.js';
 import type { Definitions } from './feature.js';
@@ -80,6 +83,7 @@ export async function setBridge(
   requireVersion(BRIDGE, present, ifMatch);
   const edit = editOf(present?.settings);
   const { written, settings } = await resolve(name, edit, present?.settings);
+  if (settings.allTenants) await context.use(accessFeature).allTenants.require();
   const before = checkBridge(name, present?.settings);
   if (typeof before !== 'string') await requireKeptBacklog(definitions, name, before, settings);
   // A bridge that the operator adds is none of the restored ones.
@@ -134,7 +138,7 @@ async function requireKeptBacklog(
   before: BridgeSettings,
   after: BridgeSettings,
 ): Promise<void> {
-  if (before.tenant !== after.tenant || (before.durable && !after.durable))
+  if (tenantOfBridge(before) !== tenantOfBridge(after) || (before.durable && !after.durable))
     throw new RecordsError(
       'conflict',
       'a bridge would leave its backlog behind with another tenant or without being durable; add another bridge, and delete this one',
@@ -194,12 +198,11 @@ export async function deleteBridge(
     throw noSuchBridge(name);
   }
   const isInFile = describeBridge(records, states, name).source === 'file';
-  const clientId = BRIDGE_ID_PREFIX + name;
-  const tenant = String((await records.getLatest(BRIDGE, name))?.settings.tenant ?? DEFAULT_TENANT);
+  const settings = (await records.getLatest(BRIDGE, name))?.settings;
+  const tenant = settings?.allTenants === true ? undefined : String(settings?.tenant ?? DEFAULT_TENANT);
   const row = (await context.use(bridgesFeature).report(tenant)).items.find(one => one.name === name);
   const queued = async () =>
-    (await clients.list({ tenant, clientIds: [clientId], limit: 1, mustBeComplete: true })).items[0]
-      ?.queuedMessages ?? 0;
+    (await allBridgeSessions(clients, [name], tenant)).reduce((sum, one) => sum + one.queuedMessages, 0);
   const dropped = isInFile ? 0 : (row?.backlog?.messages ?? (await queued()));
   if (isDryRun) return { dropped };
   await records.updateText(key, text => void requireVersion(BRIDGE, readRecord(BRIDGE, text), ifMatch));
@@ -210,12 +213,11 @@ export async function deleteBridge(
   );
   if (!isInFile && records.get(SINK_PERIODS, name)) await records.update(SINK_PERIODS, name, () => undefined);
   if (!isInFile)
-    await clients.endSession({ tenant, clientId }).catch(error => {
+    await endBridgeSessions(clients, name, tenant).catch(error => {
       if (!(error instanceof ClientsError)) throw error;
-      if (error.kind !== 'not-found')
-        warnings.push(
-          `The backlog remains, because ${error.message}. "shoalmq bridges" says how to discard it.`,
-        );
+      warnings.push(
+        `The backlog remains, because ${error.message}. "shoalmq bridges" says how to discard it.`,
+      );
     });
   // A later sink of this name must begin with the certificates. Births that remain expire by themselves.
   if (!isInFile && row?.missingBirths !== undefined)
@@ -228,10 +230,10 @@ export async function deleteBridge(
       warnings.push(`The retained message ${recordTopicOf(name)} remains, because ${error.message}.`);
     });
   const { items: sources } = await reportLetters(context.use(clientsFeature).access, tenant);
-  const letters = sources.find(({ source }) => source === name);
-  if (!isInFile && letters !== undefined)
+  const letters = sources.reduce((sum, one) => sum + (one.source === name ? one.messages : 0), 0);
+  if (!isInFile && letters > 0)
     warnings.push(
-      `The broker keeps its ${counted(letters.messages, 'dead letter')}, which you can send to another bridge or sink, or delete, in the dashboard or with "shoalmq dead-letters".`,
+      `The broker keeps its ${counted(letters, 'dead letter')}, which you can send to another bridge or sink, or delete, in the dashboard or with "shoalmq dead-letters".`,
     );
   return { dropped, warnings };
 }

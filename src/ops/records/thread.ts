@@ -24,6 +24,7 @@ export const recordsInThread: ThreadFeature = context => {
   main.on(RECORD_CHANGES, changes => {
     shard.server.records.bans.apply(changes);
     shard.tenants.apply(changes);
+    shard.server.preparation.apply(changes);
     const { stored } = context.auth;
     const wasEmpty = stored.rules.isEmpty;
     applyAccess(stored, changes);

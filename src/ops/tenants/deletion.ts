@@ -52,7 +52,8 @@ async function deleteAccess({ records, keys }: DeletionSources, tenant: string):
   for (const key of keys.stored()) if (key.tenant === tenant) await keys.delete(key.name);
   for (const queue of [...records.list(QUEUE, `${tenant}/`)])
     if (queue.tenant === tenant) await records.update(QUEUE, queueKey(queue), () => undefined);
-  const isOwn = (bridge: BridgeRecord | undefined) => (bridge?.settings.tenant ?? DEFAULT_TENANT) === tenant;
+  const isOwn = (bridge: BridgeRecord | undefined) =>
+    !bridge?.settings.allTenants && (bridge?.settings.tenant ?? DEFAULT_TENANT) === tenant;
   for (const name of storedBridgeNames(records))
     await records.update(BRIDGE, name, bridge => (isOwn(bridge) ? undefined : bridge));
   const prefixes = [

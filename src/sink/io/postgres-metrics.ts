@@ -13,7 +13,7 @@ export const METRICS_TABLE: Table = {
       'timestamptz not null',
       "timestamptz 'epoch' + coalesce(metric_ms, ms) * interval '1 millisecond'",
     ],
-    tenant: ['text not null', '$1::text'],
+    tenant: ['text not null', 'tenant'],
     group_id: ['text not null', "split_part(topic, '/', 2)"],
     message_type: ['text not null', "split_part(topic, '/', 3)"],
     edge_node: ['text not null', "split_part(topic, '/', 4)"],

@@ -17,7 +17,7 @@ export const MESSAGES_TABLE: Table = {
   columns: {
     id: ['uuid not null', 'id::uuid'],
     '"timestamp"': ['timestamptz not null', "timestamptz 'epoch' + ms * interval '1 millisecond'"],
-    tenant: ['text not null', '$1::text'],
+    tenant: ['text not null', 'tenant'],
     topic: ['text not null', 'topic'],
     clientid: ['text', 'clientid'],
     username: ['text', 'username'],
@@ -39,8 +39,8 @@ export function insertInto(name: string, { columns, key }: Table): string {
 }
 
 /** One array for each column makes a batch of any size one statement with few parameters. */
-const ARRAYS = `unnest($2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int2[], $8::bool[], $9::text[], $10::bytea[],
-  $11::bool[]) as arrays (id, ms, topic, clientid, username, qos, retain, properties, payload, is_json)`;
+const ARRAYS = `unnest($1::text[], $2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int2[], $8::bool[], $9::text[], $10::bytea[],
+  $11::bool[]) as arrays (tenant, id, ms, topic, clientid, username, qos, retain, properties, payload, is_json)`;
 
 /** Defines `batch` for a statement, which may have a WITH clause of its own. The column `without` is left out. */
 export function withBatch(statement: string, table = MESSAGES_TABLE, without?: string): string {

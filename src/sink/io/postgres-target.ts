@@ -185,7 +185,7 @@ function parametersOf(records: readonly SinkRecord[], hasJson: (payload: Buffer)
   const texts = (of: (record: SinkRecord) => string | null) => textArray(records.map(of));
   const plain = (of: (record: SinkRecord) => number | boolean) => `{${records.map(of).join()}}`;
   return [
-    records[0]?.tenant ?? '',
+    texts(({ tenant }) => tenant),
     texts(({ id }) => id),
     plain(({ timestamp }) => timestamp),
     texts(({ topic }) => topic),

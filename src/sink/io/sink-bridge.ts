@@ -1,13 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Env } from '../../base/env.js';
 import { ownLimits } from '../../base/queue-limits.js';
+import { tenantOfBridge } from '../../config/bridge-tenants.js';
 import type { BridgeSettings } from '../../config/bridges.js';
 import { DeadLetters } from '../../connector/io/dead-letters.js';
-import { type Delivery, OwnSession } from '../../connector/io/own-session.js';
+import { type Delivery, OwnSession, type OwnSessionOptions } from '../../connector/io/own-session.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
 import { encodeUserProperty } from '../../contract/origin.js';
 import type { Tap } from '../../mqtt/dispatch/taps.js';
-import type { Publication } from '../../mqtt/message/publication.js';
 import type { Source } from '../../mqtt/message/source.js';
 import { Session } from '../../mqtt/session/session.js';
 import type { Shard } from '../../mqtt/shard.js';
@@ -17,6 +17,7 @@ import { Sink } from '../sink.js';
 import type { SavedDates } from '../sink-dates.js';
 import type { SinkThread, TargetHandle } from './sink-thread.js';
 import { SparkplugInput } from './sparkplug-input.js';
+import { type KnownTenants, TenantSessions } from './tenant-sessions.js';
 
 export interface SinkBridgeOptions {
   readonly name: string;
@@ -25,6 +26,7 @@ export interface SinkBridgeOptions {
   readonly env: Env;
   readonly thread: SinkThread;
   readonly savedDates: SavedDates;
+  readonly tenants: KnownTenants;
   onStateChanged(): void;
 }
 
@@ -35,11 +37,11 @@ const ignore = (): void => undefined;
 
 /** Returns the taps that every mqtt thread needs for a durable sink, on whichever node that runs. */
 export function tapsOfDurable(name: string, settings: BridgeSettings, counter: MessageCounter): Tap[] {
-  const { tenant, topics } = settings;
+  const { topics } = settings;
   const awaited = topics
     .filter(({ qos }) => qos > 0 && settings.whenFull === 'wait')
     .map(({ filter }) => filter);
-  const owner = { tenant, clientId: BRIDGE_ID_PREFIX + name };
+  const owner = { tenant: tenantOfBridge(settings), clientId: BRIDGE_ID_PREFIX + name };
   const propertyOf: Tap['propertyOf'] = (topic, source) => {
     const counts = counter.count(name, source, topic.name, isLossless(source));
     return counts === undefined ? undefined : encodeUserProperty(COUNTS_PROPERTY, counts);
@@ -66,14 +68,15 @@ function qos0FiltersOf({ topics, storeQos0 }: BridgeSettings): string[] {
   return topics.filter(({ qos }) => storeQos0 && qos > 0).map(({ filter }) => filter);
 }
 
-/** Connects a sink to its target, its dead letters, and its session or, if it is not durable, its tap. */
+/** Connects a sink to its target, its dead letters, and its sessions or, if it is not durable, its tap. */
 export class SinkBridge {
   /** Only a sink that is not durable has one. */
   readonly tap: Tap | undefined;
   private readonly sink: Sink;
   private readonly target: TargetHandle;
-  private readonly deadLetters: DeadLetters;
-  private readonly session: OwnSession | undefined;
+  /** The dead letters of each tenant that has had one. */
+  private readonly deadLetters = new Map<string, DeadLetters>();
+  private readonly session: OwnSession | TenantSessions | undefined;
   /** Only a sink that decodes Sparkplug has one. */
   private readonly sparkplug: SparkplugInput | undefined;
   private readonly qos0Filters: readonly string[];
@@ -84,16 +87,16 @@ export class SinkBridge {
 
   constructor(options: SinkBridgeOptions) {
     const { name, settings, shard, env, thread, onStateChanged } = options;
-    const { tenant, topics, deadLetterTopic = `$dead-letters/${name}` } = settings;
+    const { tenant, deadLetterTopic = `$dead-letters/${name}` } = settings;
     const clientId = BRIDGE_ID_PREFIX + name;
     this.shard = shard;
     this.target = thread.open(name, settings);
-    this.deadLetters = new DeadLetters({
-      shard,
-      tenant,
-      clientId,
-      topic: deadLetterTopic,
-    });
+    const lettersOf = (tenant: string) => {
+      const { deadLetters } = this;
+      if (!deadLetters.has(tenant))
+        deadLetters.set(tenant, new DeadLetters({ shard, tenant, clientId, topic: deadLetterTopic }));
+      return deadLetters.get(tenant)!;
+    };
     this.qos0Filters = qos0FiltersOf(settings);
     this.sink = new Sink({
       name,
@@ -106,7 +109,8 @@ export class SinkBridge {
           done(outcome);
           this.sparkplug?.flush();
         }),
-      deadLetter: (_, reason, done, numbered) => this.deadLetters.send(numbered, reason, done),
+      deadLetter: (_, reason, done, numbered) =>
+        lettersOf(numbered.tenant ?? tenant).send(numbered, reason, done),
       flushSoon: () => setImmediate(() => this.isClosed || this.sink.flush()),
       onStateChanged,
     });
@@ -120,16 +124,16 @@ export class SinkBridge {
         sink,
         target,
         asksForRebirths: settings.sparkplugRebirth === true && !settings.paused,
-        session: () => this.session!,
+        session: () => this.session as OwnSession,
       });
-    const receive = (publication: Publication) =>
-      this.sink.push({ publication, seq: 0, acknowledge: ignore });
-    const offer: Tap['offer'] = (publication, id) =>
-      this.sink.offer({ publication, seq: 0, id, acknowledge: ignore });
-    const forecast = this.sink.forecast.bind(this.sink);
-    if (settings.durable) this.session = this.openSession(clientId, options);
-    else
-      this.tap = { tenant, clientId, filters: topics.map(({ filter }) => filter), receive, offer, forecast };
+    if (!settings.durable) this.tap = this.tapOf(clientId, settings);
+    else if (settings.allTenants) this.session = this.openSessions(options);
+    else this.session = this.openSession(options);
+  }
+
+  /** Returns whether a sink for all tenants has subscribed in a tenant. */
+  collects(tenant: string): boolean {
+    return this.session instanceof TenantSessions && this.session.collects(tenant);
   }
 
   get status(): BridgeStatus {
@@ -152,12 +156,12 @@ export class SinkBridge {
     this.session?.disconnect();
     this.sparkplug?.close();
     this.sink.forgetStored();
-    this.deadLetters.forgetStored();
+    for (const letters of this.deadLetters.values()) letters.forgetStored();
     successor?.sink.hold();
     const settled = this.settle(successor?.sink);
     if (successor !== undefined) successor.inherited = settled;
     await settled;
-    this.deadLetters.close();
+    for (const letters of this.deadLetters.values()) letters.close();
     await this.target.close();
   }
 
@@ -171,29 +175,67 @@ export class SinkBridge {
     this.shard.drops.count('session_gone', sink.close());
   }
 
-  private openSession(clientId: string, { settings, shard, env }: SinkBridgeOptions): OwnSession {
+  private tapOf(clientId: string, settings: BridgeSettings): Tap {
+    const { sink } = this;
+    const named = (tenant: string) => (settings.allTenants ? tenant : undefined);
+    return {
+      tenant: tenantOfBridge(settings),
+      clientId,
+      filters: settings.topics.map(({ filter }) => filter),
+      receive: (publication, tenant) =>
+        sink.push({ publication, seq: 0, tenant: named(tenant), acknowledge: ignore }),
+      offer: (publication, id, tenant) =>
+        sink.offer({ publication, seq: 0, id, tenant: named(tenant), acknowledge: ignore }),
+      forecast: (qos, payloadBytes, tenant) => sink.forecast(qos, payloadBytes, named(tenant)),
+    };
+  }
+
+  private openSession(options: SinkBridgeOptions): OwnSession {
     const { sink, sparkplug } = this;
     const input = sparkplug ?? sink;
     return new OwnSession({
-      shard,
-      clock: env.clock,
-      clientId,
-      local: {
-        ...settings,
-        ...ownLimits(settings),
-        forecast: (_, qos, payloadBytes) => sink.forecast(qos, payloadBytes),
-      },
-      filters: settings.topics,
-      inflightMax: sink.inflightMax,
+      ...this.sessionOptions(options),
       isFull: () => input.isFull,
       onMessage: delivery => this.isStoredToo(delivery) || input.push(delivery),
       onReady: refusals => sink.onLocalReady(refusals),
       onLost: reason => {
         sparkplug?.forgetStored();
-        this.deadLetters.forgetStored();
+        this.deadLetters.get(options.settings.tenant)?.forgetStored();
         sink.onLocalLost(reason);
       },
     });
+  }
+
+  private openSessions(options: SinkBridgeOptions): TenantSessions {
+    const { sink } = this;
+    return new TenantSessions({
+      tenants: options.tenants,
+      sink,
+      optionsFor: tenant => ({
+        ...this.sessionOptions(options, tenant),
+        onMessage: delivery => this.isStoredToo(delivery) || sink.push({ ...delivery, tenant }),
+      }),
+      onForgotten: tenant => this.deadLetters.get(tenant)?.forgetStored(),
+    });
+  }
+
+  /** Only a sink for all tenants names a `tenant`. */
+  private sessionOptions({ name, settings, shard, env }: SinkBridgeOptions, tenant?: string) {
+    const { sink } = this;
+    const local: OwnSessionOptions['local'] = {
+      tenant: tenant ?? settings.tenant,
+      ...ownLimits(settings),
+      forecast: (_, qos, payloadBytes) => sink.forecast(qos, payloadBytes, tenant),
+    };
+    const clientId = BRIDGE_ID_PREFIX + name;
+    return {
+      shard,
+      clock: env.clock,
+      clientId,
+      local,
+      filters: settings.topics,
+      inflightMax: sink.inflightMax,
+    };
   }
 
   /** A message without an origin comes from a node that lacks the bridge's taps, and so has not stored it. */

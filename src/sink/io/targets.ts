@@ -86,9 +86,9 @@ async function writeInTurn(
   write: Write,
   before: Promise<Outcome> | Outcome,
 ): Promise<Outcome> {
-  const { name, settings, batch, timestamps, json } = write;
+  const { name, settings, batch, timestamps, tenants, json } = write;
   const bytes = Buffer.from(batch.buffer, batch.byteOffset, batch.length);
-  const records = decodeBatch(bytes, name, settings.tenant, crc32, timestamps);
+  const records = decodeBatch(bytes, name, tenants ?? settings.tenant, crc32, timestamps);
   const send = (await target).prepare(json ? records.map((one, at) => withJson(one, json[at])) : records);
   if ((await before).kind !== 'stored') return SKIPPED;
   return within(settings.timeoutMs, send());

@@ -1,0 +1,166 @@
+/**
+ * Tells the durable sinks for all tenants in which tenants they need a session. No list of tenants exists, so there are two
+ * ways. The node that runs such a sink searches for tenants, and any node announces a tenant before it admits the tenant's
+ * first client (mqtt/tenants/preparation.ts).
+ */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { z } from 'zod';
+import type { Client } from '../../clients/clients.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import type { FeatureContext } from '../../control/control.js';
+import { NOTHING, nodeRequest } from '../../control/nodes.js';
+import type { ThreadMessage } from '../../control/worker.js';
+import { DEFAULT_TENANT } from '../../plugin/login-name.js';
+import { prefixOf } from '../../records/records.js';
+import { TENANT } from '../../records/tenants.js';
+import { holdsAnything, STATISTIC } from '../../tenants/tenants.js';
+import { clientsFeature } from '../clients/feature.js';
+import { recordsFeature } from '../records/feature.js';
+import { tenantsFeature } from '../tenants/feature.js';
+import { bridgeSessions } from './sessions.js';
+import { COLLECT_TENANTS, CONNECTED_TENANTS, PREPARE_TENANT, PREPARED_TENANTS } from './thread.js';
+
+const SEARCH_EACH_MS = 5_000;
+/** The search is repeated sooner for a sink that is starting, because its thread may have been restarted. */
+const STARTING_SEARCH_EACH_MS = 1_000;
+const THREAD_TIMEOUT_MS = 1_200;
+const POLL_MS = 20;
+/** If the sinks have not confirmed a tenant by then, their stored sessions are enough, because those collect by themselves. */
+const CONFIRMATION_MS_MAX = 1_000;
+const STORE_POLL_MS = 500;
+const PREPARATION_MS_MAX = 5_000;
+
+const names = z.array(z.string()).readonly();
+
+export class SinkTenants {
+  private readonly context: FeatureContext;
+  private readonly requests;
+  /** Returns the names of the durable sinks for all tenants, on whichever node they run. */
+  private readonly sinks: () => readonly string[];
+  /** The tenants for which threads of this node wait, each with the monotonic time of its request. */
+  private readonly awaited = new Map<string, number>();
+  /** The tenants that are suspended, or are being deleted. */
+  private readonly inactive = new Set<string>();
+  private isPreparing = false;
+  private isSearching = false;
+  private searchedAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(context: FeatureContext, sinks: () => readonly string[]) {
+    this.context = context;
+    this.sinks = sinks;
+    this.requests = context.nodes.serve('sink-tenants', {
+      connected: nodeRequest({
+        request: NOTHING,
+        response: names,
+        handle: () => this.requestThreads(CONNECTED_TENANTS, undefined),
+      }),
+      collect: nodeRequest({
+        request: z.object({ tenants: names }),
+        response: z.array(z.object({ sink: z.string(), tenants: names })),
+        handle: ({ tenants }) => this.requestThreads(COLLECT_TENANTS, { tenants, isComplete: false }),
+      }),
+    });
+    context.use(recordsFeature).records.watch(TENANT, (key, record) => {
+      const tenant = key.slice(prefixOf(TENANT).length);
+      if ((record?.state ?? 'active') === 'active') this.inactive.delete(tenant);
+      else this.inactive.add(tenant);
+    });
+    context.threads.onReport(PREPARE_TENANT, tenant => {
+      if (!this.awaited.has(tenant)) this.awaited.set(tenant, this.nowMs);
+      if (!this.isPreparing) void this.prepare();
+    });
+  }
+
+  private get nowMs(): number {
+    return this.context.env.clock.monotonicMs();
+  }
+
+  /** Call it several times a second while this node runs such a sink. */
+  tick(isStarting: boolean): void {
+    const intervalMs = isStarting ? STARTING_SEARCH_EACH_MS : SEARCH_EACH_MS;
+    if (!this.isSearching && this.nowMs - this.searchedAtMs >= intervalMs) void this.search(isStarting);
+  }
+
+  private async search(isStarting: boolean): Promise<void> {
+    this.isSearching = true;
+    // A deletion may finish during the search, which must not bring the tenant back.
+    const excluded = new Set(this.inactive);
+    const { responses, silent } = await this.requests.connected.requestAll({});
+    const found = [
+      DEFAULT_TENANT,
+      ...responses.flatMap(({ value }) => value),
+      ...(await this.storedSessions()).map(({ tenant }) => tenant),
+      ...(isStarting || silent.length > 0 ? this.tenantsWithUsage() : []),
+    ];
+    const tenants = [...new Set(found)].filter(tenant => !excluded.has(tenant));
+    await this.requestThreads(COLLECT_TENANTS, { tenants, isComplete: true });
+    this.searchedAtMs = this.nowMs;
+    this.isSearching = false;
+  }
+
+  /** Such a tenant can publish wills and delayed messages without a client. The figures may be two seconds old. */
+  private tenantsWithUsage(): string[] {
+    const { exchange } = this.context.use(tenantsFeature);
+    return [...exchange.tenants].filter(tenant => {
+      const usage = exchange.ofCluster(tenant);
+      return holdsAnything(usage) || (usage[STATISTIC.DELAYED_MESSAGES] ?? 0) > 0;
+    });
+  }
+
+  private async prepare(): Promise<void> {
+    const { awaited } = this;
+    this.isPreparing = true;
+    let storeDueMs = 0;
+    while (awaited.size > 0) {
+      const tenants = [...awaited.keys()];
+      const { responses } = await this.requests.collect.requestAll({ tenants });
+      const confirmed = new Set(
+        responses.flatMap(({ value }) =>
+          value.flatMap(one => one.tenants.map(tenant => keyOf(tenant, BRIDGE_ID_PREFIX + one.sink))),
+        ),
+      );
+      const isPrepared = (tenant: string) =>
+        this.sinks().every(sink => confirmed.has(keyOf(tenant, BRIDGE_ID_PREFIX + sink)));
+      const hasWaited = (tenant: string, ms: number) =>
+        this.nowMs - awaited.get(tenant)! >= ms && !isPrepared(tenant);
+      let failed: string[] = [];
+      if (this.nowMs >= storeDueMs && tenants.some(tenant => hasWaited(tenant, CONFIRMATION_MS_MAX))) {
+        for (const { tenant, clientId, subscriptionCount } of await this.storedSessions())
+          if (subscriptionCount > 0) confirmed.add(keyOf(tenant, clientId));
+        storeDueMs = this.nowMs + STORE_POLL_MS;
+        failed = tenants.filter(tenant => hasWaited(tenant, PREPARATION_MS_MAX));
+      }
+      this.answer(tenants.filter(isPrepared), true);
+      this.answer(failed, false);
+      if (awaited.size > 0) await sleep(POLL_MS, undefined, { ref: false });
+    }
+    this.isPreparing = false;
+  }
+
+  private answer(tenants: readonly string[], isPrepared: boolean): void {
+    const { threads } = this.context;
+    if (tenants.length === 0) return;
+    for (const tenant of tenants) this.awaited.delete(tenant);
+    for (const thread of threads.mqtt) threads.send(thread, PREPARED_TENANTS, { tenants, isPrepared });
+  }
+
+  private storedSessions(): Promise<Client[]> {
+    return bridgeSessions(this.context.use(clientsFeature).clients, this.sinks());
+  }
+
+  /** A thread that does not answer is left out. */
+  private async requestThreads<Value, Item>(
+    name: ThreadMessage<Value, Item[]>,
+    value: Value,
+  ): Promise<Item[]> {
+    const { threads } = this.context;
+    const lists = threads.mqtt.map(thread =>
+      threads.request(thread, name, value, THREAD_TIMEOUT_MS).catch(() => []),
+    );
+    return (await Promise.all(lists)).flat();
+  }
+}
+
+function keyOf(tenant: string, clientId: string): string {
+  return `${tenant}\0${clientId}`;
+}

@@ -35,7 +35,6 @@ import type { Nodes } from '../../control/nodes.js';
 import type { Threads, WorkerThread } from '../../control/threads.js';
 import { prefixOf, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
-import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
 import { DeviceFile } from './file.js';
 import { NodeRecords } from './node-records.js';
@@ -56,13 +55,7 @@ export const devicesFeature = feature({
     const records = await loadRecords(context);
     return new Devices(context.nodes, context.threads, records, context.use(recordsFeature).records);
   },
-  routes: async (devices, context) => [
-    ...(await import('./routes.js')).deviceRoutes(devices, context),
-    (await import('./tenant-route.js')).deviceTenantRoute(
-      devices.service,
-      context.use(clientsFeature).clients,
-    ),
-  ],
+  routes: async (devices, context) => (await import('./routes.js')).deviceRoutes(devices, context),
 });
 
 async function loadRecords({ config, env, node, origin, threads }: FeatureContext): Promise<NodeRecords> {

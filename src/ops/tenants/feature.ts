@@ -10,6 +10,7 @@ import { type NodeReport, UsageExchange } from '../../tenants/exchange.js';
 import { accessFeature } from '../access/feature.js';
 import { archiveFeature } from '../archive/feature.js';
 import { clientsFeature } from '../clients/feature.js';
+import { devicesFeature } from '../devices/feature.js';
 import { recordsFeature } from '../records/feature.js';
 import { TIMERS } from '../storage/timers.js';
 import { EXPIRY_LIMITS, QUEUE_QUOTAS, QUOTA_SHORTAGES, USAGE, USAGE_ELSEWHERE } from './thread.js';
@@ -37,8 +38,8 @@ export const tenantsFeature = feature({
     publishQueueQuotas(context);
     return new TenantUsage(context);
   },
-  routes: async ({ exchange }, { env, use }) =>
-    (await import('./routes.js')).tenantRoutes({
+  routes: async ({ exchange }, { env, use }) => [
+    ...(await import('./routes.js')).tenantRoutes({
       env,
       timers: TIMERS,
       usage: exchange,
@@ -48,6 +49,11 @@ export const tenantsFeature = feature({
       eraseArchive: async tenant =>
         (await import('../archive/commands.js')).eraseTenant(use(archiveFeature), tenant),
     }),
+    (await import('./device-route.js')).deviceTenantRoute(
+      use(devicesFeature).service,
+      use(clientsFeature).clients,
+    ),
+  ],
   metrics: async ({ exchange }, { config, use }) =>
     (await import('./metrics.js')).tenantMetrics(
       exchange,

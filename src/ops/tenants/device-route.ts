@@ -3,7 +3,7 @@ import { missing } from '../../base/data.js';
 import { type Clients, PAGE_ITEMS_MAX } from '../../clients/clients.js';
 import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
-import type { DeviceService } from './service.js';
+import type { DeviceService } from '../devices/service.js';
 
 /** Returns the route with which a command finds the tenant of a device. */
 export function deviceTenantRoute(service: DeviceService, clients: Clients) {

@@ -32,6 +32,15 @@ export class Fifo<T> {
     return this.items[this.head + index];
   }
 
+  /** Replaces an item, which must exist. */
+  set(index: number, item: T): void {
+    this.items[this.head + index] = item;
+  }
+
+  toArray(): T[] {
+    return this.items.slice(this.head) as T[];
+  }
+
   /** Puts the items before all others, in their order. */
   prepend(items: readonly T[]): void {
     if (items.length === 0) return;
@@ -41,7 +50,7 @@ export class Fifo<T> {
 
   /** Empties the queue and returns its items. */
   takeAll(): T[] {
-    const all = this.items.slice(this.head) as T[];
+    const all = this.toArray();
     this.clear();
     return all;
   }

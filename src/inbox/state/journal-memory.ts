@@ -69,7 +69,7 @@ export class JournalMemory {
 
   sweep(tails: Iterable<Tail>): void {
     const used = new Set<ArrayBufferLike | undefined>();
-    for (const { appended } of tails) for (const entry of appended) used.add(entry?.buffer);
+    for (const { appended } of tails) for (const entry of appended.toArray()) used.add(entry?.buffer);
     for (const buffer of this.filled.splice(0))
       if (used.has(buffer.buffer)) this.filled.push(buffer);
       else BUFFERS.give(buffer);

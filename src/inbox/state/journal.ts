@@ -239,8 +239,8 @@ export class QueueJournal implements StoreJournal {
     const tail = owner.tail && this.tailToChange(owner);
     if (tail?.firstSeq !== seq || count > tail.appended.length) return 0;
     const { appended, queueBytes } = tail;
-    for (let at = 0; at < count; at++) if (appended[at] === undefined) return 0;
-    for (let at = 0; at < count; at++) this.bodies.count(appended[at]!, -1);
+    for (let at = 0; at < count; at++) if (appended.at(at) === undefined) return 0;
+    for (let at = 0; at < count; at++) this.bodies.count(appended.at(at)!, -1);
     this.record.removeFirst(tail.id, count);
     this.tailsBytes += tail.removeFirst(count);
     return queueBytes - tail.queueBytes;
@@ -314,7 +314,7 @@ export class QueueJournal implements StoreJournal {
       if (!contains(span, this.keys.session(tail))) continue;
       // The deletion of the span releases the body of each key, so the keys must be exactly the entries that count.
       for (const seq of tail.removed ?? []) writer.remove(this.keys.seq(tail, DATA.QUEUED, seq));
-      for (const entry of tail.appended) if (entry !== undefined) this.bodies.count(entry, -1);
+      for (const entry of tail.appended.toArray()) if (entry !== undefined) this.bodies.count(entry, -1);
       this.close(tail);
     }
   }

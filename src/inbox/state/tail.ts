@@ -1,4 +1,5 @@
 import { NO_BYTES } from '../../base/bytes.js';
+import { Fifo } from '../../base/fifo.js';
 import { entryBytes, isReference } from '../../contract/queue-entry.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, readOrdered53 } from '../../kv/keys.js';
@@ -30,7 +31,6 @@ export type QueueVisitor = (seq: number, value: Uint8Array) => boolean;
 /** These estimates cover the memory of a tail, and the memory or disk space of a message beside its bytes. */
 const TAIL_BYTES = 512;
 const ENTRY_BYTES = 96;
-const SLICED_SHARE = 32;
 /** A tail spans at most this many sequence numbers, including the gaps behind an unacknowledged message. */
 const SEQS_MAX = 8192; // @tiny 4 32
 const READ_SEQS_MAX = 4 * SEQS_MAX;
@@ -39,7 +39,9 @@ const SCANNED_MAX = 1024; // @tiny 1 4
 const LARGE_BYTES = 4096; // @tiny 64 1024
 
 /** A tail as it was at one moment. It shares the bytes of its messages, which are never overwritten. */
-export type FrozenTail = Readonly<Pick<Tail, 'nextSeq' | 'appended' | 'removed' | 'receipts'>>;
+export interface FrozenTail extends Readonly<Pick<Tail, 'nextSeq' | 'removed' | 'receipts'>> {
+  readonly appended: readonly (Uint8Array | undefined)[];
+}
 
 /** The changes to a session's queue that are in the journal (journal.ts) and not yet in the queue's keys. */
 export class Tail implements SessionAddress, QueueCounters {
@@ -60,7 +62,7 @@ export class Tail implements SessionAddress, QueueCounters {
   /** No message below this sequence number is left, so a scan need not step over their keys. */
   oldestSeq = 0;
   /** The appended messages, of which the last has `nextSeq - 1`. A removed message leaves a gap. */
-  appended: (Uint8Array | undefined)[] = [];
+  readonly appended = new Fifo<Uint8Array | undefined>();
   /** The sequence numbers of the removed messages that still have keys. */
   removed: Set<number> | undefined;
   /** The receipts (keys.ts) that have an empty value and no key yet, in any order. */
@@ -91,7 +93,7 @@ export class Tail implements SessionAddress, QueueCounters {
     this.owner = owner;
   }
 
-  /** The sequence number of `appended[0]`. */
+  /** The sequence number of the first of `appended`. */
   get firstSeq(): number {
     return this.nextSeq - this.appended.length;
   }
@@ -123,9 +125,9 @@ export class Tail implements SessionAddress, QueueCounters {
       return this.grow(this.keyBytes);
     }
     const { appended } = this;
-    const { length } = appended[seq - this.firstSeq]!;
-    appended[seq - this.firstSeq] = undefined;
-    while (appended.length > 0 && appended[0] === undefined) appended.shift();
+    const { length } = appended.at(seq - this.firstSeq)!;
+    appended.set(seq - this.firstSeq, undefined);
+    while (appended.length > 0 && appended.at(0) === undefined) appended.shift();
     return this.grow(-this.keyBytes - length);
   }
 
@@ -133,17 +135,13 @@ export class Tail implements SessionAddress, QueueCounters {
   removeFirst(count: number): number {
     const { appended } = this;
     let bytes = 0;
-    let at = 0;
-    for (; at < appended.length && (at < count || appended[at] === undefined); at++) {
-      const entry = appended[at];
+    for (let left = count; appended.length > 0 && (left > 0 || appended.at(0) === undefined); left--) {
+      const entry = appended.shift();
       if (entry === undefined) continue;
       this.queueMessages--;
       this.queueBytes -= entryBytes(entry);
       bytes += this.keyBytes + entry.length;
     }
-    // A shift moves no elements, so it is the cheaper way to take a few from a long array.
-    if (at * SLICED_SHARE < appended.length) while (at-- > 0) appended.shift();
-    else this.appended = appended.slice(at);
     return this.grow(-bytes);
   }
 
@@ -165,7 +163,7 @@ export class Tail implements SessionAddress, QueueCounters {
     const { nextSeq, appended, removed, receipts } = this;
     return {
       nextSeq,
-      appended: appended.slice(),
+      appended: appended.toArray(),
       removed: removed && new Set(removed),
       receipts: receipts.slice(),
     };
@@ -175,7 +173,7 @@ export class Tail implements SessionAddress, QueueCounters {
   writeKeys(keys: InboxKeys, writer: KvWriter): void {
     const { appended, firstSeq, removed } = this;
     for (const seq of removed ?? []) writer.remove(keys.seq(this, DATA.QUEUED, seq));
-    for (const [at, value] of appended.entries())
+    for (const [at, value] of appended.toArray().entries())
       if (value !== undefined) writer.put(keys.seq(this, DATA.QUEUED, firstSeq + at), value);
     for (const receipt of this.receipts) writer.put(keys.receipt(this, receipt), NO_BYTES);
   }
@@ -187,7 +185,8 @@ export class Tail implements SessionAddress, QueueCounters {
 
   /** Returns a message of the queue, or undefined if it is gone. It is valid as `QueueJournal.get` says. */
   get(seq: number, keys: InboxKeys, reader: KvReader): Uint8Array | undefined {
-    if (seq >= this.storedBelow) return seq < this.firstSeq ? undefined : this.appended[seq - this.firstSeq];
+    if (seq >= this.storedBelow)
+      return seq < this.firstSeq ? undefined : this.appended.at(seq - this.firstSeq);
     return this.removed?.has(seq) ? undefined : getKeyed(this, seq, keys, reader);
   }
 
@@ -204,7 +203,7 @@ export class Tail implements SessionAddress, QueueCounters {
     const storedFrom = Math.max(fromSeq, this.oldestSeq);
     if (!scanKeys(this, storedFrom, this.storedBelow, keys, reader, unlessRemoved)) return;
     for (let at = Math.max(0, fromSeq - firstSeq); at < appended.length; at++) {
-      const value = appended[at];
+      const value = appended.at(at);
       if (value !== undefined && !visit(firstSeq + at, value)) return;
     }
   }

@@ -20,6 +20,11 @@ export class Crew {
   private readonly failedJobs = new Set<number>();
   private failuresInRow = 0;
 
+  /** True if the last attempt that has ended was a success. */
+  get isPassing(): boolean {
+    return this.passed > 0 && this.failuresInRow === 0;
+  }
+
   get isInDoubt(): boolean {
     return this.failuresInRow >= DOUBT_FROM;
   }

@@ -1,7 +1,6 @@
 import type { Env } from '../base/env.js';
 import type { SubscriptionRequest } from '../codec/codec.js';
 import {
-  type JobOffer,
   type MemberReport,
   OUTCOME,
   type Outcome,
@@ -10,7 +9,7 @@ import {
   type QueueName,
 } from '../contract/queues.js';
 import { sentLength } from '../mqtt/connection/sender.js';
-import { Publication } from '../mqtt/message/publication.js';
+import type { Publication } from '../mqtt/message/publication.js';
 import type { Subscription } from '../mqtt/message/subscription.js';
 import type { Tenant } from '../mqtt/message/tenant.js';
 import { mayReceive } from '../mqtt/policy/read-rights.js';
@@ -189,11 +188,11 @@ export class Members implements QueueMembers {
     return true;
   }
 
-  onJob(queue: QueueName, id: number, { token, message }: JobOffer): void {
+  onJob(queue: QueueName, id: number, token: number, job: Publication): void {
     const member = this.byId.get(id);
     // The runner takes the job back when it hears that the member has left.
     if (member?.queue.tenant !== queue.tenant || member.queue.name !== queue.name) return;
-    const outcome = this.send(member, token, Publication.of(message));
+    const outcome = this.send(member, token, job);
     if (outcome === OUTCOME.BUSY) {
       member.isBusy = true;
       this.busy.add(member);
@@ -239,13 +238,15 @@ export class Members implements QueueMembers {
     const session = sessionOf(subscription);
     const { connection, identity } = session;
     const { permitsAll, authorizer } = connection.access;
+    const seconds = job.remainingSeconds(this.shard.turns.wallMs());
+    // The cost of a message exceeds its packet by more than a header and an identifier.
+    if (permitsAll && job.costBytes <= connection.packetBytesMax) return seconds !== 0;
     const topic = job.topicBytes.toString('utf8');
     const mayRead =
       permitsAll ||
       mayReceive(authorizer, identity, topic, group!.filter, granted) ||
       authorizer.maySubscribe(identity, group!.filter, granted);
     if (!mayRead) return false;
-    const seconds = job.remainingSeconds(this.shard.turns.wallMs());
     const propertyBytes = job.propertiesEnd - job.propertiesStart + (seconds < 0 ? 0 : EXPIRY_BYTES);
     const bytes = sentLength(connection, topic, qos, ids ?? [], job.payloadBytes);
     return (

@@ -44,7 +44,7 @@ import {
   type QueueCounts,
   type WorkerProblem,
 } from '../contract/queues.js';
-import { matches } from '../topic/topic.js';
+import { matchesBytes } from '../topic/topic.js';
 import { Crew, CrewMember, growingPauseMs, PAUSE_MS_MAX } from './crew.js';
 import { WaitingList } from './waiting-list.js';
 
@@ -58,11 +58,13 @@ const UNFIT_PAUSE_MS = 10_000;
 const SWEEP_EACH_MS = 1_000;
 /** Workers that are started on demand or redeployed may be away for this long. */
 const UNATTENDED_MS = 300_000;
+/** So many fresh jobs keep busy members supplied. Further ones in memory would only burden the garbage collector. */
+const STOCK_JOBS = 256;
 /** With this reason code, a worker says that it is throttled. */
 const QUOTA_EXCEEDED = 0x97;
 
 export interface Job {
-  readonly topic: string;
+  readonly topic: Buffer;
   /** These two are wall-clock times. `expiresAtMs` is infinite for a message without an expiry. */
   readonly publishedAtMs: number;
   readonly expiresAtMs: number;
@@ -165,6 +167,13 @@ export class JobQueue<J extends Job, Address> {
     return this.attempts.size;
   }
 
+  /** True if no member would get a job sooner if more were added. A failing crew needs many, to find one that passes. */
+  get isStocked(): boolean {
+    return (
+      this.fresh.size >= STOCK_JOBS && this.idle.size === 0 && this.members.size > 0 && this.crew.isPassing
+    );
+  }
+
   get workerProblem(): WorkerProblem | undefined {
     if (this.entries.size === 0) return undefined;
     if (this.clock.monotonicMs() - this.attendedMs > UNATTENDED_MS) return 'absent';
@@ -177,7 +186,7 @@ export class JobQueue<J extends Job, Address> {
     const { topic, publishedAtMs } = entry.job;
     const isWaiting = entry.attempt === undefined && !entry.isRetry && this.members.size > 0;
     const isWanted = [...this.members.values()].some(member => this.suits(member, entry));
-    return { topic, publishedAtMs, isUnwanted: isWaiting && !isWanted };
+    return { topic: topic.toString(), publishedAtMs, isUnwanted: isWaiting && !isWanted };
   }
 
   add(job: J): void {
@@ -449,7 +458,7 @@ export class JobQueue<J extends Job, Address> {
   }
 
   private suits({ id, filter }: Member<J, Address>, { paused, job }: Entry<J, Address>): boolean {
-    return paused?.has(id) !== true && matches(filter, job.topic);
+    return paused?.has(id) !== true && matchesBytes(filter, job.topic);
   }
 
   private hasHealthyMemberFor(entry: Entry<J, Address>): boolean {

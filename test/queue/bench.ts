@@ -63,7 +63,7 @@ export class Bench {
   }
 
   add(topic = 'jobs/a', expiryMs = Number.POSITIVE_INFINITY): Job {
-    const job = { topic, publishedAtMs: this.nowMs, expiresAtMs: this.nowMs + expiryMs };
+    const job = { topic: Buffer.from(topic), publishedAtMs: this.nowMs, expiresAtMs: this.nowMs + expiryMs };
     this.jobs.push(job);
     this.queue.add(job);
     return job;

@@ -12,7 +12,7 @@ type Reaction = 'acknowledge' | 'refuse' | 'throttle' | 'ignore' | 'crash' | 'ac
 /** A queue with the default settings, whose workers do one job after the other and are restarted when they end. */
 class Workshop extends Bench {
   readonly runs = new Map<Job, number>();
-  react: (job: Job) => Reaction = ({ topic }) => (topic === BAD ? 'refuse' : 'acknowledge');
+  react: (job: Job) => Reaction = ({ topic }) => (`${topic}` === BAD ? 'refuse' : 'acknowledge');
   private readonly workers = new Map<number, { jobMs: number; spentMs: number; waiting: Sent[] }>();
   private lastMember = 0;
 
@@ -91,7 +91,7 @@ describe('a job that was only sent ahead', () => {
 describe('a bad job', () => {
   it('times out although its worker answers the later ones', () => {
     const shop = new Workshop({ attemptsMax: 1 });
-    shop.react = ({ topic }) => (topic === BAD ? 'ignore' : 'acknowledge');
+    shop.react = ({ topic }) => (`${topic}` === BAD ? 'ignore' : 'acknowledge');
     shop.addMany(2, BAD);
     shop.addMany(50);
     shop.hire(1_000);
@@ -271,7 +271,7 @@ it('after any outage and change of the runner, all good jobs are done and all ba
     }
     const fates = jobs.map(job => shop.finished.get(job)?.split(',')[0]);
     expect(fates, `history ${round}`).toEqual(
-      jobs.map(({ topic }) => (topic === BAD ? 'attempt 5 was the last' : 'acknowledged')),
+      jobs.map(({ topic }) => (`${topic}` === BAD ? 'attempt 5 was the last' : 'acknowledged')),
     );
   }
 });

@@ -181,7 +181,7 @@ class Schedule {
       'two attempts are open',
     ).toEqual([]);
     const { filter = '#', window = Infinity } = this.bench.members.get(sent.member) ?? {};
-    expect(matches(filter, sent.job.topic)).toBe(true);
+    expect(matches(filter, sent.job.topic.toString())).toBe(true);
     const held = open.filter(({ member }) => member === sent.member).length;
     expect(held).toBeLessThan(Math.min(window, this.rules.inflightMax));
     this.count(sent.job, 1);
@@ -273,4 +273,28 @@ it('finishes every job once, by an acknowledgement or after all its attempts, un
     total.deadLettered += schedule.bench.counts.deadLettered;
   }
   expect(Math.min(total.acknowledged, total.deadLettered)).toBeGreaterThan(0);
+});
+
+describe('a queue with many fresh jobs', () => {
+  function stocked(): Bench {
+    const bench = new Bench();
+    bench.join(1, 'jobs/a');
+    for (let count = 0; count < 300; count++) bench.add();
+    expect(bench.queue.isStocked, 'no job has passed yet').toBe(false);
+    bench.answer(bench.sent[0]!);
+    expect(bench.queue.isStocked).toBe(true);
+    return bench;
+  }
+
+  it('wants more for a member that can take none of them', () => {
+    const bench = stocked();
+    bench.join(2, 'jobs/b');
+    expect(bench.queue.isStocked).toBe(false);
+  });
+
+  it('wants more after a failure, because a later job may show that the workers are well', () => {
+    const bench = stocked();
+    bench.answer(bench.sent[1]!, OUTCOME.REFUSED);
+    expect(bench.queue.isStocked).toBe(false);
+  });
 });

@@ -4,17 +4,15 @@ import type { Forecast } from '../../clients/clients.js';
 import { later } from '../../clients/forecast.js';
 import { DeadLetters } from '../../connector/io/dead-letters.js';
 import { type Delivery, OwnSession } from '../../connector/io/own-session.js';
-import { Message } from '../../contract/message.js';
 import {
   limitsOfQueue,
   type MemberReport,
   noQueueCounts,
-  QUEUE_FRAME,
   QUEUE_ID_PREFIX,
   type Queue,
-  type QueueFrame,
   type QueueStatus,
 } from '../../contract/queues.js';
+import type { Publication } from '../../mqtt/message/publication.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { type Job, JobQueue } from '../queue.js';
 
@@ -30,7 +28,7 @@ export interface RunnerOptions {
   readonly queue: Queue;
   /** Returns the bytes of jobs that the runner may hold in memory while it has members. */
   bytesMax(): number;
-  send(peer: number, frame: QueueFrame): void;
+  send(address: Address, member: number, token: number, job: Publication): void;
   onStateChanged(): void;
 }
 
@@ -51,7 +49,6 @@ export class QueueRunner {
   private deadLetters: DeadLetters;
   private readonly counts = noQueueCounts();
   private readonly log: LimitedLog;
-  private readonly message = new Message();
   /** The size of the jobs in memory, including those whose dead letter is under way. */
   private heldBytes = 0;
   private state: QueueStatus['state'] = 'starting';
@@ -72,10 +69,7 @@ export class QueueRunner {
     this.jobs = new JobQueue(queue, {
       env,
       counts: this.counts,
-      send: ({ peer, relayed }, member, token, { delivery }) => {
-        const message = delivery.publication.toMessage(this.message);
-        send(peer, { relayed, queue, member, body: { kind: QUEUE_FRAME.JOB, token, message } });
-      },
+      send: (address, member, token, { delivery }) => send(address, member, token, delivery.publication),
       finish: (job, fate, reason) => {
         if (fate === 'deadLettered') return this.publishDead(job, reason);
         if (fate === 'expired') shard.drops.count('expired');
@@ -93,7 +87,7 @@ export class QueueRunner {
       },
       filters: [{ filter: queue.filter, qos: 1 }],
       inflightMax: JOBS_MAX,
-      isFull: () => this.heldBytes >= (this.jobs.memberCount === 0 ? IDLE_BYTES_MAX : options.bytesMax()),
+      isFull: () => this.isFull,
       onMessage: delivery => this.onMessage(delivery),
       onReady: ([refusal]) => this.setState(refusal === undefined ? 'running' : 'unavailable', refusal),
       onLost: reason => {
@@ -110,6 +104,13 @@ export class QueueRunner {
     return { tenant, name, state, problem, members, workerProblem, inflight, oldest, counts };
   }
 
+  private get isFull(): boolean {
+    const { jobs } = this;
+    return (
+      jobs.isStocked || this.heldBytes >= (jobs.memberCount === 0 ? IDLE_BYTES_MAX : this.options.bytesMax())
+    );
+  }
+
   onReport(address: Address, member: number, report: MemberReport): void {
     const wasIdle = this.jobs.memberCount === 0;
     this.jobs.onReport(address, member, report);
@@ -120,6 +121,8 @@ export class QueueRunner {
   tick(): void {
     this.session.tick();
     this.jobs.tick();
+    // A failed attempt or a new member may have ended `isStocked`, without an acknowledgement that resumes the session.
+    this.session.resume();
   }
 
   close(): void {
@@ -132,15 +135,15 @@ export class QueueRunner {
     if (delivery.seq === 0) return;
     const { topicBytes, publishedAtMs, expirySeconds, costBytes } = delivery.publication;
     const expiresAtMs = expirySeconds < 0 ? Number.POSITIVE_INFINITY : publishedAtMs + expirySeconds * 1_000;
-    const job = { topic: topicBytes.toString('utf8'), publishedAtMs, expiresAtMs, delivery };
+    const job = { topic: topicBytes, publishedAtMs, expiresAtMs, delivery };
     this.heldBytes += costBytes;
     this.jobs.add(job);
   }
 
   private publishDead(job: StoredJob, reason: string): void {
     const { tenant, name } = this.queue;
-    const fieldsOf = () => ({ tenant, queue: name, topic: job.topic.slice(0, TOPIC_LENGTH_MAX), reason });
-    this.log.write(fieldsOf, 'a queue gives up a job');
+    const topicOf = () => job.topic.toString().slice(0, TOPIC_LENGTH_MAX);
+    this.log.write(() => ({ tenant, queue: name, topic: topicOf(), reason }), 'a queue gives up a job');
     const { deadLetters } = this;
     const { publication, seq, id } = job.delivery;
     deadLetters.send({ publication, number: seq, id }, reason, () => {

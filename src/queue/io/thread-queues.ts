@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
 import { OP } from '../../contract/contract.js';
 import { HOST_PEER, isRemote } from '../../contract/hosts.js';
+import { Message } from '../../contract/message.js';
 import {
   type AssignedQueue,
   type MemberReport,
@@ -14,9 +14,10 @@ import {
   readQueueFrame,
   writeQueueFrame,
 } from '../../contract/queues.js';
+import { Publication } from '../../mqtt/message/publication.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { Members } from '../members.js';
-import { QueueRunner } from './runner.js';
+import { type Address, QueueRunner } from './runner.js';
 
 const TICK_MS = 100;
 const TICKS_PER_REPORT = 10;
@@ -34,10 +35,9 @@ export class ThreadQueues {
   private assigned = new Map<string, AssignedQueue>();
   /** The mesh peer of this thread. */
   private readonly self: number;
-  /** The frames to this thread itself. They wait for a turn of their own, so that no handler is entered twice. */
-  private looped = new ByteWriter();
-  /** The frames of that turn. Like those of a ring, they are valid only while they are handled. */
-  private receiving = new ByteWriter();
+  /** The calls between the runners and members of this thread. They wait for a turn of their own, so that none is entered twice. */
+  private localCalls: (() => void)[] = [];
+  private lastKey = { tenant: '', name: '', key: '' };
   private timer: NodeJS.Timeout | undefined;
   private ticks = 0;
 
@@ -80,7 +80,7 @@ export class ThreadQueues {
       env: this.env,
       queue,
       bytesMax: () => Math.max(HELD_BYTES_MIN, HELD_BYTES / this.runners.size),
-      send: (peer, frame) => this.send(peer, frame),
+      send: (address, member, token, job) => this.toMember(address, queue, member, token, job),
       onStateChanged: this.reportAll,
     });
   }
@@ -103,27 +103,50 @@ export class ThreadQueues {
     return host === 0 ? this.shard.links.shards[thread] : HOST_PEER + host;
   }
 
+  /** Most frames follow one of the same queue, and a new key would have to be hashed again. */
+  private keyOf(queue: QueueName): string {
+    const { tenant, name } = queue;
+    if (tenant !== this.lastKey.tenant || name !== this.lastKey.name)
+      this.lastKey = { tenant, name, key: queueKey(queue) };
+    return this.lastKey.key;
+  }
+
+  private toMember(
+    address: Address,
+    queue: QueueName,
+    member: number,
+    token: number,
+    job: Publication,
+  ): void {
+    const { peer, relayed } = address;
+    // The member gets a clone, so that its encoded packet does not stay in memory with the job.
+    if (peer === this.self && relayed === 0)
+      return this.callLater(() => this.members.onJob(queue, member, token, job.cloneForRepublish()));
+    const body = { kind: QUEUE_FRAME.JOB, token, message: job.toMessage(new Message()) };
+    this.send(peer, { relayed, queue, member, body });
+  }
+
   private toRunner(queue: QueueName, member: number, body: MemberReport): void {
-    const assigned = this.assigned.get(queueKey(queue));
+    const assigned = this.assigned.get(this.keyOf(queue));
     const peer = assigned && this.peerOf(assigned);
     if (peer !== undefined) this.send(peer, { relayed: 0, queue, member, body });
   }
 
   private send(peer: number, frame: QueueFrame): void {
-    if (peer === this.self) {
-      if (this.looped.length === 0) setImmediate(this.receiveLooped);
-      return writeQueueFrame(this.looped, frame);
-    }
+    if (peer === this.self) return this.callLater(() => this.onFrame(peer, frame));
     writeQueueFrame(this.shard.caller.begin(OP.QUEUE, null), frame);
     this.shard.caller.send(peer);
   }
 
-  private readonly receiveLooped = (): void => {
-    const reader = new ByteReader(this.looped.view());
-    [this.looped, this.receiving] = [this.receiving, this.looped];
+  private callLater(call: () => void): void {
+    if (this.localCalls.push(call) === 1) setImmediate(this.runLocalCalls);
+  }
+
+  private readonly runLocalCalls = (): void => {
+    const calls = this.localCalls;
+    this.localCalls = [];
     this.shard.turns.beginTurn();
-    while (reader.remaining > 0) this.onFrame(this.self, readQueueFrame(reader));
-    this.receiving.reset();
+    for (const call of calls) call();
     this.shard.turns.endTurn();
   };
 
@@ -131,11 +154,11 @@ export class ThreadQueues {
     if (frame === undefined) return;
     const { relayed, queue, member, body } = frame;
     if (body.kind === QUEUE_FRAME.JOB) {
-      if (relayed === 0) this.members.onJob(queue, member, body);
+      if (relayed === 0) this.members.onJob(queue, member, body.token, Publication.of(body.message));
       else this.send(relayed, { ...frame, relayed: 0 });
       return;
     }
-    const key = queueKey(queue);
+    const key = this.keyOf(queue);
     const runner = this.runners.get(key);
     if (runner !== undefined) return runner.onReport({ peer, relayed }, member, body);
     const assigned = this.assigned.get(key);

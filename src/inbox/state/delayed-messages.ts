@@ -29,6 +29,8 @@ const CLEARED_MAX = 256;
 export class DelayedMessages {
   /** The tenants that have delayed messages in a local replica. */
   readonly totals = new Map<string, DelayedTotals>();
+  /** The totals that have changed in this transaction. */
+  private readonly unwritten = new Map<string, DelayedTotals>();
   private readonly keys = new InboxKeys();
 
   /** Takes the value of a `u` entry that was read from storage. */
@@ -62,11 +64,11 @@ export class DelayedMessages {
     if (writer.get(key) !== undefined) return;
     writer.put(key, delayed);
     const { messages, bytes, firstDueMs } = this.totals.get(tenant) ?? NO_TOTALS;
-    this.setTotals(
-      tenant,
-      { messages: messages + 1, bytes: bytes + delayed.length, firstDueMs: Math.min(firstDueMs, id.dueMs) },
-      writer,
-    );
+    this.setTotals(tenant, {
+      messages: messages + 1,
+      bytes: bytes + delayed.length,
+      firstDueMs: Math.min(firstDueMs, id.dueMs),
+    });
   }
 
   /** Applies DELAYED_DELETE. A tenant that is moving stays as it is, because every export of it must be the same. */
@@ -111,18 +113,30 @@ export class DelayedMessages {
       after.firstDueMs = dueMs;
       return false;
     });
-    this.setTotals(tenant, after, writer);
+    this.setTotals(tenant, after);
     return before.messages - after.messages;
   }
 
-  private setTotals(tenant: string, totals: DelayedTotals, writer: KvWriter): void {
-    const key = this.keys.delayedTotals(tenant);
-    if (totals.messages === 0) {
-      this.totals.delete(tenant);
-      writer.remove(key);
-    } else {
-      this.totals.set(tenant, totals);
-      writer.put(key, delayedTotalsValue(totals));
+  private setTotals(tenant: string, totals: DelayedTotals): void {
+    this.unwritten.set(tenant, totals);
+    if (totals.messages === 0) this.totals.delete(tenant);
+    else this.totals.set(tenant, totals);
+  }
+
+  /** Writes the changed totals at the end of a transaction. */
+  finish(writer: KvWriter): void {
+    if (this.unwritten.size === 0) return;
+    for (const [tenant, totals] of this.unwritten) {
+      const key = this.keys.delayedTotals(tenant);
+      if (totals.messages === 0) writer.remove(key);
+      else writer.put(key, delayedTotalsValue(totals));
     }
+    this.unwritten.clear();
+  }
+
+  /** Drops everything from memory. */
+  forget(): void {
+    this.totals.clear();
+    this.unwritten.clear();
   }
 }

@@ -382,6 +382,7 @@ export class Sessions {
       writer.put(this.keys.session(session), this.value.view());
     }
     if (dirty.length > 0) this.dirty = [];
+    this.delayed.finish(writer);
     if (this.loaded > DETACHED_MAX) this.trim();
   }
 
@@ -440,7 +441,7 @@ export class Sessions {
     this.sample.clear();
     this.undeleted.clear();
     this.groupMessages.clear();
-    this.delayed.totals.clear();
+    this.delayed.forget();
     this.stored?.clear();
     this.dirty = [];
     this.count = this.messages = 0;

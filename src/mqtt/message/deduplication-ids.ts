@@ -3,12 +3,15 @@ import { RETURNED_ID_MIN, WILL_ID_MIN } from '../../contract/will.js';
 
 /** A thread remembers at least this many delivered deduplication ids, and at most twice as many. */
 const KNOWN_MIN = 65_536;
+/** Ids mostly arrive in sequence, so neighbours share an entry, which has one bit for each. */
+const IDS_PER_ENTRY = 16;
 
 /** Assigns deduplication ids, and remembers those of the messages that this thread has already delivered. */
 export class DeduplicationIds {
   private last: number;
-  private known = new Set<number>();
-  private older = new Set<number>();
+  private known = new Map<number, number>();
+  private older = new Map<number, number>();
+  private knownCount = 0;
 
   constructor(random: Random) {
     this.last = WILL_ID_MIN + random.u32() * 2 ** 19 + (random.u32() >>> 13);
@@ -29,9 +32,12 @@ export class DeduplicationIds {
   /** Returns whether this thread has delivered the message with this id, and remembers the id. An id of 0 never repeats. */
   isRepeated(id: number): boolean {
     if (id === 0) return false;
-    if (this.known.has(id) || this.older.has(id)) return true;
-    if (this.known.size === KNOWN_MIN) [this.older, this.known] = [this.known, new Set()];
-    this.known.add(id);
+    const entry = Math.floor(id / IDS_PER_ENTRY);
+    const bit = 1 << (id - entry * IDS_PER_ENTRY);
+    if ((((this.known.get(entry) ?? 0) | (this.older.get(entry) ?? 0)) & bit) !== 0) return true;
+    if (this.knownCount === KNOWN_MIN) [this.older, this.known, this.knownCount] = [this.known, new Map(), 0];
+    this.known.set(entry, (this.known.get(entry) ?? 0) | bit);
+    this.knownCount++;
     return false;
   }
 }

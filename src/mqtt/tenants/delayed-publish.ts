@@ -14,13 +14,19 @@ import { TARGET } from '../message/kind.js';
 import type { Publication } from '../message/publication.js';
 import type { ShardTenants } from './shard-tenants.js';
 
+const ENVELOPE = new ByteWriter();
+/** Each check of a message asks for its delay again. */
+let last = { name: '', nowMs: 0, delay: undefined as Delay | InvalidDelay | undefined };
+
 /** Returns undefined unless the tenant has delayed messages, and the topic name asks for a delay. */
 export function delayOf(
   tenants: ShardTenants,
   tenant: string,
   name: string,
 ): Delay | InvalidDelay | undefined {
-  const delay = parseDelay(name, tenants.nowMs());
+  const nowMs = tenants.nowMs();
+  if (name !== last.name || nowMs !== last.nowMs) last = { name, nowMs, delay: parseDelay(name, nowMs) };
+  const { delay } = last;
   return delay && tenants.policyOf(tenant).features.delayedMessages ? delay : undefined;
 }
 
@@ -55,10 +61,13 @@ export function wrapIfDelayed(
   publication: Publication,
   originOf: () => WillOrigin | undefined,
 ): void {
-  const delay = delayOf(tenants, tenant, publication.topicBytes.toString());
+  const name = publication.topic?.name ?? publication.topicBytes.toString();
+  const delay = delayOf(tenants, tenant, name);
   if (delay?.kind !== 'valid') return;
   publication.origin = null;
-  const message = Object.assign(publication.toMessage(new Message()), { topic: Buffer.from(delay.topic) });
+  const message = publication.toMessage(new Message());
+  // The prefix is ASCII, so it has as many bytes as characters.
+  message.topic = message.topic.subarray(name.length - delay.topic.length);
   const delayed = {
     dueMs: delay.dueMs,
     deduplicationId: tenants.dispatcher.deduplicationIds.next(),
@@ -66,10 +75,10 @@ export function wrapIfDelayed(
     origin: originOf(),
   };
   const limits = delayedLimitsOf(tenants, tenant);
-  const envelope = writeEnvelope(new ByteWriter(publication.costBytes), limits, delayed);
+  const envelope = writeEnvelope(ENVELOPE, limits, delayed).take();
   publication.target = TARGET.DELAYED;
   publication.retain = false;
-  publication.buffer = envelope.bytes;
+  publication.buffer = envelope;
   publication.properties = NO_BYTES;
   publication.payloadStart =
     publication.propertiesStart =

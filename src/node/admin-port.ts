@@ -17,6 +17,7 @@ import { requestsFeature } from '../ops/requests/feature.js';
 import { formatAddress } from '../underlay/io/address.js';
 import type { StreamTls } from '../underlay/io/stream-tls.js';
 import type { ApiNode } from './api-sources.js';
+import { collectYoungBuffers } from './process/garbage.js';
 import { certifiedName, reachable } from './process/hint.js';
 
 /** The open administration port. */
@@ -55,6 +56,8 @@ export async function openAdmin(node: ApiNode, scope: Scope): Promise<AdminListe
   const server = scope.own(
     await listen(node.context, tls, async (request, response) => {
       api ??= import('./api-sources.js').then(({ serveApi }) => serveApi(node, gate));
+      // A piece of a backup leaves megabytes of buffers, and every second one would start a full collection.
+      if (request.url?.includes('/kv/state/')) response.once('close', collectYoungBuffers);
       (await api)(request, response);
     }),
   );

@@ -98,17 +98,29 @@ export async function call<Name extends RouteName>(
   return result;
 }
 
+/** Gathers the chunks of a response. */
+export interface ResponseBody {
+  add(chunk: Buffer): void;
+  take(): Buffer;
+}
+
+function newResponseBody(): ResponseBody {
+  const chunks: Buffer[] = [];
+  return { add: chunk => chunks.push(chunk), take: () => Buffer.concat(chunks) };
+}
+
 /** Calls a route whose request or answer may have bytes behind its JSON. */
 export function callWithBytes<Name extends RouteName>(
   port: AdminPort,
   name: Name,
   input: InputOf<Name>,
-  bytes?: Uint8Array,
+  { bytes, into }: { readonly bytes?: Uint8Array; readonly into?: ResponseBody } = {},
 ): Promise<[result: ResultOf<Name>, bytes: Buffer]> {
   const request = requestOf(name, input);
   return exchange(
     port,
     bytes === undefined ? request : { ...request, body: joinRaw(request.body ?? {}, [bytes]) },
+    into,
   );
 }
 
@@ -132,17 +144,20 @@ export async function requestAdmin<T>(
   return result;
 }
 
-async function exchange<T>(port: AdminPort, request: HttpRequest): Promise<[T, Buffer]> {
+async function exchange<T>(
+  port: AdminPort,
+  request: HttpRequest,
+  into = newResponseBody(),
+): Promise<[T, Buffer]> {
   const signal = AbortSignal.timeout(RESPONSE_TIMEOUT_MS + (port.waitMs ?? 0));
   let response: IncomingMessage;
-  const chunks: Buffer[] = [];
   try {
     response = await send(port, request, signal);
-    await finished(response.on('data', chunk => chunks.push(chunk)));
+    await finished(response.on('data', chunk => into.add(chunk)));
   } catch (cause) {
     throw unreachable(port, cause, signal.aborted);
   }
-  const [status, all] = [response.statusCode!, Buffer.concat(chunks)];
+  const [status, all] = [response.statusCode!, into.take()];
   const [json, bytes] = response.headers['content-type'] === RAW_TYPE ? splitRaw(all) : [all, NO_BYTES];
   const text = json.toString();
   const result = parsed(text);
@@ -181,14 +196,15 @@ export async function* streamAdmin<T>(
   }
 }
 
-async function send(
+function send(
   { url, token, certificate, scope = '' }: AdminPort,
   { method, path, body, headers: conditions }: HttpRequest,
   signal: AbortSignal,
 ): Promise<IncomingMessage> {
   const origin = new URL('/', url);
   // `fetch` is avoided because it refuses ports that browsers block, and loading it takes a third of a command's time.
-  const { request } = await (origin.protocol === 'https:' ? import('node:https') : import('node:http'));
+  // An `import` of these modules would load it too.
+  const { request } = process.getBuiltinModule(origin.protocol === 'https:' ? 'node:https' : 'node:http');
   const isRaw = Buffer.isBuffer(body);
   const content = isRaw ? body : (JSON.stringify(body) ?? '');
   const authorization = token.includes(':')

@@ -21,6 +21,7 @@ import { count, noCounts, type RecordStream } from './contents.js';
 import { EntryImport, type Remark } from './entry-import.js';
 import { PieceSize } from './piece-size.js';
 import { PlacementSnapshot } from './placement-snapshot.js';
+import { countTransferred, ResponseBuffer } from './transfer-memory.js';
 
 /** Reads the cluster's stored state through any node, and imports state through any node. */
 
@@ -34,8 +35,8 @@ const RECORDS_SETTLE_MS = 2_000;
 const PIECE_RECORDS_MAX = 1000;
 
 /**
- * Yields the record stream of a service in pieces, which may end in the middle of a record. With `skip`, it leaves out the keys
- * of which no running store has a replica, and reports them.
+ * Yields the record stream of a service in pieces, which may end in the middle of a record, and are valid until the next.
+ * With `skip`, it leaves out the keys of which no running store has a replica, and reports them.
  */
 export async function* readState(
   port: AdminPort,
@@ -45,8 +46,11 @@ export async function* readState(
   const backoff = new Backoff();
   let body: InputOf<'POST /kv/state/read'>['body'] = { service, partial: skip !== undefined };
   const size = new PieceSize(RAW_BYTES_MAX);
-  const request = () =>
-    size.adaptTo(callWithBytes(port, 'POST /kv/state/read', { body: { ...body, rawBytes: size.bytes } }));
+  const buffers = [new ResponseBuffer(), new ResponseBuffer()];
+  const request = () => {
+    const input = { body: { ...body, rawBytes: size.bytes } };
+    return size.adaptTo(callWithBytes(port, 'POST /kv/state/read', input, { into: buffers.reverse()[0]! }));
+  };
   let ahead: ReturnType<typeof request> | undefined;
   for (let isLast = false; !isLast; ) {
     const [page, raw] = await (ahead ?? request());
@@ -132,7 +136,8 @@ export class Feed {
   private async request(piece: Buffer): Promise<StateImported> {
     const { port, service, source, store, at } = this;
     const body = { service, source, store, at, piece: '' };
-    const [imported] = await callWithBytes(port, 'POST /kv/state/adopt', { body }, piece);
+    const [imported] = await callWithBytes(port, 'POST /kv/state/adopt', { body }, { bytes: piece });
+    countTransferred(piece.length);
     if (imported.store > 0) this.store = imported.store;
     if (imported.steps > this.steps || imported.taken > this.at) this.backoff.reset();
     this.steps = Math.max(this.steps, imported.steps);

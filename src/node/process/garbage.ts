@@ -120,6 +120,11 @@ export function collectGarbage(releasesPages = false): void {
   else loadCollector()();
 }
 
+/** Frees the buffers that have just died, by a minor collection. An embedded broker leaves that to V8. */
+export function collectYoungBuffers(): void {
+  if (getEnvironmentData(OWNS_PROCESS) === true) loadCollector()({ type: 'minor' });
+}
+
 /** The new buffers are measured after so many bytes of frames. */
 const FRAME_BYTES_MIN = MIB;
 /** They are collected at this size, or at this share of a larger heap. */
@@ -135,7 +140,11 @@ export class YoungBuffers {
   /** The owner adds the size of each frame that its thread receives, and of those that carry stored data away. */
   frameBytes = 0;
   private leastBytes = Number.POSITIVE_INFINITY;
-  private readonly isAllowed = getEnvironmentData(OWNS_PROCESS) === true;
+  private readonly isAllowed: boolean;
+
+  constructor(ownsProcess = getEnvironmentData(OWNS_PROCESS) === true) {
+    this.isAllowed = ownsProcess;
+  }
 
   /** Call it at the end of a turn, when few new objects are alive. */
   collectIfDue(): void {

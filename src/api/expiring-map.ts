@@ -13,6 +13,11 @@ export class ExpiringMap<Value> {
     this.entriesMax = entriesMax;
   }
 
+  /** Expired entries count until the next `set`. */
+  get isEmpty(): boolean {
+    return this.entries.size === 0;
+  }
+
   get(key: string): Value | undefined {
     const entry = this.entries.get(key);
     return entry !== undefined && entry.endMs > this.clock.monotonicMs() ? entry.value : undefined;

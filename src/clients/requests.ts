@@ -207,6 +207,7 @@ export interface ChildrenScan extends MessageScan {
 
 /** A slice of messages ends once its topics, properties and payloads have this size. */
 export const SLICE_BYTES_MAX = 256 * 1024;
+const SMALL_PAYLOAD_LENGTH_MAX = 32 * 1024;
 
 // -- Nodes ---------------------------------------------------------------------------------------------------
 
@@ -256,4 +257,11 @@ export function condense(
   if (kind === 'findSubscriptions')
     return [mergeSubscriptions(responses as Slice<SubscriptionView>[], limit)];
   return responses;
+}
+
+/** Returns true if a request publishes one small message, which costs its thread no more than a client's PUBLISH. */
+export function isSingleMessage({ kind, request }: ThreadRequest): boolean {
+  if (kind !== 'publish') return false;
+  const { messages } = request as RequestOf<'publish'>;
+  return messages.length === 1 && messages[0]!.payloadBase64.length <= SMALL_PAYLOAD_LENGTH_MAX;
 }

@@ -95,7 +95,10 @@ export interface ApiRequest<Params = unknown, Query = unknown, Body = unknown> {
   readonly headers: Readonly<Record<string, string | string[] | undefined>>;
   /** The IP address from which the request came. */
   readonly address: string;
-  /** The signal is aborted when the response has ended, the caller has disconnected or the port closes. */
+  /**
+   * The signal is aborted when the response has ended, the caller has disconnected or the port closes. That of a change is
+   * never aborted, unless its route `waits` or is a stream.
+   */
   readonly signal: AbortSignal;
 }
 

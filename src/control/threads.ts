@@ -1,7 +1,7 @@
 /** The way from the main thread to its workers, over their control ports. worker.ts is the other side. */
 import { ShoalError } from '../base/errors.js';
 import { CounterBlock } from '../base/metrics.js';
-import type { Envelope, ResponseEnvelope, ThreadMessage } from './worker.js';
+import { type Envelope, QUESTIONS, RESPONSES, type ResponseEnvelope, type ThreadMessage } from './worker.js';
 
 /** The main thread's handle on one worker thread. The handle survives restarts of the thread. */
 export interface WorkerThread {
@@ -40,11 +40,16 @@ export class Threads {
   private readonly listeners = new Map<string, (value: never, thread: WorkerThread) => void>();
   /** The unanswered questions of each running thread. */
   private readonly waiting = new Map<WorkerThread, Waiting>();
+  /** The questions of `requestWithOthers` that have not been sent yet. */
+  private readonly gathered = new Map<WorkerThread, Envelope[]>();
   private lastId = 0;
 
   constructor(all: readonly WorkerThread[], sendFrame: Threads['sendFrame']) {
     this.all = all;
     this.sendFrame = sendFrame;
+    this.onReport(RESPONSES, (responses, thread) => {
+      for (const response of responses) this.receive(thread, response);
+    });
   }
 
   get mqtt(): WorkerThread[] {
@@ -100,6 +105,41 @@ export class Threads {
     value: NoInfer<Value>,
     timeoutMs?: number,
   ): Promise<Response> {
+    return this.ask(thread, timeoutMs, id => {
+      this.sendGathered(thread);
+      thread.send({ kind: 'message', name, value, id });
+    });
+  }
+
+  /**
+   * Like `request`, for questions that come by the thousand. Those of one turn travel in one message, because that costs more
+   * than a cheap answer. Each has its own response and time-out, and all questions keep their order.
+   */
+  requestWithOthers<Value, Response>(
+    thread: WorkerThread,
+    name: ThreadMessage<Value, Response>,
+    value: NoInfer<Value>,
+    timeoutMs?: number,
+  ): Promise<Response> {
+    return this.ask(thread, timeoutMs, id => {
+      if (!this.gathered.has(thread)) {
+        this.gathered.set(thread, []);
+        setImmediate(() => this.sendGathered(thread));
+      }
+      this.gathered.get(thread)!.push({ kind: 'message', name, value, id });
+    });
+  }
+
+  private sendGathered(thread: WorkerThread): void {
+    const questions = this.gathered.get(thread);
+    if (this.gathered.delete(thread)) this.send(thread, QUESTIONS, questions!);
+  }
+
+  private ask<Response>(
+    thread: WorkerThread,
+    timeoutMs: number | undefined,
+    send: (id: number) => void,
+  ): Promise<Response> {
     const waiting = this.waiting.get(thread);
     if (waiting === undefined || waiting.size >= WAITING_MAX)
       return Promise.reject(new Error(`thread ${thread.name} is down or overloaded`));
@@ -115,7 +155,7 @@ export class Threads {
           else reject(error.code ? new ShoalError(error.code, error.message) : new Error(error.message));
         },
       });
-      thread.send({ kind: 'message', name, value, id });
+      send(id);
     });
   }
 
@@ -132,7 +172,8 @@ export class Threads {
     const started = thread.start(thread.role === 'match' ? input : { ...input, state });
     const waiting: Waiting = new Map();
     const onEnd = (cause: unknown) => {
-      if (this.waiting.get(thread) === waiting) this.waiting.delete(thread);
+      if (this.waiting.get(thread) === waiting)
+        for (const map of [this.waiting, this.gathered]) map.delete(thread);
       const reason = cause instanceof Error ? `: ${cause.message}` : '';
       const error = { message: `thread ${thread.name} ended before it answered${reason}` };
       for (const id of waiting.keys()) settle(waiting, id, { error });

@@ -35,6 +35,10 @@ export interface ResponseEnvelope {
   readonly error?: { readonly code?: ErrorCode; readonly message: string };
 }
 
+/** Several questions, or several responses, in one message. */
+export const QUESTIONS = threadMessage<readonly Envelope[]>('questions');
+export const RESPONSES = threadMessage<readonly ResponseEnvelope[]>('responses');
+
 /** A feature's part in each mqtt thread. It starts before the thread gets any message or client. */
 export type ThreadFeature = (context: ThreadContext) => ThreadHooks | undefined;
 
@@ -80,6 +84,7 @@ export class MainThread {
   private readonly fail: (error: unknown) => void;
   private readonly handlers = new Map<string, (value: never) => unknown>();
   private lastTurn = Promise.resolve();
+  private readonly responses: ResponseEnvelope[] = [];
   private isClosed = false;
 
   /** `fail` ends the thread, so that it is restarted. */
@@ -87,6 +92,9 @@ export class MainThread {
     this.port = port;
     this.log = log;
     this.fail = fail;
+    this.on(QUESTIONS, questions => {
+      for (const question of questions) void this.receive(question, this.respondWithOthers);
+    });
   }
 
   /**
@@ -106,24 +114,38 @@ export class MainThread {
   }
 
   /** Resolves in a turn of its own, so that clients are served between any two costly answers. */
-  async ownTurn(): Promise<void> {
-    await (this.lastTurn = this.lastTurn.then(() => nextTurn()));
+  ownTurn(): Promise<void> {
+    this.lastTurn = this.lastTurn.then(() => nextTurn());
+    return this.sharedTurn();
+  }
+
+  /** Keeps a cheap answer behind those that have called `ownTurn` before, without a turn of its own. */
+  async sharedTurn(): Promise<void> {
+    await this.lastTurn;
     if (this.isClosed) await new Promise(() => undefined);
   }
 
-  async receive({ name, value, id }: Envelope): Promise<void> {
+  async receive({ name, value, id }: Envelope, respond = this.respond): Promise<void> {
     try {
       const response = await this.handlers.get(name)!(value as never);
-      if (id !== undefined) this.port.postMessage({ kind: 'answer', id, value: response });
+      if (id !== undefined) respond({ kind: 'answer', id, value: response });
     } catch (error) {
       if (id === undefined || error instanceof AssertionError) return this.fail(error);
       const isExpected = error instanceof ShoalError;
       if (!isExpected)
         this.log.error({ question: name, err: String(error) }, 'a question could not be answered');
       const shown = isExpected ? { code: error.code, message: error.message } : { message: String(error) };
-      this.port.postMessage({ kind: 'answer', id, error: shown });
+      respond({ kind: 'answer', id, error: shown });
     }
   }
+
+  private readonly respond = (response: ResponseEnvelope): void => this.port.postMessage(response);
+
+  /** The responses of one turn leave together, and none waits for a slower one. */
+  private readonly respondWithOthers = (response: ResponseEnvelope): void => {
+    if (this.responses.push(response) === 1)
+      setImmediate(() => this.report(RESPONSES, this.responses.splice(0)));
+  };
 
   close(): void {
     this.isClosed = true;

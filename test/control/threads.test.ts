@@ -1,3 +1,4 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { AssertionError } from '../../src/base/assert.js';
 import { ShoalError } from '../../src/base/errors.js';
@@ -186,5 +187,36 @@ describe('the threads of a node', () => {
     const store = new Worker(threads, 'apply');
     new Worker(threads, 'apply', false);
     expect(threads.stores).toEqual([store]);
+  });
+});
+
+describe('questions that travel with others', () => {
+  it('share one message, and none waits for a slower one', async () => {
+    const { threads, worker } = await started();
+    worker.main.on(DOUBLE, value => (value === 1 ? new Promise(() => undefined) : 2 * value));
+    const [slow, ...quick] = [1, 2, 3].map(value => threads.requestWithOthers(worker, DOUBLE, value));
+    await nextTurn();
+    expect(worker.inbox).toHaveLength(1);
+    await worker.work();
+    expect(await Promise.all(quick)).toEqual([4, 6]);
+    worker.die();
+    await expect(slow).rejects.toThrow('ended before it answered');
+  });
+
+  it('keep their order among costly questions, which take turns of their own', async () => {
+    const { threads, worker } = await started();
+    const order: number[] = [];
+    worker.main.on(DOUBLE, async value => {
+      await (value % 2 === 0 ? worker.main.ownTurn() : worker.main.sharedTurn());
+      return order.push(value);
+    });
+    const values = [1, 3, 4, 5, 6, 8, 9];
+    const answers = values.map(value =>
+      threads[value % 2 === 0 ? 'request' : 'requestWithOthers'](worker, DOUBLE, value),
+    );
+    await nextTurn();
+    for (const envelope of worker.inbox) void worker.main.receive(envelope);
+    await Promise.all(answers);
+    expect(order).toEqual(values);
   });
 });

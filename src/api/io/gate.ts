@@ -108,7 +108,8 @@ export class Gate {
    */
   byKey(name: string, secret: string, address: string): Login | Denial {
     const key = this.options.keys.get(name);
-    const isBlocked = (this.failures.get(sourceOf(address))?.byKey.get(name) ?? 0) >= FAILURES_MAX;
+    const failures = this.failures.isEmpty ? undefined : this.failures.get(sourceOf(address));
+    const isBlocked = (failures?.byKey.get(name) ?? 0) >= FAILURES_MAX;
     if (key === undefined || isBlocked || !isSecret(key.secretHash, secret))
       return this.fail(address, key?.name ?? '', 'the API key or its secret is wrong');
     return { kind: 'key', caller: callerOf(key), secretHash: key.secretHash };

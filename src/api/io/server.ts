@@ -43,8 +43,17 @@ export const STREAM_HEARTBEAT_MS = 15_000;
 
 const HEADERS = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosniff' };
 
-/** The bytes that follow the JSON of a request. */
-const bytesOf = new WeakMap<FastifyRequest, Buffer>();
+/** Without a reason, each signal would make an error with a stack trace. */
+const ENDED = new Error('the request has ended');
+const NEVER_ABORTED = new AbortController().signal;
+
+declare module 'fastify' {
+  interface FastifyRequest {
+    login: Login | undefined;
+    /** The bytes that follow the JSON. */
+    bytes: Buffer | undefined;
+  }
+}
 
 const EMQX_CODES: Readonly<Record<number, string>> = {
   400: 'INVALID_PARAMETER',
@@ -61,13 +70,12 @@ const EMQX_CODES: Readonly<Record<number, string>> = {
 export async function createApiServer(options: ApiServerOptions): Promise<RequestListener> {
   const { routes, gate, log } = options;
   const app = newApplication(log);
-  const logins = new WeakMap<FastifyRequest, Login>();
   // Access is checked before the body is read, so that a stranger cannot make the node buffer or parse anything.
   app.addHook('onRequest', async (request, reply) => {
     const route = routeOf(request);
     const login = authenticate(request, route, options);
     if (login !== undefined && 'status' in login) return send(reply, login);
-    if (login !== undefined) logins.set(request, login);
+    request.login = login;
     const refused = route && forbidden(route, login?.caller);
     if (refused !== undefined) return respond(route!, reply, refused);
     if (route?.takesBytes && request.headers['content-type'] === RAW_TYPE) return;
@@ -76,7 +84,7 @@ export async function createApiServer(options: ApiServerOptions): Promise<Reques
   });
   const respond = (route: Route, reply: FastifyReply, response: Reply) => {
     const { url, body, ip: address = '' } = reply.request;
-    const caller = logins.get(reply.request)?.caller;
+    const caller = reply.request.login?.caller;
     if (caller !== undefined) audit(log, route, { url, body, address, caller }, response.status);
     return send(reply, response);
   };
@@ -87,16 +95,16 @@ export async function createApiServer(options: ApiServerOptions): Promise<Reques
       config: { route },
       bodyLimit: route.bodyBytesMax ?? BODY_BYTES_MAX,
       handler: async (request, reply) => {
-        const { params, query, body, headers, ip: address = '' } = request;
-        const login = logins.get(request);
+        const { params, query, body, bytes, headers, login, ip: address = '' } = request;
         // Logging out must work without a majority, and a login link is checked when its session is used.
         const denial = login && (await gate.confirm(login, isChange(route) && route.scope !== 'none'));
         if (denial !== undefined) return respond(route, reply, denial);
-        const signal = closeSignal(reply);
+        const signal =
+          isChange(route) && !route.waits && !route.isStream ? NEVER_ABORTED : closeSignal(reply);
         if ((route.isStream || route.waits) && login !== undefined)
           endWhenRevoked(reply, signal, () => gate.isValid(login));
-        const raw = { params, query, body, headers, address, caller: login?.caller, signal };
-        const response = await invoke(route, { ...raw, bytes: bytesOf.get(request) });
+        const raw = { params, query, body, bytes, headers, address, caller: login?.caller, signal };
+        const response = await invoke(route, raw);
         // The login may have ended since the last check.
         if (route.waits && !gate.isValid(login!)) reply.raw.destroy();
         return respond(route, reply, response);
@@ -118,6 +126,7 @@ function newApplication(log: Log): FastifyInstance {
     frameworkErrors: (_error, _request, reply) =>
       send(reply, refusal(400, 'the path is not percent-encoded UTF-8')),
   });
+  app.decorateRequest('login').decorateRequest('bytes');
   app.addContentTypeParser('application/json', { parseAs: 'buffer' }, parseJson);
   app.addContentTypeParser(RAW_TYPE, { parseAs: 'buffer' }, parseRaw);
   app.setErrorHandler((error: FastifyError, request, reply) => send(reply, refusalOf(error, request, log)));
@@ -169,7 +178,7 @@ async function parseJson(request: FastifyRequest, body: Buffer): Promise<unknown
 
 function parseRaw(request: FastifyRequest, body: Buffer): Promise<unknown> {
   const [json, bytes] = splitRaw(body);
-  bytesOf.set(request, bytes);
+  request.bytes = bytes;
   return parseJson(request, json);
 }
 
@@ -187,7 +196,7 @@ function refusalOf(error: FastifyError, { routeOptions }: FastifyRequest, log: L
 function closeSignal({ raw }: FastifyReply): AbortSignal {
   if (raw.destroyed) return AbortSignal.abort();
   const closed = new AbortController();
-  raw.once('close', () => closed.abort());
+  raw.once('close', () => closed.abort(ENDED));
   return closed.signal;
 }
 
@@ -199,7 +208,8 @@ function endWhenRevoked({ raw }: FastifyReply, closed: AbortSignal, isValid: () 
 
 function send(reply: FastifyReply, response: Reply): FastifyReply {
   const { request } = reply;
-  reply.code(response.status).headers({ ...HEADERS, ...response.headers });
+  reply.code(response.status).headers(HEADERS);
+  if (response.headers !== undefined) reply.headers(response.headers);
   // The connection is closed so that the node does not read the rest of a refused body.
   if (response.status >= 400 && !request.raw.complete) reply.header('Connection', 'close');
   if ('items' in response) return sendStream(reply, response.items);

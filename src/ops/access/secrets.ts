@@ -1,4 +1,4 @@
-import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
+import { hash as digestOf, randomBytes, timingSafeEqual } from 'node:crypto';
 
 const SECRET_BYTES = 32;
 
@@ -8,7 +8,7 @@ export function newSecret(): string {
 
 /** Hashes a secret for storage. A fast hash is enough, because stored secrets are 256 random bits. */
 export function hashOf(secret: string): string {
-  return createHash('sha256').update(secret).digest('hex');
+  return digestOf('sha256', secret);
 }
 
 /** Returns whether `given` is the secret with this hash, in a time that reveals nothing about either. */

@@ -21,5 +21,6 @@ export function datedClients(clients: Clients, datesNow: () => Dates): Clients {
       return result;
     };
   const methods = Object.entries(clients).map(([name, method]) => [name, dated(method)]);
-  return Object.fromEntries(methods);
+  // A message has no dates, and its many requests are spared the copies.
+  return { ...Object.fromEntries(methods), publish: clients.publish };
 }

@@ -6,6 +6,7 @@ import {
   condense,
   type DescribeRequest,
   isForStores,
+  isSingleMessage,
   RESPONSE_MS_MAX,
   type ThreadRequest,
   timeoutMsOf,
@@ -99,7 +100,8 @@ function requestFromThreads(
   requested: readonly WorkerThread[],
   what: ThreadRequest,
 ): Promise<unknown[] | undefined> {
-  const responses = requested.map(thread => threads.request(thread, CLIENTS_REQUEST, what, RESPONSE_MS_MAX));
+  const method = isSingleMessage(what) ? 'requestWithOthers' : 'request';
+  const responses = requested.map(thread => threads[method](thread, CLIENTS_REQUEST, what, RESPONSE_MS_MAX));
   return Promise.all(responses).catch(() => undefined);
 }
 

@@ -1,10 +1,12 @@
+import { isSingleMessage, type Kind, type Responder } from '../../clients/requests.js';
 import type { ThreadFeature } from '../../control/worker.js';
 import { shardResponder } from '../../mqtt/operator/responder.js';
 import { CLIENTS_REQUEST } from './thread-messages.js';
 
 export const clientsInThread: ThreadFeature = ({ main, shard }) => {
-  main.on(CLIENTS_REQUEST, async ({ kind, request }) => {
-    await main.ownTurn();
-    return shardResponder(shard)[kind](request as never);
+  let responder: Responder<Kind> | undefined;
+  main.on(CLIENTS_REQUEST, async requested => {
+    await (isSingleMessage(requested) ? main.sharedTurn() : main.ownTurn());
+    return (responder ??= shardResponder(shard))[requested.kind](requested.request as never);
   });
 };

@@ -25,7 +25,7 @@ export async function countTenant(read: Read, tenant: string): Promise<TenantCon
     read('GET /api/v1/definitions', {}),
     read('GET /api/v1/queues', scope),
     read('GET /api/v1/dead-letters', scope),
-    read('GET /api/v1/archive', scope),
+    read('GET /api/v1/archive/count', scope),
     read('GET /api/v1/overdue-rules', scope),
     read('GET /api/v1/keys', {}),
   ]);
@@ -37,7 +37,7 @@ export async function countTenant(read: Read, tenant: string): Promise<TenantCon
     delayedMessages: await countItems(page =>
       read('GET /api/v1/delayed', { ...page, tenant, payloadBytesMax: 0 }),
     ),
-    archiveFiles: sum(archive.items[0]!.nodes, one => one.files),
+    archivedMessages: archive.messages,
     bridgesAndSinks: ownBridges.filter(({ name }) => isStored(name)).length,
     backlogMessages: sum([...ownBridges, ...(bridges.leftovers ?? [])], one => one.backlog?.messages),
     jobQueues: queues.items.filter(({ source }) => source === 'api').length,
@@ -56,6 +56,7 @@ export async function countTenant(read: Read, tenant: string): Promise<TenantCon
     apiKeys: keys.items.filter(key => key.tenant === tenant && key.source === 'stored').length,
   };
   const isComplete =
+    archive.isComplete &&
     [bridges, queues, letters].every(({ missing }) => missing.length === 0) &&
     queues.items.every(({ depth }) => depth !== undefined);
   return { counts, isComplete };

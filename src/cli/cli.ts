@@ -10,6 +10,7 @@ import { report } from './report.js';
  * | commands/ | the commands, one file per subject |
  * | tables/ | formats reports for people; `--json` prints the node's response instead |
  * | state/ | the backup file, and the transfer of stored state out of and into a cluster |
+ * | setup/ | the file of `export` and `apply`, and its differences from a cluster |
  * | node-requests.ts | finds the node's administration port, and asks for confirmation |
  * | announcement.ts | the lines that `start` prints when the node is ready |
  * | help-groups.ts | the tasks under which `--help` lists the commands |
@@ -17,7 +18,7 @@ import { report } from './report.js';
  * | prompt.ts, report.ts, signals.ts, arguments.ts | password input, error output, shutdown signals, argument parsers |
  *
  * A command's result goes to standard output. The log and everything else go to standard error. The exit code is 0 for
- * success, 1 for a refusal or failure (one line gives the reason and the remedy), 130 or 143 after a second SIGINT or
+ * success, 1 for a refusal or failure (one line gives the reason and the remedy), 2 if `apply --check` finds differences, 130 or 143 after a second SIGINT or
  * SIGTERM, and 137 if the node did not stop in time.
  *
  * Invariants

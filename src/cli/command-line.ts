@@ -21,6 +21,7 @@ import { addRefusalsCommand } from './commands/refusals.js';
 import { addReloadCommand } from './commands/reload.js';
 import { addRestoreCommand } from './commands/restore.js';
 import { addServiceCommands } from './commands/services.js';
+import { addSetupCommands } from './commands/setup.js';
 import { addStartCommand, CONFIG_HELP } from './commands/start.js';
 import { addStatusCommand } from './commands/status.js';
 import { addStorageCommands } from './commands/storage.js';
@@ -55,6 +56,7 @@ export function commandLine(): Command {
   addKvCommands(program);
   addNodeCommands(program);
   addReloadCommand(program);
+  addSetupCommands(program);
   addBackupCommand(program);
   addRestoreCommand(program);
   addImportCommand(program);

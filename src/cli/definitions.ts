@@ -6,14 +6,18 @@ import { clean } from '../control/finding.js';
 import { readAll } from './arguments.js';
 import { agrees } from './node-requests.js';
 
-/** Holds what the commands for stored bridges and for stored chains share. */
+/** Holds what the commands for stored settings share. */
 
 const INPUT_BYTES_MAX = 65_536;
 
 /** Reads a file, or standard input for `-`, without the empty lines around its text. */
 export async function readInput(file: string): Promise<string> {
-  if (file === '-') return withoutEmptyLines(writtenText(await readAll(process.stdin, INPUT_BYTES_MAX)));
-  return readWritten(file, INPUT_BYTES_MAX).then(withoutEmptyLines, (cause: Error) => {
+  return withoutEmptyLines(await readText(file, INPUT_BYTES_MAX));
+}
+
+export async function readText(file: string, bytesMax: number): Promise<string> {
+  if (file === '-') return writtenText(await readAll(process.stdin, bytesMax));
+  return readWritten(file, bytesMax).catch((cause: Error) => {
     throw new ShoalError('SHOAL_CONFIG_UNREADABLE', `cannot read ${file}: ${cause.message}`, {
       cause,
       remedy: UNREAD_REMEDY,

@@ -15,7 +15,7 @@ const TASKS: Readonly<Record<string, readonly string[]>> = {
     'rebirth',
   ],
   'Operate a cluster:': ['cluster', 'node'],
-  'Save and move data:': ['backup', 'restore', 'import', 'storage'],
+  'Save and move data:': ['export', 'apply', 'backup', 'restore', 'import', 'storage'],
   'Control access:': ['passwd', 'users', 'acl', 'chains', 'ban', 'tenants', 'keys'],
   'Get help:': ['completion', 'version'],
 };

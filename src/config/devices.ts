@@ -5,6 +5,8 @@ import { optionalWhole, text, whole, withFacts } from './values.js';
 
 /** The limit applies to the file and to the stored rules separately. Each rule is a series of a gauge. */
 export const OVERDUE_RULES_MAX = 1_000;
+/** One tenant cannot use up the capacity of the others. */
+export const TENANT_OVERDUE_RULES_MAX = 500;
 
 export const overdueRuleKeys = {
   prefix: z

@@ -199,7 +199,7 @@ export function unknownKeyText(key: string, source: string): string {
  * Returns the candidate with the smallest edit distance if that is small for the key's length, or a candidate that the
  * key matches apart from a missing section prefix.
  */
-function nearest(key: string, candidates: readonly string[]): string | undefined {
+export function nearest(key: string, candidates: readonly string[]): string | undefined {
   const wanted = key.toLowerCase().slice(0, 100);
   let best: string | undefined;
   let bestDistance = Math.max(2, Math.floor(wanted.length / 5)) + 1;

@@ -76,7 +76,7 @@ export function readYaml(file: string, text: string, errors: string[], warnings:
 }
 
 /** Returns the first error, without the parts of the library's message that quote the file. */
-function syntaxErrorOf(
+export function syntaxErrorOf(
   document: Document,
 ): { readonly offset: number; readonly message: string } | undefined {
   const [error] = document.errors;
@@ -100,7 +100,7 @@ function hasLoneAlias(node: Node, document: Document): boolean {
  * Replaces no-break spaces in indentation and after keys. Text copied from a web page has them, and YAML would read the
  * key and its value as one word.
  */
-function withPlainBlanks(text: string): string {
+export function withPlainBlanks(text: string): string {
   return text.replace(/^[ \u00a0]*(?:[\w.]+:\u00a0+)?/gm, start => start.replaceAll('\u00a0', ' '));
 }
 

@@ -1,7 +1,7 @@
 /** Sends HTTP requests to the administration port of a test's broker. */
 import { request } from 'node:http';
 import { text } from 'node:stream/consumers';
-import { streamAdmin } from '../../src/api/io/client.js';
+import { type AdminPort, streamAdmin } from '../../src/api/io/client.js';
 import { announcedUrl, readToken, tokenFile } from '../../src/api/io/token.js';
 import { type Broker, runCli } from './broker.js';
 
@@ -31,6 +31,10 @@ export class ApiClient {
     return announcedUrl(this.dataDir)!;
   }
 
+  get port(): AdminPort {
+    return { url: this.url, token: readToken(tokenFile(this.dataDir)) };
+  }
+
   /** Returns a client with the same key, or the token, for another node. */
   at(broker: Broker): ApiClient {
     return new ApiClient(broker, this.headers);
@@ -47,11 +51,11 @@ export class ApiClient {
   }
 
   /** Sends a request such as `GET /api/v1/keys`. */
-  send(line: string, body?: unknown): Promise<Response> {
+  send(line: string, body?: unknown, conditions?: Record<string, string>): Promise<Response> {
     const [method, path] = line.split(' ');
     const sent = JSON.stringify(body) ?? '';
     const own = this.headers ?? { Authorization: `Bearer ${readToken(tokenFile(this.dataDir))}` };
-    const headers = { ...own, 'Content-Length': Buffer.byteLength(sent) };
+    const headers = { ...own, ...conditions, 'Content-Length': Buffer.byteLength(sent) };
     return new Promise((resolve, reject) => {
       const outgoing = request(this.url, { method, path, headers, agent: false }, async response => {
         const isJson = response.headers['content-type']?.startsWith('application/json');
@@ -65,8 +69,7 @@ export class ApiClient {
 
   /** Opens a stream, such as that of a trace. */
   stream<T>(path: string): AsyncIterator<T> {
-    const port = { url: this.url, token: readToken(tokenFile(this.dataDir)) };
-    return streamAdmin<T>(port, 'GET', path)[Symbol.asyncIterator]();
+    return streamAdmin<T>(this.port, 'GET', path)[Symbol.asyncIterator]();
   }
 
   async status(line: string, body?: unknown): Promise<number> {

@@ -61,7 +61,7 @@ describe('--dry-run', () => {
     ['clients kick lamp --end-session', '1 session, 1 subscription, 1 queued message'],
     [
       'tenants delete acme --yes',
-      '1 tenant, 0 stored sessions, 0 queued messages, 0 retained messages, 0 delayed messages, 0 archive files, ' +
+      '1 tenant, 0 stored sessions, 0 queued messages, 0 retained messages, 0 delayed messages, 0 archived messages, ' +
         '0 bridges and sinks, 0 messages that wait for bridges and sinks, 0 job queues, 0 jobs, 0 dead letters, 1 user, ' +
         '2 access rules, 0 overdue rules, 0 bans, 0 API keys',
     ],

@@ -10,7 +10,7 @@ import { hasFormat } from '../records/format.js';
 import { AllTenantsSupport } from './all-tenants.js';
 import { ApiKeys } from './keys.js';
 import { serveLockOuts } from './lock-outs.js';
-import type { AccessSources } from './routes.js';
+import type { AccessSources, RuleSources } from './routes.js';
 
 const UNENCRYPTED = note(
   'The administration port of this node is open beyond loopback without TLS, so its token, API keys and sessions cross the network unencrypted.',
@@ -41,6 +41,13 @@ export const accessFeature = feature({
       unusedSource: source => unusedSource(withStoredChains(config, records), source),
     };
     const { userRoutes, ruleRoutes } = await import('./routes.js');
+    const ruleSources: RuleSources = {
+      ...sources,
+      forecastLockOuts,
+      requireAllTenantsSupport: () => allTenants.require(),
+      usesRulesByDefault: () => usesRulesByDefault(withStoredChains(config, records)),
+      isUpgraded: () => hasFormat(context, DEFAULT_RULES_VERSION) === true,
+    };
     return [
       ...(await import('./key-routes.js')).keyRoutes(keys, env),
       ...(await import('./ban-routes.js')).banRoutes(sources),
@@ -49,13 +56,9 @@ export const accessFeature = feature({
         sources,
         () => hasFormat(context, FOREIGN_HASHES_VERSION) === true,
       ),
-      ...ruleRoutes({
-        ...sources,
-        forecastLockOuts,
-        requireAllTenantsSupport: () => allTenants.require(),
-        usesRulesByDefault: () => usesRulesByDefault(withStoredChains(config, records)),
-        isUpgraded: () => hasFormat(context, DEFAULT_RULES_VERSION) === true,
-      }),
+      ...ruleRoutes(ruleSources),
+      ...(await import('./unmatched-routes.js')).unmatchedRoutes(ruleSources),
+      (await import('./export-route.js')).exportRoute(records),
     ];
   },
   findings: async ({ records, allTenants }, { config }) => [

@@ -5,20 +5,23 @@
  *
  * A tenant's key may not import, because a hash decides how much CPU and memory each login costs.
  */
+
 import { z } from 'zod';
+import { parseScram } from '../../auth/credentials.js';
 import { isUserHash, parseForeignHash } from '../../auth/foreign-hashes.js';
 import { Semaphore } from '../../auth/semaphore.js';
-import { type Data, model, warnings } from '../../base/data.js';
+import { type Data, model, version, warnings } from '../../base/data.js';
 import { type Refusal, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { newUserError, USER, type User, userId } from '../../records/access.js';
 import { RECORDS_MAX } from '../../records/budgets.js';
 import { type Records, RecordsError } from '../../records/records.js';
+import { nextChangeMs, VersionConflict } from '../../records/versions.js';
 import { type AccessSources, warningsOf } from './routes.js';
 
 const BODY_BYTES_MAX = 64 * 2 ** 20;
-/** A user is one element with up to four fields. One user too many gets the error that names the maximum. */
-const BODY_VALUES_MAX = 5 * (RECORDS_MAX + 2);
+/** A user is one element with up to six fields. One user too many gets the error that names the maximum. */
+const BODY_VALUES_MAX = 7 * (RECORDS_MAX + 2);
 /** This many users are written at once, so that they share entries of the map's log. */
 const WRITES_MAX = 64;
 /** This many passwords are verified at once, so that half of libuv's threads stay free for files and DNS. */
@@ -49,6 +52,10 @@ export function importRoute(sources: AccessSources, isUpgraded: () => boolean) {
             tenant: z.string().min(1),
             name: z.string(),
             hash: z.string().max(1_024),
+            scram: z.string().max(1_024).optional().describe('The SCRAM keys that the export has returned.'),
+            version: version
+              .optional()
+              .describe('The user is replaced if it has this version. Another one stops the import.'),
             password: z
               .string()
               .max(65_535)
@@ -65,14 +72,16 @@ export function importRoute(sources: AccessSources, isUpgraded: () => boolean) {
     isStream: true,
     handle: ({ body }) => {
       const changedAtMs = Math.round(sources.env.clock.wallMs());
-      const users = body.users.map(({ tenant, name, hash }) => ({ tenant, name, hash, changedAtMs }));
+      const users = body.users.map(({ tenant, name, hash, scram }) => ({
+        tenant,
+        name,
+        hash,
+        scram,
+        changedAtMs,
+      }));
       const refused = refusalOf(sources.records, users, isUpgraded());
       if (refused !== undefined) return refused;
-      const storing = store(
-        sources.records,
-        users,
-        body.users.map(({ password }) => password),
-      );
+      const storing = store(sources.records, users, body.users);
       async function* items(): AsyncIterable<Data<typeof outcome>> {
         yield { ...(await storing), warnings: warningsOf(sources, 'users') };
       }
@@ -84,7 +93,10 @@ export function importRoute(sources: AccessSources, isUpgraded: () => boolean) {
 function refusalOf(records: Records, users: readonly User[], isUpgraded: boolean): Refusal | undefined {
   const byId = new Map<string, User>();
   for (const [at, user] of users.entries()) {
-    const error = isUserHash(user.hash) ? newUserError(user) : 'the hash has no known form';
+    const error =
+      isUserHash(user.hash) && (user.scram === undefined || parseScram(user.scram))
+        ? newUserError(user)
+        : 'the hash has no known form';
     if (error !== undefined) return refusal(400, `users.${at}: ${error}`);
     if (byId.has(userId(user))) return refusal(400, `users.${at}: the user is named twice`);
     byId.set(userId(user), user);
@@ -95,10 +107,15 @@ function refusalOf(records: Records, users: readonly User[], isUpgraded: boolean
   return lack === undefined ? undefined : refusal(409, `not all users would fit, because then ${lack}`);
 }
 
+interface Conditions {
+  readonly password?: string | undefined;
+  readonly version?: string | undefined;
+}
+
 async function store(
   records: Records,
   users: readonly User[],
-  passwords: readonly (string | undefined)[],
+  conditions: readonly Conditions[],
 ): Promise<Data<typeof outcome>> {
   const { isPasswordOf } = await import('../../auth/io/password-hash.js');
   const counts = { added: 0, replaced: 0, unchanged: 0 };
@@ -111,21 +128,28 @@ async function store(
     await verifications.enter();
     return (await isPasswordOf(hash, password).finally(() => verifications.leave())) ? hash : undefined;
   };
-  const storeOne = async (user: User, password: string | undefined): Promise<void> => {
+  const storeOne = async (user: User, { password, version }: Conditions): Promise<void> => {
     try {
       const equivalent = await equivalentHash(user, password);
-      const isSame = ({ hash }: User) => hash === user.hash || hash === equivalent;
-      const previous = await records.update(USER, userId(user), old => (old && isSame(old) ? old : user));
+      const isSame = ({ hash, scram }: User) =>
+        (hash === user.hash || hash === equivalent) &&
+        (scram === user.scram || (user.scram ?? version) === undefined);
+      const previous = await records.update(
+        USER,
+        userId(user),
+        old => (old && isSame(old) ? old : { ...user, changedAtMs: nextChangeMs(user.changedAtMs, old) }),
+        version,
+      );
       if (previous === undefined) counts.added++;
       else counts[isSame(previous) ? 'unchanged' : 'replaced']++;
     } catch (error) {
-      if (!(error instanceof RecordsError)) throw error;
+      if (!(error instanceof RecordsError || error instanceof VersionConflict)) throw error;
       failure ??= error.message;
     }
   };
   for (let at = 0; at < users.length && failure === undefined; at += WRITES_MAX)
     await Promise.all(
-      users.slice(at, at + WRITES_MAX).map((user, offset) => storeOne(user, passwords[at + offset])),
+      users.slice(at, at + WRITES_MAX).map((user, offset) => storeOne(user, conditions[at + offset]!)),
     );
   return { ...counts, failure };
 }

@@ -22,31 +22,31 @@ export interface LockOutForecast {
   readonly lockOut?: string | undefined;
 }
 
-/** Answers the other nodes from now on, and returns the function that asks all nodes about a new list. */
+/** Answers the other nodes from now on, and returns the function that asks all nodes about a tenant with new lists. */
 export function serveLockOuts(
   { nodes, threads, use }: FeatureContext,
   records: Records,
-): (added: RuleList) => Promise<LockOutForecast> {
+): (scope: string, lists: readonly RuleList[]) => Promise<LockOutForecast> {
   const { lockOuts } = nodes.serve('access', {
     lockOuts: nodeRequest({
-      request: objectOf<RuleList>(),
+      request: objectOf<{ scope: string; lists: readonly RuleList[] }>(),
       response: z.array(objectOf<LockOuts>()),
       deadlineMs: DEADLINE_MS,
-      handle(added) {
-        const trial = { tenant: added.tenant, lists: listsWith(records, added) };
+      handle({ scope, lists }) {
+        const trial = { tenant: scope, lists: listsWith(records, scope, lists) };
         return Promise.all(
           threads.mqtt.map(thread => threads.request(thread, FIND_LOCK_OUTS, trial, DEADLINE_MS)),
         );
       },
     }),
   });
-  return async added => {
-    const { responses, missing } = await lockOuts.requestAll(added);
+  return async (scope, lists) => {
+    const { responses, missing } = await lockOuts.requestAll({ scope, lists });
     const ofThreads = responses.flatMap(({ value }) => value);
     if (ofThreads.length > 0 && !ofThreads.some(({ isAffected }) => isAffected)) return { isAffected: false };
     const count = ofThreads.reduce((sum, thread) => sum + thread.count, 0);
     const examples = list(ofThreads.find(thread => thread.count > 0)?.clientIds ?? []);
-    const absent = await absentClient(use(clientsFeature).clients, records, added.tenant);
+    const absent = await absentClient(use(clientsFeature).clients, records, scope);
     const sentences = [
       count > 0 && `That would lock out ${counted(count, 'connected client')}, such as ${examples}.`,
       absent !== undefined &&
@@ -54,9 +54,9 @@ export function serveLockOuts(
       missing.length > 0 && `The clients of ${list(missing)} could not be checked.`,
     ].filter(Boolean);
     const intro =
-      added.tenant === ALL_TENANTS
+      scope === ALL_TENANTS
         ? 'With the first allow rule for all tenants, each of them denies every topic that no rule allows.'
-        : `With its first new allow rule, the tenant ${added.tenant} denies every topic that no rule allows.`;
+        : `With its first new allow rule, the tenant ${scope} denies every topic that no rule allows.`;
     return {
       isAffected: true,
       lockOut: sentences.length === 0 ? undefined : clean([intro, ...sentences].join(' ')),
@@ -64,10 +64,10 @@ export function serveLockOuts(
   };
 }
 
-function listsWith(records: Records, added: RuleList): string[] {
-  const prefixes = added.tenant === ALL_TENANTS ? [''] : [`${ALL_TENANTS}/`, `${added.tenant}/`];
+function listsWith(records: Records, scope: string, added: readonly RuleList[]): string[] {
+  const prefixes = scope === ALL_TENANTS ? [''] : [`${ALL_TENANTS}/`, `${scope}/`];
   const keys = prefixes.flatMap(prefix => [...records.keys(prefixOf(RULE_LIST) + prefix)]);
-  return [...keys.map(key => records.stored.get(key)!.text), JSON.stringify(added)];
+  return [...keys.map(key => records.stored.get(key)!.text), ...added.map(one => JSON.stringify(one))];
 }
 
 /** Names a client that is away, and has subscriptions. No rules apply to the broker's own sessions. */

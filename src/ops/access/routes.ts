@@ -49,7 +49,7 @@ export interface AccessSources {
 }
 
 export interface RuleSources extends AccessSources {
-  readonly forecastLockOuts: (added: RuleList) => Promise<LockOutForecast>;
+  readonly forecastLockOuts: (scope: string, lists: readonly RuleList[]) => Promise<LockOutForecast>;
   /** Returns whether a listener of this node has no source of rights, so that the stored rules decide. */
   readonly usesRulesByDefault: () => boolean;
   /** Returns whether all nodes apply the stored rules without a chain. */
@@ -100,7 +100,7 @@ const ruleFields = {
   retain: z.boolean().optional(),
 };
 // An unknown field may be a condition, and ignoring it would widen the rule.
-const rule = z.strictObject(ruleFields).meta({ id: 'AccessRule' });
+export const rule = z.strictObject(ruleFields).meta({ id: 'AccessRule' });
 const ruleList = model('AccessRules', {
   tenant: z.string().describe('It is empty for rules that apply within every tenant.'),
   kind: z.enum(SUBJECT_KINDS),
@@ -120,6 +120,12 @@ const REPLACEMENT = {
   isVersioned: true,
   body: z.strictObject({
     rules: z.array(rule).max(RULES_MAX).describe('The first rule that matches decides.'),
+    defersDenial: z
+      .boolean()
+      .optional()
+      .describe(
+        'Store the list, and leave it to PUT /api/v1/access-rules/unmatched to deny unmatched topics.',
+      ),
     force: z
       .boolean()
       .optional()
@@ -355,15 +361,13 @@ async function replaceRules(sources: RuleSources, subject: Subject, request: Rep
     wholeNameTenant,
     changedAtMs: Math.round(sources.env.clock.wallMs()),
   };
-  const { force = false } = request.body;
+  const { force = false, defersDenial = false } = request.body;
   const present = await sources.records.getLatest(RULE_LIST, id);
   requireVersion(RULE_LIST, present, request.ifMatch);
-  const begins = await beginsDenyingUnmatched(
-    sources.records,
-    stored,
-    force || isForAllTenants ? undefined : present,
-  );
-  const forecast = begins && !force ? await sources.forecastLockOuts(stored) : undefined;
+  const begins =
+    !defersDenial &&
+    (await beginsDenyingUnmatched(sources.records, stored, force || isForAllTenants ? undefined : present));
+  const forecast = begins && !force ? await sources.forecastLockOuts(stored.tenant, [stored]) : undefined;
   const lockOut = forecast?.lockOut;
   if (request.query.dryRun)
     return ok({ ...stored, version: versionOf(RULE_LIST, present), replaced: present?.rules, lockOut });
@@ -377,7 +381,7 @@ async function replaceRules(sources: RuleSources, subject: Subject, request: Rep
     forecast?.isAffected
       ? `${isForAllTenants ? 'Each tenant' : `The tenant ${tenant}`} now denies every topic that no rule allows.`
       : undefined,
-    ...effectWarnings(sources, [stored]),
+    ...(defersDenial ? [] : effectWarnings(sources, [stored])),
     splitNameWarning(stored) ?? literalNameWarning(subject),
     delayWarning(stored),
     ...typoWarnings([stored]),

@@ -10,6 +10,7 @@ import { counted } from '../../clients/words.js';
 import { tenantOfBridge } from '../../config/bridge-tenants.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import { BRIDGES_MAX, type BridgeSettings, bridgeSchema } from '../../config/bridges.js';
+import { changedKeys, withoutDefaults } from '../../config/defaults.js';
 import { withReadFields } from '../../config/readings.js';
 import { readSecrets } from '../../connector/io/secrets.js';
 import { BIRTHS_ID_PREFIX, shownUrl, type TestResult } from '../../contract/bridges.js';
@@ -70,6 +71,35 @@ function noSuchBridge(name: string): RecordsError {
   return new RecordsError('not-found', `no bridge ${name} is stored; "shoalmq bridges" lists the bridges`);
 }
 
+async function requirePossible(
+  definitions: Definitions,
+  name: string,
+  stored: Settings | undefined,
+  settings: BridgeSettings,
+): Promise<void> {
+  if (settings.allTenants) await definitions.context.use(accessFeature).allTenants.require();
+  const before = checkBridge(name, stored);
+  if (typeof before !== 'string') await requireKeptBacklog(definitions, name, before, settings);
+}
+
+/** Returns the keys to which an edit gives another meaning. It refuses what `setBridge` would refuse. */
+export async function compareBridge(
+  definitions: Definitions,
+  name: string,
+  edit: Settings,
+): Promise<string[]> {
+  const stored = (await definitions.records.getLatest(BRIDGE, name))?.settings;
+  const { written, settings } = await resolve(name, edit, stored);
+  const keys = changedKeys(
+    withoutDefaults(bridgeSchema, stored ?? {}),
+    withoutDefaults(bridgeSchema, written),
+  );
+  if (keys.length === 0) return keys;
+  requireNotInFile(requireEnabled(await requireSupport(definitions, [prefixOf(BRIDGE) + name])), name);
+  await requirePossible(definitions, name, stored, settings);
+  return keys;
+}
+
 /** Stores the settings that `editOf` returns for the present ones. */
 export async function setBridge(
   definitions: Definitions,
@@ -83,9 +113,7 @@ export async function setBridge(
   requireVersion(BRIDGE, present, ifMatch);
   const edit = editOf(present?.settings);
   const { written, settings } = await resolve(name, edit, present?.settings);
-  if (settings.allTenants) await context.use(accessFeature).allTenants.require();
-  const before = checkBridge(name, present?.settings);
-  if (typeof before !== 'string') await requireKeptBacklog(definitions, name, before, settings);
+  await requirePossible(definitions, name, present?.settings, settings);
   // A bridge that the operator adds is none of the restored ones.
   if (present === undefined) await exceptFromRestorePause(records, name);
   await records.update(

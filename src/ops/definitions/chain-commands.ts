@@ -27,6 +27,7 @@ import type {
   TrialClient,
   TrialResult,
 } from './thread-messages.js';
+import { effectText } from './words.js';
 
 type Saved = ChainDefinition & { readonly warnings: readonly string[] };
 type Tried = Omit<TrialResult, 'problem' | 'failures'> & {
@@ -121,22 +122,22 @@ export async function tryChain(
   return { ...tried, warnings: droppedSourceSecrets(edit.links, chain.links, present?.links) };
 }
 
+type Edit = Chain & { readonly force?: boolean | undefined };
+
 /**
  * An edit needs `force` if it brings a broken source into the chain of connected clients. Any other failing server gets a
  * warning, because a script may store a chain before it starts the server.
  */
-export async function setChain(
+async function tryEdit(
   definitions: Definitions,
+  states: States,
   name: ChainName,
-  edit: Chain & { readonly force?: boolean | undefined },
-  ifMatch?: string,
-): Promise<Saved> {
-  const { records, context } = definitions;
-  const states = await requireSupport(definitions, [prefixOf(CHAIN) + name]);
-  const present = await records.getLatest(CHAIN, name);
-  requireVersion(CHAIN, present, ifMatch);
+  edit: Edit,
+  present: Chain | undefined,
+) {
   const chain = resolve(name, edit, present);
-  const { connected, failures, hasBrokenSource } = await tryOn(definitions, states, name, chain);
+  const tried = await tryOn(definitions, states, name, chain);
+  const { connected, failures, hasBrokenSource } = tried;
   const warnings = [
     ...failures.map(failure => clean(failureText(failure))),
     ...droppedSourceSecrets(edit.links, chain.links, present?.links),
@@ -149,6 +150,41 @@ export async function setChain(
       'conflict',
       `the chain would lock clients out. ${warnings.join(' ')} Correct the source, or store it anyway with --force ("force": true)`,
     );
+  return { chain, tried, warnings };
+}
+
+/** Says whether an edit means something else than the stored chain. It refuses what `setChain` would refuse. */
+export async function compareChain(
+  definitions: Definitions,
+  name: ChainName,
+  edit: Edit,
+): Promise<{ isChanged: boolean; warnings?: string[] }> {
+  const { records, requests } = definitions;
+  const present = await records.getLatest(CHAIN, name);
+  const [before, after] = [present, resolve(name, edit, present)].map(chain => checkChain(name, chain));
+  // A configuration that requires logins overrides a stored `anonymous`, and the report shows that.
+  const shown = describeChain(records, await requests.state.requestAll({}), name);
+  if (
+    isDeepStrictEqual(before!.links, after!.links) &&
+    [before!.anonymous, shown.anonymous].includes(after!.anonymous)
+  )
+    return { isChanged: false };
+  const states = await requireSupport(definitions, [prefixOf(CHAIN) + name]);
+  const { tried, warnings } = await tryEdit(definitions, states, name, edit, present);
+  return { isChanged: true, warnings: tried.disconnected > 0 ? [...warnings, effectText(tried)] : warnings };
+}
+
+export async function setChain(
+  definitions: Definitions,
+  name: ChainName,
+  edit: Edit,
+  ifMatch?: string,
+): Promise<Saved> {
+  const { records, context } = definitions;
+  const states = await requireSupport(definitions, [prefixOf(CHAIN) + name]);
+  const present = await records.getLatest(CHAIN, name);
+  requireVersion(CHAIN, present, ifMatch);
+  const { chain, warnings } = await tryEdit(definitions, states, name, edit, present);
   await records.update(
     CHAIN,
     name,

@@ -5,14 +5,14 @@ import { CHAIN_NAMES } from '../../config/stored-chains.js';
 import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
-import { deleteBridge, pauseBridge, setBridge, testBridge } from './bridge-commands.js';
-import { removeChain, setChain, tryChain } from './chain-commands.js';
+import { compareBridge, deleteBridge, pauseBridge, setBridge, testBridge } from './bridge-commands.js';
+import { compareChain, removeChain, setChain, tryChain } from './chain-commands.js';
 import type { Definitions } from './feature.js';
 import { allFields, fieldsSchema } from './fields.js';
 import { settle } from './preconditions.js';
 import { bridgeRow, chainRow, failuresSchema, reportDefinitions, reportSchema } from './report.js';
 import { beginRestorePause, endRestorePause } from './restore-pause.js';
-import { BRIDGE_NAME } from './stored.js';
+import { BRIDGE_NAME, BRIDGE_NAME_ERROR } from './stored.js';
 
 const ACCESS = { role: 'administrator', scope: 'cluster' } as const;
 const KEYS_MAX = 64;
@@ -30,6 +30,9 @@ const chain = z.strictObject({
     .max(SOURCES_MAX)
     .describe(`The sources, as in auth.login or auth.rights. ${SECRETS}`),
   anonymous: z.boolean().optional().describe('Also admit clients that send no user name.'),
+});
+const chainEdit = chain.extend({
+  force: z.boolean().optional().describe('Store it although a failing source replaces a working one.'),
 });
 const client = z.strictObject({
   clientId: z.string().default('test'),
@@ -88,14 +91,13 @@ export function definitionRoutes(definitions: Definitions) {
     ...bridgeRoutes(definitions),
     ...restorePauseRoutes(definitions),
     ...chainRoutes(definitions),
+    ...checkRoutes(definitions),
   ];
 }
 
 function bridgeRoutes(definitions: Definitions) {
   const path = '/api/v1/definitions/bridges/:name';
-  const name = z
-    .string()
-    .regex(BRIDGE_NAME, 'must be a lower-case letter and up to 31 of a-z, 0-9, _ and -, as in archive-db');
+  const name = z.string().regex(BRIDGE_NAME, BRIDGE_NAME_ERROR);
   const common = { ...ACCESS, params: z.object({ name }) };
   const response = bridgeRow.extend({ warnings });
   const result = z.object({
@@ -154,6 +156,32 @@ function bridgeRoutes(definitions: Definitions) {
   ];
 }
 
+/** No route shows a secret, so only the node can say whether an edit changes one. These routes refuse what the PUT would. */
+function checkRoutes(definitions: Definitions) {
+  const common = { ...ACCESS, method: 'POST', isReadOnly: true, hasSecretBody: true } as const;
+  return [
+    route({
+      ...common,
+      path: '/api/v1/definitions/bridges/:name/check',
+      summary: 'Say which keys of a bridge these settings would change, and store nothing',
+      params: z.object({ name: z.string().regex(BRIDGE_NAME, BRIDGE_NAME_ERROR) }),
+      body: bridge,
+      response: z.object({ changedKeys: z.array(z.string()) }),
+      handle: async ({ params, body }) =>
+        ok({ changedKeys: await compareBridge(definitions, params.name, body.settings) }),
+    }),
+    route({
+      ...common,
+      path: '/api/v1/definitions/chains/:name/check',
+      summary: 'Say whether these sources would change a chain, and store nothing',
+      params: z.object({ name: z.enum(CHAIN_NAMES) }),
+      body: chainEdit,
+      response: z.object({ isChanged: z.boolean(), warnings }),
+      handle: async ({ params, body }) => ok(await compareChain(definitions, params.name, body)),
+    }),
+  ];
+}
+
 function restorePauseRoutes(definitions: Definitions) {
   const { context, records } = definitions;
   const common = {
@@ -194,9 +222,7 @@ function chainRoutes(definitions: Definitions) {
       method: 'PUT',
       path,
       summary: 'Store the chain of logins or of rights, and check the connected clients against it',
-      body: chain.extend({
-        force: z.boolean().optional().describe('Store it although a failing source replaces a working one.'),
-      }),
+      body: chainEdit,
       hasSecretBody: true,
       response,
       isVersioned: true,

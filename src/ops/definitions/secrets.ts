@@ -70,6 +70,11 @@ function withoutNulls(settings: Settings): Settings {
   return Object.fromEntries(Object.entries(settings).filter(([, value]) => value !== null));
 }
 
+/** Returns an edit that keeps no stored secret. */
+export function withOnlyGivenSecrets(settings: Settings): Settings {
+  return { ...Object.fromEntries([...SECRET_KEYS, ...MAPPING_KEYS].map(key => [key, null])), ...settings };
+}
+
 /** Returns an edit with the stored secrets that it may keep. The value null removes a key. */
 export function withKeptSecrets(edit: Settings, stored: Settings | undefined): Settings {
   return withoutNulls(stored !== undefined && hasSameTarget(edit, stored) ? filled(edit, stored) : edit);

@@ -17,6 +17,8 @@ import { prefixOf, type Records } from '../../records/records.js';
 export const SOURCE_SCHEMAS = { login: loginSources, rights: rightsSources } as const;
 /** These are the names that the configuration allows. Every object has a property `constructor`. */
 export const BRIDGE_NAME = /^(?!constructor$)[a-z][a-z0-9_-]{0,31}$/;
+export const BRIDGE_NAME_ERROR =
+  'must be a lower-case letter and up to 31 of a-z, 0-9, _ and -, as in archive-db';
 
 const UNREADABLE = 'its record is unreadable';
 

@@ -8,6 +8,7 @@ import {
   OVERDUE_RULES_MAX,
   overdueRuleKeys,
   PERIOD_OR_EXEMPT,
+  TENANT_OVERDUE_RULES_MAX,
 } from '../../config/devices.js';
 import { ok, type Refusal, refusal } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
@@ -17,9 +18,6 @@ import { versionOf } from '../../records/versions.js';
 import type { Rule } from '../devices/rules.js';
 import type { OverdueRules } from './feature.js';
 import { OVERDUE_RULE, ruleId } from './record.js';
-
-/** One tenant cannot use up the capacity of the others. */
-const TENANT_RULES_MAX = 500;
 
 const ruleRow = model('OverdueRule', {
   tenant: z.string(),
@@ -55,10 +53,10 @@ function inFile(): Refusal {
 
 function assertRoom({ stored }: OverdueRules, tenant: string): void {
   const own = [...stored.values()].filter(rule => rule.tenant === tenant);
-  if (stored.size < OVERDUE_RULES_MAX && own.length < TENANT_RULES_MAX) return;
+  if (stored.size < OVERDUE_RULES_MAX && own.length < TENANT_OVERDUE_RULES_MAX) return;
   throw new RecordsError(
     'invalid',
-    `a tenant has at most ${TENANT_RULES_MAX} rules, and a cluster ${OVERDUE_RULES_MAX}; delete some first`,
+    `a tenant has at most ${TENANT_OVERDUE_RULES_MAX} rules, and a cluster ${OVERDUE_RULES_MAX}; delete some first`,
   );
 }
 

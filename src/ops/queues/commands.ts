@@ -8,7 +8,7 @@ import { QUEUE_ID_PREFIX, type Queue, type QueueName, queueKey } from '../../con
 import { ok, type Refusal, type Response, refusal } from '../../control/response.js';
 import type { Records } from '../../records/records.js';
 import type { Timers } from '../storage/ranges-commands.js';
-import { QUEUE, queueOf } from './record.js';
+import { QUEUE, QUEUES_MAX, queueOf, TENANT_QUEUES_MAX } from './record.js';
 import { type NodeQueue, type QueueRow, queueIn, type ReportSources, reportQueues } from './report.js';
 import { declarationOf } from './settings.js';
 
@@ -18,9 +18,6 @@ export interface QueueSources extends ReportSources {
   readonly clock: Clock;
 }
 
-/** Every publishing thread compares a topic with each queue of its tenant, and every node keeps all queues. */
-const TENANT_QUEUES_MAX = 100;
-const QUEUES_MAX = 1_000;
 const SETTLE_MS_MAX = 5_000;
 const POLL_MS = 50;
 

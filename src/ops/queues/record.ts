@@ -4,6 +4,10 @@ import type { Queue, QueueName } from '../../contract/queues.js';
 import type { RecordKind } from '../../records/records.js';
 import { declarationOf } from './settings.js';
 
+/** Every publishing thread compares a topic with each queue of its tenant, and every node keeps all queues. */
+export const TENANT_QUEUES_MAX = 100;
+export const QUEUES_MAX = 1_000;
+
 /** EMQX allows these names. Those of the configuration file are among them. */
 export const queueName = z
   .string()

@@ -13,9 +13,10 @@ import { prefixOf, RecordsError } from '../../records/records.js';
 import { TENANT, TENANT_STATES, type TenantRecord } from '../../records/tenants.js';
 import { versionOf } from '../../records/versions.js';
 import type { UsageExchange } from '../../tenants/exchange.js';
-import { changeSettings, type Domain, NO_SETTINGS, SETTINGS, type Section } from '../../tenants/settings.js';
+import { changeSettings, NO_SETTINGS } from '../../tenants/settings.js';
 import { holdsAnything, RESOURCES, STATISTIC, usageOf } from '../../tenants/tenants.js';
 import { type DeletionSources, deleteTenant } from './deletion.js';
+import { changesOf } from './schemas.js';
 
 /** The routes for tenants. A key that is bound to a tenant may read that tenant, and change none. */
 
@@ -28,17 +29,6 @@ export interface TenantSources extends DeletionSources {
 
 /** A request waits this long for a deletion, which then goes on without it. */
 const DELETION_WAIT_MS = 8_000;
-
-function valueIn(domain: Domain): z.ZodType<number | string | boolean> {
-  return 'choices' in domain ? z.literal(domain.choices) : z.int().min(domain.min).max(domain.max);
-}
-
-function changesOf(section: Section) {
-  const fields = Object.entries(SETTINGS[section]).map(
-    ([key, domain]) => [key, valueIn(domain).nullish()] as const,
-  );
-  return z.strictObject(Object.fromEntries(fields)).optional();
-}
 
 const tenant = model('Tenant', {
   name: z.string(),

@@ -1,0 +1,63 @@
+import { isObject } from '../../base/json.js';
+import { HIDDEN } from '../../config/redaction.js';
+import { yaml } from '../../config/sources.js';
+import { kindsOf } from './kinds.js';
+import { type Context, compareTexts, type Fields, IN_CONFIGURATION, type Path } from './setup.js';
+import { escaped, newVariable } from './variables.js';
+
+export interface Export {
+  readonly text: string;
+  /** The environment variables to which the text refers. */
+  readonly variables: readonly string[];
+  /** Says which stored settings could not be exported. */
+  readonly omissions: readonly string[];
+}
+
+export async function exportSetup(context: Context, hasUsers: boolean): Promise<Export> {
+  const kinds = kindsOf(hasUsers);
+  const present = await Promise.all(kinds.map(kind => kind.read(context)));
+  const sections: Record<string, unknown> =
+    context.tenant === undefined ? {} : { onlyTenant: context.tenant };
+  const omissions: string[] = [];
+  for (const [at, kind] of kinds.entries()) {
+    const entries = present[at]!.entries.filter(({ tenant }) => tenant === (context.tenant ?? tenant)).sort(
+      (one, other) => compareTexts(one.tenant, other.tenant) || compareTexts(one.title, other.title),
+    );
+    for (const { title, obstacle = IN_CONFIGURATION } of entries)
+      if (obstacle !== IN_CONFIGURATION) omissions.push(`the ${title} is left out: ${obstacle}`);
+    Object.assign(
+      sections,
+      kind.write(
+        entries.filter(({ obstacle }) => obstacle === undefined),
+        sections,
+      ),
+    );
+  }
+  // An empty list of users still says that the file has all users.
+  const filled = Object.entries(sections).filter(([key, section]) => key === 'users' || sizeOf(section) > 0);
+  const variables = new Set<string>();
+  const document = withReferences(Object.fromEntries(filled), [], variables);
+  return {
+    text: yaml().stringify(document, { lineWidth: 0, aliasDuplicateObjects: false }),
+    variables: [...variables],
+    omissions,
+  };
+}
+
+function sizeOf(section: unknown): number {
+  return section instanceof Map ? section.size : Object.keys(section as Fields).length;
+}
+
+/** Replaces each hidden value by a reference. A comment shows the part of a URL that is no secret. */
+function withReferences(value: unknown, path: Path, variables: Set<string>): unknown {
+  if (Array.isArray(value)) return value.map((item, at) => withReferences(item, [...path, at], variables));
+  if (isObject(value)) {
+    const entries: [string, unknown][] = value instanceof Map ? [...value] : Object.entries(value);
+    return new Map(entries.map(([key, inner]) => [key, withReferences(inner, [...path, key], variables)]));
+  }
+  if (typeof value !== 'string') return value;
+  if (!value.includes(HIDDEN) || (path[0] !== 'auth' && path[0] !== 'bridges')) return escaped(value);
+  const reference = new (yaml().Scalar)(`\${${newVariable(path, variables)}}`);
+  if (value !== HIDDEN) reference.comment = ` ${value}`;
+  return reference;
+}

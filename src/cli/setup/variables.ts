@@ -1,0 +1,34 @@
+/** A file refers to an environment variable as `${NAME}`, in capitals. The placeholders of rules and sources are in lower case. */
+
+/** A further `$` before a reference makes it literal. */
+const REFERENCE = /\$(\$*)\{([A-Z_][A-Z\d_]*)\}/g;
+
+/** Replaces the references in a text. An empty variable counts as missing, because that is how CI systems pass an unknown secret. */
+export function withVariables(
+  text: string,
+  env: NodeJS.ProcessEnv,
+  onMissing: (name: string) => void,
+): string {
+  return text.replace(REFERENCE, (whole, dollars: string, name: string) => {
+    if (dollars !== '') return whole.slice(1);
+    if (!env[name]) onMissing(name);
+    return env[name] ?? '';
+  });
+}
+
+/** Returns the text that `withVariables` reads as this one. */
+export function escaped(text: string): string {
+  return text.replace(REFERENCE, whole => `$${whole}`);
+}
+
+/** Names the variable for the secret at a path, as in `BRIDGES_CLOUD_PASSWORD`, and adds the name to `taken`. */
+export function newVariable(path: readonly (string | number)[], taken: Set<string>): string {
+  const steps = path.map(step =>
+    typeof step === 'number' ? step + 1 : step.replace(/(?<=[a-z])[A-Z]/g, '_$&'),
+  );
+  const base = steps.join('_').toUpperCase().replace(/\W/g, '_');
+  let name = base;
+  for (let number = 2; taken.has(name); number++) name = `${base}_${number}`;
+  taken.add(name);
+  return name;
+}

@@ -1,0 +1,203 @@
+/** `shoalmq export` and `shoalmq apply` on one node, and the versions of stored settings. */
+import { readFileSync } from 'node:fs';
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { makeChanges } from '../../src/cli/setup/apply.js';
+import { SetupDocument } from '../../src/cli/setup/document.js';
+import { planChanges } from '../../src/cli/setup/plan.js';
+import { runInProcess } from '../cli/in-process.js';
+import { ApiClient } from './api-client.js';
+import { useBroker } from './broker.js';
+import { connect } from './client/client.js';
+import { eventually } from './deadline.js';
+
+const broker = useBroker({ set: { 'threads.mqtt': 1, 'admin.port': 0, 'log.level': 'info' } });
+const api = new ApiClient(broker);
+
+const EXAMPLE = /```yaml\n(.*?)```/s.exec(readFileSync('docs/apply.md', 'utf8'))![1]!;
+const SECRETS = { BACKEND_PASSWORD: 'open sesame', HOOK_TOKEN: 't0ken' };
+const EXPORTED_SECRETS = { BRIDGES_HOOK_HEADERS_AUTHORIZATION: 'Bearer t0ken' };
+const NO_DIFFERENCES = 'there are no differences\n';
+
+function run(args: string[], input = '', env: NodeJS.ProcessEnv = { ...SECRETS, ...EXPORTED_SECRETS }) {
+  return runInProcess(
+    [...args, '--set', `node.dataDir=${broker.settings()['node.dataDir']}`],
+    broker.dataDir,
+    input,
+    env,
+  );
+}
+
+const apply = (text: string, ...options: string[]) => run(['apply', '-', ...options], text);
+const exported = async (...options: string[]) => (await run(['export', ...options])).stdout;
+
+async function applied(text: string, ...options: string[]): Promise<string> {
+  const { code, stdout, stderr } = await apply(text, ...options);
+  expect(code, stderr).toBe(0);
+  return stdout;
+}
+
+describe('rules that a file has together', () => {
+  afterEach(async () => void (await applied('{}', '--prune', '--yes')));
+  const list = (client: string) => `  - { client: ${client}, rules: [allow all ${client}/#] }\n`;
+
+  it('are refused before any change if they lock a client out, and are stored if another list allows it', async () => {
+    const [lamp] = await Promise.all(
+      ['lamp', 'pump'].map(async clientId => {
+        const client = await connect(broker, { version: 5, clientId });
+        await client.subscribe(`${clientId}/set`);
+        return client;
+      }),
+    );
+    const refused = await apply(`tenants: { first: {} }\naccessRules:\n${list('lamp')}`);
+    expect(refused.stderr).toMatch(/line 3: .*lock out 1 connected client, such as pump/);
+    expect(await exported()).toBe('{}\n');
+    await applied(`accessRules:\n${list('lamp')}${list('pump')}`);
+    await api.send('POST /api/v1/publish', { topic: 'lamp/set', payload: 'on' });
+    await lamp!.expect('publish', { topic: 'lamp/set' });
+    await applied('{}', '--prune');
+    expect(await exported()).toBe('unmatchedTopics:\n  - deny: true\n');
+  });
+});
+
+describe("the manual's example", () => {
+  it('is applied with its bridge paused, and exported without secrets or defaults', async () => {
+    expect((await apply(EXAMPLE, '--check')).code).toBe(2);
+    const shown = await applied(EXAMPLE);
+    expect((await api.send('GET /api/v1/bridges')).body.items).toMatchObject([{ state: 'paused' }]);
+    const text = await exported();
+    expect(shown + text).not.toMatch(/sesame|t0ken|argon2/);
+    expect(text).not.toMatch(/paused|qos|attemptsMax|deadLetterTopic|bytesMax: 1073/);
+    expect(text).toContain('retainedBytesMax: 52428800');
+    expect(await exported('--users')).toContain('hash: $argon2id$');
+  });
+
+  it('changes nothing a second time, nor do its exports', async () => {
+    const client = await connect(broker, {
+      version: 5,
+      username: 'acme/backend',
+      password: SECRETS.BACKEND_PASSWORD,
+    });
+    const texts = [EXAMPLE, await exported(), await exported('--users'), await exported('--tenant', 'acme')];
+    for (const text of texts) expect(await applied(text, '--prune')).toBe(NO_DIFFERENCES);
+    expect(broker.log()).not.toContain('"audit":true');
+    await client.subscribe('still/connected');
+  });
+
+  it.each([
+    ['a byte order mark', `\ufeff${EXAMPLE}`],
+    ['CRLF', EXAMPLE.replaceAll('\n', '\r\n')],
+    [
+      'wider indentation',
+      EXAMPLE.replace(/^( +)(- )?/gm, (_, blanks, dash) => blanks + blanks + (dash ? '-   ' : '')),
+    ],
+    [
+      'a default that is written down',
+      EXAMPLE.replace('    tenant: acme\n    topics', '    lingerMs: 0s\n$&'),
+    ],
+    [
+      'an anchor',
+      EXAMPLE.replace('- tenant: acme', '- tenant: &customer acme').replace(
+        '{ tenant: acme, filter',
+        '{ tenant: *customer, filter',
+      ),
+    ],
+  ])('means the same with %s', async (_, text) =>
+    expect(await applied(text, '--check')).toBe(NO_DIFFERENCES),
+  );
+
+  it.each([
+    [
+      'connectionsMax',
+      'conectionsMax',
+      /line 3: tenants.acme.quotas.conectionsMax is not a key, did you mean connectionsMax\?/,
+    ],
+    ['user: backend', 'user:', /line 8: accessRules\[1\].user has no value/],
+    ["['allow all #']", '\n      - allow all #', /line 10: .* needs quotes if its topic begins with #/],
+    ['keepDays: 30', 'keepDays: 0', /line 25: archive.tenants\[0\].keepDays must be at least 1/],
+    ['HOOK_TOKEN', 'OTHER', /line 19: .* needs the environment variable OTHER/],
+    ['BACKEND_PASSWORD', 'backend_password', /line 11: .* names a variable in lower case/],
+    [
+      '    headers',
+      '    caFile: ca.pem\n    headers',
+      /line 19: the bridge hook is refused: .* takes no caFile/,
+    ],
+    ["'jobs/#'", 'other', /line 21: .* its filter cannot change/],
+    ['  acme:', '\tacme:', /line 2: /],
+  ])('names the line of fault %#, and changes nothing', async (right, wrong, message) => {
+    const { code, stderr } = await apply(EXAMPLE.replace('1000', '7').replace(right, wrong));
+    expect([code, stderr]).toEqual([1, expect.stringMatching(message)]);
+    expect(broker.log()).not.toContain('"audit":true');
+  });
+
+  it('is not pruned by the empty file of a failed export', async () =>
+    expect((await apply('# nothing\n', '--prune', '--yes')).stderr).toContain('line 1: the file is empty'));
+
+  it('notices another secret, without showing it', async () => {
+    const { stdout } = await run(['apply', '-', '--check'], EXAMPLE, {
+      BACKEND_PASSWORD: 'n3w',
+      HOOK_TOKEN: 'n3w',
+    });
+    expect(stdout).toMatch(/~ user "backend".*~ bridge hook\n {4}headers: a secret changes/s);
+    expect(stdout).not.toContain('n3w');
+  });
+
+  it('does not overwrite a change that is made after the differences were found', async () => {
+    const text = 'tenants: { acme: { quotas: { connectionsMax: 5 } } }';
+    const { stages } = await planChanges(new SetupDocument('file', text, {}), { port: api.port });
+    await api.send('PUT /api/v1/tenants/acme', { quotas: { connectionsMax: 6 } });
+    await expect(makeChanges(stages)).rejects.toThrow(/made 0 of 1 change.*somebody else has changed/);
+    expect((await api.send('GET /api/v1/tenants/acme')).body.quotas.connectionsMax).toBe(6);
+    await applied(EXAMPLE);
+  });
+
+  it('says what an interrupted run has done, and a second run finishes', async () => {
+    const text = 'tenants: { north: {} }\ndevices: { rules: [{ tenant: north, exempt: true }] }';
+    const { stages } = await planChanges(new SetupDocument('file', text, {}), { port: api.port });
+    const output = [process.stdout, process.stderr].map(stream =>
+      vi.spyOn(stream, 'write').mockReturnValue(true),
+    );
+    onTestFinished(() => void vi.restoreAllMocks());
+    const making = makeChanges(stages);
+    process.listeners('SIGINT').at(-1)!('SIGINT');
+    await expect(making).rejects.toThrow('made 1 of 2 changes, and stopped because it was interrupted');
+    expect(output[0]!.mock.calls).toEqual([['added the tenant "north"\n']]);
+    expect(await applied(text)).toContain('made 1 change');
+  });
+
+  it.each([
+    ['tenants', 'tenants/acme'],
+    ['access-rules?tenant=acme', 'access-rules/users/backend'],
+    ['overdue-rules', 'overdue-rules'],
+    ['archive', 'archive'],
+    ['queues', 'queues/crew'],
+    ['definitions', 'definitions/bridges/hook'],
+    ['definitions#chains', 'definitions/chains/login'],
+  ])('takes an item of GET %s back with PUT, unless If-Match names another version', async (list, path) => {
+    const before = await exported();
+    const { body } = await api.send(`GET /api/v1/${list.split('#')[0]}`);
+    const [item] = body.items ?? body[list.split('#')[1] ?? 'bridges'];
+    const put = (version: string) => api.send(`PUT /api/v1/${path}`, item, { 'If-Match': `"${version}"` });
+    for (const version of ['other', 'none'])
+      expect(await put(version)).toMatchObject({ status: 412, body: { version: item.version } });
+    expect((await put(item.version)).status).toBe(200);
+    expect(await exported()).toBe(before);
+  });
+
+  it('deletes only with --prune, and counts the losses first', async () => {
+    for (const topic of ['jobs/1', 'devices/d/up/1', '$delayed/3600/later'])
+      await api.send('POST /api/v1/publish?tenant=acme', { topic, payload: 'x', qos: 1 });
+    expect(await applied('{}')).toBe(NO_DIFFERENCES);
+    await eventually(async () =>
+      expect(await applied('tenants: { acme: {} }', '--prune', '--dry-run')).toMatch(
+        /loses 1 job and 0 dead.*backlog of 1 message/s,
+      ),
+    );
+    const { code, stdout, stderr } = await apply('{}', '--prune');
+    expect([code, stderr]).toEqual([1, expect.stringContaining('add --yes')]);
+    expect(stdout).toMatch(
+      /1 delayed message, .*1 bridge or sink, 1 message that waits for a bridge or sink, 1 job queue, 1 job, 1 user, 1 access rule, 1 overdue rule/,
+    );
+    await applied('{}', '--prune', '--yes');
+    expect(await exported()).toBe('unmatchedTopics:\n  - allTenants: true\n    deny: true\n');
+  });
+});

@@ -203,10 +203,12 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the archive of a fleet o
   it("has last night's messages and a chart two clicks from a search", async () => {
     await findLastNight('first');
     await picture('chart');
-    // The recording began in the middle of the last day.
-    await expectShaded(0.1, 0.4);
-    expect(await shadedPixels(0.6, 0.9)).toBe(0);
-    await button('Last hour').click();
+    // The recording began in the middle of the last day, and the chart begins with it.
+    await link('Last day').click();
+    await sees(/ to .*these topics were not recorded/);
+    await sees('24 messages, with values');
+    expect(await shadedPixels(0.1, 0.9)).toBe(0);
+    await link('Last hour').click();
     await sees('1 message, with values from 63 to 63');
   });
 
@@ -370,13 +372,13 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the archive of a fleet o
     await button('Delete old messages').click();
     await page.getByLabel('Before').fill('6m');
     await button('Count').click();
-    await sees('A time must be a date');
+    await sees('could mean minutes or months');
     await page.getByLabel('Before').fill('now');
     await button('Count').click();
     await sees(nodeCount === 1 ? 'This deletes 1,471 messages' : 'This deletes at least');
     await picture('deletion');
     await button('Delete').click();
-    await sees(nodeCount === 1 ? 'Deleted the messages before' : 'node c has not applied it yet');
+    await sees(nodeCount === 1 ? 'Deleted 1,471 messages from before' : 'node c has not applied it yet');
     await sees('The archive has no such message');
     await sees('messages have expired, were deleted');
   });

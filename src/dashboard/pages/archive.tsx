@@ -3,6 +3,7 @@ import { localText } from '../../archive/io/dates.js';
 import { parseTime } from '../../archive/io/typed-times.js';
 import {
   type ArchiveSearch,
+  conditionsOf,
   type FixedSearch,
   isInUse,
   lastNight,
@@ -12,7 +13,7 @@ import {
   useFixedSearch,
   useSearchPlace,
 } from '../archive-search.js';
-import { goTo } from '../location.js';
+import { goTo, linkTo } from '../location.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { ArchivedMessages } from '../widgets/archive.js';
 import { ArchiveChart } from '../widgets/archive-chart.js';
@@ -115,10 +116,11 @@ function SearchFields(props: {
   const placeOf = useSearchPlace(tenant);
   const night = lastNight(props.nowMs);
   const submit = (values: Values) => {
-    const before = location.hash;
     const place = placeOf({ ...values, order: values.order === 'oldest' ? 'oldest' : undefined });
     goTo(place.to, place.params);
-    if (location.hash === before) props.onRepeat();
+    // The address may have had the same conditions in another spelling.
+    const linkOf = ({ params }: typeof place) => linkTo('', { ...conditionsOf(params) });
+    if (linkOf(place) === linkOf(placeOf(conditions))) props.onRepeat();
   };
   return (
     <>

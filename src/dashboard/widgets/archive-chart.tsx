@@ -58,6 +58,9 @@ export function ArchiveChart({ search }: { readonly search: FixedSearch }): VNod
       <Await loaded={isFurther ? further : first}>
         {answer => {
           const shown = answer.series.find(one => one.path === path);
+          // The list below names the time before the recording, which the chart leaves out.
+          const beginMs = recordedFromMs(answer.fromMs, answer.gaps);
+          const gaps = answer.gaps.filter(gap => gap.toMs > beginMs || gap.reason !== 'not-recording');
           return (
             <>
               {shown === undefined ? (
@@ -73,7 +76,7 @@ export function ArchiveChart({ search }: { readonly search: FixedSearch }): VNod
                   series={shown}
                 />
               )}
-              <Gaps gaps={answer.gaps} title="Values may be missing" />
+              <Gaps gaps={gaps} title={`Values may be missing${shown ? ' in the shaded times' : ''}`} />
             </>
           );
         }}
@@ -95,6 +98,7 @@ function Numbers(props: {
   const leftOut = answer.messages - (series.messages ?? answer.messages);
   // The time before the recording would squeeze the values to the edge.
   const beginMs = search.from === undefined ? Infinity : recordedFromMs(answer.fromMs, answer.gaps);
+  const fromMs = Math.min(beginMs, points[0]![0]);
   const zoom = (range: TimeRange) => {
     const { to, params } = placeOf({ ...conditionsOf(search), ...timesOf(range) });
     goTo(to, params);
@@ -106,8 +110,8 @@ function Numbers(props: {
         atMs={atMs}
         lines={[{ label: pathLabel(path), values, colour: TEAL }]}
         format={precise}
-        range={{ fromMs: Math.min(beginMs, points[0]![0]), toMs: answer.toMs }}
-        gaps={answer.gaps}
+        range={{ fromMs, toMs: answer.toMs }}
+        gaps={answer.gaps.filter(({ toMs }) => toMs > fromMs)}
         onZoom={zoom}
         isMeasured
       />

@@ -67,8 +67,12 @@ function optionsOf(
     new Date(seconds * 1000).toLocaleTimeString('en-GB', { timeStyle: hasSeconds ? 'medium' : 'short' });
   const day = (seconds: number) =>
     new Date(seconds * 1000).toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric' });
-  const tick = (seconds: number, step: number) =>
-    step >= DAY_SECONDS || time(seconds, true) === '00:00:00' ? day(seconds) : time(seconds, step < 60);
+  const tick = (seconds: number, step: number) => {
+    if (step < 1) return time(seconds, true) + seconds.toFixed(2).slice(-3);
+    return step >= DAY_SECONDS || time(seconds, true) === '00:00:00'
+      ? day(seconds)
+      : time(seconds, step < 60);
+  };
   const moment = (seconds: number) =>
     day(seconds) === day(Date.now() / 1000)
       ? time(seconds, true)
@@ -91,7 +95,7 @@ function optionsOf(
       x: {
         range: (_, min, max) =>
           range
-            ? [Math.min(range.fromMs / 1000, range.toMs / 1000 - SECONDS_MIN), range.toMs / 1000]
+            ? [Math.min(range.fromMs / 1000, range.toMs / 1000 - 1), range.toMs / 1000]
             : [Math.min(min, max - SECONDS_MIN), max],
       },
       y: isMeasured ? {} : { range: (_, _min, max) => [0, Math.max(4, (max ?? 0) * 1.1)] },

@@ -68,16 +68,22 @@ describe('when the thread of inboxes dies', () => {
 });
 
 describe('when the disk is full', () => {
-  it('a message is not acknowledged, and the publisher has to come again', () => {
+  it.each([
+    ['a persistent publisher has to come again', { ...KEEP, clientId: 'publisher' }, 'disconnect', 0x83],
+    ['a clean publisher is refused', {}, 'puback', 0x97],
+  ] as const)('%s, and learns why', (_, options, packet, reasonCode) => {
     open();
     const persistent = broker.connect(KEEP);
     persistent.subscribe('kept', { qos: 1 });
-    const publisher = broker.connect();
+    const publisher = broker.connect(options);
     publisher.publish('kept', 'before', { qos: 1 });
     broker.hasDiskSpace = false;
     publisher.sendPublish('kept', 'x', { qos: 1 });
     broker.pump();
-    publisher.take('disconnect', { reasonCode: 0x83 });
+    publisher.take(packet, {
+      reasonCode,
+      properties: { reasonString: 'the disk of a node that stores messages is full' },
+    });
     publisher.expectNothing();
     broker.hasDiskSpace = true;
     expect(persistent.receive()).toEqual(['before']);

@@ -15,7 +15,11 @@ import { lossOf, STORE_LOSS, type StoreLoss } from '../peers/store-loss.js';
  * the one that would empty the queues.
  */
 export function statusForRepeat(status: Status, body: ByteReader): Status {
-  return body.remaining > 0 && body.u8() === DISK_FULL ? status : STATUS.NO_QUORUM;
+  return namesFullDisk(body) ? status : STATUS.NO_QUORUM;
+}
+
+function namesFullDisk(body: ByteReader): boolean {
+  return body.remaining > 0 && body.u8() === DISK_FULL;
 }
 
 /** Counts a message that a store has refused, and whose source does not await the reply. */
@@ -71,14 +75,24 @@ export abstract class AckCall implements Call {
   onReply(status: Status, body: ByteReader): void {
     if (this.endsConnection(status)) return this.fail(lossOf(status));
     if (status === STATUS.NO_QUORUM && this.awaitsMajority) return this.repeat();
-    if (status !== STATUS.OK)
-      this.refuse(this.publication.kind.isRepeatedBySource ? statusForRepeat(status, body) : status);
+    if (status !== STATUS.OK) {
+      if (this.publication.kind.isRepeatedBySource) this.refuse(statusForRepeat(status, body));
+      else if (status === STATUS.UNAVAILABLE && namesFullDisk(body)) this.refuseForFullDisk();
+      else this.refuse(status);
+    }
     this.publisher.settle(this.publication);
   }
 
   protected countDrop(status: Status): void {
     const reason = reasonOf(status);
     this.drops.drop(reason, this.publication, this.publisher, status === STATUS.GONE ? 'superseded' : reason);
+  }
+
+  private refuseForFullDisk(): void {
+    const { publication, publisher } = this;
+    const isTold = publication.packetId !== 0 && publisher.supportsReasonCodes && publisher.attachment === 0;
+    this.countDrop(STATUS.UNAVAILABLE);
+    publication.refuse(isTold ? FAILURE.DISK_FULL_REFUSAL : FAILURE.DISK_FULL);
   }
 
   private refuse(status: Status): void {

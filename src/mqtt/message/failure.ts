@@ -21,6 +21,8 @@ function failure(
   return { status, reasonCode, reasonString, isTemporary: false };
 }
 
+const DISK_IS_FULL = 'the disk of a node that stores messages is full';
+
 export const FAILURE = {
   /** A queue is full. The other receivers have the message. */
   FULL: failure(STATUS.FULL, REASON.quotaExceeded),
@@ -28,6 +30,10 @@ export const FAILURE = {
   NO_SUBSCRIBERS: failure(STATUS.OK, REASON.noMatchingSubscribers),
   /** A store or a link has not taken the message. */
   UNAVAILABLE: failure(STATUS.UNAVAILABLE),
+  /** A store has refused the message, and the client has a session from which it sends it again. */
+  DISK_FULL: failure(STATUS.UNAVAILABLE, null, DISK_IS_FULL),
+  /** Like `DISK_FULL`, for an MQTT 5 client without such a session. */
+  DISK_FULL_REFUSAL: failure(STATUS.UNAVAILABLE, REASON.quotaExceeded, DISK_IS_FULL),
   /** The store has no majority, and the source must try again. */
   NO_QUORUM: failure(STATUS.NO_QUORUM),
   /** A newer connection of its client has made a will void. */

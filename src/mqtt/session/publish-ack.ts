@@ -19,7 +19,8 @@ interface Acknowledging {
 export function acknowledgePublish(session: Acknowledging, publication: Publication): void {
   const { failure } = publication;
   if (publication.mustBeResent) {
-    session.connection.fail(REASON.implementationSpecificError, '4.13', 'the message could not be stored');
+    const reason = failure!.reasonString ?? 'the message could not be stored';
+    session.connection.fail(REASON.implementationSpecificError, '4.13', reason);
     return;
   }
   const isV5 = session.connection.version === 5;

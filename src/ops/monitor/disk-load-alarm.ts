@@ -2,6 +2,8 @@ import { bytesText } from '../../base/units.js';
 import type { Alarm } from './reports.js';
 
 const WINDOW_MS = 15_000;
+/** A longer time between two samples means that the process stood still. A flush reports that time up to as much later. */
+const PAUSE_MS = 3_000;
 const SATURATED_SHARE = 0.5;
 /** Reads are named if they make up this share of the waits. Their pages would also spare the write-back its reads. */
 const READ_SHARE_MIN = 1 / 3;
@@ -27,9 +29,12 @@ type Problem = Pick<Alarm, 'what' | 'remedy'>;
 export class DiskLoad {
   /** The oldest sample is the last one before the window. */
   private readonly samples: (DiskWaits & { readonly atMs: number })[] = [];
+  private pausedUntilMs = Number.NEGATIVE_INFINITY;
 
   update(waits: DiskWaits, cache: CacheReading | undefined, atMs: number): Problem | undefined {
     const { samples } = this;
+    if (atMs - (samples.at(-1)?.atMs ?? atMs) > PAUSE_MS) this.pausedUntilMs = atMs;
+    if (atMs - this.pausedUntilMs <= PAUSE_MS) samples.length = 0;
     samples.push({ ...waits, atMs });
     while (samples.length > 1 && samples[1]!.atMs <= atMs - WINDOW_MS) samples.shift();
     const oldest = samples[0]!;

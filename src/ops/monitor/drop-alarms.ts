@@ -37,8 +37,10 @@ export class RecentLosses {
   }
 
   update(counts: DropCounts, nowMs: number): void {
+    // `store_behind` is counted under `store_unavailable`, so only the reports of clients tell the two apart.
+    const uncertain = this.recent.has('store_behind') ? 'store_unavailable' : 'store_behind';
     for (const reason of LOSS_REASONS)
-      if ((counts[reason] ?? 0) > (this.counts[reason] ?? 0))
+      if (reason !== uncertain && (counts[reason] ?? 0) > (this.counts[reason] ?? 0))
         this.recent.set(reason, { atMs: nowMs, clients: this.clientsOf(reason) });
     for (const [reason, { atMs }] of this.recent) if (nowMs - atMs >= RECENT_MS) this.recent.delete(reason);
     this.counts = counts;

@@ -158,18 +158,32 @@ it('sockets that are closed for lack of memory are not blamed on a limit of conn
   expect(names(7, 0)).toContain('connections');
 });
 
-it.each(LOSS_REASONS)('a drop for %s is a note for a minute, with its client once that is known', reason => {
-  const { time, alarms } = watch();
-  const findings = () => {
-    alarms.update({ ...WELL, drops: { [reason]: 1 } });
-    return alarmFindings({ responses: [{ value: alarmFields(alarms.list) }], missing: [] } as never);
-  };
-  expect(findings()).toMatchObject([{ severity: 'note', remedy: expect.stringMatching(/\w/) }]);
+it.each(LOSS_REASONS.filter(reason => reason !== 'store_behind'))(
+  'a drop for %s is a note for a minute, with its client once that is known',
+  reason => {
+    const { time, alarms } = watch();
+    const findings = () => {
+      alarms.update({ ...WELL, drops: { [reason]: 1 } });
+      return alarmFindings({ responses: [{ value: alarmFields(alarms.list) }], missing: [] } as never);
+    };
+    expect(findings()).toMatchObject([{ severity: 'note', remedy: expect.stringMatching(/\w/) }]);
+    alarms.noteLoss({ reason, tenant: 'acme', clientId: 'lamp' });
+    time.ms = 59_000;
+    expect(findings()[0]!.what).toContain('"lamp" of the tenant acme');
+    time.ms = 60_000;
+    expect(findings()).toEqual([]);
+  },
+);
+
+it.each([
+  ['store_unavailable', 'store_behind'],
+  ['store_behind', 'store_unavailable'],
+] as const)('the alarm for %s does not blame %s, which has the same counter', (reason, other) => {
+  const { alarms } = watch();
   alarms.noteLoss({ reason, tenant: 'acme', clientId: 'lamp' });
-  time.ms = 59_000;
-  expect(findings()[0]!.what).toContain('"lamp" of the tenant acme');
-  time.ms = 60_000;
-  expect(findings()).toEqual([]);
+  alarms.update({ ...WELL, drops: { store_unavailable: 1, store_behind: 1 } });
+  expect(alarms.list[0].what).toContain(reason);
+  expect(alarms.list[0].what).not.toContain(other);
 });
 
 it('the alarm for drops is hidden from older nodes, which would take it for a fault', () => {

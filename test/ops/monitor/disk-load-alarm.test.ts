@@ -3,6 +3,7 @@ import { expect, it, vi } from 'vitest';
 import { CounterBlock, DISK_LIMITED_SECONDS, DISK_READ_SECONDS } from '../../../src/base/metrics.js';
 import { MeteredEngine } from '../../../src/node/threads/metered-engine.js';
 import { Alarms } from '../../../src/ops/monitor/alarms.js';
+import { DiskLoad } from '../../../src/ops/monitor/disk-load-alarm.js';
 import { alarmFields } from '../../../src/ops/monitor/merge.js';
 
 const MIB = 2 ** 20;
@@ -56,6 +57,20 @@ it.each([
 ])('a disk with %s is not saturated', (_, ...load) => {
   expect(watch()(...load)).toEqual(alarmFields([]));
 });
+
+it.each([0, 1])(
+  'a flush that has lasted through a freeze of the process, and ends %i s later, blames no disk',
+  late => {
+    const load = new DiskLoad();
+    const at = (second: number, flushSeconds: number) =>
+      load.update({ flushSeconds: [flushSeconds], readSeconds: [0] }, undefined, second * 1000);
+    for (let second = 0; second <= 5; second++) at(second, 0);
+    for (let second = 17; second < 30; second++)
+      expect(at(second, second < 17 + late ? 0 : 12)).toBeUndefined();
+    for (let second = 30; second < 40; second++) at(second, second - 18);
+    expect(at(40, 22)).toBeDefined();
+  },
+);
 
 it('a store that falls behind blames the disk only if it mostly waits for it', () => {
   expect(watch(true)(20, 80, 10).mildAlarms).toMatchObject([{ name: 'disk-load' }]);

@@ -1,6 +1,6 @@
 import { performance } from 'node:perf_hooks';
 import type { Log } from '../base/env.js';
-import { dieBy } from '../node/process/die.js';
+import { dieBy, exitAfterLog } from '../node/process/die.js';
 import { standardError } from '../node/process/log.js';
 import { report } from './report.js';
 
@@ -34,11 +34,11 @@ export function stopOnSignal(
     stop().then(
       () => {
         log.info({ tookMs: Math.round(performance.now() - began) }, 'stopped');
-        process.exit();
+        return exitAfterLog();
       },
       error => {
         report(error);
-        process.exit(1);
+        return exitAfterLog(1);
       },
     );
   };

@@ -98,6 +98,15 @@ export class LogOutput {
     }
   }
 
+  /** Resolves with true if a write of the thread pool does not end. `process.exit` would wait for it for ever. */
+  async isStuck(): Promise<boolean> {
+    while (this.poolWrite !== undefined) {
+      if (monotonicMs() - this.poolWrite.sinceMs > FLUSH_MS_MAX) return true;
+      await sleep(1);
+    }
+    return false;
+  }
+
   private get hasWork(): boolean {
     return this.length > 0 || Atomics.load(this.state, GAP) > 0;
   }

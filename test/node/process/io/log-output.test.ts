@@ -16,7 +16,7 @@ const moduleUrl = (name: string) => pathToFileURL(resolve(`dist/src/node/process
 const PRELUDE = `
   import { once } from 'node:events';
   import { Worker } from 'node:worker_threads';
-  import { dieBy } from '${moduleUrl('die')}';
+  import { dieBy, exitAfterLog } from '${moduleUrl('die')}';
   import { createLog, standardError } from '${moduleUrl('log')}';
   const settings = { level: 'info', format: 'json' };
   const log = createLog(settings, 'main');
@@ -111,6 +111,19 @@ describe.skipIf(lacksProc())('standard error', () => {
   it('does not keep a process from ending while it is blocked', async () => {
     const { exited } = run('pipe', `await logIn('a', 300, 6000); process.exit(7);`);
     expect(await exited).toEqual([7, null]);
+  });
+
+  it('does not keep it from ending if the pipe cannot be opened anew, as one of another user', async () => {
+    const { exited } = run(
+      'pipe',
+      `const { execFileSync } = await import('node:child_process');
+       // A second program on the same pipe makes it blocking.
+       execFileSync('true', { stdio: 'inherit' });
+       Atomics.store(standardError().state, 4, -1);
+       await logIn('a', 300, 6000);
+       await exitAfterLog();`,
+    );
+    expect(await exited).toEqual([null, 'SIGKILL']);
   });
 
   it('as a pipe gets each line once while no descriptor is free', async () => {

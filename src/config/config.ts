@@ -222,9 +222,10 @@ type Outcome = { kind: 'value'; value: unknown } | { kind: 'fault'; text: string
 /** Validates a value. Text can be read in several ways, and the first reading that the key accepts is used. */
 function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
   const { isSecret, holds } = factsOf(leaf.key);
-  const list = holds === 'items' ? readings.find(Array.isArray) : undefined;
-  const items = list && withReadFields(leaf.schema, list);
-  for (const reading of items ? [...readings, items] : withAmounts(leaf.key, readings)) {
+  const lists =
+    holds === 'items' ? readings.filter(Array.isArray).map(list => withReadFields(leaf.schema, list)) : [];
+  const [items] = lists;
+  for (const reading of items ? [...readings, ...lists] : withAmounts(leaf.key, readings)) {
     const parsed = leaf.schema.safeParse(reading);
     if (!parsed.success) continue;
     const error = isSecret ? undefined : textError(holds, String(reading));

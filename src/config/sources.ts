@@ -23,6 +23,7 @@ export const yaml = (): typeof import('yaml') => createRequire(import.meta.url)(
 const ENV_PREFIX = 'SHOALMQ_';
 const DEPTH_MAX = 8;
 const QUOTE_HINT = 'A text that begins with ! or * needs quotes';
+const BARE_HASH = "A # without quotes begins a comment. For the topic filter, write '#'";
 const NO_ANCHOR = `An alias has no anchor. ${QUOTE_HINT}`;
 
 /**
@@ -47,6 +48,8 @@ export function readYaml(file: string, text: string, errors: string[], warnings:
       remedy: 'Correct the YAML of that line; "shoalmq config-keys" lists what can be set.',
     });
   }
+  for (const { offset, message } of lostEntries(document, withPlainBlanks(text)))
+    errors.push(`${file} line ${lines.linePos(offset).line}: ${message}`);
   const given: Given[] = [];
   const visit = (prefix: string, raw: unknown, line: number, depth: number): void => {
     const node = isAlias(raw) ? raw.resolve(document) : (raw as Node | null | undefined);
@@ -69,7 +72,7 @@ export function readYaml(file: string, text: string, errors: string[], warnings:
       // A text in place of a section is often its main value, such as the URL of a webhook.
       const shown = typeof value === 'string' || Array.isArray(value) ? typeName(value) : shownValue(value);
       errors.push(`${prefix} is ${shown} (from ${source}), allowed is a section of keys`);
-    } else given.push({ key: prefix, value, readings: yamlReadings(node, value), source });
+    } else given.push({ key: prefix, value, readings: yamlReadings(node, value, document), source });
   };
   visit('', document.contents, 1, 0);
   return given;
@@ -83,6 +86,42 @@ export function syntaxErrorOf(
   if (error === undefined) return undefined;
   const message = error.code === 'TAG_RESOLVE_FAILED' ? `A tag is unknown. ${QUOTE_HINT}` : error.message;
   return { offset: error.pos[0], message: message.replace(/(?<=\S): .*| \\.*/s, '') };
+}
+
+/** Finds the empty entries of lists, and the topic filters that YAML has taken for a comment. */
+export function lostEntries(
+  document: Document,
+  text: string,
+): { readonly offset: number; readonly message: string }[] {
+  const { isPair, isScalar, visit } = yaml();
+  const found: { offset: number; message: string }[] = [];
+  visit(document, {
+    Scalar(place, { value, source, range }, path) {
+      if (value !== null || source !== '') return;
+      const [offset] = range!;
+      const [rest] = /^.*/.exec(text.slice(offset))!;
+      const isHash = rest.trim() === '#';
+      const parent = path.at(-1);
+      const takesFilters =
+        isPair(parent) && isScalar(parent.key) && /(filter|topic)s?$/i.test(String(parent.key.value));
+      if (typeof place === 'number')
+        found.push({ offset, message: isHash ? BARE_HASH : 'An entry of the list is empty' });
+      else if (isHash && takesFilters) found.push({ offset, message: BARE_HASH });
+    },
+  });
+  return found;
+}
+
+/** Returns a value with its numbers and booleans as they are written, because `0012` and `1.10` may be names. */
+function asWritten(raw: unknown, document: Document): unknown {
+  const { isAlias, isMap, isScalar, isSeq } = yaml();
+  const node = isAlias(raw) ? raw.resolve(document) : raw;
+  if (isSeq(node)) return node.items.map(item => asWritten(item, document));
+  if (isMap(node))
+    return Object.fromEntries(
+      node.items.map(({ key, value }) => [asWritten(key, document), asWritten(value, document)]),
+    );
+  return isScalar(node) && node.value !== null ? (node.source ?? String(node.value)) : null;
 }
 
 /** Returns whether a node contains an alias without an anchor. */
@@ -107,13 +146,22 @@ export function withPlainBlanks(text: string): string {
 /**
  * Returns the interpretations of a YAML value, to accept `port: "1884"`, `enabled: yes`, or one seed instead of a list.
  */
-function yamlReadings(node: Node, value: unknown): unknown[] {
+function yamlReadings(node: Node, value: unknown, document: Document): unknown[] {
   if (Array.isArray(value)) {
     const parts = value.map(part => (typeof part === 'string' ? scalar(part) : part));
-    return [value, parts, value.map(String)];
+    return [value, parts, isCircular(value) ? value : asWritten(node, document)];
   }
   const written = yaml().isScalar(node) ? (node.source ?? value) : value;
   return typeof written === 'string' ? [value, ...readingsOf(written)] : [value];
+}
+
+function isCircular(value: unknown): boolean {
+  try {
+    JSON.stringify(value);
+    return false;
+  } catch {
+    return true;
+  }
 }
 
 function isSection(key: string): boolean {
@@ -197,16 +245,18 @@ export function readingsOf(written: string): unknown[] {
   const bare = unquoted(written.trim());
   const parts = bare.split(',').map(part => part.trim());
   const word = bare.normalize('NFKC').toLowerCase();
-  const readings = [written, scalar(bare), parts.map(scalar), parts, word];
+  const texts = bare.startsWith('[') ? [scalar(bare, 'failsafe')] : [];
+  const readings = [written, scalar(bare), ...texts, parts.map(part => scalar(part)), parts, word];
   const flag = BOOLEAN_WORDS.get(word);
   if (flag === undefined) return readings;
   // Tools that read YAML 1.1, such as Helm, turn the word `off` into false. A 0 is more likely meant as an amount.
   return flag || word === '0' ? [...readings, flag] : [...readings, flag, 'off'];
 }
 
-function scalar(text: string): unknown {
+/** The schema `failsafe` keeps every value as text. */
+function scalar(text: string, schema: 'core' | 'failsafe' = 'core'): unknown {
   try {
-    return yaml().parse(text, { logLevel: 'error' });
+    return yaml().parse(text, { logLevel: 'error', schema });
   } catch {
     return text;
   }

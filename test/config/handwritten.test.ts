@@ -44,6 +44,37 @@ limits: {queueDropPolicy: Oldest}
     expect(config.limits.queueDropPolicy).toBe('oldest');
   });
 
+  it('takes a name that looks like a number as it is written', () => {
+    const rules = '[{prefix: 0012, tenant: 1.10, periodSeconds: 40min}, {prefix: 1e3, exempt: true}]';
+    const filters = '[007, 1.10]';
+    for (const config of [
+      load(`devices: {rules: ${rules}}\narchive: {filters: ${filters}}`),
+      load('', {}, [`devices.rules=${rules}`, `archive.filters=${filters}`]),
+    ]) {
+      expect(config.archive.filters).toEqual(['007', '1.10']);
+      expect(config.devices.rules).toMatchObject([
+        { prefix: '0012', tenant: '1.10', periodSeconds: 2400 },
+        { prefix: '1e3', exempt: true },
+      ]);
+    }
+  });
+
+  it.each([
+    ['archive:\n  filters:\n    - #\n', /line 3: A # without quotes/],
+    ['archive:\r\n  filters: # \r\n  keepDays: 3\r\n', /line 2: A # without quotes/],
+    ['archive:\n  tenants:\n    - tenant: acme\n      filters: #', /line 4: A # without quotes/],
+    ['archive:\n  filters:\n    - a\n    -\n', /line 4: An entry of the list is empty/],
+    ['devices:\n  rules: [{prefix: meter-*, periodSeconds: 1h}]', /has no wildcards/],
+  ])('refuses %j', (text, message) => {
+    expect(() => load(text)).toThrow(message);
+  });
+
+  it('takes comments where they replace no filter', () => {
+    const text =
+      'limits: #\narchive:\n  filters: #\n    - a/# # all of a\n    - # the second\n      b\nevents:\n  deliveryTopics: # none yet\n';
+    expect(load(text).archive.filters).toEqual(['a/#', 'b']);
+  });
+
   it('takes them from the environment and assignments, too', () => {
     const env = { SHOALMQ_LISTENERS__TCP__PORT: '"1884"\r', SHOALMQ_NODE__NAME: 'a\r' };
     const config = load('', env, ['listeners.ws.enabled=no', 'log.level=Error', 'cluster.seeds=a:1, b:2']);

@@ -8,7 +8,7 @@ import { keysOf, unwrapped } from '../../config/defaults.js';
 import { nearest } from '../../config/keys.js';
 import { withAmounts } from '../../config/readings.js';
 import { shownKey } from '../../config/redaction.js';
-import { readingsOf, syntaxErrorOf, withPlainBlanks, yaml } from '../../config/sources.js';
+import { lostEntries, readingsOf, syntaxErrorOf, withPlainBlanks, yaml } from '../../config/sources.js';
 import { clean } from '../../control/finding.js';
 import type { Path } from './setup.js';
 import { withVariables } from './variables.js';
@@ -47,6 +47,8 @@ export class SetupDocument {
     const error = syntaxErrorOf(document);
     if (error !== undefined)
       this.faults.push({ line: lineCounter.linePos(error.offset).line, text: error.message });
+    for (const { offset, message } of lostEntries(document, withPlainBlanks(text)))
+      this.faults.push({ line: lineCounter.linePos(offset).line, text: message });
     this.root = document.contents;
     // A failed export leaves an empty file, with which --prune would delete everything.
     if (error === undefined && isEmpty(this.root))

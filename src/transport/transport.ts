@@ -243,6 +243,9 @@ export interface ListenerOptions {
   readonly onRejected?: OnRejected | undefined;
 }
 
+/** In the reason for a rejection, this text comes before the name of the client's certificate, if that is known. */
+export const NAMES_CERTIFICATE = '; it is ';
+
 export type OnRejected = (
   remoteAddress: string | undefined,
   remotePort: number | undefined,

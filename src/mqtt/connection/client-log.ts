@@ -4,7 +4,12 @@ import type { RefusalKind } from '../../clients/refusals.js';
 import { REASON } from '../../codec/codec.js';
 import { DROP_TEXTS } from '../../contract/drops.js';
 import type { Action, Identity } from '../../plugin/plugin.js';
-import type { ClientSocket, CloseCause, OnRejected } from '../../transport/transport.js';
+import {
+  type ClientSocket,
+  type CloseCause,
+  NAMES_CERTIFICATE,
+  type OnRejected,
+} from '../../transport/transport.js';
 import type { ListenerAccess } from './listener-access.js';
 import { RecentRefusals } from './recent-refusals.js';
 
@@ -112,8 +117,10 @@ export class ClientLog {
   /** Logs a connection that a listener rejected before any MQTT packet was read. */
   readonly notAdmitted: OnRejected = (remoteAddress, remotePort, reason) => {
     this.refusals.write(() => ({ remoteAddress, remotePort }), reason);
-    const client = { clientId: '', user: '', address: remoteAddress ?? '', listener: '' };
-    this.recent.add({ kind: 'connection', cause: reason }, client);
+    // A cause of its own for each certificate would displace the other causes.
+    const [cause, user = ''] = reason.split(NAMES_CERTIFICATE, 2);
+    const client = { clientId: '', user, address: remoteAddress ?? '', listener: '' };
+    this.recent.add({ kind: 'connection', cause: cause! }, client);
   };
 
   /** Logs a PUBLISH to a topic, or a SUBSCRIBE to a filter, for which the client has no permission. */

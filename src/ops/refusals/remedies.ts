@@ -8,6 +8,8 @@ const BAD_PACKET = 'Check that the client speaks MQTT, and uses TLS or WebSocket
 const BAD_PACKET_IN_SESSION =
   'The client has logged in, and has then sent a packet that MQTT forbids. Correct the client, or update its MQTT library.';
 const BAD_TOPIC = 'Correct the topic, or raise limits.topicBytesMax, topicLevelsMax or topicLevelBytesMax.';
+const REVOKED =
+  'Give the device a new certificate. If you have revoked this one because it was stolen, nothing needs to be done.';
 const ELSEWHERE = 'Let the client connect to another node.';
 
 /** These causes share their reason code with others, or have none. A detail in parentheses is not searched. */
@@ -89,6 +91,7 @@ export function remedyOf({
   cause,
   tenant,
 }: Pick<RefusalGroup, 'kind' | 'reasonCode' | 'cause' | 'tenant'>): string {
+  if (cause.endsWith('is not accepted (CERT_REVOKED)')) return REVOKED;
   const words = cause.split(' (', 1)[0]!;
   const special = BY_CAUSE.find(([pattern]) => pattern.test(words));
   if (special !== undefined) return special[1];

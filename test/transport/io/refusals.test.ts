@@ -1,6 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { checkTlsFiles } from '../../../src/transport/io/tls/tls-files.js';
 import { IS_CLIENT, issue, revoke } from '../../e2e/certificates.js';
 import { until } from '../transport.contract.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from './listener-rig.js';
@@ -15,15 +16,31 @@ describe.each(IMPLEMENTATIONS.filter(isSecure).filter(isOnNode))('a refused hand
   it.each(['optional', 'required'] as const)('is logged with its reason and address (%s)', async mode => {
     const { refusal } = await open(name, { tls, requestClientCertificate: mode });
     for (const maxVersion of ['TLSv1.2', 'TLSv1.3'])
-      expect(await refusal({ tls: { ...revoked, maxVersion } })).toBe(
+      expect(await refusal({ tls: { ...revoked, maxVersion } })).toContain(
         "127.0.0.1: the TLS handshake failed: the client's certificate is not accepted (CERT_REVOKED)",
       );
+  });
+
+  it('names a revoked certificate', async () => {
+    const { refusal } = await open(name, { tls, requestClientCertificate: 'optional' });
+    expect(await refusal({ tls: revoked })).toMatch(/; it is revoked \(serial number [\dA-F]+\)$/);
   });
 
   it("is logged with the client's address behind a proxy", async () => {
     const { refusal } = await open(name, { tls, requestClientCertificate: 'required', proxyProtocol: true });
     const prologue = Buffer.from('PROXY TCP4 192.0.2.7 127.0.0.1 4711 8883\r\n');
     expect(await refusal({ prologue })).toMatch(/^192.0.2.7: the TLS handshake failed: .*certificate/);
+  });
+});
+
+it('a revocation list in DER is refused with the command that converts it', async () => {
+  const file = join(certificates.directory, 'lists.der');
+  writeFileSync(
+    file,
+    Buffer.from(String(revoke(certificates.authority, revoked)).replace(/-.*-/g, ''), 'base64'),
+  );
+  await expect(checkTlsFiles({ ...tls, revocationFile: file })).rejects.toMatchObject({
+    remedy: expect.stringContaining('openssl crl -inform DER'),
   });
 });
 

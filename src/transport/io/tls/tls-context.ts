@@ -7,7 +7,7 @@ import {
   type Server,
 } from 'node:tls';
 import { tlsGroups } from '../../../base/io/tls-groups.js';
-import type { ClientCertificate } from '../../transport.js';
+import { type ClientCertificate, NAMES_CERTIFICATE } from '../../transport.js';
 import { checkTlsFiles, type TlsFiles } from './tls-files.js';
 import { cipherWarnings, protocolOptions, type TlsProtocol } from './tls-protocol.js';
 import { PreSharedKeys } from './tls-psk.js';
@@ -157,13 +157,20 @@ export class TlsContext {
       return this.requiresCertificate ? 'the client has no certificate' : undefined;
     const { fingerprint256, serialNumber = '', subject, valid_to: validTo = '' } = certificate;
     const error = verifyError ?? (Date.parse(validTo) < Date.now() ? 'CERT_HAS_EXPIRED' : undefined);
-    if (error !== undefined) return certificateRefusal(error);
     const name: string | string[] | undefined = subject?.CN;
     const client = { commonName: (Array.isArray(name) ? name[0] : name) ?? '', fingerprint256, serialNumber };
+    if (error === REVOKED) return revocationOf(client);
+    if (error !== undefined) return certificateRefusal(error);
     this.#revocations?.follow(client, certificate);
     // OpenSSL has judged a handshake by the lists with which it began.
-    return this.isRevoked(client) ? certificateRefusal('CERT_REVOKED') : client;
+    return this.isRevoked(client) ? revocationOf(client) : client;
   }
+}
+
+const REVOKED = 'CERT_REVOKED';
+
+function revocationOf({ commonName, serialNumber }: ClientCertificate): string {
+  return `${certificateRefusal(REVOKED)}${NAMES_CERTIFICATE}${commonName} (serial number ${serialNumber})`;
 }
 
 /** Returns the reason for the log, given OpenSSL's code for the fault of a client's certificate. */

@@ -60,7 +60,15 @@ async function readRevocations(file: string): Promise<string[]> {
     if (crl.length === 0) throw new Error('no list is found');
     createSecureContext({ crl });
   } catch (error) {
-    throw certificateError(`the revocation file ${file} holds no valid PEM revocation list`, error);
+    throw new ShoalError(
+      'SHOAL_TLS_CERTIFICATE',
+      `tls: the revocation file ${file} holds no valid PEM revocation list`,
+      {
+        cause: error,
+        remedy:
+          'Set crlFile to a list in PEM. If yours is in DER, convert it with "openssl crl -inform DER -in FILE -out crl.pem".',
+      },
+    );
   }
   return crl;
 }

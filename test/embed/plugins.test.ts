@@ -1,5 +1,5 @@
 /** Plugins as their authors write them: files in a project that has `shoalmq` installed, on a broker with real clients. */
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { createHmac } from 'node:crypto';
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -36,6 +36,16 @@ it('the helpers can be imported by their documented path', () => {
     console.log(refuse(REFUSE.NOT_AUTHORIZED, '').reasonCode);`;
   const output = execFileSync(process.execPath, ['--input-type=module', '-e', program], { cwd: project });
   expect(String(output)).toBe('135\n');
+});
+
+it('a plugin outside a project is refused with a command that makes it work', () => {
+  const folder = mkdtempSync(join(tmpdir(), 'shoalmq-global-'));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  writeFileSync(join(folder, 'plugin.mjs'), `import 'shoalmq/plugin'; export const hooks = {};`);
+  const command = [resolve('dist/cli.js'), 'check-config', '--set', 'auth.plugin=plugin.mjs'];
+  const check = () => spawnSync(process.execPath, command, { cwd: folder, encoding: 'utf8' });
+  execFileSync('sh', ['-c', /mkdir .*/.exec(check().stderr)![0]]);
+  expect(check().status).toBe(0);
 });
 
 it('the example of the manual admits devices, each to its own topics', async () => {

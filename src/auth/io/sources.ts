@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
-import { resolve } from 'node:path';
+import { createRequire } from 'node:module';
+import { dirname, join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { shortDigestOf } from '../../base/digest.js';
 import type { Env } from '../../base/env.js';
@@ -186,13 +187,23 @@ export function pluginError(plugin: string, message: string, remedy?: string): S
   return new ShoalError('SHOAL_AUTH_PLUGIN', `${plugin} ${message}`, remedy === undefined ? {} : { remedy });
 }
 
+/** Node.js looks for packages only in the folders above a module, and never among the global ones. */
+function linkRemedy(path: string): string {
+  const installed = dirname(createRequire(import.meta.url).resolve('shoalmq/package.json'));
+  const modules = join(dirname(path), 'node_modules');
+  return `Link ShoalMQ beside the plugin: mkdir -p "${modules}" && ln -s "${installed}" "${join(modules, 'shoalmq')}"`;
+}
+
 async function loadHooks(plugin: string, path: string): Promise<Hooks> {
   let module: { hooks?: Hooks };
   try {
     module = await import(pathToFileURL(path).href);
   } catch (cause) {
     const reason = cause instanceof Error ? cause.message : String(cause);
-    throw new ShoalError('SHOAL_AUTH_PLUGIN', `cannot load ${plugin}: ${reason}`, { cause });
+    throw new ShoalError('SHOAL_AUTH_PLUGIN', `cannot load ${plugin}: ${reason}`, {
+      cause,
+      ...(/^Cannot find (package|module) 'shoalmq['/]/.test(reason) && { remedy: linkRemedy(path) }),
+    });
   }
   if (typeof module.hooks !== 'object' || module.hooks === null)
     throw pluginError(plugin, 'does not export "hooks"');

@@ -94,7 +94,7 @@ function metrics(): string {
   const sections = {
     Node: [releaseMetric(), ...collectFamilies(NOBODY)],
     Listeners: listenerMetrics(NOBODY, NOBODY),
-    Tenants: tenantMetrics(NOBODY, NOBODY, 0),
+    Tenants: tenantMetrics(NOBODY, { watch() {} } as never, 0),
     Queues: queueMetrics(NOBODY),
     Archive: archiveMetrics(NOBODY),
     'Bridges and sinks': bridgeMetrics(NOBODY),

@@ -47,12 +47,26 @@ export function tenantMetrics(
 ): CollectedMetric[] {
   let shown = new Set<string>();
   let rows: Map<string, Statistics> | undefined;
+  const stored = new Set<string>();
+  records.watch(TENANT, (key, record) => {
+    const tenant = key.slice(prefixOf(TENANT).length);
+    if (record === undefined) stored.delete(tenant);
+    else stored.add(tenant);
+  });
   // The families of one scrape are read in the same turn, and share one choice of tenants.
   const read = () => {
     if (rows !== undefined) return rows;
     queueMicrotask(() => (rows = undefined));
     shown = chooseTenants(usage.ofNode, records, shown, tenantsMax);
-    return (rows = rowsOf(usage.ofNode, shown));
+    rows = rowsOf(usage.ofNode, shown);
+    // Prometheus misses the first increase of a counter that does not begin at 0. An idle tenant displaces no other.
+    for (const tenant of stored) {
+      if (shown.size >= tenantsMax) break;
+      if (rows.has(tenant)) continue;
+      shown.add(tenant);
+      rows.set(tenant, NO_STATISTICS);
+    }
+    return rows;
   };
   const family = (type: 'gauge' | 'counter', [name, at, help]: readonly [string, number, string]) =>
     collected(type, `shoalmq_tenant_${name}`, `${help}, by tenant.`, ['tenant'], () =>

@@ -392,18 +392,16 @@ const events = z.strictObject({
     .describe(
       'client events to report, both on $SYS and to the webhook. The webhook gets overdue and returned only if you add them; $SYS also has them with the default list. If the list has neither delivered nor undelivered, deliveryTopics turns on both',
     ),
-  deliveryTopics: live(
-    z
-      .array(
-        text
-          .max(1024)
-          .refine(
-            filter => parseFilter(filter, PROTOCOL_TOPIC_LIMITS).kind === 'plain',
-            'must be a topic filter, such as devices/+/commands/#',
-          ),
-      )
-      .max(64),
-  )
+  deliveryTopics: z
+    .array(
+      text
+        .max(1024)
+        .refine(
+          filter => parseFilter(filter, PROTOCOL_TOPIC_LIMITS).kind === 'plain',
+          'must be a topic filter, such as devices/+/commands/#',
+        ),
+    )
+    .max(64)
     .default([])
     .describe(
       'topic filters, such as "devices/+/commands/#", for whose messages at QoS 1 and 2 the events delivered and undelivered are reported, in all tenants',
@@ -665,7 +663,7 @@ export const configSchema = z.strictObject({
   bridges: live(bridges).prefault({}),
   queues: live(queues).prefault({}),
   archive: archive.prefault({}),
-  events: events.prefault({}),
+  events: live(events).prefault({}),
   shutdown: z
     .strictObject({
       timeoutMs: whole(

@@ -61,8 +61,8 @@ const REASON_BY_CODE = new Map<number, string>([
 export class ClientEvents {
   recorder: EventRecorder | null = null;
   private readonly thread: EventParts;
-  private readonly options: ClientEventOptions;
-  private readonly wanted: ReadonlySet<string>;
+  private options: ClientEventOptions;
+  private wanted: ReadonlySet<string>;
   private readonly message = new Message();
   private waiting: ClientEvent[] = [];
   private readonly drops = new Map<string, { readonly first: ClientEvent; count: number }>();
@@ -73,6 +73,11 @@ export class ClientEvents {
     this.thread = thread;
     this.options = options;
     this.wanted = wantedEvents(options.settings);
+  }
+
+  configure(settings: EventSettings): void {
+    this.options = { ...this.options, settings };
+    this.wanted = wantedEvents(settings);
   }
 
   /** True if some event needs the `ShardMonitor`, which is on the path of a message. */

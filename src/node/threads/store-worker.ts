@@ -151,6 +151,7 @@ class StoreWorker {
   private ticks = 0;
   /** The number of requests that were handled by the end of the last turn. */
   private requests = 0;
+  private reportsSessionEnds = false;
   private isLeaving = false;
   private failed = false;
   private stop: (closeDueMs: number) => void = () => undefined;
@@ -234,7 +235,10 @@ class StoreWorker {
       schedule: flush => queueMicrotask(flush),
       post: report => main.report(STORE_REPORT, report),
     });
-    main.on(FOLLOWING, following => messages.follow(following));
+    main.on(FOLLOWING, following => {
+      this.reportsSessionEnds = following.reportsSessionEnds;
+      messages.follow(following);
+    });
     return messages;
   }
 
@@ -320,7 +324,7 @@ class StoreWorker {
     const { mqttPeers, matchPeer, standalone } = input;
     const services = servicesOf(modules);
     const keys = hashKeys(input.hashSeed);
-    const reportEvent = sessionEndReporter(input.config, () => time.dateMs(), this.main);
+    const reportEvent = sessionEndReporter(input.config.node.name, () => time.dateMs(), this.main);
     const timeMark = new TimeMark(engine, () => time.nowMs());
     time.raiseTo(timeMark.untilMs);
     const sendFrame = this.siblings?.frame ?? wire?.frame ?? kv.frame;
@@ -371,7 +375,7 @@ class StoreWorker {
       hasSiblings: input.siblings !== undefined,
       isExtra: input.extra !== undefined,
       onSessionEnded: (session, end) => {
-        reportEvent?.(session, end);
+        if (this.reportsSessionEnds) reportEvent(session, end);
         if (end === 'evicted') this.memoryShortage.relieved();
         const limitSeconds = this.ranges.expiryLimits.of(session.tenant);
         this.expired.onEnded(session, end, limitSeconds, env.clock.monotonicMs());

@@ -11,43 +11,70 @@
  */
 import { DEFAULT_EVENT_NAMES } from '../../base/event-names.js';
 import type { ClientEvent } from '../../contract/events.js';
-import { feature } from '../../control/control.js';
+import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { StoreReports } from './store-reports.js';
 import { CLIENT_EVENTS } from './thread-messages.js';
+import { Webhook } from './webhook.js';
 
-export const eventsFeature = feature({
-  name: 'events',
-  async start(context) {
-    const { config, env, threads } = context;
-    const stores = new StoreReports(context);
-    const { webhook: settings, sys, names } = config.events;
-    const { url } = settings;
-    const webhook =
-      url === undefined
-        ? undefined
-        : new (await import('./webhook.js')).Webhook({ ...settings, url }, env.log, threads.block);
-    const publish = (events: readonly ClientEvent[]): void => {
-      const [publisher] = sys && events.length > 0 ? threads.mqtt : [];
-      if (publisher !== undefined) threads.send(publisher, CLIENT_EVENTS, events);
-    };
-    threads.onReport(CLIENT_EVENTS, (events, { role }) => {
-      webhook?.add(events);
-      if (role !== 'mqtt') publish(events);
+export const eventsFeature = feature({ name: 'events', start: context => new Events(context) });
+
+export class Events implements Hooks {
+  webhook: Webhook | undefined;
+  private readonly context: FeatureContext;
+  private readonly stores: StoreReports;
+  /** The last attempt of a webhook that a reload has removed. */
+  private removal: Promise<void> | undefined;
+
+  constructor(context: FeatureContext) {
+    this.context = context;
+    this.stores = new StoreReports(context);
+    this.configureWebhook();
+    context.threads.onReport(CLIENT_EVENTS, (events, { role }) => {
+      this.webhook?.add(events);
+      if (role !== 'mqtt') this.publish(events);
     });
+  }
+
+  /** Sends events that the main thread has produced. */
+  readonly report = (events: readonly ClientEvent[]): void => {
+    const { names } = this.context.config.events;
+    const named = events.filter(({ event }) => names.some(name => name === event));
+    if (named.length > 0) this.webhook?.add(named);
     // A subscriber chooses its events by topic, whereas a webhook's server may refuse a batch with an unknown event.
-    const publishesAll = DEFAULT_EVENT_NAMES.every(name => names.includes(name));
-    return {
-      server: webhook?.server,
-      /** Sends events that the main thread has produced. */
-      report(events: readonly ClientEvent[]): void {
-        const named = events.filter(({ event }) => names.some(name => name === event));
-        if (named.length > 0) webhook?.add(named);
-        publish(publishesAll ? events : named);
-      },
-      open: () => stores.setServing(true),
-      reload: () => stores.configure(),
-      stop: () => stores.setServing(false),
-      close: () => webhook?.close(),
-    };
-  },
-});
+    this.publish(DEFAULT_EVENT_NAMES.every(name => names.includes(name)) ? events : named);
+  };
+
+  open(): void {
+    this.stores.setServing(true);
+  }
+
+  reload(): void {
+    this.stores.configure();
+    this.configureWebhook();
+  }
+
+  stop(): void {
+    this.stores.setServing(false);
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([this.removal, this.webhook?.close()]);
+  }
+
+  private configureWebhook(): void {
+    const { config, env, threads } = this.context;
+    const { url, ...settings } = config.events.webhook;
+    if (url === undefined) {
+      this.removal = this.webhook?.close('its URL is removed') ?? this.removal;
+      this.webhook = undefined;
+    } else if (this.webhook === undefined)
+      this.webhook = new Webhook({ ...settings, url }, env.log, threads.block);
+    else this.webhook.configure({ ...settings, url });
+  }
+
+  private publish(events: readonly ClientEvent[]): void {
+    const { config, threads } = this.context;
+    const [publisher] = config.events.sys && events.length > 0 ? threads.mqtt : [];
+    if (publisher !== undefined) threads.send(publisher, CLIENT_EVENTS, events);
+  }
+}

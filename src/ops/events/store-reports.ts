@@ -1,3 +1,4 @@
+import { wantedEvents } from '../../contract/events.js';
 import { MODULE } from '../../contract/hosts.js';
 import type { FeatureContext } from '../../control/control.js';
 import { type NodeRequest, nodeRequest, objectOf } from '../../control/nodes.js';
@@ -24,7 +25,11 @@ export class StoreReports {
 
   configure(): void {
     const { config, threads, nodes } = this.context;
-    const following = { filters: config.events.deliveryTopics, isServing: this.isServing };
+    const following = {
+      filters: config.events.deliveryTopics,
+      isServing: this.isServing,
+      reportsSessionEnds: wantedEvents(config.events).has('session_ended'),
+    };
     if (following.filters.length > 0)
       this.forward ??= nodes.serve('events', {
         report: nodeRequest({

@@ -11,6 +11,8 @@ export interface Following {
   readonly filters: readonly string[];
   /** False before the node serves clients, and once it stops. */
   readonly isServing: boolean;
+  /** True if the event `session_ended` is wanted. */
+  readonly reportsSessionEnds: boolean;
 }
 
 export const FOLLOWING = threadMessage<Following>('following');

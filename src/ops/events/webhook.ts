@@ -50,12 +50,15 @@ const LOST = EVENTS_LOST + EVENT_LOSS.WEBHOOK;
  */
 export class Webhook implements Closable {
   readonly server = new OutsideServer(() => reachOrigin(this.url));
-  private readonly settings: WebhookSettings;
+  private settings: WebhookSettings;
   private readonly log: Log;
   private readonly values: Float64Array;
   private readonly timing: WebhookTiming;
-  private readonly url: URL;
-  private readonly agent: HttpAgent;
+  private url: URL;
+  private readonly agents = {
+    http: new HttpAgent({ keepAlive: true }),
+    https: new HttpsAgent({ keepAlive: true }),
+  };
   private readonly idPrefix = randomBytes(6).toString('hex');
   /** The waiting events, as JSON. */
   private readonly waiting = new Fifo<string>();
@@ -76,7 +79,12 @@ export class Webhook implements Closable {
     this.values = counters.values;
     this.timing = timing;
     this.url = new URL(settings.url);
-    this.agent = new (this.url.protocol === 'https:' ? HttpsAgent : HttpAgent)({ keepAlive: true });
+  }
+
+  /** The waiting events stay, and the next attempt uses these settings. */
+  configure(settings: WebhookSettings): void {
+    this.settings = settings;
+    this.url = new URL(settings.url);
   }
 
   add(events: readonly ClientEvent[]): void {
@@ -104,8 +112,9 @@ export class Webhook implements Closable {
   }
 
   private async sendAll(): Promise<void> {
-    const { waiting, settings } = this;
+    const { waiting } = this;
     do {
+      const { settings } = this;
       const isFull = waiting.length >= settings.batchEventsMax || this.waitingBytes >= this.batchBytes;
       await this.pause(isFull ? 0 : this.timing.lingerMs);
       const batch: string[] = [];
@@ -160,13 +169,14 @@ export class Webhook implements Closable {
 
   /** Resolves with the status of the response, or with the reason why there is none. Redirects are not followed. */
   private post(body: string): Promise<number | string> {
-    const { url, agent } = this;
+    const { url, agents } = this;
     const { token, timeoutMs } = this.settings;
     const headers = {
       'Content-Type': 'application/json',
       ...(token && { Authorization: `Bearer ${token}` }),
     };
-    const request = url.protocol === 'https:' ? httpsRequest : httpRequest;
+    const [request, agent] =
+      url.protocol === 'https:' ? [httpsRequest, agents.https] : [httpRequest, agents.http];
     return new Promise(resolve => {
       let result: number | string | undefined;
       const outgoing = request(
@@ -199,14 +209,15 @@ export class Webhook implements Closable {
   }
 
   /** Tries once more to post the waiting events. */
-  async close(): Promise<void> {
+  async close(cause = 'the node stops'): Promise<void> {
     const lostBefore = this.values[LOST]!;
     const timer = setTimeout(() => this.closed.abort(), this.timing.closeMs);
     this.closing.abort();
     await this.sending;
     clearTimeout(timer);
-    this.agent.destroy();
+    for (const agent of Object.values(this.agents)) agent.destroy();
+    this.values[WEBHOOK_PENDING_BYTES] = 0;
     const events = this.values[LOST]! - lostBefore + this.waiting.length;
-    if (events > 0) this.warn({ events }, 'the node stops before the webhook has taken all events');
+    if (events > 0) this.warn({ events }, `${cause} before the webhook has taken all events`);
   }
 }

@@ -21,7 +21,7 @@ export const serversFeature = feature({ name: 'servers', start: context => new S
 
 export class Servers implements Hooks {
   private readonly context: FeatureContext;
-  private readonly webhook = new ServerState();
+  private webhook = new ServerState();
   private sources = new Map<string, { readonly name: string; readonly state: ServerState }>();
   private rounds: Closable | undefined;
 
@@ -103,8 +103,9 @@ export class Servers implements Hooks {
   }
 
   private async checkWebhook(): Promise<void> {
-    const { server } = this.context.use(eventsFeature);
-    if (server && this.webhook.onRound([server.takeOutcomes()], this.quietRoundsMax))
+    const server = this.context.use(eventsFeature).webhook?.server;
+    if (server === undefined) this.webhook = new ServerState();
+    else if (this.webhook.onRound([server.takeOutcomes()], this.quietRoundsMax))
       this.webhook.onProbe(await server.probe());
   }
 

@@ -28,6 +28,7 @@ export const tracesInThread: ThreadFeature = context => {
   follow();
   return {
     reload() {
+      monitor.events!.configure(context.config.events);
       monitor.attach();
       follow();
     },

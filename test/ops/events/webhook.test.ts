@@ -65,6 +65,22 @@ async function next(status?: number): Promise<Posted> {
   return request;
 }
 
+it('keeps its waiting events when its settings change', async () => {
+  open();
+  add('abc');
+  const { response } = await next();
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/other`;
+  webhook.configure({ url, token: 'new', batchEventsMax: 2, bufferBytesMax: 1e6, timeoutMs: 60_000 });
+  response.writeHead(401).end();
+  const repeated = await next(200);
+  expect([repeated.clientIds, repeated.authorization, repeated.response.req.url]).toEqual([
+    'ab',
+    'Bearer new',
+    '/other',
+  ]);
+  expect((await next(200)).clientIds).toBe('c');
+});
+
 it('posts batches in order, repeats a failed one with the same ids, and logs no secret', async () => {
   open();
   add('abc');

@@ -14,11 +14,12 @@
  * | payload-paths.ts, readings.ts | the numbers in payloads |
  * | pages.ts, export.ts, changes.ts | shared by the command and the dashboard: paging, CSV and NDJSON, deletions |
  * | ranges.ts, io/typed-times.ts, io/dates.ts | also shared: the range of a search, and the reading and writing of times |
- * | space.ts | how much of its disk the archive may use |
+ * | space.ts, io/disk-share.ts | how much of its disk the archive may use, and which tenant gives way |
+ * | file-guard.ts | the files of which the archive thread has died |
  * | io/tasks.ts, io/node-archive.ts | the archive thread: its tasks, its input and its periodic work |
  * | io/tenant-folder.ts, io/folder-state.ts | the retention and the gaps of one tenant |
- * | io/tenant-files.ts, io/file-names.ts | the files of one tenant, their conversion and their recovery |
- * | io/log-file.ts, io/parquet-file.ts, io/checked-file.ts | the two file formats, and the checksums of the second |
+ * | io/tenant-files.ts, io/file-names.ts, io/migrate-names.ts | the files of one tenant, their conversion and their recovery |
+ * | io/log-file.ts, io/parquet-file.ts, io/parquet-encoder.ts, io/checked-file.ts | the two file formats, and the checksums of the second |
  * | io/watermark.ts, io/peer-list.ts | the watermark, from which a start derives the gap of a crash, and the names of the other nodes |
  * | io/search.ts, io/pause.ts | the queries, and the pauses between the steps of long work |
  *
@@ -77,6 +78,7 @@ export const GAP_REASONS = [
   'no-answer',
   'node-left',
   'timeout',
+  'restored',
 ] as const;
 export type GapReason = (typeof GAP_REASONS)[number];
 

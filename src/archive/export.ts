@@ -4,58 +4,104 @@
  */
 import type { ArchivedMessage } from './archive.js';
 
-export const EXPORT_FORMATS = ['csv', 'ndjson'] as const;
-export type ExportFormat = (typeof EXPORT_FORMATS)[number];
+export const TEXT_FORMATS = ['csv', 'ndjson'] as const;
+export type TextFormat = (typeof TEXT_FORMATS)[number];
+
+export interface ExportRow extends Omit<ArchivedMessage, 'properties' | 'payloadBytes'> {
+  readonly propertiesJson: string;
+  /** It is undefined if the payload is not valid UTF-8. */
+  readonly payloadText: string | undefined;
+}
 
 export interface Formatter {
   /** The text before the first message. */
   readonly header: string;
-  lineOf(message: ArchivedMessage): string;
+  lineOf(row: ExportRow): string;
 }
 
-const CSV_HEADER = 'id,tenant,topic,clientid,username,timestamp,qos,retain,properties,payload,encoding\r\n';
+/** Excel reads a file as UTF-8 only if it begins with a byte order mark. */
+const CSV_HEADER =
+  '\ufeffid,tenant,topic,clientid,username,timestamp,qos,retain,properties,payload,encoding\r\n';
 /** A spreadsheet would run a cell with one of these beginnings as a formula, also in their full-width forms. */
-const FORMULA = /^\s*[=+\-@＝＋－＠]|^[\t\r\n]/;
-const NEGATIVE_NUMBER = /^-\d+(\.\d+)?$/;
-/** Many readers of CSV drop or refuse these characters. */
-const CONTROL_CHARACTER = /[^\P{Cc}\t\n\r]/u;
+const SIGN = '[=+\\-@＝＋－＠]';
+const NEGATIVE_NUMBER = String.raw`-(?:\d+(?:[.,]\d*)?|[.,]\d+)(?:[eE][+-]?\d+)?`;
+const NEEDS_APOSTROPHE = new RegExp(String.raw`^(?:'|(?!\s*${NEGATIVE_NUMBER}\s*$)(?:\s*${SIGN}|[\t\r\n]))`);
+/**
+ * Where the decimal sign is a comma, a spreadsheet splits the lines at semicolons. Quotes then protect nothing, so a cell
+ * also begins behind each of these characters.
+ */
+const SEPARATOR = String.raw`[;\t\r\n]`;
+const FORMULA = String.raw`[ "\xa0\u3000]*(?!${NEGATIVE_NUMBER} *(?:${SEPARATOR}|$))${SIGN}`;
+const INNER_FORMULA = new RegExp(`${SEPARATOR}(?=${FORMULA})`, 'g');
+const INNER_FORMULA_OR_APOSTROPHE = new RegExp(`${SEPARATOR}(?='|${FORMULA})`, 'g');
+/** Many readers of CSV drop or refuse control characters. */
+const NEEDS_BASE64 = new RegExp(String.raw`[\0-\x08\v\f\x0e-\x1f\x7f-\x9f]|${INNER_FORMULA.source}`);
+const PLAIN_NAME = /^\w[\w/.:-]*$/;
 const UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
-/** `dateText` writes the timestamps of CSV. */
+/** `utcText` writes a date as RFC 3339, with milliseconds. */
 export function formatterOf(
-  format: ExportFormat,
+  format: TextFormat,
   tenant: string,
-  dateText: (dateMs: number) => string,
+  utcText: (dateMs: number) => string,
 ): Formatter {
-  if (format === 'ndjson') return { header: '', lineOf: message => jsonLineOf(message, tenant) };
-  return { header: CSV_HEADER, lineOf: message => csvLineOf(message, tenant, dateText(message.timestamp)) };
+  if (format === 'ndjson') return { header: '', lineOf: jsonLines(tenant) };
+  return { header: CSV_HEADER, lineOf: csvLines(tenant, utcText) };
 }
 
-function jsonLineOf(message: ArchivedMessage, tenant: string): string {
-  const { id, topic, clientid, username, timestamp, qos, retain, properties, payloadBase64 } = message;
-  const text = textOf(payloadBase64);
-  const record = { id, tenant, topic, clientid, username, timestamp, qos, retain, properties };
-  const encoding = text === undefined ? 'base64' : 'plain';
-  return `${JSON.stringify({ ...record, payload: text ?? payloadBase64, encoding })}\n`;
+function jsonLines(tenant: string): Formatter['lineOf'] {
+  const tenantJson = JSON.stringify(tenant);
+  return row => {
+    const { id, topic, clientid, username, timestamp, qos, retain, payloadText } = row;
+    const names = `"topic":${jsonOf(topic)},"clientid":${jsonOf(clientid)},"username":${jsonOf(username)}`;
+    const fields = `"timestamp":${timestamp},"qos":${qos},"retain":${retain},"properties":${row.propertiesJson}`;
+    const payload =
+      payloadText === undefined
+        ? `"${row.payloadBase64}","encoding":"base64"`
+        : `${JSON.stringify(payloadText)},"encoding":"plain"`;
+    return `{"id":"${id}","tenant":${tenantJson},${names},${fields},"payload":${payload}}\n`;
+  };
 }
 
-function csvLineOf(message: ArchivedMessage, tenant: string, date: string): string {
-  const { id, topic, clientid, username, qos, retain, properties, payloadBase64 } = message;
-  const text = textOf(payloadBase64);
-  const isPlain = text !== undefined && !CONTROL_CHARACTER.test(text);
-  const names = [tenant, topic, clientid, username].map(cellOf);
-  const contents = [JSON.stringify(properties), isPlain ? text : payloadBase64].map(cellOf);
-  return `${[id, ...names, date, qos, retain, ...contents, isPlain ? 'plain' : 'base64'].join(',')}\r\n`;
+function jsonOf(name: string | null): string {
+  if (name === null) return 'null';
+  return PLAIN_NAME.test(name) ? `"${name}"` : JSON.stringify(name);
 }
 
-/** A text that begins with an apostrophe gets a second one, so a reader can always remove the first. Null has no quotes. */
-function cellOf(text: string | null): string {
-  if (text === null) return '';
-  const needsApostrophe = text.startsWith("'") || (FORMULA.test(text) && !NEGATIVE_NUMBER.test(text));
-  return `"${needsApostrophe ? "'" : ''}${text.replaceAll('"', '""')}"`;
+function csvLines(tenant: string, utcText: (dateMs: number) => string): Formatter['lineOf'] {
+  const tenantCell = nameCellOf(tenant);
+  let [secondMs, secondText] = [-1, ''];
+  return row => {
+    const { id, topic, clientid, username, timestamp, qos, retain, propertiesJson, payloadText } = row;
+    const ms = timestamp % 1000;
+    if (timestamp - ms !== secondMs) secondText = utcText((secondMs = timestamp - ms)).slice(0, -4);
+    const date = `${secondText}${String(ms).padStart(3, '0')}Z`;
+    const names = `${tenantCell},${nameCellOf(topic)},${nameCellOf(clientid)},${nameCellOf(username)}`;
+    // The only separator that JSON leaves unescaped is the semicolon.
+    const properties =
+      propertiesJson === '{}' ? '"{}"' : cellOf(propertiesJson.replace(INNER_FORMULA, '\\u003b'));
+    const isPlain = payloadText !== undefined && !NEEDS_BASE64.test(payloadText);
+    const payload = isPlain ? `${cellOf(payloadText)},plain` : `${cellOf(row.payloadBase64)},base64`;
+    return `${id},${names},${date},${qos},${retain},${properties},${payload}\r\n`;
+  };
 }
 
-/** Returns undefined if the payload is not valid UTF-8. */
+/** Null has no quotes. */
+function nameCellOf(name: string | null): string {
+  if (name === null) return '';
+  return PLAIN_NAME.test(name) ? `"${name}"` : cellOf(name.replace(INNER_FORMULA_OR_APOSTROPHE, "$&'"));
+}
+
+/** A text that begins with an apostrophe gets a second one, so a reader can always remove the first. */
+function cellOf(text: string): string {
+  return `"${NEEDS_APOSTROPHE.test(text) ? "'" : ''}${text.replaceAll('"', '""')}"`;
+}
+
+export function rowOf(message: ArchivedMessage): ExportRow {
+  const { properties, payloadBase64 } = message;
+  return { ...message, propertiesJson: JSON.stringify(properties), payloadText: textOf(payloadBase64) };
+}
+
 function textOf(payloadBase64: string): string | undefined {
   const binary = atob(payloadBase64);
   if (!/[\x80-\xff]/.test(binary)) return binary;

@@ -14,13 +14,16 @@ export interface Completeness {
   readonly notes?: readonly string[] | undefined;
 }
 
-export interface MessagePage extends Completeness {
-  readonly items: readonly ArchivedMessage[];
+export interface MessagePage<Items = readonly ArchivedMessage[]> extends Completeness {
+  readonly items: Items;
   readonly cursor?: string | undefined;
   readonly reachedMs?: number | undefined;
 }
 
-export type PageReader = (page: { limit: number; cursor: string | undefined }) => Promise<MessagePage>;
+export type PageReader<Items = readonly ArchivedMessage[]> = (page: {
+  limit: number;
+  cursor: string | undefined;
+}) => Promise<MessagePage<Items>>;
 
 export interface SearchOutcome extends Omit<MessagePage, 'items'> {
   /** The number of messages that the search has found. */
@@ -36,10 +39,10 @@ export interface SearchLimits {
  * Reads pages until the search ends or has found `limit` messages, and joins their gaps. It requests a page only after `take`
  * has finished with the previous one, which may be empty.
  */
-export async function followPages(
-  read: PageReader,
+export async function followPages<Items extends { readonly length: number }>(
+  read: PageReader<Items>,
   { limit = Number.POSITIVE_INFINITY, cursor }: SearchLimits,
-  take?: (items: readonly ArchivedMessage[], soFar: SearchOutcome) => unknown,
+  take?: (items: Items, soFar: SearchOutcome) => unknown,
 ): Promise<SearchOutcome> {
   let outcome: SearchOutcome = { messages: 0, cursor, gaps: [], missing: [] };
   do {

@@ -36,6 +36,33 @@ export function blockOf(properties: MessageProperties): Buffer {
   return Buffer.concat([expiry, block]);
 }
 
+export function recordOf(message: ArchivedMessage): Buffer {
+  const { id, topic, clientid, username, qos, retain, properties, payloadBase64 } = message;
+  const names = [topic, clientid, username].map(name => Buffer.from(name ?? ''));
+  const parts = [
+    Buffer.alloc(HEAD_BYTES),
+    ...names,
+    blockOf(properties),
+    Buffer.from(payloadBase64, 'base64'),
+  ];
+  const view = new RecordView(Buffer.concat(parts));
+  let at = 0;
+  const [, clientStart, userStart, propertiesStart, payloadStart, end] = parts.map(
+    ({ length }) => (at += length),
+  );
+  Object.assign(view, {
+    qos,
+    retain,
+    clientStart,
+    userStart,
+    propertiesStart,
+    payloadStart,
+    end,
+  }).writeHead();
+  view.bytes.write(id.replaceAll('-', ''), 'hex');
+  return view.bytes;
+}
+
 /** The fields of one record, and the offsets of its parts. Each part ends where the next one begins. */
 export class RecordView {
   readonly bytes: Buffer;
@@ -113,7 +140,8 @@ export class RecordView {
     return 0;
   };
 
-  toMessage(payloadBytesMax: number): ArchivedMessage {
+  /** `payloadBytes` is the whole length of a payload that has been cut. */
+  toMessage(payloadBytes = this.end - this.payloadStart): ArchivedMessage {
     const { bytes, clientStart, userStart, propertiesStart, payloadStart, end } = this;
     return {
       id: this.idAt(this.start),
@@ -124,8 +152,8 @@ export class RecordView {
       qos: this.qos,
       retain: this.retain,
       properties: propertiesOf(bytes.subarray(propertiesStart, payloadStart)),
-      payloadBytes: end - payloadStart,
-      payloadBase64: bytes.toString('base64', payloadStart, Math.min(end, payloadStart + payloadBytesMax)),
+      payloadBytes,
+      payloadBase64: bytes.toString('base64', payloadStart, end),
     };
   }
 }

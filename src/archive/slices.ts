@@ -1,15 +1,19 @@
-/** Merges the sorted messages of several files, or of several nodes, into one page. */
-
+/**
+ * Merges the sorted messages of several files, or of several nodes, into one page. They stay bytes, because objects would
+ * slow an export down, and those of one message's properties can take a third of the archive thread's heap.
+ */
+import { NO_BYTES } from '../base/bytes.js';
+import { partitionPoint } from '../base/search.js';
 import { uuidText } from '../base/uuid.js';
 import type { ArchivedMessage, Selection } from './archive.js';
+import { RecordView, recordOf } from './record.js';
 
 export const ORDERS = ['newest', 'oldest'] as const;
 export type Order = (typeof ORDERS)[number];
 
-/** A page ends with the message that takes it beyond this size. With that message, it fits into one RPC response. */
-const SLICE_BYTES = 768 * 1024;
-/** The approximate size of a message in JSON, without its texts. */
-const MESSAGE_OVERHEAD_BYTES = 192;
+/** Only a single message makes a slice larger. Either fits into one RPC response. */
+const SLICE_BYTES = 1024 * 1024;
+const LENGTH_BYTES = 4;
 const TIMESTAMP_MAX = 2 ** 48 - 1;
 
 export interface PageQuery extends Selection {
@@ -22,7 +26,8 @@ export interface PageQuery extends Selection {
 
 /** All messages from the query's cursor up to and including the position `reached`, or up to the end if that is absent. */
 export interface Slice {
-  readonly messages: readonly ArchivedMessage[];
+  /** Each entry is a record (record.ts), whose payload may be cut, and the length of the whole payload as a u32. */
+  readonly entries: Buffer;
   readonly reached?: string | undefined;
 }
 
@@ -45,32 +50,89 @@ export function boundsOf(fromMs: number, toMs: number, order: Order): readonly [
   return order === 'oldest' ? [from, to] : [to, from];
 }
 
-/** Takes messages until a page is full. `reached` is the position up to which `messages` is complete. */
-export function sliceOf(messages: Iterable<ArchivedMessage>, limit: number, reached?: string): Slice {
-  const taken: ArchivedMessage[] = [];
-  let bytes = 0;
-  for (const message of messages) {
-    if (taken.length === limit || bytes > SLICE_BYTES) return { messages: taken, reached: taken.at(-1)!.id };
-    taken.push(message);
-    bytes += bytesOf(message);
+/** Returns the offsets of the entries in a view's buffer. */
+export function startsIn(view: RecordView): number[] {
+  const starts: number[] = [];
+  for (let at = 0; at < view.bytes.length; at = view.read(at).end + LENGTH_BYTES) starts.push(at);
+  return starts;
+}
+
+export function messagesIn(entries: Buffer): ArchivedMessage[] {
+  const view = new RecordView(entries);
+  return startsIn(view).map(start => view.read(start).toMessage(entries.readUInt32LE(view.end)));
+}
+
+export function entriesOf(messages: readonly ArchivedMessage[]): Buffer {
+  return Buffer.concat(
+    messages.flatMap(message => {
+      const length = Buffer.alloc(LENGTH_BYTES);
+      length.writeUInt32LE(message.payloadBytes);
+      return [recordOf(message), length];
+    }),
+  );
+}
+
+/** Copies the records at the offsets `starts` until the slice is full. */
+export function sliceOf(
+  view: RecordView,
+  starts: readonly number[],
+  { limit, payloadBytesMax }: Pick<PageQuery, 'limit' | 'payloadBytesMax'>,
+): Slice {
+  const cutBytesOf = (start: number): number =>
+    Math.min(view.read(start).end, view.payloadStart + payloadBytesMax) - start;
+  const { count, bytes } = fitting(starts, limit, SLICE_BYTES, start => cutBytesOf(start) + LENGTH_BYTES);
+  const copy = new RecordView(Buffer.allocUnsafeSlow(bytes));
+  for (let index = 0, at = 0; index < count; index++, at += LENGTH_BYTES) {
+    const start = starts[index]!;
+    const end = at + view.bytes.copy(copy.bytes, at, start, start + cutBytesOf(start));
+    if (copy.read(at).end !== end) {
+      copy.end = end;
+      copy.writeHead();
+    }
+    copy.words.setUint32((at = end), view.end - view.payloadStart, true);
   }
-  return { messages: taken, reached };
+  return { entries: copy.bytes, reached: count < starts.length ? view.idAt(starts[count - 1]!) : undefined };
 }
 
-function bytesOf({ topic, clientid, username, properties, payloadBase64 }: ArchivedMessage): number {
-  const texts = topic + (clientid ?? '') + (username ?? '') + JSON.stringify(properties);
-  return MESSAGE_OVERHEAD_BYTES + Buffer.byteLength(texts) + payloadBase64.length;
+/** Returns how many of the first items fit, which is at least one, and their size. */
+function fitting(
+  starts: readonly number[],
+  limit: number,
+  bytesMax: number,
+  bytesOf: (start: number) => number,
+) {
+  let [count, bytes] = [0, 0];
+  for (; count < Math.min(starts.length, limit); count++) {
+    const next = bytes + bytesOf(starts[count]!);
+    if (count > 0 && next > bytesMax) break;
+    bytes = next;
+  }
+  return { count, bytes };
 }
 
-/** Returns the messages up to the position that all slices have reached. */
-export function mergeSlices(slices: readonly Slice[], { order, limit }: PageQuery): Slice {
-  const compare = (one: string, other: string) => (precedes(one, other, order) ? -1 : Number(one !== other));
-  const [reached] = slices.flatMap(slice => slice.reached ?? []).sort(compare);
-  const messages = slices
-    .flatMap(slice => slice.messages)
-    .filter(({ id }) => reached === undefined || !precedes(reached, id, order))
-    .sort((one, other) => compare(one.id, other.id));
+/** Returns the messages up to the position that all slices have reached. No slice may have more than `limit`. */
+export function mergeSlices(
+  slices: readonly Slice[],
+  { order, limit }: Pick<PageQuery, 'order' | 'limit'>,
+  bytesMax = SLICE_BYTES,
+): Slice {
+  const parts = slices.filter(({ entries, reached }) => entries.length > 0 || reached !== undefined);
+  if (parts.length < 2) return parts[0] ?? { entries: NO_BYTES };
+  const [reached] = parts
+    .flatMap(slice => slice.reached ?? [])
+    .sort((one, other) => (precedes(one, other, order) ? -1 : 1));
+  const view = new RecordView(Buffer.concat(parts.map(({ entries }) => entries)));
+  const sign = order === 'oldest' ? 1 : -1;
+  const all = startsIn(view).sort((one, other) => sign * view.compare(one, other));
+  const isReached = (start: number) => reached === undefined || !precedes(reached, view.idAt(start), order);
   // Two nodes have the same messages if one was started with a copy of the other's files.
-  const distinct = messages.filter(({ id }, at) => id !== messages[at - 1]?.id);
-  return sliceOf(distinct, limit, reached);
+  const starts = all
+    .slice(0, partitionPoint(all, isReached))
+    .filter((start, at) => at === 0 || view.compare(start, all[at - 1]!) !== 0);
+  const endOf = (start: number): number => view.read(start).end + LENGTH_BYTES;
+  const { count, bytes } = fitting(starts, limit, bytesMax, start => endOf(start) - start);
+  const entries = Buffer.allocUnsafeSlow(bytes);
+  for (let index = 0, at = 0; index < count; index++)
+    at += view.bytes.copy(entries, at, starts[index]!, endOf(starts[index]!));
+  return { entries, reached: count < starts.length ? view.idAt(starts[count - 1]!) : reached };
 }

@@ -14,6 +14,7 @@ const GAP_TEXTS: Readonly<Record<GapReason, string>> = {
   'too-large': 'a message of more than 2 MiB was not recorded',
   disk: 'the disk of the archive was full or failed',
   damaged: 'a file of the archive is damaged or missing',
+  restored: 'the files of this time were copied here or have lost their state, so their gaps are unknown',
   'clock-step': 'the clock was changed, so messages may have other timestamps',
   'no-answer': 'a node does not answer, and only that node has the messages of its clients',
   'node-left': 'a node has left the cluster, and only that node has the messages of its clients',

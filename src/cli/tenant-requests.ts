@@ -59,7 +59,7 @@ export class TenantRequests {
     return callPages(portOf(options), name, { ...input, tenant, cursor, limit }).catch(this.addRemedy);
   }
 
-  private readonly addRemedy = (error: unknown): never => {
+  readonly addRemedy = (error: unknown): never => {
     if (!(error instanceof ShoalError) || error.code !== 'SHOAL_ADMIN_REFUSED') throw error;
     throw new ShoalError(error.code, clean(error.message), { remedy: this.remedy });
   };

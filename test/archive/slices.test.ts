@@ -1,24 +1,36 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import type { ArchivedMessage } from '../../src/archive/archive.js';
+import { RecordView } from '../../src/archive/record.js';
 import {
+  entriesOf,
   mergeSlices,
+  messagesIn,
   ORDERS,
-  type PageQuery,
   positionOf,
   precedes,
   sliceOf,
+  startsIn,
   timestampOf,
 } from '../../src/archive/slices.js';
 
-const messageAt = (timestamp: number, node: number, payloadBase64 = '') =>
-  ({
-    id: `${positionOf(timestamp).slice(0, -1)}${node + 1}`,
-    timestamp,
-    topic: 't',
-    properties: {},
-    payloadBase64,
-  }) as ArchivedMessage;
+const messageAt = (timestamp: number, node: number, payloadBytes = 0): ArchivedMessage => ({
+  id: `${positionOf(timestamp).slice(0, -1)}${node + 1}`,
+  topic: 't',
+  clientid: null,
+  username: 'ü',
+  timestamp,
+  qos: 1,
+  retain: true,
+  properties: {},
+  payloadBytes,
+  payloadBase64: Buffer.alloc(payloadBytes, 'x').toString('base64'),
+});
+
+function sliceOfMessages(messages: readonly ArchivedMessage[], limit: number, payloadBytesMax = 2 ** 21) {
+  const view = new RecordView(entriesOf(messages));
+  return sliceOf(view, startsIn(view), { limit, payloadBytesMax });
+}
 
 it('pages have each message of all nodes once and in order, however early a node stops', () => {
   const node = fc.record({
@@ -38,14 +50,14 @@ it('pages have each message of all nodes once and in order, however early a node
         let cursor: string | undefined;
         do {
           const slices = stored.map((own, at) =>
-            sliceOf(
+            sliceOfMessages(
               own.filter(({ id }) => cursor === undefined || precedes(cursor, id, order)),
-              nodes[at]!.stopsAfter,
+              Math.min(limit, nodes[at]!.stopsAfter),
             ),
           );
-          const page = mergeSlices(slices, { order, limit } as PageQuery);
-          expect(page.messages.length).toBeLessThanOrEqual(limit);
-          found.push(...page.messages);
+          const page = mergeSlices(slices, { order, limit });
+          expect(messagesIn(page.entries).length).toBeLessThanOrEqual(limit);
+          found.push(...messagesIn(page.entries));
           cursor = page.reached;
         } while (cursor !== undefined);
         expect(found).toEqual(sorted(stored.flat()));
@@ -54,9 +66,18 @@ it('pages have each message of all nodes once and in order, however early a node
   );
 });
 
-it('a page ends with the message that exceeds its size', () => {
-  const large = [1, 2, 3].map(time => messageAt(time, 0, 'x'.repeat(500_000)));
-  expect(sliceOf(large, 100)).toEqual({ messages: large.slice(0, 2), reached: large[1]!.id });
+it('a page ends before the message that exceeds its size, unless that is its first', () => {
+  const large = [400_000, 400_000, 2_000_000, 1].map((bytes, time) => messageAt(time, 0, bytes));
+  expect(sliceOfMessages(large, 100).reached).toBe(large[1]!.id);
+  expect(sliceOfMessages(large.slice(2), 100).reached).toBe(large[2]!.id);
+});
+
+it('a cut payload keeps its length through a merge', () => {
+  const slices = [0, 1].map(node => sliceOfMessages([messageAt(node, node, 9 * node + 1)], 5, 3));
+  expect(messagesIn(mergeSlices(slices, { order: 'oldest', limit: 5 }).entries)).toMatchObject([
+    { payloadBytes: 1, payloadBase64: btoa('x') },
+    { payloadBytes: 10, payloadBase64: btoa('xxx') },
+  ]);
 });
 
 it('a position tells its timestamp', () => {

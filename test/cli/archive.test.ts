@@ -148,6 +148,8 @@ describe('shoalmq archive', () => {
     expect(await run('export a/#/b --output bad.csv')).toMatchObject({ code: 1 });
     expect(readdirSync(broker.dataDir).filter(name => name.startsWith('bad'))).toEqual([]);
     expect(await run('export a/#/b --format csv')).toMatchObject({ code: 1, stdout: '' });
+    for (const line of ['bad.xlsx', 'bad.csv.gz', 'bad.parquet --format csv'])
+      expect((await run(`export --output ${line}`)).stderr).toContain('would not be what its name');
     expect((await run('export --output none/x.csv')).stderr).toContain('cannot be written (ENOENT)');
     expect((await run('list --from 1h --to 2h')).stderr).toContain('--from is not earlier than --to');
   });

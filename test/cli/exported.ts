@@ -2,9 +2,10 @@
 
 type ExportedRecord = Readonly<Record<string, string>>;
 
-/** Parses CSV strictly by RFC 4180, and removes the first apostrophe of a cell that begins with one. */
-export function csvRecords(text: string): ExportedRecord[] {
+/** Parses CSV strictly by RFC 4180, and removes the apostrophes that guard against formulas. */
+export function csvRecords(file: string): ExportedRecord[] {
   const rows: string[][] = [[]];
+  const text = file.replace(/^\ufeff/, '');
   const cell = /(?:"([^"]*(?:""[^"]*)*)"|([^",\r\n]*))(,|\r\n)/y;
   while (cell.lastIndex < text.length) {
     const [, quoted, bare, end] = cell.exec(text)!;
@@ -12,7 +13,9 @@ export function csvRecords(text: string): ExportedRecord[] {
     if (end !== ',') rows.push([]);
   }
   const [names, ...records] = rows.slice(0, -1);
-  return records.map(row => Object.fromEntries(row.map((value, at) => [names![at], value])));
+  const exact = (value: string, name: string) =>
+    ['payload', 'properties'].includes(name) ? value : value.replace(/([;\t\r\n])'/g, '$1');
+  return records.map(row => Object.fromEntries(names!.map((name, at) => [name, exact(row[at]!, name)])));
 }
 
 export function payloadOfRecord({ payload, encoding }: ExportedRecord): Buffer {

@@ -129,6 +129,7 @@ it('keys see and change only what their roles and tenants allow, and a backup ha
   for (const [caller, line, body] of [
     [viewer, 'GET /api/v1/archive/messages?tenant=rival'],
     [viewer, 'GET /api/v1/archive/series?topic=t&tenant=rival'],
+    [viewer, 'GET /api/v1/archive/export?tenant=rival'],
     [viewer, deletion],
     [publisher, 'GET /api/v1/archive/messages'],
     [owner, `${deletion}&tenant=rival`],

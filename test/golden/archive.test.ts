@@ -66,7 +66,7 @@ function writeMessage(dir: string, message: Omit<ArchivedMessage, 'id'>): void {
 function readMessage(dir: string): ArchivedMessage | undefined {
   const view = new RecordView(Buffer.alloc(256));
   const found: ArchivedMessage[] = [];
-  readLog(join(dir, 'log'), 256, view, () => found.push(view.toMessage(256)));
+  readLog(join(dir, 'log'), 256, view, () => found.push(view.toMessage()));
   return found[0];
 }
 

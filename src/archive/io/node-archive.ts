@@ -110,9 +110,8 @@ export class NodeArchive {
     return folder !== undefined && folder.state.createdAtMs > erasedAtMs ? folder : undefined;
   }
 
-  coverageOf({ state }: TenantFolder): Coverage {
-    const { periods, gaps, deletedUntilMs } = state;
-    return { periods, gaps: [...gaps, ...this.watermark.lateGaps], deletedUntilMs };
+  coverageOf({ coverage }: TenantFolder): Coverage {
+    return { ...coverage, gaps: [...coverage.gaps, ...this.watermark.lateGaps] };
   }
 
   /** `atMs` is the cluster time at which the mqtt threads were given the filters of these plans. */

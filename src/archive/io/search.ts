@@ -3,8 +3,9 @@
  * a query ends when its caller stops asking. A call reads one file at a time into a buffer that all queries share.
  */
 import { performance } from 'node:perf_hooks';
+import { NO_BYTES } from '../../base/bytes.js';
 import { partitionPoint } from '../../base/search.js';
-import { type ArchivedMessage, type Gap, LOG_BYTES_MAX, type Selection } from '../archive.js';
+import { type Gap, LOG_BYTES_MAX, type Selection } from '../archive.js';
 import { RecordView } from '../record.js';
 import { type Chart, Downsampler, type SeriesQuery } from '../series.js';
 import { boundsOf, mergeSlices, type PageQuery, precedes, type Slice, sliceOf } from '../slices.js';
@@ -32,7 +33,7 @@ export class Search {
 
   /** Adds the time range of each unreadable file to `damaged`. */
   async page(files: TenantFiles, query: PageQuery, damaged: Gap[]): Promise<Slice> {
-    const { order, limit } = query;
+    const { order } = query;
     const [begin, end] = boundsOf(query.fromMs, query.toMs, order);
     const after = query.cursor !== undefined && precedes(begin, query.cursor, order) ? query.cursor : begin;
     const candidates = files.all
@@ -41,34 +42,28 @@ export class Search {
       .filter(({ bounds }) => precedes(after, bounds[1], order))
       .sort((one, other) => (precedes(one.bounds[0], other.bounds[0], order) ? -1 : 1));
     const deadlineMs = performance.now() + CALL_MS;
-    let slice: Slice = { messages: [] };
+    let slice: Slice = { entries: NO_BYTES };
     for (const { file, bounds } of candidates) {
       const [next] = bounds;
       if (slice.reached !== undefined && precedes(slice.reached, next, order)) break;
       if (performance.now() > deadlineMs && precedes(after, next, order))
-        return mergeSlices([slice, { messages: [], reached: next }], query);
+        return mergeSlices([slice, { entries: NO_BYTES, reached: next }], query);
       await pause();
       const starts = this.load(files, file, query, damaged);
       if (starts.length > 0)
-        slice = mergeSlices([slice, sliceOf(this.messages(starts, after, end, query), limit)], query);
+        slice = mergeSlices([slice, this.sliceBetween(starts, after, end, query)], query);
     }
     return slice;
   }
 
-  private *messages(
-    starts: readonly number[],
-    after: string,
-    end: string,
-    { order, payloadBytesMax }: PageQuery,
-  ): Generator<ArchivedMessage> {
+  private sliceBetween(starts: readonly number[], after: string, end: string, query: PageQuery): Slice {
     const { view } = this;
+    const { order } = query;
     const ordered = order === 'oldest' ? starts : starts.toReversed();
-    const first = partitionPoint(ordered, start => !precedes(after, view.idAt(start), order));
-    for (let index = first; index < ordered.length; index++) {
-      const message = view.read(ordered[index]!).toMessage(payloadBytesMax);
-      if (!precedes(message.id, end, order)) return;
-      yield message;
-    }
+    const from = partitionPoint(ordered, start => !precedes(after, view.idAt(start), order));
+    const to = partitionPoint(ordered, start => precedes(view.idAt(start), end, order));
+    // One more message shows that the slice is not the last.
+    return sliceOf(view, ordered.slice(from, Math.min(to, from + query.limit + 1)), query);
   }
 
   /** Reads the files up to the serial `serialMax`. */

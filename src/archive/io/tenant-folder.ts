@@ -12,7 +12,7 @@ import type {
   TimeRange,
 } from '../archive.js';
 import type { FileGuard } from '../file-guard.js';
-import { withGap } from '../gaps.js';
+import { type Coverage, withGap } from '../gaps.js';
 import type { RecordView } from '../record.js';
 import type { Space } from '../space.js';
 import { gapText } from '../words.js';
@@ -84,6 +84,22 @@ export class TenantFolder {
       droppedMessages,
       isDeleting: files.withDeletedMessages.length > 0,
       problem: problem !== undefined && this.context.nowMs() < problem.untilMs ? problem.text : undefined,
+    };
+  }
+
+  /** Files that are older than the state count as recorded, but nothing is known about their completeness. */
+  get coverage(): Coverage {
+    const { periods, gaps, deletedUntilMs, createdAtMs } = this.state;
+    const [oldest] = this.files.all;
+    const beganMs = periods[0]?.fromMs ?? createdAtMs;
+    if (oldest === undefined || oldest.serial >= Math.min(beganMs, createdAtMs))
+      return { periods, gaps, deletedUntilMs };
+    const aheadMs = this.context.dateMs() - this.context.nowMs();
+    const fromMs = Math.min(oldest.firstMs, beganMs + aheadMs);
+    return {
+      periods: [{ fromMs: fromMs - aheadMs, filters: ['#'] }, ...periods],
+      gaps: [{ fromMs, toMs: beganMs + aheadMs, reason: 'restored' }, ...gaps],
+      deletedUntilMs,
     };
   }
 

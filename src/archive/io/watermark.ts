@@ -52,7 +52,7 @@ export function writeWatermark(dir: string, { untilMs, stoppedAtMs }: SavedWater
 export class Watermark {
   /** The port of each mqtt thread, with the date up to which it has handed over its messages. */
   readonly sources = new Map<MessagePort, number>();
-  /** What the previous run has left. */
+  /** The watermark that the previous run has left. */
   readonly previous: SavedWatermark | undefined;
   private readonly dir: string;
   private readonly dateMs: () => number;

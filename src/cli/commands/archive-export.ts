@@ -2,22 +2,30 @@
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { open, rename, rm } from 'node:fs/promises';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { type Command, Option } from 'commander';
+import { callWithBytes } from '../../api/io/client.js';
 import type { Selection } from '../../archive/archive.js';
-import { EXPORT_FORMATS, type ExportFormat, formatterOf } from '../../archive/export.js';
-import { localText, utcText } from '../../archive/io/dates.js';
-import { followPages, type SearchOutcome, shareRead } from '../../archive/pages.js';
-import type { Order } from '../../archive/slices.js';
+import { localText } from '../../archive/io/dates.js';
+import { followPages, type PageReader, type SearchOutcome, shareRead } from '../../archive/pages.js';
+import { RecordView } from '../../archive/record.js';
+import { type Order, startsIn } from '../../archive/slices.js';
 import { isLoss } from '../../archive/words.js';
 import { ShoalError } from '../../base/errors.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { printReport, tenantOf } from '../node-requests.js';
+import { portOf, printReport, tenantOf } from '../node-requests.js';
 import { complain } from '../report.js';
 import { PROGRESS_INTERVAL_MS } from '../state/progress.js';
 import { gapLines } from '../tables/archive.js';
 import type { TenantOptions, TenantRequests } from '../tenant-requests.js';
+import {
+  EXPORT_FORMATS,
+  type ExportFormat,
+  pageWriterOf,
+  type Write,
+} from '../user-files/archive-formats.js';
 
 export interface ExportOptions extends TenantOptions {
   readonly output?: string;
@@ -25,16 +33,20 @@ export interface ExportOptions extends TenantOptions {
 }
 
 type ExportQuery = Omit<Selection, 'tenant'> & { readonly order: Order };
-type Write = (text: string) => Promise<unknown>;
+
+/** The node limits a page by its size. */
+const PAGE_MESSAGES = 10_000;
+const FOREIGN_ENDING = /\.(xlsx?|ods|tsv|gz|zip|zst|bz2|xz)$/i;
 
 export function exportCommand(archive: Command, requests: TenantRequests): Command {
   return requests
-    .command(archive, 'export [filter]', 'write past messages as CSV or NDJSON')
+    .command(archive, 'export [filter]', 'write past messages as CSV, NDJSON or Parquet')
     .option('-o, --output <file>', 'a new file; default: standard output')
     .addOption(
-      new Option('--format <format>', 'default: csv for a file *.csv, otherwise ndjson').choices(
-        EXPORT_FORMATS,
-      ),
+      new Option(
+        '--format <format>',
+        'default: csv for *.csv, parquet for *.parquet, otherwise ndjson',
+      ).choices(EXPORT_FORMATS),
     );
 }
 
@@ -44,8 +56,9 @@ export async function exportMessages(
   query: ExportQuery,
   options: ExportOptions,
 ): Promise<void> {
-  const { output, format = /\.csv$/i.test(output ?? '') ? 'csv' : 'ndjson' } = options;
-  const { header, lineOf } = formatterOf(format, (await tenantOf(options)) ?? DEFAULT_TENANT, utcText);
+  const { output } = options;
+  const format = formatOf(options);
+  const tenant = (await tenantOf(options)) ?? DEFAULT_TENANT;
   let printedMs = performance.now();
   const showProgress = (soFar: SearchOutcome) => {
     if (soFar.reachedMs === undefined || performance.now() - printedMs < PROGRESS_INTERVAL_MS) return;
@@ -53,17 +66,14 @@ export async function exportMessages(
     const percent = Math.floor(100 * shareRead(soFar, query, query.order));
     complain(`${counted(soFar.messages, 'message')} so far, at ${localText(soFar.reachedMs)} (${percent} %)`);
   };
-  const writeAll = (write: Write) => {
-    let unwritten = header;
-    return followPages(
-      page => requests.request(options, 'GET /api/v1/archive/messages', { ...query, ...page }),
-      {},
-      async (items, soFar) => {
-        await write(unwritten + items.map(lineOf).join(''));
-        unwritten = '';
-        showProgress(soFar);
-      },
-    );
+  const writeAll = async (write: Write) => {
+    const writer = await pageWriterOf(format, tenant, write);
+    const result = await followPages(readerOf(requests, query, options), {}, async ({ entries }, soFar) => {
+      await writer.add(entries);
+      showProgress(soFar);
+    });
+    await writer.end();
+    return result;
   };
   const outcome = await (output === undefined ? writeAll(writeOutput) : intoFile(output, writeAll));
   for (const line of gapLines(outcome)) complain(line);
@@ -74,10 +84,54 @@ export async function exportMessages(
   else printReport(options, { messages, gaps, missing }, () => summary);
 }
 
+function formatOf({ output, format }: ExportOptions): ExportFormat {
+  const refuse = (message: string, remedy: string): never => {
+    throw new ShoalError('SHOAL_ADMIN_REFUSED', message, { remedy });
+  };
+  if (output === undefined) {
+    if (format === 'parquet' && process.stdout.isTTY)
+      refuse('a terminal cannot show Parquet', 'Name a file, as in --output week.parquet.');
+    return format ?? 'ndjson';
+  }
+  const named = EXPORT_FORMATS.find(one => output.toLowerCase().endsWith(`.${one}`));
+  if (FOREIGN_ENDING.test(output) || (named === 'parquet' && (format ?? named) !== named))
+    refuse(
+      `the file would not be what its name ${output} says`,
+      'End the name with .csv, .ndjson or .parquet, and leave out --format.',
+    );
+  return format ?? named ?? 'ndjson';
+}
+
+/**
+ * Lets the node read the next page while a file is written. Standard output gets no such lead, because a slow reader can
+ * block the process until that request has timed out.
+ */
+function readerOf(
+  requests: TenantRequests,
+  query: ExportQuery,
+  options: ExportOptions,
+): PageReader<{ readonly length: number; readonly entries: Buffer }> {
+  const port = portOf(options);
+  const input = { ...query, tenant: options.tenant, limit: PAGE_MESSAGES };
+  const request = (cursor: string | undefined) =>
+    callWithBytes(port, 'GET /api/v1/archive/export', { ...input, cursor }).catch(requests.addRemedy);
+  let next: ReturnType<typeof request> | undefined;
+  return async ({ cursor }) => {
+    const [page, entries] = await (next ?? request(cursor));
+    if (options.output !== undefined && page.cursor !== undefined) {
+      next = request(page.cursor);
+      // The next call reports a failure.
+      next.catch(() => undefined);
+      await nextTurn();
+    }
+    return { ...page, items: { entries, length: startsIn(new RecordView(entries)).length } };
+  };
+}
+
 /** Waits for a slow reader. A terminal gets no control characters, because clients have chosen the text. */
-async function writeOutput(text: string): Promise<void> {
+async function writeOutput(content: string | Buffer): Promise<void> {
   const { stdout } = process;
-  if (!stdout.write(stdout.isTTY ? text.split(/\r?\n/).map(clean).join('\n') : text))
+  if (!stdout.write(stdout.isTTY ? String(content).split(/\r?\n/).map(clean).join('\n') : content))
     await once(stdout, 'drain');
 }
 
@@ -96,7 +150,7 @@ async function intoFile<Result>(path: string, fill: (write: Write) => Promise<Re
   };
   const file = await open(partial, 'wx', 0o600).catch(refuse);
   try {
-    const result = await fill(text => file.writeFile(text).catch(refuse));
+    const result = await fill(content => file.writeFile(content).catch(refuse));
     await file.sync().catch(refuse);
     await rename(partial, path).catch(refuse);
     return result;

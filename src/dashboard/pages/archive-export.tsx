@@ -1,7 +1,7 @@
 /** Exports the messages of a search into a file, page by page. */
 import type { VNode } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
-import { EXPORT_FORMATS, type ExportFormat, formatterOf } from '../../archive/export.js';
+import { formatterOf, rowOf, TEXT_FORMATS, type TextFormat } from '../../archive/export.js';
 import { localText, utcText } from '../../archive/io/dates.js';
 import { followPages, type SearchOutcome, shareRead } from '../../archive/pages.js';
 import { isLoss } from '../../archive/words.js';
@@ -23,7 +23,7 @@ type ExportState =
 
 async function exportFile(
   search: FixedSearch,
-  format: ExportFormat,
+  format: TextFormat,
   signal: AbortSignal,
   onProgress: (state: ExportState) => void,
 ): Promise<SearchOutcome> {
@@ -34,7 +34,7 @@ async function exportFile(
   const read = readerOf({ tenant, filter, clientId, order, ...range }, signal);
   const outcome = await followPages(read, {}, (items, soFar) => {
     signal.throwIfAborted();
-    parts.push(new Blob([items.map(lineOf).join('')]));
+    parts.push(new Blob([items.map(rowOf).map(lineOf).join('')]));
     bytes += parts.at(-1)!.size;
     if (bytes > EXPORT_BYTES_MAX)
       throw new Error(
@@ -52,7 +52,7 @@ async function exportFile(
 
 /** An export ends when this component leaves the page. */
 export function Export({ search }: { readonly search: FixedSearch }): VNode {
-  const [order, setOrder] = useState<{ readonly format: ExportFormat } | undefined>(undefined);
+  const [order, setOrder] = useState<{ readonly format: TextFormat } | undefined>(undefined);
   const [state, setState] = useState<ExportState | undefined>(undefined);
   useEffect(() => {
     setState(order && { kind: 'running', messages: 0, share: 0 });
@@ -78,7 +78,7 @@ export function Export({ search }: { readonly search: FixedSearch }): VNode {
   return (
     <>
       <div class="row">
-        {EXPORT_FORMATS.map(format => (
+        {TEXT_FORMATS.map(format => (
           <button key={format} type="button" class="small" onClick={() => setOrder({ format })}>
             Export {format.toUpperCase()}
           </button>

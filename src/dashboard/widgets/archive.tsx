@@ -18,7 +18,7 @@ import { PagedTable } from './table.js';
 /** A list gets this much of each payload. An export has the whole. */
 const PAYLOAD_BYTES_MAX = 8 * 1024;
 /** These gaps follow from the settings, so they are no warning. */
-const EXPECTED: readonly GapReason[] = ['not-recording', 'other-topics', 'deleted'];
+const EXPECTED: readonly GapReason[] = ['not-recording', 'other-topics', 'deleted', 'restored'];
 
 export function Gaps(props: {
   readonly gaps: readonly ClusterGap[];

@@ -8,17 +8,27 @@ import { joinGaps } from '../../archive/joined-gaps.js';
 import type { Completeness, MessagePage } from '../../archive/pages.js';
 import { recordedFromMs } from '../../archive/ranges.js';
 import { type Chart, Downsampler, type SeriesQuery } from '../../archive/series.js';
-import { mergeSlices, type PageQuery, timestampOf } from '../../archive/slices.js';
+import { mergeSlices, messagesIn, type PageQuery, timestampOf } from '../../archive/slices.js';
 import { doubtAbout, isLoss } from '../../archive/words.js';
 import { MODULE } from '../../contract/hosts.js';
 import type { FeatureContext } from '../../control/control.js';
 import type { NodeName, NodeRequest } from '../../control/nodes.js';
-import type { ArchiveService, Known, NodeAnswer, PartRequest } from './service.js';
+import {
+  type ArchiveService,
+  type Known,
+  type NodeAnswer,
+  type PartRequest,
+  receivedSliceOf,
+} from './service.js';
 
 /** A chart or a count reads files for at most this long, and reports the rest of its range as a gap. */
 const READING_MS_MAX = 10_000;
 /** In these gaps, messages may exist that a count has not seen. */
 const UNCOUNTED: readonly GapReason[] = ['no-answer', 'node-left', 'timeout', 'damaged'];
+/** A page with more objects would keep the main thread busy. */
+const PAGE_MESSAGES_MAX = 4000;
+/** A page of an export has room for the slices of several nodes, which would otherwise be sent again. */
+const EXPORT_BYTES_MAX = 4 * 2 ** 20;
 
 type QueryContext = Pick<FeatureContext, 'nodes' | 'hosts' | 'time' | 'env'>;
 
@@ -27,14 +37,24 @@ export async function findMessages(
   context: QueryContext,
   query: PageQuery & Known,
 ): Promise<MessagePage> {
-  const { responses, missing } = await service.page.requestAll(query);
-  const { messages, reached } = mergeSlices(
-    responses.flatMap(({ value }) => value.result ?? []),
-    query,
-  );
+  const limit = Math.min(query.limit, PAGE_MESSAGES_MAX);
+  const { entries, ...page } = await findEntries(service, context, { ...query, limit });
+  return { items: messagesIn(entries), ...page };
+}
+
+/** Returns a page as the entries of a slice. */
+export async function findEntries(
+  service: ArchiveService,
+  context: QueryContext,
+  query: PageQuery & Known,
+  isExport = false,
+): Promise<Omit<MessagePage, 'items'> & { readonly entries: Buffer }> {
+  const { responses, missing } = await service.page.requestAll({ ...query, takesEntries: true });
+  const slices = responses.flatMap(({ value: { result } }) => (result ? receivedSliceOf(result) : []));
+  const { entries, reached } = mergeSlices(slices, query, isExport ? EXPORT_BYTES_MAX : undefined);
   const answers = new Map(responses.map(({ name, value }) => [name, value]));
   const reachedMs = reached === undefined ? undefined : timestampOf(reached);
-  return { items: messages, cursor: reached, reachedMs, ...completenessOf(context, answers, missing, query) };
+  return { entries, cursor: reached, reachedMs, ...completenessOf(context, answers, missing, query) };
 }
 
 export async function chartTopic(

@@ -1,11 +1,13 @@
 import { z } from 'zod';
 import { GAP_REASONS, MESSAGE_BYTES_MAX } from '../../archive/archive.js';
+import type { Completeness } from '../../archive/pages.js';
 import { stepsOf } from '../../archive/payload-paths.js';
-import { ORDERS } from '../../archive/slices.js';
+import { ORDERS, type PageQuery } from '../../archive/slices.js';
 import { missing, model, texts, time, version } from '../../base/data.js';
 import { properties, whole } from '../../clients/schemas.js';
 import { archiveKeys } from '../../config/archive.js';
 import { paging } from '../../control/paging.js';
+import { joinRaw, RAW_TYPE } from '../../control/raw-body.js';
 import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { checkTopicName, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
@@ -19,7 +21,8 @@ import {
   reportArchive,
   settingsOf,
 } from './commands.js';
-import { chartTopic, countMessages, findMessages, notesOn } from './queries.js';
+import { chartTopic, countMessages, findEntries, findMessages, notesOn } from './queries.js';
+import type { Known } from './service.js';
 import { QueryTurns } from './turns.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
@@ -88,7 +91,7 @@ export function archiveRoutes(sources: ArchiveSources) {
   const turns = new QueryTurns();
   return [
     ...settingsRoutes(sources),
-    messagesRoute(sources, turns),
+    ...pageRoutes(sources, turns),
     seriesRoute(sources, turns),
     countRoute(sources, turns),
   ];
@@ -221,30 +224,54 @@ function known({ stored }: ArchiveSources, tenant: string | undefined) {
   return { tenant: name, changedAtMs: stored.get(name)?.changedAtMs ?? 0 };
 }
 
-function messagesRoute(sources: ArchiveSources, turns: QueryTurns) {
+function pageRoutes(sources: ArchiveSources, turns: QueryTurns) {
   const { service, context } = sources;
-  return route({
-    ...VIEWING,
-    path: '/api/v1/archive/messages',
-    summary: 'List archived messages by topic filter, client id and time',
-    query: messagesQuery,
-    response: messagePage,
-    handle({ query, tenant, signal }) {
-      const parsed = parseFilter(query.filter ?? '#', PROTOCOL_TOPIC_LIMITS);
-      demand(
-        parsed.kind === 'plain',
-        `the filter ${parsed.kind === 'invalid' ? parsed.why : 'cannot be shared'}`,
-      );
-      demand(query.fromMs < query.toMs, 'fromMs must be earlier than toMs');
-      checkText('the client id', query.clientId);
-      const full = { ...query, ...known(sources, tenant) };
-      return turns.run(full.tenant, signal, async () => {
-        const page = await findMessages(service, context, full);
-        const past = { ...query, toMs: Math.min(query.toMs, dateNow(context)) };
-        return { ...page, notes: notesOn(past, page.gaps, settingsOf(sources, full.tenant).filters) };
-      });
-    },
-  });
+  function readPage<Page extends Completeness>(
+    {
+      query,
+      tenant,
+      signal,
+    }: { query: z.output<typeof messagesQuery>; tenant: string | undefined; signal: AbortSignal },
+    find: (query: PageQuery & Known) => Promise<Page>,
+  ) {
+    const parsed = parseFilter(query.filter ?? '#', PROTOCOL_TOPIC_LIMITS);
+    demand(
+      parsed.kind === 'plain',
+      `the filter ${parsed.kind === 'invalid' ? parsed.why : 'cannot be shared'}`,
+    );
+    demand(query.fromMs < query.toMs, 'fromMs must be earlier than toMs');
+    checkText('the client id', query.clientId);
+    const full = { ...query, ...known(sources, tenant) };
+    return turns.run(full.tenant, signal, async () => {
+      const page = await find(full);
+      const past = { ...query, toMs: Math.min(query.toMs, dateNow(context)) };
+      return { ...page, notes: notesOn(past, page.gaps, settingsOf(sources, full.tenant).filters) };
+    });
+  }
+  return [
+    route({
+      ...VIEWING,
+      path: '/api/v1/archive/messages',
+      summary: 'List archived messages by topic filter, client id and time',
+      query: messagesQuery,
+      response: messagePage,
+      handle: request => readPage(request, query => findMessages(service, context, query)),
+    }),
+    route({
+      ...VIEWING,
+      path: '/api/v1/archive/export',
+      summary: 'Read a page of archived messages in the binary form that "shoalmq archive export" uses',
+      query: messagesQuery,
+      response: messagePage.omit({ items: true }),
+      contentType: RAW_TYPE,
+      async handle(request) {
+        const reply = await readPage(request, query => findEntries(service, context, query, true));
+        if (!('entries' in reply.body)) return reply;
+        const { entries, ...page } = reply.body;
+        return { status: 200, contentType: RAW_TYPE, bytes: joinRaw(page, [entries]) };
+      },
+    }),
+  ];
 }
 
 function seriesRoute(sources: ArchiveSources, turns: QueryTurns) {

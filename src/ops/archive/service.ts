@@ -1,11 +1,12 @@
 /** The answers of one node about its archive. */
 import { z } from 'zod';
-import type { FolderStatus, Gap, Selection } from '../../archive/archive.js';
+import type { ArchivedMessage, FolderStatus, Gap, Selection } from '../../archive/archive.js';
 import { gapsOf, type NodeGaps } from '../../archive/gaps.js';
 import type { CountPart, SeriesPart } from '../../archive/io/search.js';
 import type { CountQuery, Found } from '../../archive/io/tasks.js';
 import type { SeriesQuery } from '../../archive/series.js';
-import type { PageQuery, Slice } from '../../archive/slices.js';
+import { entriesOf, messagesIn, type PageQuery, type Slice } from '../../archive/slices.js';
+import { bufferOf } from '../../base/bytes.js';
 import { loadCollector } from '../../base/io/collector.js';
 import type { FeatureContext } from '../../control/control.js';
 import { type NodeRequest, nodeRequest, objectOf } from '../../control/nodes.js';
@@ -43,9 +44,32 @@ export interface Known {
 /** Asks for the files up to a serial. */
 export type PartRequest<Query> = Query & Known & { readonly serialMax: number };
 
+/** A node that does not know `takesEntries` sends and expects `messages`. */
+type PageRequest = PageQuery & Known & { readonly takesEntries?: true };
+
+interface SentSlice extends Omit<Slice, 'entries'> {
+  readonly entriesBase64?: string;
+  readonly messages?: readonly ArchivedMessage[];
+}
+
+function sentSliceOf({ entries, reached }: Slice, { takesEntries }: PageRequest): SentSlice {
+  // A buffer from another thread arrives as a Uint8Array.
+  const bytes = bufferOf(entries);
+  return takesEntries
+    ? { entriesBase64: bytes.toString('base64'), reached }
+    : { messages: messagesIn(bytes), reached };
+}
+
+export function receivedSliceOf({ entriesBase64, messages = [], reached }: SentSlice): Slice {
+  return {
+    entries: entriesBase64 === undefined ? entriesOf(messages) : Buffer.from(entriesBase64, 'base64'),
+    reached,
+  };
+}
+
 export interface ArchiveService {
   readonly status: NodeRequest<{ tenant?: string | undefined }, NodeStatus>;
-  readonly page: NodeRequest<PageQuery & Known, NodeAnswer<Slice>>;
+  readonly page: NodeRequest<PageRequest, NodeAnswer<SentSlice>>;
   readonly series: NodeRequest<PartRequest<SeriesQuery>, NodeAnswer<SeriesPart>>;
   readonly count: NodeRequest<PartRequest<CountQuery>, NodeAnswer<CountPart>>;
 }
@@ -91,10 +115,13 @@ export function serveArchive(
       handle: ({ tenant }) => statusOf(runner, stored, servesClients, tenant),
     }),
     page: nodeRequest({
-      request: objectOf<PageQuery & Known>(),
-      response: objectOf<NodeAnswer<Slice>>(),
+      request: objectOf<PageRequest>(),
+      response: objectOf<NodeAnswer<SentSlice>>(),
       deadlineMs: QUERY_DEADLINE_MS,
-      handle: query => answer(query, () => runner.call('page', query)),
+      async handle(query) {
+        const found = await answer(query, () => runner.call('page', query));
+        return found && { ...found, result: found.result && sentSliceOf(found.result, query) };
+      },
     }),
     series: nodeRequest({
       request: objectOf<PartRequest<SeriesQuery>>(),

@@ -406,6 +406,17 @@ describe('damage', () => {
 });
 
 describe('the directory', () => {
+  it('takes copies of finished files, whose time is a gap of its own kind', async () => {
+    const node = new TestNode();
+    const texts = [await node.addFile(), await node.addFile()];
+    await node.stop();
+    for (const name of ['acme/_state.json', 'watermark.bin']) rmSync(join(node.dir, name));
+    node.start();
+    texts.push(await node.addFile());
+    await node.restart();
+    expect([await textsOf(node), await node.check()]).toEqual([texts, { faults: [], reasons: ['restored'] }]);
+  });
+
   it('gets the present names for its own files only, also after an interrupted renaming', async () => {
     const node = new TestNode();
     const texts = [await node.addFile(), node.publish()];

@@ -22,7 +22,7 @@ const written: ArchivedMessage[] = [];
 function read(file: string, filter?: string, clientId?: string): ArchivedMessage[] {
   const found: ArchivedMessage[] = [];
   const wanted = { filter, clientId: clientId === undefined ? undefined : Buffer.from(clientId) };
-  readParquet(file, wanted, view, () => found.push(view.toMessage(LOG_BYTES_MAX)));
+  readParquet(file, wanted, view, () => found.push(view.toMessage()));
   return found.sort((one, other) => (one.id < other.id ? -1 : 1));
 }
 
@@ -44,7 +44,7 @@ beforeAll(async () => {
     view.payloadStart = append(blockOf(properties), view.propertiesStart);
     view.end = append(Buffer.alloc(row === 100 ? 1_100_000 : row % 4, row), view.payloadStart);
     view.writeHead();
-    written.push(view.toMessage(LOG_BYTES_MAX));
+    written.push(view.toMessage());
     return view.start;
   });
   await writeParquet(path, 'default', view, starts);

@@ -14,7 +14,7 @@ import { folderNameOf } from '../../../src/archive/io/file-names.js';
 import { NodeArchive } from '../../../src/archive/io/node-archive.js';
 import { Search } from '../../../src/archive/io/search.js';
 import { Recorder } from '../../../src/archive/recorder.js';
-import type { PageQuery } from '../../../src/archive/slices.js';
+import { messagesIn, type PageQuery } from '../../../src/archive/slices.js';
 import { randomFor } from '../../seed.js';
 import { type Entry, faultsOf, textOf } from '../ledger.js';
 
@@ -48,7 +48,7 @@ export async function readArchive(
   const [messages, damaged, search] = [[] as ArchivedMessage[], [] as Gap[], new Search()];
   for (let cursor: string | undefined; folder !== undefined; ) {
     const slice = await search.page(folder.files, { ...query, cursor }, damaged);
-    messages.push(...slice.messages);
+    messages.push(...messagesIn(slice.entries));
     cursor = slice.reached;
     if (cursor === undefined) break;
   }

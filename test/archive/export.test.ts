@@ -1,0 +1,75 @@
+import fc from 'fast-check';
+import { expect, it } from 'vitest';
+import type { ArchivedMessage } from '../../src/archive/archive.js';
+import { formatterOf, rowOf, TEXT_FORMATS } from '../../src/archive/export.js';
+import { utcText } from '../../src/archive/io/dates.js';
+import { entriesOf, positionOf } from '../../src/archive/slices.js';
+import { pageWriterOf } from '../../src/cli/user-files/archive-formats.js';
+import { csvRecords, payloadOfRecord } from '../cli/exported.js';
+
+const TIMESTAMP = 1_799_080_647_006;
+
+function messageOf(name: string, payload: string | Buffer): ArchivedMessage {
+  const bytes = Buffer.from(payload);
+  return {
+    id: positionOf(TIMESTAMP),
+    topic: `${name}t`,
+    clientid: name || null,
+    username: null,
+    timestamp: TIMESTAMP,
+    qos: 1,
+    retain: false,
+    properties: name === '' ? {} : { userProperties: [[name, name]] },
+    payloadBytes: bytes.length,
+    payloadBase64: bytes.toString('base64'),
+  };
+}
+
+function exported(format: 'csv' | 'ndjson', message: ArchivedMessage): string {
+  const { header, lineOf } = formatterOf(format, 'acme', utcText);
+  return header + lineOf(rowOf(message));
+}
+
+const texts = fc.string({ unit: fc.constantFrom(...';;==+-@＝\'"\\ \t\r\n\0,.1eaé\ufeff'), maxLength: 6 });
+const messages = fc
+  .tuple(texts, fc.oneof(texts, fc.uint8Array({ maxLength: 4 }).map(Buffer.from)))
+  .map(([name, payload]) => messageOf(name, payload));
+
+it('CSV has no formula for a spreadsheet that splits at semicolons, and gives back each text', () => {
+  fc.assert(
+    fc.property(messages, message => {
+      const csv = exported('csv', message);
+      const cells = csv.split(/[;\t\r\n]/).map(cell => cell.replace(/^[ "]*/, ''));
+      expect(cells.filter(cell => /^([=+@＝]|-(?![.,]?\d))/.test(cell))).toEqual([]);
+      const [record] = csvRecords(csv);
+      expect(record).toMatchObject({ topic: message.topic, timestamp: utcText(TIMESTAMP) });
+      expect(JSON.parse(record!.properties!)).toEqual(message.properties);
+      expect(payloadOfRecord(record!).toString('base64')).toBe(message.payloadBase64);
+    }),
+    { numRuns: 500 },
+  );
+});
+
+it.each(['-3,5', '-1.5e-3', '-3.5\r\n', ' -.5', '21.5;-3,2;-7', '{"a":1,\n"b":-2}', '21.5 °C'])(
+  'CSV leaves the payload %j as it is',
+  payload => {
+    expect(exported('csv', messageOf('', payload))).toContain(`,"${payload.replaceAll('"', '""')}",plain`);
+  },
+);
+
+it.each(['a;=1+1;b', 'a\n-1+A1', '1;-2*3'])('CSV has the payload %j in Base64', payload => {
+  expect(exported('csv', messageOf('', payload))).toContain(`,"${btoa(payload)}",base64`);
+});
+
+it.each(TEXT_FORMATS)('the command and the dashboard write the same %s', async format => {
+  await fc.assert(
+    fc.asyncProperty(messages, async message => {
+      let text = '';
+      const writer = await pageWriterOf(format, 'acme', async piece => (text += piece));
+      await writer.add(entriesOf([message]));
+      expect(text).toBe(exported(format, message));
+      if (format === 'ndjson') expect(text).toBe(`${JSON.stringify(JSON.parse(text))}\n`);
+      else expect(text[0]).toBe('\ufeff');
+    }),
+  );
+});

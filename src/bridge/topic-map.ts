@@ -1,10 +1,9 @@
 import { NO_BYTES } from '../base/bytes.js';
-import { isValidMqttUtf8 } from '../base/utf8.js';
 import { splitShare } from '../config/bridge-filter.js';
 import type { BridgeTopic } from '../config/bridges.js';
 import type { Direction } from '../connector/connector.js';
 import { SEND_RETAINED, type SubscribeRequest } from '../connector/packets.js';
-import { checkTopicName, matches, PROTOCOL_TOPIC_LIMITS } from '../topic/topic.js';
+import { matchesBytes, PROTOCOL_TOPIC_LIMITS, TOPIC_ERROR, topicNameError } from '../topic/topic.js';
 
 /** The form in which the messages of one topic are passed on. */
 export interface Mapping {
@@ -24,14 +23,11 @@ interface Rule {
   readonly filter: string;
   readonly share: string;
   readonly qos: number;
-  readonly from: string;
-  readonly to: string;
+  readonly from: Buffer;
+  readonly to: Buffer;
+  readonly targetFilter: string;
   readonly keepsRetain: boolean;
 }
-
-/** The cache is emptied when its topics have this many bytes, each counted with the overhead of its entry. */
-const CACHE_BYTES_MAX = 4 * 1024 * 1024;
-const ENTRY_BYTES = 200;
 
 /** Maps the topics of one direction from the sending broker to the receiving one. The first matching rule applies. */
 export class TopicMap {
@@ -40,8 +36,6 @@ export class TopicMap {
   private readonly direction: Direction;
   private readonly stateTopic: string | undefined;
   private readonly rules: readonly Rule[];
-  private readonly cache = new Map<string, Mapping | null>();
-  private cacheBytes = 0;
 
   constructor(topics: readonly BridgeTopic[], direction: Direction, stateTopic?: string) {
     this.direction = direction;
@@ -51,7 +45,15 @@ export class TopicMap {
       .map(({ filter: whole, qos, localPrefix, remotePrefix, retain }) => {
         const [from, to] = direction === 'out' ? [localPrefix, remotePrefix] : [remotePrefix, localPrefix];
         const [share, filter] = splitShare(whole);
-        return { filter: from + filter, share, qos, from, to, keepsRetain: retain };
+        const prefixes = { from: Buffer.from(from), to: Buffer.from(to) };
+        return {
+          filter: from + filter,
+          targetFilter: to + filter,
+          share,
+          qos,
+          ...prefixes,
+          keepsRetain: retain,
+        };
       })
       .filter(
         (rule, at, rules) =>
@@ -70,39 +72,29 @@ export class TopicMap {
 
   /** The filters that match the topics at the receiving broker. */
   get targetFilters(): string[] {
-    return this.rules.map(({ filter, from, to }) => to + filter.slice(from.length));
+    return this.rules.map(({ targetFilter }) => targetFilter);
   }
 
   /** Returns whether a subscription of the present settings matches a topic. */
   selects(topic: Buffer): boolean {
-    return this.rules.some(({ filter }) => matches(filter, topic.toString()));
+    return this.rules.some(({ filter }) => matchesBytes(filter, topic));
   }
 
-  /** Returns null if no rule matches, or if the result would be no valid topic. */
+  /** Returns null if no rule matches, or if the result would be no valid topic. The result may refer to `topic`. */
   map(topic: Buffer): Mapping | null {
-    const key = topic.toString('latin1');
-    let mapping = this.cache.get(key);
-    if (mapping !== undefined) return mapping;
-    mapping = isValidMqttUtf8(topic, 0, topic.length) ? this.find(topic.toString()) : null;
-    if (this.cacheBytes > CACHE_BYTES_MAX) {
-      this.cache.clear();
-      this.cacheBytes = 0;
+    let first: Rule | undefined;
+    let qos = 0;
+    for (const rule of this.rules) {
+      if (!matchesBytes(rule.filter, topic)) continue;
+      qos = Math.max(qos, rule.qos);
+      // The filter `prefix/#` also matches the topic `prefix`, which lacks the whole prefix.
+      if (topic.length >= rule.from.length) first ??= rule;
     }
-    this.cacheBytes += 3 * key.length + ENTRY_BYTES;
-    this.cache.set(key, mapping);
-    return mapping;
-  }
-
-  private find(topic: string): Mapping | null {
-    // The filter `prefix/#` also matches the topic `prefix`, which lacks the whole prefix.
-    const rules = this.rules.filter(({ filter }) => matches(filter, topic));
-    const rule = rules.find(({ from }) => topic.startsWith(from));
-    if (rule === undefined) return null;
-    const mapped = rule.to + topic.slice(rule.from.length);
-    if (checkTopicName(mapped, PROTOCOL_TOPIC_LIMITS).kind === 'invalid') return null;
-    const localTopic = this.direction === 'out' ? topic : mapped;
-    if (localTopic === this.stateTopic) return OWN_TOPIC;
-    const qos = Math.max(...rules.map(({ qos }) => qos));
-    return { topic: Buffer.from(mapped), keepsRetain: rule.keepsRetain, qos, localTopic };
+    if (first === undefined) return null;
+    const { from, to, keepsRetain } = first;
+    const mapped = from.length + to.length === 0 ? topic : Buffer.concat([to, topic.subarray(from.length)]);
+    if (topicNameError(mapped, 0, mapped.length, PROTOCOL_TOPIC_LIMITS) !== TOPIC_ERROR.none) return null;
+    const localTopic = (this.direction === 'out' ? topic : mapped).toString();
+    return localTopic === this.stateTopic ? OWN_TOPIC : { topic: mapped, keepsRetain, qos, localTopic };
   }
 }

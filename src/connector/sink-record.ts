@@ -1,11 +1,11 @@
 /** The records that a sink writes, and the form in which a batch of them travels to the sink thread. */
 
-import { ByteReader, ByteWriter } from '../base/bytes.js';
+import { ByteReader, ByteWriter, NO_BYTES } from '../base/bytes.js';
 import { NUMBER_BITS, UUID_BYTES, uuidText, writeUuid } from '../base/uuid.js';
 import type { MessageProperties } from '../clients/clients.js';
 import { decodeProperties } from '../clients/message-view.js';
-import { Message, readMessage, writeMessage } from '../contract/message.js';
-import { decodeOrigin } from '../contract/origin.js';
+import { Message, MessageHead, writeMessage } from '../contract/message.js';
+import { decodeOrigin, type Origin } from '../contract/origin.js';
 import type { Publication } from '../mqtt/message/publication.js';
 
 export interface SinkRecord {
@@ -70,7 +70,9 @@ export function decodeBatch(
   timestamps?: readonly number[],
 ): SinkRecord[] {
   const reader = new ByteReader(batch);
-  const message = new Message();
+  const head = new MessageHead();
+  let origin = NO_BYTES;
+  let publisher: Origin | undefined;
   let tenant = '';
   let seed = 0;
   const records: SinkRecord[] = [];
@@ -79,29 +81,39 @@ export function decodeBatch(
     if (next !== tenant) [tenant, seed] = [next, seedOf(bridge, next, checksum)];
     const start = reader.position;
     const number = reader.u53();
-    const { topic, payload, origin, qos, retain, publishedAtMs, expirySeconds } = readMessage(
-      reader,
-      message,
-    );
-    const publisher = origin === null ? undefined : decodeOrigin(origin as Buffer);
-    const properties = decodeProperties(message.properties as Buffer);
+    head.read(reader);
+    const { qos, retain, publishedAtMs, expirySeconds, originStart, propertiesStart, propertiesEnd } = head;
+    if (!isAt(origin, batch, originStart, propertiesStart)) {
+      origin = batch.subarray(originStart, propertiesStart);
+      publisher = origin.length === 0 ? undefined : decodeOrigin(origin);
+    }
+    const properties =
+      propertiesStart === propertiesEnd
+        ? {}
+        : decodeProperties(batch.subarray(propertiesStart, propertiesEnd));
     records.push({
       id:
         number === 0
           ? readId(reader)
           : textOf(idOf(publishedAtMs, number, checksum(batch.subarray(start, reader.position), seed))),
       tenant,
-      topic: topic.toString(),
+      topic: batch.toString('utf8', head.topicStart, head.topicEnd),
       clientid: publisher?.clientId || null,
       username: publisher?.user || null,
       timestamp: timestamps?.[records.length] ?? publishedAtMs,
       qos,
       retain,
       properties: expirySeconds < 0 ? properties : { ...properties, messageExpiryInterval: expirySeconds },
-      payload: payload as Buffer,
+      payload: batch.subarray(head.payloadStart, head.payloadEnd),
     });
   }
   return records;
+}
+
+function isAt(wanted: Buffer, bytes: Buffer, start: number, end: number): boolean {
+  if (wanted.length !== end - start) return false;
+  for (let at = start; at < end; at++) if (bytes[at] !== wanted[at - start]) return false;
+  return true;
 }
 
 /** Returns the id that `decodeBatch` gives a message. */

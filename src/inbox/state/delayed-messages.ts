@@ -10,6 +10,7 @@ import {
 } from '../../contract/delayed.js';
 import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
+import { copyOf } from '../../kv/keys.js';
 import { entriesIn } from '../../kv/kv.js';
 import { DELAYED_GROWTH_VERSION } from '../../kv/replicated/records.js';
 import { dueMsOf, InboxKeys } from '../format/keys.js';
@@ -92,7 +93,10 @@ export class DelayedMessages {
 
   /** Visits a tenant's messages in order until `visit` returns false. The bytes are valid only during the call. */
   scan(tenant: string, reader: KvReader, visit: (delayed: Uint8Array, dueMs: number) => boolean): void {
-    const { start, end } = this.keys.allDelayed(tenant);
+    // The keys of the messages that were just deleted would have to be passed over.
+    const firstDueMs = this.totals.get(tenant)?.firstDueMs ?? 0;
+    const start = copyOf(this.keys.delayed(tenant, { dueMs: firstDueMs, deduplicationId: 0 }));
+    const { end } = this.keys.allDelayed(tenant);
     reader.scan(start, end, (key, delayed) => visit(delayed, dueMsOf(key)));
   }
 

@@ -1,7 +1,8 @@
 /** The work of an mqtt thread for the delayed messages that are due (contract/delayed.ts). */
 
-import type { ByteReader } from '../../base/bytes.js';
+import { ByteReader } from '../../base/bytes.js';
 import { DELAYED_PUBLISHED } from '../../base/metrics.js';
+import { duplicate } from '../../base/word-copy.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { type DelayedMessage, readDelayed } from '../../contract/delayed.js';
 import { encodeOrigin } from '../../contract/origin.js';
@@ -20,21 +21,17 @@ export function publishDue(parts: DueParts, peer: number, callId: number, reader
   const reply = (status: Status) => caller.reply(peer, incarnation, callId, status);
   const tenant = reader.text();
   const all: DelayedMessage[] = [];
-  while (reader.remaining > 0) all.push(readDelayed(Buffer.from(reader.blob())));
+  const copy = new ByteReader(duplicate(reader.raw(reader.remaining)));
+  while (copy.remaining > 0) all.push(readDelayed(copy.blob()));
   const decisions: Decision[] = [];
   let open = all.length;
   all.forEach(({ message: { topic, qos, retain }, origin }, at) => {
-    willRights.judgeStored(
-      tenant,
-      origin,
-      { topic: Buffer.from(topic).toString(), qos, retain },
-      decision => {
-        decisions[at] = decision;
-        if (--open > 0) return;
-        if (decisions.includes(null)) reply(STATUS.UNAVAILABLE);
-        else publishJudged(parts, tenant, all, decisions, reply);
-      },
-    );
+    willRights.judgeStored(tenant, origin, { topic: (topic as Buffer).toString(), qos, retain }, decision => {
+      decisions[at] = decision;
+      if (--open > 0) return;
+      if (decisions.includes(null)) reply(STATUS.UNAVAILABLE);
+      else publishJudged(parts, tenant, all, decisions, reply);
+    });
   });
 }
 

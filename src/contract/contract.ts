@@ -103,6 +103,8 @@ export const OP = {
   SHARD_PUBLISH: 60,
   /** Offers another mqtt thread a message for one member of a shared group. The reply says whether a member took it. */
   SHARD_SHARED: 61,
+  /** A variant of SHARD_SHARED for a batch. The reply has a status for each message, as that of HOST_PUBLISH does. */
+  SHARD_SHARED_PACKETS: 66,
   /**
    * Main asks an mqtt thread to publish a message in the broker's name. The body is tenant, Message. There is no reply.
    */
@@ -113,6 +115,8 @@ export const OP = {
   SHARD_FLUSH: 65,
   /** Carries a message to the subscribers on another node, between mqtt threads (contract/remote.ts). */
   HOST_PUBLISH: 63,
+  /** A variant of HOST_PUBLISH for a batch, from frame version 5 on. */
+  HOST_BATCH: 67,
   /** Passes between the runner of a queue and its members, on any mqtt threads (contract/queues.ts). */
   QUEUE: 68,
 

@@ -1,11 +1,11 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { OP, type Op } from './contract.js';
-import { FRAME_VERSION } from './hosts.js';
+import { FRAME_VERSION_MIN } from './hosts.js';
 
 /**
  * Starts a frame between the match threads of different nodes. These frames announce the filters for which a node has
  * subscribers, and routes/interest.ts explains their meaning. After the usual `u8 op, u32 callId` (never replied to)
- * comes `u8 version`, the format of the rest, which is the lowest frame version among the receivers.
+ * comes `u8 version`, the frame version in which the format of the rest last changed.
  *
  * | op | body after the version |
  * | --- | --- |
@@ -19,8 +19,8 @@ import { FRAME_VERSION } from './hosts.js';
  * the bit GROUP also text group, u8 ordered, u32 weight, or with the bit WEIGHTED u32 weight. Wants of 0 withdraw the
  * filter. contract/range-sets.ts has the frames for the filters of stored sessions.
  */
-export function beginInterest(writer: ByteWriter, op: Op, version = FRAME_VERSION): ByteWriter {
-  return writer.reset().u8(op).u32(0).u8(version);
+export function beginInterest(writer: ByteWriter, op: Op): ByteWriter {
+  return writer.reset().u8(op).u32(0).u8(FRAME_VERSION_MIN);
 }
 
 /**

@@ -1,5 +1,5 @@
-import type { ByteReader, ByteWriter } from '../base/bytes.js';
-import { STATUS, type Status } from './contract.js';
+import { type ByteReader, type ByteWriter, NO_BYTES } from '../base/bytes.js';
+import { OP, STATUS, type Status } from './contract.js';
 import { Message } from './message.js';
 import { originEnd } from './origin.js';
 
@@ -13,6 +13,7 @@ import { originEnd } from './origin.js';
  *
  * If a PUBLISH can be sent on in the bytes in which it arrived, raw packets replace everything after the tenant and the
  * group. They are that PUBLISH and any that its publisher sent to the same topic directly after it.
+ * HOST_BATCH has a blob with the origin in that place, and then the packets of a batch, whose topics and properties may differ.
  *
  * - `source` identifies the publisher, whose messages are kept in order.
  * - `ageMs` is the time since the message reached its broker. It lacks the time on the link.
@@ -54,10 +55,10 @@ export class FrameStatuses {
   private readonly places: number[] = [];
   private readonly statuses: number[] = [];
 
-  /** Records the status of the next packet. A `count` above 1 is for a batch of packets that are all OK. */
+  /** Records the status of the next `count` packets. */
   add(status: Status, count = 1): void {
-    if (status !== STATUS.OK) {
-      this.places.push(this.count);
+    for (let at = 0; at < count && status !== STATUS.OK; at++) {
+      this.places.push(this.count + at);
       this.statuses.push(status);
     }
     this.count += count;
@@ -166,9 +167,10 @@ export function writeHostPublish(
   group: GroupOffer | null,
   deduplicationId: number,
   isStamped = false,
+  isBatch = false,
 ): void {
   const { expirySeconds, topicBytes, propertiesStart, propertiesEnd, origin } = message;
-  const passes = isPacket(message);
+  const passes = isBatch || isPacket(message);
   const expires = expirySeconds >= 0;
   const form = passes
     ? FLAG_PACKETS | (message.passIsV5 ? FLAG_V5 : 0)
@@ -184,6 +186,7 @@ export function writeHostPublish(
   if (deduplicationId !== 0) writer.u53(deduplicationId);
   writer.u16(tenant.length).raw(tenant);
   if (group !== null) writer.u8(group.take).u16(group.keyBytes.length).raw(group.keyBytes);
+  if (isBatch) writer.blob(origin ?? NO_BYTES);
   if (passes) {
     writer.raw(message.buffer, message.passStart, message.passEnd);
     return;
@@ -207,6 +210,8 @@ export class HostPublish {
    * packet.
    */
   hasPackets = false;
+  /** True for HOST_BATCH, whose origin ends at `packetStart`. */
+  isBatch = false;
   isV5 = false;
   qos = 0;
   retain = false;
@@ -230,6 +235,7 @@ export class HostPublish {
   propertiesEnd = 0;
   payloadStart = 0;
   packetStart = 0;
+  private lengthEnd = 0;
 
   /**
    * Parses a frame without copying. It returns false for a malformed frame instead of asserting, because another
@@ -275,6 +281,12 @@ export class HostPublish {
       this.groupStart = at + 3;
       this.groupEnd = at = this.groupStart + u16(bytes, at + 1);
     }
+    this.isBatch = bytes[start] === OP.HOST_BATCH;
+    if (this.isBatch) {
+      if (end - at < 4 || !this.hasPackets) return false;
+      this.originStart = at + 4;
+      at = this.originStart + u32(bytes, at);
+    }
     this.packetStart = at;
     return this.hasPackets ? at < end : this.readMessage(bytes, at, end, (flags & FLAG_ORIGIN) !== 0);
   }
@@ -301,27 +313,34 @@ export class HostPublish {
     const first = bytes[start]!;
     const qos = (first >> 1) & 3;
     if (first >> 4 !== PUBLISH || qos === 3) return -1;
-    let at = start + 1;
-    let length = 0;
-    for (let shift = 0; ; shift += 7) {
-      if (at >= end || shift > 21) return -1;
-      const byte = bytes[at++]!;
-      length |= (byte & 0x7f) << shift;
-      if (byte < 0x80) break;
-    }
+    const length = this.readLength(bytes, start + 1, end);
+    const at = this.lengthEnd;
+    if (length < 0) return -1;
     const next = at + length;
     const topicStart = at + 2;
     if (next > end || topicStart >= next) return -1;
     const topicEnd = topicStart + ((bytes[at]! << 8) | bytes[at + 1]!);
-    // The topic is followed by the packet id and, in MQTT 5, by a property length of 0.
-    const payloadStart = topicEnd + (qos > 0 ? 2 : 0) + (this.isV5 ? 1 : 0);
-    if (payloadStart > next || topicEnd === topicStart) return -1;
+    this.lengthEnd = topicEnd + (qos > 0 ? 2 : 0);
+    const propertyBytes = this.isV5 ? this.readLength(bytes, this.lengthEnd, next) : 0;
+    const payloadStart = this.lengthEnd + propertyBytes;
+    if (propertyBytes < 0 || payloadStart > next || topicEnd === topicStart) return -1;
     this.qos = qos;
     this.retain = (first & 1) === 1;
     this.topicStart = topicStart;
     this.topicEnd = topicEnd;
-    this.payloadStart = payloadStart;
+    this.propertiesStart = this.lengthEnd;
+    this.propertiesEnd = this.payloadStart = payloadStart;
     return next;
+  }
+
+  /** Returns a variable byte integer, or -1 if it is malformed. It ends at `lengthEnd`. */
+  private readLength(bytes: Uint8Array, start: number, end: number): number {
+    for (let at = start, length = 0, shift = 0; at < end && shift <= 21; shift += 7) {
+      length |= (bytes[at]! & 0x7f) << shift;
+      this.lengthEnd = ++at;
+      if (bytes[at - 1]! < 0x80) return length;
+    }
+    return -1;
   }
 }
 

@@ -125,6 +125,16 @@ export function writeRetain(
   fence?: RetainFence,
 ): void {
   writeMessage(writer.text(tenant), message);
+  writeRetainRest(writer, deduplicationId, quotas, fence);
+}
+
+/** Writes the fields of RETAIN_SET that follow its Message. */
+export function writeRetainRest(
+  writer: ByteWriter,
+  deduplicationId: number,
+  quotas?: RetainQuotas,
+  fence?: RetainFence,
+): void {
   if (
     fence === undefined &&
     quotas?.retainedMessagesMax === undefined &&

@@ -38,12 +38,12 @@ export class RetainedPrefixes {
     Atomics.store(this.words, COMPLETE, 1);
   }
 
-  /** Adds the topic from `start` on. A zero byte separates levels too, as it does in the store's keys. */
-  add(tenant: string, topic: Uint8Array, start = 0): void {
+  /** Adds the topic at [start, end). A zero byte separates levels too, as it does in the store's keys. */
+  add(tenant: string, topic: Uint8Array, start = 0, end = topic.length): void {
     let hash = hashText(tenant, this.seed);
     this.set(hash);
-    for (let at = start; at <= topic.length; at++) {
-      const byte = (at < topic.length && topic[at]) || SEPARATOR;
+    for (let at = start; at <= end; at++) {
+      const byte = (at < end && topic[at]) || SEPARATOR;
       hash = extend(hash, byte);
       if (byte === SEPARATOR) this.set(hash);
     }
@@ -65,17 +65,17 @@ export class RetainedPrefixes {
 
   /** Marks the topic from `start` on as one that has had a status. */
   addStatus(tenant: string, topic: Uint8Array, start = 0): void {
-    this.set(this.statusHash(tenant, topic, start));
+    this.set(this.statusHash(tenant, topic, start, topic.length));
   }
 
-  mayHaveStatus(tenant: string, topic: Uint8Array): boolean {
-    return !this.isComplete || this.has(mix(this.statusHash(tenant, topic, 0)) & (BITS - 1));
+  mayHaveStatus(tenant: string, topic: Uint8Array, start = 0, end = topic.length): boolean {
+    return !this.isComplete || this.has(mix(this.statusHash(tenant, topic, start, end)) & (BITS - 1));
   }
 
   /** The hash ends with a wildcard, as that of no prefix does. */
-  private statusHash(tenant: string, topic: Uint8Array, start: number): number {
+  private statusHash(tenant: string, topic: Uint8Array, start: number, end: number): number {
     let hash = hashText(tenant, this.seed);
-    for (let at = start; at < topic.length; at++) hash = extend(hash, topic[at] || SEPARATOR);
+    for (let at = start; at < end; at++) hash = extend(hash, topic[at] || SEPARATOR);
     return extend(hash, POUND);
   }
 
@@ -86,7 +86,7 @@ export class RetainedPrefixes {
   private set(hash: number): void {
     const bit = mix(hash) & (BITS - 1);
     // Most prefixes are there already, and a write would take their cache line from the other cores.
-    if (!this.has(bit)) Atomics.or(this.words, bit >> 5, 1 << bit);
+    if ((this.words[bit >> 5]! & (1 << bit)) === 0) Atomics.or(this.words, bit >> 5, 1 << bit);
   }
 }
 

@@ -43,23 +43,15 @@ export function readPublishTenant(reader: ByteReader): string {
   return reader.text();
 }
 
-export function writeOffer(
-  writer: ByteWriter,
-  tenant: string,
-  key: string,
-  take: number,
-  source: number,
-  message: Message,
-): void {
-  writer
-    .text(tenant)
+/** Writes the header of SHARD_SHARED or SHARD_SHARED_PACKETS. The body of SHARD_PUBLISH or SHARD_PACKETS follows. */
+export function writeOffer(writer: ByteWriter, key: string, take: number, source: number): ByteWriter {
+  return writer
     .text(key)
     .u8(take)
     .u32(source >>> 0);
-  writeMessage(writer, message);
 }
 
-/** Reads the header of SHARD_SHARED frames. One instance is reused for frame after frame. */
+/** Reads that header, and the tenant. One instance is reused for frame after frame. */
 export class OfferReader {
   tenant = '';
   key = '';
@@ -67,10 +59,10 @@ export class OfferReader {
   source = 0;
 
   over(reader: ByteReader): this {
-    this.tenant = reader.text();
     this.key = reader.text();
     this.take = reader.u8();
     this.source = reader.u32();
+    this.tenant = reader.text();
     return this;
   }
 }
@@ -78,6 +70,7 @@ export class OfferReader {
 /** One PUBLISH packet or a batch, at [passStart, passEnd) of `buffer` (mqtt/message/batch.ts). */
 export interface Packets {
   qos: number;
+  retain: boolean;
   publishedAtMs: number;
   origin: Buffer | null;
   buffer: Buffer;
@@ -93,13 +86,13 @@ export interface Packets {
 export const PACKETS_BYTES_MAX = 0xffff;
 
 /**
- * Writes SHARD_PACKETS: tenant, u8 QoS, u8 isV5, u8 isMixed, u53 publishedAtMs, u16 count, u16 innerHeadBytes, blob origin,
- * packets.
+ * Writes SHARD_PACKETS: tenant, u8 QoS, u8 retain, u8 isV5, u8 isMixed, u53 publishedAtMs, u16 count, u16 innerHeadBytes,
+ * blob origin, packets.
  */
 export function writePackets(writer: ByteWriter, tenant: string, packets: Packets): void {
   const { buffer, passStart, passEnd, passIsV5, isMixed, count, innerHeadBytes, origin } = packets;
-  writer.text(tenant).u8(packets.qos).u8(Number(passIsV5)).u8(Number(isMixed)).u53(packets.publishedAtMs);
-  writer.u16(count).u16(innerHeadBytes);
+  writer.text(tenant).u8(packets.qos).u8(Number(packets.retain)).u8(Number(passIsV5)).u8(Number(isMixed));
+  writer.u53(packets.publishedAtMs).u16(count).u16(innerHeadBytes);
   if (origin === null) writer.u32(0);
   else writer.blob(origin);
   writer.raw(buffer, passStart, passEnd);
@@ -108,6 +101,7 @@ export function writePackets(writer: ByteWriter, tenant: string, packets: Packet
 /** Reads SHARD_PACKETS after the tenant. The offsets refer to the reader's bytes. */
 export function readPackets(reader: ByteReader, into: Omit<Packets, 'buffer'>): void {
   into.qos = reader.u8();
+  into.retain = reader.u8() === 1;
   into.passIsV5 = reader.u8() === 1;
   into.isMixed = reader.u8() === 1;
   into.publishedAtMs = reader.u53();

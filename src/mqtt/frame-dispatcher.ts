@@ -61,6 +61,7 @@ export class FrameDispatcher {
       case OP.SHARD_PACKETS:
         return this.forwarded.onPackets(peer, callId, reader);
       case OP.HOST_PUBLISH:
+      case OP.HOST_BATCH:
         if (this.sessions.cluster?.ingress.onPublish(peer, callId, bytes, start, end) === true)
           return this.sessions.turns.endTurn();
         break;
@@ -78,7 +79,9 @@ export class FrameDispatcher {
         this.router.cache.onChanged(callId, reader);
         return this.sessions.dispatcher.unknownGroups.advance();
       case OP.SHARD_SHARED:
-        return this.sessions.dispatcher.shared.onOffer(peer, callId, reader);
+        return this.sessions.dispatcher.shared.onOffer(peer, callId, reader, false);
+      case OP.SHARD_SHARED_PACKETS:
+        return this.sessions.dispatcher.shared.onOffer(peer, callId, reader, true);
       case OP.SHARD_EVICT:
         return this.standaloneIds!.onEvict(peer, callId, reader);
       case OP.DICT_KICK:

@@ -1,4 +1,4 @@
-import { FRAME_VERSION, MODULE, type RemoteHost } from '../contract/hosts.js';
+import { MODULE, type RemoteHost } from '../contract/hosts.js';
 import type { AnnouncedFilters } from './host-filters.js';
 import type { Announced } from './origin.js';
 
@@ -123,11 +123,4 @@ export class HostStream {
     else this.lackingTicks++;
     return this.lackingTicks > 0 && this.lackingTicks % LACKING_TICKS === 0;
   }
-}
-
-/** Returns the newest frame version that all hosts understand. */
-export function commonVersion(streams: ReadonlyMap<number, HostStream>): number {
-  let version = FRAME_VERSION;
-  for (const { host } of streams.values()) if (host.frameVersion < version) version = host.frameVersion;
-  return version;
 }

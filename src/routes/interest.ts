@@ -14,7 +14,7 @@ import {
   writeHello,
 } from '../contract/interest.js';
 import type { HostFilters } from './host-filters.js';
-import { commonVersion, HostStream, type InterestWire, type Laggard, PART_BYTES } from './host-stream.js';
+import { HostStream, type InterestWire, type Laggard, PART_BYTES } from './host-stream.js';
 import type { Origin } from './origin.js';
 import type { OwnSet } from './own-set.js';
 import { RangeSender } from './range-sender.js';
@@ -206,9 +206,7 @@ export class Interest {
   }
 
   private sendPart(stream: HostStream, place: number): void {
-    const frame = beginInterest(this.frame, OP.INTEREST_SET, commonVersion(this.streams)).u53(
-      this.origin.seq,
-    );
+    const frame = beginInterest(this.frame, OP.INTEREST_SET).u53(this.origin.seq);
     frame.u32(++stream.parts);
     const placeAt = frame.length;
     frame.u8(place);
@@ -239,7 +237,7 @@ export class Interest {
   flush(): void {
     if (!this.origin.hasChanges) return;
     const seq = ++this.origin.seq;
-    beginInterest(this.frame, OP.INTEREST_CHANGE, commonVersion(this.streams)).u53(seq);
+    beginInterest(this.frame, OP.INTEREST_CHANGE).u53(seq);
     this.changes.begin();
     this.origin.takeChanges((tenant, want) => this.changes.add(tenant, want));
     this.changes.end();

@@ -450,6 +450,28 @@ for (const [name, more, offer, deduplicationId] of [
     return [`frame: ${textOf(writer.view())}`];
   });
 
+golden.lines('batch for another node', () => {
+  const packets = Buffer.from(
+    '32 08 0001 61 0001 00 7879 32 0a 0002 6262 0002 02 0101 7a'.replaceAll(' ', ''),
+    'hex',
+  );
+  const extents = { propertiesStart: 8, propertiesEnd: 8, payloadStart: 8, payloadEnd: packets.length };
+  const batch = {
+    ...message('', ''),
+    ...extents,
+    topicBytes: utf8('a'),
+    buffer: packets,
+    properties: packets,
+    origin: PUBLISHED.origin,
+    passStart: 0,
+    passEnd: packets.length,
+    passIsV5: true,
+  };
+  const writer = new ByteWriter().u8(OP.HOST_BATCH).u32(0);
+  writeHostPublish(writer, PUBLISHED.tenant, 3, NOW_MS + 5, batch, null, 0, false, true);
+  return [`frame: ${textOf(writer.view())}`];
+});
+
 golden.format(
   'statuses of the packets of a frame',
   fields(

@@ -1,5 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { admissionOf, exceedsStrictLimit } from '../../base/queue-limits.js';
+import { PUBLISH } from '../../codec/codec.js';
 import { SLAB_BYTES } from '../../transport/receive-memory.js';
 import type { LocalGroup } from '../message/local-group.js';
 import type { Publication } from '../message/publication.js';
@@ -96,7 +97,7 @@ export class MemoryQueue extends SessionQueue {
   offerBatch(batch: Publication, subscription: Subscription): boolean {
     const { connection, hooks } = this.session;
     if (connection.aliases !== null || hooks.deliveries?.followsAnyOf(batch, subscription)) return false;
-    const isUnchanged = subscription.ids === null && subscription.group === null;
+    const isUnchanged = subscription.ids === null && subscription.group === null && !batch.retain;
     if (!isUnchanged || !this.canSendWhole(batch)) return this.enqueueBatch(batch, subscription);
     this.lastPacketId = renumber(batch, this, this.lastPacketId);
     connection.sendBatch(batch, null);
@@ -138,28 +139,31 @@ export class MemoryQueue extends SessionQueue {
     return this.session.readAcl !== null || this.session.retainedFeed !== null;
   }
 
-  /** Sends as many packets of a batch as fit into the window, unchanged but for their ids. Returns false if it may not. */
+  /** Sends as many packets of a batch as fit into the window, with new ids and flags. Returns false if it may not. */
   private transmitSlice(batch: QueuedBatch): boolean {
     const { connection, io } = this.session;
     const { buffer, start, end } = batch;
     if (batch.ids !== null || connection.throttle !== null || io.sender.monitor !== null) return false;
     if (end - start > SLAB_BYTES || !connection.acceptsBatch(batch, end - start)) return false;
-    const count = Math.min(batch.count, this.inflightMax - this.inflightCount);
+    const countMax = Math.min(batch.count, this.inflightMax - this.inflightCount);
     const shared = batch.subscription.group && (this.sharedInFlight ??= new SharedInFlight());
-    let payloadBytes = 0;
+    let [count, payloadBytes] = [0, 0];
     batch.hold();
-    for (let left = count; left > 0; left--) {
+    for (; count < countMax; count++) {
       const packet = batch.locate(batch.start);
+      if (batch.isRetained && !this.session.ignoresRetained(buffer, packet.topicStart, packet.topicEnd))
+        break;
       const id = this.takeId(AWAITING.PUBACK);
+      buffer[batch.start] = (PUBLISH << 4) | (batch.qos << 1) | batch.retain;
       buffer[packet.topicEnd] = id >> 8;
       buffer[packet.topicEnd + 1] = id;
       payloadBytes += packet.payloadEnd - packet.payloadStart;
       shared?.add(id, batch);
       this.waiting!.shiftFrom(batch, packet);
     }
-    io.sender.sendCopy(buffer, start, batch.start, connection, count, payloadBytes);
+    if (count > 0) io.sender.sendCopy(buffer, start, batch.start, connection, count, payloadBytes);
     batch.release();
-    return true;
+    return count > 0;
   }
 
   /** Sends the next message of a batch from its bytes. Returns false if the message needs an object. */

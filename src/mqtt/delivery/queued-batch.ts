@@ -18,7 +18,9 @@ HEAD.qos = 1;
 export class QueuedBatch {
   readonly subscription: Subscription;
   readonly qos = 1;
-  readonly retain = 0;
+  /** The flag with which the messages are sent, and whether they were published with RETAIN. */
+  readonly retain: number;
+  readonly isRetained: boolean;
   readonly ids: readonly number[] | null;
   readonly publishedAtMs: number;
   readonly buffer: Buffer;
@@ -37,6 +39,8 @@ export class QueuedBatch {
   constructor(batch: Publication, subscription: Subscription) {
     this.subscription = subscription;
     this.ids = subscription.ids;
+    this.isRetained = batch.retain;
+    this.retain = batch.retain && subscription.retainAsPublished ? 1 : 0;
     this.publishedAtMs = batch.publishedAtMs;
     this.count = batch.count;
     this.passIsV5 = batch.passIsV5;
@@ -68,6 +72,7 @@ export class QueuedBatch {
   locate(start: number): MessageHead {
     locatePacket(this.buffer, start, this.passIsV5, HEAD);
     HEAD.publishedAtMs = this.publishedAtMs;
+    HEAD.retain = this.isRetained;
     return HEAD;
   }
 

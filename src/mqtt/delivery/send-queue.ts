@@ -24,7 +24,7 @@ export class QueuedMessage {
 
   /** Returns a copy of the message at `start` of a batch. */
   static of(batch: QueuedBatch, start = batch.start): QueuedMessage {
-    const queued = new QueuedMessage(batch.publicationAt(start), batch.subscription, 1, 0);
+    const queued = new QueuedMessage(batch.publicationAt(start), batch.subscription, 1, batch.retain);
     queued.queuedAtTick = batch.queuedAtTick;
     return queued;
   }

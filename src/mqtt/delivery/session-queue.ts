@@ -49,6 +49,8 @@ export interface QueueOwner extends Subscriber {
   resumeRetained(filters: readonly string[]): void;
   /** Must be called for a message with RETAIN that joins the output without `write`. */
   onRetainedSent(publication: Publication, ids: readonly number[] | null): void;
+  /** Returns whether a message with RETAIN on the topic at [start, end) needs neither `write` nor `onRetainedSent`. */
+  ignoresRetained(bytes: Buffer, start: number, end: number): boolean;
   write(
     publication: Publication,
     qos: number,

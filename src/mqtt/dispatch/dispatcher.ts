@@ -150,7 +150,8 @@ export class Dispatcher {
     if (retainsNow && threadFilters !== null) {
       // A thread that subscribes at this moment either finds the message in the store, or is found by the second look.
       this.retain(publication, source);
-      threadFilters.update(topic);
+      if (publication.isMixed) threadFilters.widen(topic);
+      else threadFilters.update(topic);
     }
     this.toThisNode(publication, topic, source);
     if (hosts.length > 0 && !topic.isLocal) this.cluster!.egress.forward(publication, source);

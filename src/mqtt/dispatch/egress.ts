@@ -1,3 +1,4 @@
+import { assert } from '../../base/assert.js';
 import type { ByteReader } from '../../base/bytes.js';
 import { type CounterBlock, HOST_HOPS } from '../../base/metrics.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
@@ -120,7 +121,7 @@ export class Egress {
   forward(publication: Publication, source: Source): void {
     const { hosts } = publication.topic!.receivers;
     publication.receivers += hosts.length;
-    let isWritten = false;
+    let [isWritten, wasBatch] = [false, false];
     for (const target of hosts) {
       const { peer } = target;
       // Stored sessions on that node get the message from their inbox instead.
@@ -145,10 +146,11 @@ export class Egress {
       if (needsReply) publication.waits++;
       if (this.appendToFrame(publication, source, peer, null, needsReply)) continue;
       const call = needsReply ? this.callFor(publication, source, target) : null;
-      if (isWritten) this.caller.repeat(call);
-      else this.write(publication, source, null, call);
-      // A deduplication id and a timestamp depend on the peer's frame version.
-      isWritten = publication.deduplicationId === 0 && stampOf(publication, null) === 0;
+      const isBatch = this.goesAsBatch(publication, peer);
+      if (isWritten && isBatch === wasBatch) this.caller.repeat(call);
+      else this.write(publication, source, peer, null, call);
+      isWritten = true;
+      wasBatch = isBatch;
       this.send(publication, source, peer, null, call);
     }
   }
@@ -166,6 +168,7 @@ export class Egress {
   ): boolean {
     const frame = this.frames.get(peer);
     if (frame === undefined || frame.topic !== publication.topic || frame.offer !== offer) return false;
+    if (this.goesAsBatch(publication, peer)) return false;
     const { call } = frame;
     if (frame.key !== keyOf(publication, source) || needsReply !== (call !== null) || !isPacket(publication))
       return false;
@@ -178,20 +181,42 @@ export class Egress {
     return true;
   }
 
+  /** Returns whether a node takes batches of any form. The others take only those that have one topic and no properties. */
+  takesBatches(peer: number): boolean {
+    return this.remote.takesBatches(peer);
+  }
+
+  private goesAsBatch({ count }: Publication, peer: number): boolean {
+    return count > 1 && this.takesBatches(peer);
+  }
+
   private write(
     publication: Publication,
     source: Source,
+    peer: number,
     offer: Offer | null,
     call: Call | null,
     requestsName = false,
   ): void {
-    const writer = this.caller.begin(OP.HOST_PUBLISH, call);
+    const isBatch = this.goesAsBatch(publication, peer);
+    assert(isBatch || !publication.isMixed, 'HOST_PUBLISH has one topic');
+    const writer = this.caller.begin(isBatch ? OP.HOST_BATCH : OP.HOST_PUBLISH, call);
     const { nameBytes } = publication.topic!.tenant;
     const key = offer === null ? source.sourceKey : offer.group.sourceOf(source);
     const group = requestsName ? { keyBytes: offer!.keyBytes, take: encodeTake(offer!.take, true) } : offer;
     const deduplicationId = offer === null ? publication.deduplicationId : 0;
     const isStamped = stampOf(publication, offer) !== 0;
-    writeHostPublish(writer, nameBytes, key, this.wallMs(), publication, group, deduplicationId, isStamped);
+    writeHostPublish(
+      writer,
+      nameBytes,
+      key,
+      this.wallMs(),
+      publication,
+      group,
+      deduplicationId,
+      isStamped,
+      isBatch,
+    );
   }
 
   /** Sends the frame that `write` has prepared, and remembers it so that later messages can be appended. */
@@ -207,7 +232,7 @@ export class Egress {
     let frame = this.frames.get(peer);
     if (frame === undefined) this.frames.set(peer, (frame = new OpenFrame()));
     frame.id = this.remote.lastFrame(peer);
-    frame.topic = isPacket(publication) ? publication.topic : null;
+    frame.topic = isPacket(publication) && !this.goesAsBatch(publication, peer) ? publication.topic : null;
     frame.key = keyOf(publication, source);
     frame.stampMs = stampOf(publication, offer);
     frame.offer = offer;
@@ -241,7 +266,7 @@ export class Egress {
     call: FrameCall | null,
     requestsName: boolean,
   ): void {
-    this.write(publication, source, offer, call, requestsName);
+    this.write(publication, source, peer, offer, call, requestsName);
     if (call !== null) this.awaitResponse(call);
     this.send(publication, source, peer, offer, call);
     if (requestsName) this.frames.get(peer)!.topic = null;
@@ -305,7 +330,7 @@ export class Egress {
     const { peer } = target;
     if (this.appendToFrame(publication, source, peer, null, true)) return;
     const call = this.callFor(publication, source, target);
-    this.write(publication, source, null, call);
+    this.write(publication, source, peer, null, call);
     this.send(publication, source, peer, null, call);
   }
 
@@ -326,7 +351,8 @@ export class Egress {
 
   /** Handles a frame of a discarded link. Messages that await a reply are left to their calls. */
   onDiscarded(bytes: Buffer, start: number, end: number): void {
-    if (bytes[start] === OP.HOST_PUBLISH) this.countLost(countWithoutReply(bytes, start, end));
+    if (bytes[start] === OP.HOST_PUBLISH || bytes[start] === OP.HOST_BATCH)
+      this.countLost(countWithoutReply(bytes, start, end));
   }
 
   /** Returns the peers that were sent a message since the last call. */

@@ -56,6 +56,7 @@ function awaitsOtherShards(publication: Publication, publisher: Source, caller: 
 /** Returns whether a message or a batch goes to other shards in the bytes in which it arrived. */
 function crossesAsPackets(publication: Publication): boolean {
   const { deduplicationId, passStart, passEnd } = publication;
+  if (publication.count > 1) return true;
   return isPlain(publication) && deduplicationId === 0 && passEnd - passStart <= PACKETS_BYTES_MAX;
 }
 

@@ -123,7 +123,7 @@ export class Inserts implements InsertSender {
   }
 
   /** Returns the most messages that a source's next request for these spans may carry. */
-  messagesMax(tenant: Tenant, route: StoreRoute, spans: EncodedSpans | null): number {
+  messagesMax(tenant: Tenant, route: StoreRoute | undefined, spans: EncodedSpans | null): number {
     const store = this.stores.forInsert(tenant, route, spans);
     return this.takesBatches[store] === true ? BATCH_MESSAGES_MAX : 1;
   }

@@ -1,22 +1,26 @@
+import { assert } from '../../base/assert.js';
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { DROP_TEXTS } from '../../contract/drops.js';
 import { type ConnectionStamp, isNewer } from '../../contract/fence.js';
-import { Message } from '../../contract/message.js';
+import { Message, writeMessageIn } from '../../contract/message.js';
 import {
   departureFence,
   type RetainFence,
   readExceededQuota,
   SET_BY,
   writeRetain,
+  writeRetainRest,
 } from '../../contract/retain.js';
 import { matches } from '../../topic/topic.js';
+import { forEachPacket, partOf, Slices } from '../message/batch.js';
 import type { Drops } from '../message/drops.js';
 import { overQuota } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
 import type { Source } from '../message/source.js';
 import { quotaReached, type Tenant } from '../message/tenant.js';
 import { type Call, callback } from '../peers/caller.js';
+import type { StoreLoss } from '../peers/store-loss.js';
 import type { Router } from '../routing/router.js';
 import { AckCall, countRefusal } from './ack-call.js';
 import { OvertakenWrites } from './overtaken-writes.js';
@@ -55,10 +59,34 @@ export class Retains {
 
   /** Retains a message, and counts the reply in `waits` if its source awaits it. */
   set(publication: Publication, source: Source): void {
-    if (publication.qos > 0 || source.awaitsStoresAtQos0) {
+    if (publication.count > 1) this.setBatch(publication, source);
+    else if (publication.qos > 0 || source.awaitsStoresAtQos0) {
       publication.waits++;
       new RetainCall(this, publication, source).send();
     } else this.write(publication, this.overtaken.watch(publication, this.qos0CallOf(source), false), 0);
+  }
+
+  /** Each message has a request of its own, because ranges divide by topic, and each topic may meet a limit. */
+  private setBatch(batch: Publication, source: Source): void {
+    // In a cluster, an unanswered write must be found by its topic (overtaken-writes.ts).
+    if (this.overtaken.compareTime !== null) return new Slices(batch).singly(one => this.set(one, source));
+    const { caller, retainedPrefixes } = this.router;
+    const { buffer } = batch;
+    const { name, retainStore, account } = batch.topic!.tenant;
+    const head = batch.toMessageHead(this.message);
+    head.origin = null;
+    let index = 0;
+    forEachPacket(batch, packet => {
+      if (packet.payloadEnd > packet.payloadStart)
+        retainedPrefixes?.add(name, buffer, packet.topicStart, packet.topicEnd);
+      const frame = caller.begin(OP.RETAIN_SET, new PartCall(this, batch, source, index)).text(name);
+      writeMessageIn(frame, head, buffer, packet, 0);
+      writeRetainRest(frame, 0, account?.policy.quotas);
+      if (++index < batch.count) caller.send(retainStore);
+      else caller.sendAhead(retainStore);
+    });
+    batch.waits += batch.count;
+    this.sentCount += batch.count;
   }
 
   /** Call it when the store has accepted a message. */
@@ -173,5 +201,39 @@ class RetainCall extends AckCall {
   /** The store may have accepted a newer value meanwhile, which this one must not replace. */
   protected override repeat(): void {
     this.retains.send(this.publisher.newestRetained(this.publication), this);
+  }
+}
+
+/** Awaits the reply for one message of a batch. The message gets objects only if that reply is anything but a bare OK. */
+class PartCall extends AckCall {
+  private readonly retains: Retains;
+  private readonly index: number;
+
+  constructor(retains: Retains, batch: Publication, publisher: Source, index: number) {
+    super(retains.drops, batch, publisher);
+    this.retains = retains;
+    this.index = index;
+  }
+
+  override onReply(status: Status, body: ByteReader): void {
+    if (status === STATUS.OK && body.remaining === 0) this.publisher.settle(this.publication);
+    else this.callOfPart().onReply(status, body);
+  }
+
+  override onLost(reason: StoreLoss): void {
+    this.callOfPart().onLost(reason);
+  }
+
+  send(): void {
+    assert(false, 'the call of the single message repeats the request');
+  }
+
+  private callOfPart(): Call {
+    const { retains, publication: batch, index } = this;
+    const part = partOf(batch, index);
+    part.waits++;
+    batch.waits--;
+    batch.awaitSlice(part, index);
+    return retains.overtaken.watch(part, new RetainCall(retains, part, this.publisher), true);
   }
 }

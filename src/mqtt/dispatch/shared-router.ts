@@ -1,12 +1,12 @@
-import type { ByteReader } from '../../base/bytes.js';
+import { type ByteReader, bufferOf } from '../../base/bytes.js';
 import { SHARD_HOPS } from '../../base/metrics.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { isRemote } from '../../contract/hosts.js';
-import { insertTarget, readTarget, writeTarget } from '../../contract/inbox-messages.js';
+import { insertTarget, readTarget } from '../../contract/inbox-messages.js';
 import { Message, readMessage } from '../../contract/message.js';
-import { encodeTake, readStatuses, TAKE } from '../../contract/remote.js';
-import { OfferReader, writeOffer } from '../../contract/shard.js';
-import { BatchParts, sliceOf } from '../message/batch.js';
+import { encodeTake, FrameStatuses, readStatuses, TAKE } from '../../contract/remote.js';
+import { OfferReader, readPackets, writeOffer, writePackets, writePublish } from '../../contract/shard.js';
+import { BatchParts, fillWithBatch, partOf, Slices } from '../message/batch.js';
 import type { Drops } from '../message/drops.js';
 import { FAILURE, failureOf } from '../message/failure.js';
 import { GroupRequest } from '../message/group-request.js';
@@ -16,12 +16,13 @@ import { Publication } from '../message/publication.js';
 import { NO_SOURCE, Source } from '../message/source.js';
 import type { InboxTarget } from '../message/subscriber.js';
 import type { Subscription } from '../message/subscription.js';
-import { assertSameTenant } from '../message/tenant.js';
+import { assertSameTenant, type Tenant } from '../message/tenant.js';
 import type { Offer, TopicGroup } from '../message/topic-group.js';
-import type { Call, Caller } from '../peers/caller.js';
+import type { Call } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
 import { reportQueueFull } from './deliver.js';
 import type { Egress, FrameCall } from './egress.js';
+import { FrameReply } from './frame-reply.js';
 import type { Inserts } from './inserts.js';
 import type { Qos0Inserts } from './qos0-inserts.js';
 
@@ -47,6 +48,8 @@ const NO_IDS: readonly number[] = [];
  * goes to other members. A message that must arrive once (QoS 2, or a will) is stored only by the publisher's thread,
  * together with its mark, so other destinations merely name their member.
  *
+ * A batch at QoS 1 is shared among the destinations, each of which gives its members slices, and refuses the rest.
+ *
  * In an ordered group (`$oshare`), rendezvous hashing of the client id chooses the node by its name, then the thread,
  * then the member, so that all nodes make the same choice.
  */
@@ -61,6 +64,7 @@ export class SharedRouter {
   private readonly message = new Message();
   private readonly parts = new BatchParts();
   private readonly offered = new OfferReader();
+  private readonly packets = new Publication();
   /** The other nodes whose reply to an offer is overdue. */
   readonly overduePeers = new Set<number>();
   /** The messages that wait for a full link, by peer. Their sources bound them, and a peer without any has no entry. */
@@ -88,29 +92,37 @@ export class SharedRouter {
     const { parts } = this;
     publication.receivers++;
     if (publication.count === 1) return this.choose(publication, group, publisher);
-    if (publication.qos > 0) return this.deliverSlices(publication, group, publisher);
-    for (let part = parts.first(publication); part !== null; part = parts.next())
-      this.choose(part, group, publisher);
+    if (publication.qos === 0)
+      for (let part = parts.first(publication); part !== null; part = parts.next())
+        this.choose(part, group, publisher);
+    else if (group.ordered || group.destinationCount <= 1) this.choose(publication, group, publisher);
+    else {
+      const share = Math.ceil(publication.count / group.destinationCount);
+      for (const slices = new Slices(publication); slices.left > 0; )
+        slices.next(share, slice => this.choose(slice, group, publisher));
+    }
   }
 
-  /** Gives each member its turn's share of a QoS 1 batch. All live members of the group are on this thread. */
-  private deliverSlices(batch: Publication, group: TopicGroup, publisher: Source): void {
-    const topic = batch.topic!;
-    const local = group.hasLiveMembers ? topic.tenant.groups.get(group.key) : undefined;
-    const storedMax = this.inserts.messagesMax(topic.tenant, publisher.storeRoute!, null);
-    for (let index = 0, start = batch.passStart; index < batch.count; ) {
-      const member = group.ordered
-        ? local?.pickForSource(group.sourceOf(publisher))
-        : (local?.pickWithCapacity(1, this.wallMs()) ?? local?.pickBusy());
-      let count = Math.min(batch.count - index, member?.subscriber.sharedBatchMax(member) ?? 1);
-      if (member?.subscriber.storedQueue) count = Math.min(count, storedMax);
-      if (!group.ordered) count = local?.extendTurn(count) ?? 1;
-      const slice = sliceOf(batch, start, count);
-      start = slice.passEnd;
-      if (member === undefined) this.deliverOffline(slice, group, publisher);
-      else this.deliverToMember(slice, publisher, member);
-      batch.awaitSlice(slice, index);
-      index += count;
+  /** Gives each of this thread's members its turn's share of a QoS 1 batch. It stops when `take` allows no member. */
+  private deliverSlices(
+    slices: Slices,
+    local: LocalGroup,
+    tenant: Tenant,
+    take: number,
+    source: number,
+    publisher: Source,
+  ): void {
+    const storedMax = this.inserts.messagesMax(tenant, publisher.storeRoute, null);
+    while (slices.left > 0) {
+      let member =
+        take === TAKE.FOR_SOURCE ? local.pickForSource(source) : local.pickWithCapacity(1, this.wallMs());
+      if (take === TAKE.ANY) member ??= local.pickBusy();
+      if (member === undefined) return;
+      const { subscriber } = member;
+      let count = Math.min(slices.left, subscriber.sharedBatchMax(member));
+      if (subscriber.storedQueue !== null) count = Math.min(count, storedMax);
+      if (take !== TAKE.FOR_SOURCE) count = local.extendTurn(count);
+      slices.next(count, slice => this.deliverToMember(slice, publisher, member));
     }
   }
 
@@ -142,7 +154,15 @@ export class SharedRouter {
       publication.waits++;
       return;
     }
-    const local = publication.topic!.tenant.groups.get(group.key);
+    const { tenant } = publication.topic!;
+    const local = tenant.groups.get(group.key);
+    if (publication.count > 1) {
+      const slices = new Slices(publication);
+      if (local !== undefined) this.deliverSlices(slices, local, tenant, take, source, publisher);
+      if (slices.left > 0)
+        slices.next(slices.left, rest => this.refused(rest, offer.without(peer), publisher));
+      return;
+    }
     const member = local === undefined ? undefined : this.pick(local, publication, source, take);
     if (member === undefined) this.refused(publication, offer.without(peer), publisher);
     else this.deliverToMember(publication, publisher, member);
@@ -150,6 +170,8 @@ export class SharedRouter {
 
   private offerHost(publication: Publication, offer: Offer, publisher: Source, peer: number): void {
     const egress = this.egress();
+    if (publication.count > 1 && !egress.takesBatches(peer))
+      return new Slices(publication).singly(one => this.offerHost(one, offer, publisher, peer));
     const mayExceed = offer.isLast && !publisher.isMove && !this.waiting.has(peer);
     if (!egress.admits(peer, mayExceed, publication.qos))
       return this.refused(publication, offer.without(peer), publisher);
@@ -170,20 +192,38 @@ export class SharedRouter {
     call: Call,
   ): void {
     const { caller, counters } = this.router;
-    const message = publication.toMessage(this.message);
+    const { count } = publication;
     const { name } = publication.topic!.tenant;
-    writeOffer(caller.begin(OP.SHARD_SHARED, call), name, key, take, sourceKey, message);
+    const frame = writeOffer(
+      caller.begin(count > 1 ? OP.SHARD_SHARED_PACKETS : OP.SHARD_SHARED, call),
+      key,
+      take,
+      sourceKey,
+    );
+    if (count > 1) writePackets(frame, name, publication);
+    else writePublish(frame, name, publication.toMessage(this.message));
     caller.send(peer);
-    counters.values[SHARD_HOPS]! += 1;
+    counters.values[SHARD_HOPS]! += count;
   }
 
-  /** Handles the reply to an offer. If no member took the message, it is offered again with `others`. */
-  onResponse(publication: Publication, others: Offer, publisher: Source, status: Status): void {
+  /** Handles the reply to an offer, which has a status for each message. Those that no member took are offered to `others`. */
+  onResponse(publication: Publication, others: Offer, publisher: Source, statuses: readonly Status[]): void {
+    if (publication.count === 1) this.onStatus(publication, others, publisher, statuses[0]!);
+    else if (statuses.some(status => status !== STATUS.OK))
+      for (const slices = new Slices(publication); slices.left > 0; ) {
+        const status = statuses[slices.index]!;
+        let count = 1;
+        while (statuses[slices.index + count] === status) count++;
+        slices.next(count, slice => this.onStatus(slice, others, publisher, status));
+      }
+    publisher.settle(publication);
+  }
+
+  private onStatus(publication: Publication, others: Offer, publisher: Source, status: Status): void {
     // A member took the message but could not queue or store it. That is reported, not retried on another member.
     if (status === STATUS.UNAVAILABLE || status === STATUS.FULL) publication.refuse(failureOf(status));
     else if (status === STATUS.NO_QUORUM) this.onNoQuorum(publication, others.group, publisher);
     else if (status !== STATUS.OK) this.refused(publication, others, publisher);
-    publisher.settle(publication);
   }
 
   /**
@@ -260,6 +300,8 @@ export class SharedRouter {
   private deliverOffline(publication: Publication, group: TopicGroup, publisher: Source): void {
     const { qos, topic } = publication;
     if (publication.isOffered && qos > 0) publication.refuse(FAILURE.NO_MEMBER);
+    else if (publication.count > 1)
+      new Slices(publication).singly(one => this.deliverOffline(one, group, publisher));
     else if (group.spans !== null && (qos > 0 || (topic!.tenant.queuesQos0 && !topic!.isReserved))) {
       const source = sourceOf(publication, group, publisher);
       const draw = group.ordered ? source : (source + ++this.draws) >>> 0;
@@ -310,24 +352,41 @@ export class SharedRouter {
     }
   }
 
-  /** Handles SHARD_SHARED, in which another shard offers a message to this shard's members. */
-  onOffer(peer: number, callId: number, reader: ByteReader): void {
+  /** Handles SHARD_SHARED or SHARD_SHARED_PACKETS, in which another shard offers messages to this shard's members. */
+  onOffer(peer: number, callId: number, reader: ByteReader, isBatch: boolean): void {
     const { router } = this;
-    const { caller } = router;
     const { tenant: name, key, take, source } = this.offered.over(reader);
     const request = GroupRequest.ofOffer(key, take, source);
     const tenant = router.tenant(name);
-    const publication = Publication.of(readMessage(reader, this.message));
-    const group = tenant.groups.get(key);
-    const member = group === undefined ? undefined : this.pick(group, publication, source, request.take!);
-    if (member === undefined) return caller.reply(peer, caller.incarnationOf(peer), callId, STATUS.LIMIT);
+    const publication = isBatch
+      ? this.readBatch(reader, tenant)
+      : Publication.of(readMessage(reader, this.message));
+    if (!isBatch) router.setTopic(publication, tenant);
     publication.addressTo(request);
-    router.setTopic(publication, tenant);
-    this.deliverToMember(publication, new OfferResponse(caller, peer, callId, source), member);
-    if (publication.waits > 0) return;
-    const writer = caller.beginReply(callId, publication.status);
-    if (request.member !== null) writeTarget(writer, request.member);
-    caller.send(peer);
+    const response = new OfferResponse(new FrameReply(router.caller, peer, callId), publication, source);
+    const group = tenant.groups.get(key);
+    if (group === undefined) publication.refuse(FAILURE.NO_MEMBER);
+    else if (isBatch) {
+      const slices = new Slices(publication);
+      this.deliverSlices(slices, group, tenant, request.take!, source, response);
+      if (slices.left > 0) slices.next(slices.left, rest => rest.refuse(FAILURE.NO_MEMBER));
+    } else {
+      const member = this.pick(group, publication, source, request.take!);
+      if (member === undefined) publication.refuse(FAILURE.NO_MEMBER);
+      else this.deliverToMember(publication, response, member);
+    }
+    response.settle(publication);
+  }
+
+  /** Copies a batch out of the ring. */
+  private readBatch(reader: ByteReader, tenant: Tenant): Publication {
+    const { packets } = this;
+    const batch = new Publication();
+    readPackets(reader, packets);
+    packets.buffer = bufferOf(reader.bytes);
+    const { topicStart, topicEnd } = fillWithBatch(batch, packets);
+    batch.topic = this.router.topicOf(tenant, packets.buffer, topicStart, topicEnd);
+    return batch.copyForLater();
   }
 }
 
@@ -368,6 +427,21 @@ function inboxOf(
   };
 }
 
+function countOf(publications: readonly Publication[]): number {
+  return publications.reduce((sum, { count }) => sum + count, 0);
+}
+
+/** Returns the same status for each message. */
+function allOf(publications: readonly Publication[], status: Status): Status[] {
+  return new Array<Status>(countOf(publications)).fill(status);
+}
+
+/** Returns a lasting copy of each message of a slice. A message that has not been part of a batch lasts anyway. */
+function copiesOf(publication: Publication): Publication[] {
+  if (publication.count === 1 && publication.wholeBatch === null) return [publication];
+  return Array.from({ length: publication.count }, (_, at) => partOf(publication, at).copyForLater());
+}
+
 /** An offer to another shard. */
 class OfferCall implements Call {
   private readonly shared: SharedRouter;
@@ -384,16 +458,22 @@ class OfferCall implements Call {
     this.peer = peer;
   }
 
-  onReply(status: Status, body?: ByteReader): void {
+  onReply(status: Status, body: ByteReader): void {
     if (status === STATUS.NAMED)
-      return this.shared.named(this.publication, this.offer.group, this.publisher, body!);
-    const others = status === STATUS.OK ? this.offer : this.offer.without(this.peer);
-    this.shared.onResponse(this.publication, others, this.publisher, status);
+      return this.shared.named(this.publication, this.offer.group, this.publisher, body);
+    const statuses = readStatuses(body, this.publication.count, status);
+    this.shared.onResponse(this.publication, this.offer.without(this.peer), this.publisher, statuses);
   }
 
   /** Treats the offer as refused, because the shard's members died with it. */
   onLost(): void {
-    this.onReply(STATUS.GONE);
+    const { publication } = this;
+    this.shared.onResponse(
+      publication,
+      this.offer.without(this.peer),
+      this.publisher,
+      allOf([publication], STATUS.GONE),
+    );
   }
 }
 
@@ -403,7 +483,7 @@ class HostOffer implements FrameCall {
   isDone = false;
   private isExpired = false;
   private readonly shared: SharedRouter;
-  private readonly publications: Publication[];
+  private publications: Publication[];
   private readonly offer: Offer;
   readonly source: Source;
   private readonly peer: number;
@@ -423,7 +503,7 @@ class HostOffer implements FrameCall {
 
   onReply(status: Status, body: ByteReader): void {
     const { shared, offer, source, publications } = this;
-    if (status !== STATUS.NAMED) return this.end(readStatuses(body, publications.length, status));
+    if (status !== STATUS.NAMED) return this.end(readStatuses(body, countOf(publications), status));
     const named = publications.splice(0);
     this.end([]);
     for (const publication of named) shared.named(publication, offer.group, source, body);
@@ -431,7 +511,7 @@ class HostOffer implements FrameCall {
 
   /** Ends the offer because the other node, or its thread, has died. */
   onLost(): void {
-    const statuses = this.publications.map(publication => this.presumedStatus(publication));
+    const statuses = this.publications.flatMap(one => allOf([one], this.presumedStatus(one)));
     this.shared.egress().countLost(statuses.filter(status => status === STATUS.OK).length);
     this.end(statuses);
   }
@@ -444,15 +524,15 @@ class HostOffer implements FrameCall {
     return qos < 2 || this.offer.group.isStored ? STATUS.GONE : STATUS.OK;
   }
 
-  private end(statuses: readonly Status[]): void {
+  private end(statuses: Status[]): void {
     const { shared, source, isExpired } = this;
     shared.overduePeers.delete(this.peer);
     this.isDone = true;
     const others = this.offer.without(this.peer);
-    for (const [at, publication] of this.publications.splice(0).entries()) {
-      const status = statuses[at]!;
-      if (!isExpired) shared.onResponse(publication, others, source, status);
-      else if (status !== STATUS.OK && status !== STATUS.UNAVAILABLE) shared.offerAgain(publication, others);
+    for (const publication of this.publications.splice(0)) {
+      const own = statuses.splice(0, publication.count);
+      if (!isExpired) shared.onResponse(publication, others, source, own);
+      else if (own[0] !== STATUS.OK && own[0] !== STATUS.UNAVAILABLE) shared.offerAgain(publication, others);
     }
   }
 
@@ -463,7 +543,10 @@ class HostOffer implements FrameCall {
     if (this.offer.group.isStored) return this.extendWait();
     // The publisher is acknowledged now, on the strength of the link having taken the messages.
     this.isDone = this.isExpired = true;
-    for (const publication of this.publications) this.source.settle(publication);
+    const { publications } = this;
+    // The memory of a batch is reused once it is acknowledged.
+    this.publications = publications.flatMap(copiesOf);
+    for (const publication of publications) this.source.settle(publication);
   }
 
   private extendWait(): void {
@@ -472,28 +555,27 @@ class HostOffer implements FrameCall {
     this.isDone = true;
     const others = (offer.isLast ? offer : offer.group.offer(TAKE.ANY)).without(this.peer);
     for (const publication of this.publications.splice(0))
-      shared.onResponse(publication, others, source, STATUS.GONE);
+      shared.onResponse(publication, others, source, allOf([publication], STATUS.GONE));
   }
 }
 
-/** Stands in for the source while an offered message is inserted into an inbox, and then answers the offering shard. */
+/** Stands in for the source of an offer, and answers the offering shard when its messages are queued or stored. */
 class OfferResponse extends Source {
-  private readonly caller: Caller;
-  private readonly peer: number;
-  private readonly incarnation: number;
-  private readonly callId: number;
+  private readonly reply: FrameReply;
 
-  constructor(caller: Caller, peer: number, callId: number, sourceKey: number) {
+  /** The publication waits for one call of `settle` more than for its replies. */
+  constructor(reply: FrameReply, publication: Publication, sourceKey: number) {
     super('', true, sourceKey);
-    this.caller = caller;
-    this.peer = peer;
-    this.incarnation = caller.incarnationOf(peer);
-    this.callId = callId;
+    this.reply = reply;
+    reply.last = publication;
+    if (publication.count > 1) reply.statuses = new FrameStatuses();
+    publication.waits++;
   }
 
   override settle(publication: Publication): void {
     super.settle(publication);
-    if (publication.waits === 0)
-      this.caller.reply(this.peer, this.incarnation, this.callId, publication.status);
+    if (publication.waits > 0) return;
+    if (publication.wholeBatch === null) this.reply.onFinished(publication);
+    else this.settle(publication.endSlice());
   }
 }

@@ -4,16 +4,16 @@ import { PublishView } from '../../codec/publish-view.js';
 import { MessageHead } from '../../contract/message.js';
 import { sameWords } from '../../transport/receive-memory.js';
 import { Publication } from './publication.js';
-import { copyOfName } from './topic.js';
+import { copyOfName, type Topic } from './topic.js';
 
 /**
- * A batch is a sequence of adjacent PUBLISH packets that have the same receivers and the same QoS, which is 0 or 1. Their
- * topics, properties and payloads may differ, but none has RETAIN, DUP, a topic alias or an expiry. A busy publisher's input
- * consists mostly of batches.
+ * A batch is a sequence of adjacent PUBLISH packets that have the same receivers, the same QoS, which is 0 or 1, and the same
+ * RETAIN flag, which only QoS 1 may have. Their topics, properties and payloads may differ, but none has DUP, a topic alias or
+ * an expiry. A busy publisher's input consists mostly of batches.
  *
  * A batch is one `Publication` with a `count`, whose other fields describe the first packet. It is routed once, and passed
  * on in one piece to a subscriber, a thread, a node or a store. {@link BatchParts} splits it for the receivers that cannot
- * take those bytes, and {@link sliceOf} for the members of a shared group.
+ * take those bytes, and {@link Slices} for the members of a shared group.
  *
  * A batch is dispatched at once, so its receivers are the ones that were checked when it was formed (session/batching.ts).
  */
@@ -21,15 +21,15 @@ import { copyOfName } from './topic.js';
 /** The largest batch. It must fit into one SHARD_PACKETS. A ring or a link may be filled this far beyond its limit. */
 export const BATCH_BYTES_MAX = 16 * 1024; // @tiny 128 1024
 const PLAIN_PUBLISH = 0x30;
+const RETAINED_PUBLISH = 0x33;
 
 /** Decides which packets may join a batch, apart from those that have its first topic and no properties. */
 export interface BatchRule {
-  readonly takesProperties: boolean;
   /** Returns whether the unchecked name at [start, end) is a topic that may join. */
   takesTopic(bytes: Buffer, start: number, end: number): boolean;
 }
 
-/** Returns whether a message can begin a batch: it has neither RETAIN nor DUP, and can be passed on unchanged. */
+/** Returns whether a message has neither RETAIN nor DUP, and can be passed on unchanged. */
 export function isPlain({ buffer, passStart, passEnd, qos }: Publication): boolean {
   return passEnd > 0 && buffer[passStart] === (PLAIN_PUBLISH | (qos << 1));
 }
@@ -41,7 +41,7 @@ const VIEW = new PublishView();
 /**
  * Extends a single packet into a batch with the packets that follow it, up to offset `limit` and `countMax` packets in
  * all. Any other packet, malformed or not, ends the batch and is left to the decoder. Without a rule, all packets have one
- * topic and no properties.
+ * topic, and neither properties nor RETAIN.
  */
 export function extendBatch(
   batch: Publication,
@@ -49,9 +49,10 @@ export function extendBatch(
   countMax: number,
   rule: BatchRule | null,
 ): void {
-  const takesProperties = rule?.takesProperties === true;
-  if (!isPlain(batch) || (!takesProperties && batch.propertiesStart < batch.propertiesEnd)) return;
   const { buffer, passStart, passIsV5, qos } = batch;
+  const isRetained = rule !== null && batch.passEnd > 0 && buffer[passStart] === RETAINED_PUBLISH;
+  if (!(isRetained || isPlain(batch)) || (rule === null && batch.propertiesStart < batch.propertiesEnd))
+    return;
   if (viewed !== buffer) words = viewOf((viewed = buffer));
   const last = Math.min(limit, passStart + BATCH_BYTES_MAX);
   const nameAt = passStart + (buffer[passStart + 1]! < 0x80 ? 2 : 3);
@@ -77,7 +78,7 @@ export function extendBatch(
     if (payloadStart > end || end > last) break;
     if (packetIds !== null && (packetIds[count - 1] = words.getUint16(topicEnd)) === 0) break;
     if (passIsV5 && buffer[payloadStart - 1] !== 0) {
-      payloadStart = takesProperties ? behindPlainProperties(buffer, at, body, end) : 0;
+      payloadStart = rule !== null ? behindPlainProperties(buffer, at, body, end) : 0;
       if (payloadStart === 0) break;
     }
     if (topicEnd - body !== nameBytes || !sameWords(words, nameAt, body, nameBytes)) {
@@ -135,6 +136,7 @@ export function fillWithPacket(into: Publication, batch: Publication, start: num
   into.reset();
   into.buffer = into.properties = buffer;
   into.qos = qos;
+  into.retain = batch.retain;
   into.publishedAtMs = batch.publishedAtMs;
   into.origin = batch.origin;
   into.passIsV5 = batch.passIsV5;
@@ -152,14 +154,16 @@ function fillPart(part: Publication, batch: Publication, start: number): Publica
   const isFirstTopic = !batch.isMixed || topic?.isNamed(buffer, topicStart, topicEnd) === true;
   part.topicBytes = isFirstTopic ? batch.topicBytes : copyOfName(buffer, topicStart, topicEnd, false);
   part.topic = isFirstTopic ? topic : (topic?.withName(part.topicBytes) ?? null);
+  // A receiver of the packet would change its RETAIN flag, which the batch's other receivers still need.
+  if (batch.retain) part.passEnd = 0;
   return part;
 }
 
 /** Returns the `count` messages from offset `start` of a batch, as a batch or a message of their own. */
-export function sliceOf(batch: Publication, start: number, count: number): Publication {
+function sliceOf(batch: Publication, start: number, count: number): Publication {
   const slice = fillPart(new Publication(), batch, start);
   for (; slice.count < count; slice.count++) {
-    const at = slice.passEnd;
+    const at = slice.payloadEnd;
     slice.passEnd = slice.payloadEnd = locatePacket(batch.buffer, at, batch.passIsV5, HEAD);
     slice.innerHeadBytes += HEAD.payloadStart - at;
   }
@@ -170,7 +174,62 @@ export function sliceOf(batch: Publication, start: number, count: number): Publi
 /** Returns the message at `index` of a batch, or the only message. */
 export function partOf(batch: Publication, index: number): Publication {
   if (batch.count === 1) return batch;
-  return sliceOf(batch, index === 0 ? batch.passStart : sliceOf(batch, batch.passStart, index).passEnd, 1);
+  return sliceOf(batch, index === 0 ? batch.passStart : sliceOf(batch, batch.passStart, index).payloadEnd, 1);
+}
+
+/** Returns the last message of a batch that has this topic, or the only message if it has. */
+export function lastPartOn(batch: Publication, topic: Topic): Publication | undefined {
+  if (batch.count === 1) return batch.topic!.name === topic.name ? batch : undefined;
+  let [index, last] = [0, -1];
+  forEachPacket(batch, ({ topicStart, topicEnd }) => {
+    if (topic.isNamed(batch.buffer, topicStart, topicEnd)) last = index;
+    index++;
+  });
+  return last < 0 ? undefined : partOf(batch, last);
+}
+
+/** Cuts a batch into slices, in order. The batch waits for each slice, and takes over its failures. */
+export class Slices {
+  /** The number of messages that have been cut off. */
+  index = 0;
+  private start: number;
+  private readonly batch: Publication;
+
+  constructor(batch: Publication) {
+    this.batch = batch;
+    this.start = batch.passStart;
+  }
+
+  get left(): number {
+    return this.batch.count - this.index;
+  }
+
+  /** Cuts off at most `countMax` messages, and passes them to `dispatch` if there is one. */
+  next(countMax: number, dispatch?: (slice: Publication) => void): void {
+    const { batch, index } = this;
+    const slice = sliceOf(batch, this.start, Math.min(countMax, this.left));
+    slice.isRemote = batch.isRemote;
+    if (batch.group !== null) slice.addressTo(batch.group);
+    this.start = slice.payloadEnd;
+    this.index += slice.count;
+    dispatch?.(slice);
+    batch.awaitSlice(slice, index);
+  }
+
+  /** Passes the remaining messages to `dispatch` one by one. */
+  singly(dispatch: (message: Publication) => void): void {
+    while (this.left > 0) this.next(1, dispatch);
+  }
+}
+
+/** Fills `into` with a whole batch, apart from its topic. Returns the offsets of its first packet. */
+export function fillWithBatch(into: Publication, batch: Publication): MessageHead {
+  const first = fillWithPacket(into, batch, batch.passStart);
+  into.count = batch.count;
+  into.isMixed = batch.isMixed;
+  into.innerHeadBytes = batch.innerHeadBytes;
+  into.passEnd = into.payloadEnd = batch.passEnd;
+  return first;
 }
 
 /** Iterates over the messages of a batch, reusing one `Publication` for all of them. A single message yields itself. */
@@ -188,7 +247,7 @@ export class BatchParts {
   next(): Publication | null {
     const { part, batch, at } = this;
     if (batch === null || at === batch.passEnd) return (this.batch = null);
-    this.at = fillPart(part, batch, at).passEnd;
+    this.at = fillPart(part, batch, at).payloadEnd;
     part.packetId = part.qos === 0 ? 0 : part.buffer.readUInt16BE(part.passIdAt);
     return part;
   }

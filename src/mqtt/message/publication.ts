@@ -64,7 +64,7 @@ export class Publication extends MessageContent {
   /** The number of receivers found so far. */
   receivers = 0;
   failure: Failure | null = null;
-  /** In a batch, the failures that concern single messages, by their indexes. All of them have reason codes. */
+  /** In a batch, the failures that concern single messages, by their indexes. Those of a client have reason codes. */
   partFailures: Map<number, Failure> | null = null;
   /** The slices of a batch that have had to wait. Each counts as one reply. */
   private slices: Publication[] | null = null;
@@ -114,11 +114,11 @@ export class Publication extends MessageContent {
   }
 
   /**
-   * Protects the message's bytes beyond this turn. A loan suffices for a dispatched message that no shared group can take
-   * later, because then nothing refers to the bytes after it is finished.
+   * Protects the message's bytes beyond this turn. A loan suffices for a dispatched batch, and for a message that no shared
+   * group can take later, because then nothing refers to the bytes after it is finished.
    */
   holdIn(memory: ReceiveMemory): void {
-    const hasReceivers = this.slices !== null || this.topic?.mayHaveGroups === false;
+    const hasReceivers = this.count > 1 || this.topic?.mayHaveGroups === false;
     if (this.waits > 0 && hasReceivers) this.loan = memory.lend(this.buffer);
     else memory.keep();
   }
@@ -158,7 +158,8 @@ export class Publication extends MessageContent {
   endSlice(): Publication {
     const { failure, partFailures, firstIndex } = this;
     const batch = this.wholeBatch!;
-    if (this.mustBeResent || failure?.isTemporary) batch.refuse(failure!);
+    // The thread or node that has offered a batch to a group gets a status for each message.
+    if (batch.group === null && (this.mustBeResent || failure?.isTemporary)) batch.refuse(failure!);
     else if (failure !== null)
       for (let at = 0; at < this.count; at++) batch.refusePart(firstIndex + at, failure);
     if (partFailures !== null) for (const [at, one] of partFailures) batch.refusePart(firstIndex + at, one);

@@ -105,8 +105,9 @@ export class TopicGroup {
     return this.spans !== null;
   }
 
-  get hasLiveMembers(): boolean {
-    return this.destinations.length > 0;
+  /** The number of threads and nodes that have live members. */
+  get destinationCount(): number {
+    return this.destinations.length;
   }
 
   /** Returns true if the group has live members anywhere but on the thread `peer`. */

@@ -5,13 +5,12 @@ import { readPackets, readPublishTenant } from '../../contract/shard.js';
 import { readDeduplicationId } from '../../contract/will.js';
 import type { ReceiveMemory } from '../../transport/receive-memory.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
-import { type BatchRule, extendBatch, fillWithPacket } from '../message/batch.js';
+import { type BatchRule, extendBatch, fillWithBatch, fillWithPacket } from '../message/batch.js';
 import { Publication } from '../message/publication.js';
 import type { Router } from '../routing/router.js';
 
 /** Delivers messages from the other mqtt threads of this node to the sessions of this thread. */
 export class Forwarded implements BatchRule {
-  readonly takesProperties = true;
   private readonly dispatcher: Dispatcher;
   private readonly router: Router;
   private readonly memory: ReceiveMemory;
@@ -52,17 +51,15 @@ export class Forwarded implements BatchRule {
     readPackets(reader.over(memory.bytes, at, at + remaining), frame);
     frame.buffer = memory.bytes;
     for (let start = frame.passStart, index = 0; index < frame.count; index += packets.count) {
-      const { topicStart, topicEnd } = fillWithPacket(packets, frame, start);
+      const { topicStart, topicEnd } = frame.isMixed
+        ? fillWithPacket(packets, frame, start)
+        : fillWithBatch(packets, frame);
       const topic = (packets.topic = router.topicOf(tenant, frame.buffer, topicStart, topicEnd));
       packets.topicBytes = topic.topicBytes;
       if (frame.isMixed) {
         router.sameReceivers.begin(topic, true);
         extendBatch(packets, frame.passEnd, frame.count, this);
         router.sameReceivers.end();
-      } else {
-        packets.count = frame.count;
-        packets.innerHeadBytes = frame.innerHeadBytes;
-        packets.passEnd = packets.payloadEnd = frame.passEnd;
       }
       start = packets.passEnd;
       this.dispatcher.toThisThread(packets, topic, null);

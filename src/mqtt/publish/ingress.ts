@@ -3,14 +3,14 @@ import { duplicate } from '../../base/word-copy.js';
 import { FrameStatuses, HostPublish } from '../../contract/remote.js';
 import type { ReceiveMemory } from '../../transport/receive-memory.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
-import { extendBatch } from '../message/batch.js';
+import { FrameReply } from '../dispatch/frame-reply.js';
+import { type BatchRule, extendBatch } from '../message/batch.js';
 import { GroupRequest } from '../message/group-request.js';
 import { Publication } from '../message/publication.js';
 import type { Tenant } from '../message/tenant.js';
 import type { Topic } from '../message/topic.js';
 import type { Remote } from '../peers/remote.js';
 import type { Router } from '../routing/router.js';
-import { FrameReply } from './frame-reply.js';
 import { Publisher } from './publisher.js';
 import { Step } from './step.js';
 
@@ -93,7 +93,7 @@ class Barrier extends Step {
 }
 
 /** Delivers messages from other nodes to the sessions of this node. egress.ts is the sending side. */
-export class Ingress {
+export class Ingress implements BatchRule {
   private readonly remote: Remote;
   private readonly dispatcher: Dispatcher;
   private readonly router: Router;
@@ -122,7 +122,7 @@ export class Ingress {
     this.wallMs = dispatcher.wallMs;
   }
 
-  /** Handles a HOST_PUBLISH frame. Returns false if the frame, or a packet in it, is malformed. */
+  /** Handles HOST_PUBLISH or HOST_BATCH. Returns false if the frame, or a packet in it, is malformed. */
   onPublish(peer: number, callId: number, bytes: Buffer, start: number, end: number): boolean {
     const { view } = this;
     if (!view.read(bytes, start, end)) return false;
@@ -186,32 +186,43 @@ export class Ingress {
     return true;
   }
 
-  /** Submits the packets of one publisher to one topic, which may be passed on in their received bytes. */
+  /** Submits the packets of one publisher, which may be passed on in their received bytes. */
   private takePackets(sourceQueue: SourceQueue, tenant: Tenant, bytes: Buffer, end: number): boolean {
-    const { view, reply, group } = this;
+    const { view, reply, group, router } = this;
+    const { isBatch, originStart, packetStart } = view;
     const needsStatusEach = reply !== null && (group !== null || view.isV5);
-    const shift = this.copy(bytes, view.packetStart, end) - view.packetStart;
+    const origin =
+      isBatch && originStart < packetStart ? Buffer.from(bytes.subarray(originStart, packetStart)) : null;
+    const shift = this.copy(bytes, packetStart, end) - packetStart;
     let topic: Topic | null = null;
-    for (let start = view.packetStart; start < end; ) {
+    for (let start = packetStart; start < end; ) {
       let next = view.readPacket(bytes, start, end);
       if (next < 0) return false;
-      topic ??= this.router.topicOf(tenant, bytes, view.topicStart, view.topicEnd);
+      if (topic === null || isBatch) topic = router.topicOf(tenant, bytes, view.topicStart, view.topicEnd);
       if (next < end && needsStatusEach) reply.statuses ??= new FrameStatuses();
       const publication = this.fill(topic);
-      publication.propertiesStart = publication.propertiesEnd = 0;
-      publication.payloadStart = view.payloadStart + shift;
+      publication.origin = origin;
+      publication.propertiesStart = view.propertiesStart + shift;
+      publication.propertiesEnd = publication.payloadStart = view.payloadStart + shift;
       publication.payloadEnd = publication.passEnd = next + shift;
       publication.passStart = start + shift;
       publication.passIsV5 = view.isV5;
       publication.passIdAt = view.qos === 0 ? 0 : view.topicEnd + shift;
-      if (next < end && view.qos < 2 && group === null && sourceQueue.dispatchesAtOnce(topic)) {
-        extendBatch(publication, end + shift, PENDING_MAX, null);
+      if (next < end && view.qos < 2 && (isBatch || group === null) && sourceQueue.dispatchesAtOnce(topic)) {
+        router.sameReceivers.begin(topic, false);
+        extendBatch(publication, end + shift, PENDING_MAX, isBatch ? this : null);
+        router.sameReceivers.end();
         next = publication.passEnd - shift;
       }
       this.submit(sourceQueue, publication, next === end);
       start = next;
     }
     return true;
+  }
+
+  /** The topics of a batch may have different subscribers on this node. Those of an offer all match its group. */
+  takesTopic(bytes: Buffer, start: number, end: number): boolean {
+    return this.group !== null || this.router.sameReceivers.has(bytes, start, end);
   }
 
   /** Copies part of the frame into `copied` and returns its offset, because the frame is valid during the call only. */

@@ -1,6 +1,7 @@
 import { CERTIFICATES } from '../../sparkplug/topics.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
 import type { Gate } from '../dispatch/queue-gates.js';
+import { lastPartOn } from '../message/batch.js';
 import type { Drops } from '../message/drops.js';
 import { FAILURE } from '../message/failure.js';
 import { TARGET } from '../message/kind.js';
@@ -307,11 +308,13 @@ export abstract class Publisher extends Source {
   }
 
   override newestRetained(publication: Publication): Publication {
-    const { tenant, name } = publication.topic!;
-    for (let at = this.next - 1; at >= this.head && this.entries[at] !== publication; at--) {
+    const topic = publication.topic!;
+    const own = publication.wholeBatch ?? publication;
+    for (let at = this.next - 1; at >= this.head && this.entries[at + 1] !== own; at--) {
       const later = this.messageAt(at);
-      if (later?.retain && !later.kind.isWill && later.topic?.tenant === tenant && later.topic.name === name)
-        return later;
+      if (!later?.retain || later.kind.isWill || later.topic?.tenant !== topic.tenant) continue;
+      const newest = lastPartOn(later, topic);
+      if (newest !== undefined) return newest;
     }
     return publication;
   }

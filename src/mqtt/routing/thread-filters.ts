@@ -123,6 +123,21 @@ export class ThreadFilters implements TableLog {
     const version = Atomics.load(this.head, VERSION);
     if (topic.filtersVersion === version) return;
     this.findConsistently(topic, version);
+    this.addFound(topic);
+  }
+
+  /** Like `update`, for a topic that stands for the others of a batch. After any change, all threads count as found. */
+  widen(topic: Topic): void {
+    if (topic.filtersVersion === Atomics.load(this.head, VERSION)) return;
+    this.findAll();
+    this.addFound(topic);
+  }
+
+  private findAll(): void {
+    for (let shard = 0; shard < this.links.shards.length; shard++) this.foundLive.push(shard);
+  }
+
+  private addFound(topic: Topic): void {
     const { registered, receivers } = topic;
     const liveShards = this.union(registered.liveShards, this.foundLive);
     const shards = this.union(this.union(registered.shards, this.foundLive), this.foundForInbox);
@@ -144,7 +159,7 @@ export class ThreadFilters implements TableLog {
       version = Atomics.load(this.head, VERSION);
       if (version === topic.filtersVersion) return;
     }
-    for (let shard = 0; shard < this.links.shards.length; shard++) this.foundLive.push(shard);
+    this.findAll();
   }
 
   /**

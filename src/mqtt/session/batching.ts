@@ -13,7 +13,6 @@ const UNMIXED_PACKETS = 16; // @tiny 0 1
 
 /** Decides which of a client's packets join a batch (message/batch.ts). One object serves one batch after the other. */
 class ClientBatchRule implements BatchRule {
-  readonly takesProperties = true;
   mayMix = false;
   session: Session | null = null;
   batch: Publication | null = null;
@@ -27,6 +26,7 @@ class ClientBatchRule implements BatchRule {
     const isAlike =
       topicNameError(bytes, start, end, policy.topicLimits) === TOPIC_ERROR.none &&
       !mayBeSpecial(bytes, start, end) &&
+      !(retain && session.isStatusTopic(bytes, start, end)) &&
       session.router.sameReceivers.has(bytes, start, end) &&
       (taps.isEmpty || taps.areSame(topic!, bytes, start, end));
     if (!isAlike && !isMixed) session.topics.unmixedPackets = UNMIXED_PACKETS;
@@ -44,7 +44,10 @@ export function beginBatch(session: Session, publication: Publication, view: Pub
   const { throttle, policy, io } = connection;
   const { qos, packetStart, packetEnd } = view;
   const topic = publication.topic!;
-  if (qos === 2 || view.retain === 1 || hooks.observer !== null) return;
+  const { retain, topicBytes } = publication;
+  if (qos === 2 || hooks.observer !== null) return;
+  if (retain && (qos === 0 || topic.mayHaveGroups || session.isStatusTopic(topicBytes, 0, topicBytes.length)))
+    return;
   if (!session.dispatchesAtOnce(topic) || !receiversTakeBatches(session, topic, qos)) return;
   const inbound = qos > 0 ? session.inflightIn : null;
   let capacity = Math.min(
@@ -58,8 +61,8 @@ export function beginBatch(session: Session, publication: Publication, view: Pub
       capacity,
       dispatcher.inserts.messagesMax(topic.tenant, session.storeRoute, spans) - 1,
     );
-  // A frame to another node has packets of one topic, without properties and without an origin.
-  if (!reachesOtherNodes(topic, qos)) {
+  // HOST_PUBLISH has packets of one topic, without properties and without an origin.
+  if (!needsHostPublish(session, topic, qos)) {
     RULE.session = session;
     RULE.batch = publication;
     RULE.mayMix = mayMix(session);
@@ -82,14 +85,17 @@ function mayMix({ topics, hooks, connection }: Session): boolean {
   return false;
 }
 
-function reachesOtherNodes({ receivers: { hosts } }: Topic, qos: number): boolean {
-  return hosts.length > 0 && (qos === 0 || hosts.some(({ wants }) => (wants & WANTS.LIVE) !== 0));
+function needsHostPublish({ dispatcher }: Session, { receivers }: Topic, qos: number): boolean {
+  for (const { peer, wants } of receivers.hosts)
+    if ((qos === 0 || (wants & WANTS.LIVE) !== 0) && !dispatcher.cluster!.egress.takesBatches(peer))
+      return true;
+  return false;
 }
 
 /**
  * Returns false if a message could wait for a gate or for its groups, or if a group could not take the batch apart. A group
- * must be the only receiver, because a member with an ordinary subscription would get its two copies out of order. An offer
- * that awaits a reply carries only one message.
+ * must be the only receiver, because a member with an ordinary subscription would get its two copies out of order. At QoS 0
+ * its messages share one object, which an offer to another thread would keep.
  */
 function receiversTakeBatches(session: Session, topic: Topic, qos: number): boolean {
   const { router, dispatcher } = session;
@@ -101,7 +107,5 @@ function receiversTakeBatches(session: Session, topic: Topic, qos: number): bool
   if (groups.length === 0) return true;
   const { subscriptions } = router.subscribers.of(topic);
   if (groups.length + subscriptions.length + shards.length + hosts.length > 1) return false;
-  const { links } = router;
-  if (qos === 0) return !groups[0]!.isOnOtherShard;
-  return spans === null && !groups[0]!.hasMembersBeside(links.shards[links.shard]!);
+  return qos === 0 ? !groups[0]!.isOnOtherShard : spans === null;
 }

@@ -5,6 +5,7 @@ import type { ConnectionStamp, StatusStamp } from '../../contract/fence.js';
 import type { AttachReply } from '../../contract/inbox.js';
 import type { MessageHead } from '../../contract/message.js';
 import type { Identity } from '../../plugin/plugin.js';
+import { matchesBytes } from '../../topic/topic.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
 import type { Connection } from '../connection/connection.js';
 import type { Io } from '../connection/connection-output.js';
@@ -215,9 +216,15 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   override stampFor({ topicBytes, publishedAtMs }: Publication): StatusStamp | null {
+    return this.isStatusTopic(topicBytes, 0, topicBytes.length)
+      ? this.stampAt(publishedAtMs, publishedAtMs)
+      : null;
+  }
+
+  /** Returns whether the name at [start, end) is the topic of the client's retained will. */
+  isStatusTopic(bytes: Buffer, start: number, end: number): boolean {
     const { will } = this;
-    if (!will?.retain || Buffer.byteLength(will.topic) !== topicBytes.length) return null;
-    return topicBytes.toString() === will.topic ? this.stampAt(publishedAtMs, publishedAtMs) : null;
+    return will?.retain === true && matchesBytes(will.topic, bytes, start, end);
   }
 
   /** Returns the stamp for a status, given the cluster times at which the client's last packet was read and the status was due. */
@@ -474,6 +481,10 @@ export class Session extends Publisher implements WatchedSession {
   onRetainedSent(publication: Publication, ids: readonly number[] | null, mayBeDiscarded = false): void {
     if (publication.mayBeStatus !== false)
       this.sessions.statuses.onSent(this, publication, ids, mayBeDiscarded);
+  }
+
+  ignoresRetained(bytes: Buffer, start: number, end: number): boolean {
+    return this.sessions.statuses.ignores(this, bytes, start, end);
   }
 
   onPartialLookup(filters: readonly string[]): void {

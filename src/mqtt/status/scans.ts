@@ -73,6 +73,10 @@ export class StatusScans {
     this.enforceBound(scan);
   }
 
+  has(session: WatchedSession): boolean {
+    return this.scans.size > 0 && this.scans.has(session);
+  }
+
   /** Notes a message that was published or sent with RETAIN. */
   onSent(session: WatchedSession, { topicBytes, publishedAtMs }: Publication): void {
     const scan = this.scans.size === 0 ? undefined : this.scans.get(session);

@@ -143,6 +143,12 @@ export class Statuses implements StatusListener {
     return topic === undefined || repeats.admits(session, { topic, ids }, publication, qos);
   }
 
+  /** Returns true if `admits` and `onSent` would do nothing for a message on the ordinary topic at [start, end). */
+  ignores(session: WatchedSession, bytes: Buffer, start: number, end: number): boolean {
+    if (this.checks.repeats.notes.hasAny(session) || this.scans.has(session)) return false;
+    return this.prefixes?.mayHaveStatus(session.tenant.name, bytes, start, end) === false;
+  }
+
   /** Notes a message that was published or sent with RETAIN. A client may discard one that is resent at QoS 2. */
   onSent(
     session: WatchedSession,

@@ -32,7 +32,14 @@ const PROPERTIES = [
   { payloadFormatIndicator: true },
 ];
 /** A batch cannot hold these. */
-const BREAKS = [{ retain: true }, { qos: 2 }, { expiry: true }, { alias: true }, { invalidText: true }];
+const BREAKS = [
+  { retain: true },
+  { retain: false },
+  { qos: 2 },
+  { expiry: true },
+  { alias: true },
+  { invalidText: true },
+];
 
 const client = {
   version: fc.constantFrom(4, 5, 5),
@@ -41,6 +48,7 @@ const client = {
   properties: fc.constantFrom({}, {}, { topicAliasMaximum: 2 }, { receiveMaximum: 3 }),
   qos: fc.constantFrom(0, 1, 1, 1, 2),
   id: fc.constantFrom(undefined, undefined, 7),
+  rap: fc.boolean(),
 };
 const subscriber = fc.record({
   ...client,
@@ -57,6 +65,7 @@ const message = topics =>
   });
 const run = fc.record({
   qos: fc.constantFrom(0, 1, 1, 1),
+  retain: fc.constantFrom(false, false, true),
   messages: fc
     .constantFrom(PLANT.slice(0, 3), PLANT.slice(0, 2), PLANT, JOBS.slice(0, 3), JOBS, [
       ...PLANT,
@@ -74,6 +83,7 @@ const world = fc.record({
     { inflightOutboundMax: 2, queueMessagesMax: 5, queueDropPolicy: 'oldest' },
     { inflightOutboundMax: 2, queueBytesMax: 4096 },
     { pendingPublishMax: 7 },
+    { retainedMessagesMax: 2 },
   ),
   hasAcl: fc.boolean(),
   publisher: fc.record({
@@ -103,7 +113,9 @@ const authorizer = {
 
 /** Each payload begins with the number of its message. */
 function packetsOf({ publisher: { version }, runs }) {
-  const messages = runs.flatMap(({ qos, messages }) => messages.map(one => ({ qos, ...one, ...one.more })));
+  const messages = runs.flatMap(({ messages, ...flags }) =>
+    messages.map(one => ({ ...flags, ...one, ...one.more })),
+  );
   return messages.map(({ topic, qos, size, properties, retain = false, expiry, alias, invalidText }, at) => {
     const payload = Buffer.from(`${at} `.padEnd(size, '.'));
     const all = {
@@ -140,10 +152,10 @@ function drain(client) {
 
 function effectsOf({ limits, hasAcl, publisher: { version, isKept, own }, subscribers, members }, chunks) {
   const broker = new Broker({ shards: 2, limits, authenticator, ...(hasAcl && { authorizer }) });
-  const open = ({ session, filters = [GROUP], qos, id, ...rest }, clientId) => {
+  const open = ({ session, filters = [GROUP], qos, id, rap, ...rest }, clientId) => {
     const options = { ...rest, ...(session !== 'clean' && KEEP), clientId };
     const client = broker.connect(options);
-    client.subscribe(filters, { qos, id: rest.version === 5 ? id : undefined });
+    client.subscribe(filters, rest.version === 5 ? { qos, id, rap } : { qos });
     if (session !== 'offline') return () => client;
     client.cut();
     return () => broker.connect(options);
@@ -171,6 +183,9 @@ function effectsOf({ limits, hasAcl, publisher: { version, isKept, own }, subscr
   const answers = drain(publisher);
   const got = readers.map(reader => drain(reader()).messages);
   const shares = workers.map(worker => worker()).map(worker => drain(worker).messages);
+  const late = broker.connect();
+  late.subscribe('#', { qos: 1 });
+  got.push(drain(late).messages);
   const drops = Object.entries(DROP).map(([name, reason]) => [name, broker.drops(reason)]);
   broker.close();
   return { answers, got, shares, drops: drops.filter(([, count]) => count > 0), batches };

@@ -4,7 +4,7 @@ import type { FrameStatuses } from '../../contract/remote.js';
 import type { Publication, RemoteReply } from '../message/publication.js';
 import type { Caller } from '../peers/caller.js';
 
-/** The reply to one HOST_PUBLISH. The frame's messages finish in order, so it is sent when the last has finished. */
+/** The reply to one frame of messages. The frame's messages finish in order, so it is sent when the last has finished. */
 export class FrameReply implements RemoteReply {
   /** Collects the statuses of the messages before the last. Null if the reply has a single status. */
   statuses: FrameStatuses | null = null;

@@ -1,5 +1,5 @@
 /** Decides for which times an answer may lack messages. In doubt, a gap is too wide rather than too narrow. */
-import { overlaps } from '../topic/topic.js';
+import { covers, overlaps } from '../topic/topic.js';
 import type { ClusterGap, Gap, TimeRange } from './archive.js';
 import { joinGaps, spanning } from './joined-gaps.js';
 
@@ -51,24 +51,11 @@ export function withGap(gaps: readonly Gap[], added: Gap): Gap[] {
   return result;
 }
 
-/** Returns whether `outer` matches every topic that `inner` matches. Both are valid plain filters. */
-export function covers(outer: string, inner: string): boolean {
-  if (inner.startsWith('$') && /^[+#]/.test(outer)) return false;
-  const innerLevels = inner.split('/');
-  const outerLevels = outer.split('/');
-  for (const [at, level] of outerLevels.entries()) {
-    if (level === '#') return true;
-    const other = innerLevels[at];
-    if (other === undefined || other === '#' || (level !== '+' && level !== other)) return false;
-  }
-  return outerLevels.length === innerLevels.length;
-}
-
 /** Returns the gaps of one node since it began to record, for the topics of a filter. */
 export function gapsOf({ periods, gaps, deletedUntilMs }: Coverage, filter = '#'): Gap[] {
   const unrecorded = periods.flatMap(({ fromMs, filters }, at): Gap[] => {
     const toMs = periods[at + 1]?.fromMs ?? Number.MAX_SAFE_INTEGER;
-    if (filters.some(recorded => covers(recorded, filter))) return [];
+    if (filters.some(recorded => covers(recorded.split('/'), filter.split('/')))) return [];
     if (!filters.some(recorded => overlaps(recorded, filter)))
       return [{ fromMs, toMs, reason: 'not-recording' }];
     return [{ fromMs, toMs, reason: 'other-topics', filters }];

@@ -1,5 +1,6 @@
 import { joinLogin } from '../plugin/login-name.js';
 import type { Action, Authorizer, Identity } from '../plugin/plugin.js';
+import { covers } from '../topic/topic.js';
 import { type Acl, DENY, READ, type Rule, WRITE } from './acl-file.js';
 
 /**
@@ -156,21 +157,6 @@ function substitute(pattern: Rule, { user, clientId }: Identity): Rule | undefin
     break;
   }
   return { access: pattern.access, filter: levels.join('/'), levels };
-}
-
-/** True when every topic that matches `filter` (a topic, too, is a filter) also matches `rule`. */
-export function covers(rule: readonly string[], filter: readonly string[]): boolean {
-  const isDollar = filter[0]!.startsWith('$');
-  for (let at = 0; at < rule.length; at += 1) {
-    const level = rule[at]!;
-    const isWild = level === '#' || level === '+';
-    if (at === 0 && isWild && isDollar) return false;
-    if (level === '#') return true;
-    const wanted = filter[at];
-    if (wanted === undefined || wanted === '#') return false;
-    if (level !== '+' && level !== wanted) return false;
-  }
-  return rule.length === filter.length;
 }
 
 /** True when some topic matches both filters. */

@@ -1,9 +1,10 @@
 import { z } from 'zod';
-import { covers, intersects } from '../auth/acl.js';
+import { intersects } from '../auth/acl.js';
 import { filterError } from '../auth/acl-file.js';
 import { RULES_MAX } from '../auth/chain/topic-rules.js';
 import { isWholeHash, storedLoginError } from '../auth/credentials.js';
 import type { TopicRule } from '../plugin/plugin.js';
+import { covers } from '../topic/topic.js';
 
 /**
  * Translates the file of mosquitto's dynamic security plugin into stored users and rules. The sources are the plugin's

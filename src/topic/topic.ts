@@ -318,3 +318,18 @@ export const EVENT_TOPICS = '$SYS/brokers/';
 export function isLocal(topic: string): boolean {
   return isReserved(topic) && !topic.startsWith(EVENT_TOPICS);
 }
+
+/** True when every topic that matches `filter` (a topic, too, is a filter) also matches `rule`. */
+export function covers(rule: readonly string[], filter: readonly string[]): boolean {
+  const isDollar = filter[0]!.startsWith('$');
+  for (let at = 0; at < rule.length; at += 1) {
+    const level = rule[at]!;
+    const isWild = level === '#' || level === '+';
+    if (at === 0 && isWild && isDollar) return false;
+    if (level === '#') return true;
+    const wanted = filter[at];
+    if (wanted === undefined || wanted === '#') return false;
+    if (level !== '+' && level !== wanted) return false;
+  }
+  return rule.length === filter.length;
+}

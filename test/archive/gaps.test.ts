@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { Gap } from '../../src/archive/archive.js';
-import { clusterGaps, covers, gapsOf, updatePeers, withGap } from '../../src/archive/gaps.js';
-import { matches } from '../../src/topic/topic.js';
+import { clusterGaps, gapsOf, updatePeers, withGap } from '../../src/archive/gaps.js';
+import { covers, matches } from '../../src/topic/topic.js';
 
 const LEVELS = ['a', 'b', '$a', ''];
 const filter = fc
@@ -19,11 +19,15 @@ const TOPICS = topicsOf(4).filter(topic => topic !== '');
 it('a filter covers another only if it matches all its topics', () => {
   fc.assert(
     fc.property(filter, filter, (outer, inner) => {
-      fc.pre(covers(outer, inner));
+      fc.pre(covers(outer.split('/'), inner.split('/')));
       expect(TOPICS.filter(topic => matches(inner, topic) && !matches(outer, topic))).toEqual([]);
     }),
   );
-  expect([covers('a/#', 'a'), covers('a/+', 'a/b'), covers('#', '+/b/#')]).toEqual([true, true, true]);
+  expect([
+    covers('a/#'.split('/'), 'a'.split('/')),
+    covers('a/+'.split('/'), 'a/b'.split('/')),
+    covers('#'.split('/'), '+/b/#'.split('/')),
+  ]).toEqual([true, true, true]);
 });
 
 it('keeps every lost moment in a gap, with a bounded number of gaps', () => {

@@ -1,5 +1,5 @@
 import { statfsSync, statSync } from 'node:fs';
-import { spaceOf } from '../../kv/io/disk.js';
+import { spaceOf } from '../../base/io/disk-space.js';
 import { judgeSpace, logBytesMaxOn, type Space } from '../space.js';
 import type { TenantFiles } from './tenant-files.js';
 import type { TenantFolder } from './tenant-folder.js';

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { readdirSync, renameSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { syncDirectory, syncFile } from '../../base/io/durable-file.js';
-import { isSystemError } from '../../kv/io/disk.js';
+import { isSystemError } from '../../base/io/system-error.js';
 import { matchesBytes } from '../../topic/topic.js';
 import type { Deletion, TimeRange } from '../archive.js';
 import type { FileGuard } from '../file-guard.js';

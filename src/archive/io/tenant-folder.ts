@@ -1,7 +1,7 @@
 import { rmdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { makeDirectoryDurably } from '../../base/io/durable-file.js';
-import { isOutOfSpace, isSystemError } from '../../kv/io/disk.js';
+import { isOutOfSpace, isSystemError } from '../../base/io/system-error.js';
 import type {
   ArchiveSettings,
   Deletion,

@@ -1,6 +1,6 @@
 import type { OutsideServer } from '../../base/outside-server.js';
 import { type Action, type Authorizer, type Identity, UnavailableError } from '../../plugin/plugin.js';
-import { covers } from '../acl.js';
+import { covers } from '../../topic/topic.js';
 
 export interface RightsRequest {
   readonly identity: Identity;

@@ -1,6 +1,7 @@
 import { isObject } from '../../base/json.js';
 import type { Action, Identity, TopicRule } from '../../plugin/plugin.js';
-import { covers, intersects } from '../acl.js';
+import { covers } from '../../topic/topic.js';
+import { intersects } from '../acl.js';
 import { filterError } from '../acl-file.js';
 import type { RightsRequest } from './rights-chain.js';
 import {

@@ -6,13 +6,12 @@ import type { Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { makeDirectoryDurably, writeDurablySync } from '../../base/io/durable-file.js';
 import { writePrivate } from '../../base/io/private-file.js';
+import { isOutOfSpace, isSystemError } from '../../base/io/system-error.js';
 import type { Closable } from '../../base/scope.js';
 import {
   diskError,
   diskOf,
   isOnNetwork,
-  isOutOfSpace,
-  isSystemError,
   keepReserve,
   nameOfDisk,
   readIfPresent,

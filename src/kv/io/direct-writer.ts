@@ -1,5 +1,6 @@
 import { closeSync, constants, openSync, writeSync } from 'node:fs';
-import { diskOf, isSystemError } from './disk.js';
+import { isSystemError } from '../../base/io/system-error.js';
+import { diskOf } from './disk.js';
 
 /** The position, length and memory address of a direct write are multiples of this. */
 const BLOCK_BYTES = 4096;

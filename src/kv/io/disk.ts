@@ -1,4 +1,3 @@
-import { spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import {
   closeSync,
@@ -7,14 +6,14 @@ import {
   readSync,
   realpathSync,
   rmSync,
-  type StatsFs,
   statfsSync,
   statSync,
 } from 'node:fs';
-import { constants } from 'node:os';
 import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
+import { BLOCK_BYTES, spaceOf } from '../../base/io/disk-space.js';
 import { writeDurably } from '../../base/io/durable-file.js';
+import { isOutOfSpace, isSystemError } from '../../base/io/system-error.js';
 
 /** The file system that holds a directory. */
 export interface Disk {
@@ -81,35 +80,6 @@ export function nameOfDisk(path: string): string {
   return disk === undefined ? 'the disk' : `the disk ${disk.device} at ${disk.mountPoint}`;
 }
 
-export interface Space {
-  readonly freeBytes: number;
-  readonly totalBytes: number;
-}
-
-/** The usual size of a block. A file system that reports it has no other. */
-const BLOCK_BYTES = 4096;
-const blockSizes = new Map<string, number>();
-
-/** Converts the result of `statfs` for a directory into bytes. */
-export function spaceOf(path: string, statistics: StatsFs & { readonly frsize?: number }): Space {
-  const { bavail, blocks, bsize, frsize } = statistics;
-  const blockBytes = frsize || blockBytesOf(path, bsize);
-  return { freeBytes: bavail * blockBytes, totalBytes: blocks * blockBytes };
-}
-
-/**
- * Linux counts blocks in `frsize`, which older versions of Node.js do not report. `bsize` is the best size for a transfer,
- * and is 256 times as large in a folder that a virtual machine shares with its host.
- */
-function blockBytesOf(path: string, bsize: number): number {
-  if (bsize <= BLOCK_BYTES || process.platform !== 'linux') return bsize;
-  if (!blockSizes.has(path)) {
-    const { stdout } = spawnSync('stat', ['-f', '-c', '%S', '--', path], { encoding: 'utf8' });
-    blockSizes.set(path, Number(stdout) || bsize);
-  }
-  return blockSizes.get(path)!;
-}
-
 /**
  * Returns the free space of a directory's disk. For a missing directory it returns Infinity, and the databases fail
  * later.
@@ -120,23 +90,6 @@ export function freeBytesOf(path: string): number {
   } catch {
     return Number.POSITIVE_INFINITY;
   }
-}
-
-type SystemError = keyof typeof constants.errno;
-
-/** An error of `node:fs` has a name and a negative number. One of LMDB has a positive number in place of the name. */
-export function isSystemError(error: unknown, ...names: SystemError[]): boolean {
-  const { code, errno } = error as { code?: unknown; errno?: unknown };
-  return names.some(name => {
-    // Windows has no number for some names.
-    const number = constants.errno[name] ?? Number.NaN;
-    return code === name || code === number || errno === -number;
-  });
-}
-
-/** Returns true for an error that a full disk or a quota has caused. */
-export function isOutOfSpace(error: unknown): boolean {
-  return isSystemError(error, 'ENOSPC', 'EDQUOT');
 }
 
 /** Classifies a failed operation on a file. Such a failure says nothing about the stored data, so it is never damage. */

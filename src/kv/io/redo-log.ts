@@ -16,6 +16,7 @@ import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { syncDirectory, writeDurablySync } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
+import { isOutOfSpace } from '../../base/io/system-error.js';
 import {
   decodeValue,
   encodedBytesOf,
@@ -28,7 +29,7 @@ import {
   type RecordHead,
 } from '../engine/redo-record.js';
 import { DirectWriter, type DiskTimer, writeAll } from './direct-writer.js';
-import { diskError, isOutOfSpace, isPresent } from './disk.js';
+import { diskError, isPresent } from './disk.js';
 import type { Extent } from './format.js';
 
 /** A disk may tear a block of this size while it writes any part of it. */

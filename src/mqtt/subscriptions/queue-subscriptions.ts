@@ -3,9 +3,8 @@
  * name, and `$queue/NAME` is short for `$share/NAME/FILTER`, so it is stored, listed and checked like any other.
  */
 
-import { covers } from '../../auth/acl.js';
 import type { SubscriptionRequest } from '../../codec/codec.js';
-import { overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+import { covers, overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Session } from '../session/session.js';
 

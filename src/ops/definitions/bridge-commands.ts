@@ -1,7 +1,6 @@
 /** Stores, tests and deletes bridges. Each command throws a RecordsError to refuse, and answers when its change is in force. */
 
 import { z } from 'zod';
-import { covers } from '../../auth/acl.js';
 import { ShoalError } from '../../base/errors.js';
 import { PLAIN_ERRORS } from '../../base/schema-errors.js';
 import { recordTopicOf } from '../../bridge/sync-record.js';
@@ -19,6 +18,7 @@ import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { BRIDGE, type Settings, SINK_PERIODS } from '../../records/definitions.js';
 import { prefixOf, RecordsError, readRecord } from '../../records/records.js';
 import { nextChangeMs, requireVersion } from '../../records/versions.js';
+import { covers } from '../../topic/topic.js';
 import { accessFeature } from '../access/feature.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { allBridgeSessions, endBridgeSessions } from '../bridges/sessions.js';

@@ -1,14 +1,15 @@
 /** Reads the facts for the alarms from the operating system. A fact that cannot be read raises no alarm. */
 
 import { access, constants, statfs } from 'node:fs/promises';
+import { spaceOf } from '../../base/io/disk-space.js';
 import { anonymousBytes } from '../../base/io/resident-memory.js';
+import { isSystemError } from '../../base/io/system-error.js';
 import { type FileState, fileVersion } from '../../base/io/watched-file.js';
 import { readPem } from '../../base/io/written-file.js';
 import { writtenPem } from '../../base/written-text.js';
 import type { Config } from '../../config/config.js';
 import { isTls, listenersOf } from '../../config/listeners.js';
 import { presentMemoryBytesOf } from '../../config/memory.js';
-import { isSystemError, spaceOf } from '../../kv/io/disk.js';
 import { type Lifetime, latestOfEach, lifetimesIn } from '../../transport/io/tls/tls-lifetimes.js';
 import type { DiskReading, MemoryReading } from './alarms.js';
 import type { CertificateReading } from './certificate-alarm.js';

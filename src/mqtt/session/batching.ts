@@ -1,4 +1,5 @@
 import type { PublishView } from '../../codec/publish-view.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { WANTS } from '../../contract/interest.js';
 import { TOPIC_ERROR, topicNameError } from '../../topic/topic.js';
 import { PublishAcl } from '../auth/publish-acl.js';
@@ -94,18 +95,27 @@ function needsHostPublish({ dispatcher }: Session, { receivers }: Topic, qos: nu
 
 /**
  * Returns false if a message could wait for a gate or for its groups, or if a group could not take the batch apart. A group
- * must be the only receiver, because a member with an ordinary subscription would get its two copies out of order. At QoS 0
- * its messages share one object, which an offer to another thread would keep.
+ * must be the only receiver that a member could be, because that member would get its two copies out of order. A sink is no
+ * member. At QoS 0 the group's messages share one object, which an offer to another thread would keep.
  */
 function receiversTakeBatches(session: Session, topic: Topic, qos: number): boolean {
   const { router, dispatcher } = session;
   const { taps, gates, unknownGroups } = dispatcher;
-  const { shards, hosts, spans } = topic.receivers;
+  const { shards, liveShards, hosts, spans } = topic.receivers;
   if (qos > 0 && (unknownGroups.wouldHold(topic) || (gates.isAnyClosed && gates.closedFor(topic, session))))
     return false;
   const groups = taps.isEmpty ? topic.receivers.groups : taps.servedGroups(topic, session);
   if (groups.length === 0) return true;
   const { subscriptions } = router.subscribers.of(topic);
-  if (groups.length + subscriptions.length + shards.length + hosts.length > 1) return false;
-  return qos === 0 ? !groups[0]!.isOnOtherShard : spans === null;
+  const group = groups[0]!;
+  if (qos === 0)
+    return groups.length + subscriptions.length + shards.length + hosts.length === 1 && !group.isOnOtherShard;
+  if (groups.length + liveShards.length > 1 || hosts.some(({ wants }) => (wants & WANTS.LIVE) !== 0))
+    return false;
+  if (!subscriptions.every(({ subscriber }) => subscriber.clientId.startsWith(BRIDGE_ID_PREFIX)))
+    return false;
+  if (spans === null || !group.isStored) return true;
+  // Only this thread's members are known to have no ordinary subscription in the store.
+  const { links } = router;
+  return group.destinationCount > 0 && !group.hasMembersBeside(links.shards[links.shard]!);
 }

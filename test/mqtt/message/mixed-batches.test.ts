@@ -24,7 +24,7 @@ const PLANT = [
 ];
 const JOBS = ['job/1', 'job/22', 'job/333/x', 'job/forbidden'];
 const OTHERS = ['nobody/1', 'nobody/22', 'x', '$SYS/t'];
-const FILTERS = ['plant/#', 'plant/#', 'plant/+/t', 'plant/1/#', 'plant/22/t', '+/1/+', 'x'];
+const FILTERS = ['plant/#', 'plant/#', 'plant/+/t', 'plant/1/#', 'plant/22/t', '+/1/+', 'x', 'job/#'];
 const PROPERTIES = [
   undefined,
   { contentType: 'text/plain' },

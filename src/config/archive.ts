@@ -1,5 +1,6 @@
 /** Declares the keys inside `archive`, of which the API takes those of a tenant too. docs/archive.md explains them. */
 import { z } from 'zod';
+import { EVENTS_FILTER } from '../contract/deliveries.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { KEEP_DAYS_MAX, SIZE_BYTES } from './archive-limits.js';
 import { live, path, text, whole, withFacts } from './values.js';
@@ -8,13 +9,17 @@ const MIB = 2 ** 20;
 const TENANTS_MAX = 1024;
 
 const isFilter = (filter: string) =>
-  parseFilter(filter, PROTOCOL_TOPIC_LIMITS).kind === 'plain' && !/^\$(SYS|queue)(\/|$)/.test(filter);
+  filter === EVENTS_FILTER ||
+  (parseFilter(filter, PROTOCOL_TOPIC_LIMITS).kind === 'plain' && !/^\$(SYS|queue)(\/|$)/.test(filter));
 
 const filters = z
   .array(
     text
       .max(1024)
-      .refine(isFilter, 'must be a valid topic filter, and not begin with $share, $queue or $SYS'),
+      .refine(
+        isFilter,
+        `must be a valid topic filter, and not begin with $share, $queue or $SYS; only ${EVENTS_FILTER} records the events of clients`,
+      ),
   )
   .max(64);
 const keepDays = z.number().int().min(1).max(KEEP_DAYS_MAX);
@@ -33,7 +38,7 @@ export const archive = z.strictObject({
   filters: live(filters)
     .default([])
     .describe(
-      'topic filters of the tenant "default" whose messages the node records in Parquet files. The files are not replicated and are not part of backups, so use a sink for messages that must survive the loss of a node',
+      'topic filters of the tenant "default" whose messages the node records in Parquet files. The filter "$SYS/brokers/#" records the timelines of devices. The files are not replicated and are not part of backups, so use a sink for messages that must survive the loss of a node',
     ),
   keepDays: live(keepDays)
     .default(7)

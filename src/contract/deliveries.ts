@@ -1,13 +1,12 @@
 /**
  * A *followed* message is one at QoS 1 or 2 whose topic matches `events.deliveryTopics`. Events report what becomes of it at
- * each receiver. ops/events/feature.ts describes which thread reports what.
+ * each receiver. ops/events/feature.ts describes which thread reports what. This file also runs in a browser.
  */
-import { EVENT_TOPICS } from '../topic/topic.js';
 import { DROP_TEXTS } from './drops.js';
 import type { ClientEvent } from './events.js';
 
 /** An archive with this filter records the connections of its tenant's clients, and the events of followed messages. */
-export const EVENTS_FILTER = `${EVENT_TOPICS}#`;
+export const EVENTS_FILTER = '$SYS/brokers/#';
 
 /** The reasons why a followed message is not delivered, with their sentences. */
 export const UNDELIVERED_TEXTS = {

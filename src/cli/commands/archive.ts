@@ -8,6 +8,7 @@ import { ShoalError } from '../../base/errors.js';
 import { amountText, bytesText } from '../../base/units.js';
 import { quote, silenceOf } from '../../clients/words.js';
 import { KEEP_DAYS_MAX, SIZE_BYTES } from '../../config/archive-limits.js';
+import { EVENTS_FILTER } from '../../contract/deliveries.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { byteCount } from '../arguments.js';
@@ -32,6 +33,7 @@ Each node records the messages that its own clients publish, and a search reads 
 backups do not contain them. For messages that must survive the loss of a node, use a sink (docs/sinks.md).
 
   $ shoalmq archive on 'plant/#' --days 14 --size 5GiB   # quote a filter, because # begins a comment in a shell
+  $ shoalmq archive on --events                          # for "shoalmq clients timeline"
   $ shoalmq archive                                      # the settings, and the size on each node
   $ shoalmq archive list --client-id boiler-7 --from 12h
   $ shoalmq archive list 'plant/+/alarm' --from 2027-01-03T22:00 --to 2027-01-04T06:00 --order oldest
@@ -45,7 +47,8 @@ Standard error names the gaps, which are the times for which messages may be mis
 
 const NO_LOSS = { messages: 0, isComplete: true, gaps: [], missing: [] };
 
-type SettingsOptions = DeletingOptions & { readonly days?: number; readonly size?: number };
+type EventsOption = { readonly events?: true };
+type SettingsOptions = DeletingOptions & EventsOption & { readonly days?: number; readonly size?: number };
 
 export function addArchiveCommands(program: Command): void {
   const requests = new TenantRequests(HELP, '"shoalmq archive --help" has examples.');
@@ -64,16 +67,29 @@ export function addArchiveCommands(program: Command): void {
     });
   requests
     .command(archive, 'on [filters...]', 'add topic filters to the recording, or change its limits')
+    .option(
+      '--events',
+      `also record connections and the outcomes of commands, as the filter ${EVENTS_FILTER}`,
+    )
     .option('--days <days>', 'delete messages after this many days', days)
     .option('--size <bytes>', 'delete the oldest files beyond this size on each node, such as 5GiB', size)
     .option('-y, --yes', 'do not ask before a lower limit deletes messages, and take each filter as it is')
     .option(...DRY_RUN)
-    .action((filters: string[], options: SettingsOptions) => turnOn(requests, filters, options));
+    .action((filters: string[], options: SettingsOptions) =>
+      turnOn(requests, withEvents(filters, options), options),
+    );
   requests
     .command(archive, 'off [filters...]', 'stop recording these filters, or all; the files stay')
-    .action((filters: string[], options: TenantOptions) => turnOff(requests, filters, options));
+    .option('--events', 'stop recording connections and the outcomes of commands')
+    .action((filters: string[], options: TenantOptions & EventsOption) =>
+      turnOff(requests, withEvents(filters, options), options),
+    );
   addArchiveSearches(archive, requests);
   addArchiveDeletion(archive, requests);
+}
+
+function withEvents(filters: string[], { events }: EventsOption): string[] {
+  return events ? [...filters, EVENTS_FILTER] : filters;
 }
 
 function days(words: string): number {

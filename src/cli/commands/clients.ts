@@ -14,6 +14,7 @@ import { clientsText, detailsText, explanationText, receiversText } from '../tab
 import { historyText, rankingText } from '../tables/devices.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
 import { addOverdueRuleCommands } from './overdue-rules.js';
+import { addTimelineCommand } from './timeline.js';
 
 /** Defines the commands `shoalmq clients list`, `show`, `history`, `forget`, `kick` and `receivers`, and `shoalmq explain`. */
 
@@ -28,6 +29,7 @@ Any node answers for the whole cluster. Without --tenant, a list covers all tena
   $ shoalmq clients list --gone                 # also --silent, --reconnecting and --loudest
   $ shoalmq clients show sensor-17
   $ shoalmq clients history sensor-17           # its last connections, and why they ended
+  $ shoalmq clients timeline sensor-17          # all its connections, messages and commands
   $ shoalmq clients kick sensor-17
   $ shoalmq clients receivers home/kitchen/temperature
   $ shoalmq explain sensor-17 home/kitchen/temperature    # would it get a message there, and if not, why?`;
@@ -248,6 +250,7 @@ function addHistory(clients: Command, requests: TenantRequests): void {
         historyText,
       ),
     );
+  addTimelineCommand(clients);
   requests
     .command(clients, 'forget <id>', "delete the records of a device's past connections; its session stays")
     .option('--prefix', 'forget all devices whose ids begin with the argument')

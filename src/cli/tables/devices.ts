@@ -1,4 +1,5 @@
 /** Formats the rankings of devices and the history of one. `alignedTable` cleans all text from clients. */
+import { localText } from '../../archive/io/dates.js';
 import { duration } from '../../base/duration.js';
 import {
   type DeviceView,
@@ -130,7 +131,7 @@ export function historyText(device: Device): string {
     ['to client', `${counted(messagesOut, 'message')}, ${bytesOut} bytes in about 5 min`],
   ];
   const connections = tableOf(device.connections, {
-    CONNECTED: ({ connectedAtMs }) => ago(connectedAtMs),
+    CONNECTED: ({ connectedAtMs }) => localText(connectedAtMs),
     FOR: ({ connectedAtMs, endedAtMs = Date.now() }) => duration(endedAtMs - connectedAtMs),
     NODE: ({ node }) => node,
     USER: ({ user }) => user || undefined,

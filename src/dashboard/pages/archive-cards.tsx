@@ -25,6 +25,7 @@ import { ArchiveChart } from '../widgets/archive-chart.js';
 import { Dialog } from '../widgets/forms.js';
 import { Await, Card, Link, Name } from '../widgets/layout.js';
 import { NotReplicated, saveSettings } from './archive-settings.js';
+import { TimelineOffer } from './device-timeline.js';
 
 const TOPIC_MESSAGES_PER_PAGE = 5;
 const DEVICE_MESSAGES_PER_PAGE = 10;
@@ -149,8 +150,13 @@ function Unrecorded(props: {
   );
 }
 
-export function DeviceMessages({ id, tenant }: { readonly id: string; readonly tenant: string }): VNode {
-  const loaded = useArchive(tenant);
+/** Takes the place of the timeline while the tenant's events are not recorded. */
+export function DeviceMessages(props: {
+  readonly id: string;
+  readonly tenant: string;
+  readonly loaded: Loaded<ArchiveState>;
+}): VNode {
+  const { id, tenant, loaded } = props;
   const placeOf = useSearchPlace(tenant);
   const buttons = loaded.data && isInUse(loaded.data) && (
     <span class="row">
@@ -172,6 +178,7 @@ export function DeviceMessages({ id, tenant }: { readonly id: string; readonly t
           )
         }
       </Await>
+      {loaded.data && <TimelineOffer archive={loaded.data} onChange={loaded.reload} />}
     </Card>
   );
 }

@@ -3,6 +3,8 @@ import { useState } from 'preact/hooks';
 import type { ResultOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { EVENTS_FILTER } from '../../contract/deliveries.js';
+import { useArchive } from '../archive-search.js';
 import { useLoad, usePages } from '../loading.js';
 import { call, messageOf } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
@@ -29,6 +31,7 @@ import { PagedTable } from '../widgets/table.js';
 import { DeviceMessages } from './archive-cards.js';
 import { NewBan } from './bans.js';
 import { DeviceHistory } from './device-history.js';
+import { DeviceTimeline } from './device-timeline.js';
 
 type ClientDetails = ResultOf<'GET /api/v1/clients/:id'>;
 type Traffic = NonNullable<ClientDetails['connection']>['sent'];
@@ -50,6 +53,8 @@ export function ClientPage({ params: { id = '', of } }: PageProps): VNode {
   const name = { id, tenant: of ?? chosen };
   const loaded = useLoad('GET /api/v1/clients/:id', name);
   const client = loaded.data;
+  const archive = useArchive(name.tenant);
+  const timelines = archive.data?.filters.includes(EVENTS_FILTER) ? archive.data : undefined;
   const title = (
     <>
       <Name text={id} /> {client && !loaded.error && <ClientState client={client} />}
@@ -68,8 +73,9 @@ export function ClientPage({ params: { id = '', of } }: PageProps): VNode {
         </Link>
         {useSession().mayChange && <Actions {...name} client={client} onChange={loaded.reload} />}
       </Heading>
+      {timelines && <DeviceTimeline key={JSON.stringify(['timeline', name])} id={id} archive={timelines} />}
       <DeviceHistory {...name} />
-      <DeviceMessages {...name} />
+      {!timelines && <DeviceMessages {...name} loaded={archive} />}
       <Explain key={JSON.stringify(name)} {...name} />
       {loaded.error?.status === 404 ? (
         <Card>

@@ -1,4 +1,5 @@
 import type { VNode } from 'preact';
+import { localText } from '../../archive/io/dates.js';
 import { duration } from '../../base/duration.js';
 import { sharingText } from '../../clients/device-views.js';
 import type { Device } from '../../clients/devices.js';
@@ -139,7 +140,7 @@ function History({ device }: { readonly device: Device }): VNode {
         rows={connections}
         keyOf={(_, index) => index}
         columns={[
-          { title: 'Began', cell: one => <When atMs={one.connectedAtMs} /> },
+          { title: 'Began', cell: one => <time>{localText(one.connectedAtMs)}</time> },
           { title: 'Lasted', cell: one => duration((one.endedAtMs ?? Date.now()) - one.connectedAtMs) },
           { title: 'Address', cell: ({ address }) => address },
           connections.some(({ user }) => user !== '') && {

@@ -132,7 +132,6 @@ export class ClientEvents {
   }
 
   private add(event: EventName, { identity }: ConnectedClient, fieldsOf: () => object): void {
-    if (!this.wanted.has(event)) return;
     const base = this.eventOf(event, identity.tenant, identity.clientId);
     this.report({ ...base, username: identity.user, protocol: 'mqtt', ...fieldsOf() });
   }

@@ -1,12 +1,10 @@
 import { z } from 'zod';
-import { GAP_REASONS, MESSAGE_BYTES_MAX } from '../../archive/archive.js';
 import type { Completeness } from '../../archive/pages.js';
 import { stepsOf } from '../../archive/payload-paths.js';
-import { ORDERS, type PageQuery } from '../../archive/slices.js';
+import type { PageQuery } from '../../archive/slices.js';
 import { missing, model, texts, time, version } from '../../base/data.js';
-import { properties, whole } from '../../clients/schemas.js';
+import { whole } from '../../clients/schemas.js';
 import { archiveKeys } from '../../config/archive.js';
-import { paging } from '../../control/paging.js';
 import { joinRaw, RAW_TYPE } from '../../control/raw-body.js';
 import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
@@ -18,32 +16,19 @@ import {
   changeSettings,
   dateNow,
   deleteBefore,
+  known,
   reportArchive,
   settingsOf,
 } from './commands.js';
 import { chartTopic, countMessages, findEntries, findMessages, notesOn } from './queries.js';
+import { DATE_MAX, date, gaps, messagePage, messagesQuery } from './schemas.js';
 import type { Known } from './service.js';
+import { timelineRoute } from './timeline-route.js';
 import { QueryTurns } from './turns.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
 const CHANGING = { role: 'administrator', scope: 'tenant' } as const;
 const DAY_MS = 86_400_000;
-
-const DATE_MAX = 2 ** 48 - 1;
-
-const date = whole.max(DATE_MAX);
-
-const gaps = z
-  .array(
-    model('ArchiveGap', {
-      fromMs: time,
-      toMs: time,
-      reason: z.enum(GAP_REASONS),
-      nodes: texts.describe('The nodes whose messages may be missing.'),
-      filters: texts.optional().describe('The filters that were recorded, if the reason is other-topics.'),
-    }),
-  )
-  .describe('The times in the requested range for which messages may be missing. A later page can add some.');
 
 const pending = texts.describe('The nodes that have not applied the change yet. They do so when they can.');
 
@@ -74,19 +59,6 @@ const tenantReport = model('ArchiveTenant', {
   ),
 });
 
-const archivedMessage = model('ArchivedMessage', {
-  id: z.string().describe('A UUID that sorts by the timestamp.'),
-  topic: z.string(),
-  clientid: z.string().nullable().describe('Null for a message of the API or of the broker.'),
-  username: z.string().nullable(),
-  timestamp: time,
-  qos: z.int(),
-  retain: z.boolean(),
-  properties,
-  payloadBytes: z.int().describe('The length of the whole payload.'),
-  payloadBase64: z.string(),
-});
-
 export function archiveRoutes(sources: ArchiveSources) {
   const turns = new QueryTurns();
   return [
@@ -94,6 +66,7 @@ export function archiveRoutes(sources: ArchiveSources) {
     ...pageRoutes(sources, turns),
     seriesRoute(sources, turns),
     countRoute(sources, turns),
+    timelineRoute(sources, turns),
   ];
 }
 
@@ -146,46 +119,6 @@ function settingsRoutes(sources: ArchiveSources) {
   ];
 }
 
-const messagesQuery = z.object({
-  filter: z.string().optional().describe('A topic or a topic filter. By default, all topics.'),
-  clientId: z.string().min(1).optional(),
-  fromMs: date.default(0).describe('The earliest timestamp, in milliseconds since 1970.'),
-  toMs: date
-    .default(DATE_MAX)
-    .describe(
-      'Only earlier timestamps match. Unless it is in the future, all queries of a range find the same messages.',
-    ),
-  order: z.enum(ORDERS).default('newest'),
-  limit: paging.limit,
-  cursor: z
-    .string()
-    .regex(
-      /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/,
-      'the cursor is not one that an earlier page has returned',
-    )
-    .optional()
-    .describe('The cursor of the previous page.'),
-  payloadBytesMax: whole
-    .default(MESSAGE_BYTES_MAX)
-    .describe('Payloads are cut to this length. By default, they are whole.'),
-});
-
-const messagePage = model('ArchivedMessagePage', {
-  items: z.array(archivedMessage),
-  cursor: z
-    .string()
-    .optional()
-    .describe('Continues the search, even after an empty page. It is absent at the end.'),
-  reachedMs: time
-    .optional()
-    .describe('The timestamp up to which the search has come. It is absent at the end.'),
-  gaps,
-  missing,
-  notes: texts.describe(
-    'Sentences about the topics that the search leaves out, such as those that # does not match.',
-  ),
-});
-
 const seriesQuery = z.object({
   topic: z.string(),
   clientId: z.string().min(1).optional(),
@@ -218,11 +151,6 @@ const chart = model('ArchiveSeries', {
   gaps,
   missing,
 });
-
-function known({ stored }: ArchiveSources, tenant: string | undefined) {
-  const name = tenantIn({ tenant });
-  return { tenant: name, changedAtMs: stored.get(name)?.changedAtMs ?? 0 };
-}
 
 function pageRoutes(sources: ArchiveSources, turns: QueryTurns) {
   const { service, context } = sources;

@@ -7,6 +7,7 @@ import {
   type RecentTraffic,
   STANDING,
   type Summary,
+  severityOf,
   trafficWeight,
 } from '../../clients/device-record.js';
 import { type DeviceView, TRAFFIC_VIEWS } from '../../clients/device-views.js';
@@ -230,9 +231,11 @@ export function describeDevice(
   const { summary } = folded ?? known;
   const rule = expectations.rules.of(key);
   const endOf = ({ endedAtMs }: DeviceConnection) => endedAtMs ?? Number.MAX_SAFE_INTEGER;
-  const connections = [...known.connections]
-    .sort((one, other) => endOf(other) - endOf(one) || other.connectedAtMs - one.connectedAtMs)
-    .slice(0, CONNECTIONS_SHOWN);
+  const connections = shownOf(
+    known.connections.toSorted(
+      (one, other) => endOf(other) - endOf(one) || other.connectedAtMs - one.connectedAtMs,
+    ),
+  );
   const reconnects = reconnectsOf(summary, nowMs);
   const absence = isWhole ? absenceOf(summary, connections[0]!) : 'unknown';
   return {
@@ -247,6 +250,13 @@ export function describeDevice(
     traffic: roundedTraffic(summary, trafficWeight(nowMs - summary.atMs)),
     connections,
   };
+}
+
+/** Returns the newest connections, and the most unusual older one if none of those has ended as unusually. */
+function shownOf(sorted: readonly DeviceConnection[]): DeviceConnection[] {
+  const highest = Math.max(...sorted.map(severityOf));
+  const unusual = sorted.findIndex(one => severityOf(one) === highest);
+  return sorted.filter((_, at) => at < CONNECTIONS_SHOWN || at === unusual);
 }
 
 function absenceOf({ outcome }: Summary, { by }: DeviceConnection): Device['state'] {

@@ -88,3 +88,16 @@ it("publishes in the client's tenant, under a topic that no client can forge", (
   ]);
   other.expectNothing();
 });
+
+it('gives connections to the archive without $SYS, a webhook or a monitor on the path of a message', () => {
+  const take = open({});
+  const recorded: string[] = [];
+  const { hooks } = broker.shards[0];
+  hooks.events!.recorder = {
+    recordsEvents: () => true,
+    recordEvent: ({ event }) => recorded.push(event),
+    loseEvents() {},
+  };
+  broker.connect().cut();
+  expect([recorded, take(), hooks.monitor]).toEqual([['connected', 'disconnected'], [], null]);
+});

@@ -1,0 +1,251 @@
+/** The timeline on a device's page. It is not refreshed by itself, because a search is costly. */
+import type { ComponentChildren, VNode } from 'preact';
+import { useEffect, useState } from 'preact/hooks';
+import { localText } from '../../archive/io/dates.js';
+import { type Entry, readTimeline, type Timeline, type TimelineReader } from '../../archive/timeline.js';
+import { foldRoutine, longestSilence } from '../../archive/timeline-summary.js';
+import {
+  commandsText,
+  disconnectText,
+  omissionsOf,
+  outcomeText,
+  silenceText,
+} from '../../archive/timeline-words.js';
+import { gapLine } from '../../archive/words.js';
+import { EVENTS_FILTER } from '../../contract/deliveries.js';
+import {
+  type ArchiveState,
+  type Conditions,
+  type FixedSearch,
+  lastNight,
+  readArchive,
+  readerOf,
+  useFixedSearch,
+  useSearchPlace,
+} from '../archive-search.js';
+import type { Loaded } from '../loading.js';
+import { type RequestError, read } from '../requests.js';
+import { useHasSeveralNodes, useSession } from '../session.js';
+import { payloadOf } from '../values/bytes.js';
+import { plural, visible } from '../values/format.js';
+import { Dialog } from '../widgets/forms.js';
+import { Await, Badge, Card, Link, Name, type Tone } from '../widgets/layout.js';
+import { PayloadPreview } from '../widgets/payload.js';
+import { NotReplicated, saveSettings } from './archive-settings.js';
+
+const LIMIT = 1000;
+const PAYLOAD_BYTES_MAX = 256;
+/** A page waits this long for a node that does not answer, and then looks for outcomes. */
+const PAGE_WAIT_MS = 20_000;
+const STATE_TONES = { delivered: 'good', waiting: 'accent', undelivered: 'bad', unknown: 'warn' } as const;
+
+const PERIODS: Readonly<Record<string, (nowMs: number) => Conditions>> = {
+  'Since yesterday': nowMs => ({ from: localText(new Date(nowMs).setHours(-24, 0, 0, 0)).slice(0, 10) }),
+  'Last night': lastNight,
+  'Last week': () => ({ from: '7d' }),
+  'All times': () => ({}),
+};
+
+export function DeviceTimeline({
+  id,
+  archive,
+}: {
+  readonly id: string;
+  readonly archive: ArchiveState;
+}): VNode {
+  const { tenant, nowMs, filters } = archive;
+  const [period, setPeriod] = useState('Since yesterday');
+  const [limit, setLimit] = useState(LIMIT);
+  const conditions = { clientId: id, ...PERIODS[period]!(nowMs) };
+  const search = useFixedSearch({ tenant, ...conditions });
+  const loaded = useTimeline(search, limit);
+  const controls = (
+    <span class="row">
+      <select aria-label="Period" value={period} onChange={event => setPeriod(event.currentTarget.value)}>
+        {Object.keys(PERIODS).map(name => (
+          <option key={name}>{name}</option>
+        ))}
+      </select>
+      <Link {...useSearchPlace(tenant)({ filter: '#', ...conditions })}>Search and export</Link>
+      <button type="button" class="small" onClick={search.reload}>
+        Refresh
+      </button>
+    </span>
+  );
+  const recorded = filters.filter(filter => filter !== EVENTS_FILTER);
+  const hasMore = ({ fromMs, messagesFromMs }: Timeline) =>
+    Math.max(fromMs, messagesFromMs) > (search.data?.range.fromMs ?? 0);
+  return (
+    <Card title="Timeline" aside={controls}>
+      <Await loaded={loaded}>
+        {timeline => (
+          <>
+            <Entries timeline={timeline} isDone={loaded.isDone} />
+            <div class="row">
+              <p class="gaps muted offer">
+                {loaded.isDone ? visible(omissionsOf(timeline, recorded).join(' ')) : 'Searching…'}
+              </p>
+              {loaded.isDone && hasMore(timeline) && (
+                <button type="button" class="small" onClick={() => setLimit(2 * limit)}>
+                  Show earlier entries
+                </button>
+              )}
+            </div>
+          </>
+        )}
+      </Await>
+    </Card>
+  );
+}
+
+/** Returns the timeline as far as it has been read. */
+function useTimeline(search: Loaded<FixedSearch>, limit: number): Loaded<Timeline> & { isDone: boolean } {
+  const key = JSON.stringify(search.data);
+  const [state, setState] = useState<{ key?: string; data?: Timeline; error?: RequestError; isDone?: true }>(
+    {},
+  );
+  useEffect(() => {
+    if (search.data === undefined) return;
+    const { tenant, clientId = '', range } = search.data;
+    const ended = new AbortController();
+    const { signal } = ended;
+    const reader: TimelineReader = {
+      events: page =>
+        read('GET /api/v1/archive/timeline', { tenant, clientId, ...range, ...page }, signal, PAGE_WAIT_MS),
+      messages: part =>
+        readerOf({ tenant, clientId, filter: '#', payloadBytesMax: PAYLOAD_BYTES_MAX, ...part }, signal),
+    };
+    const load = async () => {
+      for await (const data of readTimeline(reader, range, limit))
+        if (!signal.aborted) setState({ key, data });
+      if (!signal.aborted) setState(old => ({ ...old, isDone: true }));
+    };
+    load().catch(error => signal.aborted || setState({ key, error }));
+    return () => ended.abort();
+  }, [key, limit]);
+  const { data, error = search.error, isDone = false } = state.key === key ? state : {};
+  return { data, error, isDone, reload: search.reload };
+}
+
+function Entries({ timeline, isDone }: { readonly timeline: Timeline; readonly isDone: boolean }): VNode {
+  const silence = longestSilence(timeline);
+  const commands = commandsText(timeline);
+  const isEmpty = timeline.entries.every(({ kind }) => kind === 'gap');
+  return (
+    <>
+      {isDone && isEmpty && <p class="muted">Nothing is recorded of this client id in this time.</p>}
+      {isDone && !isEmpty && (
+        <div class="notice plain" role="status">
+          {silence && <p>{visible(silenceText(silence, timeline))}</p>}
+          {commands && <p>{commands}</p>}
+        </div>
+      )}
+      <ol class="timeline">
+        {foldRoutine(timeline.entries, silence)
+          .reverse()
+          .map((row, at) =>
+            Array.isArray(row) ? <Routine key={at} entries={row} /> : <Row key={at} entry={row} />,
+          )}
+      </ol>
+    </>
+  );
+}
+
+function Routine({ entries }: { readonly entries: readonly Entry[] }): VNode {
+  const [isOpen, setOpen] = useState(false);
+  const [connections, messages] = ['connected', 'sent'].map(
+    kind => entries.filter(one => one.kind === kind).length,
+  );
+  const counts = [
+    connections && plural(connections, 'normal connection'),
+    messages && plural(messages, 'message'),
+  ];
+  return (
+    <li>
+      <details onToggle={event => setOpen(event.currentTarget.open)}>
+        <summary class="timeline-fold">
+          {counts.filter(Boolean).join(' and ')}, from {localText(entries[0]!.atMs)} to{' '}
+          {localText(entries.at(-1)!.atMs)}
+        </summary>
+        <ol>{isOpen && entries.toReversed().map((entry, at) => <Row key={at} entry={entry} />)}</ol>
+      </details>
+    </li>
+  );
+}
+
+function Row({ entry }: { readonly entry: Entry }): VNode {
+  const [tone, label, details] = partsOf(entry, useHasSeveralNodes());
+  return (
+    <li>
+      <time>{entry.atMs === 0 ? 'earlier' : localText(entry.atMs)}</time>
+      <span>
+        <Badge tone={tone}>{label}</Badge>
+      </span>
+      <div class="prose">{details}</div>
+    </li>
+  );
+}
+
+function partsOf(entry: Entry, namesNodes: boolean): [Tone, string, ComponentChildren] {
+  const aboutTopic = (topic: string, rest: ComponentChildren) => (
+    <>
+      <Name text={topic} /> {rest}
+    </>
+  );
+  switch (entry.kind) {
+    case 'connected':
+      return ['plain', 'connected', `from ${entry.address}${namesNodes ? ` to node ${entry.node}` : ''}`];
+    case 'disconnected':
+      return [entry.reason === 'normal' ? 'plain' : 'bad', 'disconnected', visible(disconnectText(entry))];
+    case 'sent':
+      return ['plain', 'sent', aboutTopic(entry.topic, <PayloadPreview payload={payloadOf(entry)} />)];
+    case 'command': {
+      const outcome = <p class="muted">{visible(`${entry.state} ${outcomeText(entry)}`)}</p>;
+      return [STATE_TONES[entry.state], `command ${entry.state}`, aboutTopic(entry.topic, outcome)];
+    }
+    case 'gap': {
+      const isExpected = entry.reason === 'not-recording' || entry.reason === 'deleted';
+      const gap = isExpected ? { ...entry, nodes: [] } : entry;
+      return [isExpected ? 'plain' : 'warn', 'unknown', visible(`gap ${gapLine(gap, localText)}`)];
+    }
+  }
+}
+
+/** Offers to record the events of a tenant that has no timelines. */
+export function TimelineOffer(props: {
+  readonly archive: ArchiveState;
+  readonly onChange: () => void;
+}): VNode {
+  const { tenant, source, keepDays } = props.archive;
+  const record = async () => {
+    // Somebody may have changed the filters since this page has loaded them.
+    const { filters, version } = await readArchive(tenant);
+    const confirmation = await saveSettings(tenant, { filters: [...filters, EVENTS_FILTER] }, version);
+    props.onChange();
+    return confirmation;
+  };
+  return (
+    <div class="row">
+      <p class="muted offer">
+        A timeline shows all connections of a device, and what became of its commands.
+        {source === 'file' &&
+          ` To record it, add ${EVENTS_FILTER} to the archive's filters in the configuration file.`}
+      </p>
+      {useSession().mayChange && source !== 'file' && (
+        <Dialog
+          action="Record"
+          opener="Record timelines"
+          title="Record timelines?"
+          tenant={tenant}
+          onSubmit={record}
+        >
+          <p>
+            The archive then keeps the connections of all the tenant's devices, with their addresses, and the
+            outcomes of their commands for {plural(keepDays, 'day')}.
+          </p>
+          <NotReplicated />
+        </Dialog>
+      )}
+    </div>
+  );
+}

@@ -1,0 +1,76 @@
+/** The schemas that the routes of the archive share. */
+import { z } from 'zod';
+import { GAP_REASONS, MESSAGE_BYTES_MAX } from '../../archive/archive.js';
+import { ORDERS } from '../../archive/slices.js';
+import { missing, model, texts, time } from '../../base/data.js';
+import { properties, whole } from '../../clients/schemas.js';
+import { paging } from '../../control/paging.js';
+
+export const DATE_MAX = 2 ** 48 - 1;
+
+export const date = whole.max(DATE_MAX);
+
+export const gaps = z
+  .array(
+    model('ArchiveGap', {
+      fromMs: time,
+      toMs: time,
+      reason: z.enum(GAP_REASONS),
+      nodes: texts.describe('The nodes whose messages may be missing.'),
+      filters: texts.optional().describe('The filters that were recorded, if the reason is other-topics.'),
+    }),
+  )
+  .describe('The times in the requested range for which messages may be missing. A later page can add some.');
+
+const archivedMessage = model('ArchivedMessage', {
+  id: z.string().describe('A UUID that sorts by the timestamp.'),
+  topic: z.string(),
+  clientid: z.string().nullable().describe('Null for a message of the API or of the broker.'),
+  username: z.string().nullable(),
+  timestamp: time,
+  qos: z.int(),
+  retain: z.boolean(),
+  properties,
+  payloadBytes: z.int().describe('The length of the whole payload.'),
+  payloadBase64: z.string(),
+});
+
+export const messagesQuery = z.object({
+  filter: z.string().optional().describe('A topic or a topic filter. By default, all topics.'),
+  clientId: z.string().min(1).optional(),
+  fromMs: date.default(0).describe('The earliest timestamp, in milliseconds since 1970.'),
+  toMs: date
+    .default(DATE_MAX)
+    .describe(
+      'Only earlier timestamps match. Unless it is in the future, all queries of a range find the same messages.',
+    ),
+  order: z.enum(ORDERS).default('newest'),
+  limit: paging.limit,
+  cursor: z
+    .string()
+    .regex(
+      /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/,
+      'the cursor is not one that an earlier page has returned',
+    )
+    .optional()
+    .describe('The cursor of the previous page.'),
+  payloadBytesMax: whole
+    .default(MESSAGE_BYTES_MAX)
+    .describe('Payloads are cut to this length. By default, they are whole.'),
+});
+
+export const messagePage = model('ArchivedMessagePage', {
+  items: z.array(archivedMessage),
+  cursor: z
+    .string()
+    .optional()
+    .describe('Continues the search, even after an empty page. It is absent at the end.'),
+  reachedMs: time
+    .optional()
+    .describe('The timestamp up to which the search has come. It is absent at the end.'),
+  gaps,
+  missing,
+  notes: texts.describe(
+    'Sentences about the topics that the search leaves out, such as those that # does not match.',
+  ),
+});

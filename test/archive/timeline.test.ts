@@ -1,0 +1,188 @@
+import { describe, expect, it } from 'vitest';
+import type { ArchivedMessage, ClusterGap } from '../../src/archive/archive.js';
+import { positionOf, timestampOf } from '../../src/archive/slices.js';
+import { type Command, readTimeline, type Timeline } from '../../src/archive/timeline.js';
+import { foldRoutine, longestSilence } from '../../src/archive/timeline-summary.js';
+import { findTimeline, type TimelineSources } from '../../src/ops/archive/timeline.js';
+
+const NOW_MS = 1_000_000;
+const CRASH: ClusterGap = { fromMs: 300_000, toMs: 310_000, reason: 'crash', nodes: ['b'] };
+
+interface World {
+  /** Each has another time. */
+  readonly events: { readonly ts: number }[];
+  readonly sentAtMs?: readonly number[];
+  readonly gaps?: readonly ClusterGap[];
+  readonly queue?: readonly Command[];
+  readonly onSleep?: () => void;
+}
+
+const command = (ts: number, event: string, id: string, reason?: string) => ({
+  ts,
+  event,
+  id,
+  topic: `down/${id}`,
+  published_at: 100_000,
+  reason,
+});
+const connection = (fromMs: number, toMs: number, reason = 'normal') => [
+  { ts: fromMs, event: 'connected', connected_at: fromMs },
+  { ts: toMs, event: 'disconnected', connected_at: fromMs - 1, reason },
+];
+
+function pageOf(all: readonly { ts: number }[], query: Parameters<TimelineSources['findEvents']>[0]) {
+  const sign = query.order === 'oldest' ? 1 : -1;
+  const isBehindCursor = (ts: number) =>
+    query.cursor === undefined || sign * (ts - timestampOf(query.cursor)) > 0;
+  const rest = all
+    .filter(({ ts }) => ts >= query.fromMs && ts < query.toMs && isBehindCursor(ts))
+    .sort((one, other) => sign * (one.ts - other.ts));
+  const items = rest
+    .slice(0, query.limit)
+    .map(event => ({ timestamp: event.ts, payloadBase64: btoa(JSON.stringify(event)) }) as ArchivedMessage);
+  const reachedMs = rest.length > items.length ? items.at(-1)!.timestamp : undefined;
+  return {
+    items,
+    reachedMs,
+    cursor: reachedMs === undefined ? undefined : positionOf(reachedMs),
+    missing: [],
+  };
+}
+
+async function timelineOf(
+  world: World,
+  { toMs = NOW_MS, limit = 1000, perPage = 1000 } = {},
+): Promise<Timeline> {
+  const { events, gaps = [], queue = [], sentAtMs = [] } = world;
+  const sources: TimelineSources = {
+    deliveryTopics: ['down/#'],
+    findEvents: async query => ({
+      ...pageOf(events, query),
+      gaps: gaps.filter(gap => gap.fromMs < query.toMs && gap.toMs > query.fromMs),
+    }),
+    findWaiting: async () => ({ commands: queue, missing: [], has: id => queue.some(one => one.id === id) }),
+    dateMs: () => NOW_MS,
+    monotonicMs: () => 0,
+    sleep: async () => world.onSleep?.(),
+  };
+  const range = { fromMs: 0, toMs };
+  const sent = sentAtMs.map(ts => ({ ts }));
+  const pages = readTimeline(
+    {
+      events: page => findTimeline(sources, { ...range, ...page, limit: Math.min(page.limit, perPage) }),
+      messages: part => async page => ({ ...pageOf(sent, { ...part, ...page, order: 'newest' }), gaps: [] }),
+    },
+    range,
+    limit,
+  );
+  let timeline!: Timeline;
+  for await (timeline of pages);
+  return timeline;
+}
+
+const commandsIn = ({ entries }: Timeline) => entries.filter(entry => entry.kind === 'command');
+const waiting = (id: string, atMs = 100_000): Command => ({
+  kind: 'command',
+  atMs,
+  id,
+  topic: `down/${id}`,
+  publishedAtMs: atMs,
+  state: 'waiting',
+});
+
+describe.each([1, 1000])('with %i events on a page, a command', perPage => {
+  const commandsOf = async (world: World, toMs?: number) =>
+    commandsIn(await timelineOf(world, { perPage, toMs }));
+  const queued = command(100_000, 'queued', 'a');
+
+  it('has one entry with its present state, also in a past range', async () => {
+    const events = [queued, command(100_001, 'queued', 'a'), command(900_000, 'delivered', 'a')];
+    for (const toMs of [200_000, NOW_MS])
+      expect(await commandsOf({ events }, toMs)).toMatchObject([
+        { atMs: 100_000, state: 'delivered', endedAtMs: 900_000 },
+      ]);
+  });
+
+  it('is delivered once it is acknowledged, whatever is reported before or after', async () => {
+    const events = [
+      command(99_999, 'delivered', 'a'),
+      queued,
+      command(500_000, 'undelivered', 'a', 'session_gone'),
+    ];
+    expect(await commandsOf({ events, queue: [waiting('a')] })).toMatchObject([{ state: 'delivered' }]);
+  });
+
+  it('waits while the queue has it, even across a gap or without any event', async () => {
+    const world = { events: [queued], gaps: [CRASH], queue: [waiting('a'), waiting('b', 305_000)] };
+    expect(await commandsOf(world)).toMatchObject([
+      { id: 'a', state: 'waiting' },
+      { id: 'b', state: 'waiting' },
+    ]);
+  });
+
+  it('is unknown if it has left the queue without an event, and names a gap after the range too', async () => {
+    const gaps = [{ ...CRASH, fromMs: 10, toMs: 20 }, CRASH];
+    expect(await commandsOf({ events: [queued], gaps }, 200_000)).toMatchObject([
+      { state: 'unknown', gaps: [CRASH] },
+    ]);
+  });
+
+  it('is unknown if a gap may hide the acknowledgement before the end of its session', async () => {
+    const events = [
+      command(200_000, 'undelivered', 'early', 'session_gone'),
+      command(400_000, 'undelivered', 'late', 'session_gone'),
+      command(400_001, 'undelivered', 'unsent', 'expired'),
+    ];
+    const states = (await commandsOf({ events, gaps: [CRASH] })).map(({ state }) => state);
+    expect(states).toEqual(['undelivered', 'unknown', 'undelivered']);
+  });
+
+  it('is not unknown while its acknowledgement is on the way to the archive', async () => {
+    const events = [queued];
+    const onSleep = () => events.push(command(NOW_MS + 1, 'delivered', 'a'));
+    expect(await commandsOf({ events, onSleep })).toMatchObject([{ state: 'delivered' }]);
+  });
+});
+
+describe('the longest silence', () => {
+  const wakeUps = Array.from({ length: 18 }, (_, at) =>
+    connection(800_000 + at * 10_000, 801_000 + at * 10_000),
+  ).flat();
+  const events = [...connection(1000, 100_000, 'keepalive_timeout'), ...wakeUps];
+
+  it('begins with the last message before a time-out, although a will and many wake-ups follow', async () => {
+    const timeline = await timelineOf({ events, sentAtMs: [10_000, 100_002] }, { perPage: 7 });
+    const silence = longestSilence(timeline);
+    expect(silence).toMatchObject({
+      fromMs: 10_000,
+      toMs: 800_000,
+      end: { reason: 'keepalive_timeout' },
+      gaps: [],
+    });
+    expect(
+      foldRoutine(timeline.entries, silence).map(row => (Array.isArray(row) ? row.length : row.kind)),
+    ).toEqual(['connected', 'sent', 'disconnected', 'sent', 35, 'disconnected']);
+  });
+
+  it('counts no time whose messages were left out', async () => {
+    const sentAtMs = Array.from({ length: 990 }, (_, at) => 2000 + at * 1000).filter(
+      ms => ms < 600_000 || ms > 700_000,
+    );
+    const busy = [...connection(1000, 600_000, 'tcp_closed'), connection(700_000, 0)[0]];
+    const timeline = await timelineOf({ events: busy, sentAtMs }, { limit: 50 });
+    expect(longestSilence(timeline)).toMatchObject({ fromMs: 600_000, toMs: 700_000 });
+  });
+
+  it('does not blame the end of a connection that the device has replaced', async () => {
+    const replaced = [...connection(1000, 5002, 'takenover'), connection(5000, 0)[0]];
+    expect(longestSilence(await timelineOf({ events: replaced }))).toMatchObject({
+      fromMs: 5000,
+      end: undefined,
+    });
+  });
+
+  it('names the gap that hides the end of a connection', async () => {
+    const timeline = await timelineOf({ events: [events[0], ...wakeUps], gaps: [CRASH] });
+    expect(longestSilence(timeline)).toMatchObject({ end: undefined, gaps: [CRASH] });
+  });
+});

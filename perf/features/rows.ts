@@ -69,8 +69,12 @@ class Node {
     return [path.join(this.root, 'dist/cli.js'), ...words, ...all.flatMap(one => ['--set', one])];
   }
 
-  async command(...words: readonly string[]): Promise<void> {
-    await promisify(execFile)(process.execPath, this.argumentsOf(words), { cwd: this.directory });
+  async timeCommand(...words: readonly string[]): Promise<Cost> {
+    // A node loads its API at the first request.
+    await this.call('GET', 'backups');
+    return this.time(() =>
+      promisify(execFile)(process.execPath, this.argumentsOf(words), { cwd: this.directory }),
+    );
   }
 
   /** Calls the API as the administrator. */
@@ -86,7 +90,7 @@ class Node {
     return response.json();
   }
 
-  async time(work: () => Promise<void>): Promise<Cost> {
+  async time(work: () => Promise<unknown>): Promise<Cost> {
     const cpuSeconds = () => cpuSecondsOf(this.pid) + cpuSecondsOfEndedChildren();
     const [beganMs, cpuBefore] = [performance.now(), cpuSeconds()];
     await work();
@@ -163,10 +167,8 @@ function backUpAndRestore(root: string, input: Input): Promise<Record<string, Co
     const file = path.join(node.directory, 'backup');
     await subscribe(node.port, FILTER);
     await publish(node.port, input);
-    const backup = await node.time(() => node.command('backup', file));
-    const restore = await Node.during(root, limits, empty =>
-      empty.time(() => empty.command('restore', file)),
-    );
+    const backup = await node.timeCommand('backup', file);
+    const restore = await Node.during(root, limits, empty => empty.timeCommand('restore', file));
     return { backup, restore };
   });
 }

@@ -31,8 +31,10 @@ import { heldRanges, leadingRanges } from './held-ranges.js';
 import type { Notes } from './notes.js';
 import { CURRENT_LAYOUT, StoredState } from './reader.js';
 
-/** The most bytes in one page of an export. A record that does not fit continues in the next page. */
-const PIECE_BYTES = 128 * 1024;
+/** A page of an export takes records until it has this many bytes. */
+const FILLED_BYTES = 128 * 1024;
+/** A larger page continues in the next one. A part of a long queue fits, because each page costs a round trip. */
+const PIECE_BYTES_MAX = 320 * 1024;
 /** The most time spent on one page of an export, so that other requests are not starved. */
 const WORK_MS = 5;
 
@@ -107,7 +109,7 @@ export class StateExport implements Closable {
   private snapshot: EngineSnapshot | undefined;
   private records: Iterator<StateRecord> | undefined;
   /** The records that have been read. The bytes before the offset `given` have been returned already. */
-  private readonly bytes = new ByteWriter(2 * PIECE_BYTES);
+  private readonly bytes = new ByteWriter(2 * FILLED_BYTES);
   private given = 0;
   private isRead = false;
 
@@ -179,7 +181,7 @@ export class StateExport implements Closable {
     this.records ??= this.open();
     if (this.records === undefined) return { state: this.waiting, reader, isLast: false, piece: NO_BYTES };
     if (this.given === bytes.length) this.fill(this.records);
-    const end = Math.min(this.given + PIECE_BYTES, bytes.length);
+    const end = Math.min(this.given + PIECE_BYTES_MAX, bytes.length);
     const piece = bytes.bytes.subarray(this.given, end);
     this.given = end;
     const isLast = this.isRead && end === bytes.length;
@@ -241,7 +243,7 @@ export class StateExport implements Closable {
     const endMs = this.clock.monotonicMs() + WORK_MS;
     this.bytes.reset();
     this.given = 0;
-    while (!this.isRead && this.bytes.length < PIECE_BYTES) {
+    while (!this.isRead && this.bytes.length < FILLED_BYTES) {
       const { done, value } = records.next();
       if (done === true) this.isRead = true;
       else writeRecord(this.bytes, value);

@@ -62,8 +62,8 @@ export class EntryHead {
   readonly isReference: boolean;
   readonly ids: number[] | null = null;
 
-  /** Reads up to the Message or Reference. */
-  constructor(reader: ByteReader) {
+  /** Reads up to the Message or Reference. Without `readsGroup`, the group stays unknown. */
+  constructor(reader: ByteReader, readsGroup = true) {
     this.qos = reader.u8();
     const flags = reader.u8();
     this.retain = flags & FLAG.RETAIN;
@@ -71,7 +71,8 @@ export class EntryHead {
     this.isReturnable = (flags & FLAG.RETURNABLE) !== 0;
     this.isReference = (flags & FLAG.REFERENCE) !== 0;
     for (let left = reader.u8(); left > 0; left--) (this.ids ??= []).push(reader.u32());
-    this.group = this.isReturnable ? reader.text() : '';
+    this.group = this.isReturnable && readsGroup ? reader.text() : '';
+    if (this.isReturnable && !readsGroup) reader.skip(reader.u32());
   }
 }
 

@@ -43,6 +43,8 @@ export interface Admission {
 
 /** A stored message has its topic twice, so it takes less than this multiple of its command. */
 const STORED_PER_PROPOSED = 2;
+/** A key consists of a tenant and a topic, each of which is shorter than 64 KiB. */
+const KEY_BYTES_MAX = 3 * 65_536;
 /** The states of a tenant's bridges may always take this much, which suffices for about 25,000 bridges. */
 export const BRIDGE_STATES_BYTES = 4 * 1024 * 1024;
 
@@ -71,8 +73,10 @@ export class Admissions {
     let leftBytes = this.limits.bytesMax;
     for (const { bytes } of coprocessors) leftBytes -= bytes;
     if (this.limitLeeway !== null && leftBytes >= 0 && proposer.hasAllRanges) this.limitLeeway = null;
+    const spareBytes = leftBytes - messageBytes - STORED_PER_PROPOSED * proposer.unappliedBytes;
+    if (spareBytes > KEY_BYTES_MAX && quotas === undefined) return this.fitting;
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic);
-    const hasCapacity = key.length + messageBytes + STORED_PER_PROPOSED * proposer.unappliedBytes < leftBytes;
+    const hasCapacity = key.length < spareBytes;
     if (hasCapacity && quotas === undefined) return this.fitting;
     const previous = this.engine.get(key.view());
     const isNew = previous === undefined;

@@ -3,7 +3,7 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES, ByteReader as Reader, ByteWriter as Writer } from '../base/bytes.js';
 import type { Clock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
-import { Message, readMessage } from '../contract/message.js';
+import { Message, MessageHead, readMessage } from '../contract/message.js';
 import { PHASE, type Placement, readPlacement } from '../contract/placement.js';
 import {
   beginPage,
@@ -383,7 +383,8 @@ export class RetainCoprocessor implements Coprocessor {
   }
 
   private dueOf(value: Uint8Array): number {
-    return dueOf(this.read(value));
+    STORED_HEAD.read(this.reader.over(value));
+    return dueOf(STORED_HEAD);
   }
 
   private dueKey(tenant: string, dueMs: number, topic: Uint8Array): Uint8Array {
@@ -391,6 +392,7 @@ export class RetainCoprocessor implements Coprocessor {
   }
 
   private countTopic(tenant: string, key: Uint8Array, messages: number, bytes: number): void {
+    if (messages === 0 && bytes === 0) return;
     this.count(messages, bytes);
     this.tenants.change(tenant, key, messages, bytes);
   }
@@ -511,6 +513,7 @@ interface Counts {
 
 /** A reusable object for the message that was last read from storage. */
 const STORED = new Message();
+const STORED_HEAD = new MessageHead();
 
 function hasWildcard(filter: Uint8Array): boolean {
   return filter.includes(0x2b) || filter.includes(0x23);
@@ -521,6 +524,6 @@ export function dueKey(writer: ByteWriter, tenant: string, dueMs: number, topic:
 }
 
 /** Returns the time at which a message expires, or -1 if it never does. */
-export function dueOf(message: Message): number {
+export function dueOf(message: Pick<Message, 'publishedAtMs' | 'expirySeconds'>): number {
   return message.expirySeconds < 0 ? -1 : message.publishedAtMs + message.expirySeconds * 1000;
 }

@@ -94,6 +94,12 @@ export class LevelTree {
     return this.find(parent, plus);
   }
 
+  /** Returns whether a node has a child other than `+`. */
+  hasNamedChild(parent: number): boolean {
+    const node = parent << STRIDE_SHIFT;
+    return this.nodes.get(node + CHILDREN) > ((this.nodes.get(node + LENGTH) & HAS_PLUS) === 0 ? 0 : 1);
+  }
+
   /** Adds the child `key`, which must not be there yet, below `parent`; returns its id. */
   insert(parent: number, key: LevelKey): number {
     const id = this.takeNode();

@@ -1,5 +1,6 @@
+import { NO_BYTES } from '../base/bytes.js';
 import type { HashKeys } from './hash.js';
-import { DOLLAR, LevelKey, PLUS, POUND, TextScratch } from './level-key.js';
+import { DOLLAR, LevelKey, PLUS, POUND, SEPARATOR, TextScratch } from './level-key.js';
 import { LevelTree, NODES_MAX, STRIDE_SHIFT, VALUE, VALUE_BELOW } from './level-tree.js';
 import { HeldValues } from './paged.js';
 
@@ -19,6 +20,8 @@ export class TopicTrie<V> {
   sizeFilters = 0;
   /** The number of (filter, value) pairs in the trie. */
   sizeValues = 0;
+  /** The place of the last matched topic, and the end of its last level that was compared with a name. */
+  private readonly matched = { bytes: NO_BYTES as Uint8Array, start: 0, namedEnd: 0, end: 0 };
 
   constructor(keys: HashKeys) {
     this.tree = new LevelTree(keys);
@@ -102,7 +105,7 @@ export class TopicTrie<V> {
    * was given up because it reaches more than `nodesMax` nodes.
    */
   matchBytes(bytes: Uint8Array, start: number, end: number, out: V[], nodesMax = NODES_MAX): number {
-    const { tree } = this;
+    const { tree, matched } = this;
     const { nodes, keys } = tree;
     PLUS_KEY.read(keys, PLUS_BYTES, 0, 1);
     let from = FRONTIERS.near;
@@ -112,6 +115,9 @@ export class TopicTrie<V> {
     from[0] = 0;
     // [MQTT-4.7.2-1]: a filter that starts with a wildcard does not match a topic that starts with $.
     let wild = bytes[start] !== DOLLAR || start === end;
+    if (matched.bytes !== bytes) matched.bytes = bytes;
+    matched.start = start;
+    matched.end = end;
     for (let at = start; ; ) {
       const stop = KEY.read(keys, bytes, at, end);
       const to = FRONTIERS.other(from, count * 2);
@@ -124,6 +130,8 @@ export class TopicTrie<V> {
           const plus = tree.findPlus(id, PLUS_KEY);
           if (plus !== 0) to[next++] = plus;
         }
+        if (at > start && !tree.hasNamedChild(id)) continue;
+        matched.namedEnd = stop;
         const child = tree.find(id, KEY);
         if (child !== 0) to[next++] = child;
       }
@@ -143,6 +151,19 @@ export class TopicTrie<V> {
       if (below !== 0) filters += this.emit(below, out);
     }
     return filters;
+  }
+
+  /**
+   * Returns true if the topic at [start, end) certainly matches the same filters as that of the last `matchBytes`. Neither
+   * that topic's bytes nor the trie may have changed since.
+   */
+  matchesAsLast(bytes: Uint8Array, start: number, end: number): boolean {
+    const { matched } = this;
+    // The separator behind the named levels is compared too.
+    const same = matched.namedEnd + 1 - matched.start;
+    if (matched.bytes !== bytes || matched.namedEnd === matched.end || same > end - start) return false;
+    for (let at = 0; at < same; at++) if (bytes[start + at] !== bytes[matched.start + at]) return false;
+    return separatorsIn(bytes, start + same, end) === separatorsIn(bytes, matched.start + same, matched.end);
   }
 
   /** Every (filter, value), in no order. The trie must not change until the iteration has ended. */
@@ -223,6 +244,12 @@ export class TopicTrie<V> {
     if (this.sizeFilters === 0) this.clear();
     else this.tree.prune(field >> STRIDE_SHIFT);
   }
+}
+
+function separatorsIn(bytes: Uint8Array, start: number, end: number): number {
+  let count = 0;
+  for (let at = start; at < end; at++) if (bytes[at] === SEPARATOR) count++;
+  return count;
 }
 
 /** Two or more values of one filter. Large ones know each value's place, so that a mass departure stays linear. */

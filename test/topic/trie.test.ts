@@ -186,3 +186,26 @@ describe('TopicTrie', () => {
     for (let i = 0; i < 600; i++) expect(found(trie, filterAt(i, 2))).toEqual(i < 3 ? [i] : []);
   });
 });
+
+test('a topic that is said to match as the last one has the same values', () => {
+  const level = fc.constantFrom('a', 'a', 'ab', '', '$x');
+  const joined = (one, last = fc.constant([])) =>
+    fc
+      .tuple(fc.array(one, { minLength: 1, maxLength: 4 }), last)
+      .map(levels => levels.flat().join('/') || 'a');
+  const filters = fc.array(joined(fc.oneof(level, fc.constant('+')), fc.constantFrom([], ['#'])), {
+    maxLength: 4,
+  });
+  let alike = 0;
+  const agrees = fc.property(filters, joined(level), joined(level), (all, one, other) => {
+    const pairs = all.map((filter, at) => [filter, at]);
+    const trie = trieOf(pairs);
+    const bytes = Buffer.from(one + other);
+    trie.matchBytes(bytes, 0, one.length, []);
+    if (!trie.matchesAsLast(bytes, one.length, bytes.length)) return;
+    if (one !== other) alike++;
+    expect(oracle(pairs, other)).toEqual(oracle(pairs, one));
+  });
+  fc.assert(agrees, { numRuns: cases(10_000) });
+  expect(alike).toBeGreaterThan(cases(10_000) / 100);
+});

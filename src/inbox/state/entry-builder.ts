@@ -20,6 +20,12 @@ export class EntryBuilder {
   private readonly meta: RangeMeta;
   private readonly journal: QueueJournal;
   private readonly head = new ByteWriter(128);
+  private readonly written = {
+    target: undefined as Target | undefined,
+    isShared: false,
+    group: '',
+    length: 0,
+  };
   private isBody = false;
   private reference: Uint8Array | undefined;
   private last: Uint8Array | undefined;
@@ -56,14 +62,9 @@ export class EntryBuilder {
     return this.build(target, true, group, writer);
   }
 
-  private build(
-    { qos, retain, ids }: Target,
-    isShared: boolean,
-    group: string,
-    writer: KvWriter,
-  ): Uint8Array {
+  private build(target: Target, isShared: boolean, group: string, writer: KvWriter): Uint8Array {
     const { request, journal } = this;
-    const head = writeTargetPart(this.head.reset(), qos, retain, ids, isShared, group);
+    const head = this.headOf(target, isShared, group);
     const { bytes, position, end } = request.part;
     if (!this.isBody) return journal.newEntry(request.writePartHead(head).view(), bytes, position, end);
     const body = this.reference === undefined ? this.wholeMessage() : undefined;
@@ -71,6 +72,19 @@ export class EntryBuilder {
     const entry = journal.newEntry(writeReference(head, this.reference).view());
     if (body !== undefined) journal.bodies.add(entry, body, writer);
     return entry;
+  }
+
+  /** The messages of a batch share their head, unless a Reference or a payload's fields have been appended to it. */
+  private headOf(target: Target, isShared: boolean, group: string): ByteWriter {
+    const { head, written } = this;
+    const isSameHead = written.target === target && written.isShared === isShared && written.group === group;
+    if (isSameHead && written.length === head.length) return head;
+    writeTargetPart(head.reset(), target.qos, target.retain, target.ids, isShared, group);
+    written.target = target;
+    written.isShared = isShared;
+    written.group = group;
+    written.length = head.length;
+    return head;
   }
 
   private wholeMessage(): Uint8Array {

@@ -216,13 +216,15 @@ export class Insertion {
     const hasCopies = !this.meta.replay;
     const subscribers = this.sessions.subscribersOf(tenant);
     if (subscribers === undefined) return;
+    const isWhole = chunk.from === '' && chunk.to === '';
     let matched: readonly MatchedSession[] = NONE;
     for (let at = 0; at < request.count; at++) {
       this.moveTo(at);
-      if (at === 0 || request.isMixed) matched = subscribers.match(request, chunk, hasCopies, clientFilter);
+      const isKnown = at > 0 && (!request.isMixed || (isWhole && subscribers.matchesAsLast(request)));
+      if (!isKnown) matched = subscribers.match(request, chunk, hasCopies, clientFilter);
       if (matched.length === 0) continue;
       // A chunk may be small, but its message has many receivers.
-      this.entries.begin(chunk.from === '' && chunk.to === '' ? matched.length : Number.POSITIVE_INFINITY);
+      this.entries.begin(isWhole ? matched.length : Number.POSITIVE_INFINITY);
       this.toMatched(tenant, matched, writer);
     }
   }

@@ -205,6 +205,11 @@ export class Subscribers {
     return sessions;
   }
 
+  /** Returns true if a later message of a batch certainly has the result of the last `match`, which was for all clients. */
+  matchesAsLast({ bytes, message }: InsertReader): boolean {
+    return this.trie.matchesAsLast(bytes, message.topicStart, message.topicEnd);
+  }
+
   private matchOne(text: string, variant: number, insert: InsertReader): readonly MatchedSession[] {
     const { last } = this;
     if (text === last.text && variant === last.variant && !isNoLocal(text)) return last.sessions;

@@ -290,7 +290,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private sendPushed(seq: number, reader: ByteReader): boolean {
     const id = idOf(seq);
     if (seq <= this.sentSeq || !this.canSendNow(1) || this.mustCheck(seq)) return false;
-    const head = new EntryHead(reader);
+    const head = new EntryHead(reader, false);
     if (head.qos === 0 || head.isReference || this.stateOf(id) !== AWAITING.NOTHING) return false;
     MESSAGE.read(reader);
     if (!this.session.writeStored(reader.bytes, MESSAGE, head, id)) return false;

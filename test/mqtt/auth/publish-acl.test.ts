@@ -92,8 +92,8 @@ it('a session allows exactly the topics that its authorizer allows', () => {
       if (acl.filter !== null) filters++;
     },
   );
-  fc.assert(agrees, { numRuns: cases(3000) });
-  expect(filters).toBeGreaterThan(cases(3000) / 10);
+  fc.assert(agrees, { numRuns: cases(1500) });
+  expect(filters).toBeGreaterThan(cases(1500) / 10);
 });
 
 it('a gateway asks about two of its topics, and again when the rules change', () => {

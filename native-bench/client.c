@@ -120,6 +120,7 @@ static void greet(struct client *client) {
       .client_id = id,
       .clean = !client->persistent,
       .session_expiry_s = client->persistent ? SESSION_EXPIRY_S : 0,
+      .topic_alias_max = options->aliases ? 32 : 0,
       .keep_alive_s = (uint16_t)options->keep_alive_s,
       .user = options->user,
       .password = options->password,
@@ -130,7 +131,7 @@ static void greet(struct client *client) {
 
 void client_subscribe(struct client *client, uint16_t id, const char *filter, int qos) {
   uint8_t packet[MQTT_TEXT_MAX + 32];
-  client_write(client, packet, mqtt_put_subscribe(packet, client->version, id, &filter, 1, qos));
+  client_write(client, packet, mqtt_put_subscribe(packet, client->version, id, &filter, 1, qos, false));
 }
 
 static void acknowledge(struct client *client, enum mqtt_type type, uint16_t id) {

@@ -39,7 +39,11 @@ size_t mqtt_put_connect(uint8_t *out, const struct mqtt_connect *connect) {
   *p++ = (uint8_t)((connect->clean ? 0x02 : 0) | (connect->user ? 0x80 : 0) | (connect->password ? 0x40 : 0));
   p = put16(p, connect->keep_alive_s);
   if (connect->version == 5) {
-    *p++ = connect->session_expiry_s ? 5 : 0;
+    *p++ = (connect->session_expiry_s ? 5 : 0) + (connect->topic_alias_max ? 3 : 0);
+    if (connect->topic_alias_max) {
+      *p++ = 0x22;
+      p = put16(p, connect->topic_alias_max);
+    }
     if (connect->session_expiry_s) {
       *p++ = 0x11;
       p = put16(p, connect->session_expiry_s >> 16);
@@ -52,9 +56,11 @@ size_t mqtt_put_connect(uint8_t *out, const struct mqtt_connect *connect) {
   return frame(out, MQTT_CONNECT << 4, p);
 }
 
-size_t mqtt_put_subscribe(uint8_t *out, int version, uint16_t id, const char *const *filters, size_t count, int qos) {
+size_t mqtt_put_subscribe(uint8_t *out, int version, uint16_t id, const char *const *filters, size_t count, int qos,
+                          bool is_identified) {
   uint8_t *p = put16(out + 5, id);
-  if (version == 5) *p++ = 0;
+  if (version == 5) *p++ = is_identified ? 2 : 0;
+  if (is_identified) p = put16(p, 0x0b07);
   for (size_t i = 0; i < count; i++) {
     p = put_text(p, filters[i]);
     *p++ = (uint8_t)qos;

@@ -29,6 +29,7 @@ struct mqtt_connect {
   bool clean;
   uint16_t keep_alive_s;
   uint32_t session_expiry_s; /* MQTT 5 only; 0 leaves the property out */
+  uint16_t topic_alias_max;  /* likewise */
   const char *user, *password; /* may be NULL */
 };
 
@@ -77,8 +78,9 @@ static inline int mqtt_frame(const uint8_t *p, size_t available, uint32_t *heade
 
 uint8_t *mqtt_put_varint(uint8_t *p, uint32_t value);
 size_t mqtt_put_connect(uint8_t *out, const struct mqtt_connect *connect);
-/* One SUBSCRIBE over `count` filters, each at most MQTT_TEXT_MAX long. */
-size_t mqtt_put_subscribe(uint8_t *out, int version, uint16_t id, const char *const *filters, size_t count, int qos);
+/* One SUBSCRIBE over `count` filters, each at most MQTT_TEXT_MAX long. `is_identified` adds a subscription identifier. */
+size_t mqtt_put_subscribe(uint8_t *out, int version, uint16_t id, const char *const *filters, size_t count, int qos,
+                          bool is_identified);
 size_t mqtt_put_unsubscribe(uint8_t *out, int version, uint16_t id, const char *filter);
 size_t mqtt_put_ack(uint8_t *out, enum mqtt_type type, uint16_t id);
 /* DISCONNECT; in MQTT 5 with session expiry 0 where `forget` asks for it. */

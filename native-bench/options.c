@@ -66,6 +66,7 @@ static const char help[] =
     "  --filters-per-packet N (1)    --wild PERCENT (0) of filters with a '+'   --prime N (500, see idle)\n"
     "  --topics-each N           for fan-in, shared and persistent: each publisher uses N topics in turn, like a gateway\n"
     "  --properties              a content type and a user property in each message; needs --version 5\n"
+    "  --aliases                 subscribers allow 32 topic aliases, and use a subscription identifier; needs --version 5\n"
     "  --retain                  all messages have RETAIN. They stay in the broker after the run\n"
     "  --once                    for topics: the last level differs in each message, and all filters have a '+' there\n"
     "  --slow PERCENT (0)        of the subscribers read at most 320 KiB a second\n"
@@ -90,7 +91,7 @@ enum {
   OPTION_SOURCES, OPTION_BURST, OPTION_QOS, OPTION_SUB_QOS, OPTION_PAYLOAD, OPTION_WINDOW, OPTION_WINDOW_BY,
   OPTION_RATE, OPTION_FILTERS, OPTION_FILTERS_PER_PACKET, OPTION_WILD, OPTION_RETAINED, OPTION_PRIME, OPTION_ORDERED,
   OPTION_PERSISTENT_SUBSCRIBERS, OPTION_PERSISTENT_PUBLISHERS, OPTION_TOPICS, OPTION_ONCE, OPTION_KEEP, OPTION_CHURN,
-  OPTION_SLOW, OPTION_SEGMENT, OPTION_BY_THREAD, OPTION_TOPICS_EACH, OPTION_RETAIN, OPTION_PROPERTIES,
+  OPTION_SLOW, OPTION_SEGMENT, OPTION_BY_THREAD, OPTION_TOPICS_EACH, OPTION_RETAIN, OPTION_PROPERTIES, OPTION_ALIASES,
   OPTION_WARMUP, OPTION_SECONDS, OPTION_DRAIN, OPTION_SETTLE, OPTION_STALL, OPTION_HUMAN, OPTION_HELP,
 };
 
@@ -130,6 +131,7 @@ static const struct option long_options[] = {
     {"topics", 1, 0, OPTION_TOPICS},
     {"topics-each", 1, 0, OPTION_TOPICS_EACH},
     {"retain", 0, 0, OPTION_RETAIN},
+    {"aliases", 0, 0, OPTION_ALIASES},
     {"properties", 0, 0, OPTION_PROPERTIES},
     {"once", 0, 0, OPTION_ONCE},
     {"keep", 0, 0, OPTION_KEEP},
@@ -213,6 +215,7 @@ static void apply(struct options *o, int option, const char *name) {
     case OPTION_TOPICS: o->topics = whole(name, optarg, 1, 100000000); break;
     case OPTION_TOPICS_EACH: o->topics_each = whole(name, optarg, 1, 1 << 4 * ITEM_DIGITS); break;
     case OPTION_RETAIN: o->retain = true; break;
+    case OPTION_ALIASES: o->aliases = true; break;
     case OPTION_PROPERTIES: o->properties = true; break;
     case OPTION_ONCE: o->once = true; break;
     case OPTION_KEEP: o->keep = true; break;
@@ -274,6 +277,7 @@ static void set_defaults(struct options *o) {
 static void check_topics(const struct options *o) {
   bool has_wildcard = o->scenario == SCENARIO_FAN_IN || o->scenario == SCENARIO_SHARED || o->scenario == SCENARIO_PERSISTENT;
   if (o->topics_each && !has_wildcard) die("--topics-each: want the scenario fan-in, shared or persistent");
+  if (o->aliases && o->version != 5) die("--aliases: want --version 5");
   if (o->properties && o->version != 5) die("--properties: want --version 5");
   if (o->scenario == SCENARIO_FLEET && (o->publishers % 10 || o->subscribers != 1))
     die("fleet: want a multiple of 10 for -P, and no -S");

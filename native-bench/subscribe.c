@@ -50,7 +50,7 @@ static bool subscribe_next(struct client *client, struct subscriber *subscriber)
   }
   uint8_t packet[100 * (FILTER_TEXT_MAX + 3) + 16];
   if (++subscriber->last_id == 0) subscriber->last_id = 1;
-  client_write(client, packet, mqtt_put_subscribe(packet, o->version, subscriber->last_id, filters, count, o->subscriber_qos));
+  client_write(client, packet, mqtt_put_subscribe(packet, o->version, subscriber->last_id, filters, count, o->subscriber_qos, false));
   subscriber->sent += count;
   subscriber->in_flight++;
   return true;

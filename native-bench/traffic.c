@@ -225,7 +225,7 @@ static void subscribe_to_topics(struct client *client) {
       filters[count] = texts[count];
     }
     uint16_t id = (uint16_t)(sent / FILTERS_PER_PACKET + 1);
-    client_write(client, packet, mqtt_put_subscribe(packet, o->version, id, filters, count, o->subscriber_qos));
+    client_write(client, packet, mqtt_put_subscribe(packet, o->version, id, filters, count, o->subscriber_qos, o->aliases));
     traffic.filters_sent += count;
     if (traffic.filters_sent - traffic.subscribed > FILTERS_IN_FLIGHT_MAX)
       fleet_await(&traffic.loop, &traffic.subscribed, traffic.filters_sent - FILTERS_IN_FLIGHT_MAX / 2, "subscribe");

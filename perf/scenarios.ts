@@ -397,6 +397,13 @@ const GATEWAYS = '--topics-each 400';
 const PROPERTIES = '--version 5 --properties';
 const STORED_GROUP = 'shared -S 8 --persistent-subscribers';
 
+const LARGE_TO_STORED_GROUP = `${STORED_GROUP} ${GATEWAYS} ${PROPERTIES} --payload 300`;
+
+function variantOfGateways(name: string, how: string, load: string): Row {
+  const row = toBackend(`gateways-${name}`, `the gateways ${how}`, `fan-in ${load}`, 0);
+  return { ...row, targets: ['shoalmq'], goals: [{ ...ownTcp('ingest-gateways'), value: 0.67 }] };
+}
+
 const INGEST_ROWS: readonly Row[] = [
   toBackend('plain', '50 publishers with one topic each → 1 clean session', 'fan-in', 1.5),
   toBackend('gateways', '50 gateways with 20,000 topics → 1 clean session', `fan-in ${GATEWAYS}`, 1.25),
@@ -406,7 +413,7 @@ const INGEST_ROWS: readonly Row[] = [
   toBackend(
     'stored-group',
     '50 gateways, 300 bytes and properties → eight persistent members',
-    `${STORED_GROUP} ${GATEWAYS} ${PROPERTIES} --payload 300`,
+    LARGE_TO_STORED_GROUP,
     1.1,
   ),
   toBackend('retained', '50 gateways with RETAIN → 1 clean session', `fan-in ${GATEWAYS} --retain`, 0.4),
@@ -423,12 +430,34 @@ const INGEST_ROWS: readonly Row[] = [
     'persistent --qos 2 -P 200 --window 16',
     0.4,
   ),
+  { ...variantOfGateways('rules', 'with an ACL', GATEWAYS), rules: ['pattern readwrite b/+/+/+'] },
+  variantOfGateways('million', 'with two million topics', '--topics-each 40000'),
+  variantOfGateways('10', 'as 10 publishers', '--topics-each 2000 -P 10'),
+  variantOfGateways('500', 'as 500 publishers', '--topics-each 40 -P 500'),
   {
-    ...toBackend('gateways-rules', 'the 50 gateways with an ACL', `fan-in ${GATEWAYS}`, 0),
-    rules: ['pattern readwrite b/+/+/+'],
-    targets: ['shoalmq'],
-    goals: [{ ...ownTcp('ingest-gateways'), value: 0.67 }],
+    ...toBackend(
+      'aliases',
+      '50 gateways → 1 session with aliases and an identifier',
+      `fan-in ${GATEWAYS} --version 5 --aliases`,
+      0,
+    ),
+    goals: [],
   },
+  {
+    ...toBackend('tls', '50 gateways over TLS → 1 clean session', `fan-in ${GATEWAYS}`, 0),
+    transport: 'tls',
+    goals: [],
+  },
+  ...[
+    toBackend('nodes-gateways', 'three nodes: 50 gateways → 1 clean session', `fan-in ${GATEWAYS}`, 0),
+    toBackend('nodes-stored', 'three nodes: 50 gateways → 1 persistent session', `persistent ${GATEWAYS}`, 0),
+    toBackend(
+      'nodes-stored-group',
+      'three nodes: 50 gateways → eight persistent members',
+      LARGE_TO_STORED_GROUP,
+      0,
+    ),
+  ].map(row => ({ ...row, ...THREE_NODES, goals: [] })),
 ];
 
 const FAN_OUT_LOAD = ['fan-out', '-S', '1000', '--window', '64'];

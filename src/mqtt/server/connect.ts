@@ -49,6 +49,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
   readonly waiter: Waiter = { cancel: undefined };
   private packet: ConnectPacket | null = null;
   private clientId = '';
+  private isTenantAwaited = false;
   private accepted: Accepted | null = null;
   private opener: SessionOpener | null = null;
   /** The server to which the plugin redirects the client. */
@@ -77,9 +78,9 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     return { tenant: accepted?.tenant, clientId, user: accepted?.user ?? packet?.userName ?? undefined };
   }
 
-  /** True while the handshake waits for a password check, for its turn, or for a store. */
+  /** True while the handshake waits for a password check, for its turn, for its tenant, or for a store. */
   get isQueued(): boolean {
-    return this.waiter.cancel !== undefined || this.opener?.isWaiting === true;
+    return this.waiter.cancel !== undefined || this.isTenantAwaited || this.opener?.isWaiting === true;
   }
 
   get owner(): Owner {
@@ -197,7 +198,9 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
   private awaitsPreparation(accepted: Accepted): boolean {
     const { turns, socket, sessions, server } = this.connection;
     if (socket.bridge?.receiver !== undefined || !sessions.tenants.isActive(accepted.tenant)) return false;
+    this.isTenantAwaited = true;
     server.preparation.wait(accepted.tenant, isPrepared => {
+      this.isTenantAwaited = false;
       if (this.isOver) return;
       turns.beginTurn();
       if (isPrepared) this.onAuthenticated(accepted);

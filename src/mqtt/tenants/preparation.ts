@@ -11,7 +11,7 @@ type Waiter = (isPrepared: boolean) => void;
  * session in that tenant. Any login can create a tenant, and the sinks would otherwise miss its first messages.
  */
 export class TenantPreparation {
-  /** Asks for a call of `onAnswer`, which comes within seconds. It is null while there is no such sink. */
+  /** Asks for a call of `onAnswer`, which always comes. It is null while there is no such sink. */
   private request: ((tenant: string) => void) | null = null;
   /** Each of these tenants has a stored session, which bounds their number. */
   private readonly prepared = new Set<string>();

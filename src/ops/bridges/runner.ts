@@ -42,7 +42,7 @@ export interface RunnerOptions {
 interface Running {
   readonly status: BridgeStatus;
   readonly tap?: Tap | undefined;
-  collects?(tenant: string): boolean;
+  stateIn?: SinkBridge['stateIn'];
   tick(): void;
   close(successor?: SinkBridge): void | Promise<void>;
 }
@@ -111,7 +111,8 @@ export class BridgeRunner {
     if (names.size > countBefore) for (const [, { bridge }] of collecting) bridge.tick();
     return collecting.map(([sink, { bridge }]) => ({
       sink,
-      tenants: tenants.filter(one => bridge.collects!(one)),
+      subscribed: tenants.filter(one => bridge.stateIn!(one) === 'subscribed'),
+      opening: tenants.filter(one => bridge.stateIn!(one) === 'opening'),
     }));
   }
 

@@ -25,9 +25,10 @@ const SEARCH_EACH_MS = 5_000;
 const STARTING_SEARCH_EACH_MS = 1_000;
 const THREAD_TIMEOUT_MS = 1_200;
 const POLL_MS = 20;
-/** If the sinks have not confirmed a tenant by then, their stored sessions are enough, because those collect by themselves. */
+/** If a sink does not answer for this long, or has lost its session, a stored session is enough: it collects by itself. */
 const CONFIRMATION_MS_MAX = 1_000;
 const STORE_POLL_MS = 500;
+/** Without such a session, the tenant's clients are refused after this time. */
 const PREPARATION_MS_MAX = 5_000;
 
 const names = z.array(z.string()).readonly();
@@ -37,11 +38,12 @@ export class SinkTenants {
   private readonly requests;
   /** Returns the names of the durable sinks for all tenants, on whichever node they run. */
   private readonly sinks: () => readonly string[];
-  /** The tenants for which threads of this node wait, each with the monotonic time of its request. */
+  /** The tenants for which threads of this node wait, each with the monotonic time since which no session is opening. */
   private readonly awaited = new Map<string, number>();
   /** The tenants that are suspended, or are being deleted. */
   private readonly inactive = new Set<string>();
   private isPreparing = false;
+  private isReadingStores = false;
   private isSearching = false;
   private searchedAtMs = Number.NEGATIVE_INFINITY;
 
@@ -56,7 +58,7 @@ export class SinkTenants {
       }),
       collect: nodeRequest({
         request: z.object({ tenants: names }),
-        response: z.array(z.object({ sink: z.string(), tenants: names })),
+        response: z.array(z.object({ sink: z.string(), subscribed: names, opening: names })),
         handle: ({ tenants }) => this.requestThreads(COLLECT_TENANTS, { tenants, isComplete: false }),
       }),
     });
@@ -107,34 +109,52 @@ export class SinkTenants {
     });
   }
 
+  /** Asks the sinks until they have subscribed. An opening session has a time-out of its own. */
   private async prepare(): Promise<void> {
     const { awaited } = this;
     this.isPreparing = true;
-    let storeDueMs = 0;
     while (awaited.size > 0) {
       const tenants = [...awaited.keys()];
       const { responses } = await this.requests.collect.requestAll({ tenants });
-      const confirmed = new Set(
-        responses.flatMap(({ value }) =>
-          value.flatMap(one => one.tenants.map(tenant => keyOf(tenant, BRIDGE_ID_PREFIX + one.sink))),
-        ),
-      );
-      const isPrepared = (tenant: string) =>
-        this.sinks().every(sink => confirmed.has(keyOf(tenant, BRIDGE_ID_PREFIX + sink)));
-      const hasWaited = (tenant: string, ms: number) =>
-        this.nowMs - awaited.get(tenant)! >= ms && !isPrepared(tenant);
-      let failed: string[] = [];
-      if (this.nowMs >= storeDueMs && tenants.some(tenant => hasWaited(tenant, CONFIRMATION_MS_MAX))) {
-        for (const { tenant, clientId, subscriptionCount } of await this.storedSessions())
-          if (subscriptionCount > 0) confirmed.add(keyOf(tenant, clientId));
-        storeDueMs = this.nowMs + STORE_POLL_MS;
-        failed = tenants.filter(tenant => hasWaited(tenant, PREPARATION_MS_MAX));
-      }
-      this.answer(tenants.filter(isPrepared), true);
-      this.answer(failed, false);
+      const reports = responses.flatMap(({ value }) => value);
+      const keysOf = (state: 'subscribed' | 'opening') =>
+        reports.flatMap(one => one[state].map(tenant => keyOf(tenant, BRIDGE_ID_PREFIX + one.sink)));
+      this.answer(this.withAllSinks(tenants, keysOf('subscribed')), true);
+      for (const tenant of this.withAllSinks(tenants, [...keysOf('subscribed'), ...keysOf('opening')]))
+        if (awaited.has(tenant)) awaited.set(tenant, this.nowMs);
+      if (!this.isReadingStores && this.waitingFor(CONFIRMATION_MS_MAX).length > 0) void this.readStores();
       if (awaited.size > 0) await sleep(POLL_MS, undefined, { ref: false });
     }
     this.isPreparing = false;
+  }
+
+  private async readStores(): Promise<void> {
+    this.isReadingStores = true;
+    const tenants = [...this.awaited.keys()];
+    const sessions = (await this.storedSessions()).filter(({ subscriptionCount }) => subscriptionCount > 0);
+    this.answer(
+      this.withAllSinks(
+        tenants,
+        sessions.map(({ tenant, clientId }) => keyOf(tenant, clientId)),
+      ),
+      true,
+    );
+    this.answer(
+      this.waitingFor(PREPARATION_MS_MAX).filter(tenant => tenants.includes(tenant)),
+      false,
+    );
+    await sleep(STORE_POLL_MS, undefined, { ref: false });
+    this.isReadingStores = false;
+  }
+
+  private waitingFor(ms: number): string[] {
+    return [...this.awaited].flatMap(([tenant, sinceMs]) => (this.nowMs - sinceMs >= ms ? tenant : []));
+  }
+
+  /** Returns the tenants in which every sink has one of these sessions. */
+  private withAllSinks(tenants: readonly string[], sessionKeys: readonly string[]): string[] {
+    const [keys, sinks] = [new Set(sessionKeys), this.sinks()];
+    return tenants.filter(tenant => sinks.every(sink => keys.has(keyOf(tenant, BRIDGE_ID_PREFIX + sink))));
   }
 
   private answer(tenants: readonly string[], isPrepared: boolean): void {

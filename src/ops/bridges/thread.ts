@@ -35,10 +35,11 @@ export interface TenantList {
   readonly isComplete: boolean;
 }
 
-/** The requested tenants in which a sink has subscribed. */
+/** The state of a sink's sessions in the requested tenants. A session that has failed is in neither list. */
 export interface Collected {
   readonly sink: string;
-  readonly tenants: readonly string[];
+  readonly subscribed: readonly string[];
+  readonly opening: readonly string[];
 }
 
 /** These four serve the sinks for all tenants (sink-tenants.ts). */

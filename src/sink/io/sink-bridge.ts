@@ -17,7 +17,7 @@ import { Sink } from '../sink.js';
 import type { SavedDates } from '../sink-dates.js';
 import type { SinkThread, TargetHandle } from './sink-thread.js';
 import { SparkplugInput } from './sparkplug-input.js';
-import { type KnownTenants, TenantSessions } from './tenant-sessions.js';
+import { type KnownTenants, type SessionState, TenantSessions } from './tenant-sessions.js';
 
 export interface SinkBridgeOptions {
   readonly name: string;
@@ -131,9 +131,9 @@ export class SinkBridge {
     else this.session = this.openSession(options);
   }
 
-  /** Returns whether a sink for all tenants has subscribed in a tenant. */
-  collects(tenant: string): boolean {
-    return this.session instanceof TenantSessions && this.session.collects(tenant);
+  /** Returns the state of one session of a sink for all tenants. */
+  stateIn(tenant: string): SessionState {
+    return this.session instanceof TenantSessions ? this.session.stateIn(tenant) : 'absent';
   }
 
   get status(): BridgeStatus {

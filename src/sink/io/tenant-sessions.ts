@@ -9,6 +9,8 @@ export interface KnownTenants {
   readonly isComplete: boolean;
 }
 
+export type SessionState = 'absent' | 'opening' | 'subscribed' | 'failed';
+
 export interface TenantSessionsOptions {
   readonly tenants: KnownTenants;
   readonly sink: Pick<Sink, 'isFullFor' | 'forgetStoredOf' | 'onLocalReady' | 'onLocalLost'>;
@@ -34,8 +36,10 @@ export class TenantSessions {
     this.options = options;
   }
 
-  collects(tenant: string): boolean {
-    return this.subscribed.has(tenant);
+  stateIn(tenant: string): SessionState {
+    if (this.subscribed.has(tenant)) return 'subscribed';
+    if (this.problems.has(tenant)) return 'failed';
+    return this.sessions.has(tenant) ? 'opening' : 'absent';
   }
 
   /** Follows the known tenants, and connects where that is due. */

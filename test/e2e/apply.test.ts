@@ -122,11 +122,12 @@ describe("the manual's example", () => {
       /line 19: the bridge hook is refused: .* takes no caFile/,
     ],
     ["'jobs/#'", 'other', /line 21: .* its filter cannot change/],
+    ['meter-', 'meter-*', /line 23: the overdue rule .* is refused/],
     ['  acme:', '\tacme:', /line 2: /],
   ])('names the line of fault %#, and changes nothing', async (right, wrong, message) => {
     const { code, stderr } = await apply(EXAMPLE.replace('1000', '7').replace(right, wrong));
     expect([code, stderr]).toEqual([1, expect.stringMatching(message)]);
-    expect(broker.log()).not.toContain('"audit":true');
+    expect((await api.send('GET /api/v1/tenants/acme')).body.quotas.connectionsMax).toBe(1000);
   });
 
   it('is not pruned by the empty file of a failed export', async () =>
@@ -181,6 +182,20 @@ describe("the manual's example", () => {
       expect(await put(version)).toMatchObject({ status: 412, body: { version: item.version } });
     expect((await put(item.version)).status).toBe(200);
     expect(await exported()).toBe(before);
+  });
+
+  it('deletes the retained record of a bridge with the bridge', async () => {
+    await applied("bridges: { far: { url: 'mqtt://127.0.0.1:1', topics: [{ filter: a }] } }");
+    await api.send('POST /api/v1/publish', {
+      topic: '$bridge/far/retained',
+      payload: '{}',
+      qos: 1,
+      retain: true,
+    });
+    const status = () => api.status('GET /api/v1/retained/message?topic=$bridge/far/retained');
+    expect(await status()).toBe(200);
+    await api.send('DELETE /api/v1/definitions/bridges/far');
+    expect(await status()).toBe(404);
   });
 
   it('deletes only with --prune, and counts the losses first', async () => {

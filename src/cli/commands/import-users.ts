@@ -1,4 +1,5 @@
 /** Defines the command `shoalmq users import`. */
+
 import { type Command, Option } from 'commander';
 import type { ResultOf } from '../../api/calls.js';
 import { type AdminPort, callPages, streamAdmin } from '../../api/io/client.js';
@@ -7,6 +8,7 @@ import { ShoalError } from '../../base/errors.js';
 import { clean, list } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { wholeNumber } from '../arguments.js';
+import { withCount } from '../counting.js';
 import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
 import type { ImportOptions } from '../user-files/user-files.js';
 
@@ -64,15 +66,25 @@ async function importUsers(
   const { readUsers } = await import('../user-files/user-files.js');
   const { users, warnings } = await readUsers(file, options);
   const ofTenants = await newTenantWarnings(port, users);
-  for await (const outcome of streamAdmin<Outcome>(port, 'POST', '/api/v1/users/import', { users })) {
-    const { added, replaced, unchanged, failure } = outcome;
-    if (failure !== undefined) {
-      const stopped = `the import stopped after ${added + replaced + unchanged} of ${users.length} users: ${failure}`;
-      throw new ShoalError('SHOAL_ADMIN_REFUSED', stopped, {
-        remedy: 'Import the file again to add the rest.',
-      });
+  const outcome = await withCount('imported', 'user', async onCount => {
+    for await (const line of streamAdmin<Outcome>(port, 'POST', '/api/v1/users/import?progress=true', {
+      users,
+    })) {
+      if (!line.isRunning) return line;
+      onCount(line.added + line.replaced + line.unchanged);
     }
-    const report = { ...outcome, warnings: [...warnings, ...ofTenants, ...(outcome.warnings ?? [])] };
-    printReport(options, report, () => `users: ${added} added, ${replaced} replaced, ${unchanged} unchanged`);
+    throw new ShoalError(
+      'SHOAL_ADMIN_UNREACHABLE',
+      'the node has ended its response before the end of the import',
+    );
+  });
+  const { added, replaced, unchanged, failure } = outcome;
+  if (failure !== undefined) {
+    const stopped = `the import stopped after ${added + replaced + unchanged} of ${users.length} users: ${failure}`;
+    throw new ShoalError('SHOAL_ADMIN_REFUSED', stopped, {
+      remedy: 'Import the file again to add the rest.',
+    });
   }
+  const report = { ...outcome, warnings: [...warnings, ...ofTenants, ...(outcome.warnings ?? [])] };
+  printReport(options, report, () => `users: ${added} added, ${replaced} replaced, ${unchanged} unchanged`);
 }

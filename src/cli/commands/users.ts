@@ -80,7 +80,7 @@ export function addUserCommands(program: Command): void {
       });
       printReport(options, { items, warnings }, () => usersText(items));
     });
-  define('delete <name>', 'delete a user, and disconnect its clients')
+  define('delete <name>', 'delete a user, and disconnect its clients; its access rules stay')
     .option(...DRY_RUN)
     .action(async (name: string, options: Options) => {
       if (options.dryRun) return printDryRun(options, { users: await countUsers(name, options) });

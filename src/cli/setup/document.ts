@@ -132,7 +132,6 @@ export class SetupDocument {
     const { valueType = ANYTHING } = schema.def as { readonly valueType?: z.ZodType };
     const entries = [...pairs].flatMap(([name, { key, value }]): [string, unknown][] => {
       const inner = this.placed(path, name, key);
-      if (name.includes(UNREADABLE)) this.addFault(inner, UNREADABLE_ERROR);
       if (keys === undefined || Object.hasOwn(keys, name))
         return [[name, this.read(value, keys?.[name] ?? valueType, inner)]];
       const near = nearest(name, Object.keys(keys));
@@ -148,7 +147,9 @@ export class SetupDocument {
 
   /** Returns the pairs of a mapping by their keys as written. It includes those that `<<` merges into it. */
   private pairsOf(node: YAMLMap, path: Path): Map<string, YAMLMap['items'][number]> {
-    const pairs = new Map(node.items.map(pair => [isScalar(pair.key) ? textOf(pair.key) : '', pair]));
+    const pairs = new Map(
+      node.items.map(pair => [isScalar(pair.key) ? this.textAt(pair.key, path) : '', pair]),
+    );
     const inner = [...path, '<<'];
     const merged = this.resolved(pairs.get('<<')?.value, path);
     if (!isMap(merged) && !isSeq(merged)) return pairs;
@@ -163,10 +164,7 @@ export class SetupDocument {
   }
 
   private readScalar(node: Scalar, schema: z.ZodType, path: Path): unknown {
-    if (textOf(node).includes(UNREADABLE)) this.addFault(path, UNREADABLE_ERROR);
-    const text = withVariables(textOf(node), this.env, name =>
-      this.addFault(path, `needs the environment variable ${name}, which is not set or empty`),
-    );
+    const text = this.textAt(node, path);
     if (
       /^\$\{\w+\}$/.test(text) &&
       text === textOf(node) &&
@@ -180,6 +178,18 @@ export class SetupDocument {
     if (direct !== undefined) return direct;
     const readings = withAmounts(String(path.at(-1)), readingsOf(text));
     return readings.find(fits) ?? readings.findLast(reading => typeof reading === 'number') ?? text;
+  }
+
+  private textAt(node: Scalar, path: Path): string {
+    const addFault = (text: string) =>
+      this.faults.push({
+        line: this.lineCounter.linePos(node.range?.[0] ?? 0).line,
+        text: `${pathText(path)} ${text}`,
+      });
+    if (textOf(node).includes(UNREADABLE)) addFault(UNREADABLE_ERROR);
+    return withVariables(textOf(node), this.env, name =>
+      addFault(`needs the environment variable ${name}, which is not set or empty`),
+    );
   }
 
   private placed(path: Path, step: string | number, node: unknown): Path {

@@ -53,7 +53,9 @@ function withReferences(value: unknown, path: Path, variables: Set<string>): unk
   if (Array.isArray(value)) return value.map((item, at) => withReferences(item, [...path, at], variables));
   if (isObject(value)) {
     const entries: [string, unknown][] = value instanceof Map ? [...value] : Object.entries(value);
-    return new Map(entries.map(([key, inner]) => [key, withReferences(inner, [...path, key], variables)]));
+    return new Map(
+      entries.map(([key, inner]) => [escaped(key), withReferences(inner, [...path, key], variables)]),
+    );
   }
   if (typeof value !== 'string') return value;
   if (!value.includes(HIDDEN) || (path[0] !== 'auth' && path[0] !== 'bridges')) return escaped(value);

@@ -26,7 +26,10 @@ export const OVERDUE_RULES: Kind<Rule, z.output<z.ZodObject<typeof overdueSectio
       version: row.version,
       obstacle: row.source === 'file' ? IN_CONFIGURATION : undefined,
     })),
-    compare({ tenant, value: body }, stored) {
+    async compare({ tenant, value: body }, stored) {
+      // The node refuses a new prefix with a wildcard, unless it knows such a client id.
+      if (stored === undefined && /[*#+%]/.test(body.prefix))
+        await call(port, `PUT ${PATH}`, { tenant, body, dryRun: true });
       const details = detailsOf(stored?.value ?? { prefix: body.prefix }, body);
       const ifMatch = stored?.version ?? NO_VERSION;
       return details.length === 0

@@ -6,6 +6,7 @@
  * A tenant's key may not import, because a hash decides how much CPU and memory each login costs.
  */
 
+import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { parseScram } from '../../auth/credentials.js';
 import { isUserHash, parseForeignHash } from '../../auth/foreign-hashes.js';
@@ -26,11 +27,13 @@ const BODY_VALUES_MAX = 7 * (RECORDS_MAX + 2);
 const WRITES_MAX = 64;
 /** This many passwords are verified at once, so that half of libuv's threads stay free for files and DNS. */
 const VERIFICATIONS_MAX = 2;
+const PROGRESS_MS = 1_000;
 
 const outcome = model('UserImport', {
   added: z.int(),
   replaced: z.int(),
   unchanged: z.int(),
+  isRunning: z.literal(true).optional().describe('A further line follows.'),
   failure: z.string().optional().describe('The reason why the remaining users were not stored.'),
   warnings,
 });
@@ -67,10 +70,13 @@ export function importRoute(sources: AccessSources, isUpgraded: () => boolean) {
         )
         .max(RECORDS_MAX),
     }),
+    query: z.object({
+      progress: z.stringbool().default(false).describe('Also send the counts so far, every second.'),
+    }),
     hasSecretBody: true,
     response: outcome,
     isStream: true,
-    handle: ({ body }) => {
+    handle: ({ body, query }) => {
       const changedAtMs = Math.round(sources.env.clock.wallMs());
       const users = body.users.map(({ tenant, name, hash, scram }) => ({
         tenant,
@@ -81,8 +87,11 @@ export function importRoute(sources: AccessSources, isUpgraded: () => boolean) {
       }));
       const refused = refusalOf(sources.records, users, isUpgraded());
       if (refused !== undefined) return refused;
-      const storing = store(sources.records, users, body.users);
+      const counts = { added: 0, replaced: 0, unchanged: 0 };
+      const storing = store(sources.records, users, body.users, counts);
       async function* items(): AsyncIterable<Data<typeof outcome>> {
+        while (query.progress && !(await Promise.race([storing, sleep(PROGRESS_MS)])))
+          yield { ...counts, isRunning: true };
         yield { ...(await storing), warnings: warningsOf(sources, 'users') };
       }
       return { status: 200, items: items() };
@@ -116,9 +125,9 @@ async function store(
   records: Records,
   users: readonly User[],
   conditions: readonly Conditions[],
+  counts: Record<'added' | 'replaced' | 'unchanged', number>,
 ): Promise<Data<typeof outcome>> {
   const { isPasswordOf } = await import('../../auth/io/password-hash.js');
-  const counts = { added: 0, replaced: 0, unchanged: 0 };
   const verifications = new Semaphore(VERIFICATIONS_MAX, WRITES_MAX);
   let failure: string | undefined;
   /** Returns the stored hash if it is one of the same password, with another salt. */

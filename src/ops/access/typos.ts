@@ -39,7 +39,7 @@ export async function typoFindings(records: Pick<Records, 'keys' | 'stored'>): P
   return [
     note(
       `A denying rule looks mistyped, and may deny nothing, for ${list(subjects)}.`,
-      '"shoalmq acl list" says what to correct, and "shoalmq acl set" replaces the rules.',
+      'The page Users of the dashboard and "shoalmq acl list" say what to correct.',
     ),
   ];
 }

@@ -77,7 +77,7 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
   get unready(): string | undefined {
     return this.machine.phase === 'serving'
       ? this.readiness.reason
-      : 'the node is drained by an operator, until "shoalmq node undrain" or its next start';
+      : 'the node is drained by an operator, until its next start, or until it is undrained in the dashboard or with "shoalmq node undrain"';
   }
 
   // -- For the operator ----------------------------------------------------------------------------------------

@@ -105,21 +105,23 @@ export function overdueRoutes(rules: OverdueRules) {
       body: z.strictObject(overdueRuleKeys),
       response: z.object({ ...ruleRow.shape, warnings }),
       isVersioned: true,
-      async handle({ body, tenant = DEFAULT_TENANT, ifMatch }) {
+      query: z.object({ dryRun: z.stringbool().default(false).describe('Only check the rule.') }),
+      async handle({ body, query, tenant = DEFAULT_TENANT, ifMatch }) {
         const rule = { ...body, tenant };
         if (!hasPeriodOrIsExempt(rule)) return refusal(400, `the rule ${PERIOD_OR_EXEMPT}`);
         if (rowOf(rules, rule)?.source === 'file') return inFile();
         if (rowOf(rules, rule) === undefined && (await hasWildcard(rules, rule)))
           return refusal(400, `prefix: ${NO_WILDCARDS}`);
-        await rules.records.update(
-          OVERDUE_RULE,
-          ruleId(rule),
-          present => {
-            if (present === undefined) assertRoom(rules, tenant);
-            return rule;
-          },
-          ifMatch,
-        );
+        if (!query.dryRun)
+          await rules.records.update(
+            OVERDUE_RULE,
+            ruleId(rule),
+            present => {
+              if (present === undefined) assertRoom(rules, tenant);
+              return rule;
+            },
+            ifMatch,
+          );
         const overdue = rowOf(rules, rule)?.overdue ?? 0;
         return ok({
           ...rule,

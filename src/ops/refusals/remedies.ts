@@ -29,10 +29,16 @@ const BY_CAUSE: readonly (readonly [RegExp, string])[] = [
     'Give the client an id of its own, or free the id with "shoalmq clients kick ID --end-session", which discards its session. If your user names change regularly, set features.takeoverByOtherUsers.',
   ],
   [/^another user is opening/, 'Let the client try again. If this lasts, give it an id of its own.'],
-  [/is banned$/, 'If the ban is a mistake, end it with "shoalmq ban remove".'],
-  [/tenant is (suspended|being deleted)/, 'See the state of the tenant with "shoalmq tenants show".'],
+  [/is banned$/, 'If the ban is a mistake, end it in the dashboard or with "shoalmq ban remove".'],
+  [
+    /tenant is (suspended|being deleted)/,
+    'See the state of the tenant in the dashboard or with "shoalmq tenants show".',
+  ],
   [/settings have changed/, 'Let the client connect again.'],
-  [/\bquotas\./, 'Raise that quota with "shoalmq tenants set", or let the tenant use less.'],
+  [
+    /\bquotas\./,
+    'Raise that quota in the dashboard or with "shoalmq tenants set", or let the tenant use less.',
+  ],
   [
     /connectTimeoutMs/,
     'Check that the client sends CONNECT at once, and that the sources of logins answer in time.',

@@ -1,7 +1,7 @@
 import type { Random } from '../base/env.js';
+import { EVENTS_FILTER } from '../base/event-names.js';
 import { writeUtf8 } from '../base/short-text.js';
 import { writeUuid } from '../base/uuid.js';
-import { EVENTS_FILTER } from '../contract/deliveries.js';
 import { type ClientEvent, topicOf } from '../contract/events.js';
 import { Message } from '../contract/message.js';
 import { decodeOrigin, USER_LENGTH_MAX } from '../contract/origin.js';

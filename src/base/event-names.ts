@@ -18,3 +18,6 @@ export const DELIVERY_EVENT_NAMES = ['delivered', 'undelivered'] as const;
 export const EVENT_NAMES = [...DEFAULT_EVENT_NAMES, ...OVERDUE_EVENT_NAMES, ...DELIVERY_EVENT_NAMES] as const;
 
 export type EventName = (typeof EVENT_NAMES)[number];
+
+/** An archive with this filter records the connections of its tenant's clients, and the events of followed messages. */
+export const EVENTS_FILTER = '$SYS/brokers/#';

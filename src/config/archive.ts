@@ -1,6 +1,6 @@
 /** Declares the keys inside `archive`, of which the API takes those of a tenant too. docs/archive.md explains them. */
 import { z } from 'zod';
-import { EVENTS_FILTER } from '../contract/deliveries.js';
+import { EVENTS_FILTER } from '../base/event-names.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { KEEP_DAYS_MAX, SIZE_BYTES } from './archive-limits.js';
 import { live, path, text, whole, withFacts } from './values.js';

@@ -5,9 +5,6 @@
 import { DROP_TEXTS } from './drops.js';
 import type { ClientEvent } from './events.js';
 
-/** An archive with this filter records the connections of its tenant's clients, and the events of followed messages. */
-export const EVENTS_FILTER = '$SYS/brokers/#';
-
 /** The reasons why a followed message is not delivered, with their sentences. */
 export const UNDELIVERED_TEXTS = {
   expired: 'it expired before the device could receive it',

@@ -12,8 +12,8 @@ import {
 } from '../../archive/timeline-words.js';
 import { gapLine } from '../../archive/words.js';
 import { ShoalError } from '../../base/errors.js';
+import { EVENTS_FILTER } from '../../base/event-names.js';
 import { quote, silenceOf } from '../../clients/words.js';
-import { EVENTS_FILTER } from '../../contract/deliveries.js';
 import { clean } from '../../control/finding.js';
 import { wholeNumber } from '../arguments.js';
 import { inTenantOf } from '../device-tenant.js';

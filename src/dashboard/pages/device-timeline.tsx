@@ -12,7 +12,7 @@ import {
   silenceText,
 } from '../../archive/timeline-words.js';
 import { gapLine } from '../../archive/words.js';
-import { EVENTS_FILTER } from '../../contract/deliveries.js';
+import { EVENTS_FILTER } from '../../base/event-names.js';
 import {
   type ArchiveState,
   type Conditions,

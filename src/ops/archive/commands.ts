@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ArchiveSettings, FolderStatus } from '../../archive/archive.js';
 import type { NodeState } from '../../archive/changes.js';
+import { EVENTS_FILTER } from '../../base/event-names.js';
 import { bytesText } from '../../base/units.js';
 import { quote } from '../../clients/words.js';
-import { EVENTS_FILTER } from '../../contract/deliveries.js';
 import type { FeatureContext } from '../../control/control.js';
 import { clean, type Finding, wrong } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';

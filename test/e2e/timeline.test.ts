@@ -1,0 +1,48 @@
+/** The events of commands and the timeline on one real node. test/cluster/command-ledger.test.ts adds failures. */
+import { expect, it } from 'vitest';
+import { ApiClient } from './api-client.js';
+import { useBroker } from './broker.js';
+import { connect, sleep } from './client/client.js';
+import { eventually } from './deadline.js';
+
+const TRACKER = { version: 4, clientId: 'tracker/17', clean: false } as const;
+const broker = useBroker({
+  set: { 'threads.mqtt': 2, 'admin.port': 0, 'events.sys': true, 'events.deliveryTopics': 'down/#' },
+});
+
+it('tells a backend, and only the own tenant, what became of commands, also across a restart', async () => {
+  let api = new ApiClient(broker);
+  expect((await api.run('archive', 'on', '--events', 'up/#')).code).toBe(0);
+  const backend = await connect(broker, { version: 5 });
+  await backend.subscribe(['$SYS/brokers/+/clients/+/delivered', '$SYS/brokers/+/clients/+/queued']);
+  const tracker = await connect(broker, TRACKER);
+  await tracker.subscribe('down/#', { qos: 1 });
+  await backend.publish('down/open', 'secret', { qos: 1, properties: { correlationData: Buffer.from('7') } });
+  await tracker.receive();
+  const { topic, payload } = await backend.receive();
+  expect(topic).toMatch(/\/clients\/tracker%2F17\/delivered$/);
+  expect(JSON.parse(String(payload))).toMatchObject({ topic: 'down/open', correlation_data: btoa('7') });
+  expect(String(payload)).not.toContain('secret');
+  await tracker.publish('up/state', 'open', { qos: 1 });
+  await tracker.disconnect();
+
+  // The command expires while the node is down, so the store finds that before any mqtt thread runs.
+  await backend.publish('down/close', 'x', { qos: 1, properties: { messageExpiryInterval: 2 } });
+  await broker.stop();
+  await sleep(2000);
+  await broker.launch();
+  api = new ApiClient(broker);
+  const path = `GET /api/v1/archive/timeline?clientId=${encodeURIComponent(TRACKER.clientId)}`;
+  await eventually(async () => expect((await api.send(path)).body.items[0].reason).toBe('expired'));
+  const { stdout } = await api.run('clients', 'timeline', TRACKER.clientId);
+  expect(stdout).toMatch(
+    /connected.*down\/open +delivered.*up\/state +open.*disconnected.*down\/close +undelivered/s,
+  );
+
+  const stranger = await api.newKey('stranger', 'viewer', 'other');
+  expect((await stranger.send(path)).body.items).toEqual([]);
+  expect(await stranger.status(`${path}&tenant=default`)).toBe(403);
+  expect((await api.send('PUT /api/v1/archive', { filters: ['$SYS/#'] })).body.message).toContain(
+    '$SYS/brokers/#',
+  );
+});

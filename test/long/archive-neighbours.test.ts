@@ -8,10 +8,22 @@ import { RecordView } from '../../src/archive/record.js';
 import { writeUuid } from '../../src/base/uuid.js';
 import { temporaryFolder } from '../archive/io/test-node.js';
 import { faultsOf } from '../archive/ledger.js';
-import { findAll, recordingSince, SteadyPublisher } from '../archive/traffic.js';
+import {
+  expectRows,
+  expectTexts,
+  findAll,
+  publishMixed,
+  recordingSince,
+  SteadyPublisher,
+  sorted,
+} from '../archive/traffic.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, type Settings, useBrokers } from '../e2e/broker.js';
+import { connect } from '../e2e/client/client.js';
+import { ClusterHost, expectWhole, startAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
+import { randomFor } from '../seed.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
 
 const brokers = useBrokers();
 const ON = { 'archive.filters': '#' };
@@ -20,6 +32,25 @@ function brokerWith(set: Settings): Broker {
   brokers.push(new Broker({ set: { 'threads.mqtt': 1, 'admin.port': 0, ...set } }));
   return brokers.at(-1)!;
 }
+
+it('a message with 200,000 user properties is recorded, searched and kept through a deletion', async () => {
+  const broker = brokerWith(ON);
+  await broker.start();
+  const api = new ApiClient(broker);
+  await recordingSince(api);
+  const client = await connect(broker, { version: 5 });
+  await client.publish('t', 'old', { qos: 1 });
+  await expectTexts(api, 'default', ['old']);
+  const beforeMs = (await findAll(api)).items[0]!.timestamp + 1;
+  const properties = { userProperties: { '': Array<string>(200_000).fill('') } };
+  await client.publish('t', 'new', { qos: 1, properties });
+  await broker.restart();
+  await api.send(`DELETE /api/v1/archive/messages?beforeMs=${beforeMs}`);
+  for (const { items } of await Promise.all([1, 2, 3, 4].map(() => findAll(api))))
+    expect(items.map(item => item.properties.userProperties?.length)).toEqual([200_000]);
+  await broker.stop();
+  expect(broker.log()).not.toContain('the archive has stopped');
+});
 
 it('a file that ends the archive thread costs only its own messages', async () => {
   const dir = temporaryFolder();
@@ -55,3 +86,43 @@ it('a file that ends the archive thread costs only its own messages', async () =
     expect.objectContaining({ reason: 'damaged' }),
   );
 });
+
+it('a second node with the same directory records nothing and does not start again, until the first has ended', async () => {
+  const shared = { 'archive.dir': temporaryFolder() };
+  const [first, second] = [brokerWith(shared), brokerWith(shared)];
+  await Promise.all([first.start(), second.start()]);
+  const [api, other] = [new ApiClient(first), new ApiClient(second)];
+  await api.send('PUT /api/v1/archive', { filters: ['#'] });
+  await recordingSince(api);
+  await api.send('POST /api/v1/publish', { topic: 't', payload: 'own', qos: 1 });
+  await other.send('PUT /api/v1/archive', { filters: ['#'] });
+  await eventually(async () => expect((await other.run('status')).stdout).toContain('its own archive.dir'));
+  await first.restart();
+  await second.stop();
+  await expect(second.launch()).rejects.toThrow('SHOAL_DATA_DIR_LOCKED');
+  await expectTexts(api, 'default', ['own']);
+  await first.kill9();
+  await second.launch();
+  await expectTexts(other, 'default', ['own']);
+});
+
+it.skipIf(lacksCommit(PREVIOUS_RELEASE))(
+  "nodes of this and the previous release read each other's pages",
+  async () => {
+    const set = { ...ON, 'threads.mqtt': 1 };
+    const old = await ClusterHost.make('a', undefined, set);
+    const hosts = [old, await ClusterHost.make('b', old, set)];
+    old.broker.cli = commandOf(PREVIOUS_RELEASE);
+    brokers.push(...hosts.map(({ broker }) => broker));
+    await startAll(hosts);
+    await expectWhole(hosts);
+    const api = new ApiClient(hosts[1]!.broker);
+    const fromMs = await recordingSince(api, 2);
+    const rows = await publishMixed(
+      hosts.map(({ broker }) => broker),
+      randomFor('archives of two releases'),
+    );
+    await expectRows(api, rows, fromMs);
+    expect(sorted((await findAll(new ApiClient(old.broker))).items)).toEqual(sorted(rows));
+  },
+);

@@ -9,6 +9,7 @@ import { FileGuard, type GuardState } from '../file-guard.js';
 import type { Coverage, Peer } from '../gaps.js';
 import { RecordView } from '../record.js';
 import { BATCH_BYTES, type Batch, type Receipt } from '../recorder.js';
+import { DirectoryLock } from './directory-lock.js';
 import { DiskShare } from './disk-share.js';
 import { folderNameOf } from './file-names.js';
 import { type FolderState, readState } from './folder-state.js';
@@ -52,6 +53,7 @@ export class NodeArchive {
   private readonly view = new RecordView(Buffer.allocUnsafeSlow(LOG_BYTES_MAX));
   readonly watermark: Watermark;
   private readonly peerList: PeerList;
+  private readonly lock: DirectoryLock;
   private readonly share: DiskShare;
   private plans = new Map<string, TenantPlan>();
   private flushedAtMs = performance.now();
@@ -60,11 +62,17 @@ export class NodeArchive {
   private converting: Promise<void> | undefined;
   private convertsUntilMs = Number.POSITIVE_INFINITY;
 
-  /** @throws if the directory cannot be created or read. */
+  /** @throws if the directory cannot be created or read, or another node uses it. */
   constructor(options: NodeArchiveOptions) {
     const { dir, storeDir } = options;
     this.options = options;
     makeDirectoryDurably(dir);
+    this.lock = new DirectoryLock(dir, error =>
+      options.warn(
+        { dir, err: String(error) },
+        'the archive cannot lock its directory, which no other node may use',
+      ),
+    );
     this.share = new DiskShare(dir, storeDir, this.folders);
     this.context = { ...options, logBytesMax: this.share.logBytesMax, guard: new FileGuard(options.guard) };
     this.context.guard.current = '';
@@ -279,11 +287,12 @@ export class NodeArchive {
     }
     await this.flushing;
     if (await this.flush()) this.watermark.save(options.dateMs(), options.nowMs());
-    if (folders.size === 0) for (const file of [this.watermark, this.peerList]) file.remove();
+    if (folders.size === 0) for (const file of [this.watermark, this.peerList, this.lock]) file.remove();
     this.convertsUntilMs = performance.now() + CLOSING_MS;
     for (const { files } of folders.values()) files.open = undefined;
     await this.converting;
     await this.convertAll();
     for (const folder of folders.values()) folder.flush();
+    this.lock.close();
   }
 }

@@ -66,6 +66,10 @@ export class Archive implements Hooks {
     );
   }
 
+  open(): Promise<void> {
+    return this.runner.checkLock();
+  }
+
   reload(): void {
     this.runner.configure(plansOf(this.stored.values(), settingsInFile(this.context.config), this.deleting));
   }

@@ -4,8 +4,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { MessagePort } from 'node:worker_threads';
 import type { TenantPlan } from '../../archive/archive.js';
 import { FileGuard } from '../../archive/file-guard.js';
+import { IN_USE } from '../../archive/io/directory-lock.js';
 import type { ArchiveStatus } from '../../archive/io/node-archive.js';
 import type { ArchivePool, TaskInput, TaskName, TaskOutput } from '../../archive/io/tasks.js';
+import { ShoalError } from '../../base/errors.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
 import { hasDataFiles } from '../../config/cluster.js';
@@ -22,6 +24,8 @@ const HUNG_MS = 30_000;
 const CLOSE_MS = 4000;
 /** A thread ends within this time when it is terminated, unless it waits for its disk. */
 const TERMINATE_MS = 1000;
+/** A start waits this long for the lock of the directory, whose disk may hang. */
+const LOCK_MS = 5000;
 /** The bytes that all mqtt threads together, and at least each of them, may have on their way to the archive thread. */
 const UNCONFIRMED_BYTES = 32 * 2 ** 20;
 const THREAD_UNCONFIRMED_BYTES_MIN = 4 * 2 ** 20;
@@ -48,6 +52,9 @@ export class ArchiveRunner {
   private readonly context: FeatureContext;
   private readonly dir: string | undefined;
   private readonly guard = new FileGuard();
+  private readonly looked: Promise<void>;
+  /** Resolves when the latest thread has opened the directory, or has failed. */
+  private opened: Promise<unknown> = Promise.resolve();
   private plans: readonly TenantPlan[] = [];
   private filters = new Map<string, readonly string[]>();
   private mayHaveFiles = false;
@@ -68,7 +75,16 @@ export class ArchiveRunner {
       if (run !== this.run?.number) return port.close();
       void this.tell('attach', port, [port]);
     });
-    void this.lookForFiles();
+    this.looked = this.lookForFiles();
+  }
+
+  /** Refuses the start of the node if another node uses the directory. */
+  async checkLock(): Promise<void> {
+    await Promise.race([this.looked.then(() => this.opened), sleep(LOCK_MS, undefined, { ref: false })]);
+    if (this.failure?.text !== IN_USE) return;
+    throw new ShoalError('SHOAL_DATA_DIR_LOCKED', `another node has its archive in ${this.dir}`, {
+      remedy: 'Give each node a directory of its own in archive.dir.',
+    });
   }
 
   /** The reason why the archive cannot work on this node. */
@@ -151,7 +167,7 @@ export class ArchiveRunner {
     this.run = run;
     this.mayHaveFiles = true;
     run.pool.then(pool => pool.on('error', error => this.fail(run, error))).catch(() => undefined);
-    void this.tell('open', {
+    this.opened = this.tell('open', {
       dir,
       guard: this.guard.state,
       origin,
@@ -208,7 +224,7 @@ export class ArchiveRunner {
 
   private fail(run: Run, error: Error): void {
     if (run !== this.run) return;
-    this.failure = this.noteDeath(error);
+    this.failure = error.message === IN_USE ? this.noteRefusal() : this.noteDeath(error);
     this.end(run, Promise.resolve());
     this.publish();
   }
@@ -223,6 +239,12 @@ export class ArchiveRunner {
       ? `the archive cannot use its directory (${cause})`
       : 'the archive thread has failed; see the log';
     return { text, retriesAtMs: env.clock.monotonicMs() + (file === undefined ? RESTART_MS : 0) };
+  }
+
+  /** A further attempt could take the directory while its owner restarts. */
+  private noteRefusal(): Failure {
+    this.context.env.log.error({ dir: this.dir }, `the archive does not work: ${IN_USE}`);
+    return { text: IN_USE, retriesAtMs: Number.POSITIVE_INFINITY };
   }
 
   private stop(run: Run): void {

@@ -417,6 +417,25 @@ describe('the directory', () => {
     expect([await textsOf(node), await node.check()]).toEqual([texts, { faults: [], reasons: ['restored'] }]);
   });
 
+  it('is refused to a second archive until the first has closed it', async () => {
+    const node = new TestNode();
+    node.publish();
+    await node.pass();
+    expect(() => node.start()).toThrow('another node');
+    await node.restart();
+    expect(await node.check()).toEqual(COMPLETE);
+  });
+
+  it('is used with a warning if it cannot be locked', async () => {
+    const node = new TestNode();
+    await node.stop();
+    rmSync(join(node.dir, 'node.lock'));
+    mkdirSync(join(node.dir, 'node.lock'));
+    node.start();
+    await node.addFile();
+    expect([await node.check(), node.warnings]).toEqual([COMPLETE, [expect.stringContaining('cannot lock')]]);
+  });
+
   it('gets the present names for its own files only, also after an interrupted renaming', async () => {
     const node = new TestNode();
     const texts = [await node.addFile(), node.publish()];
@@ -615,7 +634,7 @@ describe('tenants', () => {
     await node.pass();
     node.archive.tick(['b']);
     const paths = ['', ...(readdirSync(node.dir, { recursive: true }) as string[])];
-    expect(paths).toHaveLength(7);
+    expect(paths).toHaveLength(8);
     expect(paths.filter(path => (statSync(join(node.dir, path)).mode & 0o077) !== 0)).toEqual([]);
   });
 

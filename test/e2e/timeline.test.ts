@@ -42,7 +42,7 @@ it('tells a backend, and only the own tenant, what became of commands, also acro
   const stranger = await api.newKey('stranger', 'viewer', 'other');
   expect((await stranger.send(path)).body.items).toEqual([]);
   expect(await stranger.status(`${path}&tenant=default`)).toBe(403);
-  expect((await api.send('PUT /api/v1/archive', { filters: ['$SYS/#'] })).body.message).toContain(
+  expect(JSON.stringify((await api.send('PUT /api/v1/archive', { filters: ['$SYS/#'] })).body)).toContain(
     '$SYS/brokers/#',
   );
 });

@@ -344,4 +344,30 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
     await save('Log in', { Key: ' grafana', Secret: `${secret} ` });
     await button('Log out').waitFor();
   });
+
+  it('stores a sink and rules for all tenants, and keeps them so when they are changed', async () => {
+    await openDialog('bridges', 'Add bridge');
+    await field('Target').selectOption('HTTP server');
+    await field('For all tenants').selectOption('yes');
+    await picture();
+    await save('Save', { Name: 'all', URL: `http://127.0.0.1:${server.port}`, 'Topic filter': 'up/#' });
+    await page.locator('dd', { hasText: 'All tenants' }).waitFor();
+    await picture();
+    await button('Change').first().click();
+    await save('Save', { 'Topic filter': 'devices/#' });
+    expect(await bridge('all')).toMatchObject({ allTenants: true, topics: [{ filter: 'devices/#' }] });
+
+    const rules = 'Rules, one in each line; the first that matches decides';
+    await openDialog('users', 'Add rules');
+    await field('Tenant').selectOption('All tenants');
+    await field('For').selectOption('All clients');
+    await save('Add rules', { [rules]: 'deny all secret' });
+    await page
+      .getByRole('row', { name: /All tenants.*deny all secret/ })
+      .getByRole('button', { name: 'Change' })
+      .click();
+    await picture();
+    await save('Change', { [rules]: 'deny all private' });
+    expect((await get('access-rules')).items[0]).toMatchObject({ tenant: '', rules: [{ topic: 'private' }] });
+  });
 });

@@ -348,7 +348,7 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
   it('stores a sink and rules for all tenants, and keeps them so when they are changed', async () => {
     await openDialog('bridges', 'Add bridge');
     await field('Target').selectOption('HTTP server');
-    await field('For all tenants').selectOption('yes');
+    await field('Tenant').selectOption('All tenants');
     await picture();
     await save('Save', { Name: 'all', URL: `http://127.0.0.1:${server.port}`, 'Topic filter': 'up/#' });
     await page.locator('dd', { hasText: 'All tenants' }).waitFor();

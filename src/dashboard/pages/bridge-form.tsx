@@ -3,6 +3,7 @@ import { useState } from 'preact/hooks';
 import { NO_VERSION } from '../../base/no-version.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeDefinition } from '../../ops/definitions/report.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import type { Settings } from '../../records/definitions.js';
 import { call, messageOf, read } from '../requests.js';
 import { useSession } from '../session.js';
@@ -19,21 +20,9 @@ const KINDS: Values = { mqtt: 'MQTT broker', postgres: 'PostgreSQL', kafka: 'Kaf
 const LOGIN = { username: '', password: '' };
 const MAIN_FIELDS: Readonly<Record<string, Values>> = {
   mqtt: { url: 'mqtt://broker.example.com:1883', ...LOGIN, version: '', tenant: '' },
-  postgres: { url: 'postgres://db.example.com:5432/iot', ...LOGIN, table: '', tenant: '', allTenants: '' },
-  kafka: {
-    url: 'kafka://kafka.example.com:9092/telemetry',
-    ...LOGIN,
-    saslMechanism: '',
-    tenant: '',
-    allTenants: '',
-  },
-  http: {
-    url: 'https://example.com/ingest',
-    headers: 'Authorization: Bearer …',
-    format: '',
-    tenant: '',
-    allTenants: '',
-  },
+  postgres: { url: 'postgres://db.example.com:5432/iot', ...LOGIN, table: '', tenant: '' },
+  kafka: { url: 'kafka://kafka.example.com:9092/telemetry', ...LOGIN, saslMechanism: '', tenant: '' },
+  http: { url: 'https://example.com/ingest', headers: 'Authorization: Bearer …', format: '', tenant: '' },
 };
 
 export interface Editing {
@@ -62,7 +51,8 @@ export function BridgeDialog({
       ][];
       return Object.fromEntries(entries.filter(([key, value]) => value !== '' || key === 'filter'));
     });
-    const settings = { ...settingsOf(fields[kind]!, values, stored), topics };
+    const scope = values.tenant === ALL_TENANTS && { allTenants: true };
+    const settings = { ...settingsOf(fields[kind]!, values, stored), ...scope, topics };
     return { name: bridge?.name ?? values.name!, body: { settings } };
   };
   const save = async (values: Values, ifMatch: string | undefined) => {
@@ -109,8 +99,8 @@ function BridgeFields({
   const stored = bridge?.settings;
   const [kind, setKind] = useState<string>(kindOf(stored));
   const shown = fields[kind]!.filter(
-    ({ key }) => key !== 'paused' && !(stored && ['tenant', 'allTenants'].includes(key)),
-  );
+    ({ key }) => key !== 'paused' && key !== 'allTenants' && !(stored && key === 'tenant'),
+  ).map(field => (field.key === 'tenant' && kind !== 'mqtt' ? { ...field, choices: [ALL_TENANTS] } : field));
   return (
     <>
       <div class="pairs">

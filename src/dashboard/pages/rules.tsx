@@ -144,24 +144,24 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
         action="Change"
         title="Change these rules"
         mainField="rules"
-        tenant={list.tenant || undefined}
+        tenant={list.tenant}
         version={list.version}
         onSubmit={(values, ifMatch) => set(list, values, ifMatch)}
         warningFor={values => warningFor(list, values, false)}
         warnedAction="Save anyway"
       >
-        {subjectCell(list)} {list.tenant === ALL_TENANTS && <Badge tone="warn">in all tenants</Badge>}
+        {subjectCell(list)}
         <RulesField list={list} />
       </Dialog>{' '}
       <Dialog
         action="Delete"
         title={`Delete ${plural(list.rules.length, 'rule')}?`}
-        tenant={list.tenant || undefined}
+        tenant={list.tenant}
         version={list.version}
         onSubmit={(_, ifMatch) => remove(list, ifMatch).finally(paged.reload)}
         isDangerous
       >
-        {subjectCell(list)} {list.tenant === ALL_TENANTS && <Badge tone="warn">in all tenants</Badge>}
+        {subjectCell(list)}
         {rulesCell(list)}
         <p>Connected clients are checked against the remaining rules.</p>
       </Dialog>

@@ -13,7 +13,7 @@ export const GROUPS: Readonly<Record<string, Readonly<Record<string, Caption>>>>
   Server: {
     url: { label: 'URL' },
     tenant: { label: 'Tenant' },
-    allTenants: { label: 'For all tenants', hint: 'This includes later tenants. Leave the tenant empty.' },
+    allTenants: { label: 'For all tenants' },
     version: { label: 'MQTT version' },
     table: { label: 'Table' },
     query: { label: 'Query' },

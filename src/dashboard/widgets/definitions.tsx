@@ -4,6 +4,7 @@ import type { ComponentChildren, VNode } from 'preact';
 import type { ResultOf } from '../../api/calls.js';
 import { HIDDEN } from '../../config/redaction.js';
 import type { Field } from '../../ops/definitions/fields.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import type { Settings } from '../../records/definitions.js';
 import { type Loaded, NEVER, useLoad } from '../loading.js';
 import { administersCluster, DEFAULT_TENANT, useSession } from '../session.js';
@@ -114,7 +115,13 @@ function Setting(props: {
 }): VNode {
   const { field, name, value, example } = props;
   const { key, type, isSecret } = field;
-  if (name === 'tenant') return <TenantSelect value={value || DEFAULT_TENANT} />;
+  if (name === 'tenant')
+    return (
+      <TenantSelect
+        value={value || DEFAULT_TENANT}
+        allowsAll={field.choices?.includes(ALL_TENANTS) === true}
+      />
+    );
   const { label, hint } = CAPTIONS[key]!;
   const common = {
     label,

@@ -1,6 +1,7 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { NO_VERSION } from '../../base/no-version.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { BehindDialogs, useEditing } from '../editing.js';
 import { ConflictError, messageOf, RequestError } from '../requests.js';
 import { amountIn, shownAmount } from '../values/amounts.js';
@@ -332,7 +333,8 @@ export function Dialog({
         >
           <header>
             <h2 id={titleId}>{title}</h2>
-            {tenant !== undefined && (
+            {tenant === ALL_TENANTS && <p class="muted">All tenants</p>}
+            {tenant !== undefined && tenant !== ALL_TENANTS && (
               <p class="muted">
                 Tenant <Name text={tenant} />
               </p>

@@ -22,7 +22,7 @@
  * | the check of committed files | a clone |
  * | old releases | the clone's whole history |
  * | dashboard | `chromium`. With `SHOALMQ_SCREENSHOTS=FOLDER` the test saves a picture of each page |
- * | the files of the archive | `duckdb` |
+ * | the files of the archive | `duckdb`, and `pandas-python`, which runs Python with pandas and PyArrow |
  * | alert rules and Grafana board | `promtool` |
  * | Helm chart | `micromamba`, which installs Helm and a Kubernetes API server once |
  */

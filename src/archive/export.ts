@@ -16,6 +16,8 @@ export interface ExportRow extends Omit<ArchivedMessage, 'properties' | 'payload
 export interface Formatter {
   /** The text before the first message. */
   readonly header: string;
+  /** The tenant as it stands in each line. */
+  readonly tenantText: string;
   lineOf(row: ExportRow): string;
 }
 
@@ -36,7 +38,6 @@ const INNER_FORMULA = new RegExp(`${SEPARATOR}(?=${FORMULA})`, 'g');
 const INNER_FORMULA_OR_APOSTROPHE = new RegExp(`${SEPARATOR}(?='|${FORMULA})`, 'g');
 /** Many readers of CSV drop or refuse control characters. */
 const NEEDS_BASE64 = new RegExp(String.raw`[\0-\x08\v\f\x0e-\x1f\x7f-\x9f]|${INNER_FORMULA.source}`);
-const PLAIN_NAME = /^\w[\w/.:-]*$/;
 const UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 /** `utcText` writes a date as RFC 3339, with milliseconds. */
@@ -45,15 +46,15 @@ export function formatterOf(
   tenant: string,
   utcText: (dateMs: number) => string,
 ): Formatter {
-  if (format === 'ndjson') return { header: '', lineOf: jsonLines(tenant) };
-  return { header: CSV_HEADER, lineOf: csvLines(tenant, utcText) };
+  const tenantText = format === 'csv' ? nameCellOf(tenant) : JSON.stringify(tenant);
+  if (format === 'ndjson') return { header: '', tenantText, lineOf: jsonLines(tenantText) };
+  return { header: CSV_HEADER, tenantText, lineOf: csvLines(tenantText, utcText) };
 }
 
-function jsonLines(tenant: string): Formatter['lineOf'] {
-  const tenantJson = JSON.stringify(tenant);
+function jsonLines(tenantJson: string): Formatter['lineOf'] {
   return row => {
     const { id, topic, clientid, username, timestamp, qos, retain, payloadText } = row;
-    const names = `"topic":${jsonOf(topic)},"clientid":${jsonOf(clientid)},"username":${jsonOf(username)}`;
+    const names = `"topic":${JSON.stringify(topic)},"clientid":${JSON.stringify(clientid)},"username":${JSON.stringify(username)}`;
     const fields = `"timestamp":${timestamp},"qos":${qos},"retain":${retain},"properties":${row.propertiesJson}`;
     const payload =
       payloadText === undefined
@@ -63,33 +64,23 @@ function jsonLines(tenant: string): Formatter['lineOf'] {
   };
 }
 
-function jsonOf(name: string | null): string {
-  if (name === null) return 'null';
-  return PLAIN_NAME.test(name) ? `"${name}"` : JSON.stringify(name);
-}
-
-function csvLines(tenant: string, utcText: (dateMs: number) => string): Formatter['lineOf'] {
-  const tenantCell = nameCellOf(tenant);
-  let [secondMs, secondText] = [-1, ''];
+function csvLines(tenantCell: string, utcText: (dateMs: number) => string): Formatter['lineOf'] {
   return row => {
     const { id, topic, clientid, username, timestamp, qos, retain, propertiesJson, payloadText } = row;
-    const ms = timestamp % 1000;
-    if (timestamp - ms !== secondMs) secondText = utcText((secondMs = timestamp - ms)).slice(0, -4);
-    const date = `${secondText}${String(ms).padStart(3, '0')}Z`;
     const names = `${tenantCell},${nameCellOf(topic)},${nameCellOf(clientid)},${nameCellOf(username)}`;
     // The only separator that JSON leaves unescaped is the semicolon.
     const properties =
       propertiesJson === '{}' ? '"{}"' : cellOf(propertiesJson.replace(INNER_FORMULA, '\\u003b'));
     const isPlain = payloadText !== undefined && !NEEDS_BASE64.test(payloadText);
     const payload = isPlain ? `${cellOf(payloadText)},plain` : `${cellOf(row.payloadBase64)},base64`;
-    return `${id},${names},${date},${qos},${retain},${properties},${payload}\r\n`;
+    return `${id},${names},${utcText(timestamp)},${qos},${retain},${properties},${payload}\r\n`;
   };
 }
 
 /** Null has no quotes. */
 function nameCellOf(name: string | null): string {
   if (name === null) return '';
-  return PLAIN_NAME.test(name) ? `"${name}"` : cellOf(name.replace(INNER_FORMULA_OR_APOSTROPHE, "$&'"));
+  return cellOf(name.replace(INNER_FORMULA_OR_APOSTROPHE, "$&'"));
 }
 
 /** A text that begins with an apostrophe gets a second one, so a reader can always remove the first. */

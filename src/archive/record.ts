@@ -86,7 +86,11 @@ export class RecordView {
   }
 
   get timestamp(): number {
-    return this.words.getUint16(this.start) * 2 ** 32 + this.words.getUint32(this.start + 2);
+    return this.timestampAt(this.start);
+  }
+
+  private timestampAt(start: number): number {
+    return this.words.getUint16(start) * 2 ** 32 + this.words.getUint32(start + 2);
   }
 
   get payload(): Buffer {
@@ -139,6 +143,14 @@ export class RecordView {
     }
     return 0;
   };
+
+  /** Sorts the offsets of up to 2 ** 18 records by their ids. A numeric sort by time saves most comparisons. */
+  sorted(starts: readonly number[]): number[] {
+    const times = new Float64Array(starts.map(start => this.timestampAt(start)));
+    const firstMs = times.reduce((least, time) => Math.min(least, time), Number.POSITIVE_INFINITY);
+    const keys = times.map((time, row) => Math.min(time - firstMs, 2 ** 34) * 2 ** 18 + row).sort();
+    return starts.map((_, at) => starts[keys[at]! & (2 ** 18 - 1)]!).sort(this.compare);
+  }
 
   /** `payloadBytes` is the whole length of a payload that has been cut. */
   toMessage(payloadBytes = this.end - this.payloadStart): ArchivedMessage {

@@ -61,15 +61,37 @@ it.each(['a;=1+1;b', 'a\n-1+A1', '1;-2*3'])('CSV has the payload %j in Base64', 
   expect(exported('csv', messageOf('', payload))).toContain(`,"${btoa(payload)}",base64`);
 });
 
+const plainTexts = fc.string({ unit: fc.constantFrom(...'aaa1{"",\' =-;\\\x7f\x85°＝😀'), maxLength: 4 });
+const simpleMessages = fc
+  .tuple(
+    plainTexts,
+    plainTexts,
+    fc.oneof(plainTexts, fc.constant(Buffer.of(0x61, 0xc2))),
+    fc.nat(2),
+    fc.boolean(),
+    fc.oneof(fc.nat(2100), fc.constant(TIMESTAMP)),
+  )
+  .map(([name, user, payload, qos, retain, timestamp]) => ({
+    ...messageOf(name, payload),
+    id: `${positionOf(timestamp).slice(0, -4)}9afe`,
+    username: user || null,
+    properties: {},
+    qos,
+    retain,
+    timestamp,
+  }));
+
 it.each(TEXT_FORMATS)('the command and the dashboard write the same %s', async format => {
-  await fc.assert(
-    fc.asyncProperty(messages, async message => {
-      let text = '';
-      const writer = await pageWriterOf(format, 'acme', async piece => (text += piece));
-      await writer.add(entriesOf([message]));
-      expect(text).toBe(exported(format, message));
-      if (format === 'ndjson') expect(text).toBe(`${JSON.stringify(JSON.parse(text))}\n`);
-      else expect(text[0]).toBe('\ufeff');
-    }),
-  );
+  const { header, lineOf } = formatterOf(format, '=ä', utcText);
+  async function expectSame(page: readonly ArchivedMessage[]): Promise<void> {
+    let text = '';
+    const writer = await pageWriterOf(format, '=ä', async piece => (text += piece));
+    await writer.add(entriesOf(page));
+    expect(text).toBe(header + page.map(rowOf).map(lineOf).join(''));
+    expect(text.startsWith('\ufeff')).toBe(format === 'csv');
+  }
+  const page = fc.array(fc.oneof(messages, simpleMessages, simpleMessages), { minLength: 50, maxLength: 50 });
+  await fc.assert(fc.asyncProperty(page, expectSame), { numRuns: 30 });
+  // These lines cross the end of the command's buffer.
+  await expectSame([...Array(20).fill(60_000), 700_000, 1].map(bytes => messageOf('', '"'.repeat(bytes))));
 });

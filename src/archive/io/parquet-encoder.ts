@@ -40,6 +40,7 @@ const COLUMNS: readonly SchemaElement[] = [
 /** Each method returns the next bytes of the file, which are valid until the next call. */
 export class ParquetEncoder {
   private readonly tenant: string;
+  private readonly isSortedByTopic: boolean;
   private readonly output = new ByteWriter(OUTPUT_BYTES);
   private readonly writer = new ParquetWriter({
     writer: this.output,
@@ -50,13 +51,15 @@ export class ParquetEncoder {
     statisticsTruncateLength: STATISTICS_BYTES_MAX,
   });
 
-  constructor(tenant: string) {
+  /** If the rows are sorted by topic, their buffer must stay unchanged until the end, because the statistics refer to it. */
+  constructor(tenant: string, { isSortedByTopic }: { readonly isSortedByTopic: boolean }) {
+    this.isSortedByTopic = isSortedByTopic;
     this.tenant = tenant;
   }
 
   async rowGroup(view: RecordView, starts: readonly number[]): Promise<Buffer> {
     await this.writer.write({
-      columnData: columnsOf(this.tenant, view, starts),
+      columnData: columnsOf(this.tenant, view, starts, this.isSortedByTopic),
       rowGroupSize: starts.length,
     });
     return this.takeOutput();
@@ -74,7 +77,12 @@ export class ParquetEncoder {
   }
 }
 
-function columnsOf(tenant: string, view: RecordView, starts: readonly number[]): ColumnSource[] {
+function columnsOf(
+  tenant: string,
+  view: RecordView,
+  starts: readonly number[],
+  isIndexed: boolean,
+): ColumnSource[] {
   const { buffer, byteOffset } = view.bytes;
   const part = (start: number, end: number) => new Uint8Array(buffer, byteOffset + start, end - start);
   const [topics, clients, users] = [new NameColumn(view), new NameColumn(view), new NameColumn(view)];
@@ -95,8 +103,8 @@ function columnsOf(tenant: string, view: RecordView, starts: readonly number[]):
   const columns: ColumnSource[] = [
     { name: 'id', data: ids, encoding: 'PLAIN' },
     { name: 'tenant', data: starts.map(() => tenant), encoding: 'RLE_DICTIONARY' },
-    { name: 'topic', data: topics.data, encoding: topics.encoding, statistics: true },
-    { name: 'clientid', data: clients.data, encoding: clients.encoding, bloomFilter: true },
+    { name: 'topic', data: topics.data, encoding: topics.encoding, statistics: isIndexed },
+    { name: 'clientid', data: clients.data, encoding: clients.encoding, bloomFilter: isIndexed },
     { name: 'username', data: users.data },
     { name: 'timestamp', data: timestamps, encoding: 'PLAIN', statistics: true },
     { name: 'qos', data: qos, encoding: 'RLE_DICTIONARY' },

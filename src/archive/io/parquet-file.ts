@@ -29,7 +29,7 @@ export async function writeParquet(
   view: RecordView,
   starts: readonly number[],
 ): Promise<number> {
-  const encoder = new ParquetEncoder(tenant);
+  const encoder = new ParquetEncoder(tenant, { isSortedByTopic: true });
   const fd = openSync(path, 'wx', PRIVATE_FILE);
   const file = new CheckedWriter(fd);
   try {

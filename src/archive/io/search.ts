@@ -127,7 +127,7 @@ export class Search {
         this.loaded = undefined;
         const wanted = { filter, clientId: clientId === undefined ? undefined : Buffer.from(clientId) };
         const { starts, isWhole } = files.load(file, wanted, this.view);
-        this.loaded = { key, starts: starts.sort(this.view.compare), isWhole };
+        this.loaded = { key, starts: this.view.sorted(starts), isWhole };
       }
     } catch {
       // The libraries throw all kinds of errors for a damaged file.

@@ -129,10 +129,10 @@ function readerOf(
 }
 
 /** Waits for a slow reader. A terminal gets no control characters, because clients have chosen the text. */
-async function writeOutput(content: string | Buffer): Promise<void> {
+async function writeOutput(content: Buffer): Promise<void> {
   const { stdout } = process;
-  if (!stdout.write(stdout.isTTY ? String(content).split(/\r?\n/).map(clean).join('\n') : content))
-    await once(stdout, 'drain');
+  const shown = stdout.isTTY ? String(content).split(/\r?\n/).map(clean).join('\n') : Buffer.from(content);
+  if (!stdout.write(shown)) await once(stdout, 'drain');
 }
 
 /** The file gets its name only when it is complete, so that nobody takes an interrupted export for a whole one. */

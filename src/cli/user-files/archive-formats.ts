@@ -1,14 +1,14 @@
 /** Encodes the pages of an export. A million messages pass through here, so they stay bytes for as long as possible. */
-import { isUtf8 } from 'node:buffer';
-import { type ExportRow, formatterOf, TEXT_FORMATS, type TextFormat } from '../../archive/export.js';
-import { utcText } from '../../archive/io/dates.js';
+import { TEXT_FORMATS, type TextFormat } from '../../archive/export.js';
 import { RecordView } from '../../archive/record.js';
 import { startsIn } from '../../archive/slices.js';
+import { LineBuffer } from './archive-lines.js';
 
 export const EXPORT_FORMATS = [...TEXT_FORMATS, 'parquet'] as const;
 export type ExportFormat = (typeof EXPORT_FORMATS)[number];
 
-export type Write = (content: string | Buffer) => Promise<unknown>;
+/** The bytes may be overwritten once the promise has resolved. */
+export type Write = (content: Buffer) => Promise<unknown>;
 
 export interface PageWriter {
   /** Takes the entries of a slice (archive/slices.ts). */
@@ -16,11 +16,8 @@ export interface PageWriter {
   end(): Promise<void>;
 }
 
-/** Lines are written in pieces of this length, which stay in V8's young generation. */
-const PIECE_LENGTH = 100_000;
 /** Small pages share a row group, because the description of each group stays in memory until the end. */
 const GROUP_BYTES = 1024 * 1024;
-const NOT_ASCII = /[\x80-\xff]/;
 
 /** The writer writes nothing before its first page, so an export that is refused leaves no header. */
 export async function pageWriterOf(format: ExportFormat, tenant: string, write: Write): Promise<PageWriter> {
@@ -28,21 +25,15 @@ export async function pageWriterOf(format: ExportFormat, tenant: string, write: 
 }
 
 function textWriterOf(format: TextFormat, tenant: string, write: Write): PageWriter {
-  const { header, lineOf } = formatterOf(format, tenant, utcText);
-  let text = header;
-  const flush = async (): Promise<void> => {
-    await write(text);
-    text = '';
-  };
+  const lines = new LineBuffer(format, tenant);
   return {
     async add(entries) {
-      const row = new RecordRow(entries);
-      for (const start of startsIn(row.view)) {
-        row.view.read(start);
-        text += lineOf(row);
-        if (text.length >= PIECE_LENGTH) await flush();
+      const view = new RecordView(entries);
+      for (const start of startsIn(view)) {
+        lines.add(view.read(start));
+        if (lines.isFull) await write(lines.take());
       }
-      await flush();
+      await write(lines.take());
     },
     end: async () => undefined,
   };
@@ -50,7 +41,7 @@ function textWriterOf(format: TextFormat, tenant: string, write: Write): PageWri
 
 async function parquetWriterOf(tenant: string, write: Write): Promise<PageWriter> {
   const { ParquetEncoder } = await import('../../archive/io/parquet-encoder.js');
-  const encoder = new ParquetEncoder(tenant);
+  const encoder = new ParquetEncoder(tenant, { isSortedByTopic: false });
   const pages: Buffer[] = [];
   let bytes = 0;
   const flush = async (): Promise<void> => {
@@ -69,64 +60,4 @@ async function parquetWriterOf(tenant: string, write: Write): Promise<PageWriter
       await write(await encoder.end());
     },
   };
-}
-
-/** Shows the record at which its view stands. */
-class RecordRow implements ExportRow {
-  readonly view: RecordView;
-  /** Cutting a text out of this costs far less than decoding it. */
-  private readonly latin1: string;
-
-  constructor(entries: Buffer) {
-    this.view = new RecordView(entries);
-    this.latin1 = entries.toString('latin1');
-  }
-
-  get id(): string {
-    return this.view.idAt(this.view.start);
-  }
-
-  get topic(): string {
-    return this.textOf(this.view.topicStart, this.view.clientStart);
-  }
-
-  get clientid(): string | null {
-    return this.textOf(this.view.clientStart, this.view.userStart) || null;
-  }
-
-  get username(): string | null {
-    return this.textOf(this.view.userStart, this.view.propertiesStart) || null;
-  }
-
-  get timestamp(): number {
-    return this.view.timestamp;
-  }
-
-  get qos(): number {
-    return this.view.qos;
-  }
-
-  get retain(): boolean {
-    return this.view.retain;
-  }
-
-  get propertiesJson(): string {
-    return this.view.propertiesJson;
-  }
-
-  get payloadText(): string | undefined {
-    const { view } = this;
-    const text = this.latin1.slice(view.payloadStart, view.end);
-    if (!NOT_ASCII.test(text)) return text;
-    return isUtf8(view.payload) ? view.payload.toString() : undefined;
-  }
-
-  get payloadBase64(): string {
-    return this.view.payload.toString('base64');
-  }
-
-  private textOf(start: number, end: number): string {
-    const text = this.latin1.slice(start, end);
-    return NOT_ASCII.test(text) ? this.view.bytes.toString('utf8', start, end) : text;
-  }
 }

@@ -214,6 +214,10 @@ it('an unusable directory harms no client, shows in the status, and leaves a gap
   await eventually(async () =>
     expect((await api.run('status')).stdout).toContain('cannot use its directory (ENOTDIR)'),
   );
+  expect((await api.send('GET /api/v1/archive/count')).body).toMatchObject({
+    messages: 0,
+    isComplete: false,
+  });
   const [client, fromMs] = [await connect(broker, { version: 5 }), Date.now()];
   await client.expectNoMore();
   const toMs = Date.now();

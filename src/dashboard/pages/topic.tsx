@@ -8,7 +8,7 @@ import { useOneTenant, useSession } from '../session.js';
 import type { TraceEvent } from '../tracing.js';
 import { base64OfHex, isCut, payloadOf } from '../values/bytes.js';
 import { FieldError } from '../values/field-errors.js';
-import { count, precise, timeOfDay } from '../values/format.js';
+import { count, plural, precise, timeOfDay } from '../values/format.js';
 import { defaultPath, jsonLines, numbersIn, pathLabel } from '../values/json.js';
 import { matches } from '../values/live-tree.js';
 import { Chart, TEAL } from '../widgets/chart.js';
@@ -206,6 +206,9 @@ function NumberChart({
         {numbers.length > 0 && (
           <p class="muted">
             from {precise(Math.min(...numbers))} to {precise(Math.max(...numbers))}
+            {numbers.length < values.length &&
+              !shown.sparkplug &&
+              `, leaving out ${plural(values.length - numbers.length, 'message')} without this number`}
           </p>
         )}
       </div>

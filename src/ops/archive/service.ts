@@ -133,7 +133,9 @@ export function serveArchive(
       request: objectOf<PartRequest<CountQuery>>(),
       response: objectOf<NodeAnswer<CountPart>>(),
       deadlineMs: QUERY_DEADLINE_MS,
-      handle: query => answer(query, () => runner.call('count', query)),
+      // A node whose archive has failed may have files, which it cannot count.
+      handle: query =>
+        runner.problem === undefined ? answer(query, () => runner.call('count', query)) : undefined,
     }),
   });
 }

@@ -86,7 +86,7 @@ export interface JobQueueOptions<J extends Job, Address> {
 interface Entry<J, Address> {
   /** The job's position in the order of arrival. */
   readonly index: number;
-  readonly job: J;
+  job: J;
   /** The job's place in its waiting list. */
   ticket: number;
   /** The attempts that the job has lost. */
@@ -165,6 +165,11 @@ export class JobQueue<J extends Job, Address> {
 
   get inflight(): number {
     return this.attempts.size;
+  }
+
+  /** The number of jobs that wait for their first attempt. */
+  get freshCount(): number {
+    return this.fresh.size;
   }
 
   /** True if no member would get a job sooner if more were added. A failing crew needs many, to find one that passes. */
@@ -387,6 +392,8 @@ export class JobQueue<J extends Job, Address> {
     this.entries.delete(entry.index);
     if (fate !== 'expired') this.options.counts[fate]++;
     this.options.finish(entry.job, fate, reason);
+    // V8 keeps the former tables of the maps until a major collection, and they must not keep the message alive.
+    entry.job = undefined as never;
   }
 
   // -- The beginning of an attempt -------------------------------------------------------------------------------

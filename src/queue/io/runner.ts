@@ -38,6 +38,8 @@ type StoredJob = Job & { readonly delivery: Delivery };
 const JOBS_MAX = 10_000;
 /** Without members, it holds only enough to find the jobs that are too old. */
 const IDLE_BYTES_MAX = 256 * 1024;
+/** With a backlog, finished jobs are reported together for this long, because each report wakes the store. */
+const GATHER_MS = 2;
 const TOPIC_LENGTH_MAX = 300;
 
 /** Runs one queue on this thread. */
@@ -51,6 +53,9 @@ export class QueueRunner {
   private readonly log: LimitedLog;
   /** The size of the jobs in memory, including those whose dead letter is under way. */
   private heldBytes = 0;
+  /** The finished jobs that are not acknowledged to the session yet. */
+  private readonly finished: Delivery[] = [];
+  private gatherTimer: NodeJS.Timeout | undefined;
   private state: QueueStatus['state'] = 'starting';
   private problem: string | undefined;
 
@@ -126,6 +131,7 @@ export class QueueRunner {
   }
 
   close(): void {
+    this.acknowledgeFinished();
     this.session.disconnect();
     this.forget();
   }
@@ -153,8 +159,16 @@ export class QueueRunner {
 
   private remove({ delivery }: StoredJob): void {
     this.heldBytes -= delivery.publication.costBytes;
-    delivery.acknowledge();
+    // The session sends further jobs only in response, so it must hear before the waiting ones run out.
+    if (this.finished.push(delivery) >= this.jobs.freshCount) this.acknowledgeFinished();
+    else this.gatherTimer ??= setTimeout(this.acknowledgeFinished, GATHER_MS);
   }
+
+  private readonly acknowledgeFinished = (): void => {
+    clearTimeout(this.gatherTimer);
+    this.gatherTimer = undefined;
+    for (const delivery of this.finished.splice(0)) delivery.acknowledge();
+  };
 
   private forget(): void {
     this.jobs.clear();

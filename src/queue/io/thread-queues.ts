@@ -36,7 +36,8 @@ export class ThreadQueues {
   /** The mesh peer of this thread. */
   private readonly self: number;
   /** The calls between the runners and members of this thread. They wait for a turn of their own, so that none is entered twice. */
-  private localCalls: (() => void)[] = [];
+  private readonly localCalls: (() => void)[] = [];
+  private localTurn: NodeJS.Immediate | undefined;
   private lastKey = { tenant: '', name: '', key: '' };
   private timer: NodeJS.Timeout | undefined;
   private ticks = 0;
@@ -139,14 +140,15 @@ export class ThreadQueues {
   }
 
   private callLater(call: () => void): void {
-    if (this.localCalls.push(call) === 1) setImmediate(this.runLocalCalls);
+    this.localCalls.push(call);
+    this.localTurn ??= setImmediate(this.runLocalCalls);
   }
 
   private readonly runLocalCalls = (): void => {
-    const calls = this.localCalls;
-    this.localCalls = [];
     this.shard.turns.beginTurn();
-    for (const call of calls) call();
+    // The outcomes of the first round lead to the jobs of the second.
+    for (let round = 0; round < 2; round++) for (const call of this.localCalls.splice(0)) call();
+    this.localTurn = this.localCalls.length > 0 ? setImmediate(this.runLocalCalls) : undefined;
     this.shard.turns.endTurn();
   };
 

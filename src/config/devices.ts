@@ -26,8 +26,7 @@ export function hasPeriodOrIsExempt(rule: z.infer<z.ZodObject<typeof overdueRule
 }
 
 /** Stored rules of earlier releases may have a `*`, so only new rules and those of the file are checked for one. */
-export const NO_WILDCARDS =
-  'is the beginning of the client ids, and has no wildcards. Write meter- instead of meter-*';
+export const NO_WILDCARDS = 'has no wildcards; write only the beginning of the client ids, such as meter-';
 
 export const overdueRule = z
   .strictObject({ tenant: text.max(255).default('default'), ...overdueRuleKeys })

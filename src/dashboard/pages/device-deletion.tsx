@@ -88,8 +88,8 @@ function Preview({ loss, namesTenants }: { readonly loss: Loss; readonly namesTe
       <Examples ranking={loss} />
       {recordedConnected > 0 && (
         <Notice tone="warn">
-          Of these, {count(recordedConnected)} {recordedConnected === 1 ? 'is' : 'are'} connected now, and not
-          in this list. Their past connections are deleted too.
+          Of these, {count(recordedConnected)} {recordedConnected === 1 ? 'is' : 'are'} connected now.
+          Connected devices are not listed here, but lose their past connections too.
         </Notice>
       )}
       {overdue.total > 0 && (

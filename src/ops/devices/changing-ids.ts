@@ -125,11 +125,10 @@ class StemGroup {
       const alike = byLikeness.get('alike') ?? [];
       const isProven = devices.length > 0;
       if (alike.length < (isProven ? 1 : CHAIN_IDS_MIN)) continue;
-      const returned = this.returned.filter(
-        key => key.startsWith(stem) && shape.likenessOf(tailOf(key)) === 'alike',
-      );
-      if (!isProven && returned.length >= alike.length * RETURNED_SHARE) continue;
       const chains = chainsOf(byLikeness, isProven);
+      const looksAlike = (key: string) => key.startsWith(stem) && shape.likenessOf(tailOf(key)) === 'alike';
+      if (chains.length === 0 || (!isProven && this.haveReturned(alike.length * RETURNED_SHARE, looksAlike)))
+        continue;
       chains.sort((one, other) => other.at(-1)!.summary.atMs - one.at(-1)!.summary.atMs);
       for (const [at, chain] of chains.entries()) {
         for (const id of chain) folded.add(id);
@@ -138,6 +137,12 @@ class StemGroup {
     }
     const proven = families.filter(({ devices }) => devices.length > 0);
     if (proven.length > 0) this.families.set(name, proven);
+  }
+
+  /** Returns whether at least `count` matching ids have had several connections. */
+  private haveReturned(count: number, matches: (key: string) => boolean): boolean {
+    let found = 0;
+    return this.returned.some(key => matches(key) && ++found >= count);
   }
 
   private join(earlier: FoldedDevice | undefined, chain: readonly SingleId[], stem: string): FoldedDevice {

@@ -17,6 +17,8 @@ const RESOLUTION_MS = 1_000;
 /** An id is long-lived if its connection has lasted this many times as long as the median, and some seconds more. */
 const LONG_LIVED_FACTOR = 16;
 const LONG_LIVED_MARGIN_MS = 5_000;
+/** A dead connection that lingers has ended before this many further ids have begun. */
+const LINGERING_IDS_MAX = 4;
 
 /** A client id that has had one connection. */
 export interface SingleId {
@@ -32,6 +34,10 @@ function startOf({ summary }: SingleId): number {
 function durationMsOf(id: SingleId): number {
   const { outcome, publishedAtMs, atMs } = id.summary;
   return Math.max(1, ((outcome === OUTCOME.LOST && publishedAtMs) || atMs) - startOf(id));
+}
+
+function openMsOf(id: SingleId): number {
+  return id.summary.atMs - startOf(id);
 }
 
 function endOf(id: SingleId): number {
@@ -65,6 +71,12 @@ function sequencesOf(ids: readonly SingleId[]): SingleId[][] {
     sequenceOf.set(id, sequence);
   }
   return [...new Set(sequenceOf.values())];
+}
+
+/** Returns whether most ids were closed soon after the next began. Quiet devices that are lost together also seem to follow each other. */
+function haveEndedInTurn(ids: readonly SingleId[]): boolean {
+  const later = ids.slice(LINGERING_IDS_MAX);
+  return later.filter((id, at) => ids[at]!.summary.atMs <= startOf(id)).length > later.length * STEADY_SHARE;
 }
 
 /** The usual pause between the connections of a sequence. */
@@ -126,16 +138,17 @@ export function chainsOf(
 ): SingleId[][] {
   const alike = byLikeness.get('alike')!;
   const names = new Set(byLikeness.get('name'));
-  const longLivedMs = medianOf(alike.map(durationMsOf)) * LONG_LIVED_FACTOR + LONG_LIVED_MARGIN_MS;
+  const longLivedMs = medianOf(alike.map(openMsOf)) * LONG_LIVED_FACTOR + LONG_LIVED_MARGIN_MS;
   const mayStand = (id: SingleId, side: 'first' | 'last') =>
-    !names.has(id) && (side === 'last' || durationMsOf(id) <= longLivedMs);
+    !names.has(id) && (side === 'last' || openMsOf(id) <= longLivedMs);
   let unplaced = [
     ...names,
     ...(byLikeness.get('short') ?? []),
-    ...alike.filter(id => durationMsOf(id) > longLivedMs),
+    ...alike.filter(id => openMsOf(id) > longLivedMs),
   ];
-  return sequencesOf(alike.filter(id => durationMsOf(id) <= longLivedMs)).flatMap(ids => {
+  return sequencesOf(alike.filter(id => openMsOf(id) <= longLivedMs)).flatMap(ids => {
     if (ids.length < CHAIN_IDS_MIN) return isProven ? [ids] : [];
+    if (!haveEndedInTurn(ids)) return [];
     const pace = new Pace(ids);
     const hasLasted = startOf(ids.at(-1)!) - startOf(ids[0]!) >= UNSTEADY_MS_MIN;
     if (!pace.isSteady) return isProven || (hasLasted && ids.length >= UNSTEADY_IDS_MIN) ? [ids] : [];

@@ -14,6 +14,8 @@ const TAIL_LENGTH_MIN = 4;
 const LONG_TAIL_LENGTH = 8;
 /** A word that is attached to a hexadecimal tail, as in `lamp8f3a`, has at least this many characters. */
 const WORD_LENGTH_MIN = 3;
+/** A random number hardly ever has more leading zeros. */
+const LACKING_DIGITS_MAX = 4;
 const HEXADECIMAL_SHARE = 3 / 4;
 const VOWEL_SHARE = 1 / 5;
 /** Serial numbers mostly differ from the next one by this much at most. */
@@ -96,7 +98,8 @@ export class TailShape {
     const allowed = this.length >= LONG_TAIL_LENGTH && !this.isPadded ? 1 : 0;
     if (this.isHexadecimal && !HEXADECIMAL.test(tail)) return 'different';
     if (Math.abs(lacking) <= allowed) return readsLikeName(tail) ? 'name' : 'alike';
-    if (this.isPadded || lacking < 0 || lacking > this.length / 2) return 'different';
+    const lackingMax = Math.min(this.length / 2, this.isHexadecimal ? LACKING_DIGITS_MAX : allowed + 1);
+    if (this.isPadded || lacking < 0 || lacking > lackingMax) return 'different';
     if (readsLikeName(tail) || /^\d\d$/.test(tail)) return this.isHexadecimal ? 'name' : 'different';
     return 'short';
   }

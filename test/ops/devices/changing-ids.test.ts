@@ -47,6 +47,22 @@ describe('fixed ids', () => {
     expect((await fleet.rank({ view: 'gone', fold: true })).total).toBe(40);
   });
 
+  it.each([SECOND, 2 * HOUR])(
+    'are not folded if they have published only when they connected, %i ms apart, and are lost together',
+    async pauseMs => {
+      const fleet = new Fleet(1);
+      const lamps = Array.from({ length: 40 }, (_, at) => {
+        const lamp = fleet.connect(`lamp-${hashOf(at)}`);
+        fleet.publish(lamp);
+        fleet.nowMs += pauseMs;
+        return lamp;
+      });
+      for (const lamp of lamps) fleet.end(lamp);
+      wake(fleet, 'lamp-', 40, 41);
+      expect((await fleet.rank({ view: 'gone', fold: true })).total).toBe(41);
+    },
+  );
+
   it('are not folded if others of their kind have returned', async () => {
     const fleet = new Fleet(1);
     wake(fleet, 'meter-', 0, 40);
@@ -138,6 +154,16 @@ describe('a device with changing ids', () => {
     }
     const { ids } = await fleet.rank({ view: 'gone', fold: true });
     expect(ids).toEqual(['plug-basement2', `plug-${tails[19]}`, 'plug-workshop1']);
+  });
+
+  it('is folded although each of its dead connections lingers until its keep-alive expires', async () => {
+    const fleet = new Fleet(1);
+    const open: SimulatedConnection[] = [];
+    for (let turn = 0; turn < 22; turn++, fleet.nowMs += MINUTE) {
+      if (turn < 20) fleet.publish((open[turn] = fleet.connect(`plug-${hashOf(turn)}`)));
+      if (turn >= 2) fleet.end(open[turn - 2]);
+    }
+    expect((await fleet.rank({ view: 'gone', fold: true })).items).toMatchObject([{ folded: { ids: 20 } }]);
   });
 
   it('is folded after a day if it has no steady pace', async () => {

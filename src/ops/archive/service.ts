@@ -44,27 +44,28 @@ export interface Known {
 /** Asks for the files up to a serial. */
 export type PartRequest<Query> = Query & Known & { readonly serialMax: number };
 
-/** A node that does not know `takesEntries` sends and expects `messages`. */
-type PageRequest = PageQuery & Known & { readonly takesEntries?: true };
+/** A node that does not know `takesEntries` sends and expects `messages`. Only a request between nodes has `host`. */
+type PageRequest = PageQuery & Known & { readonly takesEntries?: true; readonly host?: number };
 
 interface SentSlice extends Omit<Slice, 'entries'> {
+  /** Only the answer to this node itself has them as bytes. */
+  readonly entries?: Buffer;
   readonly entriesBase64?: string;
   readonly messages?: readonly ArchivedMessage[];
 }
 
-function sentSliceOf({ entries, reached }: Slice, { takesEntries }: PageRequest): SentSlice {
+function sentSliceOf({ entries, reached }: Slice, { takesEntries, host }: PageRequest): SentSlice {
   // A buffer from another thread arrives as a Uint8Array.
   const bytes = bufferOf(entries);
+  if (host === undefined) return { entries: bytes, reached };
   return takesEntries
     ? { entriesBase64: bytes.toString('base64'), reached }
     : { messages: messagesIn(bytes), reached };
 }
 
-export function receivedSliceOf({ entriesBase64, messages = [], reached }: SentSlice): Slice {
-  return {
-    entries: entriesBase64 === undefined ? entriesOf(messages) : Buffer.from(entriesBase64, 'base64'),
-    reached,
-  };
+export function receivedSliceOf({ entries, entriesBase64, messages, reached }: SentSlice): Slice {
+  if (messages !== undefined) return { entries: entriesOf(messages), reached };
+  return { entries: entries ?? Buffer.from(entriesBase64!, 'base64'), reached };
 }
 
 export interface ArchiveService {

@@ -31,15 +31,17 @@ export async function countTenant(read: Read, tenant: string): Promise<TenantCon
   ]);
   const ownBridges = bridges.items.filter(one => one.tenant === tenant);
   const isStored = (name: string) => definitions.bridges.some(one => one.name === name && one.isStored);
+  const { backlogMessages, ...sessions } = await countSessions(read, tenant);
   const counts = {
-    ...(await countSessions(read, tenant)),
+    ...sessions,
     retainedMessages: usage.retainedMessages,
     delayedMessages: await countItems(page =>
       read('GET /api/v1/delayed', { ...page, tenant, payloadBytesMax: 0 }),
     ),
     archivedMessages: archive.messages,
     bridgesAndSinks: ownBridges.filter(({ name }) => isStored(name)).length,
-    backlogMessages: sum([...ownBridges, ...(bridges.leftovers ?? [])], one => one.backlog?.messages),
+    backlogMessages:
+      backlogMessages + sum(ownBridges, one => (one.durable === false ? one.backlog?.messages : 0)),
     jobQueues: queues.items.filter(({ source }) => source === 'api').length,
     jobs: sum([...queues.items, ...queues.leftovers], one => one.depth?.messages),
     deadLetters: sum(letters.items, one => one.messages),
@@ -62,9 +64,10 @@ export async function countTenant(read: Read, tenant: string): Promise<TenantCon
   return { counts, isComplete };
 }
 
-/** The sessions of bridges and queues are counted with those. */
-async function countSessions(read: Read, tenant: string): Promise<Record<string, number>> {
+/** The session of a bridge or sink holds its backlog, also if the sink serves all tenants. */
+async function countSessions(read: Read, tenant: string) {
   let queuedMessages = 0;
+  let backlogMessages = 0;
   const storedSessions = await countAll(async from => {
     const { items, cursor } = await read('GET /api/v1/clients', {
       tenant,
@@ -73,9 +76,15 @@ async function countSessions(read: Read, tenant: string): Promise<Record<string,
     });
     const stored = items.filter(one => one.persistent && !one.clientId.startsWith(BRIDGE_ID_PREFIX));
     queuedMessages += sum(stored, one => one.queuedMessages);
+    backlogMessages += sum(items, one => (isBridge(one.clientId) ? one.queuedMessages : 0));
     return { count: stored.length, cursor };
   });
-  return { storedSessions, queuedMessages };
+  return { storedSessions, queuedMessages, backlogMessages };
+}
+
+/** The ids of queues and of dead letters have a further slash. */
+function isBridge(clientId: string): boolean {
+  return clientId.startsWith(BRIDGE_ID_PREFIX) && !clientId.includes('/', BRIDGE_ID_PREFIX.length);
 }
 
 const NOUNS: Readonly<Record<string, readonly [one: string, many: string]>> = {

@@ -140,7 +140,9 @@ function hasLoneAlias(node: Node, document: Document): boolean {
  * key and its value as one word.
  */
 export function withPlainBlanks(text: string): string {
-  return text.replace(/^[ \u00a0]*(?:[\w.]+:\u00a0+)?/gm, start => start.replaceAll('\u00a0', ' '));
+  return text.replace(/^[ \u00a0]*(?:-[ \u00a0]+)?(?:[\w.]+:\u00a0+)?/gm, start =>
+    start.replaceAll('\u00a0', ' '),
+  );
 }
 
 /**

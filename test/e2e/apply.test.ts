@@ -85,6 +85,7 @@ describe("the manual's example", () => {
 
   it.each([
     ['a byte order mark', `\ufeff${EXAMPLE}`],
+    ['a no-break space', EXAMPLE.replace('allTenants: ', 'allTenants:\u00a0')],
     ['CRLF', EXAMPLE.replaceAll('\n', '\r\n')],
     [
       'wider indentation',
@@ -122,6 +123,7 @@ describe("the manual's example", () => {
       /line 19: the bridge hook is refused: .* takes no caFile/,
     ],
     ["'jobs/#'", 'other', /line 21: .* its filter cannot change/],
+    ['allow all #', 'Allow all Home', /line 9: .* must be a rule/],
     ['meter-', 'meter-*', /line 23: the overdue rule .* is refused/],
     ['  acme:', '\tacme:', /line 2: /],
   ])('names the line of fault %#, and changes nothing', async (right, wrong, message) => {

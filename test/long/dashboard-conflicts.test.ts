@@ -84,7 +84,12 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('two operators on %i node
   }
 
   async function submit(page: Page): Promise<void> {
-    await page.locator('form button[type=submit]:not([data-test])').last().click();
+    await page
+      .locator('dialog, .long-form')
+      .first()
+      .locator('button[type=submit]:not([data-test])')
+      .last()
+      .click();
     await page.locator('form[aria-busy="true"]').waitFor({ state: 'detached' });
   }
 
@@ -222,7 +227,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('two operators on %i node
   });
 
   it('see every kind that a tenant loses, and the end of its deletion', async () => {
-    for (const topic of ['jobs', 'a', '$delayed/3600/later'])
+    for (const topic of ['jobs', 'a', 'two/a', '$delayed/3600/later'])
       await api.send('POST /api/v1/publish?tenant=acme', { topic, payload: 'x', qos: 1 });
     await eventually(async () => {
       await visit(bob, 'tenant?name=acme', 'Delete');
@@ -240,8 +245,8 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('two operators on %i node
     const tab = await ann.context().newPage();
     await tab.goto(ann.url());
     await button(tab, 'Log out').click();
-    await tab.getByLabel('Key').first().fill('second');
-    await tab.getByLabel('Secret').fill(secret);
+    await field(tab, 'key').fill('second');
+    await field(tab, 'secret').fill(secret);
     await button(tab, 'Log in').click();
     await ann.bringToFront();
     await ann.getByText('second, viewer').waitFor();

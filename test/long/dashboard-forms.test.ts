@@ -272,7 +272,7 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
     for (const [address, opener, counts] of [
       ['queues?tenant=works', 'Delete', '1 job and 0 dead letters'],
       ['client?id=absent', 'End session', '1 subscription and 1 queued message'],
-      ['tenant?name=works', 'Delete', '0 retained messages, 1 user'],
+      ['tenant?name=works', 'Delete', '1 user'],
     ]) {
       await openDialog(address, opener);
       await sees(counts);

@@ -322,7 +322,10 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await tenant().selectOption('acme');
     await confirm('Add user', page, { Name: MARKUP, Password: 'secret' });
     await sees(MARKUP, card('Users'));
-    await confirm('Add rules', page, { Name: 'bob', 'Rules, one': 'allow all old/#' });
+    await submit('Add rules', page, { Name: 'bob', 'Rules, one': 'allow all old/#' });
+    await sees('No stored user is named bob', dialog());
+    await press('Save anyway');
+    await dialog().waitFor({ state: 'detached' });
     const rules = 'deny all home/secret/#\nallow publish qos=0,1 retain=false home/#';
     await submit('Add rules', page, { Name: 'bob', 'Rules, one': rules });
     await sees('allow all old/#', dialog());

@@ -176,7 +176,11 @@ export class SetupDocument {
     const fits = (reading: unknown) => schema.safeParse(reading).success;
     const direct = [...typed, text].find(fits);
     if (direct !== undefined) return direct;
-    const readings = withAmounts(String(path.at(-1)), readingsOf(text));
+    // Only a choice may be read in another case. In a rule or a URL, that would change the meaning.
+    const isChoice = schema instanceof z.ZodEnum || schema instanceof z.ZodLiteral;
+    const readings = withAmounts(String(path.at(-1)), readingsOf(text)).filter(
+      reading => isChoice || typeof reading !== 'string',
+    );
     return readings.find(fits) ?? readings.findLast(reading => typeof reading === 'number') ?? text;
   }
 

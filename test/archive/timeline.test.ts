@@ -60,7 +60,12 @@ async function timelineOf(
       ...pageOf(events, query),
       gaps: gaps.filter(gap => gap.fromMs < query.toMs && gap.toMs > query.fromMs),
     }),
-    findWaiting: async () => ({ commands: queue, missing: [], has: id => queue.some(one => one.id === id) }),
+    findWaiting: async () => ({
+      commands: queue,
+      missing: [],
+      has: id => queue.some(one => one.id === id),
+      mayBeInFlight: id => id === 'clean',
+    }),
     dateMs: () => NOW_MS,
     monotonicMs: () => 0,
     sleep: async () => world.onSleep?.(),
@@ -135,6 +140,15 @@ describe.each([1, 1000])('with %i events on a page, a command', perPage => {
     ];
     const states = (await commandsOf({ events, gaps: [CRASH] })).map(({ state }) => state);
     expect(states).toEqual(['undelivered', 'unknown', 'undelivered']);
+  });
+
+  it('waits in a clean session only if neither a later event nor a gap says otherwise', async () => {
+    const events = [command(100_000, 'queued', 'clean')];
+    const later = [...events, command(900_000, 'delivered', 'clean')];
+    const states: string[] = [];
+    for (const world of [{ events }, { events: later }, { events, gaps: [CRASH] }])
+      states.push((await commandsOf(world, 200_000))[0].state);
+    expect(states).toEqual(['waiting', 'delivered', 'unknown']);
   });
 
   it('is not unknown while its acknowledgement is on the way to the archive', async () => {

@@ -39,6 +39,13 @@ it('tells a backend, and only the own tenant, what became of commands, also acro
     /connected.*down\/open +delivered.*up\/state +open.*disconnected.*down\/close +undelivered/s,
   );
 
+  const lamp = await connect(broker, { version: 5, clientId: 'lamp', properties: { receiveMaximum: 1 } });
+  await lamp.subscribe('down/lamp', { qos: 1 });
+  for (const text of ['sent', 'queued']) await lamp.publish('down/lamp', text, { qos: 1 });
+  await eventually(async () =>
+    expect((await api.run('clients', 'timeline', 'lamp')).stdout).toContain('2 commands: 2 waiting.'),
+  );
+
   const stranger = await api.newKey('stranger', 'viewer', 'other');
   expect((await stranger.send(path)).body.items).toEqual([]);
   expect(await stranger.status(`${path}&tenant=default`)).toBe(403);

@@ -62,7 +62,9 @@ export async function findTimeline(
   );
   const outcomes = new Outcomes(sources, entries, gaps);
   await outcomes.search(readAtMs);
-  const resolved = entries.map(entry => (entry.kind === 'command' ? outcomes.resolve(entry) : entry));
+  const resolved = entries.map(entry =>
+    entry.kind === 'command' ? outcomes.resolve(entry, waiting) : entry,
+  );
   return {
     items: resolved.sort((one, other) => one.atMs - other.atMs).reverse(),
     cursor,
@@ -154,12 +156,13 @@ class Outcomes {
     }
   }
 
-  resolve(listed: Command): Command {
+  resolve(listed: Command, waiting: Waiting): Command {
     const command = this.found.get(listed.id) ?? listed;
     const { state, reason = '', endedAtMs = Number.MAX_SAFE_INTEGER, publishedAtMs } = command;
     if (state !== 'unknown' && !DOUBTFUL_REASONS.includes(reason)) return command;
     const gaps = this.gaps.filter(({ fromMs, toMs }) => fromMs <= endedAtMs && toMs > publishedAtMs);
     if (state !== 'unknown' && gaps.length === 0) return command;
+    if (gaps.length === 0 && waiting.mayBeInFlight(command.id)) return { ...command, state: 'waiting' };
     return { ...command, state: 'unknown', endedAtMs: undefined, reason: undefined, gaps };
   }
 }

@@ -17,8 +17,10 @@ const SLICE_MESSAGES = 500;
 export interface Waiting {
   readonly commands: readonly Command[];
   readonly missing: readonly string[];
-  /** Returns true if the command without a recorded outcome that has this id is waiting. */
+  /** Returns true if the queue has the command with this id. */
   has(id: string): boolean;
+  /** Returns true if the command was sent in a clean session that still lasts. Only an event tells its outcome. */
+  mayBeInFlight(id: string): boolean;
 }
 
 /** `dateOf` turns cluster time into a date. */
@@ -30,8 +32,6 @@ export async function findWaiting(
 ): Promise<Waiting> {
   const { live } = await describeOne(requests, client);
   const queued = await readQueue(requests, client);
-  const ids = new Set(queued.keys());
-  // A clean session ends with its connection, and reports all its commands then.
   const inFlightPrefix = live && transientIdPrefixOf(live.connection.connectedAtMs);
   const commands = [...queued]
     .filter(([, { topic, qos }]) => qos > 0 && deliveryTopics.some(filter => matches(filter, topic)))
@@ -51,7 +51,8 @@ export async function findWaiting(
   return {
     commands,
     missing: requests.missing,
-    has: id => ids.has(id) || (inFlightPrefix !== undefined && id.startsWith(inFlightPrefix)),
+    has: id => queued.has(id),
+    mayBeInFlight: id => inFlightPrefix !== undefined && id.startsWith(inFlightPrefix),
   };
 }
 

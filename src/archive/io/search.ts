@@ -32,7 +32,7 @@ export class Search {
   private loaded: { readonly key: string; readonly starts: number[]; readonly isWhole: boolean } | undefined;
 
   /** Adds the time range of each unreadable file to `damaged`. */
-  async page(files: TenantFiles, query: PageQuery, damaged: Gap[]): Promise<Slice> {
+  async page(files: TenantFiles, query: PageQuery, damaged: Gap[], waitedMs = 0): Promise<Slice> {
     const { order } = query;
     const [begin, end] = boundsOf(query.fromMs, query.toMs, order);
     const after = query.cursor !== undefined && precedes(begin, query.cursor, order) ? query.cursor : begin;
@@ -41,7 +41,8 @@ export class Search {
       .map(file => ({ file, bounds: boundsOf(file.firstMs, file.lastMs + 1, order) }))
       .filter(({ bounds }) => precedes(after, bounds[1], order))
       .sort((one, other) => (precedes(one.bounds[0], other.bounds[0], order) ? -1 : 1));
-    const deadlineMs = performance.now() + CALL_MS;
+    // The wait for the newest messages takes up to half of a page's time, so that a first page comes within a second.
+    const deadlineMs = performance.now() + CALL_MS - Math.min(waitedMs, CALL_MS / 2);
     let slice: Slice = { entries: NO_BYTES };
     for (const { file, bounds } of candidates) {
       const [next] = bounds;

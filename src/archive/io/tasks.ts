@@ -72,7 +72,10 @@ export class ArchiveTasks {
   }
 
   page(query: PageQuery) {
-    return this.find(query, ({ files }, damaged) => this.search.page(files, query, damaged));
+    const beganMs = performance.now();
+    return this.find(query, ({ files }, damaged) =>
+      this.search.page(files, query, damaged, performance.now() - beganMs),
+    );
   }
 
   series({ serialMax, ...query }: SeriesQuery & { readonly serialMax: number }) {

@@ -1,11 +1,13 @@
 /** Counts a deletion beforehand and awaits its end, for the command and the dashboard. This file also runs in a browser. */
-import type { Retention } from './archive.js';
+import type { ClusterGap, Retention } from './archive.js';
+import { nodesText } from './words.js';
 
 /** The number of messages that a deletion or lower limits would take. */
 export interface Count {
   readonly messages: number;
   /** False if some node has not counted all of its messages. */
   readonly isComplete: boolean;
+  readonly gaps: readonly ClusterGap[];
 }
 
 export interface NodeState {
@@ -20,6 +22,12 @@ export function countText({ messages, isComplete }: Count): string {
   if (messages === 0 && !isComplete) return 'an unknown number of messages';
   const noun = messages === 1 ? 'message' : 'messages';
   return `${isComplete ? '' : 'at least '}${messages.toLocaleString('en-US')} ${noun}`;
+}
+
+/** Returns a sentence that names the nodes which a count lacks, with a blank in front, or nothing. */
+export function uncountedText({ gaps }: Count): string {
+  const nodes = [...new Set(gaps.flatMap(gap => gap.nodes))].sort();
+  return nodes.length === 0 ? '' : ` The count lacks messages of ${nodesText(nodes)}.`;
 }
 
 export function isLower(

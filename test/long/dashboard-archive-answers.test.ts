@@ -324,6 +324,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])(
       await sees(
         `This deletes ${nodeCount > 1 ? 'an unknown number of messages' : '1 message'} from before 20`,
       );
+      if (nodeCount > 1) await sees('The count lacks messages of node c');
       await picture('deletion');
       await button('Delete').click();
       await sees(nodeCount > 1 ? 'node c has not applied it yet' : 'Deleted 1 message');

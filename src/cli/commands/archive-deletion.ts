@@ -67,12 +67,17 @@ export function countLoss(
 
 export function printLoss(options: TenantOptions, loss: Loss): void {
   printDryRun(options, { archivedMessages: loss.messages });
+  complainOfGaps(loss);
+}
+
+function complainOfGaps(loss: Loss): void {
   for (const line of gapLines(loss)) complain(`not counted: ${line}`);
 }
 
 /** @throws ShoalError unless the operator agrees. */
 export async function confirmLoss(options: DeletingOptions, subject: string, loss: Loss): Promise<void> {
   if (options.yes) return;
+  complainOfGaps(loss);
   const tenant = clean((await tenantOf(options)) ?? DEFAULT_TENANT);
   const counted = `${subject} (${countText(loss)} of tenant ${tenant})`;
   if (process.stdin.isTTY && (await agrees(`Delete ${counted}? [y/N] `))) return;

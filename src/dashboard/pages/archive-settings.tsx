@@ -2,7 +2,7 @@
 import type { VNode } from 'preact';
 import { useRef } from 'preact/hooks';
 import type { InputOf } from '../../api/calls.js';
-import { awaitPending, type Count, countText, isLower } from '../../archive/changes.js';
+import { awaitPending, type Count, countText, isLower, uncountedText } from '../../archive/changes.js';
 import { localText } from '../../archive/io/dates.js';
 import { parseTime } from '../../archive/io/typed-times.js';
 import { pastDateOf } from '../../archive/ranges.js';
@@ -144,7 +144,7 @@ export function Settings({ archive, onChange }: ChangeProps): VNode {
     const [doubt] = filtersIn(values).flatMap(one => (filters.includes(one) ? [] : (doubtAbout(one) ?? [])));
     const warnings = [
       doubt && `${visible(doubt)}. Write each filter on its own line, unless your topics do have this name.`,
-      loss.current && `The lower limits delete ${countText(loss.current)}.`,
+      loss.current && `The lower limits delete ${countText(loss.current)}.${uncountedText(loss.current)}`,
     ];
     return warnings.filter(Boolean).join(' ');
   };
@@ -196,7 +196,7 @@ function ArchiveDeletion({ archive: { tenant }, onChange }: ChangeProps): VNode 
     const beforeMs = Math.max(1, pastDateOf(parseTime(before), (await readArchive(tenant)).nowMs));
     const loss = await call('GET /api/v1/archive/count', { tenant, beforeMs });
     counted.current = { beforeMs, loss };
-    return `This deletes ${countText(loss)} from before ${localText(beforeMs)}.`;
+    return `This deletes ${countText(loss)} from before ${localText(beforeMs)}.${uncountedText(loss)}`;
   };
   const remove = async () => {
     const { beforeMs, loss } = counted.current!;

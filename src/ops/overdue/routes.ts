@@ -83,6 +83,8 @@ async function hasWildcard({ devices }: OverdueRules, { tenant, prefix }: Rule):
   return /[#+%]$/.test(prefix) && !(await (await devices.survey()).knowsPrefix(tenant, prefix));
 }
 
+const CHANGING = { role: 'administrator', isVersioned: true } as const;
+
 export function overdueRoutes(rules: OverdueRules) {
   const common = { path: '/api/v1/overdue-rules', scope: 'tenant' } as const;
   return [
@@ -101,10 +103,9 @@ export function overdueRoutes(rules: OverdueRules) {
       ...common,
       method: 'PUT',
       summary: 'Set the period of the devices with a prefix, or exempt them',
-      role: 'administrator',
+      ...CHANGING,
       body: z.strictObject(overdueRuleKeys),
       response: z.object({ ...ruleRow.shape, warnings }),
-      isVersioned: true,
       query: z.object({ dryRun: z.stringbool().default(false).describe('Only check the rule.') }),
       async handle({ body, query, tenant = DEFAULT_TENANT, ifMatch }) {
         const rule = { ...body, tenant };
@@ -137,9 +138,8 @@ export function overdueRoutes(rules: OverdueRules) {
       ...common,
       method: 'DELETE',
       summary: 'Delete the rule for a prefix',
-      role: 'administrator',
+      ...CHANGING,
       query: z.object({ prefix: overdueRuleKeys.prefix }),
-      isVersioned: true,
       async handle({ query: { prefix }, tenant = DEFAULT_TENANT, ifMatch }) {
         const previous = await rules.records.update(
           OVERDUE_RULE,

@@ -47,7 +47,7 @@ it('takes the tenant in the query or the body, and refuses any other way', async
   await api.send('POST /api/v1/publish', message);
   await api.send('POST /api/v5/publish', { ...message, tenant: 'ways', clientid: 'deprecated' });
   expect((await api.send('DELETE /api/v1/retained?filter=ways&tenant_id=ways')).body.error).toBe(
-    'this route does not use the query parameter "tenant_id"; it takes filter, tenant',
+    'this route does not use the query parameter "tenant_id"; it takes filter, cursor, tenant',
   );
   expect(
     (await api.send('POST /api/v5/publish/bulk', [{ ...message, tenant: 'ways' }])).body.message,

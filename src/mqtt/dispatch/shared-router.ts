@@ -208,8 +208,10 @@ export class SharedRouter {
 
   /** Handles the reply to an offer, which has a status for each message. Those that no member took are offered to `others`. */
   onResponse(publication: Publication, others: Offer, publisher: Source, statuses: readonly Status[]): void {
+    if (statuses.every(status => status === STATUS.OK)) return publisher.settle(publication);
+    publication.leaveLentMemory();
     if (publication.count === 1) this.onStatus(publication, others, publisher, statuses[0]!);
-    else if (statuses.some(status => status !== STATUS.OK))
+    else
       for (const slices = new Slices(publication); slices.left > 0; ) {
         const status = statuses[slices.index]!;
         let count = 1;
@@ -290,6 +292,7 @@ export class SharedRouter {
     this.waiting.delete(peer);
     for (const { publication, group, publisher } of waiting) {
       const topic = publication.topic!;
+      publication.leaveLentMemory();
       const groups = this.router.cache.isRouted(topic) ? topic.receivers.groups : [];
       this.choose(publication, groups.find(({ key }) => key === group.key) ?? group, publisher);
     }

@@ -168,6 +168,8 @@ function sliceOf(batch: Publication, start: number, count: number): Publication 
     slice.innerHeadBytes += HEAD.payloadStart - at;
   }
   slice.isMixed = batch.isMixed && count > 1;
+  // Only the batch is acknowledged. Its id shows that a client can be told of the slice's failure.
+  slice.packetId = batch.packetId;
   return slice;
 }
 

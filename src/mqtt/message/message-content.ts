@@ -79,10 +79,10 @@ export class MessageContent {
   }
 
   /** Moves the bytes out of the input buffer, of which a message that waits for long would keep all alive. */
-  leaveSharedBuffer(): void {
+  leaveSharedBuffer(copy: (view: Buffer) => Buffer = compacted): void {
     const start = this.passEnd > 0 ? this.passStart : this.payloadStart;
     const view = this.buffer.subarray(start, this.payloadEnd);
-    const own = compacted(view);
+    const own = copy(view);
     if (own === view) return;
     this.buffer = own;
     this.payloadStart -= start;
@@ -92,7 +92,7 @@ export class MessageContent {
       this.passEnd -= start;
       if (this.passIdAt > 0) this.passIdAt -= start;
     }
-    this.properties = compacted(this.properties.subarray(this.propertiesStart, this.propertiesEnd));
+    this.properties = copy(this.properties.subarray(this.propertiesStart, this.propertiesEnd));
     this.propertiesEnd -= this.propertiesStart;
     this.propertiesStart = 0;
     this.encoding?.clear();

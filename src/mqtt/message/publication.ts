@@ -1,4 +1,5 @@
 import type { ByteReader } from '../../base/bytes.js';
+import { duplicate } from '../../base/word-copy.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import type { StatusStamp } from '../../contract/fence.js';
 import type { Message, MessageHead } from '../../contract/message.js';
@@ -130,9 +131,7 @@ export class Publication extends MessageContent {
 
   /** Records a failure. A refusal for good replaces no earlier failure, except that a quota may explain a full queue. */
   refuse(failure: Failure): void {
-    const explains =
-      failure.reasonString !== null && this.status === STATUS.FULL && !this.failure!.isTemporary;
-    if (this.failure === null || failure.reasonCode === null || explains) this.failure = failure;
+    if (replaces(failure, this.failure)) this.failure = failure;
   }
 
   /** Records that a full queue has dropped the message at `index` of a batch, or the only message. */
@@ -142,7 +141,8 @@ export class Publication extends MessageContent {
   }
 
   refusePart(index: number, failure: Failure): void {
-    (this.partFailures ??= new Map()).set(index, failure);
+    const failures = (this.partFailures ??= new Map());
+    if (replaces(failure, failures.get(index) ?? null)) failures.set(index, failure);
   }
 
   /** Makes the outcome of a dispatched slice, which begins at `index`, part of this batch's: now, or in `endSlice`. */
@@ -166,9 +166,14 @@ export class Publication extends MessageContent {
     return batch;
   }
 
-  override leaveSharedBuffer(): void {
-    super.leaveSharedBuffer();
-    for (const slice of this.slices ?? []) slice.leaveSharedBuffer();
+  override leaveSharedBuffer(copy?: (view: Buffer) => Buffer): void {
+    super.leaveSharedBuffer(copy);
+    for (const slice of this.slices ?? []) slice.leaveSharedBuffer(copy);
+  }
+
+  /** Call it before a delivery in a later turn. The loan of a batch would not cover a socket's unfinished write. */
+  leaveLentMemory(): void {
+    if (this.count > 1 || this.wholeBatch !== null) this.leaveSharedBuffer(duplicate);
   }
 
   /** Clears the derived fields before the object is refilled with another message of the same kind. */
@@ -232,4 +237,9 @@ export class Publication extends MessageContent {
     publication.locate(bytes, head, shift);
     return publication;
   }
+}
+
+function replaces(failure: Failure, earlier: Failure | null): boolean {
+  if (earlier === null || earlier === FAILURE.NO_SUBSCRIBERS || failure.reasonCode === null) return true;
+  return failure.reasonString !== null && earlier.status === STATUS.FULL && !earlier.isTemporary;
 }

@@ -184,9 +184,9 @@ export class RetainedFeed implements PageReader {
 
   /** Cancels the lookup for a subscription if it is no longer wanted. */
   prune(subscription: Subscription): void {
-    const start = this.waiting.get(subscription);
+    const start = this.waiting.get(this.origins?.get(subscription) ?? subscription);
     if (start === undefined || this.isWanted(start)) return;
-    this.waiting.delete(subscription);
+    this.waiting.delete(start.subscription);
     start.request.endLookup();
   }
 

@@ -1,12 +1,13 @@
 /** Batches of several topics, with properties, on their way to another node. */
 
 import { generate } from 'mqtt-packet';
-import { afterEach, expect, it } from 'vitest';
-import { OP } from '../../../src/contract/contract.js';
+import { afterEach, expect, it, vi } from 'vitest';
+import { ByteWriter } from '../../../src/base/bytes.js';
+import { OP, STATUS } from '../../../src/contract/contract.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { HostTarget } from '../../../src/mqtt/message/receivers.js';
 import { TopicGroup } from '../../../src/mqtt/message/topic-group.js';
-import { B, openPair, setReceivers } from '../two-nodes.js';
+import { B, openPair, receiversOf, setReceivers } from '../two-nodes.js';
 
 const TOPICS = ['far/1', 'far/22', 'far/333'];
 const LIVE = WANTS.LIVE | WANTS.QUEUED;
@@ -122,4 +123,25 @@ it('messages that a late node refuses are offered again, although their publishe
   pair.carry();
   pair.carry();
   expect(numbersOf(clients)).toEqual(Array.from({ length: 30 }, (_, at) => at));
+});
+
+it('a refused message reaches a member of this node from memory that no later input reuses', () => {
+  pair = openPair();
+  const [publisher, member] = [pair.a.connect(), subscriber(pair.a, GROUP)];
+  for (const topic of TOPICS) publisher.publish(topic, 'known');
+  member.receive();
+  receiversOf(pair.a, TOPICS[0]).groups[0].addHost(B, { wants: LIVE, weight: 1, name: 'b' });
+  const { sessions } = pair.a.shards[0];
+  const { received } = sessions.io.outbox;
+  const slab = received.bytes.buffer;
+  sendAll(publisher, 2);
+  member.receive();
+  const append = vi.spyOn(sessions.io.outbox, 'append');
+  for (const { bytes } of pair.there.frames.splice(0)) {
+    const refusal = new ByteWriter().u8(OP.REPLY).raw(bytes, 1, 5).u8(STATUS.LIMIT).view();
+    pair.a.shards[0].onFrame(B, refusal, 0, refusal.length);
+  }
+  pair.a.pump();
+  expect(append.mock.calls.some(([, buffer]) => buffer.buffer === slab)).toBe(false);
+  expect(member.receive()).toHaveLength(1);
 });

@@ -2,6 +2,7 @@
 
 import { generate } from 'mqtt-packet';
 import { afterEach, expect, it, vi } from 'vitest';
+import { ByteWriter } from '../../../src/base/bytes.js';
 import { STATUS } from '../../../src/contract/contract.js';
 import { Broker } from '../harness.js';
 
@@ -79,4 +80,50 @@ it('a thread that subscribes to a later topic while the batch is being retained 
   subscriber.take('suback');
   expect(sizes).toEqual([2]);
   expect(subscriber.payloads()).toEqual(['2']);
+});
+
+function sendV5(publisher, ...names) {
+  const packetOf = (name, at) => ({
+    cmd: 'publish',
+    topic: `t/${name}`,
+    qos: 1,
+    retain: true,
+    messageId: at + 1,
+    payload: 'x',
+  });
+  publisher.socket.send(
+    Buffer.concat(names.map((name, at) => generate(packetOf(name, at), { protocolVersion: 5 }))),
+  );
+  broker.pump();
+}
+
+const codesOf = ({ socket }) =>
+  socket.packets.splice(0).map(({ cmd, reasonCode = 0 }) => `${cmd} ${reasonCode}`);
+
+it('a full disk refuses each message of an MQTT 5 client, and keeps it connected', () => {
+  const { publisher, sizes } = open({}, { version: 5 });
+  broker.hasDiskSpace = false;
+  sendV5(publisher, 'a', 'b');
+  broker.hasDiskSpace = true;
+  expect(sizes).toEqual([2]);
+  expect(codesOf(publisher)).toEqual(['puback 151', 'puback 151']);
+});
+
+it('a message that is not retained is refused, also if its stored subscriber has just left', () => {
+  const { publisher, sizes } = open({ limits: { retainedMessagesMax: 1 } }, { version: 5 });
+  const sleeper = broker.connect({ expiry: 100 });
+  sleeper.subscribe('t/#', { qos: 1 });
+  sleeper.cut();
+  for (const name of ['a', 'b']) publisher.publish(`t/${name}`, 'known', { qos: 1 });
+  const { requests } = broker.store.inbox;
+  const inserts = vi.spyOn(requests, 'handle').mockReturnValueOnce();
+  sendV5(publisher, 'a', 'b');
+  const [, , callId] = inserts.mock.calls[0];
+  const { router } = broker.shards[0];
+  // The reply has no receiver for either message.
+  const reply = new ByteWriter().u32(callId).u8(STATUS.OK).u32(0).u32(0).u8(0).u32(0).u32(0).u8(0).view();
+  router.caller.onReply(router.tenant('default').store, reply, 0, reply.length);
+  broker.advance(100);
+  expect(sizes.at(-1)).toBe(2);
+  expect(codesOf(publisher)).toEqual(['puback 16', 'puback 151']);
 });

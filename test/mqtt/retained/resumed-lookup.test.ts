@@ -121,3 +121,17 @@ it.each([false, true])('looks nothing up again if nothing was retained, in a clu
   expect(broker.asked.get(OP.RETAIN_LOOKUP)).toBe(lookups);
   expect(broker.asked.get(OP.INBOX_SUBSCRIBE)).toBe(isInCluster ? 2 : 1);
 });
+
+it('keeps no inherited lookup of a subscription that it has removed', () => {
+  const device = subscribe(1);
+  for (let count = 0; count < 20; count++) {
+    device.sendSubscribe('firmware/59', { qos: 1 });
+    broker.advance(3000);
+    device.sendSubscribe('firmware/59', { qos: 1, rh: 2 });
+    broker.advance(3000);
+    device.sendUnsubscribe('firmware/59');
+    broker.advance(3000);
+  }
+  const { retainedFeed } = broker.shards[0].sessions.get({ tenant: 'default', clientId: 'tracker' });
+  expect(retainedFeed.waiting.size).toBe(0);
+});

@@ -16,6 +16,7 @@
  * | ranges.ts, io/typed-times.ts, io/dates.ts | also shared: the range of a search, and the reading and writing of times |
  * | space.ts, io/disk-share.ts | how much of its disk the archive may use, and which tenant gives way |
  * | file-guard.ts | the files of which the archive thread has died |
+ * | io/directory-lock.ts | the lock that keeps a second node out |
  * | io/tasks.ts, io/node-archive.ts | the archive thread: its tasks, its input and its periodic work |
  * | io/tenant-folder.ts, io/folder-state.ts | the retention and the gaps of one tenant |
  * | io/tenant-files.ts, io/file-names.ts, io/migrate-names.ts | the files of one tenant, their conversion and their recovery |
@@ -38,6 +39,10 @@ import type { MessageProperties } from '../clients/clients.js';
 export const MESSAGE_BYTES_MAX = 2 * 2 ** 20;
 /** A log file has at most this size, and so have the records of a Parquet file. */
 export const LOG_BYTES_MAX = 8 * 2 ** 20;
+
+/** The least problem of a folder: it records everything, but keeps less than its settings say. */
+export const DELETED_EARLY =
+  'its share of the disk is full, so files are deleted before keepDays and bytesMax';
 
 export interface Retention {
   readonly keepDays: number;

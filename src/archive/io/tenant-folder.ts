@@ -2,14 +2,15 @@ import { rmdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { makeDirectoryDurably } from '../../base/io/durable-file.js';
 import { isOutOfSpace, isSystemError } from '../../base/io/system-error.js';
-import type {
-  ArchiveSettings,
-  Deletion,
-  FolderStatus,
-  Gap,
-  GapReason,
-  Retention,
-  TimeRange,
+import {
+  type ArchiveSettings,
+  DELETED_EARLY,
+  type Deletion,
+  type FolderStatus,
+  type Gap,
+  type GapReason,
+  type Retention,
+  type TimeRange,
 } from '../archive.js';
 import type { FileGuard } from '../file-guard.js';
 import { type Coverage, withGap } from '../gaps.js';
@@ -176,7 +177,11 @@ export class TenantFolder {
     this.droppedMessages += messages;
     this.addGap(gap);
     // A large message is no fault of the node, and must not let a tenant change the cluster's health.
-    if (gap.reason !== 'too-large' && this.status.problem === undefined) this.report(gapText(gap));
+    if (gap.reason !== 'too-large' && !this.hasFault) this.report(gapText(gap));
+  }
+
+  private get hasFault(): boolean {
+    return (this.status.problem ?? DELETED_EARLY) !== DELETED_EARLY;
   }
 
   addGap(gap: Gap): void {
@@ -232,7 +237,7 @@ export class TenantFolder {
   /** Deletes the oldest file to make room for other data, and returns whether it could. */
   giveWay(): boolean {
     if (this.files.all.length === 0) return false;
-    this.report('its share of the disk is full, so files are deleted before keepDays and bytesMax');
+    if (this.status.problem === undefined) this.report(DELETED_EARLY);
     return this.delete(this.files.all.slice(0, 1));
   }
 
@@ -326,7 +331,7 @@ export class TenantFolder {
   /** Notes a problem for the status. A lasting problem is logged once a minute. */
   private report(text: string, err?: unknown): void {
     if (this.status.problem === text) return;
-    const isQuiet = this.status.problem !== undefined;
+    const isQuiet = this.hasFault;
     this.problem = { text, untilMs: isQuiet ? this.problem!.untilMs : this.context.nowMs() + PROBLEM_MS };
     const fields = { tenant: this.state.tenant, folder: this.files.folder, err: err && String(err) };
     if (!isQuiet) this.context.warn(fields, `the archive may lack messages: ${text}`);

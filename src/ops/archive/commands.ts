@@ -1,11 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ArchiveSettings, FolderStatus } from '../../archive/archive.js';
+import { DELETED_EARLY } from '../../archive/archive.js';
 import type { NodeState } from '../../archive/changes.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
 import { bytesText } from '../../base/units.js';
 import { quote } from '../../clients/words.js';
 import type { FeatureContext } from '../../control/control.js';
-import { clean, type Finding, wrong } from '../../control/finding.js';
+import { clean, type Finding, note, wrong } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
 import { ok, type Response, refusal } from '../../control/response.js';
 import { DELIVERIES_VERSION } from '../../kv/replicated/records.js';
@@ -246,9 +247,11 @@ export async function archiveFindings({ service }: ArchiveSources): Promise<Find
   const remedy =
     'MQTT clients are not affected. Free some space, set archive.dir to a writable directory on a faster or larger disk, or record fewer topics.';
   return responses.flatMap(({ name, value: { problem, folders } }) => {
-    const first = folders.find(folder => folder.problem !== undefined);
+    const troubled = folders.filter(folder => folder.problem !== undefined);
+    const first = troubled.find(folder => folder.problem !== DELETED_EARLY) ?? troubled[0];
     const cause = problem ?? (first && `${first.problem}, for tenant ${quote(first.tenant)}`);
     if (cause === undefined) return [];
-    return { ...wrong(clean(`the archive of node ${name} lacks messages: ${cause}`), remedy), node: name };
+    const kind = problem === undefined && first?.problem === DELETED_EARLY ? note : wrong;
+    return { ...kind(clean(`the archive of node ${name} lacks messages: ${cause}`), remedy), node: name };
   });
 }

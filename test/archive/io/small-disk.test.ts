@@ -36,7 +36,7 @@ describe.skipIf(lacksSmallDisk())('a small disk', () => {
     await node.pass(5 * SECOND_MS);
     expect(node.archive.status.folders[0]).toMatchObject({
       droppedMessages: 1,
-      problem: expect.stringContaining('full'),
+      problem: expect.stringContaining('its disk is full'),
     });
     await node.restart();
     expect((await node.check()).faults).toEqual([]);

@@ -384,6 +384,12 @@ export class Sink {
 
   onLocalLost(reason: string): void {
     this.forgetStored();
+    this.onNoSession(reason);
+  }
+
+  /** Like `onLocalLost`, but keeps the messages of sessions that are still opening. */
+  onNoSession(reason: string): void {
+    this.subscribedAtMs = undefined;
     this.local = { isReady: false, problem: `${NO_LOCAL_SESSION}: ${reason}` };
     this.report();
   }

@@ -78,6 +78,9 @@ it('a stored sink collects for present and later tenants, and shows a tenant not
     ]),
   );
   expect((await bound.send('GET /api/v1/dead-letters')).body.items).toEqual([]);
+  expect((await run('dead-letters list all --tenant early --json')).stdout).toContain(
+    "the broker's log has the cause",
+  );
   target.statusOf = () => 200;
   expect((await run('dead-letters resend all --tenant early')).code).toBe(0);
 

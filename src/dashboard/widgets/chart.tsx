@@ -59,24 +59,30 @@ function shade(plot: uPlot, gaps: readonly TimeRange[]): void {
   ctx.restore();
 }
 
+function time(seconds: number, hasSeconds: boolean): string {
+  return new Date(seconds * 1000).toLocaleTimeString('en-GB', { timeStyle: hasSeconds ? 'medium' : 'short' });
+}
+
+function day(seconds: number): string {
+  return new Date(seconds * 1000).toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric' });
+}
+
+/** Returns the label of a tick on an axis whose ticks are `step` seconds apart. */
+function tick(seconds: number, step: number): string {
+  if (step < 1) return time(seconds, true) + seconds.toFixed(2).slice(-3);
+  return step >= DAY_SECONDS || time(seconds, true) === '00:00:00' ? day(seconds) : time(seconds, step < 60);
+}
+
+function moment(seconds: number): string {
+  return day(seconds) === day(Date.now() / 1000)
+    ? time(seconds, true)
+    : `${day(seconds)}, ${time(seconds, false)}`;
+}
+
 function optionsOf(
   { lines, format, isMeasured, range, gaps = [], onZoom }: ChartProps,
   width: number,
 ): uPlot.Options {
-  const time = (seconds: number, hasSeconds: boolean) =>
-    new Date(seconds * 1000).toLocaleTimeString('en-GB', { timeStyle: hasSeconds ? 'medium' : 'short' });
-  const day = (seconds: number) =>
-    new Date(seconds * 1000).toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric' });
-  const tick = (seconds: number, step: number) => {
-    if (step < 1) return time(seconds, true) + seconds.toFixed(2).slice(-3);
-    return step >= DAY_SECONDS || time(seconds, true) === '00:00:00'
-      ? day(seconds)
-      : time(seconds, step < 60);
-  };
-  const moment = (seconds: number) =>
-    day(seconds) === day(Date.now() / 1000)
-      ? time(seconds, true)
-      : `${day(seconds)}, ${time(seconds, false)}`;
   const zoom = (plot: uPlot) => {
     const { left, width: pixels } = plot.select;
     const msAt = (position: number) => 1000 * plot.posToVal(position, 'x');

@@ -19,6 +19,9 @@ import type { SinkThread, TargetHandle } from './sink-thread.js';
 import { SparkplugInput } from './sparkplug-input.js';
 import { type KnownTenants, type SessionState, TenantSessions } from './tenant-sessions.js';
 
+/** A tenant can read its dead letters, and the answer of a target for all tenants may describe that target. */
+const HIDDEN_REASON = "the sink could not write the message; the broker's log has the cause";
+
 export interface SinkBridgeOptions {
   readonly name: string;
   readonly settings: BridgeSettings;
@@ -110,7 +113,11 @@ export class SinkBridge {
           this.sparkplug?.flush();
         }),
       deadLetter: (_, reason, done, numbered) =>
-        lettersOf(numbered.tenant ?? tenant).send(numbered, reason, done),
+        lettersOf(numbered.tenant ?? tenant).send(
+          numbered,
+          settings.allTenants ? HIDDEN_REASON : reason,
+          done,
+        ),
       flushSoon: () => setImmediate(() => this.isClosed || this.sink.flush()),
       onStateChanged,
     });

@@ -13,7 +13,7 @@ export type SessionState = 'absent' | 'opening' | 'subscribed' | 'failed';
 
 export interface TenantSessionsOptions {
   readonly tenants: KnownTenants;
-  readonly sink: Pick<Sink, 'isFullFor' | 'forgetStoredOf' | 'onLocalReady' | 'onLocalLost'>;
+  readonly sink: Pick<Sink, 'isFullFor' | 'forgetStoredOf' | 'onLocalReady' | 'onNoSession'>;
   /** Returns the settings of the session in a tenant. */
   optionsFor(tenant: string): Omit<OwnSessionOptions, 'isFull' | 'onReady' | 'onLost'>;
   /** Called when a tenant's queue will send its unacknowledged messages again. */
@@ -31,6 +31,8 @@ export class TenantSessions {
   /** The reason why each session has failed, until it has subscribed again. A session in neither set is still opening. */
   private readonly problems = new Map<string, string>();
   private hasStarted = false;
+  /** True if the last report had no problem. */
+  private wasWhole = false;
 
   constructor(options: TenantSessionsOptions) {
     this.options = options;
@@ -57,6 +59,7 @@ export class TenantSessions {
   }
 
   disconnect(): void {
+    this.wasWhole = false;
     for (const session of this.sessions.values()) session.disconnect();
   }
 
@@ -99,9 +102,12 @@ export class TenantSessions {
     this.hasStarted ||= tenants.isComplete && subscribed.size + problems.size === tenants.names.size;
     if (!this.hasStarted) return;
     const [first] = problems;
-    if (first === undefined) return sink.onLocalReady([]);
+    const { wasWhole } = this;
+    this.wasWhole = first === undefined;
+    // A hand-over relies on the time since which all sessions have been subscribed, which a new tenant must not reset.
+    if (first === undefined) return wasWhole ? undefined : sink.onLocalReady([]);
     const [tenant, reason] = first;
-    if (subscribed.size === 0) return sink.onLocalLost(reason);
+    if (subscribed.size === 0) return sink.onNoSession(reason);
     const others = problems.size > 1 ? ` and ${problems.size - 1} more` : '';
     sink.onLocalReady([`${NO_LOCAL_SESSION} in the tenant ${tenant}${others}: ${reason}`]);
   }

@@ -435,7 +435,7 @@ describe('retained messages', () => {
     expect(broker.counter(DROPS + DROP.STORE_UNAVAILABLE)).toBe(1);
     publisher.sendPublish('r/1', '1', { qos: 1, retain: true });
     broker.pump();
-    publisher.take('disconnect', { reasonCode: 0x83 });
+    publisher.take('puback', { reasonCode: 0x97 });
     expect(broker.counter(DROPS + DROP.STORE_UNAVAILABLE)).toBe(2);
     broker.hasDiskSpace = true;
   });

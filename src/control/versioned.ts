@@ -2,6 +2,7 @@
 import { version } from '../base/data.js';
 import { isObject } from '../base/json.js';
 import { NO_VERSION } from '../base/no-version.js';
+import { ALL_TENANTS } from '../plugin/login-name.js';
 import { ANY_VERSION, type VersionConflict } from '../records/versions.js';
 import { shapeOf } from './extras.js';
 import type { ApiRequest, Reply, Route } from './route.js';
@@ -16,10 +17,14 @@ export function expectedVersion(headers: ApiRequest['headers']): string | undefi
  * Leaves out the fields that a GET has added to the settings. Only a body with `version` is such a row, so a request that
  * tries to set the state by itself is still refused.
  */
-export function withoutState({ isVersioned, body: schema, response }: Route, body: unknown): unknown {
+export function withoutState({ isVersioned, scope, body: schema, response }: Route, body: unknown): unknown {
   if (!isVersioned || !isObject(body) || body.version === undefined) return body;
+  // Any other tenant stays, so that one tenant's row is not stored for all by mistake.
+  const isForAllTenants = scope === 'cluster' && body.tenant === ALL_TENANTS;
   const isState = (key: string) =>
-    key !== 'tenant' && Object.hasOwn(shapeOf(response), key) && !Object.hasOwn(shapeOf(schema), key);
+    (key !== 'tenant' || isForAllTenants) &&
+    Object.hasOwn(shapeOf(response), key) &&
+    !Object.hasOwn(shapeOf(schema), key);
   return Object.fromEntries(Object.entries(body).filter(([key]) => !isState(key)));
 }
 

@@ -44,6 +44,12 @@ describe('the text of a field', () => {
     expect(() => settingsOf(bridge.mqtt, { [key]: text })).toThrow(reason),
   );
 
+  it('keeps the numbers and the structure of a body to which a line is added', () => {
+    const body = { version: 2, user: { name: 'ann' }, text: '3' };
+    const text = `${fieldText({ key: 'body' }, body)}\nmore: 4`;
+    expect(settingsOf(login.http, { body: text }, { body })).toEqual({ body: { ...body, more: '4' } });
+  });
+
   it('leaves a stored certificate with CRLF as it is, because a change would drop the password', () => {
     const stored = { caPem: 'a\r\nb\r\n' };
     expect(fieldText({ key: 'caPem' }, stored.caPem)).toBe('a\nb\n');

@@ -1,5 +1,9 @@
 /** `shoalmq export` and `shoalmq apply` on one node, and the versions of stored settings. */
+import { createHmac } from 'node:crypto';
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { makeChanges } from '../../src/cli/setup/apply.js';
 import { SetupDocument } from '../../src/cli/setup/document.js';
@@ -16,6 +20,8 @@ const api = new ApiClient(broker);
 const EXAMPLE = /```yaml\n(.*?)```/s.exec(readFileSync('docs/apply.md', 'utf8'))![1]!;
 const SECRETS = { BACKEND_PASSWORD: 'open sesame', HOOK_TOKEN: 't0ken' };
 const EXPORTED_SECRETS = { BRIDGES_HOOK_HEADERS_AUTHORIZATION: 'Bearer t0ken' };
+const KEY = 'k'.repeat(32);
+const DENIAL = { permission: 'deny', action: 'all', topic: 'secret/#' };
 const NO_DIFFERENCES = 'there are no differences\n';
 
 function run(args: string[], input = '', env: NodeJS.ProcessEnv = { ...SECRETS, ...EXPORTED_SECRETS }) {
@@ -56,6 +62,118 @@ describe('rules that a file has together', () => {
     await lamp!.expect('publish', { topic: 'lamp/set' });
     await applied('{}', '--prune');
     expect(await exported()).toBe('unmatchedTopics:\n  - deny: true\n');
+  });
+});
+
+describe('settings that were stored through the API', () => {
+  afterEach(async () => void (await applied('{}', '--prune', '--yes')));
+  const store = async (path: string, body: object) => {
+    const response = await api.send(`PUT /api/v1/${path}`, body);
+    expect(response.status, response.body.error).toBe(200);
+  };
+  const env = new Proxy<NodeJS.ProcessEnv>(
+    {},
+    { get: (_, name) => (/^AUTH_/.test(String(name)) ? KEY : undefined) },
+  );
+  const applyWithKey = async (text: string) => {
+    const { code, stdout, stderr } = await run(['apply', '-'], text, env);
+    expect(code, stderr).toBe(0);
+    return stdout;
+  };
+
+  it('keep the clients of a chain connected, although the export writes its values in another form', async () => {
+    await store('definitions/chains/login', {
+      links: [{ kind: 'jwt', secret: KEY, audience: ['mqtt'], claims: { b: 'x', a: 'y' } }],
+    });
+    const signed = [{ alg: 'HS256' }, { sub: 'ann', aud: 'mqtt', a: 'y', b: 'x', exp: 2 ** 32 }]
+      .map(part => Buffer.from(JSON.stringify(part)).toString('base64url'))
+      .join('.');
+    const password = `${signed}.${createHmac('sha256', KEY).update(signed).digest('base64url')}`;
+    const client = await connect(broker, { version: 5, username: 'ann', password });
+    const text = await exported();
+    expect(await applyWithKey(text)).toBe(NO_DIFFERENCES);
+    await applyWithKey(text.replace(/( +)audience/, '$1jwksRefreshSeconds: 7\n$&'));
+    const { chains } = (await api.send('GET /api/v1/definitions')).body;
+    expect(JSON.stringify(chains)).toContain('"audience":["mqtt"],"claims":{"b":"x","a":"y"}');
+    await client.subscribe('still/connected');
+  });
+
+  it('keep the structure of a body', async () => {
+    const user = { name: `$${'{username}'}`, password: `$${'{password}'}`, key: KEY };
+    const body = { version: 2, user, list: [true, null, '', KEY] };
+    await store('definitions/chains/login', {
+      links: [{ kind: 'http', url: 'http://127.0.0.1:1', body }],
+      force: true,
+    });
+    const text = await exported();
+    expect(text).not.toContain(KEY);
+    expect(await applyWithKey(text)).toBe(NO_DIFFERENCES);
+  });
+
+  it('keep the denials for a whole name, or show that they end', async () => {
+    await store('access-rules/users/far%2Fbob', { rules: [DENIAL] });
+    const text = await exported();
+    expect(text).toContain('wholeNameTenant: default');
+    await applied('{}', '--prune');
+    await applied(text);
+    const [item] = (await api.send('GET /api/v1/access-rules')).body.items;
+    await store('access-rules/users/bob', item);
+    expect(await exported()).toBe(text);
+    expect(await applied(text.replace(/ +wholeNameTenant.*\n/, ''), '--dry-run')).toContain(
+      '- wholeNameTenant',
+    );
+    expect((await apply(text.replace('Tenant: default', 'Tenant: other'))).stderr).toMatch(
+      /line 2: .*must be that tenant/,
+    );
+    const bound = await api.newKey('far', 'administrator', 'far');
+    const put = (name: string) => bound.send(`PUT /api/v1/access-rules/users/${name}`, item);
+    expect([(await put('bob')).status, (await put('eve')).status]).toEqual([200, 403]);
+  });
+
+  it('are taken back as rules for all tenants only if they are such rules', async () => {
+    await store('access-rules/all-tenants/all', { rules: [DENIAL] });
+    const [item] = (await api.send('GET /api/v1/access-rules')).body.items;
+    await store('access-rules/all-tenants/all', item);
+    expect(
+      (await api.send('PUT /api/v1/access-rules/all-tenants/all', { ...item, tenant: 'a' })).status,
+    ).toBe(400);
+  });
+});
+
+describe('a file that cannot be applied as it is written', () => {
+  it.each([
+    [
+      'unmatchedTopics: [{ tenant: old, deny: false }]\naccessRules: [{ allTenants: true, rules: [allow all a] }]',
+      [],
+      'none can be an exception',
+    ],
+    ['tenants: { acme: {} }', ['--tenant', 'acmee'], 'no settings of the tenant "acmee"'],
+    ['archive: { keepDays: 30 }', [], 'limits that apply to no tenant'],
+  ])('is refused: %s', async (text, options, message) =>
+    expect(await apply(text, '--check', ...options)).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining(message),
+    }),
+  );
+
+  it.each([
+    'accessRules: [{ allTenants: true, rules: [deny all a] }]',
+    "archive: { filters: ['$SYS/brokers/#'] }",
+  ])('is refused while planning if the cluster is not upgraded: %s', async text => {
+    const before = await exported();
+    expect((await apply(text, '--check')).code).toBe(2);
+    expect(await exported()).toBe(before);
+    const older = createServer(async ({ method, url }, response) => {
+      const { status, body } =
+        method === 'GET' ? await api.send(`GET ${url}`) : { status: 409, body: { error: 'upgrade first' } };
+      response.writeHead(status, { 'Content-Type': 'application/json' }).end(JSON.stringify(body));
+    });
+    onTestFinished(() => void older.close());
+    await once(older.listen(0, '127.0.0.1'), 'listening');
+    const port = { ...api.port, url: `http://127.0.0.1:${(older.address() as AddressInfo).port}` };
+    await expect(planChanges(new SetupDocument('file', text, {}), { port })).rejects.toThrow(
+      /line 1: .*upgrade first/,
+    );
   });
 });
 

@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { z } from 'zod';
 import { call } from '../../api/io/client.js';
+import { EVENTS_FILTER } from '../../base/event-names.js';
 import { NO_VERSION } from '../../base/no-version.js';
 import { counted, quote } from '../../clients/words.js';
 import { archiveKeys } from '../../config/archive.js';
@@ -20,6 +21,11 @@ export const archiveSections = {
       ...limits,
       tenants: z.array(tenantSettings).optional(),
     })
+    .refine(
+      ({ filters, tenants = [], keepDays, bytesMax }) =>
+        filters !== undefined || tenants.length > 0 || (keepDays ?? bytesMax) === undefined,
+      "has limits that apply to no tenant; add filters or tenants, or set them in the nodes' configuration",
+    )
     .optional(),
 };
 
@@ -84,6 +90,9 @@ export const ARCHIVES: Kind<Settings, z.output<z.ZodObject<typeof archiveSection
         const body = { ...defaults, ...value } as Settings & Limits;
         const details = detailsOf({ filters, keepDays, bytesMax }, body);
         if (details.length === 0) return undefined;
+        // The cluster refuses this filter until it has upgraded its format.
+        if (body.filters.includes(EVENTS_FILTER))
+          await call(port, `PUT ${PATH}`, { tenant, body, dryRun: true });
         return {
           details,
           loss: row && (await lossOf(context, tenant, row, body)),

@@ -118,6 +118,7 @@ export class SetupDocument {
       return node.items.map((item, at) => this.read(item, element, this.placed(path, at, item)));
     }
     if (!isEmpty(node)) return this.readScalar(node as Scalar, schema, path);
+    if (requestPartOf(path) === 'body' && isScalar(node) && node.source) return null;
     if (schema instanceof z.ZodObject && typeof path.at(-1) === 'string') return {};
     if (schema instanceof z.ZodMap || (schema instanceof z.ZodArray && path.length <= 2)) return undefined;
     // A forgotten name must not turn the rules of one user into rules for all.
@@ -168,6 +169,7 @@ export class SetupDocument {
     if (
       /^\$\{\w+\}$/.test(text) &&
       text === textOf(node) &&
+      requestPartOf(path) === undefined &&
       /^(password|passphrase|secret|url)$/.test(String(path.at(-1)))
     )
       this.addFault(path, 'names a variable in lower case; write its name in capitals');
@@ -202,6 +204,11 @@ export class SetupDocument {
     if (offset !== undefined) this.offsets.set(JSON.stringify(inner), offset);
     return inner;
   }
+}
+
+/** Says whether a value lies inside the `body` or the `headers` of a source, where users choose the keys. */
+function requestPartOf([section, , , key, inner]: Path): 'body' | 'headers' | undefined {
+  return section === 'auth' && inner !== undefined && (key === 'body' || key === 'headers') ? key : undefined;
 }
 
 function isEmpty(node: unknown): boolean {

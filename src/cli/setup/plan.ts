@@ -66,6 +66,7 @@ export async function planChanges(document: SetupDocument, options: Context): Pr
   const wanted = kinds.map(kind => checkedEntries(kind, file, document));
   document.throwFaults();
   const parts = await Promise.all(kinds.map((kind, at) => readPart(kind, wanted[at]!, context)));
+  if (file.onlyTenant === undefined) checkTenant(context.tenant, parts, document);
   const stages: Stage[] = [];
   for (const part of parts) stages.push(...(await updatesOf(part, file, document)));
   document.throwFaults();
@@ -79,6 +80,14 @@ export async function planChanges(document: SetupDocument, options: Context): Pr
     kept: context.prune ? [] : parts.flatMap(({ surplus }) => surplus.map(({ title }) => title)),
     undeclaredTenants: [...used].filter(tenant => !declared.has(tenant)),
   };
+}
+
+/** A misspelt --tenant selects nothing, which would look like a cluster that matches the file. */
+function checkTenant(tenant: string | undefined, parts: readonly Part[], document: SetupDocument): void {
+  if (tenant === undefined || tenant === DEFAULT_TENANT) return;
+  const entries = parts.flatMap(({ wanted, present }) => [...wanted, ...present.entries]);
+  if (!entries.some(entry => entry.tenant === tenant))
+    document.addFault([], `and the cluster have no settings of the tenant ${quote(tenant)}; check --tenant`);
 }
 
 function checkedEntries(kind: AnyKind, file: SetupFile, document: SetupDocument): readonly Wanted<unknown>[] {

@@ -8,7 +8,8 @@ import { RULES_MAX, readRules } from '../../auth/chain/topic-rules.js';
 import { NO_VERSION } from '../../base/no-version.js';
 import { quote } from '../../clients/words.js';
 import { rulePathOf } from '../../ops/access/rule-paths.js';
-import { ALL_TENANTS, splitLogin } from '../../plugin/login-name.js';
+import { wholeNameError } from '../../ops/access/user-names.js';
+import { ALL_TENANTS, joinLogin, splitLogin } from '../../plugin/login-name.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { NAME_LENGTH_MAX, tenantError } from '../../records/access.js';
 import {
@@ -62,7 +63,13 @@ export const ruleSections = {
   accessRules: z
     .array(
       z
-        .strictObject({ ...scopeKeys, user: name, client: name, rules: z.array(line).max(RULES_MAX) })
+        .strictObject({
+          ...scopeKeys,
+          user: name,
+          client: name,
+          wholeNameTenant: tenantName.optional(),
+          rules: z.array(line).max(RULES_MAX),
+        })
         .refine(hasOneScope, ONE_SCOPE)
         .refine(
           ({ user, client }) => user === undefined || client === undefined,
@@ -83,14 +90,18 @@ type File = z.output<z.ZodObject<typeof ruleSections>>;
 
 interface List extends Subject {
   readonly lines: readonly string[];
+  readonly wholeNameTenant?: string | undefined;
 }
 
-function entryOf({ tenant, kind, name }: Subject, lines: readonly string[]): Entry<List> {
+function entryOf(
+  { tenant, kind, name, wholeNameTenant }: Omit<List, 'lines'>,
+  lines: readonly string[],
+): Entry<List> {
   const whom = kind === 'all' ? 'all clients' : `the ${kind} ${quote(name)}`;
   return {
     title: `access rules of ${whom}${ofTenant(tenant)}`,
     tenant,
-    value: { tenant, kind, name, lines },
+    value: { tenant, kind, name, lines, wholeNameTenant: lines.length === 0 ? undefined : wholeNameTenant },
   };
 }
 
@@ -105,6 +116,12 @@ function changedLines(before: readonly string[], after: readonly string[]): stri
   const middle = (lines: readonly string[], sign: string) =>
     lines.slice(start, lines.length - end).map(text => `${sign} ${text}`);
   return [...middle(before, '-'), ...middle(after, '+')];
+}
+
+function shownLines(list: List | undefined): readonly string[] {
+  if (list?.wholeNameTenant === undefined) return list?.lines ?? [];
+  const user = `${quote(joinLogin(list.tenant, list.name))}${ofTenant(list.wholeNameTenant)}`;
+  return [...list.lines, `wholeNameTenant: the denials also apply to the user whose whole name is ${user}`];
 }
 
 const readLists = new WeakMap<Context, ReturnType<typeof listsFrom>>();
@@ -123,33 +140,39 @@ function storedLists(context: Context): ReturnType<typeof listsFrom> {
 export const ACCESS_RULES: Kind<List, File> = {
   read: async context => ({
     entries: await storedLists(context),
-    compare({ value }, stored) {
+    async compare({ value }, stored) {
       if (isDeepStrictEqual(value, stored?.value)) return undefined;
+      const { wholeNameTenant } = value;
+      const error = wholeNameError(value, wholeNameTenant);
+      if (error !== undefined) throw new EntryError(error);
       const [path, input] = rulePathOf(value);
       const request = {
         ...input,
         ifMatch: stored?.version ?? NO_VERSION,
-        body: { rules: rulesOf(value), defersDenial: true },
+        body: { rules: rulesOf(value), wholeNameTenant, defersDenial: true },
       };
+      // The cluster refuses such rules while it has nodes of an earlier release.
+      if (value.tenant === ALL_TENANTS) await call(context.port, `PUT ${path}`, { ...request, dryRun: true });
       return {
-        details: changedLines(stored?.value.lines ?? [], value.lines),
+        details: changedLines(shownLines(stored?.value), shownLines(value)),
         make: () => call(context.port, `PUT ${path}`, request),
       };
     },
     prune({ value, version }) {
       const [path, input] = rulePathOf(value);
       return {
-        details: changedLines(value.lines, []),
+        details: changedLines(shownLines(value), []),
         make: () => call(context.port, `DELETE ${path}`, { ...input, ifMatch: version }),
       };
     },
   }),
   write: entries => ({
-    accessRules: entries.map(({ value: { tenant, kind, name, lines } }) => ({
+    accessRules: entries.map(({ value: { tenant, kind, name, lines, wholeNameTenant } }) => ({
       ...(kind === 'user' && name.includes('/') && tenant === DEFAULT_TENANT
         ? { tenant }
         : tenantKeys(tenant)),
       ...(kind !== 'all' && { [kind]: name }),
+      ...(wholeNameTenant !== undefined && { wholeNameTenant }),
       rules: lines,
     })),
   }),
@@ -157,7 +180,10 @@ export const ACCESS_RULES: Kind<List, File> = {
     accessRules.map((list, at) => {
       const kind = list.user !== undefined ? 'user' : list.client !== undefined ? 'client' : 'all';
       const subject = { tenant: scopeOf(list), kind, name: list.user ?? list.client ?? '' } as const;
-      return { ...entryOf(subject, list.rules), path: ['accessRules', at] };
+      return {
+        ...entryOf({ ...subject, wholeNameTenant: list.wholeNameTenant }, list.rules),
+        path: ['accessRules', at],
+      };
     }),
 };
 
@@ -188,6 +214,11 @@ export const UNMATCHED_TOPICS: Kind<boolean, File> = {
       ...tenants,
       ...(tenants.includes(ALL_TENANTS) ? lists.map(({ tenant }) => tenant) : []),
     ]);
+    let willAllDeny: boolean | undefined;
+    const allDeny = (file: File): boolean =>
+      (willAllDeny ??=
+        denying.has(ALL_TENANTS) ||
+        UNMATCHED_TOPICS.wanted(file).some(({ tenant, value }) => tenant === ALL_TENANTS && value));
     let planned: readonly List[] | undefined;
     /** Returns the lists that the run will store. An empty one stands for a list that it will delete. */
     const listsOf = (file: File) =>
@@ -200,6 +231,10 @@ export const UNMATCHED_TOPICS: Kind<boolean, File> = {
       async compare({ tenant: scope, value: denies }, stored, file) {
         if (!denies && stored !== undefined)
           throw new EntryError('it has begun, and cannot end; add the rule "allow all #" instead');
+        if (!denies && allDeny(file))
+          throw new EntryError(
+            'all tenants deny them, so none can be an exception; give this tenant the rule "allow all #" instead',
+          );
         if (!denies || stored !== undefined || denying.has(ALL_TENANTS)) return undefined;
         const trial = listsOf(file)
           .filter(({ tenant }) => scope === ALL_TENANTS || tenant === ALL_TENANTS || tenant === scope)

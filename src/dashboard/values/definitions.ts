@@ -13,7 +13,7 @@ export function textOf(value: unknown): string {
   if (Array.isArray(value)) return value.join(', ');
   if (typeof value !== 'object' || value === null) return String(value ?? '');
   return Object.entries(value)
-    .map(([name, one]) => `${name}: ${one}`)
+    .map(([name, one]) => `${name}: ${typeof one === 'string' ? one : JSON.stringify(one)}`)
     .join('\n');
 }
 
@@ -23,7 +23,7 @@ export function fieldText({ key }: Field, value: unknown): string {
 }
 
 /** @throws FieldError. */
-export function parseField(field: Field, text: string): unknown {
+export function parseField(field: Field, text: string, stored?: unknown): unknown {
   const { key, type } = field;
   const itemsOf = (separator: string | RegExp) =>
     text
@@ -39,9 +39,20 @@ export function parseField(field: Field, text: string): unknown {
       // The name of a claim may contain colons.
       const [, left, right] = /^(\S+?)\s*:\s(.*)$/.exec(line) ?? /^(.+?):(?!\/\/)(.*)$/.exec(line) ?? [];
       if (left === undefined) throw new FieldError(key, 'write each line as NAME: VALUE');
-      return [left.trim(), right!.trim()];
+      const name = left.trim();
+      return [name, likeStored(right!.trim(), (stored as Settings | undefined)?.[name])];
     }),
   );
+}
+
+/** A number or a structure in a mapping is shown as JSON, and is read back as that. */
+function likeStored(text: string, stored: unknown): unknown {
+  if (stored === undefined || typeof stored === 'string') return text;
+  try {
+    return JSON.parse(text);
+  } catch {
+    return text;
+  }
 }
 
 /** Applies a form to the stored settings. A field that was emptied becomes null, which also removes a secret. */
@@ -51,7 +62,7 @@ export function settingsOf(fields: readonly Field[], texts: Texts, stored: Setti
   );
   const entries = edited.map(field => [
     field.key,
-    texts[field.key] === '' ? null : parseField(field, texts[field.key]!),
+    texts[field.key] === '' ? null : parseField(field, texts[field.key]!, stored[field.key]),
   ]);
   return { ...stored, ...Object.fromEntries(entries) };
 }

@@ -34,7 +34,7 @@ import { DELAYED_PREFIX } from '../../topic/delay.js';
 import { type StoredSource, unrestrictedTenants } from './doctor.js';
 import type { LockOutForecast } from './lock-outs.js';
 import { typoWarnings } from './typos.js';
-import { type UserName, userNamed } from './user-names.js';
+import { type UserName, userNamed, wholeNameError } from './user-names.js';
 
 /**
  * The routes for the users and rules that are stored in the cluster. A list without a tenant shows all tenants, and any
@@ -120,6 +120,7 @@ const REPLACEMENT = {
   isVersioned: true,
   body: z.strictObject({
     rules: z.array(rule).max(RULES_MAX).describe('The first rule that matches decides.'),
+    wholeNameTenant: ruleList.shape.wholeNameTenant,
     defersDenial: z
       .boolean()
       .optional()
@@ -349,12 +350,18 @@ async function replaceRules(sources: RuleSources, subject: Subject, request: Rep
   const id = ruleListId(subject);
   const rules = readRules(request.body.rules);
   if (typeof rules === 'string') return refusal(400, rules);
-  const refused = invalid(tenantError(subject.tenant)) ?? overLimit(sources.records, RULE_LIST, id, request);
+  const stated = request.body.wholeNameTenant;
+  const refused =
+    invalid(tenantError(subject.tenant) ?? wholeNameError(subject, stated)) ??
+    overLimit(sources.records, RULE_LIST, id, request);
   if (refused !== undefined) return refused;
+  const isAdded = stated !== undefined && stated !== sources.records.get(RULE_LIST, id)?.wholeNameTenant;
+  if (isAdded && stated !== (request.caller?.tenant ?? stated))
+    return refusal(403, 'wholeNameTenant names another tenant than the one to which the key is bound');
   const isForAllTenants = subject.tenant === ALL_TENANTS;
   if (isForAllTenants) await sources.requireAllTenantsSupport();
   const wholeNameTenant =
-    rules.length === 0 ? undefined : wholeNameTenantOf(sources.records, subject, request);
+    rules.length === 0 ? undefined : (stated ?? wholeNameTenantOf(sources.records, subject, request));
   const stored = {
     ...subject,
     rules,

@@ -1,5 +1,6 @@
+import type { Subject } from '../../auth/chain/stored-rules.js';
 import type { ApiRequest } from '../../control/route.js';
-import { splitLogin } from '../../plugin/login-name.js';
+import { ALL_TENANTS, splitLogin } from '../../plugin/login-name.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import type { User } from '../../records/access.js';
 
@@ -18,4 +19,12 @@ export function userNamed(
   const whole = { tenant: tenant ?? DEFAULT_TENANT, name };
   if (login.tenant !== (tenant ?? login.tenant) || find(whole) !== undefined) return whole;
   return { tenant: login.tenant, name: login.user };
+}
+
+/** Returns the reason why the rules of a subject cannot have this `wholeNameTenant`. */
+export function wholeNameError({ tenant, kind }: Subject, other: string | undefined): string | undefined {
+  if (other === undefined) return undefined;
+  return kind === 'user' && tenant !== ALL_TENANTS && [tenant, DEFAULT_TENANT].includes(other)
+    ? undefined
+    : `wholeNameTenant needs the rules of a user in one tenant, and must be that tenant or "${DEFAULT_TENANT}"`;
 }

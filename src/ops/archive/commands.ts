@@ -132,6 +132,7 @@ export async function changeSettings(
   change: SettingsChange,
   isBound: boolean,
   ifMatch?: string,
+  isDryRun = false,
 ): Promise<Response<TenantReport & Pending>> {
   const { context, records, stored } = sources;
   if (settingsInFile(context.config).has(tenant))
@@ -147,6 +148,7 @@ export async function changeSettings(
   const allowedBytes = Math.max(context.config.archive.bytesMax, stored.get(tenant)?.settings?.bytesMax ?? 0);
   if (isBound && (change.bytesMax ?? 0) > allowedBytes)
     return refusal(403, `only a key for all tenants can raise bytesMax above ${bytesText(allowedBytes)}`);
+  if (isDryRun) return ok({ ...(await reportArchive(sources, tenant)).items[0]!, pending: [] });
   const changedAtMs = await update(
     sources,
     tenant,

@@ -99,10 +99,23 @@ function settingsRoutes(sources: ArchiveSources) {
         keepDays: archiveKeys.keepDays.optional(),
         bytesMax: archiveKeys.bytesMax.optional().describe('The limit on each node.'),
       }),
+      query: z.object({
+        dryRun: z
+          .stringbool()
+          .default(false)
+          .describe('Only check the settings, and return the present ones.'),
+      }),
       response: tenantReport.extend({ pending }),
       isVersioned: true,
-      handle: ({ body, tenant, caller, ifMatch }) =>
-        changeSettings(sources, tenantIn({ tenant }), body, caller?.tenant !== undefined, ifMatch),
+      handle: ({ body, query, tenant, caller, ifMatch }) =>
+        changeSettings(
+          sources,
+          tenantIn({ tenant }),
+          body,
+          caller?.tenant !== undefined,
+          ifMatch,
+          query.dryRun,
+        ),
     }),
     route({
       ...CHANGING,

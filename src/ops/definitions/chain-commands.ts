@@ -1,6 +1,7 @@
 /** Stores, tries and deletes chains. Each command throws a RecordsError to refuse, and answers when its change is in force. */
 
 import { isDeepStrictEqual } from 'node:util';
+import { changedKeys, withoutDefaults } from '../../config/defaults.js';
 import { withReadFields } from '../../config/readings.js';
 import type { ChainName, StoredChains } from '../../config/stored-chains.js';
 import { clean } from '../../control/finding.js';
@@ -44,7 +45,23 @@ function resolve(name: ChainName, edit: Chain, stored: Chain | undefined): Chain
   const chain = { links, anonymous: edit.anonymous === true };
   const problem = links.map(hiddenKeyError).find(Boolean) ?? checkChain(name, chain).problem;
   if (problem !== undefined) throw new RecordsError('invalid', problem);
-  return chain;
+  return { ...chain, links: links.map((link, at) => withStoredForms(name, link, at, stored?.links ?? [])) };
+}
+
+/**
+ * Keeps the stored form of each value whose meaning stays, such as `[a]` for `a`, or the order of a mapping. A source's id
+ * depends on that form, and a new id disconnects its clients. The forms come from the most similar stored source.
+ */
+function withStoredForms(name: ChainName, link: Settings, at: number, stored: readonly Settings[]): Settings {
+  const plain = (source: Settings) => withoutDefaults(SOURCE_SCHEMAS[name].element, source);
+  const [nearest] = [...stored.slice(at), ...stored.slice(0, at)]
+    .filter(({ kind }) => kind === link.kind)
+    .map(source => ({ source, changed: changedKeys(plain(source), plain(link)) }))
+    .sort((one, other) => one.changed.length - other.changed.length);
+  const kept = Object.entries(nearest?.source ?? {}).filter(
+    ([key]) => Object.hasOwn(link, key) && !nearest!.changed.includes(key),
+  );
+  return { ...link, ...Object.fromEntries(kept) };
 }
 
 function requireNotInFile(states: States, name: ChainName): void {

@@ -6,7 +6,7 @@ import { HIDDEN, shownTargetUrl } from '../../config/redaction.js';
 import type { Settings } from '../../records/definitions.js';
 
 export const SECRET_KEYS: readonly string[] = ['password', 'passphrase', 'keyPem', 'secret'];
-/** Each value of these mappings is a secret, unless it is only a placeholder. */
+/** Each header, and each text in a body, is a secret, unless it is empty or only a placeholder. */
 const MAPPING_KEYS: readonly string[] = ['headers', 'body'];
 const URL_KEYS: readonly string[] = ['url', 'jwksUrl'];
 /** These keys decide who receives a secret, and in which form. */
@@ -22,14 +22,22 @@ export function withoutSecrets(settings: Settings): Settings {
   return mapValues(settings, (value, key) => {
     if (URL_KEYS.includes(key)) return Array.isArray(value) ? value.map(hiddenUrl) : hiddenUrl(value);
     if (MAPPING_KEYS.includes(key))
-      return isObject(value)
-        ? mapValues(value, one => (typeof one === 'string' && PLACEHOLDER.test(one) ? one : HIDDEN))
-        : HIDDEN;
+      return isObject(value) ? mapValues(value, key === 'body' ? withHiddenTexts : hiddenValue) : HIDDEN;
     // Many files of certificates also hold the key.
     return SECRET_KEYS.includes(key) || (typeof value === 'string' && PRIVATE_KEY.test(value))
       ? HIDDEN
       : value;
   });
+}
+
+function hiddenValue(value: unknown): unknown {
+  return typeof value === 'string' && (value === '' || PLACEHOLDER.test(value)) ? value : HIDDEN;
+}
+
+function withHiddenTexts(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(withHiddenTexts);
+  if (isObject(value)) return mapValues(value, withHiddenTexts);
+  return typeof value === 'string' ? hiddenValue(value) : value;
 }
 
 /** The schema allows no secret among the parameters of PostgreSQL. */
@@ -45,6 +53,15 @@ function targetOf(settings: Settings): unknown {
   return [TARGET_KEYS.map(key => [settings[key] ?? []].flat()), hosts];
 }
 
+/** A list of another length gets nothing back, because its items may have moved. */
+function restored(value: unknown, before: unknown): unknown {
+  if (Array.isArray(value) && Array.isArray(before) && value.length === before.length)
+    return value.map((one, at) => restored(one, before[at]));
+  if (isObject(value) && isObject(before))
+    return mapValues(value, (one, name) => (Object.hasOwn(before, name) ? restored(one, before[name]) : one));
+  return value === HIDDEN ? before : value;
+}
+
 /** Fills in each secret that an edit leaves out or repeats in its hidden form. */
 function filled(edit: Settings, stored: Settings): Settings {
   const omitted = Object.entries(stored).filter(([key]) => [...SECRET_KEYS, ...MAPPING_KEYS].includes(key));
@@ -53,11 +70,7 @@ function filled(edit: Settings, stored: Settings): Settings {
     if (before === undefined) return value;
     if (URL_KEYS.includes(key))
       return isDeepStrictEqual([value].flat(), [before].flat().map(hiddenUrl)) ? before : value;
-    if (isObject(value) && isObject(before))
-      return mapValues(value, (one, name) =>
-        one === HIDDEN && Object.hasOwn(before, name) ? before[name] : one,
-      );
-    return value === HIDDEN ? before : value;
+    return restored(value, before);
   });
   return { ...Object.fromEntries(omitted), ...given };
 }

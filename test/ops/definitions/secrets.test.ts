@@ -32,6 +32,13 @@ describe('the secrets of a definition', () => {
     expect(withKeptSecrets({ ...shown, timeoutMs: 100 }, stored)).toEqual({ ...stored, timeoutMs: 100 });
   });
 
+  it('are only the texts of a body, and are not guessed in a list that has changed its length', () => {
+    const stored = { body: { version: 2, on: true, keys: ['old', 'new'] } };
+    expect(withoutSecrets(stored)).toEqual({ body: { version: 2, on: true, keys: [HIDDEN, HIDDEN] } });
+    expect(withKeptSecrets(withoutSecrets(stored), stored)).toEqual(stored);
+    expect(withKeptSecrets({ body: { keys: [HIDDEN] } }, stored)).toEqual({ body: { keys: [HIDDEN] } });
+  });
+
   it('are kept if left out, and removed by null', () => {
     const { url, username, headers } = HOOK;
     expect(withKeptSecrets({ url, username }, HOOK)).toEqual(HOOK);

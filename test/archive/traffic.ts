@@ -190,7 +190,8 @@ export class SteadyPublisher {
       try {
         const client = await connect(brokers[turn % brokers.length]!, { version: 4, clientId: name });
         for (; !this.isStopped; await sleep(pauseMs)) {
-          const [text, fromMs] = [`${name}-${++this.count}`, Date.now()];
+          // The broker's clock can lag by a millisecond.
+          const [text, fromMs] = [`${name}-${++this.count}`, Date.now() - 2];
           this.doubtful.add(text);
           await client.publish(
             `steady/${name}`,

@@ -98,6 +98,12 @@ export async function* readTimeline(
   const events: EventEntry[] = [];
   const sent: Sent[] = [];
   let gaps: ClusterGap[] = [];
+  const missing = new Set<string>();
+  const note = (found: Completeness) => {
+    // Hardly any tenant records all topics, so the command and the dashboard name the recorded ones instead.
+    gaps = joinGaps([...gaps, ...found.gaps.filter(({ reason }) => reason !== 'other-topics')]);
+    for (const node of found.missing) missing.add(node);
+  };
   let messagesFromMs = range.toMs;
   let cursor: string | undefined;
   do {
@@ -108,16 +114,17 @@ export async function* readTimeline(
       toMs: range.toMs,
       entries: ordered([...joinCommands(events), ...sent, ...unknownTimes(gaps, { ...range, fromMs })]),
       messagesFromMs,
-      missing: page.missing,
+      missing: [...missing].sort(),
       deliveryTopics: page.deliveryTopics,
     });
     cursor = page.cursor;
     events.push(...page.items.toReversed());
-    gaps = joinGaps([...gaps, ...page.gaps]);
+    note(page);
     if (sent.length < limit && fromMs < messagesFromMs) {
       yield soFar();
       const read = reader.messages({ fromMs, toMs: messagesFromMs });
       const found = await collectPages(read, { limit: limit - sent.length });
+      note(found);
       const added = found.items.map(
         ({ timestamp: atMs, topic, payloadBytes, payloadBase64 }): Sent => ({
           kind: 'sent',

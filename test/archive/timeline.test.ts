@@ -158,6 +158,28 @@ describe.each([1, 1000])('with %i events on a page, a command', perPage => {
   });
 });
 
+it('names the gaps and the missing nodes of all pages of both searches', async () => {
+  const gaps: ClusterGap[] = [CRASH, { ...CRASH, reason: 'other-topics', filters: ['up/#'] }];
+  const pages = readTimeline(
+    {
+      events: async ({ cursor }) => ({
+        items: [],
+        gaps: [],
+        deliveryTopics: [],
+        ...(cursor === undefined ? { missing: ['a'], cursor: 'next', reachedMs: 200_000 } : { missing: [] }),
+      }),
+      messages:
+        ({ fromMs }) =>
+        async () => ({ items: [], ...(fromMs > 0 ? { gaps, missing: ['b'] } : { gaps: [], missing: [] }) }),
+    },
+    { fromMs: 0, toMs: NOW_MS },
+    10,
+  );
+  let timeline!: Timeline;
+  for await (timeline of pages);
+  expect(timeline).toMatchObject({ entries: [{ kind: 'gap', ...CRASH }], missing: ['a', 'b'] });
+});
+
 describe('the longest silence', () => {
   const wakeUps = Array.from({ length: 18 }, (_, at) =>
     connection(800_000 + at * 10_000, 801_000 + at * 10_000),

@@ -15,7 +15,7 @@ import {
   STANDING,
   type Summary,
 } from '../../clients/device-record.js';
-import { CHAIN_IDS_MIN, chainsOf, type SingleId } from './id-chains.js';
+import { CHAIN_IDS_MIN, ChainSample, chainsOf, type SingleId } from './id-chains.js';
 import { stemOf, TailShape, wordOf } from './id-shapes.js';
 import type { Rules } from './rules.js';
 
@@ -49,7 +49,8 @@ export interface DeviceVisitor {
 /** The shape of some changing ids, and their devices, the most recently active first. */
 interface Family {
   readonly shape: TailShape;
-  readonly devices: FoldedDevice[];
+  /** A device has a sample if further ids may follow. */
+  readonly devices: { readonly device: FoldedDevice; readonly sample: ChainSample | undefined }[];
 }
 
 function groupBy<Item, Name>(items: readonly Item[], nameOf: (item: Item) => Name): Map<Name, Item[]> {
@@ -81,8 +82,8 @@ class StemGroup {
     return this.singles.length + this.returned.length * RETURNED_WEIGHT;
   }
 
-  /** Passes on the held ids. */
-  judge(): void {
+  /** Passes on the held ids. With `isPart`, further ids may follow. */
+  judge(isPart: boolean): void {
     const { singles, families } = this;
     const folded = new Set<SingleId>();
     const mayFold = families.size > 0 || singles.length >= CHAIN_IDS_MIN;
@@ -95,8 +96,8 @@ class StemGroup {
         ({ summary }) => `${isUnlisted(summary)} ${summary.origin}`,
       )) {
         for (const [word, some] of groupBy(ids, ({ key }) => wordOf(key.slice(this.stem.length, -1))))
-          if (word !== '') this.fold(this.stem + word, origin, some, folded);
-        this.fold(this.stem, origin, ids, folded);
+          if (word !== '') this.fold(this.stem + word, origin, some, folded, isPart);
+        this.fold(this.stem, origin, ids, folded, isPart);
       }
     for (const id of singles) if (!folded.has(id)) this.visitor.device(id.key, id.summary, undefined);
     this.singles = [];
@@ -104,13 +105,19 @@ class StemGroup {
   }
 
   finish(): void {
-    this.judge();
+    this.judge(false);
     for (const { devices } of [...this.families.values()].flat())
-      for (const device of devices) this.visitor.device(device.key, device.summary, device);
+      for (const { device } of devices) this.visitor.device(device.key, device.summary, device);
   }
 
   /** Finds the chains among ids that begin with `stem`, and adds their ids to `folded`. */
-  private fold(stem: string, origin: string, ids: readonly SingleId[], folded: Set<SingleId>): void {
+  private fold(
+    stem: string,
+    origin: string,
+    ids: readonly SingleId[],
+    folded: Set<SingleId>,
+    isPart: boolean,
+  ): void {
     const name = `${stem}\0${origin}`;
     const known = this.families.get(name) ?? [];
     if (known.length === 0 && ids.length < CHAIN_IDS_MIN) return;
@@ -125,14 +132,29 @@ class StemGroup {
       const alike = byLikeness.get('alike') ?? [];
       const isProven = devices.length > 0;
       if (alike.length < (isProven ? 1 : CHAIN_IDS_MIN)) continue;
-      const chains = chainsOf(byLikeness, isProven);
       const looksAlike = (key: string) => key.startsWith(stem) && shape.likenessOf(tailOf(key)) === 'alike';
-      if (chains.length === 0 || (!isProven && this.haveReturned(alike.length * RETURNED_SHARE, looksAlike)))
-        continue;
-      chains.sort((one, other) => other.at(-1)!.summary.atMs - one.at(-1)!.summary.atMs);
-      for (const [at, chain] of chains.entries()) {
-        for (const id of chain) folded.add(id);
-        devices[at] = this.join(devices[at], chain, stem);
+      if (this.haveReturned(alike.length * RETURNED_SHARE, looksAlike)) continue;
+      const take = (
+        device: FoldedDevice,
+        candidates: readonly SingleId[],
+        sample: ChainSample | undefined,
+      ) => {
+        const free = candidates.filter(id => !folded.has(id));
+        for (const id of sample?.admit(free) ?? free) {
+          folded.add(id);
+          this.join(device, id);
+        }
+      };
+      for (const { device, sample } of devices) take(device, alike, sample);
+      if (isProven) continue;
+      const chains = chainsOf(byLikeness);
+      for (const chain of chains.sort(
+        (one, other) => other.at(-1)!.summary.atMs - one.at(-1)!.summary.atMs,
+      )) {
+        const device = { ...chain[0]!, ids: 0, prefix: clientOfKey(stem).clientId };
+        const sample = isPart ? new ChainSample(chain) : undefined;
+        take(device, chain, sample);
+        if (device.ids > 0) devices.push({ device, sample });
       }
     }
     const proven = families.filter(({ devices }) => devices.length > 0);
@@ -145,17 +167,13 @@ class StemGroup {
     return this.returned.some(key => matches(key) && ++found >= count);
   }
 
-  private join(earlier: FoldedDevice | undefined, chain: readonly SingleId[], stem: string): FoldedDevice {
-    const device = earlier ?? { ...chain[0]!, ids: 0, prefix: clientOfKey(stem).clientId };
-    for (const { key, summary } of chain) {
-      this.visitor.changingId(key, summary, device);
-      const copy = { ...summary };
-      device.summary = device.ids++ === 0 ? copy : joinSummaries(device.summary, copy);
-      if (device.summary === copy) device.key = key;
-      // Nothing is expected of ids that the broker has assigned, however many there are.
-      if (isUnlisted(summary)) device.summary.standing = STANDING.RANDOM;
-    }
-    return device;
+  private join(device: FoldedDevice, { key, summary }: SingleId): void {
+    this.visitor.changingId(key, summary, device);
+    const copy = { ...summary };
+    device.summary = device.ids++ === 0 ? copy : joinSummaries(device.summary, copy);
+    if (device.summary === copy) device.key = key;
+    // Nothing is expected of ids that the broker has assigned, however many there are.
+    if (isUnlisted(summary)) device.summary.standing = STANDING.RANDOM;
   }
 }
 
@@ -214,7 +232,7 @@ export class ChangingIds {
       else if (groups.delete(name)) group.finish();
     }
     if (this.held < this.heldMaxNow / 2) return;
-    for (const group of groups.values()) group.judge();
+    for (const group of groups.values()) group.judge(true);
     this.held = 0;
     this.hasEnded = false;
   }

@@ -19,6 +19,10 @@ const LONG_LIVED_FACTOR = 16;
 const LONG_LIVED_MARGIN_MS = 5_000;
 /** A dead connection that lingers has ended before this many further ids have begun. */
 const LINGERING_IDS_MAX = 4;
+/** A sample has a cycle if this share of the steps between its ids are multiples of it. */
+const CYCLIC_SHARE = 0.9;
+/** The shortest steps of a sample span at most this many cycles. */
+const SKIPPED_CYCLES_MAX = 8;
 
 /** A client id that has had one connection. */
 export interface SingleId {
@@ -53,6 +57,10 @@ function pauseMs(earlier: SingleId, later: SingleId): number {
 
 function medianOf(values: readonly number[]): number {
   return Float64Array.from(values).sort()[values.length >> 1]!;
+}
+
+function longLivedMsOf(ids: readonly SingleId[]): number {
+  return medianOf(ids.map(openMsOf)) * LONG_LIVED_FACTOR + LONG_LIVED_MARGIN_MS;
 }
 
 function byStart(one: SingleId, other: SingleId): number {
@@ -112,6 +120,71 @@ class Pace {
   }
 }
 
+function isMultiple(stepMs: number, cycleMs: number): boolean {
+  const cycles = Math.max(1, Math.round(stepMs / cycleMs));
+  return Math.abs(stepMs - cycles * cycleMs) <= cycleMs * TOLERANCE_SHARE + RESOLUTION_MS;
+}
+
+/** Returns the longest time of which nearly all steps are multiples, if there is one. The steps are sorted. */
+function cycleMsOf(steps: readonly number[]): number | undefined {
+  const shorter = steps.slice(0, (steps.length >> 1) + 1);
+  for (let cycles = 1; cycles <= SKIPPED_CYCLES_MAX; cycles++) {
+    const roughMs = steps[Math.floor(steps.length * (1 - CYCLIC_SHARE))]! / cycles;
+    const cycleMs = medianOf(shorter.map(ms => ms / Math.max(1, Math.round(ms / roughMs))));
+    if (steps.filter(ms => isMultiple(ms, cycleMs)).length >= steps.length * CYCLIC_SHARE) return cycleMs;
+  }
+  return undefined;
+}
+
+/**
+ * The times of some ids of a chain whose ids exceed the memory. Ids arrive in the order of their keys, so the others belong
+ * between these, or behind them if the ids are timestamps.
+ */
+export class ChainSample {
+  private readonly starts: number[];
+  private readonly ends: number[];
+  /** The index behind the sample holds the latest further id. */
+  private readonly size: number;
+  private readonly longLivedMs: number;
+  private readonly cycleMs: number | undefined;
+  /** No id of the chain is further away from the sample. */
+  private readonly reachMs: number;
+
+  constructor(chain: readonly SingleId[]) {
+    this.size = chain.length;
+    this.starts = chain.map(startOf);
+    this.ends = chain.map(endOf);
+    this.longLivedMs = longLivedMsOf(chain);
+    const steps = this.starts.slice(1).map((ms, at) => ms - this.starts[at]!);
+    this.cycleMs = cycleMsOf(steps.sort((one, other) => one - other));
+    this.reachMs = 2 * (steps.at(-1) ?? 0);
+  }
+
+  /** Returns the ids that belong to the chain. They may be in the sample. */
+  admit(ids: readonly SingleId[]): SingleId[] {
+    return ids.toSorted(byStart).filter(id => {
+      if (!this.fits(id)) return false;
+      if (startOf(id) > this.starts.at(-1)!)
+        [this.starts[this.size], this.ends[this.size]] = [startOf(id), endOf(id)];
+      return true;
+    });
+  }
+
+  /** Returns whether an id is short-lived, overlaps no other, and keeps the pace if there is one. */
+  private fits(id: SingleId): boolean {
+    const { starts, cycleMs } = this;
+    const startMs = startOf(id);
+    const at = partitionPoint(starts, ms => ms < startMs);
+    const beforeMs = starts[at - 1] ?? Number.NEGATIVE_INFINITY;
+    const afterMs = starts[starts[at] === startMs ? at + 1 : at] ?? Number.POSITIVE_INFINITY;
+    if (openMsOf(id) > this.longLivedMs || (this.ends[at - 1] ?? 0) > startMs || endOf(id) > afterMs)
+      return false;
+    return [startMs - beforeMs, afterMs - startMs].some(
+      ms => ms <= this.reachMs && (cycleMs === undefined || isMultiple(ms, cycleMs)),
+    );
+  }
+}
+
 /** Inserts the ids that fit into a chain, and returns the others. `mayStand` says whether an id may have no neighbour on a side. */
 function insertFitting(
   chain: SingleId[],
@@ -130,15 +203,12 @@ function insertFitting(
 
 /**
  * Returns the chains among some ids, each in the order of time. The evidence is the short-lived ids that look alike. Another
- * id joins a chain only where it keeps the pace, and a name only between two ids. With `isProven`, every sequence is a chain.
+ * id joins a chain only where it keeps the pace, and a name only between two ids.
  */
-export function chainsOf(
-  byLikeness: ReadonlyMap<Likeness, readonly SingleId[]>,
-  isProven: boolean,
-): SingleId[][] {
+export function chainsOf(byLikeness: ReadonlyMap<Likeness, readonly SingleId[]>): SingleId[][] {
   const alike = byLikeness.get('alike')!;
   const names = new Set(byLikeness.get('name'));
-  const longLivedMs = medianOf(alike.map(openMsOf)) * LONG_LIVED_FACTOR + LONG_LIVED_MARGIN_MS;
+  const longLivedMs = longLivedMsOf(alike);
   const mayStand = (id: SingleId, side: 'first' | 'last') =>
     !names.has(id) && (side === 'last' || openMsOf(id) <= longLivedMs);
   let unplaced = [
@@ -147,11 +217,11 @@ export function chainsOf(
     ...alike.filter(id => openMsOf(id) > longLivedMs),
   ];
   return sequencesOf(alike.filter(id => openMsOf(id) <= longLivedMs)).flatMap(ids => {
-    if (ids.length < CHAIN_IDS_MIN) return isProven ? [ids] : [];
+    if (ids.length < CHAIN_IDS_MIN) return [];
     if (!haveEndedInTurn(ids)) return [];
     const pace = new Pace(ids);
     const hasLasted = startOf(ids.at(-1)!) - startOf(ids[0]!) >= UNSTEADY_MS_MIN;
-    if (!pace.isSteady) return isProven || (hasLasted && ids.length >= UNSTEADY_IDS_MIN) ? [ids] : [];
+    if (!pace.isSteady) return hasLasted && ids.length >= UNSTEADY_IDS_MIN ? [ids] : [];
     const chain = ids.filter((id, at) => !pace.isExtra(ids[at - 1], id, ids[at + 1]));
     // One id may be the neighbour that the next one needs, on either side.
     unplaced = insertFitting(chain, pace, unplaced.sort(byStart), mayStand);

@@ -183,6 +183,28 @@ describe('a device with changing ids', () => {
     ]);
   });
 
+  it('hides no fixed id of its shape if its ids exceed the memory of a ranking', async () => {
+    const fleet = new Fleet(1, 2 ** 19);
+    const fixed = ['plug-00cf12', 'plug-a4cf12', 'plug-ffcf12'];
+    for (const [at, id] of fixed.entries()) {
+      wake(fleet, 'plug-', at * 800, (at + 1) * 800);
+      fleet.nowMs -= 30 * SECOND;
+      fleet.visit(id);
+      fleet.nowMs += 30 * SECOND;
+    }
+    wake(fleet, 'plug-', 2_400, 2_500);
+    const { ids } = await fleet.rank({ view: 'gone', fold: true });
+    expect(ids.sort()).toEqual([...fixed, `plug-${hashOf(2_499)}`].sort());
+  });
+
+  it('stays one device if its ids are timestamps that exceed the memory of a ranking', async () => {
+    const fleet = new Fleet(1, 2 ** 19);
+    for (let turn = 0; turn < 1_200; turn++, fleet.nowMs += MINUTE) fleet.visit(`plug-${fleet.nowMs}`);
+    expect((await fleet.rank({ view: 'gone', fold: true })).items).toMatchObject([
+      { folded: { ids: 1_200 } },
+    ]);
+  });
+
   it('stays one device if its ids exceed the memory of a ranking', async () => {
     const fleet = new Fleet(1, 2 ** 19);
     wake(fleet, 'plug-', 0, 2_500);

@@ -19,7 +19,7 @@
  * | io/directory-lock.ts | the lock that keeps a second node out |
  * | io/tasks.ts, io/node-archive.ts | the archive thread: its tasks, its input and its periodic work |
  * | io/tenant-folder.ts, io/folder-state.ts | the retention and the gaps of one tenant |
- * | io/tenant-files.ts, io/file-names.ts, io/migrate-names.ts | the files of one tenant, their conversion and their recovery |
+ * | io/tenant-files.ts, io/file-names.ts | the files of one tenant, their conversion and their recovery |
  * | io/log-file.ts, io/parquet-file.ts, io/parquet-encoder.ts, io/checked-file.ts | the two file formats, and the checksums of the second |
  * | io/watermark.ts, io/peer-list.ts | the watermark, from which a start derives the gap of a crash, and the names of the other nodes |
  * | io/search.ts, io/pause.ts | the queries, and the pauses between the steps of long work |

@@ -113,7 +113,7 @@ golden.format<readonly Peer[]>('other nodes', file('peers.json', writePeers, rea
   { name: 'gone', fromMs: 2, toMs: 3 },
 ]);
 
-golden.format<FolderState>('state of a folder', file('_state.json', writeState, readState), {
+golden.format<FolderState>('state of a folder', file('state.json', writeState, readState), {
   format: 1,
   tenant: TENANT,
   createdAtMs: 2,
@@ -129,16 +129,8 @@ const names = {
   read: (bytes: Buffer) => parseFileName(bytes.toString()),
 };
 const LOG = { serial: NOW_MS, tag: '0a1b2c3d', isLog: true, firstMs: 0, lastMs: 0, bytes: 0 };
-golden.format('name of a hidden log', names, LOG);
-// A start puts an underscore in front of such a name.
-golden.format(
-  'name of a log',
-  {
-    write: (one: ArchiveFile) => names.write(one).subarray(1),
-    read: (bytes: Buffer) => parseFileName(`_${bytes}`),
-  },
-  LOG,
-);
+golden.format('name of a log', names, LOG);
+golden.format('name of a hidden log', names, { ...LOG, isHidden: true });
 golden.format('name of a Parquet file', names, {
   ...LOG,
   isLog: false,

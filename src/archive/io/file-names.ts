@@ -1,7 +1,8 @@
 /**
  * The names of the archive's folders and files. The name of a Parquet file has the dates of its oldest and its newest
  * message, so that a query opens only the files of its time range, and the archive needs no index. All other names in
- * a tenant's folder begin with an underscore, so that pandas and Spark skip them.
+ * a tenant's folder are *hidden* once the cluster has upgraded its format: they begin with an underscore, so that pandas
+ * and Spark skip them. The previous release knows only the plain names.
  */
 import { createHash } from 'node:crypto';
 
@@ -12,12 +13,14 @@ export interface ArchiveFile {
   /** Eight random hexadecimal digits, which keep the names of different nodes apart. */
   readonly tag: string;
   readonly isLog: boolean;
+  /** Applies only to a log. */
+  isHidden?: boolean;
   firstMs: number;
   lastMs: number;
   bytes: number;
 }
 
-const LOG_NAME = /^_(\d{1,15})-([\da-f]{8})\.log$/;
+const LOG_NAME = /^_?(\d{1,15})-([\da-f]{8})\.log$/;
 const PARQUET_NAME = /^(\d{8}T\d{6}\.\d{3}Z)_(\d{8}T\d{6}\.\d{3}Z)_(\d{1,15})-([\da-f]{8})\.parquet$/;
 /** Windows reserves these names for devices. */
 const DEVICE_NAME = /^(con|prn|aux|nul|com\d|lpt\d)$/;
@@ -29,16 +32,22 @@ export function folderNameOf(tenant: string): string {
   return `${tenant.slice(0, 32).replace(/[^A-Za-z\d]/g, '_')}+${hash}`;
 }
 
-export function fileNameOf({ serial, tag, isLog, firstMs, lastMs }: ArchiveFile): string {
+export function hiddenIf(isHidden: boolean | undefined, name: string): string {
+  return isHidden ? `_${name}` : name;
+}
+
+export function fileNameOf({ serial, tag, isLog, isHidden, firstMs, lastMs }: ArchiveFile): string {
+  if (isLog) return hiddenIf(isHidden, `${serial}-${tag}.log`);
   const textOf = (ms: number) => new Date(ms).toISOString().replace(/[-:]/g, '');
-  return isLog ? `_${serial}-${tag}.log` : `${textOf(firstMs)}_${textOf(lastMs)}_${serial}-${tag}.parquet`;
+  return `${textOf(firstMs)}_${textOf(lastMs)}_${serial}-${tag}.parquet`;
 }
 
 /** Returns undefined for a foreign name. The size, and the dates of a log, are left 0. */
 export function parseFileName(name: string): ArchiveFile | undefined {
   const log = LOG_NAME.exec(name);
+  const hidden = name.startsWith('_') && { isHidden: true };
   if (log !== null)
-    return { serial: Number(log[1]), tag: log[2]!, isLog: true, firstMs: 0, lastMs: 0, bytes: 0 };
+    return { serial: Number(log[1]), tag: log[2]!, isLog: true, ...hidden, firstMs: 0, lastMs: 0, bytes: 0 };
   const [, first, last, serial, tag] = PARQUET_NAME.exec(name) ?? [];
   if (tag === undefined) return undefined;
   const dateOf = (text: string) => Date.parse(text.replace(/^(....)(..)(..T..)(..)/, '$1-$2-$3:$4:'));

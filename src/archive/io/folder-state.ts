@@ -1,12 +1,13 @@
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { writeDurablySync } from '../../base/io/durable-file.js';
 import type { ArchiveSettings } from '../archive.js';
 import type { Coverage } from '../gaps.js';
+import { hiddenIf } from './file-names.js';
 
-export const STATE_FILE = '_state.json';
+export const STATE_FILE = 'state.json';
 
-/** The content of a tenant's `_state.json`. Its periods begin at cluster times. */
+/** The content of a tenant's state file. Its periods begin at cluster times. */
 export interface FolderState extends Coverage {
   readonly format: 1;
   readonly tenant: string;
@@ -17,8 +18,13 @@ export interface FolderState extends Coverage {
   readonly parquetFiles: number;
 }
 
+export function hasHiddenState(folder: string): boolean {
+  return existsSync(join(folder, hiddenIf(true, STATE_FILE)));
+}
+
 /** Returns undefined if the folder has no valid state. */
-export function readState(folder: string, name = STATE_FILE): FolderState | undefined {
+export function readState(folder: string): FolderState | undefined {
+  const name = hiddenIf(hasHiddenState(folder), STATE_FILE);
   try {
     const state = JSON.parse(readFileSync(join(folder, name), 'utf8')) as FolderState;
     const { format, tenant, createdAtMs, deletedUntilMs, parquetFiles, settings, periods, gaps } = state;
@@ -40,6 +46,6 @@ export function readState(folder: string, name = STATE_FILE): FolderState | unde
   }
 }
 
-export function writeState(folder: string, state: FolderState): void {
-  writeDurablySync(join(folder, STATE_FILE), JSON.stringify(state));
+export function writeState(folder: string, state: FolderState, isHidden = false): void {
+  writeDurablySync(join(folder, hiddenIf(isHidden, STATE_FILE)), JSON.stringify(state));
 }

@@ -13,7 +13,6 @@ import { DirectoryLock } from './directory-lock.js';
 import { DiskShare } from './disk-share.js';
 import { folderNameOf } from './file-names.js';
 import { type FolderState, readState } from './folder-state.js';
-import { migrateNames } from './migrate-names.js';
 import { PeerList } from './peer-list.js';
 import { type FolderContext, TenantFolder } from './tenant-folder.js';
 import { LATE_MS, Watermark } from './watermark.js';
@@ -58,6 +57,7 @@ export class NodeArchive {
   private plans = new Map<string, TenantPlan>();
   private flushedAtMs = performance.now();
   private hasNewMessages = false;
+  private hidesNames = false;
   private flushing: Promise<unknown> | undefined;
   private converting: Promise<void> | undefined;
   private convertsUntilMs = Number.POSITIVE_INFINITY;
@@ -81,7 +81,6 @@ export class NodeArchive {
     const { previous } = this.watermark;
     const gap = this.watermark.gapBeforeStart(options.previousRunAtMs);
     for (const name of readdirSync(dir)) {
-      migrateNames(join(dir, name));
       const state = readState(join(dir, name));
       if (state === undefined) this.strays.add(name);
       if (state === undefined || folderNameOf(state.tenant) !== name) continue;
@@ -99,7 +98,14 @@ export class NodeArchive {
     const path = join(this.options.dir, folderNameOf(state.tenant));
     const folder = new TenantFolder(path, state, isSaved, this.context);
     this.folders.set(state.tenant, folder);
+    if (this.hidesNames) folder.hideNames();
     return folder;
+  }
+
+  /** Call it once the cluster has upgraded its format, and again with each tick, which repeats a renaming that has failed. */
+  hideNames(): void {
+    this.hidesNames = true;
+    for (const folder of this.folders.values()) folder.hideNames();
   }
 
   get peers(): readonly Peer[] {

@@ -27,6 +27,13 @@ export interface OpenOptions extends Omit<NodeArchiveOptions, 'warn' | 'nowMs' |
   readonly origin: TimeOrigin;
 }
 
+export interface Tick {
+  /** The other nodes that serve clients. */
+  readonly peers: readonly string[];
+  /** True once no rollback can need the plain names of the files (file-names.ts). */
+  readonly hidesNames: boolean;
+}
+
 /** The main thread writes these entries to the log. */
 export type Warning = readonly [fields: object, message: string];
 
@@ -62,7 +69,8 @@ export class ArchiveTasks {
     this.archive.attach(port);
   }
 
-  tick(peers: readonly string[]): ArchiveStatus & { readonly warnings: readonly Warning[] } {
+  tick({ peers, hidesNames }: Tick): ArchiveStatus & { readonly warnings: readonly Warning[] } {
+    if (hidesNames) this.archive.hideNames();
     this.archive.tick(peers);
     return { ...this.archive.status, warnings: this.warnings.splice(0) };
   }

@@ -8,14 +8,15 @@ import type { Deletion, TimeRange } from '../archive.js';
 import type { FileGuard } from '../file-guard.js';
 import { RecordView } from '../record.js';
 import { DamagedFileError } from './checked-file.js';
-import { type ArchiveFile, fileNameOf, parseFileName } from './file-names.js';
+import { type ArchiveFile, fileNameOf, hiddenIf, parseFileName } from './file-names.js';
+import { hasHiddenState, STATE_FILE } from './folder-state.js';
 import { appendBlock, BLOCK_HEAD_BYTES, readLog } from './log-file.js';
 import { type RowFilter, readParquet, writeParquet } from './parquet-file.js';
 
 /** A conversion sorts the rows of a log in memory, so their number is limited too. */
 const LOG_ROWS_MAX = 65_536;
 /** The name of a Parquet file until it is complete. */
-const UNFINISHED = '_unfinished.tmp';
+const UNFINISHED = 'unfinished.tmp';
 const ALL_ROWS: RowFilter = { filter: undefined, clientId: undefined };
 
 /** The records of one tenant from one batch. */
@@ -61,6 +62,8 @@ export class TenantFiles {
   /** The log to which new messages are appended. */
   open: ArchiveFile | undefined;
   deletion: Deletion | undefined;
+  /** True if the state and all new files have hidden names (file-names.ts). */
+  isHidden: boolean;
   private readonly logs = new Set<ArchiveFile>();
   private readonly guard: FileGuard;
   private openRows = 0;
@@ -69,6 +72,34 @@ export class TenantFiles {
   constructor(folder: string, guard: FileGuard) {
     this.guard = guard;
     this.folder = folder;
+    this.isHidden = hasHiddenState(folder);
+  }
+
+  /** Gives the state and the logs their hidden names. A crash may interrupt it anywhere, because a start reads both kinds. */
+  hideNames(): void {
+    if (!this.isHidden) {
+      rmSync(join(this.folder, `${STATE_FILE}.new`), { force: true });
+      this.hide(STATE_FILE);
+      this.isHidden = true;
+    }
+    for (const log of this.logs) {
+      if (!log.isHidden) this.hide(fileNameOf(log));
+      log.isHidden = true;
+    }
+  }
+
+  private hide(name: string): void {
+    try {
+      renameSync(join(this.folder, name), join(this.folder, hiddenIf(true, name)));
+      this.hasNewName = true;
+    } catch (error) {
+      if (!isSystemError(error, 'ENOENT')) throw error;
+    }
+  }
+
+  /** Removes a file under its plain and its hidden name. */
+  removeNamed(name: string): void {
+    for (const one of [name, hiddenIf(true, name)]) rmSync(join(this.folder, one), { force: true });
   }
 
   get logBytes(): number {
@@ -106,7 +137,7 @@ export class TenantFiles {
       else this.add(file);
       seen.add(key);
     }
-    rmSync(join(this.folder, UNFINISHED), { force: true });
+    this.removeNamed(UNFINISHED);
   }
 
   private names(): string[] {
@@ -162,7 +193,8 @@ export class TenantFiles {
 
   private newLog(nowMs: number, firstMs: number): ArchiveFile {
     const serial = Math.max(nowMs, (this.all.at(-1)?.serial ?? 0) + 1);
-    return { serial, tag: randomBytes(4).toString('hex'), isLog: true, firstMs, lastMs: firstMs, bytes: 0 };
+    const tag = randomBytes(4).toString('hex');
+    return { serial, tag, isLog: true, isHidden: this.isHidden, firstMs, lastMs: firstMs, bytes: 0 };
   }
 
   flush(): void {
@@ -225,7 +257,7 @@ export class TenantFiles {
       result.firstMs = Math.min(result.firstMs, view.read(start).timestamp);
       result.lastMs = Math.max(result.lastMs, view.timestamp);
     }
-    const unfinished = join(this.folder, UNFINISHED);
+    const unfinished = join(this.folder, hiddenIf(this.isHidden, UNFINISHED));
     this.guard.current = fileNameOf(file);
     try {
       result.bytes = await writeParquet(unfinished, tenant, view, starts);
@@ -261,7 +293,7 @@ export class TenantFiles {
   /** Also removes the output of a conversion that is under way. */
   removeAll(): void {
     for (const file of this.all.toReversed()) this.remove(file);
-    rmSync(join(this.folder, UNFINISHED), { force: true });
+    this.removeNamed(UNFINISHED);
   }
 
   private add(file: ArchiveFile): void {

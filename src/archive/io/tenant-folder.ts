@@ -1,5 +1,4 @@
-import { rmdirSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { rmdirSync } from 'node:fs';
 import { makeDirectoryDurably } from '../../base/io/durable-file.js';
 import { isOutOfSpace, isSystemError } from '../../base/io/system-error.js';
 import {
@@ -200,6 +199,10 @@ export class TenantFolder {
     return this.save();
   }
 
+  hideNames(): void {
+    this.attempt('rename a file', () => this.files.hideNames());
+  }
+
   /** Closes an old log, and deletes the files that have expired or exceed the size limit. */
   maintain(): void {
     const { files, context } = this;
@@ -246,7 +249,7 @@ export class TenantFolder {
     const { files } = this;
     return this.attempt('delete its folder', () => {
       files.removeAll();
-      for (const name of [`${STATE_FILE}.new`, STATE_FILE]) rmSync(join(files.folder, name), { force: true });
+      for (const name of [`${STATE_FILE}.new`, STATE_FILE]) files.removeNamed(name);
       try {
         rmdirSync(files.folder);
       } catch (error) {
@@ -268,7 +271,7 @@ export class TenantFolder {
     const onDamage = () => {
       this.addGap({ ...rangeOf(file), reason: 'damaged' });
       this.report(gapText({ reason: 'damaged' }));
-      writeState(this.files.folder, this.state);
+      writeState(this.files.folder, this.state, this.files.isHidden);
     };
     if (this.files.open === file) this.files.open = undefined;
     try {
@@ -304,9 +307,9 @@ export class TenantFolder {
     if (parquetFiles !== this.state.parquetFiles) this.state = { ...this.state, parquetFiles };
     const { state, files } = this;
     if (state === this.savedState) return true;
-    return this.attempt(`write ${STATE_FILE}`, () => {
+    return this.attempt('write its state', () => {
       makeDirectoryDurably(files.folder);
-      writeState(files.folder, state);
+      writeState(files.folder, state, files.isHidden);
       this.savedState = state;
     });
   }

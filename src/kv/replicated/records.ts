@@ -122,5 +122,7 @@ export const DEFAULT_RULES_VERSION = 15;
 export const ALL_TENANTS_VERSION = 15;
 /** All nodes know the stored client ids of bridges, and the pause after a restore (ops/bridges/client-ids.ts). */
 export const BRIDGE_RECORDS_VERSION = 15;
+/** The logs and the state of an archive may have hidden names (archive/io/file-names.ts). */
+export const HIDDEN_NAMES_VERSION = 15;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

@@ -13,6 +13,8 @@ import type { Closable } from '../../base/scope.js';
 import { hasDataFiles } from '../../config/cluster.js';
 import { MODULE } from '../../contract/hosts.js';
 import type { FeatureContext } from '../../control/control.js';
+import { HIDDEN_NAMES_VERSION } from '../../kv/replicated/records.js';
+import { hasFormat } from '../records/format.js';
 import { RECLAIMABLE_BYTES, RECORDER_PORT, RECORDING } from './thread-messages.js';
 
 const TICK_MS = 1000;
@@ -197,7 +199,8 @@ export class ArchiveRunner {
     if (run.tickingSinceMs !== undefined) return;
     run.tickingSinceMs = context.env.clock.monotonicMs();
     try {
-      const { warnings, ...status } = await this.call('tick', this.otherNodes());
+      const hidesNames = hasFormat(context, HIDDEN_NAMES_VERSION) === true;
+      const { warnings, ...status } = await this.call('tick', { peers: this.otherNodes(), hidesNames });
       for (const [fields, message] of warnings) context.env.log.warn(fields, message);
       if (run !== this.run) return;
       run.tickingSinceMs = this.failure = undefined;

@@ -436,6 +436,36 @@ describe('the directory', () => {
     expect([await node.check(), node.warnings]).toEqual([COMPLETE, [expect.stringContaining('cannot lock')]]);
   });
 
+  it('keeps the names that the previous release reads until the format upgrade', async () => {
+    const node = new TestNode(undefined, { mayRollBack: true });
+    const others = () => readdirSync(node.folderOf()).filter(name => !name.endsWith('.parquet'));
+    const texts = [await node.addFile()];
+    await node.restart();
+    texts.push(node.publish());
+    await node.pass();
+    expect(others().sort()).toEqual([expect.stringMatching(/^\d.*log$/), 'state.json']);
+    node.archive.hideNames();
+    texts.push(node.publish());
+    await node.pass();
+    expect(others().sort()).toEqual([expect.stringMatching(/^_\d.*log$/), '_state.json']);
+    await node.restart();
+    expect([others(), await textsOf(node), await node.check()]).toEqual([['_state.json'], texts, COMPLETE]);
+  });
+
+  it('records on if a folder cannot be renamed', async () => {
+    const plans = [TENANT, 'other'].map(tenant => ({ tenant, settings: SETTINGS }));
+    const node = new TestNode(plans, { mayRollBack: true });
+    mkdirSync(join(node.folderOf(), '_state.json'));
+    node.archive.hideNames();
+    const text = node.publish();
+    await node.pass();
+    expect([await textsOf(node), node.warnings]).toEqual([
+      [text],
+      [expect.stringContaining('cannot rename')],
+    ]);
+    expect(readdirSync(join(node.dir, 'other'))).toEqual(['_state.json']);
+  });
+
   it('gets the present names for its own files only, also after an interrupted renaming', async () => {
     const node = new TestNode();
     const texts = [await node.addFile(), node.publish()];

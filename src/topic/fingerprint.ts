@@ -6,7 +6,7 @@ export const EXACT = 0;
 /** Stands for the shape of a filter with wildcards that has too many levels for a code. */
 export const TOO_DEEP = -1;
 /** The most levels of a shape with wildcards, not counting a final `#`. Its code then fits into 30 bits. */
-const SHAPE_LEVELS_MAX = 28; // @tiny 2 3
+export const SHAPE_LEVELS_MAX = 28; // @tiny 2 3
 
 /** Each half of a fingerprint uses half of the keys. */
 const HALF_KEYS = 128;
@@ -35,6 +35,8 @@ export class Shape {
   readonly levels: number;
   /** One bit for each level that is `+`. */
   readonly plus: number;
+  /** The number of levels up to the last one that is no wildcard. */
+  private readonly namedLevels: number;
   /** True if a `#` follows the levels. */
   readonly isOpen: boolean;
   /** The share of the tenant and the shape in the fingerprints. */
@@ -49,13 +51,15 @@ export class Shape {
     this.levels = code === EXACT ? 0 : 30 - Math.clz32(code);
     this.plus = (code >> 1) & ((1 << this.levels) - 1);
     this.isOpen = (code & 1) === 1;
+    this.namedLevels = 32 - Math.clz32(~this.plus & ((1 << this.levels) - 1));
     this.high = mix(tenant.allHigh ^ mix(code + 1));
     this.low = mix(tenant.allLow ^ mix(~code));
   }
 
   /** Returns whether a filter of this shape can match the topic. */
-  fits({ count, isSystem }: LevelHashes): boolean {
+  fits({ count, isSystem, knownLevels }: LevelHashes): boolean {
     if (this.code === EXACT) return true;
+    if (this.namedLevels <= knownLevels) return false;
     // [MQTT-4.7.2-1]: a filter that starts with a wildcard does not match a topic that starts with $.
     if (isSystem && (this.levels === 0 || (this.plus & 1) === 1)) return false;
     return this.isOpen ? count >= this.levels : count === this.levels;
@@ -77,6 +81,8 @@ export class LevelHashes {
   count = 0;
   /** True if the first level begins with `$`. */
   isSystem = false;
+  /** Look-ups leave out the shapes that have only wildcards behind so many levels. Each `read` sets it to -1. */
+  knownLevels = -1;
   /** The sums over all levels. */
   allHigh = 0;
   allLow = 0;
@@ -97,11 +103,16 @@ export class LevelHashes {
   }
 
   read(bytes: Uint8Array, end: number, start = 0): this {
+    return this.readRest(bytes, start, end, 0, 0);
+  }
+
+  /** Reads a name that shares its first `levels` with the one read last. With their separators they take `sharedBytes`. */
+  readRest(bytes: Uint8Array, start: number, end: number, levels: number, sharedBytes: number): this {
     const { keys, sums } = this;
-    let allHigh = 0;
-    let allLow = 0;
-    let count = 0;
-    for (let at = start; at <= end; at++) {
+    let allHigh = sums[levels * 2]!;
+    let allLow = sums[levels * 2 + 1]!;
+    let count = levels;
+    for (let at = start + sharedBytes; at <= end; at++) {
       let high = 0;
       let low = 0;
       for (let i = 0; at < end; at++) {
@@ -121,7 +132,8 @@ export class LevelHashes {
       sums[count * 2] = allHigh;
       sums[count * 2 + 1] = allLow;
     }
-    this.bytes = bytes;
+    if (this.bytes !== bytes) this.bytes = bytes;
+    this.knownLevels = -1;
     this.start = start;
     this.end = end;
     this.count = count;

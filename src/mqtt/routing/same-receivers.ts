@@ -1,5 +1,6 @@
-import { LevelHashes } from '../../topic/fingerprint.js';
+import { LevelHashes, SHAPE_LEVELS_MAX } from '../../topic/fingerprint.js';
 import type { HashKeys } from '../../topic/hash.js';
+import { SEPARATOR } from '../../topic/level-key.js';
 import { matchesBytes } from '../../topic/topic.js';
 import { ValueList } from '../../topic/value-list.js';
 import type { Topic } from '../message/topic.js';
@@ -24,6 +25,9 @@ class Found {
  * Tells whether further names have the receivers of a topic, without making an object. It compares what the tables yield
  * for them, so it may deny that for two names that reach the same clients through different filters.
  *
+ * Names mostly differ only in their last levels. The levels that all have shared so far are hashed once, and the filters that
+ * name no other level are not looked up again.
+ *
  * The comparisons must follow `begin` before any subscription of this thread can change.
  */
 export class SameReceivers {
@@ -35,6 +39,12 @@ export class SameReceivers {
   private isOfThisThread = false;
   /** Null until the tables have been asked for the topic itself. */
   private isComparable: boolean | null = null;
+  /** The topic's levels, and the leading ones that all names have shared, with their bytes and separators. */
+  private levels = 0;
+  private sharedLevels = 0;
+  private sharedBytes = 0;
+  /** The `knownLevels` with which `first` was found. */
+  private knownLevels = -1;
 
   constructor(tables: Tables, keys: HashKeys) {
     this.tables = tables;
@@ -55,12 +65,17 @@ export class SameReceivers {
 
   /** Takes the valid name at [start, end), which must not be that of a special topic. */
   has(bytes: Buffer, start: number, end: number): boolean {
-    const { first, next } = this;
-    const { topicBytes, tenant, registered, receivers } = this.topic!;
+    const { first, next, hashes } = this;
+    const { registered, receivers } = this.topic!;
     const { subscribers } = this.tables;
-    this.isComparable ??=
-      this.find(topicBytes, 0, topicBytes.length, first) && subscribers.deliverAll(first.filters, tenant);
-    if (!this.isComparable || !this.find(bytes, start, end, next)) return false;
+    if (!(this.isComparable ??= this.readTopic())) return false;
+    this.narrowTo(bytes, start, end);
+    const { sharedLevels, sharedBytes } = this;
+    const { count } = hashes.readRest(bytes, start, end, sharedLevels, sharedBytes);
+    const knownLevels =
+      count === this.levels && this.knownLevels >= 0 && sharedLevels > 0 ? sharedLevels : -1;
+    if (!this.find(knownLevels, next)) return false;
+    if (knownLevels !== this.knownLevels && !this.findFirst(knownLevels)) return false;
     if (!next.filters.isSame(first.filters) || !subscribers.allMatch(next.filters, bytes, start, end))
       return false;
     if (this.isOfThisThread) return true;
@@ -69,13 +84,52 @@ export class SameReceivers {
     return next.signature.isSame(first.signature) && next.threads.isSame(first.threads);
   }
 
-  /** Returns false if a table cannot tell. */
-  private find(bytes: Buffer, start: number, end: number, into: Found): boolean {
+  /** Returns false if the topic's receivers cannot be compared. */
+  private readTopic(): boolean {
+    const { topicBytes, tenant } = this.topic!;
+    const { subscribers } = this.tables;
+    const { filters } = this.first;
+    this.levels = this.hashes.read(topicBytes, topicBytes.length).count;
+    this.sharedLevels = this.sharedBytes = 0;
+    for (let at = 0; at < topicBytes.length && this.sharedLevels < SHAPE_LEVELS_MAX; at++)
+      if (topicBytes[at] === SEPARATOR)
+        [this.sharedLevels, this.sharedBytes] = [this.sharedLevels + 1, at + 1];
+    // No name has this value, so the first comparison finds the topic's values again.
+    this.knownLevels = SHAPE_LEVELS_MAX + 1;
+    subscribers.findCandidates(tenant, this.hashes, filters);
+    return (
+      subscribers.allMatch(filters, topicBytes, 0, topicBytes.length) &&
+      subscribers.deliverAll(filters, tenant)
+    );
+  }
+
+  /** Reduces the shared levels to those that the name at [start, end) has too. */
+  private narrowTo(bytes: Buffer, start: number, end: number): void {
+    const { topicBytes } = this.topic!;
+    const length = Math.min(this.sharedBytes, end - start);
+    let same = 0;
+    while (same < length && bytes[start + same] === topicBytes[same]) same++;
+    while (this.sharedBytes > same) {
+      this.sharedLevels--;
+      do this.sharedBytes--;
+      while (this.sharedBytes > 0 && topicBytes[this.sharedBytes - 1] !== SEPARATOR);
+    }
+  }
+
+  private findFirst(knownLevels: number): boolean {
+    const { topicBytes } = this.topic!;
+    this.hashes.readRest(topicBytes, 0, topicBytes.length, this.sharedLevels, this.sharedBytes);
+    this.knownLevels = knownLevels;
+    return (this.isComparable = this.find(knownLevels, this.first));
+  }
+
+  /** Looks up the name that was read last. Returns false if a table cannot tell. */
+  private find(knownLevels: number, into: Found): boolean {
     const { subscribers, cache, threadFilters } = this.tables;
+    const { hashes } = this;
     const topic = this.topic!;
-    const hashes = this.hashes.read(bytes, end, start);
+    hashes.knownLevels = knownLevels;
     subscribers.findCandidates(topic.tenant, hashes, into.filters);
-    if (into === this.first && !subscribers.allMatch(into.filters, bytes, start, end)) return false;
     if (this.isOfThisThread) return true;
     return (
       cache.findSignature(topic.tenant, hashes, into.signature) &&

@@ -95,6 +95,11 @@ export function messageOffset(entry: Uint8Array): number {
   return READER.position;
 }
 
+/** Returns true for the entry of a shared group's member. */
+export function isSharedEntry(entry: Uint8Array): boolean {
+  return (entry[FLAGS_AT]! & FLAG.SHARED) !== 0;
+}
+
 export function isQos0Entry(entry: Uint8Array): boolean {
   return entry[0] === 0;
 }

@@ -1,4 +1,5 @@
 import { BatchWriter, RUN_BYTES } from '../../contract/inbox-push.js';
+import { isSharedEntry } from '../../contract/queue-entry.js';
 import type { FrameSender } from '../../kv/coprocessor/frame-batch.js';
 
 /** A connection that gets messages. */
@@ -35,8 +36,9 @@ class Batch {
   readonly writer = new BatchWriter();
   targets: PushTarget[] = [];
   skips: Skip[] | undefined;
+  /** The entries that `indexes` lacks, because the frame has had a single connection, and the index of each. */
   private entries: Uint8Array[] = [];
-  /** The index of each entry. It stays empty while the frame has a single connection. */
+  private entryIndexes: number[] = [];
   private readonly indexes = new Map<Uint8Array, number>();
   /** The entry that was used last, and its index. */
   last: Uint8Array | undefined;
@@ -44,14 +46,16 @@ class Batch {
 
   /** Makes an entry the last one, and adds it unless the frame has the same object. Returns the added bytes. */
   use(entry: Uint8Array): number {
-    const { entries, indexes } = this;
-    if (this.targets.length > 1)
-      for (let at = indexes.size; at < entries.length; at++) indexes.set(entries[at]!, at);
-    const known = indexes.get(entry);
+    const { entries, entryIndexes, indexes } = this;
+    if (this.targets.length > 1) while (entries.length > 0) indexes.set(entries.pop()!, entryIndexes.pop()!);
+    const known = indexes.size === 0 ? undefined : indexes.get(entry);
     this.last = entry;
     this.lastIndex = known ?? this.writer.entry(entry);
     if (known !== undefined) return 0;
+    // No other connection gets the entry of a shared group's member.
+    if (isSharedEntry(entry)) return entry.length;
     entries.push(entry);
+    entryIndexes.push(this.lastIndex);
     return entry.length;
   }
 
@@ -72,6 +76,7 @@ class Batch {
     for (const target of this.targets) target.deliveries = undefined;
     this.targets = [];
     this.entries = [];
+    this.entryIndexes = [];
     if (this.indexes.size > 0) this.indexes.clear();
     this.last = this.skips = undefined;
     this.writer.reset();

@@ -434,19 +434,15 @@ const INGEST_ROWS: readonly Row[] = [
   variantOfGateways('million', 'with two million topics', '--topics-each 40000'),
   variantOfGateways('10', 'as 10 publishers', '--topics-each 2000 -P 10'),
   variantOfGateways('500', 'as 500 publishers', '--topics-each 40 -P 500'),
+  toBackend(
+    'aliases',
+    '50 gateways → 1 session with aliases and an identifier',
+    `fan-in ${GATEWAYS} --version 5 --aliases`,
+    1,
+  ),
   {
-    ...toBackend(
-      'aliases',
-      '50 gateways → 1 session with aliases and an identifier',
-      `fan-in ${GATEWAYS} --version 5 --aliases`,
-      0,
-    ),
-    goals: [],
-  },
-  {
-    ...toBackend('tls', '50 gateways over TLS → 1 clean session', `fan-in ${GATEWAYS}`, 0),
+    ...toBackend('tls', '50 gateways over TLS → 1 clean session', `fan-in ${GATEWAYS}`, 1),
     transport: 'tls',
-    goals: [],
   },
   ...[
     toBackend('nodes-gateways', 'three nodes: 50 gateways → 1 clean session', `fan-in ${GATEWAYS}`, 0),
@@ -457,7 +453,11 @@ const INGEST_ROWS: readonly Row[] = [
       LARGE_TO_STORED_GROUP,
       0,
     ),
-  ].map(row => ({ ...row, ...THREE_NODES, goals: [] })),
+  ].map(row => ({
+    ...row,
+    ...THREE_NODES,
+    goals: [{ ...ownTcp(row.name.replace('nodes-', '')), value: 0.25 }],
+  })),
 ];
 
 const FAN_OUT_LOAD = ['fan-out', '-S', '1000', '--window', '64'];

@@ -87,7 +87,7 @@ export class RetainedPrefixes {
   private set(hash: number): void {
     const bit = mix(hash) & (BITS - 1);
     // Most prefixes are there already, and a write would take their cache line from the other cores.
-    if ((this.words[bit >> 5]! & (1 << bit)) === 0) Atomics.or(this.words, bit >> 5, 1 << bit);
+    if (!this.has(bit)) Atomics.or(this.words, bit >> 5, 1 << bit);
   }
 }
 

@@ -42,7 +42,14 @@ it('a plugin outside a project is refused with a command that makes it work', ()
   const folder = mkdtempSync(join(tmpdir(), 'shoalmq-global-'));
   onTestFinished(() => rmSync(folder, { recursive: true }));
   writeFileSync(join(folder, 'plugin.mjs'), `import 'shoalmq/plugin'; export const hooks = {};`);
-  const command = [resolve('dist/cli.js'), 'check-config', '--set', 'auth.plugin=plugin.mjs'];
+  const command = [
+    resolve('dist/cli.js'),
+    'check-config',
+    '--set',
+    'auth.plugin=plugin.mjs',
+    '--set',
+    'auth.anonymous=true',
+  ];
   const check = () => spawnSync(process.execPath, command, { cwd: folder, encoding: 'utf8' });
   execFileSync('sh', ['-c', /mkdir .*/.exec(check().stderr)![0]]);
   expect(check().status).toBe(0);

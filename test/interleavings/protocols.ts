@@ -296,6 +296,10 @@ export const SUBJECTS: readonly Subject[] = [
 
 /** These files share memory, but no outcome that matters depends on the order of their accesses. */
 export const WITHOUT_PROTOCOL: Readonly<Record<string, string>> = {
+  'src/archive/file-guard.ts':
+    'one thread writes the name, and the next reads it only after that one has died',
+  'src/archive/recorder.ts':
+    'one thread writes the number, and the next reads it only after that one has died',
   'src/base/io/file-access.ts':
     'each word is a plain mutex that guards no shared data, so a fault only lets two reads overlap',
   'src/base/io/process-memory.ts': 'it only allocates the memory',

@@ -152,7 +152,7 @@ describe('stored users and rules', () => {
     rig.broker.advance(SOON_MS);
     expect([first.closed, second.closed, await scram(rig, 'acme/ann', 'one')]).toEqual([true, false, 0x87]);
     expect((await rig.send('GET', 'users')).body).toEqual({
-      items: [{ tenant: 'acme', name: 'ann', scram: false, changedAtMs: 0 }],
+      items: [{ tenant: 'acme', name: 'ann', scram: false, changedAtMs: 1, version: expect.any(String) }],
     });
     expect(
       (await rig.send('PUT', 'users/:name', 'acme/ann', { password: 'x' }, { tenant: 'default' })).status,

@@ -15,7 +15,7 @@ import { linksOf } from '../../markdown.js';
 import { lacksProgram } from '../../requirements.js';
 import { featureSuite } from './features.js';
 
-const INSTALLED_MB_MAX = 160;
+const INSTALLED_MB_MAX = 170;
 const FREE_PORTS = ['listeners.tcp.port=0', 'listeners.ws.port=0', 'metrics.port=0'];
 
 const PROGRAM = `

@@ -24,7 +24,6 @@ export function retainedPrefixesMemory(): SharedArrayBuffer {
 export class RetainedPrefixes {
   private readonly words: Int32Array;
   private readonly seed: number;
-  private wasComplete = false;
 
   constructor(memory: SharedArrayBuffer, keys: HashKeys) {
     this.words = new Int32Array(memory);
@@ -32,7 +31,7 @@ export class RetainedPrefixes {
   }
 
   get isComplete(): boolean {
-    return (this.wasComplete ||= Atomics.load(this.words, COMPLETE) === 1);
+    return Atomics.load(this.words, COMPLETE) === 1;
   }
 
   complete(): void {

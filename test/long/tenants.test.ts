@@ -23,10 +23,11 @@ const STORED = { clean: false, expiry: 600 };
 /** Each change of settings also sets this limit, by which a CONNACK shows that its node has the change. */
 const MARK = 7;
 
-/** The user name is the tenant. */
+/** The user name is the tenant, and the password is the user. */
 const PLUGIN = `export const hooks = {
   authenticator: {
-    authenticate: ({ userName }) => ({ kind: 'accept', tenant: userName, user: '' }),
+    authenticate: ({ userName, password }) =>
+      ({ kind: 'accept', tenant: userName, user: Buffer.from(password ?? '').toString() }),
     continue() {},
   },
   tenants: {
@@ -331,6 +332,16 @@ const CASES: Record<string, [value: unknown, check: Check, limits?: object]> = {
       for (const [at, filter] of ['t', '+'].entries()) await client.subscribe(filter, { id: at + 1 });
       client.post('t', '');
       expect([(await client.receive()).properties?.subscriptionIdentifier].flat().sort()).toEqual([1, 2]);
+    },
+  ],
+  'features.takeoverByOtherUsers': [
+    true,
+    async tenant => {
+      const login = (user: string) => ({ clientId: 'lamp', password: user, ...STORED });
+      const strict = new Tenant();
+      for (const each of [tenant, strict]) await (await each.connect(B, login('first'))).disconnect();
+      expect(connackCode(await strict.attempt(C, login('second')))).not.toBe(0);
+      expect((await tenant.connect(C, login('second'))).connack.sessionPresent).toBe(true);
     },
   ],
   'features.sparkplugAware': [

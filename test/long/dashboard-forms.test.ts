@@ -333,19 +333,7 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
     });
   });
 
-  it('of a key and of its login', async () => {
-    await openDialog('keys', 'Create key');
-    await submit('Create key', { Name: 'my: key' });
-    await expectMarked({ Name: '' });
-    await save('Create key', { Name: 'grafana ' });
-    const secret = await page.locator('.secret').textContent();
-    await button('Log out').click();
-    await visit('', 'Log in');
-    await save('Log in', { Key: ' grafana', Secret: `${secret} ` });
-    await button('Log out').waitFor();
-  });
-
-  it('stores a sink and rules for all tenants, and keeps them so when they are changed', async () => {
+  it('of a sink and of rules for all tenants, which stay so when they are changed', async () => {
     await openDialog('bridges', 'Add bridge');
     await field('Target').selectOption('HTTP server');
     await field('Tenant').selectOption('All tenants');
@@ -369,5 +357,18 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
     await picture();
     await save('Change', { [rules]: 'deny all private' });
     expect((await get('access-rules')).items[0]).toMatchObject({ tenant: '', rules: [{ topic: 'private' }] });
+  });
+
+  // This case comes last, because it leaves the page logged in with a key that can only read.
+  it('of a key and of its login', async () => {
+    await openDialog('keys', 'Create key');
+    await submit('Create key', { Name: 'my: key' });
+    await expectMarked({ Name: '' });
+    await save('Create key', { Name: 'grafana ' });
+    const secret = await page.locator('.secret').textContent();
+    await button('Log out').click();
+    await visit('', 'Log in');
+    await save('Log in', { Key: ' grafana', Secret: `${secret} ` });
+    await button('Log out').waitFor();
   });
 });

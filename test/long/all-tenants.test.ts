@@ -13,7 +13,7 @@ import { Operator } from '../e2e/operator.js';
 
 const TENANTS = Array.from({ length: 1_000 }, (_, at) => `t${at}`);
 const AT_ONCE = 100;
-const FLOOD_MESSAGES = 10_000;
+const FLOOD_MESSAGES = 20_000;
 const [DENIED, OVER_QUOTA] = [0x87, 0x97];
 const TOPIC = 'devices/meter/up';
 

@@ -1,23 +1,19 @@
 /** Generated setups travel through `shoalmq export` and `shoalmq apply`, from one node to an empty cluster of three. */
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { afterAll, expect, it } from 'vitest';
 import { stringify } from 'yaml';
 import { escaped } from '../../src/cli/setup/variables.js';
 import { runInProcess } from '../cli/in-process.js';
-import { Broker } from '../e2e/broker.js';
+import { type Broker, useBroker } from '../e2e/broker.js';
 import { useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { cases, randomFor } from '../seed.js';
 
 const LOGS_AUDIT = { 'log.level': 'info' };
-const source = new Broker({ set: { 'admin.port': 0, 'threads.mqtt': 1 } });
+const source = useBroker({ set: { 'admin.port': 0, 'threads.mqtt': 1 } });
 const hosts = useCluster(LOGS_AUDIT);
 
-// `useBroker` would take the sessions of the last setup's bridges, and the archive's lock file, for leaks.
-beforeAll(() => source.start());
-afterAll(async () => {
-  await source.kill9();
-  source.removeFiles();
-});
+// The bridges and queues of the last setup have sessions, which must end with them.
+afterAll(() => run(source, ['apply', '-', '--prune', '--yes'], 'tenants: {}'));
 
 /** YAML, a URL or JavaScript would each misread some of these names. */
 const NAMES = [

@@ -2,8 +2,7 @@
  * The record of a device: its key, a summary of fixed length, and its last connections, newest first. A *row* is a record
  * with only its newest connection. Threads, nodes and the file all use these bytes (ops/devices/feature.ts).
  *
- * The device's timeline (device-timeline.ts) is at the end of the newest connection. Release 0.10.0 skips it there, so both
- * releases read each other's records. Its *short rows* have no connection.
+ * The device's timeline (device-timeline.ts) is at the end of the newest connection. A saved record may lack it.
  *
  * In memory a record is a string with one character for each byte. That is far smaller than objects, and such
  * strings sort like the lists of clients.
@@ -57,7 +56,7 @@ export interface Summary extends RecentTraffic {
   publishedAtMs: number;
   /** The recent connections that were lost or taken over. */
   breaks: number;
-  /** Release 0.10.0 has none; see `timelineOf`. */
+  /** A saved record may have none; see `timelineOf`. */
   timeline?: Timeline | undefined;
   /** The address and the user of an id that has had one connection. Only `readRow` sets it. */
   origin?: string | undefined;
@@ -115,7 +114,7 @@ export function trafficWeight(ageMs: number): number {
   return Math.exp(-Math.max(0, ageMs) / TRAFFIC_PERIOD_MS);
 }
 
-/** Returns the timeline of a summary, or as much of it as a summary of 0.10.0 reveals. */
+/** Returns the timeline of a summary, or as much of it as the other fields reveal. */
 export function timelineOf({ timeline, standing, atMs, publishedAtMs }: Summary): Timeline {
   if (timeline !== undefined) return timeline;
   const spans = publishedAtMs > 0 ? [secondOf(publishedAtMs), secondOf(publishedAtMs)] : [];

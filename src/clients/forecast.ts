@@ -19,7 +19,7 @@ export interface StoredQueue {
   readonly messages: number;
   readonly bytes: number;
   readonly limits: QueueLimits;
-  /** It leaves out the tenant's quota. A node of release 0.5.0 or older gives neither this nor `hasOwnLimits`. */
+  /** It leaves out the tenant's quota. */
   readonly bound?: QueueBound | undefined;
   readonly hasOwnLimits?: boolean | undefined;
   /** The size that it may reach within the budget for connected sessions, if it has a part in that. */

@@ -47,7 +47,6 @@ export interface ThreadRequests {
   retained(request: RetainedScan): Outcome<Slice<MessageView>>;
   retainedChildren(request: ChildrenScan): Outcome<Slice<TopicLevel>>;
   deleteRetained(request: RetainedScan): Outcome<Slice<string>>;
-  /** Releases up to 0.9.0 refuse these three, whereas they would ignore a new field of the requests above. */
   clusterTime(request: { readonly tenant: string }): number;
   searchRetained(request: RetainedSearch): Outcome<Slice<MessageView>>;
   deleteStaleRetained(request: RetainedSearch): Outcome<Slice<string>>;
@@ -174,7 +173,7 @@ export interface MessageScan extends Scan {
 }
 
 export interface QueueScan extends ClientKey, MessageScan {
-  /** Asks a store for `raw` in place of the items. Stores of release 0.4.0 ignore it. */
+  /** Asks a store for `raw` in place of the items. */
   readonly isRaw?: boolean;
 }
 

@@ -72,7 +72,6 @@ export interface BridgeStatus {
   readonly rejectionLagMs?: number | undefined;
   /** The edge nodes whose data a sink writes without names or types, and the first of them by name. */
   readonly missingBirths?: { readonly count: number; readonly edgeNodes: readonly string[] } | undefined;
-  /** A node of release 0.4.0 leaves them out. */
   readonly topics?:
     | readonly {
         readonly filter: string;

@@ -103,7 +103,7 @@ export function endBatch(writer: ByteWriter, start: number): void {
 export const BATCH_MESSAGES_MAX = 32; // @tiny 2 4
 /** The last byte of a reply to INBOX_INSERT, if all ranges of the store's group take batches of whole Messages. */
 export const TAKES_BATCHES = 2;
-/** The last byte of such a reply if they take only the other layout, which the mqtt threads of 0.11.0 write. */
+/** The last byte of such a reply if they take only the other layout, which the mqtt threads of the previous release write. */
 export const TAKES_PAYLOAD_BATCHES = 1;
 
 /** A named receiver of a message, in addition to the ordinary subscribers. */

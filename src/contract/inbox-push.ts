@@ -43,7 +43,7 @@ export class PullReader {
 export const RUN_BYTES = 16;
 const ENTRY_COUNT_AT = 5;
 const LENGTH_BYTES = 4;
-/** No connection has this attachment, so releases up to 0.6.0 ignore a part that begins with it. */
+/** No connection has this attachment. It begins the part that names the messages which have expired or are gone. */
 const SKIP = 0;
 
 /** Builds an INBOX_BATCH frame. All entries must be added before the first connection. */

@@ -16,7 +16,7 @@
  *   reply:   u8 STATUS, u53 attachment, u8 sessionPresent, u32 n, n × Subscription (now in force),
  *            u32 r, r × u16 packet id (QoS 2 received from the client and not released), u53 nextSeq, u53 sentSeq,
  *            u32 p, p × u53 seq (pending PUBRELs, ascending), [u53 lastQueuedSeq]
- * - lastQueuedSeq names the last message that the PULL will bring, or is 0. Release 0.5.0 neither writes nor reads it.
+ * - lastQueuedSeq names the last message that the PULL will bring, or is 0.
  * - Messages up to sentSeq are sent with DUP. DETACH stores sentSeq; after a crash while attached it is nextSeq - 1.
  * - An expirySeconds of 0 never creates a session. With cleanStart it ends the old session. Without cleanStart it
  *   attaches an existing session, which ends at DETACH. If no session exists, the reply has attachment 0 and nothing is
@@ -65,8 +65,7 @@
  *   reply:   u8 STATUS, then `Inserted` for each message, [TAKES_BATCHES]
  * - The message goes to all stored sessions whose ordinary subscriptions match (if isForAll), to the named targets, and
  *   to one stored member of each group.
- * - If isForAll is 2, only the ordinary subscriptions of the client in `publisher` get the message. Releases up to 0.7.0
- *   insert nothing then.
+ * - If isForAll is 2, only the ordinary subscriptions of the client in `publisher` get the message.
  * - A source is a publisher with a persistent session. Once another connection owns that session nothing is inserted,
  *   so the message cannot overtake the client's retransmissions.
  * - A QoS 2 packet id is marked as received once all receivers have the message. No session or group gets such a
@@ -85,7 +84,7 @@
  *   request (no reply): u53 attachment, u53 fromSeq (0 continues after the last push), u32 credit, u8 1
  * - It adds to the connection's credit, within which messages are pushed now and as they arrive. An entry takes one unit for
  *   each CREDIT_BYTES that it begins (inbox-push.ts), or all that is left.
- * - Without the last byte, a store of release 0.11.0 would send no INBOX_BATCH.
+ * - Without the last byte, a store of the previous release would send no INBOX_BATCH.
  * - With 0 for both numbers, it says that the connection has ended while its DETACH waits for its messages.
  *
  * INBOX_BATCH
@@ -94,7 +93,7 @@
  * - Each triple is a run of deliveries with consecutive sequence numbers and consecutive entries, from that index on.
  * - The recipient is the digest of the session's tenant and client id. A connection of another client is closed.
  * - A part (u53 0, u32 recipient, u32 0, u32 1, u53 attachment, u53 seq) follows the deliveries if the last messages up to
- *   seq have expired or are gone. Releases up to 0.6.0 neither send nor heed it, so a thread also has a time-out.
+ *   seq have expired or are gone. A thread also has a time-out.
  *
  * INBOX_READ
  *   request: u53 attachment, u32 n, n × u53 seq
@@ -177,7 +176,7 @@ export const WILL = {
   DEFER: 2,
 } as const;
 
-/** The ways in which INBOX_ATTACH starts. Releases up to 0.7.0 read the last as RESUME. */
+/** The ways in which INBOX_ATTACH starts. */
 const START = { RESUME: 0, CLEAN: 1, RESUME_FOLLOWING_LIMIT: 2 } as const;
 
 /** The flags of the optional parts of INBOX_ATTACH. */
@@ -230,7 +229,7 @@ export function readAttach(reader: ByteReader): AttachRequest {
   };
 }
 
-/** Returns the body of an INBOX_ATTACH in the form that release 0.11.0 reads. */
+/** Returns the body of an INBOX_ATTACH in the form that the previous release reads. */
 export function attachWithoutOwner(body: Uint8Array): Uint8Array {
   const reader = new ByteReader(body);
   const writer = new ByteWriter(body.length);

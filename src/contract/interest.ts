@@ -34,10 +34,7 @@ export const WANTS = {
   LIVE: 1,
   /** The node has live subscribers that must have QoS 1 and 2 messages queued before the publisher is acknowledged. */
   QUEUED: 2,
-  /**
-   * Stored sessions subscribe, so QoS 1 and 2 messages must also go to the cluster's session ranges. In a live route,
-   * only a node of 0.3.0 heeds the bit, until it has learned that all ranges are converted.
-   */
+  /** Stored sessions subscribe, so QoS 1 and 2 messages must also go to the cluster's session ranges. A live route ignores it. */
   STORED: 4,
   /** Marks the interest of a shared group. The bit appears only in frames. */
   GROUP: 8,

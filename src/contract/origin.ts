@@ -3,7 +3,7 @@
  * of the frame or record announces it, so a client can neither forge it nor receive it.
  *
  * It precedes the message's properties, and is encoded as a user property whose name is the client id and whose value is
- * the user. A node of 0.3.0 ignores the flag, and still finds valid properties.
+ * the user.
  */
 export interface Origin {
   /** Empty for a message of the API or of the broker. */

@@ -104,8 +104,8 @@ export function isProbeTake(take: number): boolean {
 }
 
 /**
- * Returns the message as which a probe is offered, with REQUESTS_NAME. Nodes of 0.4.0 and older read a probe as
- * WITH_CAPACITY. Their clients do not get it either, because it has expired and a persistent member is only named.
+ * Returns the message as which a probe is offered, with REQUESTS_NAME. No client gets it, because it has expired and a
+ * persistent member is only named.
  */
 export function probeMessage(topic: Uint8Array): Message {
   return Object.assign(new Message(), { topic, qos: 1, expirySeconds: 0 });

@@ -18,10 +18,9 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  *            or u53 the message's own time and u8 OVERTAKEN]
  * - An empty payload clears the topic [MQTT-3.3.1-6]. A message with a deduplication id is set only once.
  * - The reply is OK once the change is durable, and LIMIT if retainedMessagesMax or retainedBytesMax is reached,
- *   or a quota. The topic then has no message. Older releases ignore the quotas. A message at QoS 0 may be flushed a second
+ *   or a quota. The topic then has no message. A message at QoS 0 may be flushed a second
  *   after its reply.
- * - Releases up to 0.10.0 neither send nor read OVERTAKEN. They take the time before it for that of a first attempt, which changes nothing.
- * - The reply is GONE if a newer connection with the same client id has set the topic (fence.ts). Ranges below version 9 ignore the stamp.
+ * - The reply is GONE if a newer connection with the same client id has set the topic (fence.ts).
  *
  * RETAIN_LOOKUP
  *   request: text tenant, u53 nowMs, u32 messagesMax, u32 bytesMax, cursor of the first filter (empty at first),
@@ -39,10 +38,9 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  * RETAIN_LOOKUP of device statuses (fence.ts)
  *   request: the same, with topics as filters, and then u8 1
  *   reply:   u8 STATUS, u32 0, and for each of the first topics: u8 0, or u8 1, u53 decidedMs, u32 client, Message
- * - A concurrent status has u8 3 in place of u8 1. Release 0.8.0 reads both alike.
- * - Releases up to 0.7.0 send their ordinary reply, in which d is never 0.
+ * - A concurrent status has u8 3 in place of u8 1.
  *
- * Both replies end with u8 2 if the store's wait for earlier writes has timed out. Releases up to 0.7.0 ignore that.
+ * Both replies end with u8 2 if the store's wait for earlier writes has timed out.
  *
  * RETAIN_WILL, which only a standalone node sends (retain/open-wills.ts)
  *   request: u53 deduplication id of a will, [LeftWill (contract/stop.ts)]
@@ -83,11 +81,11 @@ export interface RetainFence {
   /** One of {@link SET_BY}. */
   readonly setBy: number;
   readonly sentMs: number;
-  /** The latest time at which the connection is known to have been alive. Releases up to 0.7.0 omit it. */
+  /** The latest time at which the connection is known to have been alive. An entry in a log may lack it. */
   readonly aliveMs?: number | undefined;
   /** False is encoded by raising `aliveMs` to `aliveMsWithoutDevice`. A fence without `dueMs` does not say. */
   readonly isDeviceTopic?: boolean | undefined;
-  /** The time at which the message was published, or the will was due. Releases up to 0.8.0 omit it. */
+  /** The time at which the message was published, or the will was due. An entry in a log may lack it. */
   readonly dueMs?: number | undefined;
 }
 

@@ -76,7 +76,7 @@ export interface HostRoute {
 /** The pseudo-host of a route to stored sessions. */
 export const STORE_HOST = 0;
 
-/** The first byte of ROUTES_STORED. A store of 0.3.0 sends other values until its ranges are converted. */
+/** The first byte of ROUTES_STORED. */
 const KEY_SPACE = 4;
 
 /** Writes the body of ROUTES_STORED: the key-space id of the ranges of sessions that a store serves. */

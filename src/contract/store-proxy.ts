@@ -33,7 +33,7 @@ export const BACKEND_STATE = {
   STORED: 1,
   /** The backend's ranges have leaders, so a majority is reachable. */
   LED: 2,
-  /** The backend understands INBOX_OWNER and the Owner in INBOX_ATTACH, which release 0.11.0 does not. */
+  /** The backend understands INBOX_OWNER and the Owner in INBOX_ATTACH, which the previous release does not. */
   KNOWS_OWNERS: 4,
 } as const;
 

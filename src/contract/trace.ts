@@ -21,7 +21,7 @@ export interface TraceFilter {
   readonly address: string | undefined;
   /** `published` selects only the messages that enter the broker. */
   readonly packets: 'all' | 'published';
-  /** True if the threads are to report `whole` and `birth`. Nodes of release 0.7.0 ignore it. */
+  /** True if the threads are to report `whole` and `birth`. */
   readonly isSparkplug?: boolean;
 }
 

@@ -38,7 +38,7 @@ export function readDeduplicationId(reader: ByteReader): number {
 
 /**
  * The client that has left a will, for the check of its rights when the will is due. It follows the will's Message in a
- * session, in a backup on another node and in INBOX_WILL. Nodes of 0.3.0 and older write none, and pass it on unread.
+ * session, in a backup on another node and in INBOX_WILL. A stored will may lack it.
  */
 export interface WillOrigin {
   readonly clientId: string;
@@ -72,7 +72,7 @@ export interface StoredWill {
   readonly origin?: WillOrigin | undefined;
   /** The will's connection. A reader calls {@link stampOfWill}, which also finds a stamp in the origin's login. */
   readonly stamp?: ConnectionStamp | null;
-  /** The time at which a retained will has become due, if it has. Releases up to 0.8.0 ignore it. */
+  /** The time at which a retained will has become due, if it has. */
   readonly dueMs?: number | undefined;
 }
 
@@ -96,7 +96,7 @@ export function readStoredWill(reader: ByteReader): Required<StoredWill> {
   return { message, willId, origin, stamp, dueMs: reader.remaining > 0 ? reader.u53() : undefined };
 }
 
-/** Returns the connection of a will. Standalone nodes up to release 0.11.0 stored that of a retained will in its login. */
+/** Returns the connection of a will. A stored retained will without a stamp may have it in its login. */
 export function stampOfWill({ message, origin, stamp }: StoredWill): ConnectionStamp | null {
   return stamp ?? (message.retain ? savedStampOf(origin?.login ?? '') : null);
 }

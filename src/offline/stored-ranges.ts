@@ -38,8 +38,8 @@ export function newestRanges(engines: readonly KvReader[], service: number): Sto
 }
 
 /**
- * Throws SHOAL_DATA_DIR_UNUSABLE if an import would silently leave out sessions or retained messages of a group. A node
- * of release 0.2.0 has no range of a service only if it was configured so.
+ * Throws SHOAL_DATA_DIR_UNUSABLE if an import would silently leave out sessions or retained messages of a group. Below
+ * range version 7, a node has no range of a service only if it was configured so.
  */
 export function assertComplete(
   sessions: readonly StoredRange[],

@@ -8,7 +8,7 @@ import { edgeNodeOf, isBirth, isSequenced, parseTopic } from './topics.js';
 
 /**
  * The name of the user property that has the counts, as three numbers with spaces between them. A zero before
- * the third stands for `isDirect`, so that release 0.8.0 reads the same numbers.
+ * the third stands for `isDirect`.
  */
 export const COUNTS_PROPERTY = 'shoalmq-sparkplug';
 

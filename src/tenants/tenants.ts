@@ -82,7 +82,7 @@ export const STATISTIC = {
   GROWN_OTHERS: 34,
   /** The queued bytes that are dead letters. */
   LETTER_BYTES: 35,
-  /** The delayed messages that wait. Releases up to 0.6.0 do not report them. */
+  /** The delayed messages that wait. */
   DELAYED_MESSAGES: 36,
   DELAYED_BYTES: 37,
 } as const;

@@ -31,7 +31,7 @@ function needsQuotes(topic: string): boolean {
   return /^\s|\s$|[\r\n]|^(qos|retain)=\S* /.test(topic) || unquoted(topic) !== undefined;
 }
 
-/** Quotes count only around a topic that needs them. Any others belong to the topic, as they did in release 0.9.0. */
+/** Quotes count only around a topic that needs them. Any others belong to the topic. */
 function unquoted(text: string): string | undefined {
   if (!text.startsWith('"')) return undefined;
   try {

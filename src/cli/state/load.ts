@@ -82,7 +82,7 @@ export async function examineTarget(port: AdminPort, source: Source): Promise<Ta
       steps += status.steps;
     }
   const { steps: mark } = await importStatus(port, 'sessions', markIdOf(source));
-  // Releases up to 0.8.0 set no marks.
+  // The stored progress of an import may have no mark.
   const hasAllSteps = steps > 0 && steps >= source.contents.steps;
   if (mark === MARK.FINISHED || (mark === MARK.NONE && hasAllSteps)) return { earlier: 'finished', held };
   return { earlier: steps > 0 ? 'interrupted' : 'none', held };

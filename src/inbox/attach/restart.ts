@@ -34,7 +34,7 @@ const ROUND_SECONDS: ReadonlySet<number> = new Set([1, 2, 3, 5, 8, 12, 20, 35, 6
 
 /**
  * READ.EARLIER has the body: u53 incarnation, [u53 time of the previous stop]. Its response begins with one of these
- * kinds and u8 isAlone. A replica of release 0.7.0 or older ignores the time, and never responds with LEFT.
+ * kinds and u8 isAlone.
  */
 const EARLIER = {
   NONE: 0,

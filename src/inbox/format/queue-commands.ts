@@ -8,7 +8,7 @@ import { INBOX_COMMAND } from './commands.js';
 import type { Client } from './keys.js';
 
 export interface EntryLimits extends QueueSettings {
-  /** The part of the budget for stalled clients. Releases 0.4.0 and 0.5.0 varied both from one log entry to the next. */
+  /** The part of the budget for stalled clients. Both may vary from one log entry to the next. */
   readonly stalledBytes: number;
 }
 

@@ -169,7 +169,7 @@ export function readAttachments(reader: ByteReader): number[] {
 export interface DueEntries {
   readonly nowMs: number;
   readonly entries: readonly { readonly tenant: string; readonly key: Uint8Array }[];
-  /** In EXPIRE, the tenant's `sessionExpirySecondsMax`. Releases up to 0.7.0 ignore it. */
+  /** In EXPIRE, the tenant's `sessionExpirySecondsMax`. */
   readonly limitSeconds?: number | undefined;
 }
 
@@ -225,7 +225,7 @@ export function readRekey(reader: ByteReader): string {
   return reader.text();
 }
 
-/** NUMBERS advances the range's counter: u32 count [u53 last number]. Only gateways of release 0.3.0 read the output. */
+/** NUMBERS advances the range's counter: u32 count [u53 last number]. */
 export function numbersCommand(count: number): Uint8Array {
   return new ByteWriter(8).u8(INBOX_COMMAND.NUMBERS).u32(count).copy();
 }

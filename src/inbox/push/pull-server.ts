@@ -14,7 +14,7 @@ import type { Grant, Owner, PushDispatcher } from './dispatcher.js';
 
 /** The credit with which a gateway takes an attachment out of a pull. */
 export const RELEASE = 0xffff_ffff;
-/** A gateway adds this to each credit, because a store of release 0.11.0 otherwise sends no INBOX_BATCH. */
+/** A gateway adds this to each credit, because a store of the previous release otherwise sends no INBOX_BATCH. */
 export const TAKES_BATCHES = 0x8000_0000;
 /** At most about this many bytes are pushed beyond those that the gateway has passed on. */
 export const WINDOW_BYTES = 1024 * 1024; // @tiny 256 4096

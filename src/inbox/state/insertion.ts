@@ -177,7 +177,7 @@ export class Insertion {
       ? readPartProgress(input)
       : readProgress(deduplicationId === 0 ? undefined : meta.seenIds.get(deduplicationId, writer));
     const { number } = before;
-    // A gateway of 0.3.0 that has not learned of the conversion would leave a note that no PUBREL removes.
+    // A QoS 2 message without a number would leave a note that no PUBREL removes.
     if (isMarked && number === 0 && !meta.replay) return outcome.end(STATUS.UNAVAILABLE);
     const note = isMarked ? publishers.noteOf(stamp, packetId, writer) : NO_PROGRESS;
     if (note.number > number) return outcome.end(STATUS.GONE);

@@ -28,13 +28,12 @@ export interface StoreStatus {
   /** True while the store's disk is too full for new messages. */
   readonly isFull: boolean;
   readonly stop?: StopStatus | undefined;
-  /** Undefined for a store of release 0.4.0 or older. */
   readonly delays?: Delays | undefined;
   /** The disk space into which the store's backlogs may still grow, if it has measured that. */
   readonly capacityBytes?: number | undefined;
-  /** The store's replicas that are behind, if there are any. Releases up to 0.8.0 report none. */
+  /** The store's replicas that are behind, if there are any. */
   readonly lags?: readonly Lag[] | undefined;
-  /** The nodes to which the store's link is or was recently broken (broken-links.ts). Undefined up to release 0.10.0. */
+  /** The nodes to which the store's link is or was recently broken (broken-links.ts). */
   readonly brokenLinks?: readonly number[] | undefined;
   readonly cores: number;
   /** The store's human-readable name, which is empty until the store's own entry has arrived. */

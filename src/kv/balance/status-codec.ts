@@ -42,9 +42,9 @@ export interface PublishedStore {
   readonly delays?: Delays | undefined;
   /** The disk space into which the store's backlogs may still grow, if it has measured that. */
   readonly capacityBytes?: number | undefined;
-  /** The store's replicas that are behind, if there are any. Releases up to 0.8.0 report none. */
+  /** The store's replicas that are behind, if there are any. */
   readonly lags?: readonly Lag[] | undefined;
-  /** The nodes to which the store's link is or was recently broken (broken-links.ts). Undefined up to release 0.10.0. */
+  /** The nodes to which the store's link is or was recently broken (broken-links.ts). */
   readonly brokenLinks?: readonly number[] | undefined;
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];

@@ -15,7 +15,7 @@
  * segment. Their body is `u32 0xffffffff, u32 length of all, u32 offset, bytes`. A write counts only with all its fragments.
  *
  * Each block of a new file begins with the id too, so the id occurs at short intervals in every log, and a long stretch
- * without it has been erased. Such a log ends with the id twice; one of release 0.5.0 is filled with zeros instead.
+ * without it has been erased. Such a log ends with the id twice. A file without that end is filled with zeros instead.
  */
 import { ByteReader, ByteWriter, bufferOf, NO_BYTES, u32At } from '../../base/bytes.js';
 import { crc32 } from './crc32.js';

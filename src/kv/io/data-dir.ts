@@ -25,7 +25,7 @@ import { closeToOthers } from './permissions.js';
  * (node/migrate/v2-store.ts).
  */
 export const STORAGE_VERSION = 3;
-/** Releases 0.8.0 to 0.11.0 wrote this number for version 3 while a directory had stored chains or the record of a stop. */
+/** A directory with stored chains or the record of a stop may have this number, which means version 3. */
 const MARKED_VERSION_3 = 1_003;
 /** The name of the record of a stop (node/stop/stop-file.ts). */
 export const STOP_FILE = 'stop';

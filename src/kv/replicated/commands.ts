@@ -28,7 +28,7 @@ export const COMMAND = {
   ROLL_BACK_MERGE: 6,
   /**
    * Reduces the members to the survivors of a lost quorum, and skips the epochs and replica ids of lost entries. It
-   * applies at any epoch. Body, only in a forced recovery after release 0.3.0: u53 nowMs, and the body of a SPLIT whose
+   * applies at any epoch. Optional body, only in a forced recovery: u53 nowMs, and the body of a SPLIT whose
    * child is deleted.
    */
   RECOVER: 7,

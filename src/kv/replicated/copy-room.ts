@@ -46,7 +46,7 @@ export function roomFor(install: Install, replica: Replica, host: ReplicaHost): 
 
 /**
  * Returns the space that a copy will still take. Its use of the disk has two peaks: when all chunks are staged, and when
- * their records are placed. The records will take as much as at the sender, which releases up to 0.9.0 do not report.
+ * their records are placed. The records will take as much as at the sender.
  */
 function neededBytesOf(install: Install, replica: Replica): number {
   const bytes = Math.max(install.expectedBytes, install.receivedBytes);

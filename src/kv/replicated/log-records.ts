@@ -109,7 +109,7 @@ export function readRangeVersion(reader: ByteReader): number {
   const version = reader.u8();
   assert(version > 0, 'a descriptor begins with its version');
   assertVersionSupported(version);
-  // Release 0.1.0 wrote its layout version, 1 or 2, in this place.
+  // A 1 in this place is a layout version, and stands for range version 2.
   return Math.max(version, 2);
 }
 

@@ -21,7 +21,7 @@ export interface LogNotice {
   readonly neededAfter: number;
   /** The size of the applied entries that the receiver lacks, or 0 if that is unknown. */
   readonly missedBytes: number;
-  /** The disk space of the leader's state, if the receiver gets a snapshot. Releases up to 0.9.0 neither send nor read it. */
+  /** The disk space of the leader's state, if the receiver gets a snapshot. */
   readonly placedBytes?: number;
 }
 
@@ -51,7 +51,7 @@ interface FollowerHistory {
   afterCopyBytes: number;
 }
 
-/** A notice holds for this many ticks with a leader. Older releases send none, and neither does a short log. */
+/** A notice holds for this many ticks with a leader. A leader with a short log sends none. */
 const NOTICE_TICKS = 30;
 /** A follower that answers, but has not advanced for this long, counts as absent. */
 const STALL_MS = 20_000;

@@ -27,7 +27,7 @@ export const RECORD = {
   IDENTITY: 0x69,
   /** The store's recent runs and its restored ranges, kept under range id 0 (run-history.ts). */
   RUNS: 0x68,
-  /** The latest cluster time of the store's log entries, kept under range id 0 (time-mark.ts). Releases up to 0.10.0 ignore it. */
+  /** The latest cluster time of the store's log entries, kept under range id 0 (time-mark.ts). */
   TIME: 0x6d,
 } as const;
 
@@ -46,7 +46,7 @@ export const RECORDS_VERSION = 2;
  * To change one of these formats, raise this number. Write the new format only to ranges whose `Descriptor.version` has
  * reached it, and the previous format to all others. The versions are:
  *
- *   7  the format of release 0.3.0
+ *   7  QoS 2 messages have numbers, and a session may have its own queue limits
  *   8  the queue of a connected session may exceed the queue limits (inbox/state/growth.ts),
  *      a queue entry names its shared group, and can be returned to it (inbox/state/group-messages.ts), and
  *      a range stores delayed messages (inbox/state/delayed-messages.ts)

@@ -36,7 +36,7 @@ export interface Attachment {
 export interface QueueMark {
   /** It is -1 if the inbox has not said where its queue ends. */
   readonly lastSeq: number;
-  /** From this monotonic time on, a missing message is taken to have expired. Stores up to release 0.6.0 do not say so. */
+  /** From this monotonic time on, a missing message is taken to have expired. */
   readonly dueMs: number;
 }
 

@@ -70,7 +70,7 @@ export class ClientIds implements ClusterPart, Closable {
     const attributes = {
       level: String(BATCH_VERSION),
       users: 'yes',
-      // Nodes of release 0.11.0 read all four attributes.
+      // Nodes of the previous release read all four attributes.
       ...(publishers.length > 0 && { wills: 'yes', checks: 'yes', defers: 'yes', stops: 'yes' }),
     };
     own(rpc.serve(dictService, handlers, { id: String(self), attributes }));

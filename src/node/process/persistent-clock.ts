@@ -39,7 +39,7 @@ interface SavedClock {
   readonly nowMs: number;
 }
 
-/** The steps of the wall clock. The file exists only after one, and releases up to 0.10.0 ignore it. */
+/** The steps of the wall clock. The file exists only after one. */
 interface SavedSteps {
   /** The highest value that `aheadMs` has had, if the wall clock has gone back since. */
   readonly aheadMaxMs?: number | undefined;

@@ -1,4 +1,4 @@
-/** Keeps rules and sinks for all tenants away from nodes of release 0.11.0, which would ignore them. */
+/** Keeps rules and sinks for all tenants away from nodes of the previous release, which would ignore them. */
 import type { FeatureContext } from '../../control/control.js';
 import { clean, type Finding, list, wrong } from '../../control/finding.js';
 import { NOTHING, nodeRequest } from '../../control/nodes.js';
@@ -27,7 +27,7 @@ export class AllTenantsSupport {
         : `upgrade ${earlier}, or wait until it has started`;
     throw new RecordsError(
       'conflict',
-      `nodes of release 0.11.0 would ignore settings for all tenants; ${remedy}`,
+      `nodes of the previous release would ignore settings for all tenants; ${remedy}`,
     );
   }
 

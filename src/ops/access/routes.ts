@@ -64,7 +64,7 @@ const ALL_TENANTS_REMEDY = `First give the tenants of these clients the rules th
 const HAS_COMMON_RULES =
   'Rules for all tenants apply too. The list without a tenant shows them to an operator of the whole cluster.';
 const NOT_UPGRADED =
-  'Nodes of release 0.11.0 ignore the stored rules. Finish the upgrade of the cluster, or run "shoalmq chains set rights rules".';
+  'Nodes of the previous release ignore the stored rules. Finish the upgrade of the cluster, or run "shoalmq chains set rights rules".';
 
 /** A key that is bound to a tenant can store this many users, and as many lists, so that it cannot use up the records. */
 const TENANT_RECORDS_MAX = 10_000;

@@ -284,7 +284,7 @@ export class BridgeControl implements Hooks {
     return oneForEach(this.context.threads.mqtt.flatMap(({ ended }) => this.reports.get(ended) ?? []));
   }
 
-  /** A node of a cluster waits only for sinks, because a node of 0.3.0 may run another bridge without saying so. */
+  /** A node of a cluster waits only for sinks. */
   async open(): Promise<void> {
     const { config } = this.context;
     this.isOpen = true;

@@ -107,7 +107,7 @@ export async function reportBridges(
   );
   const items = (await withBacklogs(clients, rows, tenant)).map(({ losses, ...row }) => ({
     ...row,
-    // A node of release 0.11.0 reports the path too.
+    // A node of the previous release reports the path too.
     url: shownUrl(row.url),
     lastLossMs: withLosses(losses, row, nowMs)?.atMs,
   }));

@@ -195,7 +195,7 @@ export async function deleteDelayed(context: RequestContext, query: Query<'delet
   const tenant = tenantIn(query);
   if (id !== undefined) return removeDelayed(context, tenant, [await getDelayed(context, { tenant, id })]);
   const deleted = await deleteAll(delayedDeleter(context, { tenant, filter }));
-  // Without a filter a tenant is being deleted, which must also work beside nodes of 0.3.0. They never answer.
+  // Without a filter a tenant is being deleted, which must also work while a node is silent.
   if (filter !== undefined) requireDelayedStore(context, deleted);
   return deleted;
 }

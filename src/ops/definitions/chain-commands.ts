@@ -112,7 +112,7 @@ async function tryOn(
   };
 }
 
-/** Returns undefined unless all nodes have counted. Those of release 0.8.0 do not. */
+/** Returns undefined unless all nodes have counted. */
 function subscriptionsOf(results: readonly TrialResult[]): SubscriptionCounts | undefined {
   const all = results.flatMap(({ subscriptions }) => subscriptions ?? []);
   if (all.length < results.length) return undefined;

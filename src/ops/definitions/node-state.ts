@@ -25,7 +25,7 @@ export interface NodeState extends ChainStatus {
   /** The digest of the definitions that the node has saved and applied. */
   readonly digest: string;
   readonly configuredBridges: readonly string[];
-  /** The configured bridges that have `paused: true`. Nodes of release 0.11.0 leave this out. */
+  /** The configured bridges that have `paused: true`. Nodes of the previous release leave this out. */
   readonly pausedBridges?: readonly string[];
   /** The bridges that the node runs, and whether each collects its messages already. */
   readonly running: Readonly<Record<string, boolean>>;
@@ -35,7 +35,6 @@ export interface NodeState extends ChainStatus {
   readonly anonymous: readonly string[];
   readonly requiresLogins: boolean;
   readonly isLoopbackOnly: boolean;
-  /** Nodes of release 0.8.0 leave out the remaining fields. */
   readonly warnings?: readonly LoginWarning[];
   readonly failures?: readonly SourceFailure[];
   readonly unknownChains?: readonly ChainName[];

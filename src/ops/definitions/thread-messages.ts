@@ -61,7 +61,7 @@ export interface Verdict {
 export interface TrialFailure extends SourceFailure {
   /** False for a source that is in force with the same settings. */
   readonly isNew: boolean;
-  /** True if a new source's server cannot be reached, and the source is no edit of a working one. Release 0.9.0 omits it. */
+  /** True if a new source's server cannot be reached, and the source is no edit of a working one. */
   readonly mayStartLater?: boolean | undefined;
 }
 

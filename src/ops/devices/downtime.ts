@@ -9,7 +9,7 @@ export type Outage = Data<typeof outage>;
 /** The name of another node, and the time at which it has left, if it has. */
 const peer = z.tuple([z.string(), z.number().nullable()]);
 
-/** A file of 0.10.0 lacks these fields. */
+/** A saved file may lack these fields. */
 export const savedDowntime = z
   .object({ upUntilMs: z.number(), outages: z.array(outage), peers: z.array(peer) })
   .partial();

@@ -2,7 +2,7 @@
  * The file of a node's records of devices. One byte says whether the node has stopped in order. Three sections follow: the
  * head as JSON and batches of records; the rows of the open connections; and the reported devices as JSON. A section consists
  * of blocks, each compressed and behind its length, and ends with an empty one. The later sections are left out if
- * both are empty, and release 0.10.0 ignores them.
+ * both are empty.
  *
  * The checksums of gzip reveal damage. Nothing else depends on the file, so each failure is only a warning.
  */

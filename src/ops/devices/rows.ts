@@ -23,7 +23,7 @@ export interface RowScan {
 export interface RowSlice {
   /** The rows in the order of their keys, as Base64. */
   readonly rows: string;
-  /** Always true. A node of release 0.11.0 would otherwise expect rows without their newest connections. */
+  /** Always true. A node of the previous release would otherwise expect rows without their newest connections. */
   readonly withConnections?: boolean | undefined;
   /** The key of the next row, if there is one. */
   readonly next?: string | undefined;

@@ -29,11 +29,10 @@ const nodeState = z.object({
   gapUntilMs: z.number(),
   evictedUntilMs: z.number(),
   deletions: z.array(deletion).readonly(),
-  /** A node of 0.10.0 reports none. */
   outages: z.array(outage).readonly().optional(),
 });
 
-/** A node of release 0.11.0 sends and reads whole rows only with this flag. */
+/** A node of the previous release sends and reads whole rows only with this flag. */
 const withConnections = z.boolean().optional();
 
 export type NodeState = Data<typeof nodeState>;

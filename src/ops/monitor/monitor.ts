@@ -33,9 +33,9 @@ export interface NodeState {
   /** Says why a full disk would kill the node, if it would. */
   readonly fullDiskHazard?: Pick<Alarm, 'what' | 'remedy'> | undefined;
   readonly alarms: readonly Alarm[];
-  /** These alarms have their own field, because nodes up to release 0.6.0 would treat an unknown alarm as a cluster failure. */
+  /** The previous release expects the alarms in three lists, and takes an unknown one in the first two for a failure. */
   readonly newerAlarms?: readonly Alarm[];
-  /** Release 0.7.0 does the same in that field. The alarms in this one are no failure, whatever their names. */
+  /** These alarms are no failure, whatever their names. */
   readonly mildAlarms?: readonly Alarm[];
 }
 

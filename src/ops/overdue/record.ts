@@ -9,7 +9,7 @@ export function ruleId({ tenant, prefix }: Rule): string {
 
 const stored = overdueRule.strip();
 
-/** A rule that was set by the API. Nodes of 0.10.0 copy and back up such records without reading them. */
+/** A rule that was set by the API. */
 export const OVERDUE_RULE: RecordKind<Rule & { readonly exempt?: boolean | undefined }> = {
   name: 'overdue',
   versionedPart: ({ periodSeconds }) => ({ periodSeconds }),

@@ -19,7 +19,7 @@ import { matches } from '../../topic/topic.js';
 /** A queue as one node knows it. Only the node that runs it has its status. */
 export interface NodeQueue {
   readonly queue: Queue;
-  /** A node of release 0.11.0 sets it for a queue without limits, and reports numbers for them nevertheless. */
+  /** A node of the previous release sets it for a queue without limits, and reports numbers for them nevertheless. */
   readonly mayGrow?: boolean;
   readonly source: 'file' | 'api';
   readonly status?: QueueStatus | undefined;

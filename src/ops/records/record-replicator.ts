@@ -19,7 +19,7 @@ import { recordMap } from './record-map.js';
 
 /**
  * Each node registers one member under this agent. An announcement is two messages in UTF-8: the key of a changed
- * record, and the announcement's number. The member's metadata is the last number. Nodes of 0.3.0 send only keys.
+ * record, and the announcement's number. The member's metadata is the last number.
  */
 const AGENT = 'records';
 const MEMBER = 'copy';

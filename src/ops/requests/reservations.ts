@@ -3,7 +3,7 @@
  * other nodes whether they object. Of two calls that ask at the same time, the one with the lower id goes on.
  *
  * No node owns a response topic, so calls need no majority, and the loss of a node ends only its own. A node that is
- * silent, or has release 0.9.0, cannot object.
+ * silent cannot object.
  */
 import type { Match } from './thread-messages.js';
 

@@ -17,7 +17,6 @@ export interface DeviceRequest {
   readonly correlationDataBase64: string;
   readonly timeoutSeconds: number;
   readonly match: Match;
-  /** Releases up to 0.10.0 ignore this field. */
   readonly ignoreRetained?: boolean | undefined;
 }
 

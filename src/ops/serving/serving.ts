@@ -32,7 +32,6 @@ const FRONTENDS_SECONDS = 10;
 
 const span = z.object({ start: z.string(), end: z.string() });
 const stateSchema = z.object({
-  /** Releases up to 0.10.0 leave out `hasRetained`, and list only ranges of sessions. */
   stores: z.array(
     z.object({ group: z.string(), unreached: z.array(span).readonly(), hasRetained: z.boolean().optional() }),
   ),

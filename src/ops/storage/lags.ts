@@ -64,6 +64,6 @@ export function copiesProblem(lags: readonly LagRow[]): Pick<Finding, 'what' | '
   if (alarming.length === 0) return undefined;
   const remedy = alarming.some(({ step }) => step === 'no-room')
     ? 'Enlarge the disk or free space on it. The copy then begins by itself.'
-    : 'The logs of this node and of the leader give the reasons. A leader of release 0.8.0 or older gives up long copies: move the leadership to an upgraded node with "shoalmq kv transfer", or pause the publishers.';
+    : 'The logs of this node and of the leader give the reasons.';
   return { what: alarming.map(lagWords).join(' '), remedy: `Stop no other node. ${remedy}` };
 }

@@ -53,7 +53,7 @@ export const ticketsFeature = feature({ name: 'tickets', start: context => new T
 /**
  * Gives the secrets of TLS session tickets to this node's mqtt threads, and exchanges them with each other node in turn.
  * Only nodes with a TLS or WSS listener take part. The secrets exist only in memory, and travel only by RPC, which has
- * TLS where the cluster has; gossip does not. They keep the encoding of release 0.3.0, so that clients resume their
+ * TLS where the cluster has; gossip does not. Their encoding must not change, so that clients resume their
  * sessions during an upgrade, when all of them reconnect.
  */
 export class TicketSharing implements Hooks {

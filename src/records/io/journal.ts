@@ -31,7 +31,7 @@ export interface JournalDamage {
 
 /**
  * Keeps the records in a file with one line of JSON for each change: `[key, text, isLocal, checksum]`. The text of a
- * deletion is null. The checksum is the CRC-32C of the array without it; releases up to 0.5.0 neither write nor read one.
+ * deletion is null. The checksum is the CRC-32C of the array without it, and may be missing.
  * Changes are appended, and concurrent ones share a flush. The file does not exist until the first change.
  */
 export class FileJournal implements Journal, Closable {

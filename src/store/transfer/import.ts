@@ -150,7 +150,7 @@ export class StateImport {
     this.submit(INBOX_COMMAND.ADD, step, command => writeSessionExport(command, since));
   }
 
-  /** An export of release 0.4.0 has no limits, so the broker's own sessions get their defaults until they are attached. */
+  /** If an export has no limits, the broker's own sessions get their defaults until they are attached. */
   private limitsOf({ clientId, queueLimits }: SessionExport): QueueLimits | undefined {
     if (this.ranges.inbox.proposer.directory.version < CAPACITY_VERSION) return undefined;
     return queueLimits ?? (clientId.startsWith(BRIDGE_ID_PREFIX) ? ownLimits({}) : undefined);

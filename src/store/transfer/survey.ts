@@ -17,7 +17,7 @@ import { behind, CURRENT_LAYOUT, StoredState } from './reader.js';
 
 /** The most tenants, placements or notes in one response. */
 const PAGE_MAX = 256;
-/** With this byte behind a query, the status ends with `merged` instead of a placement. Release 0.8.0 ignores it. */
+/** With this byte behind a query, the status ends with `merged` instead of a placement. */
 const WANTS_MERGED = 1;
 const SESSIONS = wholeService(SERVICE.SESSIONS);
 

@@ -43,7 +43,7 @@ export const RANK = {
   LAST_MEMBER: 4,
 } as const;
 
-/** Orders the ranks. Hosts of release 0.3.0 compare the numbers, and so take LAST_MEMBER for a cluster. */
+/** Orders the ranks. LAST_MEMBER has the highest number on the wire, but comes just below CLUSTER. */
 function precedenceOf(rank: number): number {
   return rank === RANK.LAST_MEMBER ? RANK.CLUSTER - 0.5 : rank;
 }

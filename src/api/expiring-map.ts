@@ -1,13 +1,13 @@
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 
 /** A bounded map whose entries expire a fixed time after they were set. A full map drops its oldest entry. */
 export class ExpiringMap<Value> {
   private readonly entries = new Map<string, { readonly value: Value; readonly endMs: number }>();
-  private readonly clock: Pick<Clock, 'monotonicMs'>;
+  private readonly clock: MonotonicClock;
   private readonly durationMs: number;
   private readonly entriesMax: number;
 
-  constructor(clock: Pick<Clock, 'monotonicMs'>, durationMs: number, entriesMax: number) {
+  constructor(clock: MonotonicClock, durationMs: number, entriesMax: number) {
     this.clock = clock;
     this.durationMs = durationMs;
     this.entriesMax = entriesMax;

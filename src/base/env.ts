@@ -1,22 +1,30 @@
 /**
  * A state machine's only access to time, randomness and logging. Tests simulate it, and `node/` creates the real one.
  */
-export interface Env {
-  readonly clock: Clock;
+export interface Env<Time extends MonotonicClock = Clock> {
+  readonly clock: Time;
   readonly random: Random;
   readonly log: Log;
 }
 
-export interface Clock {
-  /**
-   * Returns milliseconds since 1970. Code that serves sessions and messages gets cluster time (common-time.ts), which
-   * ignores changes of the system clock. Elsewhere the value may jump.
-   */
-  wallMs(): number;
-  /** Returns how far the present date is ahead of `wallMs` (dates.ts). A clock without this method shows the date. */
-  dateAheadMs?(): number;
+/** The environment of code that serves sessions and messages. */
+export type ClusterEnv = Env<ClusterClock>;
+
+export interface MonotonicClock {
   /** Monotonic milliseconds with a fraction. For keep-alive, latency, rates. */
   monotonicMs(): number;
+}
+
+export interface Clock extends MonotonicClock {
+  /** Returns the date in milliseconds since 1970. It jumps when the system's clock is set. */
+  wallMs(): number;
+}
+
+export interface ClusterClock extends MonotonicClock {
+  /** Returns cluster time (common-time.ts) in milliseconds since 1970. It ignores changes of the system's clock. */
+  clusterMs(): number;
+  /** Returns how far the present date is ahead of `clusterMs` (dates.ts). A clock without this method shows the date. */
+  dateAheadMs?(): number;
 }
 
 export interface Random {

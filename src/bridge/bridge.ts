@@ -36,7 +36,7 @@
  *   QoS 0 is dropped.
  */
 
-import type { Env } from '../base/env.js';
+import type { ClusterEnv } from '../base/env.js';
 import { hashText } from '../base/hash.js';
 import type { Forecast } from '../clients/clients.js';
 import { PUBREL, REASON, SESSION_EXPIRY_NEVER } from '../codec/codec.js';
@@ -84,7 +84,7 @@ export interface BridgeOptions {
   readonly settings: BridgeSettings;
   /** The client id at the other broker. */
   readonly clientId: string;
-  readonly env: Env;
+  readonly env: ClusterEnv;
   openLocal(handler: StreamHandler): Stream;
   openRemote(url: string, handler: StreamHandler): Stream;
   /** Returns the filters of the connected local session. */
@@ -544,7 +544,7 @@ export class Bridge {
       const hasLocalTopic = direction === 'out' || message.origin === 'letter';
       const topic = hasLocalTopic ? message.topic : topics.map(message.topic)!.topic;
       const retain = message.wasRetained ? 1 : message.retain;
-      const letter = letterOf(this.options.name, direction, { ...message, topic, retain }, clock.wallMs());
+      const letter = letterOf(this.options.name, direction, { ...message, topic, retain }, clock.clusterMs());
       onDropped('dead_letter', message.topic, reason);
       this.options.keepLetter(letter, reason, done);
     };

@@ -1,4 +1,4 @@
-import type { Clock } from '../base/env.js';
+import type { ClusterClock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../codec/codec.js';
 import type { Client, Loss } from '../connector/client.js';
@@ -24,7 +24,7 @@ export interface RetainedWatcher {
 /** The parts of one direction that outlive its connections. */
 export interface FlowContext {
   readonly direction: Direction;
-  readonly clock: Clock;
+  readonly clock: ClusterClock;
   readonly topics: TopicMap;
   readonly counts: FlowCounts;
   readonly suspects: Suspects;

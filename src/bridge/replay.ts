@@ -1,4 +1,4 @@
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 
 /**
  * The kinds of a retained message from the other broker. A `new` one is stored. An `echo` is one of this broker's own
@@ -33,7 +33,7 @@ export class Replay {
   isOver = false;
   /** True if the order of some messages was in doubt, so that another replay has to tell the other broker's last value. */
   needsRepeat = false;
-  private readonly clock: Clock;
+  private readonly clock: MonotonicClock;
   private readonly isRepeat: boolean;
   private readonly changes = new Map<string, Change>();
   /** The topics that have come, each with the lowest QoS of its messages. */
@@ -43,7 +43,7 @@ export class Replay {
   private inputAtMs = 0;
   private isBusy = false;
 
-  constructor(clock: Clock, isRepeat: boolean) {
+  constructor(clock: MonotonicClock, isRepeat: boolean) {
     this.clock = clock;
     this.isRepeat = isRepeat;
   }

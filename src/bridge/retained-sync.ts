@@ -14,7 +14,7 @@
  * - The record advances only while no pass is due.
  */
 import { NO_BYTES } from '../base/bytes.js';
-import type { Clock } from '../base/env.js';
+import type { ClusterClock } from '../base/env.js';
 import { hashOfPayload, type Message, ownMessage } from '../connector/packets.js';
 import { remainingSeconds } from '../contract/message.js';
 import { matches, overlaps } from '../topic/topic.js';
@@ -26,7 +26,7 @@ import { SyncRecord } from './sync-record.js';
 import { type Mapping, OWN_TOPIC, type TopicMap } from './topic-map.js';
 
 export interface SyncOptions {
-  readonly clock: Clock;
+  readonly clock: ClusterClock;
   readonly outgoing: TopicMap;
   /** The filters of the local topics to which incoming messages go. */
   readonly incomingFilters: readonly string[];
@@ -109,7 +109,7 @@ export class RetainedSync {
   constructor(options: SyncOptions) {
     const { clock, outgoing, incomingFilters } = options;
     this.options = options;
-    this.record = new SyncRecord(clock.wallMs());
+    this.record = new SyncRecord(clock.clusterMs());
     this.replay = new Replay(clock, false);
     this.filters = outgoing.subscriptions.map(({ filter }) => filter);
     this.twoWayFilters = this.filters.filter(one => incomingFilters.some(other => overlaps(one, other)));
@@ -155,14 +155,14 @@ export class RetainedSync {
     if (topic === undefined) return;
     const crossing = this.crossings.of(topic);
     const value = hashOfPayload(message);
-    const wallMs = this.options.clock.wallMs();
-    this.activeAtMs = Math.max(this.activeAtMs, wallMs);
+    const clusterMs = this.options.clock.clusterMs();
+    this.activeAtMs = Math.max(this.activeAtMs, clusterMs);
     crossing.liveAtMs = this.nowMs;
     if (message.qos === 0) crossing.bypassedAtMs = this.nowMs;
     if (crossing.received === value) crossing.received = undefined;
     if (isDropped) this.doubt(topic);
-    else this.pending.set(message, wallMs);
-    if (message.payload.length === 0) this.record.noteDeleted(topic, wallMs);
+    else this.pending.set(message, clusterMs);
+    if (message.payload.length === 0) this.record.noteDeleted(topic, clusterMs);
     if (!this.replay.isOver && this.isTwoWay(topic))
       this.replay.onChanged(topic, crossing.confirmed, value, true);
   }
@@ -172,7 +172,7 @@ export class RetainedSync {
     const topic = this.mappingOf(letter.topic)?.localTopic;
     if (topic === undefined) return;
     // The pass keeps only a deletion that is not older than its request.
-    if (letter.payload.length === 0) this.record.noteDeleted(topic, this.options.clock.wallMs() - 1);
+    if (letter.payload.length === 0) this.record.noteDeleted(topic, this.options.clock.clusterMs() - 1);
     this.sendAgain(topic);
   }
 
@@ -257,7 +257,7 @@ export class RetainedSync {
 
   private advanceRecord(): void {
     const { record, options } = this;
-    const [oldestMs = options.clock.wallMs()] = this.pending.values();
+    const [oldestMs = options.clock.clusterMs()] = this.pending.values();
     record.topics = options.topicsHash;
     if (record.syncedAtMs <= this.activeAtMs) record.advance(oldestMs - IN_TRANSIT_MS);
   }
@@ -327,7 +327,7 @@ export class RetainedSync {
   /** Reads the next page of the scan. A topic that has a value is no longer deleted, unless that happened meanwhile. */
   private readPage(onStored: OnStored, then: () => void): void {
     const { deleted } = this.record;
-    const requestedAtMs = this.options.clock.wallMs();
+    const requestedAtMs = this.options.clock.clusterMs();
     this.scan!.step(messages => {
       for (const message of messages) {
         const mapping = this.mappingOf(message.topic);
@@ -371,12 +371,12 @@ export class RetainedSync {
       this.hasDeferred = true;
       return;
     }
-    const wallMs = this.options.clock.wallMs();
+    const clusterMs = this.options.clock.clusterMs();
     // Nobody would complete the handshake of QoS 2 after a restart.
     const qos = Math.min(stored.qos, qosMax, 1);
     // A value as new as this may still be on its way through the queue.
-    if (qos > 0 && Math.abs(wallMs - stored.publishedAtMs) < SETTLE_MS) return this.doubt(topic);
-    const expirySeconds = remainingSeconds(stored, wallMs);
+    if (qos > 0 && Math.abs(clusterMs - stored.publishedAtMs) < SETTLE_MS) return this.doubt(topic);
+    const expirySeconds = remainingSeconds(stored, clusterMs);
     const message: Message = {
       ...stored,
       qos,
@@ -387,7 +387,7 @@ export class RetainedSync {
       receivedAtMs: readAtMs,
       origin: 'store',
     };
-    this.activeAtMs = Math.max(this.activeAtMs, wallMs);
+    this.activeAtMs = Math.max(this.activeAtMs, clusterMs);
     this.offered.add(message);
     out.onMessage(message);
   }
@@ -440,7 +440,8 @@ export class RetainedSync {
     const crossing = this.crossings.find(topic);
     if (crossing === undefined || crossing.latest !== hashOfPayload(message)) return;
     crossing.confirmed = isConfirmed ? crossing.latest : undefined;
-    if (this.isTwoWay(topic)) this.record.noteCrossed(topic, crossing.confirmed, this.options.clock.wallMs());
+    if (this.isTwoWay(topic))
+      this.record.noteCrossed(topic, crossing.confirmed, this.options.clock.clusterMs());
   }
 
   private judgeIncoming(
@@ -465,7 +466,7 @@ export class RetainedSync {
     crossing.connection = this.connectionNumber;
     crossing.liveAtMs = Number.POSITIVE_INFINITY;
     crossing.bypassedAtMs = this.nowMs;
-    crossing.receivedAtMs = this.options.clock.wallMs();
+    crossing.receivedAtMs = this.options.clock.clusterMs();
     // The store gives the message a later time than this.
     this.activeAtMs = crossing.receivedAtMs + SETTLE_MS;
     this.record.noteCrossed(topic, value, this.activeAtMs);

@@ -1,4 +1,4 @@
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 import { type KeepAlive, transferMs } from '../connector/keep-alive.js';
 import { hashOfPayload, type Message } from '../connector/packets.js';
 
@@ -41,7 +41,7 @@ interface Suspect {
  * Messages are known by their content, because a retained message comes back with another packet id.
  */
 export class Suspects {
-  private readonly clock: Clock;
+  private readonly clock: MonotonicClock;
   private readonly suspects = new Map<string, Suspect>();
   private keepAlive: KeepAlive | undefined;
   private connectedAtMs = 0;
@@ -51,7 +51,7 @@ export class Suspects {
   private pause: { readonly ping: number; readonly atMs: number } | undefined;
   private trial: { readonly message: Message; readonly suspect: Suspect; readonly atMs: number } | undefined;
 
-  constructor(clock: Clock) {
+  constructor(clock: MonotonicClock) {
     this.clock = clock;
   }
 

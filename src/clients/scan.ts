@@ -1,4 +1,4 @@
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 import { partitionPoint } from '../base/search.js';
 
 export interface ClientKey {
@@ -73,7 +73,7 @@ export function readSlice<C extends ClientKey, Item extends Ordered>(
   source: ClientSource<C>,
   bounds: Bounds,
   { from, limit }: Scan,
-  clock: Pick<Clock, 'monotonicMs'>,
+  clock: MonotonicClock,
   itemsOf: (client: C, fromFilter: string, count: number) => readonly Item[],
 ): Slice<Item> {
   const [tenant = '', clientId = '', filter = ''] = from.split('\0');
@@ -107,7 +107,7 @@ export function readSlice<C extends ClientKey, Item extends Ordered>(
 /** Describes the given clients, which are in order, for as long as a slice may take. */
 export function lookUpSlice<Item>(
   keys: readonly ClientKey[],
-  clock: Pick<Clock, 'monotonicMs'>,
+  clock: MonotonicClock,
   itemOf: (key: ClientKey) => Item | undefined,
 ): Slice<Item> {
   const isSpent = sliceTimer(clock);
@@ -120,7 +120,7 @@ export function lookUpSlice<Item>(
   return { items };
 }
 
-function sliceTimer(clock: Pick<Clock, 'monotonicMs'>): () => boolean {
+function sliceTimer(clock: MonotonicClock): () => boolean {
   const endMs = clock.monotonicMs() + SLICE_MS_MAX;
   return () => clock.monotonicMs() >= endMs;
 }

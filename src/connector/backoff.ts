@@ -1,5 +1,5 @@
 import { backoffMs } from '../base/backoff.js';
-import type { Env } from '../base/env.js';
+import type { ClusterEnv } from '../base/env.js';
 
 export interface BackoffSettings {
   readonly reconnectMinMs: number;
@@ -12,12 +12,12 @@ const STABLE_MS = 10_000;
 /** Says when a bridge tries its target again. The wait doubles with each failure. */
 export class Backoff {
   private readonly settings: BackoffSettings;
-  private readonly env: Env;
+  private readonly env: ClusterEnv;
   private failures = 0;
   private dueMs = 0;
   private connectedAtMs = Number.POSITIVE_INFINITY;
 
-  constructor(settings: BackoffSettings, env: Env) {
+  constructor(settings: BackoffSettings, env: ClusterEnv) {
     this.settings = settings;
     this.env = env;
   }

@@ -1,5 +1,5 @@
 import { NO_BYTES } from '../base/bytes.js';
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 import {
   CONNACK,
   DISCONNECT,
@@ -110,7 +110,7 @@ export class Client implements StreamHandler {
   connack: Connack | undefined;
   private readonly request: ConnectRequest;
   private readonly handler: ClientHandler;
-  private readonly clock: Clock;
+  private readonly clock: MonotonicClock;
   private readonly splitter: PacketSplitter;
   private readonly view = new PublishView();
   private readonly requests = new Map<number, Request>();
@@ -122,7 +122,7 @@ export class Client implements StreamHandler {
     open: (handler: StreamHandler) => Stream,
     request: ConnectRequest,
     handler: ClientHandler,
-    clock: Clock,
+    clock: MonotonicClock,
   ) {
     this.version = request.version;
     this.request = request;

@@ -1,4 +1,4 @@
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 
 /** The slowest link that a bridge waits for carries this many bytes a second. */
@@ -32,7 +32,7 @@ export class KeepAlive {
   responded = 0;
   /** With 0, only `ping` sends pings and no silence is too long. */
   intervalMs = 0;
-  private readonly clock: Clock;
+  private readonly clock: MonotonicClock;
   private readonly sendPing: () => void;
   private readonly open = new Fifo<Ping>();
   private pingedAtMs = 0;
@@ -41,7 +41,7 @@ export class KeepAlive {
   private unacknowledgedBytes = 0;
   private spacingBytes = SPACING_BYTES_MIN;
 
-  constructor(clock: Clock, sendPing: () => void) {
+  constructor(clock: MonotonicClock, sendPing: () => void) {
     this.clock = clock;
     this.sendPing = sendPing;
   }

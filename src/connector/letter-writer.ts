@@ -1,5 +1,5 @@
 /** Stores the dead letters of one source in their session (contract/dead-letters.ts), in batches and with retries. */
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import type { QueueLimits } from '../base/queue-limits.js';
 import { type Appended, isQueued } from '../clients/raw-entries.js';
@@ -16,7 +16,7 @@ export interface Letter {
 }
 
 export interface LetterWriterOptions {
-  readonly clock: Pick<Clock, 'monotonicMs'>;
+  readonly clock: MonotonicClock;
   /** It is infinite if only the disk limits the letters. */
   bytesMax(): number;
   /** Creates the session or renews it, and resolves with false if that has failed. */

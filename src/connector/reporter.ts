@@ -1,4 +1,4 @@
-import type { Env } from '../base/env.js';
+import type { ClusterEnv } from '../base/env.js';
 import { LimitedLog } from '../base/limited-log.js';
 import type { BridgeDrop, BridgeState, BridgeStatus } from '../contract/bridges.js';
 import type { Direction } from './connector.js';
@@ -10,7 +10,7 @@ export class Reporter {
   state: BridgeState = 'starting';
   connects = 0;
   private readonly name: string;
-  private readonly env: Env;
+  private readonly env: ClusterEnv;
   private readonly shownUrl: () => string;
   private readonly onChanged: () => void;
   private readonly dropLogs = new Map<BridgeDrop, LimitedLog>();
@@ -19,12 +19,12 @@ export class Reporter {
   private problem: string | undefined;
   private remedy: string | undefined;
 
-  constructor(name: string, env: Env, shownUrl: () => string, onChanged: () => void) {
+  constructor(name: string, env: ClusterEnv, shownUrl: () => string, onChanged: () => void) {
     this.name = name;
     this.env = env;
     this.shownUrl = shownUrl;
     this.onChanged = onChanged;
-    this.sinceMs = this.startedAtMs = env.clock.wallMs();
+    this.sinceMs = this.startedAtMs = env.clock.clusterMs();
   }
 
   get status(): Omit<BridgeStatus, 'tenant' | Direction> {
@@ -36,7 +36,7 @@ export class Reporter {
     const { name, env } = this;
     const problem = reason?.slice(0, PROBLEM_LENGTH_MAX);
     if (state === this.state && problem === this.problem) return;
-    if (state !== this.state) this.sinceMs = env.clock.wallMs();
+    if (state !== this.state) this.sinceMs = env.clock.clusterMs();
     this.state = state;
     this.problem = problem;
     this.remedy = remedy;

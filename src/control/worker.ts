@@ -3,7 +3,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { MessagePort } from 'node:worker_threads';
 import type { Auth } from '../auth/io/open-auth.js';
 import { AssertionError } from '../base/assert.js';
-import type { Env, Log } from '../base/env.js';
+import type { ClusterEnv, Log } from '../base/env.js';
 import { type ErrorCode, ShoalError } from '../base/errors.js';
 import type { TimeOrigin } from '../base/io/steady-clock.js';
 import type { FileState } from '../base/io/watched-file.js';
@@ -58,7 +58,7 @@ export interface ThreadHooks {
 export interface ThreadContext {
   readonly main: MainThread;
   readonly shard: Shard;
-  readonly env: Env;
+  readonly env: ClusterEnv;
   readonly origin: TimeOrigin;
   readonly config: Config;
   readonly auth: Auth;

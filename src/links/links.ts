@@ -58,7 +58,7 @@
  * are configured. On loopback and with `cluster.insecure` no proof is needed.
  */
 
-import type { Env } from '../base/env.js';
+import type { Env, MonotonicClock } from '../base/env.js';
 import {
   type CounterBlock,
   LINK_BYTES,
@@ -118,7 +118,7 @@ export interface Dialer {
 }
 
 export interface LinkSetOptions {
-  readonly env: Env;
+  readonly env: Env<MonotonicClock>;
   /** One of SOLE_THREAD, or the number of the mqtt thread. */
   readonly shard: number;
   readonly hosts: HostList;

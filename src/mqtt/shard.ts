@@ -149,7 +149,7 @@ export class Shard {
       deduplicationIds: new DeduplicationIds(options.env.random),
       deviceTopics: options.deviceTopics ?? [],
       unstoredBytesMax: statusBoundsFor(options.memoryBytes).writes,
-      wallMs: () => turns.wallMs(),
+      clusterMs: () => turns.clusterMs(),
       monotonicMs: () => turns.monotonicMs(),
       atNextTick: run => turns.atNextTick(run),
       isDraining: () => this.server.draining,
@@ -301,7 +301,7 @@ export class Shard {
   onFrame(peer: number, bytes: Buffer, start: number, end: number): void {
     const { turns, frames } = this;
     const { input } = turns;
-    turns.readWallClockOnce();
+    turns.readClockOnce();
     input.begin(frames);
     try {
       frames.onFrame(peer, bytes, start, end);

@@ -155,7 +155,7 @@ export class ControlPlane implements Closable {
     const { config, env, scope, remote, options } = this;
     const { makeCluster } = await import('./cluster/cluster.js');
     const publishers = Array.from({ length: options.mqttThreads }, (_, at) => at + 1);
-    const clock = { wallMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() };
+    const clock = { clusterMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() };
     const clientIds = scope.own(
       new ClientIds(this.dict, { ...env, clock }, publishers, this.loop.schedule, config.node),
     );

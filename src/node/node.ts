@@ -371,8 +371,9 @@ class Node {
   }
 
   private async finishStop(previous: StopRecord | undefined): Promise<void> {
-    const { control, env, stopFile: file } = this;
+    const { control, time, stopFile: file } = this;
     if (file === undefined) return;
+    const env = { ...this.env, clock: { clusterMs: () => time.nowMs(), monotonicMs } };
     await finishPreviousStop(previous, { control, env, file, isStopping: () => this.stopping !== undefined });
   }
 

@@ -3,7 +3,7 @@
  * checked: it may return anything, throw anything, or return a promise where none is awaited. Each such fault refuses
  * the one client or action concerned. The built-in hooks are not wrapped.
  */
-import type { Env, Log } from '../base/env.js';
+import type { Env, Log, MonotonicClock } from '../base/env.js';
 import { LimitedLog } from '../base/limited-log.js';
 import type {
   AuthDecision,
@@ -47,7 +47,7 @@ export type GuardedHooks = Omit<Hooks, 'close' | 'intercept'> & { readonly inter
 type Report = (hook: string, thrown: unknown) => void;
 
 /** Returns hooks that keep to their types. Only `authenticate`, `continue` and `settingsOf` can still throw, and only an Error. */
-export function guardHooks(hooks: Hooks, env: Pick<Env, 'clock' | 'log'>): GuardedHooks {
+export function guardHooks(hooks: Hooks, env: Pick<Env<MonotonicClock>, 'clock' | 'log'>): GuardedHooks {
   const { authenticator, authorizer, observer, tenants, balancer } = hooks;
   const report = reporter(env);
   return {
@@ -74,7 +74,7 @@ export function checkedVerdict(response: unknown): boolean | Promise<boolean> {
   return isThenable(response) ? Promise.resolve(response).then(booleanOf) : booleanOf(response);
 }
 
-function reporter({ clock, log }: Pick<Env, 'clock' | 'log'>): Report {
+function reporter({ clock, log }: Pick<Env<MonotonicClock>, 'clock' | 'log'>): Report {
   const lines = new LimitedLog(log.error.bind(log), LINES_PER_SECOND_MAX, () => clock.monotonicMs());
   return (hook, thrown) => lines.write(() => ({ hook, err: errorOf(thrown) }), FAILED);
 }

@@ -238,7 +238,7 @@ export class Members implements QueueMembers {
     const session = sessionOf(subscription);
     const { connection, identity } = session;
     const { permitsAll, authorizer } = connection.access;
-    const seconds = job.remainingSeconds(this.shard.turns.wallMs());
+    const seconds = job.remainingSeconds(this.shard.turns.clusterMs());
     // The cost of a message exceeds its packet by more than a header and an identifier.
     if (permitsAll && job.costBytes <= connection.packetBytesMax) return seconds !== 0;
     const topic = job.topicBytes.toString('utf8');

@@ -33,7 +33,7 @@
  * - A member that has missed a time-out is stalled until it answers. It holds one job at a time, and gets a job that has
  *   failed before only if no other member could take it. The same holds for a failing member.
  */
-import type { Clock, Env } from '../base/env.js';
+import type { ClusterClock, ClusterEnv } from '../base/env.js';
 import {
   type MemberReport,
   type OldestJob,
@@ -75,7 +75,7 @@ export type Fate = 'acknowledged' | 'deadLettered' | 'expired';
 export type Rules = Pick<Queue, 'ageSecondsMax' | 'attemptsMax' | 'ackTimeoutSeconds' | 'inflightMax'>;
 
 export interface JobQueueOptions<J extends Job, Address> {
-  readonly env: Pick<Env, 'clock' | 'random'>;
+  readonly env: Pick<ClusterEnv, 'clock' | 'random'>;
   readonly counts: QueueCounts;
   /** The callbacks must not call the queue. */
   send(address: Address, member: number, token: number, job: J): void;
@@ -125,14 +125,14 @@ const DISCONNECTED: Failure = { reason: 'the member disconnected', isSuspect: tr
 const SILENT: Failure = { reason: "the member's node did not answer", isSuspect: true, isBlameless: true };
 
 /** Returns a random start for numbers that must differ from those of other threads and earlier runs. */
-export function randomStart({ random }: Pick<Env, 'random'>): number {
+export function randomStart({ random }: Pick<ClusterEnv, 'random'>): number {
   return random.u32() * 2 ** 20;
 }
 
 export class JobQueue<J extends Job, Address> {
   private readonly rules: Rules;
   private readonly options: JobQueueOptions<J, Address>;
-  private readonly clock: Clock;
+  private readonly clock: ClusterClock;
   /** All unfinished jobs, by index. Each is in one of the three waiting lists, or has an attempt in `attempts`. */
   private readonly entries = new Map<number, Entry<J, Address>>();
   private readonly fresh = new WaitingList<Entry<J, Address>>();
@@ -259,10 +259,11 @@ export class JobQueue<J extends Job, Address> {
     if (this.entries.size === 0) this.attendedMs = nowMs;
     for (const member of this.members.values())
       if (nowMs - member.heardMs > SILENCE_MS_MAX) this.remove(member, SILENT);
-    const wallMs = this.clock.wallMs();
+    const clusterMs = this.clock.clusterMs();
     const mayBeOutage = this.mayBeOutage();
     for (const entry of this.entries.values()) {
-      if (entry.attempt !== undefined || this.endIfOld(entry, wallMs) || entry.paused === undefined) continue;
+      if (entry.attempt !== undefined || this.endIfOld(entry, clusterMs) || entry.paused === undefined)
+        continue;
       const isLast = entry.failures === this.rules.attemptsMax - 1;
       const isHeld = mayBeOutage && isLast && this.hasFailedSincePass(entry);
       if (entry.retryDueMs <= nowMs && !isHeld) entry.retryDueMs = 0;
@@ -373,10 +374,10 @@ export class JobQueue<J extends Job, Address> {
     this.idle.add(member);
   }
 
-  private endIfOld(entry: Entry<J, Address>, wallMs = this.clock.wallMs()): boolean {
+  private endIfOld(entry: Entry<J, Address>, clusterMs = this.clock.clusterMs()): boolean {
     const { ageSecondsMax = Number.POSITIVE_INFINITY } = this.rules;
-    if (wallMs >= entry.job.expiresAtMs) this.finish(entry, 'expired');
-    else if (wallMs - entry.job.publishedAtMs > ageSecondsMax * 1_000)
+    if (clusterMs >= entry.job.expiresAtMs) this.finish(entry, 'expired');
+    else if (clusterMs - entry.job.publishedAtMs > ageSecondsMax * 1_000)
       this.finish(
         entry,
         'deadLettered',

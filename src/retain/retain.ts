@@ -1,7 +1,7 @@
 import { assert } from '../base/assert.js';
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES, ByteReader as Reader, ByteWriter as Writer } from '../base/bytes.js';
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
 import { Message, MessageHead, readMessage } from '../contract/message.js';
 import { PHASE, type Placement, readPlacement } from '../contract/placement.js';
@@ -111,7 +111,7 @@ const NO_LIMITS: RetainLimits = { messagesMax: Number.POSITIVE_INFINITY, bytesMa
 
 export class RetainCoprocessor implements Coprocessor {
   private readonly rangeId: number;
-  private readonly clock: Pick<Clock, 'monotonicMs'>;
+  private readonly clock: MonotonicClock;
   private readonly isLone: boolean;
   readonly importProgress: ImportProgress;
   readonly placements: Placements;
@@ -137,7 +137,7 @@ export class RetainCoprocessor implements Coprocessor {
   /** Only scans read `clock`, and they change nothing, so replicas stay deterministic. */
   constructor(
     rangeId: number,
-    clock: Pick<Clock, 'monotonicMs'>,
+    clock: MonotonicClock,
     prefixes?: RetainedPrefixes,
     isLone = false,
     lateWills = new LateWills(),

@@ -1,6 +1,6 @@
 import type { ByteWriter } from '../base/bytes.js';
 import { ByteReader as Reader, ByteWriter as Writer } from '../base/bytes.js';
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
 import { MessageHead, remainingSeconds } from '../contract/message.js';
 import { beginPage, endPage, writeStatusHead } from '../contract/retain.js';
@@ -33,7 +33,7 @@ export class Scan {
   private readonly next = new Writer(256);
   private readonly message = new MessageHead();
   private readonly reader = new Reader();
-  private readonly clock: Pick<Clock, 'monotonicMs'>;
+  private readonly clock: MonotonicClock;
   private readonly lastMs: number;
   private visits = 0;
   private nextClockCheck = CLOCK_CHECK_VISITS;
@@ -46,7 +46,7 @@ export class Scan {
     messagesMax: number,
     bytesMax: number,
     output: ByteWriter,
-    clock: Pick<Clock, 'monotonicMs'>,
+    clock: MonotonicClock,
   ) {
     this.clock = clock;
     this.lastMs = clock.monotonicMs() + SCAN_MS_MAX;

@@ -1,6 +1,6 @@
 import { BoundedWait } from '../base/bounded-wait.js';
 import { ByteReader, ByteWriter, NO_BYTES } from '../base/bytes.js';
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, type Op, STATUS, type Status } from '../contract/contract.js';
@@ -73,7 +73,7 @@ export interface RetainServiceOptions {
   /** The storage engine that holds the local replicas. */
   readonly engine: SnapshotEngine;
   readonly limits: RetainLimits;
-  readonly clock: Pick<Clock, 'monotonicMs'>;
+  readonly clock: MonotonicClock;
   /** Sends a frame to an mqtt thread that this store serves. */
   readonly send: FrameSender;
   /** Returns whether frames for that thread wait outside its ring or link. */

@@ -1,5 +1,5 @@
 import { assert } from '../base/assert.js';
-import type { Clock, Log } from '../base/env.js';
+import type { ClusterClock, Log } from '../base/env.js';
 import { DEFAULT_GRACE, type GraceSettings } from '../base/reconnect-grace.js';
 import { rendezvousPick } from '../base/rendezvous.js';
 import { isNewer } from '../contract/fence.js';
@@ -22,7 +22,7 @@ export interface DictCluster {
   /** The id of this host. */
   readonly self: number;
   /** Its wall clock shows the cluster's time. */
-  readonly clock: Clock;
+  readonly clock: ClusterClock;
   readonly log: Log;
   readonly sendBatch: SendBatch;
   /** The mesh peers of the threads that publish wills. */
@@ -126,8 +126,8 @@ export class Registrars {
 
   /** Returns the monotonic time from which a claim counts: that of its CONNECT if it was held up, and otherwise now. */
   sinceMsOf(connectedMs: number): number {
-    const wallMs = this.cluster.clock.wallMs();
-    return this.nowMs - (connectedMs > 0 && isNewer(wallMs, connectedMs) ? wallMs - connectedMs : 0);
+    const clusterMs = this.cluster.clock.clusterMs();
+    return this.nowMs - (connectedMs > 0 && isNewer(clusterMs, connectedMs) ? clusterMs - connectedMs : 0);
   }
 
   counts(): Readonly<Record<string, number>> {

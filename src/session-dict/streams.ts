@@ -1,4 +1,4 @@
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 import { TIMINGS } from '../base/timings.js';
 import type { BidiStream } from '../rpc/bidi-stream.js';
 import type { Client } from '../rpc/client.js';
@@ -24,10 +24,10 @@ interface HostStream {
  */
 export class BatchStreams {
   private readonly client: Client<Methods>;
-  private readonly clock: Clock;
+  private readonly clock: MonotonicClock;
   private readonly streams = new Map<number, HostStream>();
 
-  constructor(client: Client<Methods>, clock: Clock) {
+  constructor(client: Client<Methods>, clock: MonotonicClock) {
     this.client = client;
     this.clock = clock;
   }

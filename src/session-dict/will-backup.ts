@@ -1,4 +1,4 @@
-import type { Clock } from '../base/env.js';
+import type { ClusterClock } from '../base/env.js';
 import { type GraceSettings, graceEndMs } from '../base/reconnect-grace.js';
 import { TIMINGS } from '../base/timings.js';
 import type { LeftWill } from '../contract/stop.js';
@@ -34,7 +34,7 @@ export class WillBackup {
   /** The number of retained wills. Their date is the last sign of life of their host. */
   retainedCount = 0;
   private readonly quota: WillQuota;
-  private readonly clock: Clock;
+  private readonly clock: ClusterClock;
   private readonly grace: GraceSettings;
   private readonly defer: Defer;
   /** The hosts that have announced their stop, each with the time for which its unretained wills wait. */
@@ -65,7 +65,7 @@ export class WillBackup {
   /** The sweep waits while a host that has returned closes its old connections, which would refuse the claims of their wills. */
   private pausedUntilMs = Number.NEGATIVE_INFINITY;
 
-  constructor(quota: WillQuota, clock: Clock, grace: GraceSettings, defer: Defer) {
+  constructor(quota: WillQuota, clock: ClusterClock, grace: GraceSettings, defer: Defer) {
     this.clock = clock;
     this.grace = grace;
     this.defer = defer;
@@ -254,7 +254,7 @@ export class WillBackup {
   private dated({ inbound, message }: WillCopy): string {
     const { clock } = this;
     const goneMs = inbound === this.unstored ? inbound.endedMs : Math.min(inbound.endedMs, inbound.aliveMs);
-    return dueSince(message, clock.wallMs() - Math.max(0, clock.monotonicMs() - goneMs));
+    return dueSince(message, clock.clusterMs() - Math.max(0, clock.monotonicMs() - goneMs));
   }
 
   /** Keeps a will whose publication failed for one more attempt. */

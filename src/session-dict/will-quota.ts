@@ -1,4 +1,4 @@
-import type { Clock, Log } from '../base/env.js';
+import type { Log, MonotonicClock } from '../base/env.js';
 
 /** The memory that a will takes in addition to its key and message. */
 const ENTRY_BYTES = 150;
@@ -9,13 +9,13 @@ const WARN_INTERVAL_MS = 60_000;
 /** Limits the memory for wills, and logs a warning when a will is refused. */
 export class WillQuota {
   private readonly bytesMax: number;
-  private readonly clock: Clock;
+  private readonly clock: MonotonicClock;
   private readonly log: Log;
   private bytes = 0;
   private refused = 0;
   private warnedMs = Number.NEGATIVE_INFINITY;
 
-  constructor(bytesMax: number, clock: Clock, log: Log) {
+  constructor(bytesMax: number, clock: MonotonicClock, log: Log) {
     this.bytesMax = bytesMax;
     this.clock = clock;
     this.log = log;

@@ -1,4 +1,4 @@
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 import type { BridgeSettings } from '../config/bridges.js';
 
 /** A batch that was too large limits the later ones for this long, after which the target's limit may have been raised. */
@@ -9,7 +9,7 @@ const SLOW_GROWTH = 1.05;
 /** Adapts the size of a sink's batches to the responses of its target. */
 export class BatchLimits {
   private readonly settings: BridgeSettings;
-  private readonly clock: Clock;
+  private readonly clock: MonotonicClock;
   /** Halves with each bisection, and doubles with each batch that is stored outside of one. */
   private usualMessages: number;
   /** A rejected record is among this many of the oldest messages. */
@@ -17,7 +17,7 @@ export class BatchLimits {
   private tooLarge = { bytes: 0, untilMs: 0 };
   private timely: { bytes: number; readonly timeoutMs: number };
 
-  constructor(settings: BridgeSettings, clock: Clock) {
+  constructor(settings: BridgeSettings, clock: MonotonicClock) {
     this.settings = settings;
     this.clock = clock;
     this.usualMessages = settings.batchMessagesMax;

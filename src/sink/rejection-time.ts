@@ -1,4 +1,4 @@
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 
 /** Earlier requests fade with this time constant. */
 const WINDOW_MS = 10_000;
@@ -7,11 +7,11 @@ const SHARE_MIN = 0.25;
 
 /** Measures how much of its recent time a sink has spent on requests that its target rejected. */
 export class RejectionTime {
-  private readonly clock: Clock;
+  private readonly clock: MonotonicClock;
   private sumMs = 0;
   private atMs = 0;
 
-  constructor(clock: Clock) {
+  constructor(clock: MonotonicClock) {
     this.clock = clock;
   }
 

@@ -1,5 +1,5 @@
 import { DATE_ERROR_MS, Dates } from '../base/dates.js';
-import type { Clock } from '../base/env.js';
+import type { ClusterClock } from '../base/env.js';
 
 /** The durable copy of a sink's dates. */
 export interface SavedDates {
@@ -24,7 +24,7 @@ const SAVE_MS_MAX = 10_000;
  * saved as long as the date equals cluster time.
  */
 export class SinkDates {
-  private readonly clock: Clock;
+  private readonly clock: ClusterClock;
   private readonly saved: SavedDates;
   /** Undefined until the sink has first used or changed its dates. */
   private own: Dates | undefined;
@@ -33,10 +33,10 @@ export class SinkDates {
   /** The monotonic times of a change that is not known to be saved. */
   private unsaved: { readonly sinceMs: number; dueMs: number } | undefined;
 
-  constructor(clock: Clock, saved: SavedDates) {
+  constructor(clock: ClusterClock, saved: SavedDates) {
     this.clock = clock;
     this.saved = saved;
-    this.writtenUntilMs = clock.wallMs();
+    this.writtenUntilMs = clock.clusterMs();
   }
 
   private get dates(): Dates {
@@ -46,7 +46,7 @@ export class SinkDates {
   /** Follows a correction of the clock. Returns false while the sink must not write. Call it before each batch. */
   update(): boolean {
     const { clock, dates } = this;
-    const nowMs = clock.wallMs();
+    const nowMs = clock.clusterMs();
     const aheadMs = clock.dateAheadMs?.() ?? 0;
     const fromMs = this.writtenUntilMs + 1;
     const nextMs = Math.max(nowMs, fromMs);

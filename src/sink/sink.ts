@@ -29,7 +29,7 @@
  * - In a sink for all tenants, a tenant takes no more of that memory than it leaves free, but always gets one stored message in.
  */
 
-import type { Env } from '../base/env.js';
+import type { ClusterEnv } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import { OWN_BYTES_DEFAULT, OWN_MESSAGES_DEFAULT } from '../base/queue-limits.js';
 import { NUMBER_BITS } from '../base/uuid.js';
@@ -111,7 +111,7 @@ export interface SinkMessage {
 export interface SinkOptions {
   readonly name: string;
   readonly settings: BridgeSettings;
-  readonly env: Env;
+  readonly env: ClusterEnv;
   readonly savedDates: SavedDates;
   /** Calls `done` once, in a later turn. The outcomes come in the order of the batches. */
   write(write: Write, done: (outcome: Outcome) => void): void;
@@ -219,7 +219,7 @@ export class Sink {
   private get rejectionLagMs(): number | undefined {
     const oldest = this.waiting.at(0) ?? this.underWay[0]?.[0];
     if (oldest === undefined || this.isFailing || !this.rejectionTime.isHigh) return undefined;
-    const lagMs = this.options.env.clock.wallMs() - oldest.publication.publishedAtMs;
+    const lagMs = this.options.env.clock.clusterMs() - oldest.publication.publishedAtMs;
     return lagMs >= this.lingerMs + BEHIND_MS ? lagMs : undefined;
   }
 
@@ -362,7 +362,7 @@ export class Sink {
 
   onLocalReady(refusals: readonly string[]): void {
     this.local = { isReady: true, problem: refusals.join('; ') || undefined };
-    this.subscribedAtMs = refusals.length === 0 ? this.options.env.clock.wallMs() : undefined;
+    this.subscribedAtMs = refusals.length === 0 ? this.options.env.clock.clusterMs() : undefined;
     this.report();
   }
 

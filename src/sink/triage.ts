@@ -5,7 +5,7 @@
  * and rejects it again. If no probe is stored, the target is failing and the sink pauses. Each round begins with the oldest
  * message, so a repair during a pause keeps the order. A rejected message that is stored after all clears every suspect.
  */
-import type { Clock } from '../base/env.js';
+import type { MonotonicClock } from '../base/env.js';
 import type { Fifo } from '../base/fifo.js';
 import type { Publication } from '../mqtt/message/publication.js';
 
@@ -48,7 +48,7 @@ export class Triage<Item extends Candidate> {
   /** The message to send next instead of the oldest. It keeps its place among the waiting ones. */
   probe: Item | undefined;
   private readonly waiting: Fifo<Item>;
-  private readonly clock: Clock;
+  private readonly clock: MonotonicClock;
   private readonly suspects = new Map<Item, Suspect>();
   private turn = 0;
   private storedTurn = 0;
@@ -59,7 +59,7 @@ export class Triage<Item extends Candidate> {
   /** True if the present backlog has had a bad message. */
   private hasFoundBad = false;
 
-  constructor(waiting: Fifo<Item>, clock: Clock) {
+  constructor(waiting: Fifo<Item>, clock: MonotonicClock) {
     this.waiting = waiting;
     this.clock = clock;
   }

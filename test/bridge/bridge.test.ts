@@ -94,7 +94,7 @@ class Rig {
       clientId: 'near.b',
       isReadingRecords,
       env: {
-        clock: { wallMs: () => this.nowMs, monotonicMs: () => this.nowMs },
+        clock: { clusterMs: () => this.nowMs, monotonicMs: () => this.nowMs },
         random: randomFor('bridge'),
         log: { debug: ignore, info: ignore, warn: ignore, error: ignore },
       },

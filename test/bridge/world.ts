@@ -316,7 +316,7 @@ export class World {
       clientId: 'near.b',
       isReadingRecords: () => false,
       env: {
-        clock: { wallMs: () => EPOCH_MS + this.nowMs, monotonicMs: () => this.nowMs },
+        clock: { clusterMs: () => EPOCH_MS + this.nowMs, monotonicMs: () => this.nowMs },
         random: this.random,
         log: { debug: write, info: write, warn: write, error: write },
       },

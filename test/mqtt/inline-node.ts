@@ -237,7 +237,7 @@ export class InlineNode {
     const mesh = this.mesh.mesh(peer);
     const made = new Shard({
       env: {
-        clock: { wallMs: () => this.wallMs, monotonicMs: () => this.monotonicMs },
+        clock: { clusterMs: () => this.wallMs, monotonicMs: () => this.monotonicMs },
         random: { u32: () => (this.random = (Math.imul(this.random, 1664525) + 1013904223) >>> 0) },
         log: {
           debug: (fields, message) => this.log.push({ level: 'debug', message, ...fields }),

@@ -28,7 +28,12 @@ const noData = () => ({
 
 /** For a cluster without clients. */
 function noClients(env: Env): ClientIds {
-  return new ClientIds(new SessionDict(nothing), env, [], nothing);
+  return new ClientIds(
+    new SessionDict(nothing),
+    { ...env, clock: { ...env.clock, clusterMs: env.clock.wallMs } },
+    [],
+    nothing,
+  );
 }
 
 /** Real, but for a wall clock that is so many milliseconds ahead. */

@@ -46,7 +46,7 @@ export class Bench {
   }
 
   private newQueue(): JobQueue<Job, null> {
-    const clock = { wallMs: () => this.nowMs, monotonicMs: () => this.nowMs };
+    const clock = { clusterMs: () => this.nowMs, monotonicMs: () => this.nowMs };
     return new JobQueue(this.rules, {
       env: { clock, random: this.random },
       counts: this.counts,

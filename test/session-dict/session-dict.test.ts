@@ -136,7 +136,7 @@ describe('session directory', () => {
   it('decides claims alone once its node has left the cluster', () => {
     const fixture = new Fixture();
     const nowMs = 5;
-    const clock = { wallMs: () => 0, monotonicMs: () => nowMs };
+    const clock = { clusterMs: () => 0, monotonicMs: () => nowMs };
     const sendBatch = () => {};
     fixture.dict.join({ self: 1, clock, sendBatch, schedule: () => {} });
     fixture.dict.hosts([{ id: 2, takesWills: false }]);
@@ -157,7 +157,7 @@ describe('session directory', () => {
   ])('ignores the response %o after it has left the cluster', message => {
     const { dict } = new Fixture();
     const unanswered: ((response: Uint8Array) => void)[] = [];
-    const clock = { wallMs: () => 0, monotonicMs: () => 5 };
+    const clock = { clusterMs: () => 0, monotonicMs: () => 5 };
     dict.join({ self: 1, clock, sendBatch: (_host, _batch, done) => unanswered.push(done), schedule() {} });
     dict.hosts([{ id: 2, takesWills: false }]);
     dict.turn();

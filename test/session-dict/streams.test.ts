@@ -20,7 +20,7 @@ function setUp() {
   };
   const id = String(HOST);
   const server = callee.rpc.serve(dictService, batchHandlers(receive), { id });
-  const clock = { monotonicMs: () => world.nowMs, wallMs: () => world.nowMs };
+  const clock = { monotonicMs: () => world.nowMs, clusterMs: () => world.nowMs };
   const streams = new BatchStreams(caller.rpc.client(dictService), clock);
   const responses: (number | undefined)[] = [];
   const send = (byte: number, host = HOST) =>

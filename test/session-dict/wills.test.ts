@@ -43,7 +43,7 @@ class Node {
   constructor(...others: number[]) {
     this.dict.join({
       self: SELF,
-      clock: { wallMs: () => Number.NaN, monotonicMs: () => this.nowMs },
+      clock: { clusterMs: () => Number.NaN, monotonicMs: () => this.nowMs },
       log: { debug() {}, info() {}, error() {}, warn: (_, message) => this.warnings.push(message!) },
       sendBatch: (host, batch, done) => this.onBatch(host, batch, done),
       publishers: [THREAD],

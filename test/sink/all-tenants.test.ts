@@ -23,7 +23,11 @@ function start(more: object = {}) {
   const sink = new Sink({
     name: 'sink',
     settings: bridges.parse({ sink: { ...SETTINGS, ...more } }).sink!,
-    env: { clock: { wallMs: () => nowMs, monotonicMs: () => nowMs }, random: { u32: () => 1 }, log: SILENT },
+    env: {
+      clock: { clusterMs: () => nowMs, monotonicMs: () => nowMs },
+      random: { u32: () => 1 },
+      log: SILENT,
+    },
     savedDates: { read: () => undefined, isReading: () => false, save: () => {} },
     write: ({ batch, tenants, isPipelined }, done) =>
       writes.push(() => {

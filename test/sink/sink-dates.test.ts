@@ -14,7 +14,7 @@ beforeEach(() => {
 
 function open(): SinkDates {
   return new SinkDates(
-    { wallMs: () => nowMs, dateAheadMs: () => aheadMs, monotonicMs: () => nowMs },
+    { clusterMs: () => nowMs, dateAheadMs: () => aheadMs, monotonicMs: () => nowMs },
     { read: () => saved, isReading: () => isReading, save: dates => requests.push(dates) },
   );
 }

@@ -62,7 +62,7 @@ class World {
       name: 'sink',
       settings: bridges.parse({ sink: { url: 'http://far', topics: [{ filter: '#' }], ...more } }).sink!,
       env: {
-        clock: { wallMs: () => this.nowMs, monotonicMs: () => this.nowMs },
+        clock: { clusterMs: () => this.nowMs, monotonicMs: () => this.nowMs },
         random,
         log: { debug: ignore, info: ignore, warn: ignore, error: ignore },
       },

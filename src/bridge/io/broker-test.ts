@@ -1,4 +1,4 @@
-import type { Env } from '../../base/env.js';
+import type { ClusterEnv } from '../../base/env.js';
 import { REASON } from '../../codec/codec.js';
 import { Client, type ClientHandler } from '../../connector/client.js';
 import type { ConnectRequest } from '../../connector/packets.js';
@@ -9,7 +9,11 @@ const PACKET_BYTES_MAX = 65_536;
 const ignore = (): void => undefined;
 
 /** Logs in at the other broker and leaves. The client id gets a suffix, so that the test takes over no bridge's session. */
-export function testBroker(options: RemoteOptions, defaultClientId: string, env: Env): Promise<TestResult> {
+export function testBroker(
+  options: RemoteOptions,
+  defaultClientId: string,
+  env: ClusterEnv,
+): Promise<TestResult> {
   const { version, username, password, keepAliveSeconds, clientId = defaultClientId } = options.settings;
   const request: ConnectRequest = {
     version: version === '5' ? 5 : 4,

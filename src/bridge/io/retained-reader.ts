@@ -11,7 +11,7 @@ const PAGE = { messagesMax: 256, bytesMax: 128 * 1024 };
 /** Returns a reader of a tenant's retained messages. */
 export function retainedReader(shard: Shard, tenant: string): ReadRetained {
   return (filter, cursor, done) => {
-    const request = { ...PAGE, tenant, nowMs: shard.turns.wallMs(), cursor };
+    const request = { ...PAGE, tenant, nowMs: shard.turns.clusterMs(), cursor };
     const store = shard.router.retainStoreOf(tenant);
     void call(shard, store, OP.RETAIN_LOOKUP, frame => writeLookup(frame, request, [filter]), readPage).then(
       done,

@@ -66,7 +66,7 @@ export class DeadLetters {
     if (this.bytesMax > 0) {
       const message = publication.toMessage(new Message());
       this.writer.keep({
-        message: wrapLetter({ message, reason, givenUpAtMs: shard.turns.wallMs() }),
+        message: wrapLetter({ message, reason, givenUpAtMs: shard.turns.clusterMs() }),
         id: earlierId ?? recordIdOf(message, number, this.source, tenant, crc32),
         isStored: isStoredNumber(number),
         done: parts.add(),

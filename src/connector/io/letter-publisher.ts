@@ -57,7 +57,7 @@ export class LetterPublisher extends BrokerPublisher {
       encodeUserProperty('dead-letter-clientid', clientId),
       message.properties,
     ]);
-    const publishedAtMs = this.shard.turns.wallMs();
+    const publishedAtMs = this.shard.turns.clusterMs();
     Object.assign(message, {
       topic: this.topic,
       qos: 1,

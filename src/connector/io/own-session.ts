@@ -1,4 +1,4 @@
-import type { Clock } from '../../base/env.js';
+import type { MonotonicClock } from '../../base/env.js';
 import { PUBACK, SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
 import type { LocalBridge } from '../../mqtt/connection/connection-socket.js';
 import { ListenerAccess } from '../../mqtt/connection/listener-access.js';
@@ -26,7 +26,7 @@ export interface Delivery {
 
 export interface OwnSessionOptions {
   readonly shard: Shard;
-  readonly clock: Clock;
+  readonly clock: MonotonicClock;
   /** It begins with `BRIDGE_ID_PREFIX`, which no client may use. */
   readonly clientId: string;
   /** The tenant, the limits of the queue, and the response for `shoalmq explain`. */

@@ -1,5 +1,5 @@
 import { ByteReader } from '../../base/bytes.js';
-import type { Clock } from '../../base/env.js';
+import type { MonotonicClock } from '../../base/env.js';
 import { readUtf8 } from '../../base/short-text.js';
 import type { DelayedView, SubscriptionView } from '../../clients/clients.js';
 import {
@@ -50,7 +50,7 @@ export interface SessionReaderOptions {
   readonly journal: QueueJournal;
   readonly raft: Pick<RaftStore, 'replicas'>;
   readonly readBarrier: ReadBarrier;
-  readonly clock: Pick<Clock, 'monotonicMs'>;
+  readonly clock: MonotonicClock;
   readonly expiryLimits: ExpiryLimits;
   readonly nowMs: () => number;
   /** Returns the in-memory state of the local replicas' sessions, or undefined if it is not loaded. */

@@ -5,7 +5,7 @@
  */
 
 import { backoffMs } from '../../base/backoff.js';
-import type { Clock, Random } from '../../base/env.js';
+import type { MonotonicClock, Random } from '../../base/env.js';
 import { OUTCOME, type Outcome } from '../replicated/commands.js';
 import type { RangeCache, RangeLocation } from './range-cache.js';
 
@@ -94,7 +94,7 @@ export class KvClient {
   private readonly session: number;
   private readonly ranges: RangeCache;
   private readonly wire: ClientWire;
-  private readonly clock: Pick<Clock, 'monotonicMs'>;
+  private readonly clock: MonotonicClock;
   private readonly random: Random;
   private readonly limits: ClientLimits;
   private readonly calls = new Map<number, Call>();
@@ -108,7 +108,7 @@ export class KvClient {
     session: number,
     ranges: RangeCache,
     wire: ClientWire,
-    env: { readonly clock: Pick<Clock, 'monotonicMs'>; readonly random: Random },
+    env: { readonly clock: MonotonicClock; readonly random: Random },
     limits: ClientLimits = CLIENT_LIMITS,
   ) {
     this.session = session;

@@ -1,4 +1,4 @@
-import type { Clock } from '../../base/env.js';
+import type { MonotonicClock } from '../../base/env.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import type { Boundary } from '../kv.js';
 import { NO_CALLER } from './proposal-queue.js';
@@ -33,7 +33,7 @@ type JobKind = 'deadline' | 'cleanup';
  * The class is pure. Call `turn` before the proposers flush, and `tick` ten times a second.
  */
 export class DueWork {
-  private readonly clock: Pick<Clock, 'monotonicMs'>;
+  private readonly clock: MonotonicClock;
   private readonly isBehind: () => boolean;
   private readonly jobs: Record<JobKind, Map<object, DueJob>> = { deadline: new Map(), cleanup: new Map() };
   private running: { readonly beganMs: number } | undefined;
@@ -41,7 +41,7 @@ export class DueWork {
   private spentMs = 0;
 
   /** No step starts while `isBehind` says that the store has too many proposals. */
-  constructor(clock: Pick<Clock, 'monotonicMs'>, isBehind: () => boolean) {
+  constructor(clock: MonotonicClock, isBehind: () => boolean) {
     this.clock = clock;
     this.isBehind = isBehind;
   }

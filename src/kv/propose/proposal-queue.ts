@@ -2,7 +2,7 @@ import { assert } from '../../base/assert.js';
 import { BoundedWait } from '../../base/bounded-wait.js';
 import { BUFFERS } from '../../base/buffer-pool.js';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
-import type { Clock } from '../../base/env.js';
+import type { MonotonicClock } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
 import { TIMINGS } from '../../base/timings.js';
 import { IN_ORDER_HEAD_BYTES, OUTCOME, type Outcome, withHeadroom } from '../replicated/commands.js';
@@ -172,7 +172,7 @@ export class ProposalQueue<Call = number> {
   readonly session: number;
   private readonly target: ProposalTarget;
   private readonly owner: ProposalQueueOwner<Call>;
-  private readonly clock: Pick<Clock, 'monotonicMs'>;
+  private readonly clock: MonotonicClock;
   /** An optional command that opens each entry and sets the context for the entry's other commands. */
   prelude: Uint8Array | undefined;
   /** Caps the deadline of new batches. It is set while commands that have waited in another queue are moved here. */
@@ -215,7 +215,7 @@ export class ProposalQueue<Call = number> {
     session: number,
     target: ProposalTarget,
     owner: ProposalQueueOwner<Call>,
-    clock: Pick<Clock, 'monotonicMs'>,
+    clock: MonotonicClock,
   ) {
     this.session = session;
     this.target = target;

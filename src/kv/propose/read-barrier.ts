@@ -1,4 +1,4 @@
-import type { Clock } from '../../base/env.js';
+import type { MonotonicClock } from '../../base/env.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
 
@@ -31,7 +31,7 @@ const WAIT_MS = 1_000;
 export class ReadBarrier {
   private readonly store: RaftStore;
   private readonly ranges: () => readonly Replica[] | undefined;
-  private readonly clock: Pick<Clock, 'monotonicMs'>;
+  private readonly clock: MonotonicClock;
   /** The readers for which the next turn sends a request. */
   private gathered: Reader[] = [];
   /** The readers whose request was refused. They are retried after the next tick. */
@@ -44,11 +44,7 @@ export class ReadBarrier {
   private lastContext = 0;
 
   /** `ranges` returns the replicas that are read, or undefined while some of them are missing. */
-  constructor(
-    store: RaftStore,
-    ranges: () => readonly Replica[] | undefined,
-    clock: Pick<Clock, 'monotonicMs'>,
-  ) {
+  constructor(store: RaftStore, ranges: () => readonly Replica[] | undefined, clock: MonotonicClock) {
     this.store = store;
     this.ranges = ranges;
     this.clock = clock;

@@ -1,4 +1,4 @@
-import type { Clock } from '../../base/env.js';
+import type { MonotonicClock } from '../../base/env.js';
 
 /** A commit with this many requests, or this many bytes, is large enough that its fixed cost no longer dominates. */
 export const REQUESTS_ENOUGH = 16;
@@ -35,7 +35,7 @@ export class CommitPacer {
   /** The monotonic time at which the current pause ends, or infinity without a pause. */
   dueMs = Number.POSITIVE_INFINITY;
   private delayMs: number;
-  private readonly clock: Pick<Clock, 'monotonicMs'>;
+  private readonly clock: MonotonicClock;
   private requests = 0;
   private bytes = 0;
   private hasNews = false;
@@ -50,7 +50,7 @@ export class CommitPacer {
   private periodicLeft = 0;
 
   /** With a `delayMs` of 0, nothing ever waits for more than the next `turn`. */
-  constructor(delayMs: number, clock: Pick<Clock, 'monotonicMs'>) {
+  constructor(delayMs: number, clock: MonotonicClock) {
     this.delayMs = delayMs;
     this.clock = clock;
   }

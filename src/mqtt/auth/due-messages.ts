@@ -62,7 +62,7 @@ function publishJudged(
     }
     publication.kind = KIND.DUE;
     publication.deduplicationId = deduplicationId;
-    publication.publishedAtMs = dispatcher.wallMs();
+    publication.publishedAtMs = dispatcher.clusterMs();
     if (dispatcher.needsOrigins && origin !== undefined) publication.origin = encodeOrigin(origin);
     monitor?.published(tenant, origin?.clientId, publication, 'delayed');
     router.setTopic(publication, router.tenant(tenant));

@@ -22,7 +22,7 @@ export function publishStoredWill(parts: DueParts, peer: number, callId: number,
   const publication = Publication.of(message);
   const incarnation = router.caller.incarnationOf(peer);
   const stamp = stampOfWill(will);
-  const dueMs = Math.min(will.dueMs ?? Number.POSITIVE_INFINITY, dispatcher.wallMs());
+  const dueMs = Math.min(will.dueMs ?? Number.POSITIVE_INFINITY, dispatcher.clusterMs());
   const reply = (status: Status) => router.caller.reply(peer, incarnation, callId, status);
   const publish = () => {
     tenants.accountOf(name); // The will is subject to the quotas of stored data.
@@ -31,7 +31,7 @@ export function publishStoredWill(parts: DueParts, peer: number, callId: number,
     // An older release has stored its wills without an id.
     if (publication.kind.isRepeatedBySource)
       publication.deduplicationId ||= dispatcher.deduplicationIds.next();
-    publication.publishedAtMs = dispatcher.wallMs();
+    publication.publishedAtMs = dispatcher.clusterMs();
     if (dispatcher.needsOrigins && origin !== undefined) publication.origin = encodeOrigin(origin);
     router.counters.values[WILLS]! += 1;
     parts.hooks.monitor?.published(name, origin?.clientId, publication, 'will');

@@ -199,7 +199,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
 
   onBlocked(): number {
     if (this.isQuiet) this.wake();
-    return this.turns.wallMs();
+    return this.turns.clusterMs();
   }
 
   onDrain(): void {

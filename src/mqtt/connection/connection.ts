@@ -389,7 +389,7 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
   /** Resumes the senders that were waiting, now that all output is written. */
   onWritable(): void {
     this.starved = false;
-    this.turns.readWallClock();
+    this.turns.readClock();
     this.resumeSending();
     this.resume(PAUSE.OUTPUT);
     this.turns.endTurn();

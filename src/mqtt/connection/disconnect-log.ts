@@ -45,7 +45,7 @@ export class DisconnectLog {
   /** Records the end of a connection that had a session, once its last traffic is metered. */
   closed(connection: Connection, identity: Identity, hasAssignedId: boolean, isHealthCheck: boolean): void {
     const key = deviceKey(identity);
-    this.logins.set(key, { atMs: connection.turns.wallMs(), identity, access: connection.access });
+    this.logins.set(key, { atMs: connection.turns.clusterMs(), identity, access: connection.access });
     this.ended?.add(key, connection, identity.user, hasAssignedId, isHealthCheck);
   }
 
@@ -54,7 +54,7 @@ export class DisconnectLog {
     const { clientId = '', user = '' } = client;
     if (clientId === '' || clientId.length > this.limits.clientIdBytesMax) return;
     this.refusals.set(deviceKey({ tenant: tenant ?? UNKNOWN_TENANT, clientId }), {
-      atMs: turns.wallMs(),
+      atMs: turns.clusterMs(),
       by: 'refusal',
       reasonCode,
       reason,

@@ -53,7 +53,7 @@ export class EndedConnections {
     const { writer } = this;
     const { ending, socket, connectedAtMs, turns } = connection;
     if (writer.length === 0) turns.atNextTick(this.flush);
-    const atMs = turns.wallMs();
+    const atMs = turns.clusterMs();
     const summary = connection.summaryAt(atMs);
     summary.outcome =
       hasAssignedId || connection.isInternal ? OUTCOME.UNLISTED : outcomeOf(ending, isHealthCheck);

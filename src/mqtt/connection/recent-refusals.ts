@@ -81,9 +81,9 @@ export class RecentRefusals {
   }
 
   /** Returns the groups of the last day. A search for a text counts only the clients that it finds. */
-  read(filter: RefusalFilter, node: string, wallMs: number): RefusalGroup[] {
+  read(filter: RefusalFilter, node: string, clusterMs: number): RefusalGroup[] {
     const nowMs = this.nowMs();
-    const atMs = (ms: number) => Math.round(wallMs - nowMs + ms);
+    const atMs = (ms: number) => Math.round(clusterMs - nowMs + ms);
     const wanted = filter.contains?.toLowerCase() ?? '';
     const isFound = ({ client: { clientId, user, address }, sample, lastMs }: ClientEntry) =>
       nowMs - lastMs < KEPT_MS &&

@@ -83,9 +83,9 @@ export class Sender {
    */
   readonly acks = new Slab(ACK_SLAB_BYTES);
   monitor: OutputMonitor | null = null;
-  private readonly turns: Pick<Turns, 'wallMs'>;
+  private readonly turns: Pick<Turns, 'clusterMs'>;
 
-  constructor(outbox: Outbox, counters: CounterBlock, drops: Drops, turns: Pick<Turns, 'wallMs'>) {
+  constructor(outbox: Outbox, counters: CounterBlock, drops: Drops, turns: Pick<Turns, 'clusterMs'>) {
     this.turns = turns;
     this.drops = drops;
     this.outbox = outbox;
@@ -121,7 +121,7 @@ export class Sender {
     const alias =
       isV5 && receiver.aliases !== null && !isApproved ? aliasOf(receiver, publicationTopic(publication)) : 0;
     const subscriptions = isV5 ? ids : null;
-    const expiry = isV5 ? publication.remainingSeconds(this.turns.wallMs()) : -1;
+    const expiry = isV5 ? publication.remainingSeconds(this.turns.clusterMs()) : -1;
     const { outbox } = this;
     outbox.freeCapacity();
     const key = (isV5 ? 1 : 0) | (qos << 1) | (retain << 3) | (dup << 4);
@@ -272,7 +272,7 @@ export class Sender {
   }
 
   private dropIfExpired(publication: Publication, receiver: Receiver): boolean {
-    if (publication.remainingSeconds(this.turns.wallMs()) !== 0) return false;
+    if (publication.remainingSeconds(this.turns.clusterMs()) !== 0) return false;
     this.drop('expired', publication, receiver);
     return true;
   }

@@ -163,9 +163,9 @@ function returnedCopy(
   getsId: boolean,
   take: number | null = null,
 ): Publication {
-  const { deduplicationIds, wallMs } = ownerOf(subscription).dispatcher;
+  const { deduplicationIds, clusterMs } = ownerOf(subscription).dispatcher;
   const id = publication.deduplicationId || (getsId ? deduplicationIds.nextReturned() : 0);
-  return markReturned(publication.cloneForRepublish(), subscription.group!.key, id, wallMs(), take);
+  return markReturned(publication.cloneForRepublish(), subscription.group!.key, id, clusterMs(), take);
 }
 
 /** Returns a message that keeps the deduplication id of a failed attempt. */

@@ -158,7 +158,7 @@ export class Qos0Paths {
     const { state, session } = this;
     if (!isReturning(state) || seq < this.firstOwnSeq) return false;
     state.lag.setBlocked(false, session.turns.monotonicMs());
-    return !state.lag.admits(publishedAtMs, session.turns.wallMs());
+    return !state.lag.admits(publishedAtMs, session.turns.clusterMs());
   }
 
   /** Removes the held copies, and returns those that the inbox has not sent. */

@@ -21,12 +21,12 @@ export class ReaderLag {
   }
 
   /** Returns whether to send a QoS 0 message that was queued after the client had returned. */
-  admits(publishedAtMs: number, wallMs: number): boolean {
+  admits(publishedAtMs: number, clusterMs: number): boolean {
     const previousMs = this.newestPublishedMs;
     this.newestPublishedMs = Math.max(previousMs ?? 0, publishedAtMs);
     this.lagMs =
       previousMs === undefined ? 0 : Math.max(0, this.lagMs - (this.newestPublishedMs - previousMs));
     this.isSlow ||= this.lagMs > LAG_MS_MAX;
-    return !this.isSlow || wallMs - publishedAtMs < FRESH_MS;
+    return !this.isSlow || clusterMs - publishedAtMs < FRESH_MS;
   }
 }

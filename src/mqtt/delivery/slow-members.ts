@@ -55,7 +55,7 @@ export class SlowMembers {
 function isSlow(member: Subscription): boolean {
   const session = ownerOf(member);
   const sinceMs = session.queue.nextPublishedAtMs;
-  return sinceMs !== undefined && session.turns.wallMs() - sinceMs >= SLOW_MS;
+  return sinceMs !== undefined && session.turns.clusterMs() - sinceMs >= SLOW_MS;
 }
 
 function runRound(session: QueueOwner, key: string, done: () => void): void {

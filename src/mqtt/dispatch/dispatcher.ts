@@ -49,7 +49,7 @@ export interface DispatcherOptions extends StatusWritesOptions {
   readonly drops: Drops;
   readonly dropLog: DropLog;
   readonly deduplicationIds: DeduplicationIds;
-  readonly wallMs: () => number;
+  readonly clusterMs: () => number;
   readonly deviceTopics: readonly string[];
 }
 
@@ -59,7 +59,7 @@ export class Dispatcher {
   readonly drops: Drops;
   readonly dropLog: DropLog;
   readonly deduplicationIds: DeduplicationIds;
-  readonly wallMs: () => number;
+  readonly clusterMs: () => number;
   readonly taps = new Taps();
   readonly gates: QueueGates;
   readonly inserts: Inserts;
@@ -82,7 +82,7 @@ export class Dispatcher {
     drops,
     dropLog,
     deduplicationIds,
-    wallMs,
+    clusterMs,
     deviceTopics,
     ...thread
   }: DispatcherOptions) {
@@ -90,14 +90,14 @@ export class Dispatcher {
     this.drops = drops;
     this.dropLog = dropLog;
     this.deduplicationIds = deduplicationIds;
-    this.wallMs = wallMs;
+    this.clusterMs = clusterMs;
     this.gates = new QueueGates(router, this.taps);
     this.inserts = new Inserts(router, drops, dropLog, this.gates);
     this.qos0Inserts = new Qos0Inserts(router, drops, dropLog);
     this.retains = new Retains(
       router,
       drops,
-      wallMs,
+      clusterMs,
       status => this.statuses.onStoredLate(status),
       deviceTopics,
     );
@@ -107,7 +107,7 @@ export class Dispatcher {
       drops,
       this.inserts,
       this.qos0Inserts,
-      wallMs,
+      clusterMs,
       () => this.cluster!.egress,
     );
     this.unknownGroups = new UnknownGroups(router, drops, (publication, source) =>

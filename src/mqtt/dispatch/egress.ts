@@ -89,7 +89,7 @@ export class Egress {
   private readonly caller: Caller;
   private readonly counters: CounterBlock;
   private readonly drops: Drops;
-  private readonly wallMs: () => number;
+  private readonly clusterMs: () => number;
   private readonly monotonicMs: () => number;
   private readonly mayOverflow: (peer: number) => boolean;
   /** The last frame to each peer since the last flush. */
@@ -104,7 +104,7 @@ export class Egress {
     remote: Remote,
     { caller, counters }: Pick<Router, 'caller' | 'counters'>,
     drops: Drops,
-    wallMs: () => number,
+    clusterMs: () => number,
     monotonicMs: () => number,
     mayOverflow: (peer: number) => boolean,
   ) {
@@ -113,7 +113,7 @@ export class Egress {
     this.caller = caller;
     this.counters = counters;
     this.drops = drops;
-    this.wallMs = wallMs;
+    this.clusterMs = clusterMs;
     this.monotonicMs = monotonicMs;
   }
 
@@ -210,7 +210,7 @@ export class Egress {
       writer,
       nameBytes,
       key,
-      this.wallMs(),
+      this.clusterMs(),
       publication,
       group,
       deduplicationId,
@@ -279,7 +279,7 @@ export class Egress {
       writer,
       Buffer.from(tenant),
       0,
-      this.wallMs(),
+      this.clusterMs(),
       status,
       null,
       status.deduplicationId,

@@ -37,7 +37,7 @@ export class Retains {
   readonly drops: Drops;
   readonly overtaken: OvertakenWrites;
   private readonly router: Pick<Router, 'caller' | 'retainedPrefixes'>;
-  private readonly wallMs: () => number;
+  private readonly clusterMs: () => number;
   private readonly onStoredLate: (status: Publication) => void;
   private readonly deviceTopics: readonly string[];
   private readonly message = new Message();
@@ -45,7 +45,7 @@ export class Retains {
   constructor(
     router: Retains['router'],
     drops: Drops,
-    wallMs: () => number,
+    clusterMs: () => number,
     onStoredLate: Retains['onStoredLate'],
     deviceTopics: readonly string[],
   ) {
@@ -53,7 +53,7 @@ export class Retains {
     this.router = router;
     this.drops = drops;
     this.overtaken = new OvertakenWrites(drops, (...write) => this.write(...write));
-    this.wallMs = wallMs;
+    this.clusterMs = clusterMs;
     this.onStoredLate = onStoredLate;
   }
 
@@ -92,7 +92,7 @@ export class Retains {
   /** Call it when the store has accepted a message. */
   onStored(publication: Publication): void {
     const { stamp, topic, publishedAtMs } = publication;
-    if (stamp !== null && topic?.isReserved === false && this.wallMs() - publishedAtMs >= LATE_MS)
+    if (stamp !== null && topic?.isReserved === false && this.clusterMs() - publishedAtMs >= LATE_MS)
       this.onStoredLate(publication);
   }
 
@@ -156,7 +156,7 @@ export class Retains {
     lagMs: number,
   ): RetainFence | undefined {
     if (stamp === null) return undefined;
-    const sentMs = this.wallMs();
+    const sentMs = this.clusterMs();
     const byWill = isNewer(sentMs, publishedAtMs) ? SET_BY.LATE_WILL : SET_BY.WILL;
     return {
       stamp,

@@ -58,7 +58,7 @@ export class SharedRouter {
   private readonly drops: Drops;
   private readonly inserts: Inserts;
   private readonly qos0Inserts: Qos0Inserts;
-  private readonly wallMs: () => number;
+  private readonly clusterMs: () => number;
   /** Returns the way to other nodes. Only a cluster has destinations that need it. */
   readonly egress: () => Egress;
   private readonly message = new Message();
@@ -77,14 +77,14 @@ export class SharedRouter {
     drops: Drops,
     inserts: Inserts,
     qos0Inserts: Qos0Inserts,
-    wallMs: () => number,
+    clusterMs: () => number,
     egress: () => Egress,
   ) {
     this.router = router;
     this.drops = drops;
     this.inserts = inserts;
     this.qos0Inserts = qos0Inserts;
-    this.wallMs = wallMs;
+    this.clusterMs = clusterMs;
     this.egress = egress;
   }
 
@@ -115,7 +115,7 @@ export class SharedRouter {
     const storedMax = this.inserts.messagesMax(tenant, publisher.storeRoute, null);
     while (slices.left > 0) {
       let member =
-        take === TAKE.FOR_SOURCE ? local.pickForSource(source) : local.pickWithCapacity(1, this.wallMs());
+        take === TAKE.FOR_SOURCE ? local.pickForSource(source) : local.pickWithCapacity(1, this.clusterMs());
       if (take === TAKE.ANY) member ??= local.pickBusy();
       if (member === undefined) return;
       const { subscriber } = member;
@@ -330,9 +330,9 @@ export class SharedRouter {
     sourceKey: number,
     take: number,
   ): Subscription | undefined {
-    if (take === TAKE.WITH_CAPACITY) return group.pickWithCapacity(publication.qos, this.wallMs());
+    if (take === TAKE.WITH_CAPACITY) return group.pickWithCapacity(publication.qos, this.clusterMs());
     if (take === TAKE.FOR_SOURCE) return group.pickForSource(sourceKey);
-    if (take === TAKE.IDLE) return group.pickIdle(publication.qos, publication.costBytes, this.wallMs());
+    if (take === TAKE.IDLE) return group.pickIdle(publication.qos, publication.costBytes, this.clusterMs());
     if (take === TAKE.PROBE_CAPACITY) return group.findWithCapacity();
     return take === TAKE.PROBE_IDLE ? group.findIdle() : group.pickRoundRobin();
   }

@@ -1,4 +1,4 @@
-import type { Clock } from '../../base/env.js';
+import type { ClusterClock } from '../../base/env.js';
 
 /** A longer gap between two ticks is a stall. */
 export const STALL_MS = 500;
@@ -18,7 +18,7 @@ interface Stall {
  * the order of connections (contract/fence.ts). A node outside a cluster has none.
  */
 export class Stalls {
-  private readonly clock: Clock;
+  private readonly clock: ClusterClock;
   /** The monotonic times of the last tick, and of the last one before a stall. */
   private tickedMs = Number.POSITIVE_INFINITY;
   private stalledMs = 0;
@@ -26,7 +26,7 @@ export class Stalls {
   /** The recent stalls, the oldest first. A stall that begins while input still waits extends the previous one. */
   private readonly stalls: Stall[] = [];
 
-  constructor(clock: Clock) {
+  constructor(clock: ClusterClock) {
     this.clock = clock;
   }
 
@@ -54,10 +54,10 @@ export class Stalls {
 
   /** Returns the earliest cluster time at which a packet may have arrived that was read at `readMs`. */
   sentAfterMs(readMs: number): number {
-    const { monotonicMs, wallMs } = this.clock;
+    const { monotonicMs, clusterMs } = this.clock;
     const nowMs = monotonicMs();
     this.noteStall(nowMs);
-    const offsetMs = wallMs() - nowMs;
+    const offsetMs = clusterMs() - nowMs;
     const stall = this.stalls.find(({ untilMs }) => readMs <= untilMs + offsetMs);
     return stall === undefined ? readMs : Math.min(readMs, stall.fromMs + offsetMs);
   }

@@ -219,7 +219,7 @@ export class ClientEvents {
       }
       message.topic = Buffer.from(topicOf(event));
       message.payload = Buffer.from(JSON.stringify(event));
-      message.publishedAtMs = io.turns.wallMs();
+      message.publishedAtMs = io.turns.clusterMs();
       broker.publish(router.tenant(event.tenant), Publication.of(message));
     }
   }

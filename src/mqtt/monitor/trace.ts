@@ -137,7 +137,7 @@ export class Trace {
   }
 
   /** Refills the tokens, and returns the events since the last call. Skipped events get one notice a second. */
-  drain(nowMs: number, wallMs: number): readonly ThreadEvent[] {
+  drain(nowMs: number, clusterMs: number): readonly ThreadEvent[] {
     const { events } = this;
     const rate = this.spec.eventsPerSecondMax;
     this.events = [];
@@ -146,7 +146,7 @@ export class Trace {
     this.refilledMs = nowMs;
     this.isThrottled = false;
     if (nowMs - this.secondMs < 1_000) return events;
-    if (this.hasSkipped) events.push({ atMs: Math.floor(wallMs), kind: 'notice', detail: SKIPPED });
+    if (this.hasSkipped) events.push({ atMs: Math.floor(clusterMs), kind: 'notice', detail: SKIPPED });
     this.hasSkipped = false;
     this.recentTopics.clear();
     this.secondMs = nowMs;

@@ -49,7 +49,7 @@ export class Tracer {
   tick(): void {
     const { turns } = this;
     for (const trace of this.traces) {
-      const events = trace.drain(turns.monotonicMs(), turns.wallMs());
+      const events = trace.drain(turns.monotonicMs(), turns.clusterMs());
       if (events.length > 0) this.report({ id: trace.spec.id, events });
     }
   }
@@ -70,7 +70,7 @@ export class Tracer {
       const properties = view.forwardedBuffer.subarray(view.forwardedStart, view.forwardedEnd);
       const detail = publishText(view.packetId, view.dup, view.messageExpirySeconds, properties);
       const fields = messageFields('in', topic.topicBytes, view, detail);
-      this.add(trace, identity, socket, withPayload(trace, fields, view, this.turns.wallMs()));
+      this.add(trace, identity, socket, withPayload(trace, fields, view, this.turns.clusterMs()));
       isTraced = true;
     }
     return isTraced;
@@ -83,14 +83,14 @@ export class Tracer {
     for (const trace of this.traces) {
       if (!trace.selects(client, undefined, topicBytes) || !trace.takeFor(topicBytes.toString())) continue;
       const fields = messageFields('in', topicBytes, message, detail);
-      this.add(trace, client, undefined, withPayload(trace, fields, message, this.turns.wallMs()));
+      this.add(trace, client, undefined, withPayload(trace, fields, message, this.turns.clusterMs()));
     }
   }
 
   /** Returns whether the topic may be one of births, which must not hide in a batch. */
   private reportBirth(tenant: string, topic: string, message: MessageBytes): boolean {
     if (this.decoding.length === 0 || !topic.includes('BIRTH/')) return false;
-    for (const trace of this.decoding) trace.addBirth(this.turns.wallMs(), tenant, topic, message);
+    for (const trace of this.decoding) trace.addBirth(this.turns.clusterMs(), tenant, topic, message);
     return true;
   }
 
@@ -109,7 +109,7 @@ export class Tracer {
         if (message.isMixed && !trace.selects(identity, socket, part.topicBytes)) continue;
         if (!trace.take()) break;
         const properties = part.properties.subarray(part.propertiesStart, part.propertiesEnd);
-        const expiry = part.remainingSeconds(this.turns.wallMs());
+        const expiry = part.remainingSeconds(this.turns.clusterMs());
         const detail = publishText(part === message ? packetId : part.packetId, dup, expiry, properties);
         const plain = messageFields('out', part.topicBytes, part, detail);
         const fields = withPayload(trace, plain, part, part.publishedAtMs);
@@ -184,7 +184,7 @@ export class Tracer {
   }
 
   private add(trace: Trace, client: Client, socket: TracedSocket | undefined, fields: EventFields): void {
-    trace.add(this.turns.wallMs(), client, socket, fields);
+    trace.add(this.turns.clusterMs(), client, socket, fields);
   }
 }
 

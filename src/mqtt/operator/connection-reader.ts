@@ -146,7 +146,7 @@ export class ConnectionReader {
   queue(request: RequestOf<'queue'>): Slice<MessageView> | null {
     const session = this.shard.sessions.get(request);
     if (!(session?.queue instanceof MemoryQueue)) return null;
-    const views = new MessageViews(request, this.shard.turns.wallMs());
+    const views = new MessageViews(request, this.shard.turns.clusterMs());
     const message = new Message();
     for (let at = Number(request.from) >>> 0; at < session.queue.queuedCount; at++) {
       if (views.isFull) return { items: views.items, next: String(at) };
@@ -223,7 +223,7 @@ function meets(
 }
 
 function delayMsOf({ turns, connection, queue }: Session): number {
-  const nowMs = turns.wallMs();
+  const nowMs = turns.clusterMs();
   const sinceMs = Math.min(queue.nextPublishedAtMs ?? nowMs, connection.backlog?.openedAtMs ?? nowMs);
   return Math.max(0, Math.round(nowMs - sinceMs));
 }
@@ -254,7 +254,7 @@ function connectionViewOf(session: Session): ConnectionView {
     cleanStart: connection.cleanStart,
     keepAliveSeconds: connection.silenceMsMax / SILENCE_MS_PER_SECOND,
     connectedAtMs: connection.connectedAtMs,
-    lastReceivedAtMs: Math.round(turns.wallMs() - (turns.monotonicMs() - connection.lastReceivedMs)),
+    lastReceivedAtMs: Math.round(turns.clusterMs() - (turns.monotonicMs() - connection.lastReceivedMs)),
     packetBytesMax: connection.packetBytesMax === NO_PACKET_LIMIT ? undefined : connection.packetBytesMax,
     willTopic: session.will?.topic,
     inflight: session.queue.inflightCount,

@@ -195,7 +195,7 @@ export class Forecaster {
     if (delay.kind === 'invalid') return dropped('delay_invalid', delay.why, 'Correct the topic.');
     return maybe(
       'delayed',
-      `the message would be stored, and published to ${quote(delay.topic)} in ${duration(delay.dueMs - shard.turns.wallMs())}`,
+      `the message would be stored, and published to ${quote(delay.topic)} in ${duration(delay.dueMs - shard.turns.clusterMs())}`,
       `The subscriptions and rights of that moment decide. Ask about ${quote(delay.topic)} for the present ones.`,
     );
   }

@@ -43,7 +43,7 @@ export async function publish(
   const waiting = new Fifo<(result: PublishResult) => void>();
   const publisher = new OperatorPublisher(dispatcher, result => waiting.shift()!(result));
   const results = request.messages.map(input => {
-    const message = messageOf(input, shard.turns.wallMs());
+    const message = messageOf(input, shard.turns.clusterMs());
     const bytes = message.topic.length + message.properties.length + message.payload.length;
     if (!allows(policy, message, bytes) || !account.takeMessage(bytes)) return 'refused';
     counters.values[PUBLISHES + message.qos]! += 1;

@@ -40,7 +40,7 @@ export function shardResponder(shard: Shard): Responder<Kind> {
     retained: inTurn(request => readRetained(shard, request)),
     retainedChildren: inTurn(request => readChildren(shard, request)),
     deleteRetained: inTurn(request => deleteRetained(shard, request)),
-    clusterTime: inTurn(() => shard.turns.wallMs()),
+    clusterTime: inTurn(() => shard.turns.clusterMs()),
     searchRetained: inTurn(request => searchRetained(shard, request)),
     deleteStaleRetained: inTurn(request => deleteStaleRetained(shard, request)),
     deleteDelayed: inTurn(request => deleteDelayed(shard, request)),

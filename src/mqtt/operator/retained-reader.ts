@@ -36,7 +36,7 @@ export async function readRetained(shard: Shard, scan: RetainedScan): Promise<Ou
 
 function lookUp(shard: Shard, scan: RetainedScan): Promise<Slice<MessageView> | undefined> {
   const { tenant, filter, from, limit: messagesMax, payloadBytesMax } = scan;
-  const nowMs = shard.turns.wallMs();
+  const nowMs = shard.turns.clusterMs();
   const request = { tenant, nowMs, messagesMax, bytesMax: SLICE_BYTES_MAX, cursor: Buffer.from(from) };
   const read = (body: ByteReader) => {
     body.u32(); // the number of filters, which is 1
@@ -81,7 +81,7 @@ export async function deleteRetained(shard: Shard, scan: RetainedScan): Promise<
     const empty = Object.assign(new Message(), {
       topic: Buffer.from(topic),
       retain: true,
-      publishedAtMs: shard.turns.wallMs(),
+      publishedAtMs: shard.turns.clusterMs(),
     });
     writeRetain(frame, tenant, empty);
   });

@@ -130,7 +130,14 @@ async function attachAndChange(shard: Shard, request: RequestOf<'changeStored'>)
   const store = shard.router.storeOf(tenant);
   const cleanStart = change.kind === 'end';
   const expirySeconds = cleanStart ? 0 : request.expirySeconds;
-  const attach = { tenant, clientId, cleanStart, expirySeconds, nowMs: shard.turns.wallMs(), hasWill: false };
+  const attach = {
+    tenant,
+    clientId,
+    cleanStart,
+    expirySeconds,
+    nowMs: shard.turns.clusterMs(),
+    hasWill: false,
+  };
   const attached = await call(
     shard,
     store,

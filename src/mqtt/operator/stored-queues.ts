@@ -77,7 +77,7 @@ export function editQueue(shard: Shard, request: RequestOf<'editQueue'>): Promis
 async function attachAndEdit(shard: Shard, request: RequestOf<'editQueue'>): Promise<boolean> {
   const { tenant, clientId, expirySeconds, limits, removedSeqs = [] } = request;
   const store = shard.router.storeOf(tenant);
-  const nowMs = shard.turns.wallMs();
+  const nowMs = shard.turns.clusterMs();
   const attach = { tenant, clientId, cleanStart: false, expirySeconds, nowMs, hasWill: false };
   const attached = await call(
     shard,

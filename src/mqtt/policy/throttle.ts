@@ -34,7 +34,7 @@ export class Throttle {
   private constructor(connection: Throttled, account: TenantAccount) {
     const { limits } = account.policy;
     const bucketOf = (perSecond: number) =>
-      perSecond > 0 ? new TokenBucket(perSecond, connection.turns.wallMs()) : null;
+      perSecond > 0 ? new TokenBucket(perSecond, connection.turns.clusterMs()) : null;
     this.connection = connection;
     this.account = account;
     this.messages = bucketOf(limits.clientMessagesPerSecondMax);
@@ -46,7 +46,7 @@ export class Throttle {
   /** Pays for messages that were read, and pauses reading if a rate is exceeded. */
   received(count: number, bytes: number): void {
     const { rates } = this.account;
-    const nowMs = this.connection.turns.wallMs();
+    const nowMs = this.connection.turns.clusterMs();
     const isOver =
       overdraws(this.messages, count, nowMs) |
       overdraws(this.bytes, bytes, nowMs) |
@@ -73,7 +73,7 @@ export class Throttle {
 
   /** Only a tick may call it, because it handles input. */
   resumeReading(): void {
-    const nowMs = this.connection.turns.wallMs();
+    const nowMs = this.connection.turns.clusterMs();
     if (overdraws(this.messages, 0, nowMs) | overdraws(this.bytes, 0, nowMs))
       this.account.enqueue('readers', this);
     else this.connection.resumeAfterRate();
@@ -85,7 +85,7 @@ export class Throttle {
 
   sent(count: number, bytes: number): void {
     const { rates } = this.account;
-    const nowMs = this.connection.turns.wallMs();
+    const nowMs = this.connection.turns.clusterMs();
     const isOver =
       overdraws(rates[RATE.MESSAGES_OUT]!, count, nowMs) | overdraws(rates[RATE.BYTES_OUT]!, bytes, nowMs);
     // The tick that serves the writers also refills the buckets.

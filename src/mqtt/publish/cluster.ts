@@ -31,12 +31,12 @@ export class Cluster implements ClusterOutput {
     dispatcher: Dispatcher,
     { remote, memory, isCongested, mayOverflow, monotonicMs }: ClusterOptions,
   ) {
-    const { router, drops, wallMs } = dispatcher;
+    const { router, drops, clusterMs } = dispatcher;
     this.dispatcher = dispatcher;
     this.remote = remote;
-    this.egress = new Egress(remote, router, drops, wallMs, monotonicMs, mayOverflow);
+    this.egress = new Egress(remote, router, drops, clusterMs, monotonicMs, mayOverflow);
     this.ingress = new Ingress(remote, dispatcher, memory, isCongested);
-    this.stalls = new Stalls({ wallMs, monotonicMs });
+    this.stalls = new Stalls({ clusterMs, monotonicMs });
     this.willCheck = new WillCheck(router, drops);
     dispatcher.cluster = this;
     router.cacheLease.watch(monotonicMs);

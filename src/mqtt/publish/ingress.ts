@@ -98,7 +98,7 @@ export class Ingress implements BatchRule {
   private readonly dispatcher: Dispatcher;
   private readonly router: Router;
   private readonly memory: ReceiveMemory;
-  private readonly wallMs: () => number;
+  private readonly clusterMs: () => number;
   /** Returns whether a ring to another thread of this node is full. */
   private readonly isCongested: () => boolean;
   private readonly links = new Map<number, IncomingLink>();
@@ -119,7 +119,7 @@ export class Ingress implements BatchRule {
     this.dispatcher = dispatcher;
     this.router = dispatcher.router;
     this.memory = memory;
-    this.wallMs = dispatcher.wallMs;
+    this.clusterMs = dispatcher.clusterMs;
   }
 
   /** Handles HOST_PUBLISH or HOST_BATCH. Returns false if the frame, or a packet in it, is malformed. */
@@ -251,7 +251,7 @@ export class Ingress implements BatchRule {
     if (publication.topicBytes !== topic.topicBytes) publication.topicBytes = topic.topicBytes;
     publication.qos = view.qos;
     publication.retain = view.retain;
-    publication.publishedAtMs = this.wallMs() - view.ageMs;
+    publication.publishedAtMs = this.clusterMs() - view.ageMs;
     publication.expirySeconds = view.expirySeconds;
     if (view.stampMs !== 0) adoptStamp(publication, view.stampMs);
     if (publication.buffer !== copied) publication.buffer = publication.properties = copied;

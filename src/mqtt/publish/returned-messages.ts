@@ -34,7 +34,7 @@ export function publishReturned(
   const all: Publication[] = [];
   while (reader.remaining > 0) {
     const id = reader.u53();
-    all.push(markReturned(Publication.of(readMessage(reader, message)), key, id, dispatcher.wallMs()));
+    all.push(markReturned(Publication.of(readMessage(reader, message)), key, id, dispatcher.clusterMs()));
   }
   const publish = () => publishAll(dispatcher, tenant, all, reply);
   if (all.reduce((sum, { costBytes }) => sum + costBytes, 0) < BACKLOG_BYTES) return publish();

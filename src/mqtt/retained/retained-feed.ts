@@ -319,7 +319,7 @@ export class RetainedFeed implements PageReader {
     this.current = current.slice(done);
     if (status === STATUS.OK)
       this.reached = progressOf(current.slice(0, done), goesOn ? current[done] : undefined);
-    const freshMs = session.turns.wallMs() - FRESH_MS;
+    const freshMs = session.turns.clusterMs() - FRESH_MS;
     const fresh = page.filter(({ publication }) => publication.publishedAtMs > freshMs);
     const proceed = (): void => {
       if (this.mayOvertakeInbox(fresh) || this.repeatsInserted(page)) this.awaitQueue(page);

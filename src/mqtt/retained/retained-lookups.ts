@@ -86,7 +86,13 @@ export class RetainedLookups {
       },
     );
     const { filters, messagesMax, cursor } = lookup;
-    const request = { tenant: tenant.name, nowMs: turns.wallMs(), messagesMax, bytesMax: PAGE_BYTES, cursor };
+    const request = {
+      tenant: tenant.name,
+      nowMs: turns.clusterMs(),
+      messagesMax,
+      bytesMax: PAGE_BYTES,
+      cursor,
+    };
     writeLookup(router.caller.begin(OP.RETAIN_LOOKUP, call), request, filters);
     router.caller.send(tenant.retainStore);
   }

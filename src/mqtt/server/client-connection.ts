@@ -350,7 +350,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
     const { session } = this;
     if (cause?.kind !== 'error' || (cause.code !== 'ECONNRESET' && cause.code !== 'EPIPE')) return false;
     if (session === null || session.will !== null || session.queue.isStored) return false;
-    return this.receivedPackets === 1 && this.turns.wallMs() - this.connectedAtMs < BRIEF_MS;
+    return this.receivedPackets === 1 && this.turns.clusterMs() - this.connectedAtMs < BRIEF_MS;
   }
 
   private onClosed(willPolicy: WillPolicy, isHealthCheck = false): void {

@@ -124,7 +124,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     if (this.refuseIfShortOfMemory()) return;
     if (!server.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');
-    this.connectedMs = turns.wallMs();
+    this.connectedMs = turns.clusterMs();
     const unreadMs = this.isScreened ? (sessions.cluster?.stalls.unreadMs() ?? 0) : 0;
     if (unreadMs === 0) this.logIn();
     else this.logInAfterStall(unreadMs);
@@ -251,7 +251,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     connection.connect = null;
     connection.session = session;
     session.authVersions = this.authVersions;
-    connection.connectedAtMs = turns.wallMs();
+    connection.connectedAtMs = turns.clusterMs();
     connection.cleanStart = packet!.cleanStart;
     sessions.add(session);
     this.opener!.attachStored(session);

@@ -67,7 +67,7 @@ export class PauseChecks {
     const pause = this.observe(nowMs);
     const { connection, turns } = session;
     if (pause === null || pause.checks.has(connection) || this.open.has(connection)) return;
-    if (turns.wallMs() - connection.connectedAtMs < nowMs - pause.endedMs) return;
+    if (turns.clusterMs() - connection.connectedAtMs < nowMs - pause.endedMs) return;
     const check = { passedMs: Number.POSITIVE_INFINITY, onPassed: null };
     pause.checks.set(connection, check);
     this.open.set(connection, check);

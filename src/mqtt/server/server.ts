@@ -1,5 +1,5 @@
 import type { Access } from '../../auth/auth.js';
-import type { Env } from '../../base/env.js';
+import type { ClusterEnv } from '../../base/env.js';
 import { REASON } from '../../codec/codec.js';
 import type { Limits } from '../../config/limits.js';
 import type { StopPlan } from '../../contract/stop.js';
@@ -30,7 +30,7 @@ const SHRINK_AFTER_MS = 5000;
 const QUIET_MS_MAX = 60_000;
 
 export interface ServerOptions {
-  readonly env: Env;
+  readonly env: ClusterEnv;
   readonly limits: Limits;
   /** The Server Reference given to clients that are redirected (MQTT 5, 3.14.2.2.5). */
   readonly serverReference?: string | undefined;
@@ -58,7 +58,7 @@ export class Server implements Sweeper<ClientConnection> {
   readonly pauseChecks: PauseChecks | null;
   private readonly io: Io;
   private readonly turns: Turns;
-  private readonly random: Env['random'];
+  private readonly random: ClusterEnv['random'];
   private readonly listeners = new Set<ListenerAccess>();
   private readonly keepAlive = new KeepAlive();
   private checksBans = false;

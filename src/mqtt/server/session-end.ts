@@ -24,7 +24,7 @@ export function endSession(session: Session, willPolicy: WillPolicy): void {
   const { sessions, connection } = session;
   if (session.opened) sessions.count(session, -1);
   // The time of this moment orders the will among the messages of its topic.
-  if (session.will?.retain) session.turns.readWallClock();
+  if (session.will?.retain) session.turns.readClock();
   const end = new SessionEnd(session, willPolicy);
   removeSession(session);
   // The will is judged at once, because a plugin may forget its client after the disconnection.
@@ -81,7 +81,7 @@ class SessionEnd implements UnfinishedEnd {
 
   constructor(session: Session, willPolicy: WillPolicy) {
     this.session = session;
-    this.closedMs = session.turns.wallMs();
+    this.closedMs = session.turns.clusterMs();
     this.dueMs = session.will?.retain ? this.closedMs - session.connection.unnoticedMs() : this.closedMs;
     this.defersWill =
       willPolicy === 'defer-any-will' &&
@@ -248,14 +248,14 @@ function beginWill(session: Session, closedMs: number, dueMs: number): Publicati
   // A stop may begin at any time and leave this will to the next start, which must not queue it again.
   if (sessions.cluster === null && (will!.qos > 0 || tenant.queuesQos0))
     will!.identify(session.dispatcher.deduplicationIds);
-  const publication = will!.toPublication(turns.wallMs());
+  const publication = will!.toPublication(turns.clusterMs());
   hooks.monitor?.published(tenant.name, session.clientId, publication, 'will');
   wrapIfDelayed(sessions.tenants, tenant.name, publication, () =>
     sessions.willRights.originOf(session.connection, session.identity, will!),
   );
   if (publication.retain) {
     const silentMs = turns.monotonicMs() - session.connection.lastReceivedMs;
-    publication.stamp = session.stampAt(turns.wallMs() - silentMs, dueMs);
+    publication.stamp = session.stampAt(turns.clusterMs() - silentMs, dueMs);
     // The wait for a slot must not make the will newer than later statuses, nor use up its lifetime.
     if (publication.expirySeconds < 0) publication.publishedAtMs = closedMs;
   }
@@ -272,7 +272,7 @@ function retainWillAgain(session: Session): void {
   const { will, stamp, tenant, turns, sessions } = session;
   if (!will?.retain || stamp === null) return;
   session.whenDispatched(() => {
-    const publication = will.toPublication(turns.wallMs());
+    const publication = will.toPublication(turns.clusterMs());
     session.router.setTopic(publication, tenant);
     sessions.statuses.replays?.retainAgain(
       publication,

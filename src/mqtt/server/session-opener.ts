@@ -208,7 +208,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
     this.ownsStoredSession = ownsStoredSession;
     if (ownsStoredSession) this.claimInTurn();
     else if (holder.isOpen) this.refuseOtherUser(holder.owner);
-    else if (sessions.turns.wallMs() - handshake.connectedMs >= TIMINGS.refuseAfterMs)
+    else if (sessions.turns.clusterMs() - handshake.connectedMs >= TIMINGS.refuseAfterMs)
       handshake.refuse(
         REASON.serverUnavailable,
         'another user is opening or ending a session with this client id',
@@ -300,7 +300,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
     const hasWill = will !== null && expiry > 0;
     if (hasWill) this.will = new Will(will, sessions.dispatcher.deduplicationIds.next());
     this.sessionsBefore = this.connection.account?.ofOthers(AMOUNT.PERSISTENT_SESSIONS) ?? 0;
-    const nowMs = sessions.cluster === null ? sessions.turns.wallMs() : this.stamp!.connectedMs;
+    const nowMs = sessions.cluster === null ? sessions.turns.clusterMs() : this.stamp!.connectedMs;
     const writer = sessions.router.caller.begin(OP.INBOX_ATTACH, call);
     writeAttach(writer, {
       tenant: identity.tenant,
@@ -450,7 +450,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
     writeDetach(writer, {
       attachment,
       expirySeconds: expiry,
-      nowMs: sessions.turns.wallMs(),
+      nowMs: sessions.turns.clusterMs(),
       will: wasPresent ? keep : WILL.DISCARD,
       sentSeq: 0,
     });
@@ -459,7 +459,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
 
   /** True if the broker has kept the CONNECT waiting, so that a client which has given up is probably alive. */
   private get hasWaited(): boolean {
-    return this.sessions.turns.wallMs() - this.handshake.connectedMs >= REPLY_TIMEOUT_MS;
+    return this.sessions.turns.clusterMs() - this.handshake.connectedMs >= REPLY_TIMEOUT_MS;
   }
 
   /**

@@ -89,7 +89,7 @@ function route(session: Session, view: PublishView, topic: Topic, mayBatch: bool
   const isTraced = hooks.monitor?.publishAccepted(session, view, topic) === true;
   if (hooks.observer !== null) notifyPublished(session, view, topic);
   const publication = sessions.reusablePublication;
-  fill(publication, view, topic, turns.wallMs());
+  fill(publication, view, topic, turns.clusterMs());
   if (topic.isSpecial) wrapDelayed(session, publication);
   else if (view.packetEnd < view.batchLimit && mayBatch && !isTraced) beginBatch(session, publication, view);
   if (view.qos === 2) publication.markAttachment = session.attachment;
@@ -235,7 +235,7 @@ function admit(session: Session, view: PublishView, topic: Topic | null, isRefus
 function retainAgain(session: Session, view: PublishView, topic: Topic): void {
   const { turns, sessions } = session;
   const publication = sessions.reusablePublication;
-  fill(publication, view, topic, turns.wallMs());
+  fill(publication, view, topic, turns.clusterMs());
   publication.target = TARGET.RETAINED;
   if (session.submit(publication)) sessions.replaceReusable();
 }

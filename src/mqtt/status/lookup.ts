@@ -94,7 +94,7 @@ export class StatusLookups {
       () => end([]),
     );
     const limits = { messagesMax: topics.length, bytesMax: REPLY_BYTES_MAX };
-    const request = { tenant, nowMs: turns.wallMs(), cursor: NO_BYTES, ...limits };
+    const request = { tenant, nowMs: turns.clusterMs(), cursor: NO_BYTES, ...limits };
     this.unanswered++;
     writeStatusLookup(router.caller.begin(OP.RETAIN_LOOKUP, call), request, topics);
     router.caller.send(router.retainStoreOf(tenant));

@@ -57,7 +57,7 @@ export class StatusScans {
 
   /** `sent` holds the topics of the messages that the session got live during the lookup. */
   add(session: WatchedSession, filters: readonly string[], sent: Iterable<string>): void {
-    const nowMs = this.io.turns.wallMs();
+    const nowMs = this.io.turns.clusterMs();
     let scan = this.scans.get(session);
     if (scan === undefined) {
       scan = { session, filters: new Map(), sentTopics: new Set(), fromMs: nowMs - WRITE_MS_MAX, bytes: 0 };
@@ -140,7 +140,7 @@ export class StatusScans {
 
   private lookUp(scan: Scan, filter: string, untilMs: number, cursor: Buffer): void {
     const { session } = scan;
-    const mustBeComplete = this.io.turns.wallMs() < untilMs + WRITE_MS_MAX;
+    const mustBeComplete = this.io.turns.clusterMs() < untilMs + WRITE_MS_MAX;
     const end = (page?: FilterPage, isPartial = false): void => {
       this.running--;
       if (this.scans.get(session) !== scan) return;

@@ -111,7 +111,7 @@ export class Statuses implements StatusListener {
   /** Such a message may not bring its time of publication, which is no later than now. */
   private onLiveUnretained(publication: Publication): void {
     const { topic, topicBytes, buffer, isMixed } = publication;
-    const nowMs = this.io.turns.wallMs();
+    const nowMs = this.io.turns.clusterMs();
     if (!isMixed) return this.topics.onUnretained(topic!.tenant, topicBytes, 0, topicBytes.length, nowMs);
     forEachPacket(publication, ({ topicStart, topicEnd }) =>
       this.topics.onUnretained(topic!.tenant, buffer, topicStart, topicEnd, nowMs),
@@ -196,7 +196,7 @@ export class Statuses implements StatusListener {
     { topicBytes, publishedAtMs }: Publication,
   ): boolean {
     const { topics } = this;
-    const isRecent = this.io.turns.wallMs() - publishedAtMs < TICKS.write * TICK_MS;
+    const isRecent = this.io.turns.clusterMs() - publishedAtMs < TICKS.write * TICK_MS;
     if (isRecent && topics.hasCapacity) topics.of(tenant, topicBytes);
     return statusWatch !== null && (topics.find(tenant, topicBytes)?.uses ?? 0) > 0;
   }
@@ -212,7 +212,7 @@ export class Statuses implements StatusListener {
     const isSameMessage =
       last?.hash === hash && last.publishedAtMs === publishedAtMs && last.isLive === isLive;
     if (isSameMessage && last.ids === ids && last.mayBeDiscarded === mayBeDiscarded) return last;
-    const [sentMs, sentTick] = [this.io.turns.wallMs(), this.topics.ticks];
+    const [sentMs, sentTick] = [this.io.turns.clusterMs(), this.topics.ticks];
     return (this.lastSent = { hash, publishedAtMs, ids, isLive, mayBeDiscarded, sentMs, sentTick });
   }
 

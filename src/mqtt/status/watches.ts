@@ -93,7 +93,7 @@ export class Watches {
     if (statusWatch === null) return;
     this.bytes += SESSION_BYTES;
     if (storedQueue === null) return;
-    statusWatch.endedMs = this.io.turns.wallMs();
+    statusWatch.endedMs = this.io.turns.clusterMs();
     statusWatch.unsentFromMs =
       storedQueue.nextPublishedAtMs ?? (storedQueue.hasResumed ? Number.POSITIVE_INFINITY : 0);
   }

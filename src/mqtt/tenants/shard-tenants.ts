@@ -129,7 +129,7 @@ export class ShardTenants implements AccountOwner {
   }
 
   nowMs(): number {
-    return this.io.turns.wallMs();
+    return this.io.turns.clusterMs();
   }
 
   // -- Settings ----------------------------------------------------------------------------------------------
@@ -377,7 +377,7 @@ function meter(connection: Connection, account: TenantAccount): void {
   account.count(RATE.MESSAGES_OUT, messagesOut);
   account.count(RATE.BYTES_OUT, bytesOut);
   const { turns, unmeteredRefusals } = connection;
-  connection.addTraffic(turns.wallMs(), messagesIn, bytesIn, messagesOut, bytesOut, unmeteredRefusals);
+  connection.addTraffic(turns.clusterMs(), messagesIn, bytesIn, messagesOut, bytesOut, unmeteredRefusals);
   connection.unmeteredRefusals = 0;
   connection.meteredMessagesIn = received;
   connection.meteredBytesIn = decodedBytes;

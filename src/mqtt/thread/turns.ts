@@ -1,4 +1,4 @@
-import type { Env } from '../../base/env.js';
+import type { ClusterEnv } from '../../base/env.js';
 import type { Gatherer } from '../../transport/transport.js';
 import { FixedDelay, type SetTimer } from './fixed-delay.js';
 import { ShardInput } from './shard-input.js';
@@ -22,7 +22,7 @@ export interface ReadScope {
 }
 
 interface TurnOptions {
-  readonly clock: Env['clock'];
+  readonly clock: ClusterEnv['clock'];
   /** Asks the thread for the end of the turn. It may be called many times in a turn. */
   readonly schedule: () => void;
   readonly reads?: ReadScope;
@@ -39,7 +39,7 @@ export class Turns {
   readonly schedule: () => void;
   readonly resumeHold: FixedDelay;
   readonly timestampGap: FixedDelay;
-  private readonly clock: Env['clock'];
+  private readonly clock: ClusterEnv['clock'];
   private readonly onBegin: TurnOptions['onBegin'];
   private readonly requestPoll: (run: () => void) => void;
   private nowMs = 0;
@@ -55,7 +55,7 @@ export class Turns {
     this.reads = reads;
     this.onBegin = onBegin;
     this.requestPoll = afterPoll ?? (run => this.atNextTick(run));
-    this.nowMs = clock.wallMs();
+    this.nowMs = clock.clusterMs();
     const monotonicMs = () => clock.monotonicMs();
     const setTurnTimer: SetTimer | undefined =
       setTimer && ((ms, run) => setTimer(ms, () => this.runAsTurn(run)));
@@ -77,28 +77,28 @@ export class Turns {
    * Returns the wall clock at the start of the current work. Reading the clock per message would cost as much as
    * decoding it.
    */
-  wallMs(): number {
+  clusterMs(): number {
     return this.nowMs;
   }
 
-  /** Returns the date of a cluster time since the node's start, by default that of `wallMs` (base/dates.ts). */
+  /** Returns the date of a cluster time since the node's start, by default that of `clusterMs` (base/dates.ts). */
   dateMs(timeMs = this.nowMs): number {
     return timeMs + (this.clock.dateAheadMs?.() ?? 0);
   }
 
-  /** Updates `wallMs`. */
-  readWallClock(): void {
+  /** Updates `clusterMs`. */
+  readClock(): void {
     this.hasReadClock = true;
-    this.nowMs = this.clock.wallMs();
+    this.nowMs = this.clock.clusterMs();
   }
 
-  readWallClockOnce(): void {
-    if (!this.hasReadClock) this.readWallClock();
+  readClockOnce(): void {
+    if (!this.hasReadClock) this.readClock();
   }
 
   /** Reads the clocks before bytes, frames or a tick are handled. Returns the monotonic time in milliseconds. */
   beginTurn(): number {
-    this.readWallClock();
+    this.readClock();
     return this.onBegin(this.clock.monotonicMs());
   }
 

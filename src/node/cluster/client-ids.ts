@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { getHeapStatistics } from 'node:v8';
-import type { Env } from '../../base/env.js';
+import type { ClusterEnv } from '../../base/env.js';
 import type { GraceSettings } from '../../base/reconnect-grace.js';
 import type { Closable } from '../../base/scope.js';
 import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
@@ -21,7 +21,7 @@ const WILL_HEAP_DIVISOR = 8;
 /** Connects the session dictionary to the cluster's membership and to the other hosts' dictionaries. */
 export class ClientIds implements ClusterPart, Closable {
   private readonly dict: SessionDict;
-  private readonly env: Env;
+  private readonly env: ClusterEnv;
   /** The mesh peers of the mqtt threads. */
   private readonly publishers: readonly number[];
   /** Requests a turn of the main thread's loop. */
@@ -34,7 +34,7 @@ export class ClientIds implements ClusterPart, Closable {
 
   constructor(
     dict: SessionDict,
-    env: Env,
+    env: ClusterEnv,
     publishers: readonly number[],
     schedule: () => void,
     grace: GraceSettings,

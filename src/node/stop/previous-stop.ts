@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { ByteReader } from '../../base/bytes.js';
-import type { Env } from '../../base/env.js';
+import type { ClusterEnv } from '../../base/env.js';
 import { STOP_ABANDONED } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
 import { STOP_GRACE_MS } from '../../contract/session-dict.js';
@@ -12,7 +12,7 @@ import type { StopFile, StopRecord } from './stop-file.js';
 
 export interface StartContext {
   readonly control: ControlPlane;
-  readonly env: Env;
+  readonly env: ClusterEnv;
   readonly file: StopFile;
   isStopping(): boolean;
 }
@@ -66,7 +66,7 @@ export async function finishPreviousStop(
 /** Returns the wills that a standalone node has stored for its connections. Nothing has been retained since they ended. */
 async function listOpenWills({ control: { threads }, env }: StartContext): Promise<LeftWill[]> {
   const lists = threads.stores.map(store => threads.request(store, LIST_OPEN_WILLS, undefined));
-  return (await Promise.all(lists)).flatMap(wills => dueWillsOf(wills, env.clock.wallMs()));
+  return (await Promise.all(lists)).flatMap(wills => dueWillsOf(wills, env.clock.clusterMs()));
 }
 
 /** A will that is published late must not replace a message that has been retained since `dueMs`. */

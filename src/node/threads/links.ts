@@ -1,4 +1,4 @@
-import type { Env } from '../../base/env.js';
+import type { Env, MonotonicClock } from '../../base/env.js';
 import type { CounterBlock } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
 import { readClusterKeys, readTls } from '../../config/cluster.js';
@@ -54,7 +54,7 @@ async function securityOf(config: Config): Promise<LinkSecurity> {
 
 export interface ThreadLinksOptions {
   readonly config: Config;
-  readonly env: Env;
+  readonly env: Env<MonotonicClock>;
   /** A SOLE_THREAD value, or the number of the mqtt thread. */
   readonly shard: number;
   readonly input: LinksInput;

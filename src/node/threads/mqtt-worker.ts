@@ -4,7 +4,7 @@ import type { MessagePort } from 'node:worker_threads';
 import { type Auth, openAuth } from '../../auth/io/open-auth.js';
 import { Semaphore } from '../../auth/semaphore.js';
 import { lowestLimitOf } from '../../base/cgroup.js';
-import type { Env } from '../../base/env.js';
+import type { ClusterEnv, Env } from '../../base/env.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import { monotonicMs, SteadyClock, type TimeOrigin } from '../../base/io/steady-clock.js';
 import { CounterBlock } from '../../base/metrics.js';
@@ -145,9 +145,9 @@ export async function runMqttWorker(input: MqttWorkerInput, embedder?: Embedder)
     if (pinned.kind === 'not-pinned') log.warn(pinned, 'an mqtt thread is not pinned');
   }
   const time = new SteadyClock(input.origin);
-  const env: Env = {
+  const env: ClusterEnv = {
     // Keep-alive timers exclude system suspend, because packets that clients sent meanwhile are still unread.
-    clock: { wallMs: () => time.nowMs(), dateAheadMs: () => input.origin.dateAheadMs[0]!, monotonicMs },
+    clock: { clusterMs: () => time.nowMs(), dateAheadMs: () => input.origin.dateAheadMs[0]!, monotonicMs },
     random: { u32: () => randomBytes(4).readUInt32LE(0) },
     log,
   };
@@ -189,7 +189,7 @@ class MqttWorker implements ThreadContext {
   readonly stopped: Promise<void>;
   private readonly port: MessagePort;
   readonly main: MainThread;
-  readonly env: Env;
+  readonly env: ClusterEnv;
   readonly origin: TimeOrigin;
   config: Config;
   private readonly counters: CounterBlock;
@@ -222,7 +222,7 @@ class MqttWorker implements ThreadContext {
 
   constructor(
     input: MqttWorkerInput,
-    env: Env,
+    env: ClusterEnv,
     auth: Auth,
     helpers: HelperThreads,
     linkPort: LinkPort | undefined,
@@ -349,7 +349,7 @@ class MqttWorker implements ThreadContext {
     });
   }
 
-  private openLinks(input: MqttWorkerInput, env: Env, port: LinkPort): ThreadLinks {
+  private openLinks(input: MqttWorkerInput, env: ClusterEnv, port: LinkPort): ThreadLinks {
     return new ThreadLinks({
       config: input.config,
       env,

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { ByteWriter } from '../../base/bytes.js';
 import { type Data, model } from '../../base/data.js';
-import type { Clock } from '../../base/env.js';
+import type { MonotonicClock } from '../../base/env.js';
 import {
   encodeStateRequest,
   RECORD,
@@ -120,7 +120,7 @@ export async function readState(
   kv: StateSource,
   records: Pick<Records, 'stored' | 'keys'>,
   { service, store, reader, after, partial, rawBytes }: ReadRequest,
-  clock: Pick<Clock, 'monotonicMs'>,
+  clock: MonotonicClock,
 ): Promise<Response<StateRead> | FileReply> {
   if (service === 'map') {
     const error = prefixError(after);
@@ -149,7 +149,7 @@ async function readPages(
   service: number,
   start: ExportPosition,
   rawBytes: number | undefined,
-  clock: Pick<Clock, 'monotonicMs'>,
+  clock: MonotonicClock,
 ): Promise<Response<StateRead> | FileReply> {
   const endMs = clock.monotonicMs() + GATHER_MS;
   const pieces: Uint8Array[] = [];

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { Env } from '../../base/env.js';
+import type { ClusterEnv } from '../../base/env.js';
 import { ownLimits } from '../../base/queue-limits.js';
 import { Bridge } from '../../bridge/bridge.js';
 import { testBroker } from '../../bridge/io/broker-test.js';
@@ -29,7 +29,7 @@ const TICKS_PER_REPORT = 10;
 
 export interface RunnerOptions {
   readonly shard: Shard;
-  readonly env: Env;
+  readonly env: ClusterEnv;
   /** The name of the cluster, or of a standalone node. It is part of the client id of a test. */
   readonly origin: string;
   openSinkPool(): Promise<SinkPool>;

@@ -59,7 +59,7 @@ function stateOf(
   context: RequestContext,
   { clientId, connection, connected, disconnectedAtMs }: Client,
 ): string {
-  const nowMs = context.access.clock.wallMs();
+  const nowMs = context.access.clock.clusterMs();
   if (connection === undefined) {
     if (connected) return 'The client has a stored session, which is in use.';
     return `The client has a stored session, and has not been connected for ${duration(nowMs - (disconnectedAtMs ?? nowMs))}.`;

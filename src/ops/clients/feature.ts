@@ -70,7 +70,7 @@ function connect({ config, env, time, nodes, threads, groups, use }: FeatureCont
     { groups: config.rpc.groups, isResponding: hasMqtt },
   );
   return {
-    clock: { wallMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() },
+    clock: { clusterMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() },
     limits: limitsOf(config),
     nodes: () => nodes.members(),
     lost: () => nodes.lost(),

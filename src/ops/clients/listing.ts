@@ -134,7 +134,7 @@ export async function noSuchClient(
 }
 
 export function describeDisconnect(context: RequestContext, { by, atMs, reason, node }: Disconnect): string {
-  const ago = `${duration(context.access.clock.wallMs() - atMs)} ago`;
+  const ago = `${duration(context.access.clock.clusterMs() - atMs)} ago`;
   if (by === 'refusal') return `node ${node} refused its CONNECT ${ago}: ${reason}`;
   return `its last connection, to node ${node}, ended ${ago}: ${reason}`;
 }

@@ -1,4 +1,4 @@
-import type { Clock } from '../../base/env.js';
+import type { ClusterClock } from '../../base/env.js';
 import {
   ClientsError,
   PAGE_ITEMS_DEFAULT,
@@ -22,8 +22,7 @@ import type { ClientLimits } from './checks.js';
 
 /** The cluster as the asking node sees it. A standalone node is a cluster of one. */
 export interface ClusterAccess {
-  /** Its `wallMs` is cluster time, like all times of the threads. */
-  readonly clock: Clock;
+  readonly clock: ClusterClock;
   readonly limits: ClientLimits;
   /** Asks the threads of the selected nodes. A node is silent if one of its threads did not answer in time. */
   requestAll(

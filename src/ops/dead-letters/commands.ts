@@ -115,7 +115,7 @@ export async function resendLetters(
     const topic = bufferOf(message.topic);
     if (!filters.some(filter => matchesBytes(filter, topic))) throw noWorker(to, entry.seq, String(topic));
     // A job that was given up for its age would otherwise come back at once.
-    message.publishedAtMs = sources.access.clock.wallMs();
+    message.publishedAtMs = sources.access.clock.clusterMs();
     return newEntry(message, entry.ids);
   };
   return removeLetters(sources, selection, { to: { clientId: BRIDGE_ID_PREFIX + to, convert } });
@@ -144,7 +144,8 @@ export async function expireLetters(
   onExpired: (name: SourceName, count: number) => void,
 ): Promise<void> {
   const { deadLetterSecondsMax } = sources.limits;
-  const oldestMs = sources.access.clock.wallMs() - (deadLetterSecondsMax ?? Number.POSITIVE_INFINITY) * 1_000;
+  const oldestMs =
+    sources.access.clock.clusterMs() - (deadLetterSecondsMax ?? Number.POSITIVE_INFINITY) * 1_000;
   const endsAt = (entry: RawEntry) => unwrapLetter(messageIn(entry)).givenUpAtMs > oldestMs;
   const expire = async (name: SourceName, from?: string): Promise<void> => {
     const { count, cursor } = await removeLetters(sources, { ...name, cursor: from }, { endsAt });

@@ -51,8 +51,8 @@ export const devicesInThread: ThreadFeature = ({ main, shard, config }) => {
 };
 
 function scanConnected({ sessions, turns }: Shard, scan: RowScan): RowSlice {
-  turns.readWallClock();
-  const atMs = turns.wallMs();
+  turns.readClock();
+  const atMs = turns.clusterMs();
   return sliceOfRows(
     sessions.from(clientOfKey(scan.from)),
     scan,
@@ -69,11 +69,11 @@ function scanConnected({ sessions, turns }: Shard, scan: RowScan): RowSlice {
 }
 
 function lookUpConnected({ sessions, turns }: Shard, keys: readonly string[]): Sighting[] {
-  turns.readWallClock();
+  turns.readClock();
   return keys.flatMap((key, at) => {
     const session = sessions.get(clientOfKey(key));
     if (session === undefined || session.connection.identity === null) return [];
-    return { at, summary: summaryOf(session, turns.wallMs()), connections: [connectionOf(session)] };
+    return { at, summary: summaryOf(session, turns.clusterMs()), connections: [connectionOf(session)] };
   });
 }
 

@@ -1,4 +1,4 @@
-import type { Clock } from '../../base/env.js';
+import type { MonotonicClock } from '../../base/env.js';
 import { clean, list } from '../../control/finding.js';
 import type { NodeName } from '../../control/nodes.js';
 import { type Departure, MOVES_VOTES } from '../../kv/balance/departure.js';
@@ -42,7 +42,7 @@ const WAIT_MS_MAX = 5_000;
  */
 export class DrainDecider {
   private readonly cluster: DrainCluster;
-  private readonly clock: Pick<Clock, 'monotonicMs'>;
+  private readonly clock: MonotonicClock;
   private readonly sleep: (ms: number) => Promise<void>;
   private isBusy = false;
   isDeciding = false;

@@ -62,7 +62,10 @@ export class QueueControl implements Hooks, QueueSources {
   constructor(context: FeatureContext) {
     const { config, nodes, threads, use } = context;
     this.context = context;
-    this.clock = context.env.clock;
+    this.clock = {
+      clusterMs: () => context.time.nowMs(),
+      monotonicMs: () => context.env.clock.monotonicMs(),
+    };
     this.records = use(recordsFeature).records;
     this.clients = use(clientsFeature).clients;
     this.requests = nodes.serve('queues', {

@@ -8,7 +8,7 @@ export const RECENT_REFUSALS = threadMessage<{ filter: RefusalFilter; node: stri
 export const refusalsInThread: ThreadFeature = ({ main, shard }) => {
   const { clientLog, turns } = shard.sessions.io;
   main.on(RECENT_REFUSALS, ({ filter, node }) => {
-    turns.readWallClock();
-    return clientLog.recent.read(filter, node, turns.wallMs());
+    turns.readClock();
+    return clientLog.recent.read(filter, node, turns.clusterMs());
   });
 };

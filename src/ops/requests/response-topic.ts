@@ -69,7 +69,7 @@ export class ResponseTopic implements Subscriber {
     if (answered === undefined) {
       for (const exchange of this.exchanges) exchange.ignored++;
     } else {
-      const response = viewOf(message, message.payload.length, this.shard.turns.wallMs());
+      const response = viewOf(message, message.payload.length, this.shard.turns.clusterMs());
       answered.end({ kind: 'answered', response });
     }
     return true;

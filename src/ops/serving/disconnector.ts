@@ -78,9 +78,9 @@ export class Disconnector {
 
   reportGap(endedAgoMs: number): void {
     const { shard } = this.context;
-    shard.turns.readWallClock();
+    shard.turns.readClock();
     this.checksSubscribers = true;
-    this.gapEndMs = shard.turns.wallMs() - endedAgoMs;
+    this.gapEndMs = shard.turns.clusterMs() - endedAgoMs;
     this.begin();
   }
 
@@ -138,7 +138,7 @@ export class Disconnector {
 
   private isUnservedPublisher({ oldestPending: message }: Session): boolean {
     if (message === undefined || message.qos === 0) return false;
-    return this.context.shard.turns.wallMs() - message.publishedAtMs >= WAITING_MS_MAX;
+    return this.context.shard.turns.clusterMs() - message.publishedAtMs >= WAITING_MS_MAX;
   }
 
   private disconnect({ connection }: Session, { label, reasonCode, reason }: Cause): void {

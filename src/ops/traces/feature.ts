@@ -21,7 +21,7 @@ export const tracesFeature = feature({
       onMessage: (from, message) => hub.onMessage(from, message),
     });
     const hub: TraceHub = new TraceHub({
-      clock: { wallMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() },
+      clock: { clusterMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() },
       self: nodes.self,
       hosts: () => nodes.members(),
       send: (host, message) => channel.tell(host, message),

@@ -3,7 +3,7 @@
  * runs (mqtt/monitor/sparkplug-payloads.ts). An earlier birth is read from its certificate.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Clock } from '../../base/env.js';
+import type { MonotonicClock } from '../../base/env.js';
 import { ClientsError } from '../../clients/clients.js';
 import type { NodeEvent, SparkplugView, TraceEvent } from '../../contract/trace.js';
 import type { Birth } from '../../sparkplug/birth.js';
@@ -19,7 +19,7 @@ import {
 import { birthOf, viewOf } from './sparkplug-view.js';
 
 export interface SparkplugTraceOptions {
-  readonly clock: Pick<Clock, 'monotonicMs'>;
+  readonly clock: MonotonicClock;
   /** @throws ClientsError. */
   readCertificate(
     tenant: string,

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import type { Clock } from '../../base/env.js';
+import type { ClusterClock } from '../../base/env.js';
 import type {
   NodeEvent,
   ThreadEvent,
@@ -26,7 +26,7 @@ export const traceMessage = z.discriminatedUnion('kind', [
 export type TraceMessage = z.infer<typeof traceMessage>;
 
 export interface TraceHubOptions {
-  readonly clock: Clock;
+  readonly clock: ClusterClock;
   readonly self: { readonly id: HostId; readonly name: string };
   /** Returns the nodes of the cluster, including this one. */
   readonly hosts: () => readonly { readonly id: HostId; readonly name: string }[];
@@ -244,7 +244,7 @@ export class TraceHub implements Traces {
   }
 
   private notice(detail: string): ThreadEvent {
-    return { atMs: this.options.clock.wallMs(), kind: 'notice', detail };
+    return { atMs: this.options.clock.clusterMs(), kind: 'notice', detail };
   }
 
   private send(host: HostId, message: TraceMessage): boolean {

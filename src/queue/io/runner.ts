@@ -1,4 +1,4 @@
-import type { Env } from '../../base/env.js';
+import type { ClusterEnv } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
 import type { Forecast } from '../../clients/clients.js';
 import { later } from '../../clients/forecast.js';
@@ -24,7 +24,7 @@ export interface Address {
 
 export interface RunnerOptions {
   readonly shard: Shard;
-  readonly env: Env;
+  readonly env: ClusterEnv;
   readonly queue: Queue;
   /** Returns the bytes of jobs that the runner may hold in memory while it has members. */
   bytesMax(): number;

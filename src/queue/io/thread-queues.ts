@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { Env } from '../../base/env.js';
+import type { ClusterEnv } from '../../base/env.js';
 import { OP } from '../../contract/contract.js';
 import { HOST_PEER, isRemote } from '../../contract/hosts.js';
 import { Message } from '../../contract/message.js';
@@ -28,7 +28,7 @@ const HELD_BYTES_MIN = 2 ** 20;
 /** The runners and the members of queues on one mqtt thread. */
 export class ThreadQueues {
   private readonly shard: Shard;
-  private readonly env: Env;
+  private readonly env: ClusterEnv;
   private readonly report: (statuses: readonly QueueStatus[]) => void;
   private readonly members: Members;
   private readonly runners = new Map<string, QueueRunner>();
@@ -43,7 +43,7 @@ export class ThreadQueues {
   private ticks = 0;
 
   /** `report` receives the status of this thread's runners once a second, and at each change of state. */
-  constructor(shard: Shard, env: Env, report: ThreadQueues['report']) {
+  constructor(shard: Shard, env: ClusterEnv, report: ThreadQueues['report']) {
     this.shard = shard;
     this.env = env;
     this.report = report;

@@ -33,7 +33,7 @@ export async function readCertificates(
 
 async function lookUp(shard: Shard, tenant: string, topic: string): Promise<Certificate | null | undefined> {
   if (checkTopicName(topic, PROTOCOL_TOPIC_LIMITS).kind === 'invalid') return null;
-  const nowMs = shard.turns.wallMs();
+  const nowMs = shard.turns.clusterMs();
   const request = { tenant, nowMs, messagesMax: 1, bytesMax: BYTES_MAX, cursor: Buffer.alloc(0) };
   const store = shard.router.retainStoreOf(tenant);
   return call(shard, store, OP.RETAIN_LOOKUP, frame => writeLookup(frame, request, [topic]), readCertificate);

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Env } from '../../base/env.js';
+import type { ClusterEnv } from '../../base/env.js';
 import { ownLimits } from '../../base/queue-limits.js';
 import { refused } from '../../clients/forecast.js';
 import { isQueued } from '../../clients/raw-entries.js';
@@ -35,7 +35,7 @@ export class Checkpoints {
   /** The reason why the session's last connection has ended. */
   private problem: string | undefined;
 
-  constructor(shard: Shard, env: Env, tenant: string, sinkName: string) {
+  constructor(shard: Shard, env: ClusterEnv, tenant: string, sinkName: string) {
     const clientId = BIRTHS_ID_PREFIX + sinkName;
     const forecast = () =>
       refused('bridge-drops', "the session only keeps a sink's births", 'Ask about the sink.');
@@ -94,7 +94,7 @@ export class Checkpoints {
   /** Tries until the store has answered, and returns whether it has taken the entry. */
   private async append(kind: Kind, payload: Uint8Array, isWanted: () => boolean): Promise<boolean> {
     const { shard } = this;
-    const publishedAtMs = shard.turns.wallMs();
+    const publishedAtMs = shard.turns.clusterMs();
     const message = { ...new Message(), qos: 1, publishedAtMs, topic: Buffer.from(kind), payload };
     while (isWanted()) {
       const result = await append(shard, this.key, message, []);

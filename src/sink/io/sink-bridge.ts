@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Env } from '../../base/env.js';
+import type { ClusterEnv } from '../../base/env.js';
 import { ownLimits } from '../../base/queue-limits.js';
 import { tenantOfBridge } from '../../config/bridge-tenants.js';
 import type { BridgeSettings } from '../../config/bridges.js';
@@ -26,7 +26,7 @@ export interface SinkBridgeOptions {
   readonly name: string;
   readonly settings: BridgeSettings;
   readonly shard: Shard;
-  readonly env: Env;
+  readonly env: ClusterEnv;
   readonly thread: SinkThread;
   readonly savedDates: SavedDates;
   readonly tenants: KnownTenants;

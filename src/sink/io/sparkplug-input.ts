@@ -1,4 +1,4 @@
-import type { Env } from '../../base/env.js';
+import type { ClusterEnv } from '../../base/env.js';
 import { isQueued } from '../../clients/raw-entries.js';
 import type { Delivery, OwnSession } from '../../connector/io/own-session.js';
 import { PROBLEM_LENGTH_MAX } from '../../connector/reporter.js';
@@ -19,7 +19,7 @@ export interface SparkplugInputOptions {
   readonly name: string;
   readonly tenant: string;
   readonly shard: Shard;
-  readonly env: Env;
+  readonly env: ClusterEnv;
   readonly sink: Sink;
   readonly target: TargetHandle;
   readonly asksForRebirths: boolean;
@@ -77,7 +77,7 @@ export class SparkplugInput {
     if (nowMs < this.rebirthsDueMs) return;
     this.rebirthsDueMs = nowMs + 1_000;
     for (const edgeNode of this.missing.takeDue(nowMs, REBIRTHS_PER_SECOND)) {
-      const publishedAtMs = shard.turns.wallMs();
+      const publishedAtMs = shard.turns.clusterMs();
       const { topic, payload } = rebirthRequest(edgeNode, shard.turns.dateMs());
       const message = Object.assign(new Message(), { topic: Buffer.from(topic), payload, publishedAtMs });
       // Under the sink's own client id, the request becomes no row of this sink.

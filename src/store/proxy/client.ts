@@ -1,6 +1,6 @@
 import { BoundedWait } from '../../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import type { Clock, Log } from '../../base/env.js';
+import type { Log, MonotonicClock } from '../../base/env.js';
 import { TIMINGS } from '../../base/timings.js';
 import { duplicate } from '../../base/word-copy.js';
 import { OP, type Op, STATUS } from '../../contract/contract.js';
@@ -21,7 +21,7 @@ export interface StoreProxyClientOptions {
   readonly send: (peer: number, bytes: Uint8Array, start: number, end: number) => void;
   readonly mqttPeers: readonly number[];
   readonly matchPeer: number;
-  readonly clock: Pick<Clock, 'monotonicMs'>;
+  readonly clock: MonotonicClock;
   readonly log: Log;
 }
 

@@ -1,5 +1,5 @@
 import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
-import type { Clock } from '../../base/env.js';
+import type { MonotonicClock } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { comparePlacement, PHASE } from '../../contract/placement.js';
 import {
@@ -93,7 +93,7 @@ export class StateExport implements Closable {
   lastRequestMs = 0;
   private readonly ranges: StoreRanges;
   private readonly request: ReadRequest;
-  private readonly clock: Pick<Clock, 'monotonicMs'>;
+  private readonly clock: MonotonicClock;
   /** The keys that the caller wants, and the first of them, which this export covers. */
   private readonly wanted: Boundary;
   private span: Boundary;
@@ -113,7 +113,7 @@ export class StateExport implements Closable {
   private given = 0;
   private isRead = false;
 
-  constructor(id: number, request: ReadRequest, ranges: StoreRanges, clock: Pick<Clock, 'monotonicMs'>) {
+  constructor(id: number, request: ReadRequest, ranges: StoreRanges, clock: MonotonicClock) {
     const { service, leaving, from } = request;
     this.id = id;
     this.request = request;

@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
-import type { Clock } from '../../base/env.js';
+import type { MonotonicClock } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import {
   type ImportRequest,
@@ -39,7 +39,7 @@ interface Deferred {
 /** Serves the requests that export and import the cluster's data in pieces (contract/state.ts). */
 export class TransferHandler implements Closable {
   private readonly ranges: StoreRanges;
-  private readonly clock: Pick<Clock, 'monotonicMs'>;
+  private readonly clock: MonotonicClock;
   private readonly nowMs: () => number;
   private readonly exports = new Map<number, StateExport>();
   private readonly deferred = new Set<Deferred>();
@@ -49,7 +49,7 @@ export class TransferHandler implements Closable {
   private readonly response = new ByteWriter(256 * 1024);
 
   /** `nowMs` returns the time that this node's threads use for timestamps. */
-  constructor(ranges: StoreRanges, clock: Pick<Clock, 'monotonicMs'>, nowMs: () => number) {
+  constructor(ranges: StoreRanges, clock: MonotonicClock, nowMs: () => number) {
     this.ranges = ranges;
     this.clock = clock;
     this.nowMs = nowMs;

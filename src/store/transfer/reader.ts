@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import type { Clock } from '../../base/env.js';
+import type { MonotonicClock } from '../../base/env.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { entryBytes } from '../../contract/queue-entry.js';
@@ -92,7 +92,7 @@ export interface StatePart {
   readonly omitsLimits?: boolean;
   readonly expiryLimits?: ExpiryLimits;
   /** With a clock, each read is also bounded in time. */
-  readonly clock?: Pick<Clock, 'monotonicMs'>;
+  readonly clock?: MonotonicClock;
 }
 
 /**

@@ -42,7 +42,7 @@ beforeEach(() => {
   outbox = new Outbox(() => {});
   counters = new CounterBlock();
   sender = new Sender(outbox, counters, new Drops(counters, new LossLog({} as never)), {
-    wallMs: () => nowMs,
+    clusterMs: () => nowMs,
   });
   nowMs = NOW_MS;
 });

@@ -40,17 +40,17 @@ class TestPublisher extends BrokerPublisher {
 
 /** Returns a message to the topic `t` with QoS 1 and RETAIN. */
 function messageOf(kind: KindName, target: TargetName): Publication {
-  const { deduplicationIds, wallMs } = dispatcher();
+  const { deduplicationIds, clusterMs } = dispatcher();
   const [topic, payload] = [Buffer.from('t'), Buffer.from('x')];
   let message = Object.assign(new Message(), {
     topic,
     payload,
     qos: 1,
     retain: true,
-    publishedAtMs: wallMs(),
+    publishedAtMs: clusterMs(),
   });
   if (target === 'DELAYED') {
-    const delayed = { dueMs: wallMs() + 1000, deduplicationId: deduplicationIds.next(), message };
+    const delayed = { dueMs: clusterMs() + 1000, deduplicationId: deduplicationIds.next(), message };
     const envelope = writeEnvelope(new ByteWriter(256), DELAYED_LIMITS, delayed).view();
     message = Object.assign(new Message(), message, { retain: false, payload: envelope });
   }

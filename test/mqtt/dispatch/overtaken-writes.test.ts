@@ -15,8 +15,8 @@ afterEach(() => broker.close());
 beforeEach(() => {
   broker = new Broker({ shards: 2 });
   const { turns, dispatcher } = broker.shards[0]!;
-  const wallMs = turns.wallMs.bind(turns);
-  turns.wallMs = () => wallMs() - LAG_MS;
+  const clusterMs = turns.clusterMs.bind(turns);
+  turns.clusterMs = () => clusterMs() - LAG_MS;
   comparisons = 0;
   dispatcher.retains.overtaken.compareTime = () => void comparisons++;
   broker.connect({ shard: 1, will: WILL }).publish('state', 'first', RETAINED);
@@ -25,7 +25,7 @@ beforeEach(() => {
 /** Ends the comparison, which has found that the time lagged by `stepMs`. */
 function compare(stepMs: number): void {
   const { turns, dispatcher } = broker.shards[0]!;
-  dispatcher.retains.overtaken.onTimeCompared([{ fromMs: turns.wallMs(), stepMs }]);
+  dispatcher.retains.overtaken.onTimeCompared([{ fromMs: turns.clusterMs(), stepMs }]);
   turns.endTurn();
   broker.pump();
 }

@@ -73,7 +73,7 @@ export class DeviceRig {
   wait(ms: number): void {
     this.broker.advance(1_000);
     this.broker.wallMs += ms - 1_000;
-    for (const { turns } of this.broker.shards) turns.readWallClock();
+    for (const { turns } of this.broker.shards) turns.readClock();
   }
 
   async rank(view: DeviceView, query: Partial<RankingQuery> = {}) {

@@ -13,7 +13,7 @@ class Nodes {
   readonly hubs = this.hosts.map(
     self =>
       new TraceHub({
-        clock: { wallMs: () => this.nowMs, monotonicMs: () => this.nowMs },
+        clock: { clusterMs: () => this.nowMs, monotonicMs: () => this.nowMs },
         self,
         hosts: () => this.hosts,
         send: (to, message) => {

@@ -77,7 +77,7 @@ export class IdsHost implements Receiver {
     );
     this.dict.join({
       self: id,
-      clock: { wallMs: () => Number.NaN, monotonicMs: () => time.nowMs * speed + offsetMs },
+      clock: { clusterMs: () => Number.NaN, monotonicMs: () => time.nowMs * speed + offsetMs },
       sendBatch: (host, batch, done) => network.sendBatch(id, host, batch, done),
       schedule: () => this.schedule(),
       log: NO_LOG,

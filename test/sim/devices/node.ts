@@ -1,5 +1,5 @@
 import { ByteReader } from '../../../src/base/bytes.js';
-import type { Env } from '../../../src/base/env.js';
+import type { ClusterEnv, Env } from '../../../src/base/env.js';
 import { CounterBlock } from '../../../src/base/metrics.js';
 import { TIMINGS } from '../../../src/base/timings.js';
 import { limitsInForce } from '../../../src/config/limits.js';
@@ -61,7 +61,7 @@ export class WholeNode {
   readonly world: DeviceWorld;
   readonly node: SimNode;
   readonly id: number;
-  readonly env: Env;
+  readonly env: Env & ClusterEnv;
   readonly keys: HashKeys;
   readonly counters = new CounterBlock();
   /** The threads by their peer numbers, which also serve as the ports of their links. `PEER` names the first of each kind. */
@@ -98,7 +98,11 @@ export class WholeNode {
     this.standalone = world.size === 1 ? standaloneMemory(mqtt, stores, 1) : undefined;
     this.host = this.#openUnderlay();
     this.env = {
-      clock: { wallMs: () => this.host.time.nowMs(), monotonicMs: () => node.clock.monotonicMs() },
+      clock: {
+        wallMs: () => this.host.time.nowMs(),
+        clusterMs: () => this.host.time.nowMs(),
+        monotonicMs: () => node.clock.monotonicMs(),
+      },
       random,
       log: { debug() {}, info() {}, warn() {}, error: (_, message) => fail(message) },
     };
@@ -148,7 +152,7 @@ export class WholeNode {
         const wills = readLeftWills(new ByteReader(store.ranges.retain.listOpenWills()));
         this.#join(dict);
         dict.adopt(
-          wills.map(({ key, message }) => ({ key, message: dueSince(message, env.clock.wallMs()) })),
+          wills.map(({ key, message }) => ({ key, message: dueSince(message, env.clock.clusterMs()) })),
           0,
         );
         when(() => dict.unpublishedCount === 0, finish);

@@ -753,7 +753,7 @@ describe('a status that is published during a cut', () => {
     world.until(() => (heardBy(watcher).includes('state offline') ? undefined : 'no replay'), 20_000);
     // An attempt has a time of its own if it finds no majority, or a range below version 14.
     const [[will, source]] = dispatch.mock.calls;
-    will.publishedAtMs = turns.wallMs();
+    will.publishedAtMs = turns.clusterMs();
     turns.atNextTick(() => source.submit(will));
     time.run(2000);
     expect([dispatch.mock.calls.length, heardBy(watcher)]).toEqual([2, ['state online', 'state offline']]);

@@ -106,7 +106,7 @@ export class SimMqtt {
       keys: node.keys,
       limits: LIMITS,
     });
-    this.dispatcher = new SimDispatcher({ router: this.router, deduplicationIds, wallMs: thread.nowMs });
+    this.dispatcher = new SimDispatcher({ router: this.router, deduplicationIds, clusterMs: thread.nowMs });
     this.dispatcher.dispatched = (publication, publisher) => this.dispatched(publication, publisher);
     this.tenant = this.router.tenant('acme');
     const { cacheLease } = this.router;

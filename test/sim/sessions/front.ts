@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import type { Env } from '../../../src/base/env.js';
+import type { ClusterEnv, Env } from '../../../src/base/env.js';
 import { CounterBlock } from '../../../src/base/metrics.js';
 import { REASON } from '../../../src/codec/codec.js';
 import { limitsInForce } from '../../../src/config/limits.js';
@@ -48,7 +48,7 @@ export class Front {
   #later: (() => void)[] = [];
   #isDue = false;
 
-  constructor(at: StoreNode, env: Env, toStore: (from: number, frame: Buffer) => void) {
+  constructor(at: StoreNode, env: Env & ClusterEnv, toStore: (from: number, frame: Buffer) => void) {
     this.#at = at;
     this.#toStore = toStore;
     // On one node in four, many filters have equal fingerprints.

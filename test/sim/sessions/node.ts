@@ -1,4 +1,4 @@
-import type { Env } from '../../../src/base/env.js';
+import type { ClusterEnv, Env } from '../../../src/base/env.js';
 import type { QueueSettings } from '../../../src/base/queue-policy.js';
 import type { Marks } from '../../../src/contract/stores.js';
 import type { JournalLimits } from '../../../src/inbox/state/journal.js';
@@ -97,8 +97,12 @@ export class StoreNode implements Process {
 
   #begin(): void {
     const { world, node, random } = this;
-    const env: Env = {
-      clock: { wallMs: () => node.clock.wallMs(), monotonicMs: () => node.clock.monotonicMs() },
+    const env: Env & ClusterEnv = {
+      clock: {
+        wallMs: () => node.clock.wallMs(),
+        clusterMs: () => node.clock.wallMs(),
+        monotonicMs: () => node.clock.monotonicMs(),
+      },
       random: random.fork(`life ${node.incarnation + 1}`),
       log: { debug() {}, info() {}, warn() {}, error() {} },
     };

@@ -285,12 +285,6 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/session-dict/links', 'link.sequence === 0', 'false')],
   },
   {
-    about: "a tenant's move stripped a will of its stamp",
-    file: 'test/store/transfer/handler.test',
-    test: 'with the stamps of their connections',
-    edits: [edit('src/store/transfer/export', 'move && !move.takesStamps', 'move')],
-  },
-  {
     about: 'a CONNECT whose socket was closed ended a newer session',
     file: 'test/sim/devices/scripts.test',
     test: 'in the socket of a frozen node',

@@ -170,6 +170,9 @@ const FOREIGN_NAMES: readonly string[] = [
 /** The constants of sockets, files, LMDB and HTTP/2. */
 const FOREIGN_CONSTANT = /^(SO|AF|O|MDB)_|_STREAM$|^NO_ERROR$/;
 
+/** The number of one of this project's releases, but no part of an IP address or of a longer version. */
+const RELEASE_NUMBER = /(?<![\d.])0\.\d+\.\d+(?!\.?\d)/g;
+
 const FUNCTION_LINES_MAX = 70;
 
 const HEAD_COMMENT_LINES_MIN = 20;
@@ -230,7 +233,9 @@ describe('layers', () => {
 
   it('lets the folders of the inbox import only earlier ones', () => {
     const order =
-      'format state inbox.ts push announce backlog background operator attach insert service'.split(' ');
+      'format state migrate inbox.ts push announce backlog background operator attach insert service'.split(
+        ' ',
+      );
     const placeOf = (path: string) => order.indexOf(path.split('/')[2]!);
     const inbox = product.filter(({ path }) => component(path) === 'inbox');
     const faults = offenders(inbox, function* ({ path, imports }) {
@@ -450,6 +455,11 @@ describe('words', () => {
             yield `line ${line} names ${name}`;
     });
     expect(faults).toEqual([]);
+  });
+
+  it('names releases only where old data is migrated, and where old nodes are refused', () => {
+    const others = product.filter(({ path }) => !/\/migrate\/|^src\/contract\/host-ports\.ts$/.test(path));
+    expect(offenders(others, ({ text }) => text.match(RELEASE_NUMBER) ?? [])).toEqual([]);
   });
 
   it('opens no comment of the product with a pronoun clause', () => {

@@ -19,7 +19,7 @@ export const DROP_TEXTS = {
   delay_invalid: 'the topic begins with $delayed/, and is not valid as that of a delayed message',
   delayed_limit:
     "the tenant's delayed messages have no room on the disk, or have reached limits.delayedMessagesMax, limits.delayedBytesMax or their share of quotas.queuedBytesMax",
-  delay_unsupported: 'delayed messages need all nodes that store sessions to be upgraded from 0.3.0',
+  delay_unsupported: 'delayed messages need a newer storage format than the cluster has',
   store_unavailable: 'the store did not take the message: it has no quorum, its disk is full, or it restarts',
   store_behind: 'absent sessions miss the message, because QoS 0 arrives faster than the store can queue it',
   publisher_waiting:

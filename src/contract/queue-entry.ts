@@ -140,18 +140,6 @@ export function groupOfEntry(entry: Uint8Array): string {
   return skipToGroup(READER.over(entry)) ? READER.text() : '';
 }
 
-/** Returns an entry in the form that ranges below version 8 store, which is not returnable. */
-export function withoutGroup(entry: Uint8Array): Uint8Array {
-  if (groupOfEntry(entry) === '') return entry;
-  skipToGroup(READER.over(entry));
-  const plain = new ByteWriter(entry.length)
-    .raw(entry, 0, READER.position)
-    .raw(entry, messageOffset(entry))
-    .view();
-  plain[FLAGS_AT]! &= ~FLAG.RETURNABLE;
-  return plain;
-}
-
 // -- References ------------------------------------------------------------------------------------------------
 
 export function isReference(entry: Uint8Array): boolean {

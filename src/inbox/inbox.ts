@@ -26,11 +26,11 @@ import {
 import {
   BACKLOG_VERSION,
   CAPACITY_VERSION,
+  earlyRulesOf,
   POLICY_VERSION,
   QOS0_VERSION,
-  RETAINED_CURSOR_VERSION,
-} from '../kv/replicated/records.js';
-import { replayOf } from '../kv/replicated/replay.js';
+} from '../kv/migrate/old-rules.js';
+import { RETAINED_CURSOR_VERSION } from '../kv/replicated/records.js';
 import { INBOX_COMMAND } from './format/commands.js';
 import { readPin } from './format/import-commands.js';
 import { KIND } from './format/keys.js';
@@ -38,6 +38,7 @@ import { readChunk } from './format/message-commands.js';
 import { readEvict, readLimits } from './format/queue-commands.js';
 import { readDetachLost, readDue, readNumbers, readRekey } from './format/session-commands.js';
 import { readSubscriptionCursor, readSubscriptionValue, subscriptionValue } from './format/values.js';
+import { rekey } from './migrate/rekey.js';
 import { BodyPins } from './state/body-pins.js';
 import { limitsAt } from './state/growth.js';
 import { SessionImporter } from './state/import.js';
@@ -48,7 +49,6 @@ import { optionsIn } from './state/qos0-queues.js';
 import { Queue } from './state/queue.js';
 import { hintsOf } from './state/range-hints.js';
 import { RangeMeta } from './state/range-meta.js';
-import { rekey } from './state/rekey.js';
 import { exchangeCursors } from './state/retained-cursors.js';
 import type { Sessions } from './state/sessions.js';
 import { RangeTally } from './state/tallies.js';
@@ -269,7 +269,7 @@ export class InboxCoprocessor implements Coprocessor {
       if (replaced !== undefined) sessions.unsubscribed(session, replaced);
       sessions.subscribed(session, subscription);
     }
-    const report = this.meta.replay ? undefined : readQueueReport(input);
+    const report = this.meta.earlyRules ? undefined : readQueueReport(input);
     if (report === undefined) return;
     const { limits, isStalled, flags } = report;
     session.queueLimits = limits;
@@ -338,7 +338,7 @@ export class InboxCoprocessor implements Coprocessor {
 
   setVersion(version: number): void {
     this.meta.version = version;
-    this.meta.replay = replayOf(version);
+    this.meta.earlyRules = earlyRulesOf(version);
   }
 
   // -- Splits and merges ---------------------------------------------------------------------------------------

@@ -2,9 +2,9 @@ import { ShoalError } from '../base/errors.js';
 import type { KvReader } from '../kv/engine/engine.js';
 import { compareKeys, SERVICE } from '../kv/keys.js';
 import { overlap, wholeService } from '../kv/kv.js';
+import { NUMBERS_VERSION } from '../kv/migrate/old-rules.js';
 import type { Descriptor } from '../kv/replicated/descriptor.js';
 import { RangeLog } from '../kv/replicated/log.js';
-import { isConverted } from '../kv/replicated/replay.js';
 import { keyWords, serviceWords } from '../ops/storage/ranges.js';
 import { heldRanges, leadingRanges } from '../store/transfer/held-ranges.js';
 
@@ -46,7 +46,7 @@ export function assertComplete(
   retained: readonly StoredRange[],
   where: string,
 ): void {
-  const mayBeSpread = retained.some(isConverted);
+  const mayBeSpread = retained.some(({ version }) => version >= NUMBERS_VERSION);
   if (sessions.length > 0 || mayBeSpread) assertCovered(sessions, SERVICE.SESSIONS, where);
   if (retained.length > 0) assertCovered(retained, SERVICE.RETAINED, where);
 }

@@ -1,6 +1,5 @@
 import { isNewer } from '../contract/fence.js';
 import { plainFence, type RetainFence, type RetainReader } from '../contract/retain.js';
-import { PLAIN_ORDER_VERSION } from '../kv/replicated/records.js';
 import { isPostdated } from './fence.js';
 
 type ReadStored = (tenant: string, topic: Uint8Array) => Uint8Array | undefined;
@@ -21,12 +20,11 @@ export class RequestTimes {
   }
 
   /** Returns the fence that a request needs instead of its own, if any. */
-  correctedFence(request: RetainReader, rangeVersion: number): RetainFence | undefined {
+  correctedFence(request: RetainReader): RetainFence | undefined {
     const { message, fence } = request;
     const nowMs = this.nowMs();
     this.latestMs = Math.max(this.latestMs, nowMs);
     if (fence !== undefined) return isNewer(nowMs, fence.sentMs) ? { ...fence, sentMs: nowMs } : undefined;
-    if (rangeVersion < PLAIN_ORDER_VERSION) return undefined;
     if (this.hasGoneBack(request, nowMs)) return plainFence(0);
     return isNewer(nowMs, message.publishedAtMs) ? plainFence(nowMs) : undefined;
   }

@@ -44,12 +44,13 @@ import {
 } from '../kv/kv.js';
 import {
   DUE_ORDER_VERSION,
+  type EarlyRules,
+  earlyRulesOf,
   FENCE_VERSION,
   FIRST_ATTEMPT_VERSION,
   PLAIN_ORDER_VERSION,
   SUCCESSOR_VERSION,
-} from '../kv/replicated/records.js';
-import { type Replay, replayOf } from '../kv/replicated/replay.js';
+} from '../kv/migrate/old-rules.js';
 import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
 import { CLUSTER_CLOCKS, type ClockBounds, decide, LONE_CLOCK, precedesStored } from './fence.js';
@@ -125,7 +126,7 @@ export class RetainCoprocessor implements Coprocessor {
   readonly tenants: TenantTotals;
   private countsDirty = false;
   private boundary = wholeService(SERVICE.RETAINED);
-  private replay: Replay | undefined;
+  private earlyRules: EarlyRules | undefined;
   private version = 0;
   private readonly sample = new KeySample([BY_TENANT, BY_KEY]);
   private readonly due = new Writer(256);
@@ -263,7 +264,7 @@ export class RetainCoprocessor implements Coprocessor {
     return precedesStored(message, fence?.sentMs ?? message.publishedAtMs, previous, this.clocks);
   }
 
-  /** A lone node keeps its range version, but has no replica of an older release that could decide otherwise. */
+  /** A lone node has applied these rules in every storage format, because no other replica could decide otherwise. */
   private knows(version: number): boolean {
     return this.isLone || this.version >= version;
   }
@@ -308,7 +309,7 @@ export class RetainCoprocessor implements Coprocessor {
    * client.
    */
   private isRepeated({ deduplicationId, message, fence }: RetainReader, writer: KvWriter): boolean {
-    if (deduplicationId === 0 || this.replay?.ignoresDeduplicationIds) return false;
+    if (deduplicationId === 0 || this.earlyRules?.ignoresDeduplicationIds) return false;
     if (this.seenIds.get(deduplicationId, writer) !== undefined) return true;
     const keepsTime = fence?.dueMs !== undefined && this.version >= FIRST_ATTEMPT_VERSION;
     const note = keepsTime ? this.value.reset().u53(message.publishedAtMs).view() : NO_BYTES;
@@ -429,7 +430,7 @@ export class RetainCoprocessor implements Coprocessor {
   }
 
   setVersion(version: number): void {
-    this.replay = replayOf(version);
+    this.earlyRules = earlyRulesOf(version);
     this.version = version;
   }
 

@@ -11,7 +11,6 @@ import {
   OVERTAKEN,
   RetainReader,
   readLookup,
-  SET_BY,
   writeExceededQuota,
   writeOvertaken,
   writePartialMark,
@@ -34,7 +33,6 @@ import { contains, wholeService } from '../kv/kv.js';
 import { type DueJob, type DueWork, STEP_UNITS } from '../kv/propose/due-work.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../kv/propose/range-proposer.js';
 import type { WriteBarrier } from '../kv/propose/write-barrier.js';
-import { FENCE_VERSION } from '../kv/replicated/records.js';
 import { Admissions, type Refusal, UNLIMITED } from './admission.js';
 import type { RetainLimits } from './commands.js';
 import {
@@ -256,7 +254,7 @@ export class RetainService implements RangeProposerOwner {
   private set(peer: number, callId: number, body: ByteReader): void {
     const at = body.position;
     const request = this.request.over(body).readRest();
-    const fence = this.times.correctedFence(request, this.proposer.directory.version);
+    const fence = this.times.correctedFence(request);
     if (fence === undefined) return this.propose(peer, callId, request, at, body.end);
     const renewed = new ByteWriter(body.end - at);
     writeRetain(renewed, request.tenant, request.message, request.deduplicationId, request.quotas, fence);
@@ -266,8 +264,7 @@ export class RetainService implements RangeProposerOwner {
   /** Proposes the request whose bytes lie between `at` and `end`. */
   private propose(peer: number, callId: number, set: RetainReader, at: number, end: number): void {
     const { proposer } = this;
-    const { bytes, tenant, message, messageAt, messageEnd, deduplicationId, quotas, fence } = set;
-    const { version } = proposer.directory;
+    const { bytes, tenant, message, messageAt, messageEnd, deduplicationId, quotas } = set;
     const writeSet = (writer: ByteWriter, limits: RetainLimits) =>
       beginSet(writer, limits).raw(bytes, at, end);
     const writeClear = (writer: ByteWriter) => {
@@ -282,11 +279,6 @@ export class RetainService implements RangeProposerOwner {
     }
     if (proposer.isFull) return this.reply(peer, callId, STATUS.NO_QUORUM);
 
-    // Nothing in an older range would keep a will that has outlasted an outage from replacing the state of a newer connection.
-    const isStale =
-      fence?.setBy === SET_BY.LATE_WILL && fence.sentMs - message.publishedAtMs >= TIMINGS.refuseAfterMs;
-    if (isStale && version > 0 && version < FENCE_VERSION)
-      return this.reply(peer, callId, STATUS.UNAVAILABLE);
     const request = { tenant, message, messageBytes: messageEnd - messageAt, deduplicationId, quotas };
     const admission = this.admissions.decide(request, proposer);
     if (typeof admission === 'string') {

@@ -14,13 +14,13 @@ import { ExpiryLimits } from '../inbox/state/expiry-limits.js';
 import { type JournalLimits, QueueJournal } from '../inbox/state/journal.js';
 import { Sessions } from '../inbox/state/sessions.js';
 import type { ClusterView } from '../kv/balance/cluster-view.js';
-import { convertAlone } from '../kv/balance/conversion.js';
 import { Attempts } from '../kv/client/attempts.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import type { SnapshotEngine } from '../kv/engine/engine.js';
 import { SERVICE, TENANT_SERVICES } from '../kv/keys.js';
 import { type Coprocessor, wholeService } from '../kv/kv.js';
 import { MapCoprocessor } from '../kv/map/map.js';
+import { convertAlone } from '../kv/migrate/conversion.js';
 import { DueWork } from '../kv/propose/due-work.js';
 import { GatewayWire } from '../kv/propose/gateway-wire.js';
 import { RangeProposer } from '../kv/propose/range-proposer.js';
@@ -170,7 +170,7 @@ export class StoreRanges {
   private readonly replicated: readonly RangeProposer[];
   private readonly readBarrier: ReadBarrier;
   private readonly reader = new ByteReader();
-  /** The proposal session under which range versions are raised, and its last sequence number. */
+  /** The proposal session under which the storage format is upgraded, and its last sequence number. */
   private readonly conversionSession: number;
   private conversionSequence = 0;
 
@@ -219,8 +219,8 @@ export class StoreRanges {
     ];
     this.retain.proposer = retained;
     this.survey = new Survey(this);
-    // A fleet returns within the first second, so the engine must know its formats at once.
-    engine.second?.(this.highestVersion);
+    // A fleet returns within the first second, so the engine must decide at once whether it may write in steps.
+    engine.second?.();
     if (options.isLone && !options.isExtra) this.bootstrapAll();
   }
 
@@ -463,18 +463,14 @@ export class StoreRanges {
     if (this.options.isLone) convertAlone(this.raft, this.conversionSession, () => ++this.conversionSequence);
   }
 
-  /** True while a standalone node has a range of an older release. Its clients wait, because they may need the newest format. */
+  /** True while a standalone node has a range of an older storage format. Its clients wait, because they may need the newest format. */
   private get awaitsUpgrade(): boolean {
     return this.options.isLone && this.replicated.some(({ directory }) => directory.version < RANGE_VERSION);
   }
 
-  private get highestVersion(): number {
-    return Math.max(0, ...Array.from(this.raft.replicas, ({ descriptor }) => descriptor?.version ?? 0));
-  }
-
   /** Runs the periodic work of the services. Call it once a second. */
   second(): void {
-    this.options.engine.second?.(this.highestVersion);
+    this.options.engine.second?.();
     this.convert();
     this.journal.second();
     this.shareSlack();

@@ -75,6 +75,7 @@ import {
   WHOLE_BUDGET,
 } from '../../src/inbox/format/queue-commands.js';
 import { READ } from '../../src/inbox/format/read-kinds.js';
+import { detachStoreCommand } from '../../src/inbox/format/session-commands.js';
 import { PINNED_SECONDS } from '../../src/inbox/state/body-pins.js';
 import { COLLECT_MAX } from '../../src/inbox/state/garbage.js';
 import { SERVICE } from '../../src/kv/keys.js';
@@ -584,11 +585,14 @@ function retainMessages(): void {
   holder.call(OP.RETAIN_SET, writer => writeRetain(writer, TENANT, message('over', 'quota'), 0, quotas));
 }
 
-/** Unlike release 0.6.0, a store clears the topic of a refused message, and lifts the limit of bytes for one that fits. */
+/**
+ * Unlike release 0.6.0, a store clears the topic of a refused message, and lifts the limit of bytes for one that fits. It also
+ * corrects the time of that message with a fence.
+ */
 function withoutAdmission(lines: readonly string[]): string[] {
   const head = 'retain command: 01a50f000000000000';
   const [limited, unlimited] = [`${head} 464b4c0000000000`, `${head} ffffffffffff1f00`];
-  const clear = `${limited} 04000000 'acme' 010182e1d08b010000 0400 'over' ${'00'.repeat(16)} 0200000000000000 606d000000000000 => 00`;
+  const clear = `${limited} 04000000 'acme' 010182e1d08b010000 0400 'over' ${'00'.repeat(16)} 0200000000000000 606d${'00'.repeat(16)} 000000000000 03408025d18b010000 => 00`;
   expect(lines.filter(line => line.startsWith(limited))).toEqual([clear]);
   return lines.filter(line => line !== clear).map(line => line.replace(unlimited, limited));
 }
@@ -686,9 +690,9 @@ world.step('a gateway surveys tenants, placements and notes', () => {
 });
 
 world.step(
-  'a leaving tenant is exported',
+  'a leaving tenant is exported with the origins of its wills',
   () => {
-    const stream = exportOf(SERVICE.SESSIONS, { tenant: TENANT, move: 1, takesReferences: true });
+    const stream = exportOf(SERVICE.SESSIONS, { tenant: TENANT, move: 1 });
     for (const clientId of ['stayer', 'testator']) noteRecords(stream, clientId);
   },
   label => label === 'exported',
@@ -749,12 +753,25 @@ world.step(
   (label, key) => label === 'stored' && recordKindOf(key) === RECORD.JOURNAL,
 );
 
-world.step('a restarted store replays its journal and detaches its sessions', () => {
-  world.nowMs += 1000;
-  holder.start({ isLone: true });
-  holder.ranges.journal.stop();
-  world.pass(3000);
-});
+/** Unlike release 0.6.0, a store names the sessions that it detaches. The stored result is the same. */
+function withDetachStore(lines: readonly string[]): string[] {
+  const detachLost = 'inbox command: 2e58f925d18b010000 0200000000000000 =>';
+  const detachStore = 'inbox command: 0db400000000000000 <incarnation 3 of b4> 58f925d18b01000000 =>';
+  expect(lines).toContain(detachLost);
+  return lines.map(line => (line === detachLost ? detachStore : line));
+}
+
+world.step(
+  'a restarted store replays its journal and detaches its sessions',
+  () => {
+    world.nowMs += 1000;
+    holder.start({ isLone: true });
+    holder.ranges.journal.stop();
+    world.pass(3000);
+  },
+  undefined,
+  withDetachStore,
+);
 
 world.step(
   'a leader grants room to backlogs',
@@ -780,8 +797,10 @@ world.step('a session of release 0.2.0 gets its present keys', () => {
 });
 
 world.step('the sessions of a lost store are detached', () => {
-  world.gone.add(0xb9);
+  // This release proposes DETACH_LOST instead, but finds this command in logs.
   advance(1);
+  const command = detachStoreCommand({ store: 0xb9, incarnation: 0, nowMs: world.nowMs, isAlone: false });
+  holder.ranges.inbox.requests.submit(writer => writer.raw(command));
 });
 
 // -- Range version 11 --------------------------------------------------------------------------------------------

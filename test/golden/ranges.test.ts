@@ -625,12 +625,11 @@ golden.codes('phase of a move', PHASE);
 
 const { READ, IMPORT, PLACE, PLACEMENTS, TENANTS } = state.STATE_REQUEST;
 const service = SERVICE.SESSIONS;
-const leaving = { tenant: TENANT, move: 8, takesReferences: true };
+const leaving = { tenant: TENANT, move: 8 };
 
 for (const [name, request] of Object.entries<state.StateRequest>({
-  'a page of an export': { kind: READ, service, reader: 7, leaving },
-  'an export from a key': { kind: READ, service, reader: 7, from: utf8('first key'), leaving },
-  'an export with stamps': { kind: READ, service, reader: 7, leaving: { ...leaving, takesStamps: true } },
+  'an export with stamps from a key': { kind: READ, service, reader: 7, from: utf8('first key'), leaving },
+  'an export with stamps': { kind: READ, service, reader: 7, leaving },
   'an import': { kind: IMPORT, service, source: 7, at: 8, piece: utf8('piece') },
   'a step of a move': { kind: PLACE, service, placement: PLACEMENT },
   placements: { kind: PLACEMENTS, service, since: 7 },

@@ -26,6 +26,7 @@ import { openIdentity } from '../../src/kv/replicated/identity.js';
 import { RetainCoprocessor } from '../../src/retain/retain.js';
 import { StoreRanges, type StoreRangesOptions } from '../../src/store/store.js';
 import { hashKeys } from '../../src/topic/hash.js';
+import { serveOldFormats } from '../kv/old-formats.js';
 import { NO_LOG } from '../kv/store-harness.js';
 import { passBarrier } from '../routes/instant-barrier.js';
 import { type Golden, textOf } from './golden.js';
@@ -117,6 +118,7 @@ export class Store {
     });
     // A scenario raises the versions of its ranges itself, also on a standalone node.
     this.ranges.convert = () => undefined;
+    serveOldFormats(this.ranges);
     world.name(
       this.ranges.inbox.proposer.incarnation,
       `incarnation ${this.starts} of ${this.id.toString(16)}`,

@@ -4,7 +4,6 @@ import { DROP } from '../../src/base/metrics.js';
 import { OP } from '../../src/contract/contract.js';
 import { capacityOf } from '../../src/inbox/backlog/capacity-grants.js';
 import { SERVICE } from '../../src/kv/keys.js';
-import { CAPACITY_VERSION } from '../../src/kv/replicated/records.js';
 import { message } from '../kv/store-harness.js';
 import { Broker, type BrokerOptions } from '../mqtt/harness.js';
 import { GatewayCluster } from './gateway-cluster.js';
@@ -136,8 +135,8 @@ describe('on one node', () => {
 
 describe('on three replicas', () => {
   /** Only one follower has a small disk, with room for about ten messages. */
-  function open(version?: number) {
-    const cluster = new GatewayCluster(1, version);
+  function open() {
+    const cluster = new GatewayCluster();
     cluster.gateway.ranges.inbox.limits.set(LIMITS);
     cluster.connect('ann', 't', 0);
     const small = (cluster.leaderOf('ann') + 1) % 3;
@@ -180,9 +179,5 @@ describe('on three replicas', () => {
       .slice(0, 3)
       .map((_, at) => capacityOf(cluster.replicaOf(at, 'zoe')!).leftBytes);
     expect(Math.min(...rooms)).toBeGreaterThan(90_000);
-  });
-
-  it('nothing grows beside release 0.4.0', () => {
-    expect(open(CAPACITY_VERSION - 1).publish(5)).toEqual([2, 2, 2]);
   });
 });

@@ -15,7 +15,7 @@ import {
 } from '../../src/contract/inbox-messages.js';
 import { writeMessage } from '../../src/contract/message.js';
 import { SERVICE } from '../../src/kv/keys.js';
-import { BATCHES_VERSION, PAYLOAD_BATCHES_VERSION } from '../../src/kv/replicated/records.js';
+import { BATCHES_VERSION } from '../../src/kv/replicated/records.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { GatewayCluster } from './gateway-cluster.js';
 import { attach, insertRequest, payloads, pull, subscribe, to } from './inbox-calls.js';
@@ -136,16 +136,10 @@ it('a batch is stored once when the leader dies with it', () => {
   expect(payloads(cluster.gateway)).toEqual(['1:one', '2:two']);
 });
 
-it.each([
-  { version: PAYLOAD_BATCHES_VERSION - 1, make: payloadBatch, invitation: 0 },
-  { version: BATCHES_VERSION - 1, make: batch, invitation: TAKES_PAYLOAD_BATCHES },
-])(
-  'ranges of version $version refuse a layout that an older release cannot read',
-  ({ version, make, invitation }) => {
-    const cluster = new GatewayCluster(1, version);
-    cluster.connect('ann', 't');
-    expect(resultOf(cluster.reply(cluster.publish('t', 'single'))).invitation).toBe(invitation);
-    expect(cluster.call(OP.INBOX_INSERT, make('one', 'two')).u8()).toBe(STATUS.UNAVAILABLE);
-    expect(payloads(cluster.gateway)).toEqual(['1:single']);
-  },
-);
+it('ranges of the previous storage format refuse a layout that the previous release cannot read', () => {
+  const cluster = new GatewayCluster(1, BATCHES_VERSION - 1);
+  cluster.connect('ann', 't');
+  expect(resultOf(cluster.reply(cluster.publish('t', 'single'))).invitation).toBe(TAKES_PAYLOAD_BATCHES);
+  expect(cluster.call(OP.INBOX_INSERT, batch('one', 'two')).u8()).toBe(STATUS.UNAVAILABLE);
+  expect(payloads(cluster.gateway)).toEqual(['1:single']);
+});

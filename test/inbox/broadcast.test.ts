@@ -3,7 +3,7 @@ import { OP } from '../../src/contract/contract.js';
 import { writeSeqs } from '../../src/contract/inbox-messages.js';
 import { CREDIT_BYTES } from '../../src/contract/inbox-push.js';
 import { SERVICE } from '../../src/kv/keys.js';
-import { BODIES_VERSION } from '../../src/kv/replicated/records.js';
+import { BODIES_VERSION } from '../../src/kv/migrate/old-rules.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { cases, randomFor } from '../seed.js';
 import { bodyCounts } from './body-counts.js';

@@ -238,7 +238,7 @@ describe('a delayed message', () => {
     for (const range of broker.store.inbox.proposer.coprocessors) range.setVersion(7);
     expect(broker.connect().publish('$delayed/1/t', 'x', { qos: 1 })).toMatchObject({
       reasonCode: 0x97,
-      properties: { reasonString: expect.stringContaining('upgraded from 0.3.0') },
+      properties: { reasonString: expect.stringContaining('a newer storage format') },
     });
     expect([topicsOf(broker), broker.drops(DROP.DELAY_UNSUPPORTED)]).toEqual([[], 1]);
   });

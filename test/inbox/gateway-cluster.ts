@@ -4,8 +4,10 @@ import { OP } from '../../src/contract/contract.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { ROLE } from '../../src/kv/replicated/descriptor.js';
 import { ITEM, readFrameHead } from '../../src/kv/replicated/frames.js';
+import { RANGE_VERSION_MIN } from '../../src/kv/replicated/records.js';
 import type { Replica } from '../../src/kv/replicated/replica.js';
 import { keyOf } from '../../src/ops/storage/ranges.js';
+import { serveOldFormats } from '../kv/old-formats.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, type StoreHarness, TENANT, TICK_MS } from '../kv/store-harness.js';
 import { attachRequest, insertRequest, pull, readAttachReply, subscribeRequest, to } from './inbox-calls.js';
@@ -30,7 +32,10 @@ export class GatewayCluster extends StoreCluster {
 
   constructor(others = 1, version?: number) {
     super(3, version);
-    for (let left = others; left > 0; left--) this.add();
+    for (let left = others; left > 0; left--) {
+      const { ranges } = this.add();
+      if (version !== undefined && version < RANGE_VERSION_MIN) serveOldFormats(ranges, version);
+    }
     this.gossip();
   }
 

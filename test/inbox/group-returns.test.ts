@@ -3,7 +3,7 @@ import { ByteWriter } from '../../src/base/bytes.js';
 import { DROP } from '../../src/base/metrics.js';
 import { TIMINGS } from '../../src/base/timings.js';
 import { OP } from '../../src/contract/contract.js';
-import { groupOfEntry, withoutGroup, writeTargetPart } from '../../src/contract/queue-entry.js';
+import { groupOfEntry, writeTargetPart } from '../../src/contract/queue-entry.js';
 import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
 import { StoredSubscriptions } from '../../src/routes/stored.js';
 import { message } from '../kv/store-harness.js';
@@ -163,11 +163,10 @@ describe('the messages of a clean member', () => {
   });
 });
 
-it('omits the group of a queue entry for a range below version 8', () => {
+it('finds the group of a queue entry', () => {
   const entry = (group: string) =>
     writeTargetPart(new ByteWriter(), 2, true, [7], true, group).text('rest').copy();
   expect([groupOfEntry(entry(GROUP)), groupOfEntry(entry(''))]).toEqual([GROUP, '']);
-  expect(withoutGroup(entry(GROUP))).toEqual(entry(''));
 });
 
 describe('the stored messages of a shared group', () => {

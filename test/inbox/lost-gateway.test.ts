@@ -2,7 +2,6 @@ import { afterEach, describe, expect, it, vi } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
 import { InboxCoprocessor } from '../../src/inbox/inbox.js';
 import { STEP_UNITS } from '../../src/kv/propose/due-work.js';
-import { DETACH_LOST_VERSION } from '../../src/kv/replicated/records.js';
 import { GATEWAY, GatewayCluster } from './gateway-cluster.js';
 import { attachRequest } from './inbox-calls.js';
 
@@ -11,8 +10,8 @@ const SESSIONS = STEP_UNITS + 100;
 afterEach(() => vi.restoreAllMocks());
 
 /** Attaches many clients to the gateway and one to a voter, and notes how many sessions each later command detaches. */
-function fleetAt(version: number) {
-  const cluster = new GatewayCluster(1, version);
+function openFleet() {
+  const cluster = new GatewayCluster();
   const { gateway, stores } = cluster;
   cluster.call(OP.INBOX_ATTACH, attachRequest({ clientId: 'c0', nowMs: gateway.nowMs }));
   for (let at = 1; at < SESSIONS; at++)
@@ -44,15 +43,12 @@ describe.each<[string, (cluster: GatewayCluster) => void]>([
   ],
   ['has restarted', cluster => cluster.restart(GATEWAY)],
 ])('the sessions of a gateway that %s', (_, lose) => {
-  it.each([
-    ['in steps', DETACH_LOST_VERSION, STEP_UNITS],
-    ['at once in a range of 0.6.0', 10, SESSIONS],
-  ])('are detached %s', { tags: 'long' }, (_, version, most) => {
-    const { cluster, attached, detached } = fleetAt(version);
+  it('are detached in steps', { tags: 'long' }, () => {
+    const { cluster, attached, detached } = openFleet();
     lose(cluster);
     cluster.gossip();
     cluster.pass(15_000);
     expect(attached()).toEqual([1, 1, 1]);
-    expect(Math.max(...detached)).toBe(most);
+    expect(Math.max(...detached)).toBe(STEP_UNITS);
   });
 });

@@ -2,7 +2,7 @@
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { defaultConfig } from '../../src/config/config.js';
 import { OP } from '../../src/contract/contract.js';
-import { EXPIRY_LIMIT_VERSION } from '../../src/kv/replicated/records.js';
+import { EXPIRY_LIMIT_VERSION } from '../../src/kv/migrate/old-rules.js';
 import { TENANT } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';
 import { GatewayCluster } from './gateway-cluster.js';

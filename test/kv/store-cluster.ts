@@ -3,12 +3,12 @@ import type { ClusterView } from '../../src/kv/balance/cluster-view.js';
 import { OwnStatus } from '../../src/kv/balance/own-status.js';
 import { TENANT_SERVICES } from '../../src/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../src/kv/kv.js';
-import { raiseCommand } from '../../src/kv/replicated/commands.js';
 import { type Descriptor, firstRange, ROLE } from '../../src/kv/replicated/descriptor.js';
 import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../src/kv/replicated/records.js';
 import type { Replica } from '../../src/kv/replicated/replica.js';
 import { stateSpans } from '../../src/kv/replicated/spans.js';
 import { FullEngine } from './full-engine.js';
+import { serveOldFormats } from './old-formats.js';
 import { type HarnessOptions, StoreHarness, TICK_MS } from './store-harness.js';
 
 /** The limits are small, so that a store that was down needs a snapshot, and a few subscribers need several chunks. */
@@ -42,8 +42,8 @@ export class StoreCluster {
   constructor(voters: number, version = RANGE_VERSION, commitDelayMs = 0) {
     this.commitDelayMs = commitDelayMs;
     for (let index = 0; index < voters; index++) this.add();
+    if (version < RANGE_VERSION_MIN) for (const { ranges } of this.stores) serveOldFormats(ranges, version);
     for (const service of TENANT_SERVICES) {
-      if (version < RANGE_VERSION_MIN) for (const store of this.stores) serveUnconverted(store, service);
       const first = firstRange(wholeService(service), 0, { u32: () => service });
       const members = this.stores.map(({ ranges }, at) => ({
         replica: at + 1,
@@ -139,11 +139,8 @@ export class StoreCluster {
   /** Raises all ranges that have a leader, as the balancer `conversion` does. */
   convert(): void {
     for (const { ranges } of this.stores)
-      for (const replica of ranges.raft.replicas) {
-        if (!replica.isLeader) continue;
-        replica.proposeCommand(9, 1, raiseCommand(replica.descriptor!.epoch, RANGE_VERSION_MIN));
-        ranges.raft.touch(replica);
-      }
+      for (const { rangeId, isLeader } of ranges.raft.replicas)
+        if (isLeader) ranges.raft.raise(rangeId, RANGE_VERSION_MIN, 9, 1);
     this.settle();
   }
 
@@ -183,9 +180,4 @@ export class StoreCluster {
       return entries;
     });
   }
-}
-
-function serveUnconverted({ ranges }: StoreHarness, service: number): void {
-  Object.assign(ranges.serviceOf(service).proposer.directory, { noteVersion: () => RANGE_VERSION_MIN });
-  ranges.inbox.rangeFilters.barriers.whenInEffect = (_peer, _client, _subscriptions, done) => done(true);
 }

@@ -4,7 +4,6 @@ import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { SEGMENTS_VERSION, WRITE_BACK_VERSION } from '../../src/kv/replicated/records.js';
 import { lacksProc, lacksProgram } from '../requirements.js';
 import { withSmallSegments } from './power/small-segments.js';
 
@@ -34,7 +33,7 @@ const SCRIPT = `
           const all = [key, ...Array.from({ length: load === 'fleet' ? 12 : 0 }, (_, at) => at + key)];
           const work = to => all.forEach(one => to.put(Buffer.from(one), Buffer.alloc(sizeOf(one))));
           engine.write(work, () => acknowledged.push(...all));
-          engine.second(load === 'fleet' ? ${WRITE_BACK_VERSION} : ${SEGMENTS_VERSION});
+          engine.second();
         }
         await engine.close();
       } catch (error) {

@@ -9,7 +9,6 @@ import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
 import { logFilesIn } from '../../src/kv/io/redo-log.js';
 import { latin1 } from '../../src/kv/keys.js';
 import { entriesIn } from '../../src/kv/kv.js';
-import { SEGMENTS_VERSION, WRITE_BACK_VERSION } from '../../src/kv/replicated/records.js';
 import { SMOKE } from '../e2e/tiers.js';
 import { HUNG_MS } from '../hung.js';
 import { lacksProc, lacksProgram } from '../requirements.js';
@@ -23,36 +22,43 @@ import { engineEdit, withSmallSegments } from './power/small-segments.js';
 const RUNS = 3;
 const ALL = { start: Buffer.of(0x10), end: Buffer.of(0xff) };
 
+/** The log has segments but takes no steps, as it does on a disk that has become fuller since they began. */
+const WITHOUT_STEPS: Edit[] = [
+  {
+    file: 'src/kv/io/write-policy',
+    from: 'this.allowsSteps = this.spaceBytes >= DISK_BYTES_MIN.firstSegment',
+    to: 'this.allowsSteps = false',
+  },
+  { file: 'src/kv/io/write-policy', from: 'isBusy && this.allowsSteps', to: 'isBusy' },
+];
+const WITH_STEPS: Edit[] = [];
+
 const FAULTS = [
   [
     'a commit does not flush its segment',
-    SEGMENTS_VERSION,
+    WITHOUT_STEPS,
     engineEdit('this.flush(); this.commitAll', 'this.commitAll'),
   ],
-  ['a full segment is not flushed', SEGMENTS_VERSION, engineEdit('this.flush(); if (buffer', 'if (buffer')],
+  ['a full segment is not flushed', WITHOUT_STEPS, engineEdit('this.flush(); if (buffer', 'if (buffer')],
   [
     'a segment is reused with its values',
-    SEGMENTS_VERSION,
+    WITHOUT_STEPS,
     engineEdit('if (freed) segments.copy', 'if (false) segments.copy'),
   ],
   [
     'a segment is deleted with its values',
-    SEGMENTS_VERSION,
+    WITHOUT_STEPS,
     engineEdit('() => this.commitValuesOf(older)', '() => this.commit()'),
   ],
-  [
-    'an extent is closed without a flush',
-    WRITE_BACK_VERSION,
-    engineEdit('this.flush(); if (buffer', 'if (buffer'),
-  ],
+  ['an extent is closed without a flush', WITH_STEPS, engineEdit('this.flush(); if (buffer', 'if (buffer')],
   [
     'the first step drops the extents',
-    WRITE_BACK_VERSION,
+    WITH_STEPS,
     engineEdit('isLast ? this.frozenExtents : 0', 'this.frozenExtents'),
   ],
   [
     'the last step drops newer extents',
-    WRITE_BACK_VERSION,
+    WITH_STEPS,
     engineEdit('isLast ? this.frozenExtents', 'isLast ? Infinity'),
   ],
 ] as const;
@@ -78,8 +84,8 @@ const recordings: Recording[] = [];
 const changes: ReturnType<typeof changesOf>[] = [];
 
 /** Records a process that is killed in each run, and stops in order after the last one. */
-async function record(durability: string, version: number, ...edits: Edit[]): Promise<DiskEvent[]> {
-  const faults = edits.filter(edit => ![...WINDING_DOWN, SLOW_DISK].includes(edit));
+async function record(durability: string, ...edits: Edit[]): Promise<DiskEvent[]> {
+  const faults = edits.filter(edit => ![...WITHOUT_STEPS, ...WINDING_DOWN, SLOW_DISK].includes(edit));
   const random = randomFor(`kills of a busy store with ${durability}`);
   const recording = new Recording();
   recordings.push(recording);
@@ -88,7 +94,7 @@ async function record(durability: string, version: number, ...edits: Edit[]): Pr
       const isKilled = run < RUNS && faults.length === 0;
       const env = { ...recording.env, RECORDER_EVENTS: `${isKilled ? 900 + random.below(300) : -1}` };
       const acknowledged = run === 1 ? 0 : recording.events().filter(({ kind }) => kind === 'puback').length;
-      const words = [script, join(recording.root, 'db'), durability, `${version}`, `${acknowledged}`];
+      const words = [script, join(recording.root, 'db'), durability, `${acknowledged}`];
       const { signal, stderr } = spawnSync(process.execPath, [...words, isKilled ? '1000' : '120'], { env });
       if (faults.length === 0) expect([signal, `${stderr}`]).toEqual([isKilled ? 'SIGKILL' : null, '']);
     }
@@ -167,7 +173,7 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
     });
 
     it('has all that was acknowledged, at each step of a write, a commit and a replay', SMOKE, async () => {
-      const events = await record('flush', SEGMENTS_VERSION);
+      const events = await record('flush', ...WITHOUT_STEPS);
       expect([...momentsOf(events).keys()]).toEqual(
         expect.arrayContaining([
           'serving: create redo.N, write redo.N',
@@ -184,7 +190,7 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
     });
 
     it('has all that was acknowledged, at each step of a write-back', SMOKE, async () => {
-      const events = await record('flush', WRITE_BACK_VERSION);
+      const events = await record('flush');
       expect([...momentsOf(events).keys()]).toEqual(
         expect.arrayContaining([
           'serving: puback, write data.mdb',
@@ -196,7 +202,7 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
     });
 
     it('has all that was acknowledged while the log winds down between writes', SMOKE, async () => {
-      const events = await record('flush', WRITE_BACK_VERSION, ...WINDING_DOWN);
+      const events = await record('flush', ...WINDING_DOWN);
       expect([...momentsOf(events).keys()]).toEqual(
         expect.arrayContaining([
           'serving: unlink redo.N, write redo.N',
@@ -207,18 +213,18 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
     });
 
     it('has all that was acknowledged while segments are created in pieces', SMOKE, async () => {
-      expect(await lossOf(await record('flush', WRITE_BACK_VERSION, SLOW_DISK), cases(100))).toBe(0);
+      expect(await lossOf(await record('flush', SLOW_DISK), cases(100))).toBe(0);
     });
 
-    it.each([SEGMENTS_VERSION, WRITE_BACK_VERSION])(
-      'lacks only its newest writes with durability async, at range version %i',
-      async version => {
-        expect(await lossOf(await record('async', version), cases(100))).toBeGreaterThan(0);
-      },
-    );
+    it.each([
+      ['without', WITHOUT_STEPS],
+      ['with', WITH_STEPS],
+    ])('lacks only its newest writes with durability async, %s steps', async (_, edits) => {
+      expect(await lossOf(await record('async', ...edits), cases(100))).toBeGreaterThan(0);
+    });
 
-    it.each(FAULTS)('is found damaged if %s', async (_, version, fault) => {
-      await expect(lossOf(await record('flush', version, fault), 600)).rejects.toThrow(
+    it.each(FAULTS)('is found damaged if %s', async (_, edits, fault) => {
+      await expect(lossOf(await record('flush', ...edits, fault), 600)).rejects.toThrow(
         /wrong ones|db\/redo\.\w+: /,
       );
     });

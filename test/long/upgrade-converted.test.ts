@@ -1,4 +1,4 @@
-/** Clusters whose ranges are below version 7 are converted through their own logs (src/kv/balance/conversion.ts). */
+/** Clusters whose ranges are below version 7 are converted through their own logs (src/kv/migrate/conversion.ts). */
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { applyJournal } from '../../src/inbox/state/journal.js';

@@ -12,12 +12,8 @@ import {
   writeStatusLookup,
 } from '../../src/contract/retain.js';
 import { SERVICE } from '../../src/kv/keys.js';
-import {
-  DUE_ORDER_VERSION,
-  FENCE_VERSION,
-  RANGE_VERSION,
-  SUCCESSOR_VERSION,
-} from '../../src/kv/replicated/records.js';
+import { DUE_ORDER_VERSION, FENCE_VERSION, SUCCESSOR_VERSION } from '../../src/kv/migrate/old-rules.js';
+import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { page, setRequest } from './retain-calls.js';
@@ -141,12 +137,9 @@ describe('the topic of a retained will', () => {
     expect(retainedIn(store)).toEqual([payload]);
   });
 
-  it('has no fence, and takes no late will, beside nodes of the previous release', () => {
+  it('has no fence in the log of an old storage format', () => {
     const store = new StoreCluster(1, FENCE_VERSION - 1).stores[0]!;
-    const statuses = [{}, older, { setBy: LATE_WILL, sentMs: 111_000 }].map(setter =>
-      set(store, 'x', setter),
-    );
-    expect(statuses).toEqual([STATUS.OK, STATUS.OK, STATUS.UNAVAILABLE]);
+    expect([{}, older].map(setter => set(store, 'x', setter))).toEqual([STATUS.OK, STATUS.OK]);
   });
 });
 

@@ -5,7 +5,7 @@ import { RECORD, type StateRecord } from '../../contract/state.js';
 import { LAST_BACKUP_KEY } from '../../ops/backups/last-backup.js';
 import { BRIDGE, CHAIN, CLIENT_ID, RESTORE_PAUSE, SINK_PERIODS } from '../../records/definitions.js';
 import { prefixOf, type RecordKind } from '../../records/records.js';
-import { isChainGuard } from '../../store/transfer/chain-guard.js';
+import { isChainGuard } from '../../store/migrate/chain-guard.js';
 import { isCleanWill } from '../../store/transfer/clean-wills.js';
 import { type Counts, FILE_RECORD } from './backup-file.js';
 

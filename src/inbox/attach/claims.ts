@@ -20,7 +20,7 @@ import { onlyKey } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads, ReadRequest, ReadResponse, ServedRead } from '../../kv/propose/range-reads.js';
-import { FENCE_VERSION, OWNER_VERSION } from '../../kv/replicated/records.js';
+import { OWNER_VERSION } from '../../kv/replicated/records.js';
 import type { RangeFilters } from '../announce/range-filters.js';
 import { type Client, InboxKeys, nameOf } from '../format/keys.js';
 import { READ } from '../format/read-kinds.js';
@@ -112,8 +112,7 @@ export class Claims {
     const deaths = this.deaths.get(peer);
     this.lookups.request(request, (newest, hasResponse) => {
       if (this.deaths.get(peer) !== deaths) return;
-      const isFenced = this.version >= FENCE_VERSION;
-      if (!hasResponse && request.cleanStart && isFenced) this.missed.add(request);
+      if (!hasResponse && request.cleanStart && this.version > 0) this.missed.add(request);
       if (newest === undefined) return this.context.reply(peer, callId, NOT_ATTACHED_REPLY);
       this.context.attachments.heard(request, newest);
       this.claim(peer, callId, request, kept);

@@ -7,7 +7,6 @@ import { STEP_UNITS } from '../../kv/propose/due-work.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
-import { DETACH_LOST_VERSION } from '../../kv/replicated/records.js';
 import { READ } from '../format/read-kinds.js';
 import {
   detachLeftCommand,
@@ -38,7 +37,7 @@ const ROUND_SECONDS: ReadonlySet<number> = new Set([1, 2, 3, 5, 8, 12, 20, 35, 6
  */
 const EARLIER = {
   NONE: 0,
-  /** Some attachments follow, unless the range is too old for DETACH_LOST. */
+  /** Some attachments follow. */
   LOST: 1,
   /** Some sessions follow, each as u53 attachment and u32 seconds until its expiry. */
   LEFT: 2,
@@ -129,7 +128,7 @@ export class Restart {
     const request = new ByteReader(body);
     const incarnation = request.u53();
     const { meta } = replica.state!.coprocessor as InboxCoprocessor;
-    const { members, version } = replica.descriptor!;
+    const { members } = replica.descriptor!;
     const { attached, gateways, deferredWills } = this.context.sessions();
     const earlier: SessionRecord[] = [];
     for (const session of gateways.hasOtherIncarnation(from, incarnation) ? attached.values() : []) {
@@ -145,7 +144,7 @@ export class Restart {
       const [stoppedMs, nowMs] = [request.u53(), this.context.nowMs()];
       for (const session of earlier)
         response.u53(session.attachment).u32(secondsLeft(session, stoppedMs, nowMs));
-    } else if (version >= DETACH_LOST_VERSION)
+    } else
       writeAttachments(
         response,
         earlier.map(({ attachment }) => attachment),
@@ -155,8 +154,8 @@ export class Restart {
 }
 
 /**
- * Returns the rest of an expiry interval that began at a stop. A session can be younger than the stop if an older
- * release has run in between, because that leaves the record in place.
+ * Returns the rest of an expiry interval that began at a stop. A session can be younger than the stop if a release
+ * that ignores the record of the stop has run in between.
  */
 function secondsLeft(
   { expirySeconds, connectedMs }: SessionRecord,

@@ -1,9 +1,8 @@
 import { type ClusterView, type StopStatus, statusOf } from '../../kv/balance/cluster-view.js';
 import type { DueJob, DueStep, DueWork } from '../../kv/propose/due-work.js';
-import { DETACH_LOST_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import { InboxKeys } from '../format/keys.js';
-import { detachLeftCommand, detachLostCommand, detachStoreCommand } from '../format/session-commands.js';
+import { detachLeftCommand, detachLostCommand } from '../format/session-commands.js';
 import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 import type { WalkContext } from './deadline-walk.js';
@@ -62,7 +61,6 @@ export class GoneGateways {
 
   /** Returns a job that visits each session once. */
   private walk(unvisited: Iterator<SessionRecord>): DueJob {
-    const proposed = new Set<string>();
     return step => {
       const lost = new Map<Replica, SessionRecord[]>();
       let next: IteratorResult<SessionRecord> | undefined;
@@ -75,7 +73,7 @@ export class GoneGateways {
         if (stop !== undefined) this.detachLeft(step, replica, session, stop);
         else if (lost.get(replica)?.push(session) === undefined) lost.set(replica, [session]);
       }
-      for (const [replica, sessions] of lost) this.detach(step, replica, sessions, proposed);
+      for (const [replica, sessions] of lost) this.detach(step, replica, sessions);
       return next?.done !== true && this.gone.size > 0;
     };
   }
@@ -91,15 +89,9 @@ export class GoneGateways {
     step.propose(proposer, replica.heldBoundary!, detachLeftCommand(session, stop.defersWills, nowMs()));
   }
 
-  /** An older range detaches all sessions of a gateway at once. `proposed` names the pairs that have had their command. */
-  private detach(step: DueStep, replica: Replica, sessions: SessionRecord[], proposed: Set<string>): void {
-    const nowMs = this.context.nowMs();
-    const propose = (command: Uint8Array) =>
-      step.propose(this.context.proposer, replica.heldBoundary!, command);
-    if (replica.descriptor!.version >= DETACH_LOST_VERSION)
-      return propose(detachLostCommand({ nowMs, attachments: sessions.map(one => one.attachment) }));
-    for (const { store } of sessions)
-      if (proposed.size < proposed.add(`${replica.rangeId} ${store}`).size)
-        propose(detachStoreCommand({ store, incarnation: 0, nowMs, isAlone: false }));
+  private detach(step: DueStep, replica: Replica, sessions: SessionRecord[]): void {
+    const { proposer, nowMs } = this.context;
+    const attachments = sessions.map(one => one.attachment);
+    step.propose(proposer, replica.heldBoundary!, detachLostCommand({ nowMs: nowMs(), attachments }));
   }
 }

@@ -10,7 +10,7 @@ import { type Client, InboxKeys, KIND, nameOf } from '../format/keys.js';
 import { rekeyCommand, writeWillDone } from '../format/session-commands.js';
 import { deduplicationIdOfWill, readWillValue } from '../format/values.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import { REKEYED_MAX } from '../state/rekey.js';
+import { REKEYED_MAX } from '../migrate/rekey.js';
 import type { FiredWill, Sessions } from '../state/sessions.js';
 import type { TenantState } from '../state/tenant-state.js';
 import { DEADLINE_KINDS, DeadlineWalk } from './deadline-walk.js';
@@ -75,7 +75,7 @@ export class Sweeper {
     for (const tenantState of sessions.tenantStates.values()) this.addJobs(tenantState, nowMs);
   }
 
-  /** Proposes a few steps of the conversion of sessions that an older release has keyed by instance (state/rekey.ts). */
+  /** Proposes a few steps of the conversion of sessions that an older release has keyed by instance (migrate/rekey.ts). */
   private convertOldKeys(sessions: Sessions): void {
     let rekeys = REKEYS_PER_TICK;
     for (const tenantState of sessions.tenantStates.values()) {

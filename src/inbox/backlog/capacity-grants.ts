@@ -1,7 +1,7 @@
 import { LONG_OFFLINE_MS } from '../../contract/shortages.js';
 import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
-import { CAPACITY_VERSION, POLICY_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
+import { ROOM_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { CapacityGrant } from '../format/queue-commands.js';
 import { grantCommand, WHOLE_BUDGET } from '../format/queue-commands.js';
@@ -170,8 +170,8 @@ export class CapacityGrants {
   }
 
   /** A grant is a write. The nodes of a new cluster may each create a first range, and can discard only a pristine one. */
-  private mayGrant({ isLeader, descriptor }: Replica): boolean {
-    return isLeader && !descriptor!.pristine && descriptor!.version >= CAPACITY_VERSION;
+  private mayGrant(replica: Replica): boolean {
+    return this.context.proposer.directory.leads(replica) && !replica.descriptor!.pristine;
   }
 
   private grant(replica: Replica): void {
@@ -185,7 +185,7 @@ export class CapacityGrants {
     const isOfflineRoomOff =
       isOff(offlineBytes, offlineLeftBytes) || isAnyOff(quotaLeftBytes, grant.quotaLeftBytes);
     const creditBytes = Math.ceil(capacityBytes / this.ranges);
-    const shares = replica.descriptor!.version >= POLICY_VERSION ? this.shares : WHOLE_BUDGET;
+    const { shares } = this;
     const isCreditOff = spentBytes * 4 > grant.creditBytes || grant.creditBytes > 1.5 * creditBytes;
     const areSharesOff =
       isOff(shares.readers, grant.shares.readers) || shares.stopsStalled !== grant.shares.stopsStalled;

@@ -3,7 +3,8 @@ import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { QueueSettings } from '../../base/queue-policy.js';
 import { readSeqList, writeSeqList } from '../../contract/inbox-messages.js';
 import { SHORTAGES, type ShortageKind } from '../../contract/shortages.js';
-import { BACKLOG_VERSION, CAPACITY_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
+import { BACKLOG_VERSION, CAPACITY_VERSION } from '../../kv/migrate/old-rules.js';
+import { ROOM_VERSION } from '../../kv/replicated/records.js';
 import { INBOX_COMMAND } from './commands.js';
 import type { Client } from './keys.js';
 
@@ -88,7 +89,7 @@ export interface CapacityGrant {
   readonly capacityBytes: number;
   /** The part of that capacity which this range may use before its next grant, because other ranges use it too. */
   readonly creditBytes: number;
-  /** Ranges below version 10 get WHOLE_BUDGET, which takes no bytes. */
+  /** WHOLE_BUDGET takes no bytes. */
   readonly shares: BudgetShares;
   /** The part of the capacity that sessions may not use once they have been offline for long. From range version 15 on. */
   readonly reservedBytes?: number | undefined;

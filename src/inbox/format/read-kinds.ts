@@ -6,7 +6,7 @@ export const READ = {
   WILL_PUBLISHED: 2,
   /**
    * Asks for the sessions of a store's earlier incarnations (restart.ts). Body: u53 incarnation [u8 any, u8 isAlone, and
-   * from DETACH_LOST_VERSION on some of their u53 attachments].
+   * some of their u53 attachments].
    */
   EARLIER: 3,
   /** Reads queued messages (message-reads.ts). Layout: that of INBOX_READ [its reply]. */

@@ -127,7 +127,7 @@ export interface DetachLost {
   readonly attachments: readonly number[];
 }
 
-/** DETACH_LOST: u53 nowMs, and u53 attachments up to the end. It needs DETACH_LOST_VERSION. */
+/** DETACH_LOST: u53 nowMs, and u53 attachments up to the end. */
 export function detachLostCommand({ nowMs, attachments }: DetachLost): Uint8Array {
   return writeAttachments(new ByteWriter(64).u8(INBOX_COMMAND.DETACH_LOST).u53(nowMs), attachments).view();
 }
@@ -216,7 +216,7 @@ export function readPlace(reader: ByteReader): { readonly placement: Placement; 
   return { placement: readPlacement(reader), nowMs: reader.u53() };
 }
 
-/** REKEY converts some sessions to the current key layout (state/rekey.ts): tenant. */
+/** REKEY converts some sessions to the current key layout (migrate/rekey.ts): tenant. */
 export function rekeyCommand(tenant: string): Uint8Array {
   return new ByteWriter(64).u8(INBOX_COMMAND.REKEY).text(tenant).view();
 }

@@ -4,7 +4,6 @@
  */
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
-import { Message, readMessage } from '../../contract/message.js';
 import type { StoredSubscription } from '../../contract/subscription.js';
 import { readStoredWill } from '../../contract/will.js';
 import { rawText } from '../../kv/keys.js';
@@ -46,17 +45,10 @@ export function readWillValue(value: Uint8Array): { readonly clientId: string; r
   return { clientId: will.text(), will };
 }
 
-/** The will of an older release has no id, and the time of its CONNECT identifies it. */
+/** If a stored will has no id, the time of its CONNECT identifies it. */
 export function deduplicationIdOfWill(value: Uint8Array): number {
   const { willId, message } = readStoredWill(readWillValue(value).will);
   return willId || message.publishedAtMs;
-}
-
-/** Returns the value of a will that ends with its Message, as release 0.3.0 wrote it. */
-export function willWithoutOrigin(value: Uint8Array): Uint8Array {
-  const { will } = readWillValue(value);
-  readMessage(will, new Message());
-  return value.subarray(0, will.position);
 }
 
 /** The value of a `v` or `x` entry is the client id in UTF-8, without a length. */

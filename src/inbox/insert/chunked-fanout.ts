@@ -83,8 +83,6 @@ interface Share extends Chunk {
 export interface ChunkedFanoutOptions {
   /** The approximate number of sessions per chunk. Only tests override the default. */
   readonly chunkSessions: number | undefined;
-  /** Returns true if all ranges store a large message once for its receivers. */
-  readonly hasBodies: () => boolean;
   readonly reads: () => RangeReads;
   /** Returns the boundaries of the ranges that overlap `span`, in key order. */
   readonly boundariesIn: (span: Boundary) => readonly Boundary[];
@@ -111,8 +109,6 @@ const CHUNK_SESSIONS = 1000; // @tiny 1 2
 /** Each chunk carries the message through the log, so a large message gets a session for so many bytes, up to a limit. */
 const LOGGED_BYTES_PER_SESSION = 256;
 const CHUNK_SESSIONS_MAX = 8000; // @tiny 2 3
-/** A range below version 9 stores a copy for each session. The copies of one chunk take about this much. */
-const COPIED_BYTES_MAX = 8 * 1024 * 1024;
 /** A step takes up to so many messages of one topic, which then share a commit and a write to each socket. */
 const STEP_MESSAGES_MAX = BATCH_MESSAGES_MAX;
 const STEP_BYTES_MAX = 256 * 1024; // @tiny 128 2048
@@ -199,7 +195,7 @@ export class ChunkedFanout {
     const result = new Result();
     for (const [index, one] of (isMixed ? readerOf(request).split() : [request]).entries()) {
       const part = isMixed ? readerOf(one).readRest() : insert;
-      const stepKey = options.hasBodies() ? stepKeyOf(part) : '';
+      const stepKey = stepKeyOf(part);
       const message = { tenant, topic: part.topic, isMarked: part.packetId !== 0, count: part.count, index };
       result.openJobs++;
       this.add(
@@ -220,7 +216,6 @@ export class ChunkedFanout {
   }
 
   private chunkSessionsFor(bytes: number): number {
-    if (!this.options.hasBodies()) return Math.min(CHUNK_SESSIONS, Math.ceil(COPIED_BYTES_MAX / bytes));
     return Math.min(
       CHUNK_SESSIONS_MAX,
       Math.max(CHUNK_SESSIONS, Math.ceil(bytes / LOGGED_BYTES_PER_SESSION)),

@@ -20,12 +20,7 @@ import { copyOf } from '../../kv/keys.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
-import {
-  BATCHES_VERSION,
-  BODIES_VERSION,
-  DELAYED_VERSION,
-  PAYLOAD_BATCHES_VERSION,
-} from '../../kv/replicated/records.js';
+import { BATCHES_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { RangeFilters } from '../announce/range-filters.js';
 import { AttachLines } from '../attach/attach-lines.js';
@@ -99,7 +94,6 @@ export class InboxRequests implements RangeProposerOwner {
     this.out = out;
     this.fanout = new ChunkedFanout({
       chunkSessions: options.chunkSessions,
-      hasBodies: () => this.proposer.directory.version >= BODIES_VERSION,
       propose: (number, from, to, body) => {
         writeChunk(this.proposer.begin(SELF, number), from, to).raw(body);
         this.proposer.end();
@@ -145,8 +139,6 @@ export class InboxRequests implements RangeProposerOwner {
     if (op === OP.INBOX_OWNER) return this.claims.findOwner(peer, callId, body);
     if (op === OP.INBOX_INSERT) return this.handleInsert(peer, callId, body);
     const kind = COMMAND_OF[op]!;
-    if (kind === INBOX_COMMAND.DELAYED_DELETE && this.proposer.directory.version < DELAYED_VERSION)
-      return this.reply(peer, callId, STATUS.UNAVAILABLE);
     // Under overload, refuse only requests. Commands that record facts, such as ACKED and DETACH, must still be
     // proposed.
     if (this.proposer.isFull && CANCELLABLE.has(kind)) return this.refuse(peer, callId, kind, body, true);
@@ -164,11 +156,7 @@ export class InboxRequests implements RangeProposerOwner {
       return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));
     // The thread may have had TAKES_BATCHES from ranges that have since been replaced.
     const { version } = proposer.directory;
-    if (
-      count > 1 &&
-      version !== 0 &&
-      version < (insert.isPartWhole ? BATCHES_VERSION : PAYLOAD_BATCHES_VERSION)
-    )
+    if (count > 1 && insert.isPartWhole && version !== 0 && version < BATCHES_VERSION)
       return this.reply(peer, callId, STATUS.UNAVAILABLE);
     if (proposer.isFull || fanout.isFull) return this.refuse(peer, callId, INBOX_COMMAND.INSERT, body, true);
     if (insert.isForOne) return this.proposeForOne(peer, callId, insert);
@@ -255,7 +243,7 @@ export class InboxRequests implements RangeProposerOwner {
   ): void {
     const reply = this.out.begin(peer, OP.REPLY, callId).raw(bytes, start, end);
     const { version } = this.proposer.directory;
-    if (bytes[start] === STATUS.OK && version >= PAYLOAD_BATCHES_VERSION)
+    if (bytes[start] === STATUS.OK)
       reply.u8(version >= BATCHES_VERSION ? TAKES_BATCHES : TAKES_PAYLOAD_BATCHES);
     this.out.end();
   }

@@ -2,7 +2,7 @@ import { ByteWriter } from '../../base/bytes.js';
 import type { InsertReader } from '../../contract/inbox-messages.js';
 import { type Target, writeReference, writeTargetPart } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
-import { BODIES_VERSION } from '../../kv/replicated/records.js';
+import { BODIES_VERSION } from '../../kv/migrate/old-rules.js';
 import { referenceTo } from './bodies.js';
 import type { QueueJournal } from './journal.js';
 import type { RangeMeta } from './range-meta.js';

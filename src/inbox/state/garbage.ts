@@ -3,7 +3,7 @@ import { DROP } from '../../base/metrics.js';
 import { entryBytes } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, kindAt, readOrdered53, tenantOf } from '../../kv/keys.js';
-import { CAPACITY_VERSION, COLLECT_BYTES_VERSION } from '../../kv/replicated/records.js';
+import { CAPACITY_VERSION, COLLECT_BYTES_VERSION } from '../../kv/migrate/old-rules.js';
 import { removeStep } from '../../kv/replicated/spans.js';
 import { DATA, holdsEntry, KIND, NUMBER_BYTES } from '../format/keys.js';
 import type { DueEntries } from '../format/session-commands.js';

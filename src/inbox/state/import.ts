@@ -7,7 +7,7 @@ import { groupOfEntry } from '../../contract/queue-entry.js';
 import { OPTION, type StoredSubscription } from '../../contract/subscription.js';
 import { type ImportProgress, peekSource, peekStepBody } from '../../kv/coprocessor/import-progress.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
-import { QOS0_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
+import { QOS0_VERSION, RETURNS_VERSION } from '../../kv/migrate/old-rules.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import { bytesOf } from '../format/delivered-set.js';
 import type { QueuedEntry, SessionExport } from '../format/import-commands.js';
@@ -106,7 +106,7 @@ export class SessionImporter {
       this.lifecycle.importWill(session, will.delaySeconds, dueMs, will.value, writer);
     }
     for (const subscription of subscriptions) this.subscribe(session, subscription, writer);
-    if (!this.meta.replay?.ignoresDeduplicationIds)
+    if (!this.meta.earlyRules?.ignoresDeduplicationIds)
       for (const [packetId, delivered] of partlyDelivered ?? [])
         writer.put(keys.received(session, packetId), bytesOf(delivered));
     for (const packetId of received) writer.put(keys.received(session, packetId), NO_BYTES);

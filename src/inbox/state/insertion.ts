@@ -11,7 +11,7 @@ import {
 import { isReturnedId } from '../../contract/will.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
-import { DELAYED_VERSION, RETURNS_VERSION, STORING_MEMBER_VERSION } from '../../kv/replicated/records.js';
+import { DELAYED_VERSION, RETURNS_VERSION, STORING_MEMBER_VERSION } from '../../kv/migrate/old-rules.js';
 import {
   type DeliveredSet,
   hasServed,
@@ -71,7 +71,7 @@ export class Insertion {
   insert(input: ByteReader, writer: KvWriter, output: ByteWriter, chunk = EVERYBODY): void {
     const { source, tenant, packetId, deduplicationId } = this.request
       .over(input)
-      .readTargets(!this.meta.replay?.ignoresDeduplicationIds);
+      .readTargets(!this.meta.earlyRules?.ignoresDeduplicationIds);
     const outcome = this.outcome.begin(output);
     const session = source === 0 ? undefined : this.sessions.attachedIn(this.meta, source);
     if (source !== 0 && session === undefined) return outcome.end(STATUS.GONE);
@@ -168,7 +168,7 @@ export class Insertion {
     const { scope, stamp, chunk } = readPartHead(input);
     const { tenant, packetId, isForAll, deduplicationId, targets } = this.request
       .over(input)
-      .readTargets(!meta.replay?.ignoresDeduplicationIds);
+      .readTargets(!meta.earlyRules?.ignoresDeduplicationIds);
     const outcome = this.outcome.begin(output);
     if (stamp !== undefined && !publishers.admits(stamp, writer)) return outcome.end(STATUS.GONE);
     if (meta.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
@@ -178,7 +178,7 @@ export class Insertion {
       : readProgress(deduplicationId === 0 ? undefined : meta.seenIds.get(deduplicationId, writer));
     const { number } = before;
     // A QoS 2 message without a number would leave a note that no PUBREL removes.
-    if (isMarked && number === 0 && !meta.replay) return outcome.end(STATUS.UNAVAILABLE);
+    if (isMarked && number === 0 && !meta.earlyRules) return outcome.end(STATUS.UNAVAILABLE);
     const note = isMarked ? publishers.noteOf(stamp, packetId, writer) : NO_PROGRESS;
     if (note.number > number) return outcome.end(STATUS.GONE);
     const delivered = join(before.delivered, deliveredIn(note, number));
@@ -213,7 +213,7 @@ export class Insertion {
 
   private toSubscribers(tenant: string, chunk: Chunk, clientFilter: ClientFilter, writer: KvWriter): void {
     const { request } = this;
-    const hasCopies = !this.meta.replay;
+    const hasCopies = !this.meta.earlyRules;
     const subscribers = this.sessions.subscribersOf(tenant);
     if (subscribers === undefined) return;
     const isWhole = chunk.from === '' && chunk.to === '';
@@ -267,7 +267,7 @@ export class Insertion {
   private toClient(tenant: string, one: InsertTarget, writer: KvWriter): InsertResult {
     const { clientId, group } = one;
     const { entries, meta, queue } = this;
-    const isMember = group !== '' && clientId !== '' && !meta.replay;
+    const isMember = group !== '' && clientId !== '' && !meta.earlyRules;
     if (isMember && one.qos > 0 && meta.version >= RETURNS_VERSION) {
       const entry = entries.memberEntryFor(one, group, writer);
       const isReturned = isReturnedId(this.request.deduplicationId);

@@ -13,7 +13,7 @@ import { STOP_GRACE_MS } from '../../contract/session-dict.js';
 import { ABANDONED_MS } from '../../contract/shortages.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, readOrdered53 } from '../../kv/keys.js';
-import { EXPIRY_LIMIT_VERSION, FENCE_VERSION } from '../../kv/replicated/records.js';
+import { EXPIRY_LIMIT_VERSION, FENCE_VERSION } from '../../kv/migrate/old-rules.js';
 import {
   DATA,
   instanceOf,
@@ -394,7 +394,7 @@ export class SessionLifecycle {
     if (will === undefined) return;
     const key = this.willKey(KIND.FIRED_WILL, will);
     // A previous leader may report an earlier will of the same session, so compare the deduplication ids.
-    const id = this.meta.replay?.ignoresDeduplicationIds ? 0 : deduplicationId;
+    const id = this.meta.earlyRules?.ignoresDeduplicationIds ? 0 : deduplicationId;
     if (id !== 0 && id !== deduplicationIdOfWill(writer.get(key)!)) return;
     writer.remove(key);
     this.sessions.dropFiredWill(will);

@@ -97,7 +97,7 @@ export class PublisherDedup {
    * later split would not know that connection otherwise.
    */
   fence(session: SessionRecord, nowMs: number, writer: KvWriter): void {
-    if (this.meta.replay) return;
+    if (this.meta.earlyRules) return;
     writer.put(this.keyOf(session), publisherValue(this.value, session.lastAttachment + 1, nowMs));
     this.mayHaveAny = true;
   }
@@ -168,7 +168,7 @@ export class PublisherDedup {
 
   split({ lower, upper, child }: RangeSplit, writer: KvWriter): void {
     const isInTenant = kindAt(upper.start) > 0 && kindAt(upper.start) < upper.start.length;
-    if (isInTenant && !this.meta.replay) this.fold(tenantOf(upper.start), spanOf(child), writer);
+    if (isInTenant && !this.meta.earlyRules) this.fold(tenantOf(upper.start), spanOf(child), writer);
     this.narrow(this.span, lower, writer);
     this.narrow(spanOf(child), upper, writer);
   }

@@ -16,7 +16,7 @@ import { remainingSeconds } from '../../contract/message.js';
 import { entryBytes, isQos0Entry, isReference, lifetimeOf } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
-import { BODIES_VERSION, QOS0_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
+import { BODIES_VERSION, QOS0_VERSION, RETURNS_VERSION } from '../../kv/migrate/old-rules.js';
 import { type Client, DATA, PENDING_PUBREL_FROM } from '../format/keys.js';
 import { readMark } from '../format/message-commands.js';
 import { readExpireMessages, readReturn } from '../format/queue-commands.js';

@@ -4,7 +4,7 @@ import { SeenIds } from '../../kv/coprocessor/seen-ids.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { localKey, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, covers, wholeService } from '../../kv/kv.js';
-import type { Replay } from '../../kv/replicated/replay.js';
+import type { EarlyRules } from '../../kv/migrate/old-rules.js';
 import { type Client, InboxKeys } from '../format/keys.js';
 import { joinProgress, progressBytes, readProgress } from '../format/progress.js';
 import { BacklogCapacity } from './backlog-capacity.js';
@@ -26,8 +26,7 @@ export class RangeMeta {
   readonly capacity: BacklogCapacity;
   boundary = ALL;
   version = 0;
-  /** Set only until the range is converted. */
-  replay: Replay | undefined;
+  earlyRules: EarlyRules | undefined;
   /** The last number that the counter has allocated. */
   newest = 0;
   private isOnly = true;

@@ -185,7 +185,7 @@ export class Sessions {
   create(tenant: string, clientId: string, range: RangeMeta): SessionRecord {
     const session = new SessionRecord(tenant, clientId);
     session.instance = range.nextNumber();
-    session.isByClient = !range.replay?.keysByInstance;
+    session.isByClient = !range.earlyRules?.keysByInstance;
     this.countSession(session, 1);
     return this.cache(session);
   }

@@ -1,7 +1,7 @@
 import { TIMINGS } from '../../base/timings.js';
+import { conversion } from '../migrate/conversion.js';
 import type { Balancer, BalancerInput, Command } from './balancer.js';
 import { bootstrap } from './bootstrap.js';
-import { conversion } from './conversion.js';
 import { deadReplica } from './dead-replica.js';
 import { leaderSpread } from './leader-spread.js';
 import { merge } from './merge.js';

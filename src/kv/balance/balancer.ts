@@ -18,7 +18,7 @@ import type { Rules } from './rules.js';
  * | split.ts | splits a range that is too large, too busy or too slow, or has too large a fan-out |
  * | merge.ts | merges cold neighbours, after moving them to the same stores and the same leader |
  * | upgrade.ts | raises a range's version once all nodes support the next one |
- * | conversion.ts | converts the ranges of older releases, also on a node without a cluster |
+ * | migrate/conversion.ts | converts the ranges of older storage formats, also on a node without a cluster |
  * | redundant.ts | retires obsolete replicas, and discards empty ranges of a duplicate bootstrap |
  *
  * store-statuses.ts builds the view from the statuses that stores publish (own-status.ts, status-codec.ts) and the

@@ -1,6 +1,6 @@
 import type { Descriptor } from '../replicated/descriptor.js';
 import type { RaftStore } from '../replicated/raft-store.js';
-import { isConverted } from '../replicated/replay.js';
+import { isConverted } from '../replicated/records.js';
 import type { Replica } from '../replicated/replica.js';
 import type { Command } from './balancer.js';
 import {

@@ -1,11 +1,11 @@
 import type { Env } from '../../base/env.js';
 import { type Boundary, overlap } from '../kv.js';
-import { type MemberSpec, OUTCOME, type Outcome, raiseCommand } from '../replicated/commands.js';
+import { type MemberSpec, OUTCOME, type Outcome } from '../replicated/commands.js';
 import { firstRange, ROLE } from '../replicated/descriptor.js';
 import { randomU53 } from '../replicated/identity.js';
 import type { Lag } from '../replicated/lag.js';
 import type { RaftStore } from '../replicated/raft-store.js';
-import { isConverted } from '../replicated/replay.js';
+import { isConverted } from '../replicated/records.js';
 import type { RangeSizes } from '../replicated/replica.js';
 import type { Command } from './balancer.js';
 import { BalancerLoop } from './balancer-loop.js';
@@ -378,14 +378,8 @@ export class StoreManager {
         if (store.replica(command.upper)?.descriptor?.epoch !== command.upperEpoch) return false;
         store.merge(command.upper, command.range, session, sequence);
         return true;
-      case 'raise': {
-        const replica = store.replica(command.range);
-        if (replica?.descriptor === undefined) return false;
-        const { epoch } = replica.descriptor;
-        replica.proposeCommand(session, sequence, raiseCommand(epoch, command.version));
-        store.touch(replica);
-        return true;
-      }
+      case 'raise':
+        return store.raise(command.range, command.version, session, sequence);
       case 'retire': {
         const view = this.statuses.view();
         const own = replicaAt(statusOf(view, store.id), command.range);

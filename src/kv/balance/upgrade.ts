@@ -1,5 +1,4 @@
-import { RANGE_VERSION, RANGE_VERSION_MIN } from '../replicated/records.js';
-import { isConverted } from '../replicated/replay.js';
+import { isConverted, RANGE_VERSION, RANGE_VERSION_MIN } from '../replicated/records.js';
 import { type Balancer, type Decision, NO_ACTION } from './balancer.js';
 import {
   type ClusterView,

@@ -53,19 +53,24 @@ export class RangeCache {
     this.load(locationsIn(view));
   }
 
-  /** Loads the newest of the given locations of each range, or the first of several that are equally new. */
+  /**
+   * Loads the newest of the given locations of each range, or the first of several that are equally new. It gets the highest
+   * version among them, because a replica that lags has not applied the range's last raise.
+   */
   load(locations: Iterable<RangeLocation>): void {
     this.published = new Map();
     for (const location of locations) {
       const known = this.published.get(location.range);
-      if (known === undefined || isNewer(location, known)) this.published.set(location.range, location);
+      const newest = known === undefined || isNewer(location, known) ? location : known;
+      const version = Math.max(known?.version ?? 0, location.version ?? 0);
+      this.published.set(location.range, version > (newest.version ?? 0) ? { ...newest, version } : newest);
     }
     // A key space that no live store holds may be replaced by a new one, which its corrections must not hide.
-    const geneses = new Set(Array.from(this.published.values(), ({ keySpaceId }) => keySpaceId));
+    const keySpaceIds = new Set(Array.from(this.published.values(), ({ keySpaceId }) => keySpaceId));
     for (const [range, location] of this.corrections) {
       const published = this.published.get(range);
       const isObsolete =
-        published === undefined ? !geneses.has(location.keySpaceId) : !isNewer(location, published);
+        published === undefined ? !keySpaceIds.has(location.keySpaceId) : !isNewer(location, published);
       if (isObsolete) this.corrections.delete(range);
     }
     this.isStale = true;

@@ -75,11 +75,8 @@ export interface SnapshotEngine extends Engine {
   /** The total time of the waits for pages that were not in the page cache, except those of snapshots. It is no part of `waitedMs`. */
   readonly readWaitedMs?: number;
   fileSizes?(): FileSizes;
-  /**
-   * Flushes what is unflushed, and does other periodic work. Call it once a second. Throws SHOAL_STORAGE_IO.
-   * `rangeVersion` is the highest among the store's ranges, and permits files that only releases with it can read.
-   */
-  second?(rangeVersion: number): void;
+  /** Flushes what is unflushed, and does other periodic work. Call it once a second. Throws SHOAL_STORAGE_IO. */
+  second?(): void;
   /** True while changes arrive faster than the disk takes them. The owner should add few, and each write catches up a little. */
   readonly isBehind?: boolean;
   /** True while each write does urgent work of the engine. The owner should keep writing, even if it has no changes. */

@@ -163,8 +163,8 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     }
   }
 
-  second(rangeVersion = 0): void {
-    if (!this.data.isBroken) this.policy.second(rangeVersion);
+  second(): void {
+    if (!this.data.isBroken) this.policy.second();
   }
 
   freeBytes(): number {

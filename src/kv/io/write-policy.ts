@@ -11,7 +11,6 @@ import {
 } from '../engine/write-actions.js';
 import { fitsOneStep, isDense } from '../engine/write-back.js';
 import { CHANGE_HEAD_BYTES } from '../engine/write-buffer.js';
-import { SEGMENTS_VERSION, WRITE_BACK_VERSION } from '../replicated/records.js';
 import { freeBytesOf } from './disk.js';
 import { type BufferAction, LOG_BYTES, type LoggedFile, SMALL_BUFFER_BYTES } from './logged-file.js';
 
@@ -88,7 +87,7 @@ interface WindDown {
  * A commit flushes twice, and writes a page for each scattered key. A buffer is therefore committed at once only if that is
  * *cheap*: it fits into one step, and dirties no more than the log has taken. That holds for an idle store, for a few busy keys
  * and for long queues. Any other buffer grows until it is full, and is written back at the pace at which the next one fills.
- * Below WRITE_BACK_VERSION, and on a nearly full disk, the buffer stays small instead, whatever its commits cost.
+ * On a nearly full disk, the buffer stays small instead, whatever its commits cost.
  *
  * When space gets short, the log *winds down*: it ends in steps, between which it still takes writes. The reserve has room for
  * the buffered changes, and is given back if the disk fills up suddenly. Only a log that cannot make another write durable
@@ -232,14 +231,13 @@ export class WritePolicy {
 
   // -- Between writes ------------------------------------------------------------------------------------------
 
-  second(rangeVersion: number): void {
+  second(): void {
     const { data } = this;
     const { mode, log, buffer, writeBack } = data;
     const [isBusy, isQuiet] = [this.shortLivedBytes >= BUSY_BYTES, this.changedBytes < QUIET_BYTES];
     this.shortLivedBytes = this.changedBytes = 0;
     this.diskBytes = freeBytesOf(data.path);
-    const hasSpace = this.spaceBytes >= DISK_BYTES_MIN.firstSegment;
-    this.allowsSteps = hasSpace && rangeVersion >= WRITE_BACK_VERSION;
+    this.allowsSteps = this.spaceBytes >= DISK_BYTES_MIN.firstSegment;
     if (this.logPauseSeconds > 0) this.logPauseSeconds--;
     data.trim();
     if (mode === 'absent' || log === undefined) return;
@@ -257,7 +255,7 @@ export class WritePolicy {
         lacksSpace: this.lacksSpace,
         keys: buffer.keys,
         isQuiet,
-        wantsSegments: isBusy && hasSpace && rangeVersion >= SEGMENTS_VERSION,
+        wantsSegments: isBusy && this.allowsSteps,
       },
       this.age,
     );

@@ -7,8 +7,7 @@ import { locationsIn, RangeCache, type RangeLocation } from '../client/range-cac
 import { compareKeys } from '../keys.js';
 import { type Boundary, overlap, wholeService } from '../kv.js';
 import type { RaftStore } from '../replicated/raft-store.js';
-import { RANGE_VERSION_MIN } from '../replicated/records.js';
-import { isConverted } from '../replicated/replay.js';
+import { isConverted, RANGE_VERSION_MIN } from '../replicated/records.js';
 import type { Replica } from '../replicated/replica.js';
 import { GATEWAY_MESSAGE, type GatewayWire, readSpan, writeSpan } from './gateway-wire.js';
 
@@ -29,7 +28,7 @@ const LOCATIONS_MAX = 16;
  * The list is built from the local replicas, the stores' statuses, and the responses of other stores. It may be out of
  * date, so every request names the epoch or the keys that it means. Without {@link RemoteSources}, only local replicas
  * count, and the list is empty unless they hold all keys. It is also empty until all ranges are converted
- * (balance/conversion.ts), so requests wait until then.
+ * (migrate/conversion.ts), so requests wait until then.
  */
 export class RangeDirectory {
   private readonly store: RaftStore;

@@ -2,9 +2,9 @@ import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { copyOf, ordered53, RECORD_REST_AT, readOrdered53, recordKey } from '../keys.js';
+import type { EarlyRules } from '../migrate/old-rules.js';
 import { readVersion } from './log-records.js';
 import { RECORD, RECORDS_VERSION } from './records.js';
-import type { Replay } from './replay.js';
 
 /** The states that a proposal's sequence number can have in a range. */
 export const SEQUENCE_STATE = {
@@ -48,7 +48,7 @@ interface ProposerSession {
 export class ProposalDedup {
   /** The highest `index` of any session. */
   latest = 0;
-  replay: Replay | undefined;
+  earlyRules: EarlyRules | undefined;
   private readonly rangeId: number;
   private readonly byId = new Map<number, ProposerSession>();
   private readonly dirty = new Set<number>();
@@ -66,7 +66,7 @@ export class ProposalDedup {
   }
 
   private get countMax(): number {
-    return this.replay?.proposersMax ?? SESSIONS_MAX;
+    return this.earlyRules?.proposersMax ?? SESSIONS_MAX;
   }
 
   /** Discards the in-memory state and loads the stored sessions. */
@@ -120,7 +120,7 @@ export class ProposalDedup {
   mark(id: number, sequence: number, lowest: number, entryIndex: number, writer: KvWriter): void {
     assert(this.lookup(id, sequence) === SEQUENCE_STATE.NEW, 'a proposal is applied once');
     // Sessions that were inherited from another log must not look newer than those of this one.
-    const index = this.replay?.ranksByIndex ? entryIndex : Math.max(entryIndex, this.latest + 1);
+    const index = this.earlyRules?.ranksByIndex ? entryIndex : Math.max(entryIndex, this.latest + 1);
     let session = this.find(id);
     if (session === undefined) {
       if (this.byId.size >= this.countMax) this.forgetOldest(writer);

@@ -17,6 +17,7 @@ import {
   mergeCommand,
   OUTCOME,
   type Outcome,
+  raiseCommand,
   splitCommand,
 } from './commands.js';
 import { CommitPacer } from './commit-pacer.js';
@@ -312,6 +313,19 @@ export class RaftStore implements ReplicaHost {
     if (data === undefined) return this.respond(source, session, sequence, OUTCOME.REFUSED);
     replica.proposeCommand(session, sequence, data);
     this.touch(replica);
+  }
+
+  /**
+   * Proposes to raise the range's version. It returns false for the source of a merge: each store absorbs the version that
+   * its own replica has at that moment, so the replicas of the target could end with different ones.
+   */
+  raise(range: number, version: number, session: number, sequence: number): boolean {
+    const replica = this.replica(range);
+    const descriptor = replica?.descriptor;
+    if (replica === undefined || descriptor === undefined || descriptor.merging !== undefined) return false;
+    replica.proposeCommand(session, sequence, raiseCommand(descriptor.epoch, version));
+    this.touch(replica);
+    return true;
   }
 
   /** Abandons a prepared merge, unless it commits first. */

@@ -2,6 +2,7 @@ import { assert } from '../../base/assert.js';
 import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import type { Coprocessor } from '../kv.js';
+import { earlyRulesOf } from '../migrate/old-rules.js';
 import type { Configuration } from '../raft/configuration.js';
 import { decodeConfiguration } from '../raft/configuration-codec.js';
 import { ENTRY, type Entry } from '../raft/ready.js';
@@ -15,7 +16,6 @@ import {
   writeDescriptor,
 } from './descriptor.js';
 import { ProposalDedup, SEQUENCE_STATE } from './proposal-dedup.js';
-import { replayOf } from './replay.js';
 import { applyTransition, type TransitionHost } from './transitions.js';
 import { type ApplyResult, NO_OUTCOME, type Turn } from './turn.js';
 
@@ -46,7 +46,7 @@ export class RangeState {
 
   /** Rebuilds the in-memory state from the engine. `isReshaped` is as in `Coprocessor.reset`. */
   open(reader: KvReader, isReshaped = false): void {
-    this.sessions.replay = replayOf(this.descriptor.version);
+    this.sessions.earlyRules = earlyRulesOf(this.descriptor.version);
     this.sessions.open(reader);
     this.coprocessor.reset(this.descriptor.boundary, reader, isReshaped);
     this.coprocessor.setVersion?.(this.descriptor.version);
@@ -55,7 +55,7 @@ export class RangeState {
   change(changed: Partial<Descriptor>): void {
     this.descriptor = { ...this.descriptor, ...changed };
     this.dirty = true;
-    this.sessions.replay = replayOf(this.descriptor.version);
+    this.sessions.earlyRules = earlyRulesOf(this.descriptor.version);
     this.coprocessor.setVersion?.(this.descriptor.version);
   }
 

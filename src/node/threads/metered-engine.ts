@@ -107,10 +107,10 @@ export class MeteredEngine implements SnapshotEngine {
     }
   }
 
-  second(rangeVersion: number): void {
+  second(): void {
     const { engine, counters } = this;
     const { waitedMs = 0 } = engine;
-    engine.second?.(rangeVersion);
+    engine.second?.();
     this.observeWaitSince(waitedMs);
     counters.values[DISK_READ_SECONDS] = (engine.readWaitedMs ?? 0) / 1000;
     const sizes = engine.fileSizes?.();

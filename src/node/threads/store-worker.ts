@@ -181,7 +181,7 @@ class StoreWorker {
     this.main = scope.own(new MainThread(this.port, this.env.log, this.fail));
     this.expired = new ExpiredSessions(this.main);
     this.main.on(CLIENTS_REQUEST, request => this.respond(request));
-    this.serveStops(input);
+    this.serveStops();
     const isBehind = () => this.ranges.isBehind;
     const isHeld = () => this.network?.proxy.isBehind === true;
     const siblings = [...(input.siblings?.values() ?? [])];
@@ -252,11 +252,14 @@ class StoreWorker {
     if (this.availability.migration !== undefined) this.turnSoon();
   }
 
-  private serveStops({ config }: StoreWorkerInput): void {
+  private serveStops(): void {
     const { main } = this;
     // The sessions of a node without the inbox are attached through the store of another node, which does not stop.
     const isGateway = servicesOf(this.modules).has(SERVICE.SESSIONS);
-    main.on(ANNOUNCE_STOP, stop => isGateway && (this.host.announceStop(stop) || !isClustered(config)));
+    main.on(ANNOUNCE_STOP, stop => {
+      if (isGateway) this.host.announceStop(stop);
+      return isGateway;
+    });
     main.on(HAS_DETACHED_LEFT, () => !isGateway || this.ranges.inbox.hasDetachedEarlier);
     main.on(LIST_OPEN_WILLS, () => this.ranges.retain.listOpenWills());
     main.on(DELETE_LISTED_WILLS, () => this.ranges.retain.deleteListedWills());

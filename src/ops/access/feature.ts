@@ -2,7 +2,7 @@
 import { isAdminExposed } from '../../config/cluster.js';
 import { feature } from '../../control/control.js';
 import { note } from '../../control/finding.js';
-import { DEFAULT_RULES_VERSION, FOREIGN_HASHES_VERSION } from '../../kv/replicated/records.js';
+import { DEFAULT_RULES_VERSION } from '../../kv/replicated/records.js';
 import { hasRulesForAllTenants, isAllTenantsKey } from '../../records/access.js';
 import { withStoredChains } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
@@ -52,10 +52,7 @@ export const accessFeature = feature({
       ...(await import('./key-routes.js')).keyRoutes(keys, env),
       ...(await import('./ban-routes.js')).banRoutes(sources),
       ...userRoutes(sources),
-      (await import('./import-route.js')).importRoute(
-        sources,
-        () => hasFormat(context, FOREIGN_HASHES_VERSION) === true,
-      ),
+      (await import('./import-route.js')).importRoute(sources),
       ...ruleRoutes(ruleSources),
       ...(await import('./unmatched-routes.js')).unmatchedRoutes(ruleSources),
       (await import('./export-route.js')).exportRoute(records),

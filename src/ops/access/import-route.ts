@@ -9,7 +9,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { parseScram } from '../../auth/credentials.js';
-import { isUserHash, parseForeignHash } from '../../auth/foreign-hashes.js';
+import { isUserHash } from '../../auth/foreign-hashes.js';
 import { Semaphore } from '../../auth/semaphore.js';
 import { type Data, model, version, warnings } from '../../base/data.js';
 import { type Refusal, refusal } from '../../control/response.js';
@@ -38,8 +38,7 @@ const outcome = model('UserImport', {
   warnings,
 });
 
-/** `isUpgraded` says whether all nodes can verify the hashes of other systems. */
-export function importRoute(sources: AccessSources, isUpgraded: () => boolean) {
+export function importRoute(sources: AccessSources) {
   return route({
     method: 'POST',
     path: '/api/v1/users/import',
@@ -85,7 +84,7 @@ export function importRoute(sources: AccessSources, isUpgraded: () => boolean) {
         scram,
         changedAtMs,
       }));
-      const refused = refusalOf(sources.records, users, isUpgraded());
+      const refused = refusalOf(sources.records, users);
       if (refused !== undefined) return refused;
       const counts = { added: 0, replaced: 0, unchanged: 0 };
       const storing = store(sources.records, users, body.users, counts);
@@ -99,7 +98,7 @@ export function importRoute(sources: AccessSources, isUpgraded: () => boolean) {
   });
 }
 
-function refusalOf(records: Records, users: readonly User[], isUpgraded: boolean): Refusal | undefined {
+function refusalOf(records: Records, users: readonly User[]): Refusal | undefined {
   const byId = new Map<string, User>();
   for (const [at, user] of users.entries()) {
     const error =
@@ -110,8 +109,6 @@ function refusalOf(records: Records, users: readonly User[], isUpgraded: boolean
     if (byId.has(userId(user))) return refusal(400, `users.${at}: the user is named twice`);
     byId.set(userId(user), user);
   }
-  if (!isUpgraded && users.some(({ hash }) => parseForeignHash(hash) !== undefined))
-    return refusal(409, 'release 0.4.0 cannot verify these hashes: finish the upgrade of the cluster first');
   const lack = records.lackOfCapacity(USER, byId);
   return lack === undefined ? undefined : refusal(409, `not all users would fit, because then ${lack}`);
 }

@@ -3,7 +3,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { clean, list } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
 import { successorOf } from '../../kv/balance/cluster-view.js';
-import { DEFINITIONS_VERSION } from '../../kv/replicated/records.js';
 import { CHAIN } from '../../records/definitions.js';
 import { prefixOf, RecordsError } from '../../records/records.js';
 import type { Definitions } from './feature.js';
@@ -50,13 +49,7 @@ export async function requireSupport(
       'unavailable',
       `${list(missing.map(clean))} did not answer, and might miss the definition; try again when all nodes answer, or remove one that is gone for good with "shoalmq cluster evict" and "shoalmq kv forget"`,
     );
-  if (view === undefined) return states;
-  if (view.stores.some(({ replicas }) => replicas.some(({ version }) => version >= DEFINITIONS_VERSION)))
-    return states;
-  throw new RecordsError(
-    'conflict',
-    'the cluster still has the storage format of an earlier release; finish its upgrade first (docs/upgrade.md)',
-  );
+  return states;
 }
 
 export function requireEnabled(states: States): States {

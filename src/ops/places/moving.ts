@@ -10,7 +10,7 @@ import {
   STATE_REQUEST,
 } from '../../contract/state.js';
 import { SERVICE } from '../../kv/keys.js';
-import { BODIES_VERSION, OWNER_VERSION, SUCCESSOR_VERSION } from '../../kv/replicated/records.js';
+import { OWNER_VERSION } from '../../kv/replicated/records.js';
 import { PIECE_BYTES_MAX } from '../backups/commands.js';
 import {
   EXPORT_START,
@@ -138,13 +138,8 @@ export class TenantMove {
 
   private async *read(service: number): AsyncGenerator<Uint8Array> {
     const replicas = this.to.statuses.view().stores.flatMap(({ alive, replicas }) => (alive ? replicas : []));
-    const has = (wanted: number) => replicas.length > 0 && replicas.every(({ version }) => version >= wanted);
-    const leaving = {
-      ...this.plan,
-      takesReferences: has(BODIES_VERSION),
-      takesStamps: has(SUCCESSOR_VERSION),
-      takesOwners: has(OWNER_VERSION),
-    };
+    const takesOwners = replicas.length > 0 && replicas.every(({ version }) => version >= OWNER_VERSION);
+    const leaving = { ...this.plan, takesOwners };
     for (let position: ExportPosition | undefined = EXPORT_START; position !== undefined; ) {
       const step = await readExport(this.from, { service, leaving }, position);
       if (step.kind === 'refused') throw new MoveStalled(INTERRUPTED);

@@ -6,10 +6,10 @@ import {
   MEMBER,
   storesOf,
 } from '../../kv/balance/cluster-view.js';
-import { beginsInOldTenant } from '../../kv/balance/conversion.js';
 import { domainsOf } from '../../kv/balance/failure-domains.js';
 import { formatRange } from '../../kv/balance/orders.js';
 import { tenantOf } from '../../kv/keys.js';
+import { beginsInOldTenant } from '../../kv/migrate/conversion.js';
 
 /** Finds the reasons why ranges are not spread over nodes and zones as they could be. */
 

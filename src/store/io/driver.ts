@@ -12,7 +12,7 @@ import type { AttemptCaller, StoreHandler } from '../../kv/client/store-server.j
 import { type Boundary, NO_HINTS, type RangeHints } from '../../kv/kv.js';
 import { readFrameHead } from '../../kv/replicated/frames.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
-import { RANGE_VERSION, STOP_VERSION } from '../../kv/replicated/records.js';
+import { RANGE_VERSION } from '../../kv/replicated/records.js';
 import type { RangeState } from '../../kv/replicated/state.js';
 import type { HostId } from '../../underlay/message.js';
 
@@ -221,12 +221,10 @@ export class StoreDriver implements Closable, StoreHandler {
     if (this.manager.setDisk(isFull, capacityBytes)) this.scheduleManager(0);
   }
 
-  /** Tells the other stores that this one's node stops. Returns false if one of them is too old to understand that. */
-  announceStop({ defersWills }: NodeStop): boolean {
+  /** Tells the other stores that this one's node stops. */
+  announceStop({ defersWills }: NodeStop): void {
     this.manager.setStop({ defersWills });
     this.scheduleManager(0);
-    const { stores } = this.statuses.view();
-    return stores.every(({ alive, version }) => !alive || version >= STOP_VERSION);
   }
 
   // -- Timers --------------------------------------------------------------------------------------------------

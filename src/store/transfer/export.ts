@@ -13,18 +13,16 @@ import {
   writeRecord,
 } from '../../contract/state.js';
 import type { Marks } from '../../contract/stores.js';
-import type { QueuedEntry, SessionExport } from '../../inbox/format/import-commands.js';
+import type { QueuedEntry } from '../../inbox/format/import-commands.js';
 import { writeQueueExport, writeSessionExport } from '../../inbox/format/import-commands.js';
 import { InboxKeys } from '../../inbox/format/keys.js';
-import { willWithoutOrigin } from '../../inbox/format/values.js';
-import { entryEncoder, expanded } from '../../inbox/state/bodies.js';
+import { entryEncoder } from '../../inbox/state/bodies.js';
 import { Placements } from '../../kv/coprocessor/placements.js';
 import type { EngineSnapshot } from '../../kv/engine/engine.js';
 import { compareKeys, copyOf, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, wholeService } from '../../kv/kv.js';
 import type { Descriptor } from '../../kv/replicated/descriptor.js';
 import { RangeLog } from '../../kv/replicated/log.js';
-import { CAPACITY_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { StoreRanges } from '../store.js';
 import { heldRanges, leadingRanges } from './held-ranges.js';
@@ -45,24 +43,21 @@ const WORK_MS = 5;
 export function* recordsOf(
   state: StoredState,
   service: number,
-  move?: Pick<Leaving, 'takesReferences' | 'takesStamps' | 'takesOwners'>,
+  move?: Pick<Leaving, 'takesOwners'>,
 ): Generator<StateRecord> {
   const writer = new ByteWriter(4096);
   if (service === SERVICE.RETAINED) {
-    for (const { tenant, message } of state.retained(move?.takesStamps))
+    for (const { tenant, message } of state.retained(move !== undefined))
       yield { kind: RECORD.RETAINED, body: writer.reset().text(tenant).raw(message).view() };
     return;
   }
-  const { engine } = state;
-  const encode =
-    move?.takesReferences === false ? (entry: Uint8Array) => expanded(entry, engine) : entryEncoder(engine);
+  const encode = entryEncoder(state.engine);
   const encoded = (entries: readonly QueuedEntry[]) =>
     entries.map(({ seq, value }) => ({ seq, value: encode(value) }));
   for (const { session, more } of state.sessions(0, move === undefined)) {
     writeSessionExport(writer.reset(), {
-      ...(move && !move.takesStamps ? withoutWillOrigin(session) : session),
+      ...session,
       queue: encoded(session.queue),
-      queueLimits: move?.takesReferences === false ? undefined : session.queueLimits,
       owner: move && !move.takesOwners ? undefined : session.owner,
     });
     yield { kind: RECORD.SESSION, body: writer.view() };
@@ -73,12 +68,6 @@ export function* recordsOf(
   }
   for (const { tenant, delayed } of state.delayed())
     yield { kind: RECORD.DELAYED, body: writer.reset().text(tenant).raw(delayed).view() };
-}
-
-function withoutWillOrigin(session: SessionExport): SessionExport {
-  const { will } = session;
-  if (will === undefined) return session;
-  return { ...session, will: { ...will, value: willWithoutOrigin(will.value) } };
 }
 
 /**
@@ -211,13 +200,11 @@ export class StateExport implements Closable {
     }
     this.snapshot = snapshot;
     this.span = { start: this.span.start, end };
-    const omitsLimits = leading.some(({ version }) => version < CAPACITY_VERSION);
     const tails = service === SERVICE.SESSIONS ? ranges.journal.freeze() : undefined;
     const part = {
       span: this.span,
       tails,
       notes: this.notes,
-      omitsLimits,
       expiryLimits: ranges.expiryLimits,
       clock: this.clock,
     };

@@ -3,7 +3,7 @@ import { ByteWriter } from '../../base/bytes.js';
 import { ownLimits, type QueueLimits } from '../../base/queue-limits.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { Message, remainingSeconds, writeMessage } from '../../contract/message.js';
-import { isReference, splitBody, withoutGroup } from '../../contract/queue-entry.js';
+import { isReference, splitBody } from '../../contract/queue-entry.js';
 import { STOP_GRACE_MS } from '../../contract/session-dict.js';
 import {
   type ImportStatus,
@@ -25,15 +25,9 @@ import {
 import { NEVER_EXPIRES } from '../../inbox/state/session-record.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { SERVICE } from '../../kv/keys.js';
-import {
-  BODIES_VERSION,
-  CAPACITY_VERSION,
-  DELAYED_VERSION,
-  OWNER_VERSION,
-  RETURNS_VERSION,
-} from '../../kv/replicated/records.js';
+import { OWNER_VERSION } from '../../kv/replicated/records.js';
+import { isChainGuard } from '../migrate/chain-guard.js';
 import type { StoreRanges } from '../store.js';
-import { isChainGuard } from './chain-guard.js';
 import { carriesCleanWill } from './clean-wills.js';
 import { retainedUntil, willUntil } from './postdated.js';
 import { type MessageRecord, type QueuePart, readChecked, recordName } from './record-check.js';
@@ -152,7 +146,6 @@ export class StateImport {
 
   /** If an export has no limits, the broker's own sessions get their defaults until they are attached. */
   private limitsOf({ clientId, queueLimits }: SessionExport): QueueLimits | undefined {
-    if (this.ranges.inbox.proposer.directory.version < CAPACITY_VERSION) return undefined;
     return queueLimits ?? (clientId.startsWith(BRIDGE_ID_PREFIX) ? ownLimits({}) : undefined);
   }
 
@@ -163,17 +156,15 @@ export class StateImport {
   }
 
   private takeDelayed({ tenant, value }: MessageRecord, step: number): void {
-    assert(this.ranges.inbox.proposer.directory.version >= DELAYED_VERSION, NEEDS_UPGRADE);
     this.submit(INBOX_COMMAND.ADD_DELAYED, step, command => writeAddDelayed(command, tenant, value));
   }
 
-  /** Returns queued messages in a form that all replicas can read. */
+  /** Returns queued messages without the bodies that they bring. */
   private storable({ tenant, queue }: QueuePart): readonly QueuedEntry[] {
-    const { version } = this.ranges.inbox.proposer.directory;
-    return queue.map(({ seq, value }) => {
-      if (isReference(value)) return { seq, value: this.takeReference(tenant, value) };
-      return { seq, value: version >= RETURNS_VERSION ? value : withoutGroup(value) };
-    });
+    return queue.map(({ seq, value }) => ({
+      seq,
+      value: isReference(value) ? this.takeReference(tenant, value) : value,
+    }));
   }
 
   /**
@@ -181,9 +172,8 @@ export class StateImport {
    * if this step is skipped.
    */
   private takeReference(tenant: string, value: Uint8Array): Uint8Array {
-    const { requests, proposer } = this.ranges.inbox;
+    const { requests } = this.ranges.inbox;
     const [entry, body] = splitBody(value);
-    assert(proposer.directory.version >= BODIES_VERSION, NEEDS_UPGRADE);
     if (body.length > 0) requests.submit(command => writePin(command, tenant, value));
     return entry;
   }
@@ -206,7 +196,6 @@ function willFrom(will: WillExport, expirySeconds: number, nowMs: number): WillE
   return { ...will, dueMs: nowMs + Math.max(delayMs, STOP_GRACE_MS) };
 }
 
-const NEEDS_UPGRADE = 'the cluster has an older storage format: finish its upgrade first';
 /** The address in an empty import step. No session has an empty tenant or client id. */
 const NO_SESSION = { tenant: '', clientId: '' };
 /** An empty message with time 0. It is older than every stored message, so importing it changes nothing. */

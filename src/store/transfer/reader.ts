@@ -88,8 +88,6 @@ export interface StatePart {
   readonly tails?: FrozenTails | undefined;
   /** The notes of all ranges. Without them, a half-delivered QoS 2 message is exported as if it had not arrived. */
   readonly notes?: Notes | undefined;
-  /** True during an upgrade, so that release 0.4.0 can still restore the backup. */
-  readonly omitsLimits?: boolean;
   readonly expiryLimits?: ExpiryLimits;
   /** With a clock, each read is also bounded in time. */
   readonly clock?: MonotonicClock;
@@ -256,7 +254,7 @@ export class StoredState {
       clientId,
       expirySeconds,
       nextSeq,
-      queueLimits: this.part?.omitsLimits ? undefined : stored.queueLimits,
+      queueLimits: stored.queueLimits,
       owner: stored.owner,
       ...data,
       queue: more.next().value ?? [],

@@ -6,7 +6,7 @@ import { BudgetDivider, BudgetMeter, GRACE_MS } from '../../../src/inbox/backlog
 import { budgetPartOf } from '../../../src/inbox/state/growth.js';
 import { SessionRecord } from '../../../src/inbox/state/session-record.js';
 import { SERVICE } from '../../../src/kv/keys.js';
-import { BACKLOG_VERSION } from '../../../src/kv/replicated/records.js';
+import { BACKLOG_VERSION } from '../../../src/kv/migrate/old-rules.js';
 import { StoreCluster } from '../../kv/store-cluster.js';
 import { message } from '../../kv/store-harness.js';
 import { GatewayCluster } from '../gateway-cluster.js';

@@ -319,31 +319,31 @@ describe('leader-spread', () => {
 });
 
 describe('upgrade', () => {
-  const between7and8 = () => {
+  const between14and15 = () => {
     const model = new Model(4);
     const range = model.addRange('a', 'b', [1, 2, 3]);
-    for (const store of model.stores) store.version = 8;
+    for (const store of model.stores) store.version = 15;
     return { model, range };
   };
 
   it('raises a range’s version when all current and possible members support it', () => {
-    const { model, range } = between7and8();
+    const { model, range } = between14and15();
     for (const late of [2, 4]) {
-      model.stores[late - 1]!.version = 7;
+      model.stores[late - 1]!.version = 14;
       model.settle();
-      expect(range.version).toBe(7);
-      model.stores[late - 1]!.version = 8;
+      expect(range.version).toBe(14);
+      model.stores[late - 1]!.version = 15;
     }
     model.settle();
-    expect(range.version).toBe(8);
+    expect(range.version).toBe(15);
   });
 
   it('waits for a member that is lost, and for one that nobody knows', () => {
-    const { model, range } = between7and8();
-    model.stores[2]!.version = 7;
+    const { model, range } = between14and15();
+    model.stores[2]!.version = 14;
     model.kill(3);
     model.settle(DEFAULT_RULES.replaceAfterMs / 2);
-    expect(range.version).toBe(7);
+    expect(range.version).toBe(14);
     const input = model.input(1);
     const stores = input.view.stores.filter(({ store }) => store !== 3);
     expect(upgrade.decide({ ...input, view: { stores } })).toEqual({ kind: 'content' });

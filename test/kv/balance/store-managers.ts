@@ -38,7 +38,7 @@ export class StoreManagers {
         draining: false,
         isFull: false,
         services: [SERVICE],
-        version: 7,
+        version: 14,
       },
       services: [{ start: registerKey(''), end: Uint8Array.of(SERVICE + 1) }],
       loadOf: () => ({

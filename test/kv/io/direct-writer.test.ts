@@ -11,7 +11,7 @@ import type { Engine, KvWriter } from '../../../src/kv/engine/engine.js';
 import { DirectWriter, suitsDirectWrites } from '../../../src/kv/io/direct-writer.js';
 import { LmdbEngine, type LmdbOptions } from '../../../src/kv/io/lmdb-engine.js';
 import { recordKey } from '../../../src/kv/keys.js';
-import { RECORD, SEGMENTS_VERSION } from '../../../src/kv/replicated/records.js';
+import { RECORD } from '../../../src/kv/replicated/records.js';
 import { MeteredEngine } from '../../../src/node/threads/metered-engine.js';
 import { lacks } from '../../requirements.js';
 import { randomFor } from '../../seed.js';
@@ -46,7 +46,7 @@ function put(engine: Engine, ...numbers: number[]): void {
 function openBusy(durability?: LmdbOptions['durability']): LmdbEngine {
   const engine = open('live', durability);
   put(engine, 0);
-  engine.second(SEGMENTS_VERSION);
+  engine.second();
   return engine;
 }
 

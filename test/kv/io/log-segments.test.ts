@@ -15,7 +15,7 @@ import { PAGE_BYTES } from '../../../src/kv/io/page-size.js';
 import { salvageDatabase } from '../../../src/kv/io/rewrite.js';
 import { RECORD_RANGE_AT, readOrdered53, recordKey } from '../../../src/kv/keys.js';
 import { entriesIn } from '../../../src/kv/kv.js';
-import { RECORD, SEGMENTS_VERSION, WRITE_BACK_VERSION } from '../../../src/kv/replicated/records.js';
+import { RECORD } from '../../../src/kv/replicated/records.js';
 import { lacks } from '../../requirements.js';
 
 const CORRUPT = expect.objectContaining({ code: 'SHOAL_STORAGE_CORRUPT' });
@@ -72,7 +72,7 @@ function append(engine: LmdbEngine, first: number, last = first, kept = last): L
 /** Opens an engine whose log has a segment. The value 1 is in its data file. */
 function openBusy(): LmdbEngine {
   const engine = append(open(), 1);
-  engine.second(SEGMENTS_VERSION);
+  engine.second();
   return engine;
 }
 
@@ -94,12 +94,15 @@ async function salvage(): Promise<{ saved: number[]; lost: unknown[] }> {
 }
 
 describe('the segments of a redo log', () => {
-  it('begin only in a busy second in which they are allowed', () => {
-    const engine = append(open(), 1);
-    engine.second(SEGMENTS_VERSION - 1);
-    engine.second(SEGMENTS_VERSION);
+  it('begin only in a busy second', () => {
+    const engine = open();
+    engine.write(
+      writer => writer.put(keyOf(1), Buffer.of(1)),
+      () => undefined,
+    );
+    engine.second();
     expect(filesOf()).toEqual(['redo.log']);
-    append(engine, 2).second(SEGMENTS_VERSION);
+    append(engine, 2).second();
     expect(filesOf()).toEqual(['redo.1']);
   });
 
@@ -126,7 +129,7 @@ describe('the segments of a redo log', () => {
 
   it('change before the large pages of a commit leave no room for a value', () => {
     const engine = append(open('live', { pageBytes: PAGE_BYTES.large }), 1);
-    engine.second(WRITE_BACK_VERSION);
+    engine.second();
     for (const number of numbers(2, 150))
       engine.writeUnflushed(writer => writer.put(keyOf(number), Buffer.alloc(VALUE_BYTES / 4, '<small>')));
     expect(filesOf().length).toBeGreaterThan(2);
@@ -170,7 +173,7 @@ describe('the segments of a redo log', () => {
       );
     expect(write).toThrow(expect.objectContaining({ code: 'SHOAL_STORAGE_IO' }));
     expect(write).toThrow('not used again');
-    engine.second(SEGMENTS_VERSION);
+    engine.second();
     await engine.close();
     expect(flush).toHaveBeenCalledTimes(1);
     expect(numbersIn(open()).slice(0, 2)).toEqual([1, 2]);
@@ -179,7 +182,7 @@ describe('the segments of a redo log', () => {
   it('are committed within a second when another program has deleted one', LONG, () => {
     const engine = append(openBusy(), 2, 16);
     fs.rmSync(join(root, 'live/redo.1'));
-    engine.second(SEGMENTS_VERSION);
+    engine.second();
     kill();
     expect(numbersIn(open('killed'))).toEqual(numbers(1, 16));
   });
@@ -221,7 +224,7 @@ describe('the segments of a redo log', () => {
     const engine = append(openBusy(), 2, 28);
     kill();
     execFileSync('fallocate', ['-l', `${freeBytesOf(root)}`, join(root, 'filler')]);
-    engine.second(SEGMENTS_VERSION);
+    engine.second();
     const restarted = open('killed');
     for (const one of [engine, restarted]) expect(numbersIn(one)).toEqual(numbers(1, 28));
     expect([filesOf().length, filesOf('killed').length]).toEqual([2, 2]);
@@ -229,10 +232,10 @@ describe('the segments of a redo log', () => {
     engine.writeUnflushed(writer => {
       for (const number of numbers(2, 15)) writer.remove(keyOf(number));
     });
-    engine.second(SEGMENTS_VERSION);
+    engine.second();
     expect([filesOf(), numbersIn(engine)]).toEqual([[], [1, ...numbers(16, 28)]]);
     fs.rmSync(join(root, 'filler'));
-    restarted.second(SEGMENTS_VERSION);
+    restarted.second();
     expect([filesOf('killed'), numbersIn(restarted)]).toEqual([[], numbers(1, 28)]);
   });
 });

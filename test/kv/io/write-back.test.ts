@@ -15,7 +15,6 @@ import { logFilesIn } from '../../../src/kv/io/redo-log.js';
 import { compactDatabase, salvageDatabase } from '../../../src/kv/io/rewrite.js';
 import { latin1 } from '../../../src/kv/keys.js';
 import { entriesIn } from '../../../src/kv/kv.js';
-import { WRITE_BACK_VERSION } from '../../../src/kv/replicated/records.js';
 import { warnOfLeftLogs } from '../../../src/node/stop/left-logs.js';
 import { lacks } from '../../requirements.js';
 import { NO_LOG } from '../store-harness.js';
@@ -47,7 +46,7 @@ afterEach(async () => {
   fs.rmSync(root, { recursive: true });
 });
 
-function open(name = 'live', options: Partial<LmdbOptions> = {}, version = WRITE_BACK_VERSION): LmdbEngine {
+function open(name = 'live', options: Partial<LmdbOptions> = {}): LmdbEngine {
   const engine = new LmdbEngine({
     path: join(root, name),
     durability: 'flush',
@@ -55,7 +54,7 @@ function open(name = 'live', options: Partial<LmdbOptions> = {}, version = WRITE
     pageBytes: PAGE_BYTES.large,
     ...options,
   });
-  engine.second(version);
+  engine.second();
   engines.push(engine);
   return engine;
 }
@@ -143,12 +142,6 @@ describe('a write-back', () => {
     expect([logOf(), await dataFileOf('live')]).toEqual([[], { format: 2, keys: states.size }]);
   });
 
-  it('waits for its range version, so that the last release opens the files of a crash', async () => {
-    report(open('live', {}, WRITE_BACK_VERSION - 1), 30, 50);
-    kill();
-    expect([logOf(), (await dataFileOf('killed')).format]).toEqual([['redo.log'], 4]);
-  });
-
   it('is not needed by a small store, which thus creates no segments', () => {
     expectStates(report(open(), 500, 10, 300));
     expect(logOf()).toEqual(['redo.log']);
@@ -234,7 +227,7 @@ describe('a write-back', () => {
 
   it('is finished by a quiet store', async () => {
     const engine = openMidway();
-    for (let seconds = 0; seconds < 40; seconds++) engine.second(WRITE_BACK_VERSION);
+    for (let seconds = 0; seconds < 40; seconds++) engine.second();
     kill();
     expect((await dataFileOf('killed')).keys).toBe(states.size);
   });
@@ -245,7 +238,7 @@ describe('a write-back', () => {
       for (const key of states.keys()) writer.remove(Buffer.from(key));
       writer.reclaimSoon!();
     });
-    for (let seconds = 0; seconds < 20; seconds++) report(engine, 1, 2).second(WRITE_BACK_VERSION);
+    for (let seconds = 0; seconds < 20; seconds++) report(engine, 1, 2).second();
     const { fileBytes, unusedBytes } = engine.fileSizes();
     expect(fileBytes - unusedBytes).toBeLessThan(256 * 1024);
   });
@@ -266,7 +259,7 @@ describe('a write-back', () => {
   it('is finished within a second when another program has deleted a file of the log', () => {
     const engine = openMidway();
     fs.rmSync(join(root, 'live/redo.1'));
-    engine.second(WRITE_BACK_VERSION);
+    engine.second();
     kill();
     expectStates(open('killed'));
   });
@@ -295,7 +288,7 @@ describe('a write-back', () => {
     const engine = report(open('live', { memoryBytes: 2 ** 32 }), 80, 500, 100_000);
     kill();
     fill('first');
-    engine.second(WRITE_BACK_VERSION);
+    engine.second();
     fill('second');
     for (const reader of [engine, open('killed')]) expectStates(reader);
     expect([logOf(), logOf('killed')]).toEqual([[], []]);
@@ -308,7 +301,7 @@ describe('on a disk that gets tight', () => {
   /** Returns the most commits that one call has made until the log had no segments. `write` must call the engine once. */
   function commitsUntilEnd(engine: LmdbEngine, write: () => void): number {
     const commit = vi.spyOn(DataFile.prototype, 'commit');
-    engine.second(WRITE_BACK_VERSION);
+    engine.second();
     let most = commit.mock.calls.length;
     for (let writes = 0; engine.hasUpkeep; writes++) {
       expect(writes, 'the log ends under load').toBeLessThan(1000);
@@ -353,7 +346,7 @@ describe('on a disk that gets tight', () => {
     const engine = report(open('live', LARGE), 30);
     fill('filler');
     slowDownDisk();
-    engine.second(WRITE_BACK_VERSION);
+    engine.second();
     expect([freeBytesOf(root) > 0, engine.freeBytes()]).toEqual([true, 0]);
   });
 
@@ -392,7 +385,7 @@ describe('on a disk that gets tight', () => {
       mountDisk(context);
       const engine = await openCompacted(200, 200_000);
       fill('filler');
-      engine.second(WRITE_BACK_VERSION);
+      engine.second();
       expect(logOf()).toEqual([]);
       expect(entriesIn(engine, ALL)).toHaveLength(210_000);
     },
@@ -409,9 +402,9 @@ describe('on a disk that gets tight', () => {
       expect(engine.unusedReserveBytes).toBeGreaterThan(100 * 2 ** 20);
       // With the room, the disk has more than the 256 MiB that segments need.
       fill('filler', 200);
-      engine.second(WRITE_BACK_VERSION);
+      engine.second();
       expect(reserveMib()).toBe(heldMib);
-      for (let second = 0; second < 5; second++) engine.second(WRITE_BACK_VERSION);
+      for (let second = 0; second < 5; second++) engine.second();
       expect(reserveMib()).toBeLessThan(heldMib - 20);
       expect([engine.hasUpkeep, logOf().some(file => /\d$/.test(file))]).toEqual([false, true]);
     },

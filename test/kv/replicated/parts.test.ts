@@ -5,6 +5,7 @@ import { ShoalError } from '../../../src/base/errors.js';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { localKey, recordKey } from '../../../src/kv/keys.js';
 import { union } from '../../../src/kv/kv.js';
+import { earlyRulesOf } from '../../../src/kv/migrate/old-rules.js';
 import {
   beginCommand,
   COMMAND,
@@ -22,7 +23,6 @@ import {
 import { openIdentity } from '../../../src/kv/replicated/identity.js';
 import { ProposalDedup, RUNS_MAX, SEQUENCE_STATE } from '../../../src/kv/replicated/proposal-dedup.js';
 import { RECORD, RECORDS_VERSION } from '../../../src/kv/replicated/records.js';
-import { replayOf } from '../../../src/kv/replicated/replay.js';
 import { cases } from '../../seed.js';
 
 function write(engine: MemoryEngine, work: () => void): void {
@@ -156,7 +156,7 @@ describe('applied sequence numbers', () => {
   it('are kept for a bounded number of sessions, and the least recently used is evicted', () => {
     const engine = new MemoryEngine();
     const sessions = new ProposalDedup(4);
-    const { proposersMax } = (sessions.replay = replayOf(6)!);
+    const { proposersMax } = (sessions.earlyRules = earlyRulesOf(6)!);
     write(engine, () => {
       for (let id = 1; id <= proposersMax; id++) sessions.mark(id, 1, 0, id, engine);
       sessions.mark(1, 2, 0, proposersMax + 1, engine);

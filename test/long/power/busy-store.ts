@@ -7,7 +7,7 @@ import type { KvWriter } from '../../../src/kv/engine/engine.js';
 import { LmdbEngine, type LmdbOptions } from '../../../src/kv/io/lmdb-engine.js';
 import { COUNT_KEY, changesOf } from './busy-writes.js';
 
-const [path, durability, rangeVersion, acknowledgedBefore, writes] = process.argv.slice(2);
+const [path, durability, acknowledgedBefore, writes] = process.argv.slice(2);
 const engine = new LmdbEngine({ path, durability } as LmdbOptions);
 const done = Number(Buffer.from(engine.get(COUNT_KEY) ?? []).toString());
 let acknowledged = Number(acknowledgedBefore);
@@ -23,6 +23,6 @@ for (let number = done + 1; number <= done + Number(writes); number++) {
     engine.write(work, () => {
       for (; acknowledged < number; acknowledged++) writeSync(1, Buffer.of(0x40, 2, 0, 1));
     });
-  if (number % 13 === 0) engine.second(Number(rangeVersion));
+  if (number % 13 === 0) engine.second();
 }
 await engine.close();

@@ -5,7 +5,7 @@ import { DROP } from '../../../src/base/metrics.js';
 import { Message } from '../../../src/contract/message.js';
 import { OUTCOME, QUEUE_FRAME } from '../../../src/contract/queues.js';
 import type { InboxCoprocessor } from '../../../src/inbox/inbox.js';
-import { CAPACITY_VERSION } from '../../../src/kv/replicated/records.js';
+import { CAPACITY_VERSION } from '../../../src/kv/migrate/old-rules.js';
 import { Publication } from '../../../src/mqtt/message/publication.js';
 import { publish } from '../../../src/mqtt/operator/operator-publisher.js';
 import { Members } from '../../../src/queue/members.js';

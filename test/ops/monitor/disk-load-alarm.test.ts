@@ -39,7 +39,7 @@ function watch(isBehind = false, { dataMib = 0, readMsPerSecond = 0 } = {}) {
       for (let at = 0; at < flushesPerSecond; at++) engine.write(nothing, nothing);
       nowMs += 1000 - flushesPerSecond * flushMs;
       disk.readWaitedMs += readMsPerSecond;
-      engine.second(0);
+      engine.second();
       alarms.update({
         ...well,
         diskLimitedSeconds: [0, block.values[DISK_LIMITED_SECONDS]],

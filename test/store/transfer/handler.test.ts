@@ -18,13 +18,13 @@ import {
   writeRecord,
 } from '../../../src/contract/state.js';
 import { readStoredWill, writeStoredWill } from '../../../src/contract/will.js';
-import { readSessionExport } from '../../../src/inbox/format/import-commands.js';
+import { readSessionExport, writeSessionExport } from '../../../src/inbox/format/import-commands.js';
 import { readWillValue } from '../../../src/inbox/format/values.js';
 import { PINNED_SECONDS } from '../../../src/inbox/state/body-pins.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { wholeService } from '../../../src/kv/kv.js';
 import { setterOf } from '../../../src/retain/setter.js';
-import { CHAIN_GUARD } from '../../../src/store/transfer/chain-guard.js';
+import { CHAIN_GUARD } from '../../../src/store/migrate/chain-guard.js';
 import { cleanWillRecord } from '../../../src/store/transfer/clean-wills.js';
 import { recordsOf } from '../../../src/store/transfer/export.js';
 import { TransferHandler } from '../../../src/store/transfer/handler.js';
@@ -219,19 +219,14 @@ describe('export and import', () => {
   });
 
   it("keeps a will's origin in a backup, and leaves it out of a move to an older store", () => {
-    const [from, plain, world] = [new World(), new World(), new World()];
+    const [from, world] = [new World(), new World()];
     const will = { delaySeconds: 60, message: message('gone', 'x') };
     const origin = { clientId: 'c', user: 'ann', address: '10.0.0.1', listener: 'tcp', login: '' };
     attach(from.store, { clientId: 'c', will: { ...will, origin } });
-    attach(plain.store, { clientId: 'c', will });
     const willOf = ([record]: Iterable<StateRecord>) =>
       Buffer.from(readSessionExport(new ByteReader(record!.body)).will!.value);
     expect(world.give(SERVICE.SESSIONS, from.records(SERVICE.SESSIONS)).state).toBe(STATE.OK);
     expect(willOf(world.records(SERVICE.SESSIONS)).includes('10.0.0.1')).toBe(true);
-    const moved = recordsOf(new StoredState(from.store.engine, CURRENT_LAYOUT), SERVICE.SESSIONS, {
-      takesReferences: true,
-    });
-    expect(willOf(moved)).toEqual(willOf(plain.records(SERVICE.SESSIONS)));
   });
 
   it('moves a status and a will with the stamps of their connections', () => {
@@ -254,9 +249,8 @@ describe('export and import', () => {
     setStatus(from, 'online', 5000, 6000);
     setStatus(from, 'stale', 1000, 7000);
 
-    const move = { takesReferences: true, takesStamps: true };
     for (const service of [SERVICE.RETAINED, SERVICE.SESSIONS])
-      target.give(service, [...recordsOf(stateOf(from), service, move)]);
+      target.give(service, [...recordsOf(stateOf(from), service, {})]);
     expect(setterIn(target)).toMatchObject({ stamp, setBy: SET_BY.CLIENT, decidedMs: 7000 });
     expect(setStatus(target, 'stale', 1000, 8000)).toBe(STATUS.GONE);
     const { will } = readSessionExport(new ByteReader(target.records(SERVICE.SESSIONS)[0]!.body));
@@ -353,38 +347,31 @@ describe('export and import', () => {
   });
 });
 
-it.each([
-  [true, 1, [3]],
-  [false, 3, []],
-])(
-  'moves a broadcast in the form that the target can store (references: %s)',
-  (takesReferences, copies, counts) => {
-    const [from, target] = [new World(), new World()];
-    for (const clientId of 'abc')
-      subscribe(from.store, attach(from.store, { clientId }).attachment, to('a/b'));
-    insert(from.store, 'f'.repeat(20_000));
-    from.store.checkpoint();
-    const stream = new ByteWriter();
-    const state = new StoredState(from.store.engine, CURRENT_LAYOUT);
-    for (const record of recordsOf(state, SERVICE.SESSIONS, { takesReferences })) writeRecord(stream, record);
-    expect(Math.floor(stream.length / 20_000)).toBe(copies);
-    const { store } = target;
-    store.split(SERVICE.SESSIONS, 'acme/b');
-    store.pass(500);
-    target.giveBytes(SERVICE.SESSIONS, stream.view());
-    store.merge(SERVICE.SESSIONS);
-    store.pass((PINNED_SECONDS + 5) * 1000);
-    expect([store.starts(SERVICE.SESSIONS).length, store.ranges.inbox.memory.messages]).toEqual([1, 3]);
-    expect(bodyCounts(store.engine)).toEqual(counts);
-  },
-);
+it('moves the body of a broadcast once', () => {
+  const [from, target] = [new World(), new World()];
+  for (const clientId of 'abc') subscribe(from.store, attach(from.store, { clientId }).attachment, to('a/b'));
+  insert(from.store, 'f'.repeat(20_000));
+  from.store.checkpoint();
+  const stream = new ByteWriter();
+  const state = new StoredState(from.store.engine, CURRENT_LAYOUT);
+  for (const record of recordsOf(state, SERVICE.SESSIONS, {})) writeRecord(stream, record);
+  expect(Math.floor(stream.length / 20_000)).toBe(1);
+  const { store } = target;
+  store.split(SERVICE.SESSIONS, 'acme/b');
+  store.pass(500);
+  target.giveBytes(SERVICE.SESSIONS, stream.view());
+  store.merge(SERVICE.SESSIONS);
+  store.pass((PINNED_SECONDS + 5) * 1000);
+  expect([store.starts(SERVICE.SESSIONS).length, store.ranges.inbox.memory.messages]).toEqual([1, 3]);
+  expect(bodyCounts(store.engine)).toEqual([3]);
+});
 
 const OWN_LIMITS = ownLimits({ queueMessagesMax: 7, whenFull: 'wait' });
 
 it.each([
-  ['keeps its limits', true, OWN_LIMITS],
-  ['gets its defaults from an export of release 0.4.0', false, ownLimits({})],
-])('an imported queue %s', (_, takesReferences, expected) => {
+  ['keeps its limits', OWN_LIMITS, OWN_LIMITS],
+  ['gets its defaults from an export of release 0.4.0', undefined, ownLimits({})],
+])('an imported queue %s', (_, queueLimits, expected) => {
   const [from, target] = [new World(), new World()];
   const clientId = '$bridge/queue/crew';
   const { attachment } = attach(from.store, { clientId });
@@ -392,8 +379,12 @@ it.each([
     writeQueueLimits(writer.u53(attachment).u32(0), OWN_LIMITS, 0);
     writer.u8(0).u8(queueFlagsOf(OWN_LIMITS));
   });
-  const state = new StoredState(from.store.engine, CURRENT_LAYOUT);
-  target.give(SERVICE.SESSIONS, [...recordsOf(state, SERVICE.SESSIONS, { takesReferences })]);
+  const record = from.records(SERVICE.SESSIONS)[0]!;
+  const session = readSessionExport(new ByteReader(record.body));
+  expect(session.queueLimits).toEqual(OWN_LIMITS);
+  const body = new ByteWriter();
+  writeSessionExport(body, { ...session, queueLimits });
+  target.give(SERVICE.SESSIONS, [{ ...record, body: body.view() }]);
   const { ranges, engine } = target.store.restarted();
   expect(ranges.inbox.localSessions.load('acme', clientId, engine)!.queueLimits).toEqual(expected);
 });

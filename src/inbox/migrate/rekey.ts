@@ -4,9 +4,9 @@ import { entriesIn, overlap } from '../../kv/kv.js';
 import { removeSome } from '../../kv/replicated/spans.js';
 import { KIND } from '../format/keys.js';
 import { deadlineValue } from '../format/values.js';
-import type { RangeMeta } from './range-meta.js';
-import type { SessionRecord } from './session-record.js';
-import type { Sessions } from './sessions.js';
+import type { RangeMeta } from '../state/range-meta.js';
+import type { SessionRecord } from '../state/session-record.js';
+import type { Sessions } from '../state/sessions.js';
 
 /** One REKEY command converts at most this many whole sessions, and fewer if they have many entries. */
 export const REKEYED_MAX = 32;

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { convertAlone } from '../../../src/kv/balance/conversion.js';
 import { SERVICE } from '../../../src/kv/keys.js';
+import { convertAlone } from '../../../src/kv/migrate/conversion.js';
 import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
 import { StoreCluster } from '../store-cluster.js';
 

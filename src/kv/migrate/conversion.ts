@@ -1,22 +1,21 @@
+import { type Balancer, type Decision, NO_ACTION } from '../balance/balancer.js';
+import { leadersOf, type ReplicaStatus, serviceOf, statusOf } from '../balance/cluster-view.js';
+import { mergeStep } from '../balance/merge.js';
 import { compareKeys, kindAt, SERVICE } from '../keys.js';
-import { raiseCommand } from '../replicated/commands.js';
 import type { RaftStore } from '../replicated/raft-store.js';
-import { RANGE_VERSION, RANGE_VERSION_MIN } from '../replicated/records.js';
-import { isConverted } from '../replicated/replay.js';
-import { type Balancer, type Decision, NO_ACTION } from './balancer.js';
-import { leadersOf, type ReplicaStatus, serviceOf, statusOf } from './cluster-view.js';
-import { mergeStep } from './merge.js';
+import { isConverted, RANGE_VERSION, RANGE_VERSION_MIN } from '../replicated/records.js';
+import { NUMBERS_VERSION } from './old-rules.js';
 
 /**
- * Converts the ranges of older releases, which no gateway serves (propose/range-directory.ts).
+ * Converts the ranges of older storage formats, which no gateway serves (propose/range-directory.ts).
  *
  * The conversion is an entry in the range's own log, which raises it to {@link RANGE_VERSION_MIN}. So Raft decides which
- * of the old entries count, every replica replays those (replicated/replay.ts) before it is converted, and a crash at
+ * of the old entries count, every replica applies those (old-rules.ts) before it is converted, and a crash at
  * any point loses nothing. It needs a majority of the voters. Unlike upgrade.ts, it waits for no absent store, because
  * none may return with a release that lacks this version.
  *
- * A tenant whose sessions were split by hand is merged first. Its QoS 2 messages in progress have no numbers, so several
- * ranges could not tell their repetitions from new messages.
+ * Below {@link NUMBERS_VERSION}, a tenant whose sessions were split by hand is merged first. Its QoS 2 messages in progress
+ * have no numbers, so several ranges could not tell their repetitions from new messages.
  */
 export const conversion: Balancer = {
   name: 'conversion',
@@ -26,8 +25,10 @@ export const conversion: Balancer = {
     if (old.length === 0 || !areHostsCurrent) return NO_ACTION;
     const leaders = leadersOf(view);
     const mustMerge = [...old, ...leaders.sessions.map(({ replica }) => replica)].some(cutsOldTenant);
+    // The source of a merge cannot be raised, and must not hold up the others.
+    old.sort((one, other) => Number(one.changing) - Number(other.changing));
     for (const replica of old) {
-      // The balancer of a leader with release 0.3.0 may be stopped, so its followers propose the entry.
+      // A leader of the previous release may have its format upgrade postponed, so its followers propose the entry.
       const leaderVersion = leaders.of(replica.range)?.status.version ?? RANGE_VERSION;
       const isHeld = mustMerge && serviceOf(replica) === SERVICE.SESSIONS;
       if (!isHeld && (replica.leads || leaderVersion <= RANGE_VERSION_MIN))
@@ -52,12 +53,8 @@ export function convertAlone(store: RaftStore, session: number, next: () => numb
       store.merge(upper.id, lower.id, session, next());
     return;
   }
-  for (const { id, epoch, version } of led) {
-    if (version >= RANGE_VERSION) continue;
-    const replica = store.replica(id)!;
-    replica.proposeCommand(session, next(), raiseCommand(epoch, RANGE_VERSION));
-    store.touch(replica);
-  }
+  for (const { id, version } of led)
+    if (version < RANGE_VERSION) store.raise(id, RANGE_VERSION, session, next());
 }
 
 type Range = Pick<ReplicaStatus, 'boundary' | 'version'>;
@@ -69,7 +66,11 @@ export function beginsInOldTenant(range: Range): boolean {
 
 function cutsOldTenant(range: Range): boolean {
   const { start, end } = range.boundary;
-  return serviceOf(range) === SERVICE.SESSIONS && !isConverted(range) && [start, end].some(isInsideTenant);
+  return (
+    serviceOf(range) === SERVICE.SESSIONS &&
+    range.version < NUMBERS_VERSION &&
+    [start, end].some(isInsideTenant)
+  );
 }
 
 function isInsideTenant(key: Uint8Array): boolean {

@@ -16,6 +16,7 @@ export const DEVICE_VIEWS = [
   'overdue',
   'grace',
   'gone',
+  'changing-ids',
   'silent',
   'never-published',
   'reconnecting',
@@ -37,10 +38,18 @@ export function noDeviceText(view: DeviceView): string {
     overdue: 'No device is known to be overdue',
     grace: 'No late device is in a grace period',
     gone: 'No device is known to be gone',
+    'changing-ids': 'No client id is taken for a changing id',
     silent: 'No connected client has published',
     'never-published': 'No connected client is without a PUBLISH',
     reconnecting: 'No device keeps reconnecting',
   }[view];
+}
+
+/** Says what a list has folded, because fixed ids can look and behave like changing ones. */
+export function foldingText(changingIds: number): string {
+  const subject =
+    changingIds === 1 ? '1 client id is' : `${changingIds.toLocaleString('en-US')} client ids are`;
+  return `${subject} taken for changing ids, of which only the latest of each device is judged`;
 }
 
 /** Returns the longest silence that is expected of a device, and says where that figure comes from. */

@@ -76,6 +76,9 @@ export const deviceRanking = model('DeviceRanking', {
     overdueByEstimate: z.int().describe('The overdue devices that have no rule.'),
     possiblyOverdue: z.int().describe('The late devices that may have published to a missing node.'),
     inGrace: z.int().describe("The late devices that may still return after the broker's downtime."),
+    changingIds: z
+      .int()
+      .describe('The client ids that are taken for changing ids. The view `changing-ids` lists them.'),
     recorded: z.int().describe('The client ids that have a past connection on record.'),
     recordedConnected: z.int().describe('The recorded client ids that are connected.'),
     gone: z.int().describe('The devices that have left, and are connected to no answering node.'),

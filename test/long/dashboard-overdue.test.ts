@@ -22,7 +22,7 @@ const KINDS: readonly (Habit & { readonly ids: readonly string[] })[] = [
   { ids: names('meter-', 50), periodMs: 20_000 },
   { ids: names('sleeper-', 40), periodMs: 3_000, leaves: 'disconnect' },
   { ids: names('tracker-', 18), periodMs: 3_000, leaves: 'reset' },
-  { ids: ['lamp-', 'plug-'], periodMs: 3_000, leaves: 'reset', drawsIds: true },
+  { ids: ['lamp-', 'plug-'], periodMs: 1_500, leaves: 'reset', drawsIds: true },
 ];
 /** These stay connected, but stop publishing. */
 const HUNG = ['sensor-120', 'sensor-121', 'sensor-122', 'meter-110', 'meter-111'];
@@ -204,6 +204,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('a mixed fleet on %i node
   it('folds changing ids into a row, and forgets them after a preview', async () => {
     const recorded = async (prefix: string) =>
       (await api().send(`GET /api/v1/devices?prefix=${prefix}`)).body.counts.recorded;
+    await eventually(async () => expect(fleet.get('lamp-').connections).toBeGreaterThan(20));
     fleet.get('lamp-').die();
     await eventually(async () => expect(await recorded('lamp-')).toBe(fleet.get('lamp-').connections));
     const lamps = fleet.get('lamp-').connections;
@@ -215,6 +216,12 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('a mixed fleet on %i node
     await visit('clients?view=gone&prefix=lamp');
     await sees(`latest of ${lamps} changing ids`);
     expect(await ids()).toHaveLength(1);
+    await picture('folded');
+    await click(`${lamps} client ids are taken for changing ids`);
+    await sees('a rule for the whole id keeps it apart');
+    await eventually(async () => expect(await ids()).toHaveLength(Math.min(lamps, 50)));
+    await picture('changing-ids');
+    await visit('clients?view=gone&prefix=lamp');
     await press('Forget', row('lamp-'));
     await sees(`the past connections of ${lamps} client ids`);
     await picture('forget');

@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander';
-import { type DeviceView, TRAFFIC_VIEWS, type TrafficView } from '../../clients/device-views.js';
+import { type DeviceView, foldingText, TRAFFIC_VIEWS, type TrafficView } from '../../clients/device-views.js';
 import type { DeviceRanking } from '../../clients/devices.js';
 import { counted, quote } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
@@ -58,6 +58,7 @@ interface ListOptions extends PageOptions {
   readonly overdue?: true;
   readonly fold?: true;
   readonly gone?: true;
+  readonly changingIds?: true;
   readonly silent?: true;
   readonly neverPublished?: true;
   readonly reconnecting?: true;
@@ -183,6 +184,7 @@ function addViewOptions(list: Command, excluded: readonly string[]): void {
   const views = [
     new Option('--overdue', 'the devices that have not published for longer than expected'),
     new Option('--gone', 'the devices that have left, first those without a DISCONNECT'),
+    new Option('--changing-ids', 'the ids that are taken for the changing ids of a device, the latest first'),
     new Option('--silent', 'the connected clients whose last PUBLISH is oldest'),
     new Option('--never-published', 'the connected clients without any PUBLISH on record'),
     new Option('--reconnecting', 'the devices that keep losing their connection, or share a client id'),
@@ -201,6 +203,7 @@ function addViewOptions(list: Command, excluded: readonly string[]): void {
 function viewOf({
   overdue,
   gone,
+  changingIds,
   silent,
   neverPublished,
   reconnecting,
@@ -209,6 +212,7 @@ function viewOf({
 }: ListOptions): DeviceView | undefined {
   if (overdue) return 'overdue';
   if (gone) return 'gone';
+  if (changingIds) return 'changing-ids';
   if (silent) return 'silent';
   if (neverPublished) return 'never-published';
   if (reconnecting) return 'reconnecting';
@@ -234,6 +238,13 @@ async function listDevices(
     complain(`these are the first ${items.length} of ${total}: raise --limit, or give a prefix`);
   if (view === 'overdue' && counts.inGrace > 0 && !options.json)
     complain(`${counted(counts.inGrace, 'late device')} may still return after the broker's downtime`);
+  if (
+    view !== 'changing-ids' &&
+    (view === 'overdue' || options.fold) &&
+    counts.changingIds > 0 &&
+    !options.json
+  )
+    complain(`${foldingText(counts.changingIds)}: --changing-ids lists them`);
 }
 
 function addHistory(clients: Command, requests: TenantRequests): void {

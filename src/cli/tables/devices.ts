@@ -67,7 +67,7 @@ function columnsOf(view: DeviceView, total: Device['traffic']): Columns<Device> 
       'EXPECTED WITHIN': expectationText,
       OVERDUE: overdueText,
     };
-  if (view === 'gone')
+  if (view === 'gone' || view === 'changing-ids')
     return { LEFT: one => ago(lastEnd(one)?.endedAtMs), REASON: one => lastEnd(one)?.reason };
   if (view === 'reconnecting')
     return { RECONNECTS: one => one.reconnects, REASON: one => sharingText(one) ?? lastEnd(one)?.reason };

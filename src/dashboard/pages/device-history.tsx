@@ -58,7 +58,13 @@ function ChangingIds(props: { readonly device: Device; readonly onChanged: () =>
   if (folded === undefined) return null;
   return (
     <div class="row">
-      <p class="offer">This is one of {foldedText(folded)}, which are judged together as one device.</p>
+      <p class="offer">
+        This is one of{' '}
+        <Link to="clients" params={{ view: 'changing-ids', prefix: folded.prefix, tenant }}>
+          {foldedText(folded)}
+        </Link>
+        , which are judged together as one device.
+      </p>
       {mayChange && folded.prefix !== '' && (
         <DeviceDeletion
           action="Forget all"

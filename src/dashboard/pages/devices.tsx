@@ -1,6 +1,7 @@
 import type { ComponentChildren, VNode } from 'preact';
 import {
   type DeviceView,
+  foldingText,
   isTrafficView,
   noDeviceText,
   sharingText,
@@ -46,6 +47,7 @@ const TABS = {
     views: undefined,
   },
   gone: { title: 'Devices that have left, first those without a DISCONNECT', views: undefined },
+  'changing-ids': { title: 'Client ids that are taken for the changing ids of a device', views: undefined },
   silent: {
     title: 'Connected clients by their last PUBLISH',
     views: { silent: 'Longest silence', 'never-published': 'Never published' },
@@ -55,6 +57,7 @@ const TABS = {
 };
 
 export function tabOf(view: DeviceView): DeviceView {
+  if (view === 'changing-ids') return 'gone';
   return view === 'grace' ? 'overdue' : listOf(view);
 }
 
@@ -154,6 +157,16 @@ function Coverage({
           .{' '}
         </>
       )}
+      {view === 'changing-ids'
+        ? 'If one of these is a fixed id, a rule for the whole id keeps it apart. '
+        : counts.changingIds > 0 && (
+            <>
+              <Link to="clients" params={{ view: 'changing-ids', prefix }}>
+                {foldingText(counts.changingIds)}
+              </Link>
+              .{' '}
+            </>
+          )}
       The records began <When atMs={recordedSinceMs} />.{' '}
       {total > items.length && `These are the first ${count(items.length)} of ${count(total)}. `}
       {total > items.length && more && (
@@ -262,6 +275,7 @@ function columnsOf(view: DeviceView, { items, counts, traffic }: DeviceRanking):
     return [state, { ...status, isNeededBy: one => !isOverdue(one) }, lastPublish, period];
   if (view === 'grace') return [state, lastPublish, period, due];
   if (view === 'gone') return [state, status, left, reason];
+  if (view === 'changing-ids') return [state, connected, lastPublish, reason];
   if (view === 'reconnecting') return [state, status, reconnects, reason];
   // The longest silence comes first, so these are the devices that the Overview counts.
   const silent = new Set(view === 'silent' ? items.slice(0, counts.silent) : []);

@@ -5,7 +5,10 @@
  * - Each has had one connection, and all have the same user, address, rule and stem.
  * - Their tails look random, and alike (id-shapes.ts).
  * - Few ids of that look have connected twice. Otherwise the tails are fixed, as parts of MAC addresses are.
- * - They form a long chain, in which each follows the one before (id-chains.ts).
+ * - They form a long chain, in which each follows the one before (id-chains.ts), or each takes up the regular reports of the
+ *   one before (id-handovers.ts).
+ *
+ * Fixed ids can meet all of this by chance, so each ranking counts the folded ids, and a view lists them.
  */
 import {
   clientOfKey,
@@ -15,8 +18,10 @@ import {
   STANDING,
   type Summary,
 } from '../../clients/device-record.js';
-import { CHAIN_IDS_MIN, ChainSample, chainsOf, type SingleId } from './id-chains.js';
-import { stemOf, TailShape, wordOf } from './id-shapes.js';
+import type { Outage } from './downtime.js';
+import { ALIKE_IDS_MIN, ChainSample, chainsOf, type SingleId } from './id-chains.js';
+import { handoversOf } from './id-handovers.js';
+import { mayBeDrawnAlike, mayBeRandom, stemOf, TailShape, wordOf } from './id-shapes.js';
 import type { Rules } from './rules.js';
 
 /** At most this many ids are compared with each other. Ids with one stem are neighbours in the order of keys. */
@@ -46,11 +51,10 @@ export interface DeviceVisitor {
   changingId(key: string, summary: Summary, folded: FoldedDevice): void;
 }
 
-/** The shape of some changing ids, and their devices, the most recently active first. */
+/** The shape of some changing ids that exceed the memory, and their devices, the most recently active first. */
 interface Family {
   readonly shape: TailShape;
-  /** A device has a sample if further ids may follow. */
-  readonly devices: { readonly device: FoldedDevice; readonly sample: ChainSample | undefined }[];
+  readonly devices: { readonly device: FoldedDevice; readonly sample: ChainSample }[];
 }
 
 function groupBy<Item, Name>(items: readonly Item[], nameOf: (item: Item) => Name): Map<Name, Item[]> {
@@ -62,6 +66,25 @@ function groupBy<Item, Name>(items: readonly Item[], nameOf: (item: Item) => Nam
   return groups;
 }
 
+/** Joins sequences of ids that may overlap. Where they disagree about an id's neighbour, the earlier sequence holds. */
+function pathsOf(sequences: readonly (readonly SingleId[])[]): SingleId[][] {
+  const nextOf = new Map<SingleId, SingleId>();
+  const following = new Set<SingleId>();
+  for (const ids of sequences)
+    for (const [at, id] of ids.entries()) {
+      if (at === 0 || nextOf.has(ids[at - 1]!) || following.has(id)) continue;
+      nextOf.set(ids[at - 1]!, id);
+      following.add(id);
+    }
+  return [...nextOf.keys()]
+    .filter(id => !following.has(id))
+    .map(first => {
+      const path = [first];
+      for (let id = nextOf.get(first); id !== undefined; id = nextOf.get(id)) path.push(id);
+      return path;
+    });
+}
+
 /** The held ids that have one stem and one rule. */
 class StemGroup {
   /** It begins with the tenant, as a key does. */
@@ -70,10 +93,12 @@ class StemGroup {
   /** The keys of the ids that have had several connections. */
   returned: string[] = [];
   private readonly visitor: DeviceVisitor;
+  private readonly outages: readonly Outage[];
   /** A group that exceeds the memory is judged in parts, and the later parts continue these families. */
   private readonly families = new Map<string, Family[]>();
 
-  constructor(stem: string, visitor: DeviceVisitor) {
+  constructor(stem: string, visitor: DeviceVisitor, outages: readonly Outage[]) {
+    this.outages = outages;
     this.stem = stem;
     this.visitor = visitor;
   }
@@ -86,7 +111,7 @@ class StemGroup {
   judge(isPart: boolean): void {
     const { singles, families } = this;
     const folded = new Set<SingleId>();
-    const mayFold = families.size > 0 || singles.length >= CHAIN_IDS_MIN;
+    const mayFold = families.size > 0 || singles.length > 1;
     if (
       mayFold &&
       (families.size > 0 || singles.some(({ summary }) => summary.outcome !== OUTCOME.CONNECTED))
@@ -120,45 +145,67 @@ class StemGroup {
   ): void {
     const name = `${stem}\0${origin}`;
     const known = this.families.get(name) ?? [];
-    if (known.length === 0 && ids.length < CHAIN_IDS_MIN) return;
+    if (known.length === 0 && ids.length < 2) return;
     const tailOf = (key: string) => key.slice(stem.length, -1);
-    const tails = ids.flatMap(id => (folded.has(id) ? [] : tailOf(id.key)));
-    const found = TailShape.allOf(tails, CHAIN_IDS_MIN).map((shape): Family => ({ shape, devices: [] }));
-    const families = [...known, ...found];
+    const free = ids.filter(id => !folded.has(id));
+    const found = TailShape.allOf(
+      free.map(({ key }) => tailOf(key)),
+      ALIKE_IDS_MIN,
+    );
+    const families = [...known, ...found.map((shape): Family => ({ shape, devices: [] }))];
+    const sequences = isPart || known.length > 0 ? [] : this.handoversAmong(stem, free);
+    const chained = new Set<SingleId>();
+    const take = (device: FoldedDevice, taken: readonly SingleId[]) => {
+      for (const id of taken) {
+        folded.add(id);
+        this.join(device, id);
+      }
+    };
+    const deviceOf = ([first]: readonly SingleId[]) => ({
+      ...first!,
+      ids: 0,
+      prefix: clientOfKey(stem).clientId,
+    });
     for (const { shape, devices } of families) {
-      const byLikeness = groupBy(ids, id =>
-        folded.has(id) ? 'different' : shape.likenessOf(tailOf(id.key)),
+      const byLikeness = groupBy(free, id =>
+        folded.has(id) || chained.has(id) ? 'different' : shape.likenessOf(tailOf(id.key)),
       );
       const alike = byLikeness.get('alike') ?? [];
       const isProven = devices.length > 0;
-      if (alike.length < (isProven ? 1 : CHAIN_IDS_MIN)) continue;
+      if (alike.length < (isProven ? 1 : ALIKE_IDS_MIN)) continue;
       const looksAlike = (key: string) => key.startsWith(stem) && shape.likenessOf(tailOf(key)) === 'alike';
       if (this.haveReturned(alike.length * RETURNED_SHARE, looksAlike)) continue;
-      const take = (
-        device: FoldedDevice,
-        candidates: readonly SingleId[],
-        sample: ChainSample | undefined,
-      ) => {
-        const free = candidates.filter(id => !folded.has(id));
-        for (const id of sample?.admit(free) ?? free) {
-          folded.add(id);
-          this.join(device, id);
-        }
-      };
-      for (const { device, sample } of devices) take(device, alike, sample);
+      for (const { device, sample } of devices)
+        take(device, sample.admit(alike.filter(id => !folded.has(id))));
       if (isProven) continue;
       const chains = chainsOf(byLikeness);
-      for (const chain of chains.sort(
-        (one, other) => other.at(-1)!.summary.atMs - one.at(-1)!.summary.atMs,
-      )) {
-        const device = { ...chain[0]!, ids: 0, prefix: clientOfKey(stem).clientId };
-        const sample = isPart ? new ChainSample(chain) : undefined;
-        take(device, chain, sample);
-        if (device.ids > 0) devices.push({ device, sample });
-      }
+      for (const chain of chains.sort((one, other) => other.at(-1)!.summary.atMs - one.at(-1)!.summary.atMs))
+        if (isPart) {
+          const [device, sample] = [deviceOf(chain), new ChainSample(chain)];
+          take(device, sample.admit(chain));
+          if (device.ids > 0) devices.push({ device, sample });
+        } else {
+          sequences.push(chain);
+          for (const id of chain) chained.add(id);
+        }
+    }
+    for (const path of pathsOf(sequences)) {
+      const device = deviceOf(path);
+      take(device, path);
+      this.visitor.device(device.key, device.summary, device);
     }
     const proven = families.filter(({ devices }) => devices.length > 0);
     if (proven.length > 0) this.families.set(name, proven);
+  }
+
+  private handoversAmong(stem: string, ids: readonly SingleId[]): SingleId[][] {
+    const tailOf = (key: string) => key.slice(stem.length, -1);
+    const runs = handoversOf(ids, tailOf, this.outages);
+    if (runs.length === 0) return runs;
+    const tail = tailOf(runs[0]![0]!.key);
+    const looksAlike = (key: string) =>
+      key.startsWith(stem) && mayBeRandom(tailOf(key)) && mayBeDrawnAlike(tail, tailOf(key), true);
+    return this.haveReturned(runs.flat().length * RETURNED_SHARE, looksAlike) ? [] : runs;
   }
 
   /** Returns whether at least `count` matching ids have had several connections. */
@@ -181,13 +228,15 @@ class StemGroup {
 export class ChangingIds {
   private readonly rules: Rules;
   private readonly visitor: DeviceVisitor;
+  private readonly outages: readonly Outage[];
   private readonly heldMax: number;
   private readonly groups = new Map<string, StemGroup>();
   private held = 0;
   private hasEnded = false;
 
-  constructor(bytesMax: number, rules: Rules, visitor: DeviceVisitor) {
+  constructor(bytesMax: number, rules: Rules, visitor: DeviceVisitor, outages: readonly Outage[] = []) {
     this.rules = rules;
+    this.outages = outages;
     this.visitor = visitor;
     this.heldMax = Math.min(Math.max(bytesMax / HELD_BYTES, CONNECTED_MAX), HELD_MAX);
   }
@@ -219,7 +268,7 @@ export class ChangingIds {
     const stem = stemOf(key.slice(0, -1));
     const name = `${stem}\0${this.rules.of(key)?.prefix ?? ''}`;
     let group = this.groups.get(name);
-    if (group === undefined) this.groups.set(name, (group = new StemGroup(stem, this.visitor)));
+    if (group === undefined) this.groups.set(name, (group = new StemGroup(stem, this.visitor, this.outages)));
     return group;
   }
 

@@ -10,13 +10,20 @@ export function silentSinceMs(summary: Summary): number {
   return summary.publishedAtMs || timelineOf(summary).firstSecond * 1000;
 }
 
+/** Moves a deadline to one period after the outages that it has met. An outage does not excuse a device that was overdue before it. */
+export function dueAfter(lateAtMs: number, periodMs: number, outages: readonly Outage[]): number {
+  let dueAtMs = lateAtMs;
+  for (const outage of outages) if (outage[0] <= dueAtMs) dueAtMs = Math.max(dueAtMs, outage[1] + periodMs);
+  return dueAtMs;
+}
+
 /** The expectations of all devices at one moment. */
 export class Expectations {
   readonly rules: Rules;
   readonly nowMs: number;
   /** False if some node does not answer. */
   isWhole = true;
-  private readonly outages: readonly Outage[];
+  readonly outages: readonly Outage[];
 
   constructor(rules: Rules, outages: readonly Outage[], nowMs: number) {
     this.rules = rules;
@@ -32,10 +39,7 @@ export class Expectations {
     if (periodSeconds === undefined) return undefined;
     const periodMs = periodSeconds * 1000;
     const lateAtMs = silentSinceMs(summary) + periodMs;
-    let dueAtMs = lateAtMs;
-    // An outage does not excuse a device that was overdue before it.
-    for (const outage of this.outages)
-      if (outage[0] <= dueAtMs) dueAtMs = Math.max(dueAtMs, outage[1] + periodMs);
+    const dueAtMs = dueAfter(lateAtMs, periodMs, this.outages);
     const status = this.nowMs <= lateAtMs ? 'on-time' : this.statusOfLate(summary, periodMs, dueAtMs);
     return { source: rule ? 'rule' : 'estimate', prefix: rule?.prefix, periodSeconds, dueAtMs, status };
   }

@@ -5,7 +5,9 @@ import { OUTCOME, type Summary } from '../../clients/device-record.js';
 import type { Likeness } from './id-shapes.js';
 
 /** A chain has at least this many ids if they follow each other at a steady pace. */
-export const CHAIN_IDS_MIN = 8;
+const CHAIN_IDS_MIN = 16;
+/** This many of them must look alike. */
+export const ALIKE_IDS_MIN = 8;
 /** A chain without a steady pace needs more ids, and must have outlasted the first reports of a new fleet. */
 const UNSTEADY_IDS_MIN = 32;
 const UNSTEADY_MS_MIN = 86_400_000;
@@ -17,6 +19,12 @@ const RESOLUTION_MS = 1_000;
 /** An id is long-lived if its connection has lasted this many times as long as the median, and some seconds more. */
 const LONG_LIVED_FACTOR = 16;
 const LONG_LIVED_MARGIN_MS = 5_000;
+/** This share of a chain's ids shows how long its connections last, and how often they publish. */
+const TYPICAL_SHARE = 0.95;
+/** A sleeper misses at most this many cycles in a row, unless it is off. */
+const MISSED_CYCLES_MAX = 3;
+/** A sequence is stray beside one that has this many times as many ids. */
+const STRAY_FACTOR = 4;
 /** A dead connection that lingers has ended before this many further ids have begun. */
 const LINGERING_IDS_MAX = 4;
 /** A sample has a cycle if this share of the steps between its ids are multiples of it. */
@@ -30,7 +38,7 @@ export interface SingleId {
   readonly summary: Summary;
 }
 
-function startOf({ summary }: SingleId): number {
+export function startOf({ summary }: SingleId): number {
   return summary.timeline!.connectedAtMs;
 }
 
@@ -44,7 +52,7 @@ function openMsOf(id: SingleId): number {
   return id.summary.atMs - startOf(id);
 }
 
-function endOf(id: SingleId): number {
+export function endOf(id: SingleId): number {
   return id.summary.outcome === OUTCOME.CONNECTED ? Number.POSITIVE_INFINITY : startOf(id) + durationMsOf(id);
 }
 
@@ -63,7 +71,7 @@ function longLivedMsOf(ids: readonly SingleId[]): number {
   return medianOf(ids.map(openMsOf)) * LONG_LIVED_FACTOR + LONG_LIVED_MARGIN_MS;
 }
 
-function byStart(one: SingleId, other: SingleId): number {
+export function byStart(one: SingleId, other: SingleId): number {
   return startOf(one) - startOf(other);
 }
 
@@ -74,7 +82,10 @@ function sequencesOf(ids: readonly SingleId[]): SingleId[][] {
   const ended: SingleId[][] = [];
   for (const id of ids.toSorted(byStart)) {
     while (byEnd.length > 0 && endOf(byEnd.at(-1)!) <= startOf(id)) ended.push(sequenceOf.get(byEnd.pop()!)!);
-    const sequence = ended.pop() ?? [];
+    // A few ids that have overlapped a long sequence do not take its place.
+    const [last = [], previous = []] = [ended.at(-1), ended.at(-2)];
+    const isStray = previous.length > STRAY_FACTOR * last.length && overlap(last.at(-1)!, previous.at(-1)!);
+    const sequence = ended.splice(isStray ? -2 : -1, 1)[0] ?? [];
     sequence.push(id);
     sequenceOf.set(id, sequence);
   }
@@ -87,26 +98,59 @@ function haveEndedInTurn(ids: readonly SingleId[]): boolean {
   return later.filter((id, at) => ids[at]!.summary.atMs <= startOf(id)).length > later.length * STEADY_SHARE;
 }
 
+function overlap(one: SingleId, other: SingleId): boolean {
+  return startOf(one) < endOf(other) && startOf(other) < endOf(one);
+}
+
+/** Without a pace, only their behavior tells the ids of a chain from others. */
+class Habits {
+  private readonly durationMsMax: number;
+  private readonly publishesMax: number;
+
+  constructor(ids: readonly SingleId[]) {
+    const typical = (figureOf: (id: SingleId) => number) =>
+      Float64Array.from(ids, figureOf).sort()[Math.floor((ids.length - 1) * TYPICAL_SHARE)]!;
+    this.durationMsMax = 4 * typical(durationMsOf) + 2 * RESOLUTION_MS;
+    this.publishesMax =
+      2 *
+      Math.max(
+        1,
+        typical(({ summary }) => summary.timeline!.publishes),
+      );
+  }
+
+  suit(id: SingleId): boolean {
+    return durationMsOf(id) <= this.durationMsMax && id.summary.timeline!.publishes <= this.publishesMax;
+  }
+}
+
 /** The usual pause between the connections of a sequence. */
 class Pace {
   readonly isSteady: boolean;
   private readonly usualMs: number;
+  private readonly cycleMs: number;
   private readonly toleranceMs: number;
 
   constructor(ids: readonly SingleId[]) {
     const pauses = ids.slice(1).map((id, at) => pauseMs(ids[at]!, id));
     this.usualMs = medianOf(pauses);
-    this.toleranceMs = (this.usualMs + medianOf(ids.map(durationMsOf))) * TOLERANCE_SHARE + RESOLUTION_MS;
+    this.cycleMs = this.usualMs + medianOf(ids.map(durationMsOf));
+    this.toleranceMs = this.cycleMs * TOLERANCE_SHARE + RESOLUTION_MS;
     const usual = ids.filter((id, at) => this.isUsual(ids[at - 1], id));
     this.isSteady = usual.length >= pauses.length * STEADY_SHARE;
   }
 
   /** Returns whether an id comes when one is expected, and leaves room for its neighbours. */
   fits(before: SingleId | undefined, id: SingleId, after: SingleId | undefined): boolean {
+    if (!this.hasRoom(before, id, after)) return false;
+    if (this.isUsual(before, id) || this.isUsual(id, after)) return true;
+    return this.isUsual(before, id, MISSED_CYCLES_MAX) && this.isUsual(id, after, MISSED_CYCLES_MAX);
+  }
+
+  hasRoom(before: SingleId | undefined, id: SingleId, after: SingleId | undefined): boolean {
     const shortestMs = Math.max(0, this.usualMs - this.toleranceMs);
     if (before !== undefined && pauseMs(before, id) < shortestMs) return false;
-    if (after !== undefined && pauseMs(id, after) < shortestMs) return false;
-    return this.isUsual(before, id) || this.isUsual(id, after);
+    return after === undefined || pauseMs(id, after) >= shortestMs;
   }
 
   /** Returns whether an id lies between two others that keep the pace without it. */
@@ -114,9 +158,11 @@ class Pace {
     return this.isUsual(before, after) && !this.isUsual(before, id) && !this.isUsual(id, after);
   }
 
-  private isUsual(earlier: SingleId | undefined, later: SingleId | undefined): boolean {
+  private isUsual(earlier: SingleId | undefined, later: SingleId | undefined, missedMax = 0): boolean {
     if (earlier === undefined || later === undefined) return false;
-    return Math.abs(pauseMs(earlier, later) - this.usualMs) <= this.toleranceMs;
+    const lateMs = pauseMs(earlier, later) - this.usualMs;
+    const missed = Math.min(missedMax, Math.max(0, Math.round(lateMs / this.cycleMs)));
+    return Math.abs(lateMs - missed * this.cycleMs) <= this.toleranceMs;
   }
 }
 
@@ -146,6 +192,7 @@ export class ChainSample {
   /** The index behind the sample holds the latest further id. */
   private readonly size: number;
   private readonly longLivedMs: number;
+  private readonly habits: Habits;
   private readonly cycleMs: number | undefined;
   /** No id of the chain is further away from the sample. */
   private readonly reachMs: number;
@@ -155,6 +202,7 @@ export class ChainSample {
     this.starts = chain.map(startOf);
     this.ends = chain.map(endOf);
     this.longLivedMs = longLivedMsOf(chain);
+    this.habits = new Habits(chain);
     const steps = this.starts.slice(1).map((ms, at) => ms - this.starts[at]!);
     this.cycleMs = cycleMsOf(steps.sort((one, other) => one - other));
     this.reachMs = 2 * (steps.at(-1) ?? 0);
@@ -170,15 +218,15 @@ export class ChainSample {
     });
   }
 
-  /** Returns whether an id is short-lived, overlaps no other, and keeps the pace if there is one. */
+  /** Returns whether an id is short-lived, behaves like the sample, overlaps no other, and keeps the pace if there is one. */
   private fits(id: SingleId): boolean {
     const { starts, cycleMs } = this;
     const startMs = startOf(id);
     const at = partitionPoint(starts, ms => ms < startMs);
     const beforeMs = starts[at - 1] ?? Number.NEGATIVE_INFINITY;
     const afterMs = starts[starts[at] === startMs ? at + 1 : at] ?? Number.POSITIVE_INFINITY;
-    if (openMsOf(id) > this.longLivedMs || (this.ends[at - 1] ?? 0) > startMs || endOf(id) > afterMs)
-      return false;
+    if (openMsOf(id) > this.longLivedMs || !this.habits.suit(id)) return false;
+    if ((this.ends[at - 1] ?? 0) > startMs || endOf(id) > afterMs) return false;
     return [startMs - beforeMs, afterMs - startMs].some(
       ms => ms <= this.reachMs && (cycleMs === undefined || isMultiple(ms, cycleMs)),
     );
@@ -201,6 +249,20 @@ function insertFitting(
   });
 }
 
+/** Leaves out each id that overlaps a stray one which could take its place, because either may be a fixed id. */
+function withoutContested(chain: readonly SingleId[], pace: Pace, strays: readonly SingleId[]): SingleId[] {
+  const habits = new Habits(chain);
+  const contested = new Set<SingleId>();
+  for (const stray of strays) {
+    const next = partitionPoint(chain, one => startOf(one) < startOf(stray));
+    for (const at of [next - 1, next]) {
+      if (chain[at] === undefined || !overlap(chain[at], stray) || !habits.suit(stray)) continue;
+      if (!pace.isSteady || pace.fits(chain[at - 1], stray, chain[at + 1])) contested.add(chain[at]);
+    }
+  }
+  return chain.filter(id => !contested.has(id));
+}
+
 /**
  * Returns the chains among some ids, each in the order of time. The evidence is the short-lived ids that look alike. Another
  * id joins a chain only where it keeps the pace, and a name only between two ids.
@@ -216,16 +278,33 @@ export function chainsOf(byLikeness: ReadonlyMap<Likeness, readonly SingleId[]>)
     ...(byLikeness.get('short') ?? []),
     ...alike.filter(id => openMsOf(id) > longLivedMs),
   ];
-  return sequencesOf(alike.filter(id => openMsOf(id) <= longLivedMs)).flatMap(ids => {
-    if (ids.length < CHAIN_IDS_MIN) return [];
-    if (!haveEndedInTurn(ids)) return [];
-    const pace = new Pace(ids);
-    const hasLasted = startOf(ids.at(-1)!) - startOf(ids[0]!) >= UNSTEADY_MS_MIN;
-    if (!pace.isSteady) return hasLasted && ids.length >= UNSTEADY_IDS_MIN ? [ids] : [];
-    const chain = ids.filter((id, at) => !pace.isExtra(ids[at - 1], id, ids[at + 1]));
+  const sequences = sequencesOf(alike.filter(id => openMsOf(id) <= longLivedMs));
+  const chainOf = (ids: SingleId[], pace: Pace): SingleId[] => {
+    if (!pace.isSteady) {
+      const hasLasted = startOf(ids.at(-1)!) - startOf(ids[0]!) >= UNSTEADY_MS_MIN;
+      const habits = new Habits(ids);
+      return hasLasted && ids.length >= UNSTEADY_IDS_MIN ? ids.filter(id => habits.suit(id)) : [];
+    }
+    // Of two ids that are too close to each other, either may be a fixed one.
+    const spaced = ids
+      .filter((id, at) => !pace.isExtra(ids[at - 1], id, ids[at + 1]))
+      .filter((id, at, all) => pace.hasRoom(all[at - 1], id, all[at + 1]));
+    const chain: SingleId[] = [];
+    for (const [at, id] of spaced.entries())
+      (pace.fits(spaced[at - 1], id, spaced[at + 1]) ? chain : unplaced).push(id);
     // One id may be the neighbour that the next one needs, on either side.
     unplaced = insertFitting(chain, pace, unplaced.sort(byStart), mayStand);
     unplaced = insertFitting(chain, pace, unplaced.reverse(), mayStand);
-    return [chain];
-  });
+    return chain;
+  };
+  const found = sequences
+    .filter(ids => ids.length >= ALIKE_IDS_MIN && haveEndedInTurn(ids))
+    .flatMap(ids => {
+      const pace = new Pace(ids);
+      const chain = chainOf(ids, pace);
+      return chain.length < CHAIN_IDS_MIN ? [] : { chain, pace };
+    });
+  const chained = new Set(found.flatMap(({ chain }) => chain));
+  const strays = alike.filter(id => !chained.has(id));
+  return found.map(({ chain, pace }) => withoutContested(chain, pace, strays)).filter(ids => ids.length > 1);
 }

@@ -21,6 +21,10 @@ const VOWEL_SHARE = 1 / 5;
 /** Serial numbers mostly differ from the next one by this much at most. */
 const SERIAL_STEP_MAX = 2;
 
+const MAC_ADDRESS = /^[\da-f]{12}$/i;
+/** The lowest bit of a device's first byte is zero. Some firmware prints the bytes in reverse order. */
+const UNICAST = [/^.[02468ace]/i, /[02468ace]$/i];
+
 /** A `short` tail may be a random number without its leading zeros. A `name` has the right shape, but may have been chosen by a person. */
 export type Likeness = 'alike' | 'short' | 'name' | 'different';
 
@@ -66,6 +70,33 @@ function areSerialNumbers(tails: readonly string[]): boolean {
   return close.length >= numbers.length / 2;
 }
 
+function areMacAddresses(tails: readonly string[]): boolean {
+  return UNICAST.some(unicast => tails.every(tail => MAC_ADDRESS.test(tail) && unicast.test(tail)));
+}
+
+export function mayBeRandom(tail: string): boolean {
+  return tail.length >= TAIL_LENGTH_MIN && !readsLikeName(tail);
+}
+
+/** Returns false for a tail that may be a short number, a MAC address, or words with digits between them. */
+export function isSurelyRandom(tail: string): boolean {
+  if (tail.length < LONG_TAIL_LENGTH || MAC_ADDRESS.test(tail)) return false;
+  return HEXADECIMAL.test(tail) || tail.match(/[A-Z]?[a-z]+|[A-Z]+|\d+/g)!.length > tail.length / 3;
+}
+
+/**
+ * Returns whether one firmware may have drawn two tails. Serial numbers of one batch begin alike. With `isProven`, the first
+ * tail is known to be random, and the second may be a number that lacks more leading zeros.
+ */
+export function mayBeDrawnAlike(one: string, other: string, isProven: boolean): boolean {
+  const [shorter, longer] = one.length < other.length ? [one, other] : [other, one];
+  if (HEXADECIMAL.test(one) !== HEXADECIMAL.test(other)) return false;
+  if (!isProven && longer.startsWith(shorter.slice(0, longer.length / 2))) return false;
+  const mayLack = longer.length >= LONG_TAIL_LENGTH && !longer.startsWith('0') && !MAC_ADDRESS.test(longer);
+  const lackingMax = isProven ? longer.length / 2 : LACKING_DIGITS_MAX - 1;
+  return longer.length - shorter.length <= (mayLack ? lackingMax : 0);
+}
+
 /** The length and the alphabet of the tails that one firmware draws. */
 export class TailShape {
   private readonly length: number;
@@ -80,15 +111,15 @@ export class TailShape {
     this.isPadded = this.isHexadecimal && hexadecimal.some(tail => tail.startsWith('0'));
   }
 
-  /** Returns the shapes that at least `countMin` tails have, the most common first. Names and serial numbers have none. */
+  /** Returns the shapes that at least `countMin` tails have, the most common first. Names, serial numbers and MAC addresses have none. */
   static allOf(tails: readonly string[], countMin: number): TailShape[] {
     const byLength = new Map<number, string[]>();
     for (const tail of tails) {
-      if (tail.length < TAIL_LENGTH_MIN || readsLikeName(tail)) continue;
+      if (!mayBeRandom(tail)) continue;
       if (byLength.get(tail.length)?.push(tail) === undefined) byLength.set(tail.length, [tail]);
     }
     return [...byLength.values()]
-      .filter(alike => alike.length >= countMin && !areSerialNumbers(alike))
+      .filter(alike => alike.length >= countMin && !areSerialNumbers(alike) && !areMacAddresses(alike))
       .sort((one, other) => other.length - one.length)
       .map(alike => new TailShape(alike));
   }

@@ -53,6 +53,7 @@ export class Ranking implements DeviceVisitor {
     overdueByEstimate: 0,
     possiblyOverdue: 0,
     inGrace: 0,
+    changingIds: 0,
     recorded: 0,
     recordedConnected: 0,
     gone: 0,
@@ -85,14 +86,16 @@ export class Ranking implements DeviceVisitor {
     this.countOverdue(this.expectations.of(key, summary));
     if (folded === undefined) this.countRecord(key, summary);
     if (isWhole) this.count(key, summary);
+    if (this.settings.view === 'changing-ids') return;
     if (isWhole || this.isOfLateDevices) this.rank(key, summary, folded, false);
   }
 
   changingId(key: string, summary: Summary): void {
     this.countRecord(key, summary);
-    if (this.settings.fold) return;
-    this.count(key, summary);
-    if (!this.isOfLateDevices) this.rank(key, summary, undefined, true);
+    this.counts.changingIds++;
+    const { fold, view } = this.settings;
+    if (!fold) this.count(key, summary);
+    if (view === 'changing-ids' || !(fold || this.isOfLateDevices)) this.rank(key, summary, undefined, true);
   }
 
   /** Returns the highest devices. */
@@ -117,6 +120,8 @@ export class Ranking implements DeviceVisitor {
         const expected = this.expectations.of(key, summary);
         return expected?.status === 'grace' ? -expected.dueAtMs : undefined;
       }
+      case 'changing-ids':
+        return atMs;
       case 'gone': {
         const rank = Math.min(outcome, OUTCOME.LOST) * (STANDING.ESTABLISHED + 1) + standing;
         return isGone(summary, nowMs) ? rank * CLASS_SCORE + atMs : undefined;

@@ -84,7 +84,8 @@ export class Survey {
 
   /** Passes the devices whose keys have a prefix to a visitor. */
   async scan(keyPrefix: string, visitor: DeviceVisitor): Promise<void> {
-    const ids = new ChangingIds(this.bytesMax, this.expectations.rules, visitor);
+    const { rules, outages } = this.expectations;
+    const ids = new ChangingIds(this.bytesMax, rules, visitor, outages);
     await joinRows(this.sources(keyPrefix), keyPrefix, (key, summary) => ids.add(key, summary), nextTurn);
     ids.finish();
   }

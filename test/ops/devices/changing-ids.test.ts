@@ -7,12 +7,8 @@ import { Rules } from '../../../src/ops/devices/rules.js';
 import { SLOW } from '../../e2e/tiers.js';
 import { cases, randomFor } from '../../seed.js';
 import { DAY, Fleet, HOUR, MINUTE, SECOND, type SimulatedConnection, START_MS } from '../overdue/fleet.js';
+import { drawn, type Random, TAILS } from './id-tails.js';
 
-type Random = ReturnType<typeof randomFor>;
-
-const BASE_62 = '0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ';
-const drawn = (random: Random, base: number, length: number) =>
-  Array.from({ length }, () => BASE_62[random.below(base)]).join('');
 const hashOf = (turn: number) => ((turn * 2_654_435_761) % 2 ** 24).toString(16).padStart(6, '0');
 
 /** Lets a device wake each minute with a new id. */
@@ -175,11 +171,11 @@ describe('a device with changing ids', () => {
 
   it('is one sender among the loudest, and stays apart from other addresses', async () => {
     const fleet = new Fleet(1);
-    for (let turn = 0; turn < 25; turn++, fleet.nowMs += SECOND)
-      fleet.visit(`mosq-${hashOf(turn)}`, 0, `10.0.0.${turn < 15 ? 1 : 2}`);
+    for (let turn = 0; turn < 50; turn++, fleet.nowMs += SECOND)
+      fleet.visit(`mosq-${hashOf(turn)}`, 0, `10.0.0.${turn < 30 ? 1 : 2}`);
     expect((await fleet.rank({ view: 'messages-in', fold: true })).items).toMatchObject([
-      { folded: { ids: 15 }, traffic: { messagesIn: 14 } },
-      { folded: { ids: 10 } },
+      { folded: { ids: 30 }, traffic: { messagesIn: 27 } },
+      { folded: { ids: 20 } },
     ]);
   });
 
@@ -237,15 +233,6 @@ it('finds the stem of an id, and of the beginning of one', () => {
 });
 
 describe('generated fleets', () => {
-  /** The tails of real client libraries and of common example code. */
-  const TAILS: ((random: Random) => string)[] = [
-    random => drawn(random, 16, 8),
-    random => random.below(2 ** 28).toString(16),
-    random => drawn(random, 36, 4) + drawn(random, 10, 1) + drawn(random, 36, 4),
-    random => drawn(random, 62, 18),
-    random => String(random.u32()),
-    random => [8, 4, 4, 4, 12].map(length => drawn(random, 16, length)).join('-'),
-  ];
   const NAMES = ['kitchen', 'garage', 'test', 'basement', 'workshop1', 'LivingRoom', 'bed2', 'hall'];
   const PERIOD_MS_MAX = MINUTE;
   const RULE_MS = 3 * PERIOD_MS_MAX;

@@ -28,7 +28,7 @@ const KINDS: Record<string, Kind> = {
   'buoy-': { periodMs: 6 * HOUR, missed: 0.05, leaves: 1 },
   'door-': { periodMs: 30 * MINUTE, missed: 0, leaves: 1, pattern: 'random', ruleMs: 12 * HOUR },
   'desk-': { periodMs: MINUTE, missed: 0, leaves: 0.3, pattern: 'office hours', ruleMs: 16 * HOUR },
-  'lamp-': { periodMs: MINUTE, missed: 0.02, leaves: 0.02, pattern: 'changing ids' },
+  'lamp-': { periodMs: MINUTE, missed: 0.02, leaves: 0.002, pattern: 'changing ids' },
 };
 
 type Random = ReturnType<typeof randomFor>;
@@ -61,8 +61,7 @@ class Device {
     const { kind, random } = this;
     while (this.nextMs + 3 * SECOND <= Math.min(untilMs, this.deathMs)) {
       fleet.nowMs = this.nextMs;
-      const id =
-        kind.pattern === 'changing ids' && !this.connection ? `lamp-${2 ** 32 + random.u32()}` : this.id;
+      const id = kind.pattern === 'changing ids' && !this.connection ? `lamp-${random.u32()}` : this.id;
       this.connection ??= fleet.connect(id, random.below(fleet.nodes.length), this.address);
       for (let count = 0; count < (kind.messages ?? 1); count++, fleet.nowMs += SECOND)
         fleet.publish(this.connection);
@@ -140,8 +139,7 @@ it.for([1, 3])(
       for (const device of devices) if (!dead.has(device.id)) countsOf(device.id).healthy++;
       for (const blamed of ids.filter(one => !dead.has(one)))
         if (blamed.startsWith('desk-') && atMs < START_MS + DAY + MINUTE) firstNights++;
-        // A lamp's first ids are like those of dead devices, until there are enough for a chain.
-        else if (!blamed.startsWith('lamp-') || atMs > START_MS + DAY) countsOf(blamed).blamed++;
+        else countsOf(blamed).blamed++;
     }
     const shares = [...kinds].map(([prefix, { healthy, blamed }]) => [prefix, blamed / healthy] as const);
     const total = (field: string) => [...kinds.values()].reduce((sum, counts) => sum + counts[field], 0);
@@ -157,6 +155,7 @@ it.for([1, 3])(
     );
     expect(found / periodic.length).toBeGreaterThanOrEqual(0.95);
     expect(total('blamed') / total('healthy')).toBeLessThan(0.005);
+    // A lamp's first id is like any other device's until a second one has replaced it.
     expect(kinds.get('lamp-').blamed / kinds.get('lamp-').healthy).toBeLessThan(0.001);
     // Nothing tells the first night of a device with office hours from its death. The manual says so.
     expect(firstNights).toBeGreaterThan(0);

@@ -1,5 +1,4 @@
-import type { ByteReader, ByteWriter } from '../base/bytes.js';
-import { NO_BYTES } from '../base/bytes.js';
+import { ByteReader, type ByteWriter, NO_BYTES } from '../base/bytes.js';
 import { TIME_MAX_MS } from '../base/common-time.js';
 import { readUtf8 } from '../base/short-text.js';
 import type { Status } from './contract.js';
@@ -21,6 +20,12 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  *   or a quota. The topic then has no message. A message at QoS 0 may be flushed a second
  *   after its reply.
  * - The reply is GONE if a newer connection with the same client id has set the topic (fence.ts).
+ *
+ * RETAIN_BATCH, which only a standalone node sends
+ *   request: any number of blobs, each the body of a RETAIN_SET with a payload and without a deduplication id or a stamp
+ *   reply:   u8 STATUS, [after OK, any number of (u32 index of a request, blob its reply)]
+ * - All requests have the same tenant, quotas and time. OK lists the replies that are more than a bare OK. Any other status is
+ *   the reply to each request.
  *
  * RETAIN_LOOKUP
  *   request: text tenant, u53 nowMs, u32 messagesMax, u32 bytesMax, cursor of the first filter (empty at first),
@@ -220,6 +225,30 @@ export class RetainReader {
   get tenant(): string {
     return readUtf8(this.bytes, this.tenantAt, this.messageAt);
   }
+}
+
+/** Calls `visit` with the body of each request in a RETAIN_BATCH. It leaves the reader's position as it is. */
+export function forEachSet(
+  { bytes, position, end }: ByteReader,
+  visit: (set: ByteReader, index: number) => void,
+): void {
+  const set = new ByteReader();
+  for (let at = position, index = 0; at < end; index++) {
+    const start = at + 4;
+    at = start + set.over(bytes, at, end).u32();
+    visit(set.over(bytes, start, at), index);
+  }
+}
+
+export function writePartReply(writer: ByteWriter, index: number, reply: Uint8Array): void {
+  writer.u32(index).blob(reply);
+}
+
+/** Reads the rest of the reply OK to a RETAIN_BATCH, and returns the listed replies in the order of their requests. */
+export function readPartReplies(reader: ByteReader): { index: number; reply: Uint8Array }[] {
+  const parts = [];
+  while (reader.remaining > 0) parts.push({ index: reader.u32(), reply: reader.blob() });
+  return parts.sort((one, other) => one.index - other.index);
 }
 
 export function writeExceededQuota(writer: ByteWriter, quota: RetainQuota): void {

@@ -65,14 +65,25 @@ export class Admissions {
     this.fitting = { limits: { messagesMax: limits.messagesMax, bytesMax: UNLIMITED }, clearsFirst: false };
   }
 
+  /** Returns the limits for requests of this total size without quotas, if all of them certainly fit. */
+  limitsIfFitting(bytes: number, proposer: RangeProposer<RetainCoprocessor>): RetainLimits | undefined {
+    const spareBytes = this.leftBytes(proposer) - STORED_PER_PROPOSED * (bytes + proposer.unappliedBytes);
+    return spareBytes > KEY_BYTES_MAX ? this.fitting.limits : undefined;
+  }
+
+  private leftBytes(proposer: RangeProposer<RetainCoprocessor>): number {
+    let leftBytes = this.limits.bytesMax;
+    for (const { bytes } of proposer.coprocessors) leftBytes -= bytes;
+    if (this.limitLeeway !== null && leftBytes >= 0 && proposer.hasAllRanges) this.limitLeeway = null;
+    return leftBytes;
+  }
+
   /** Decides from the local replicas. The messages that are proposed and not applied yet do not count against a quota. */
   decide(request: SetRequest, proposer: RangeProposer<RetainCoprocessor>): Admission | Refusal {
     const { tenant, message, messageBytes, deduplicationId, quotas } = request;
     if (message.payload.length === 0) return this.fitting;
     const { coprocessors } = proposer;
-    let leftBytes = this.limits.bytesMax;
-    for (const { bytes } of coprocessors) leftBytes -= bytes;
-    if (this.limitLeeway !== null && leftBytes >= 0 && proposer.hasAllRanges) this.limitLeeway = null;
+    const leftBytes = this.leftBytes(proposer);
     const spareBytes = leftBytes - messageBytes - STORED_PER_PROPOSED * proposer.unappliedBytes;
     if (spareBytes > KEY_BYTES_MAX && quotas === undefined) return this.fitting;
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic);

@@ -7,7 +7,7 @@ import { writeRetain } from '../contract/retain.js';
 import { writeStep } from '../kv/coprocessor/import-progress.js';
 import { readSetter } from './setter.js';
 
-export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3, PLACE: 4, WILL: 5 } as const;
+export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3, PLACE: 4, WILL: 5, SET_BATCH: 6 } as const;
 
 export interface RetainLimits {
   readonly messagesMax: number;
@@ -20,6 +20,11 @@ export const SET_HEAD_BYTES = 1 + 8 + 8;
 /** Starts a SET, which replaces a topic's message: u53 messagesMax, u53 bytesMax. The body of RETAIN_SET follows [u8 STATUS]. */
 export function beginSet(writer: ByteWriter, { messagesMax, bytesMax }: RetainLimits): ByteWriter {
   return writer.u8(RETAIN_COMMAND.SET).u53(messagesMax).u53(bytesMax);
+}
+
+/** Starts a SET_BATCH, from range version 15 on. It has the head of a SET. The body of RETAIN_BATCH follows [u8 STATUS for each]. */
+export function beginSetBatch(writer: ByteWriter, { messagesMax, bytesMax }: RetainLimits): ByteWriter {
+  return writer.u8(RETAIN_COMMAND.SET_BATCH).u53(messagesMax).u53(bytesMax);
 }
 
 export function readSetLimits(reader: ByteReader): { messagesMax: number; bytesMax: number } {

@@ -8,6 +8,7 @@ import { PHASE, type Placement, readPlacement } from '../contract/placement.js';
 import {
   beginPage,
   endPage,
+  forEachSet,
   isDeparture,
   isPlain,
   isStatusLookup,
@@ -158,18 +159,23 @@ export class RetainCoprocessor implements Coprocessor {
 
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const command = input.u8();
-    if (command === RETAIN_COMMAND.SET) {
+    if (command === RETAIN_COMMAND.SET) this.applySet(readSetLimits(input), input, writer, output);
+    else if (command === RETAIN_COMMAND.SET_BATCH) {
       const limits = readSetLimits(input);
-      const { tenant, deduplicationId } = this.request.over(input);
-      const firstAttempt = deduplicationId === 0 ? undefined : this.seenIds.get(deduplicationId, writer);
-      const firstMs = firstAttempt?.length ? this.reader.over(firstAttempt).u53() : undefined;
-      const status = this.placements.isMovedOut(tenant) ? STATUS.NO_QUORUM : this.set(limits, tenant, writer);
-      output.u8(status);
-      if (status === STATUS.OK && firstMs !== undefined) output.u53(firstMs);
+      forEachSet(input, set => this.applySet(limits, set, writer, output));
     } else if (command === RETAIN_COMMAND.ADD) output.u8(this.add(input, writer));
     else if (command === RETAIN_COMMAND.PLACE) this.applyPlacement(readPlacement(input), writer);
     else if (command === RETAIN_COMMAND.WILL) this.openWills.apply(input, writer);
     else for (const { tenant, key } of readExpire(input)) this.expire(tenant, key, writer);
+  }
+
+  private applySet(limits: RetainLimits, input: ByteReader, writer: KvWriter, output: ByteWriter): void {
+    const { tenant, deduplicationId } = this.request.over(input);
+    const firstAttempt = deduplicationId === 0 ? undefined : this.seenIds.get(deduplicationId, writer);
+    const firstMs = firstAttempt?.length ? this.reader.over(firstAttempt).u53() : undefined;
+    const status = this.placements.isMovedOut(tenant) ? STATUS.NO_QUORUM : this.set(limits, tenant, writer);
+    output.u8(status);
+    if (status === STATUS.OK && firstMs !== undefined) output.u53(firstMs);
   }
 
   /** A message at QoS 0 gets no acknowledgement. An operator waits for a deletion, and a store for its will. */

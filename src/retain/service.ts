@@ -31,12 +31,15 @@ import { beginScanStep } from '../kv/engine/scan-time.js';
 import { copyOf, KIND_TOPIC, SERVICE } from '../kv/keys.js';
 import { contains, wholeService } from '../kv/kv.js';
 import { type DueJob, type DueWork, STEP_UNITS } from '../kv/propose/due-work.js';
-import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../kv/propose/range-proposer.js';
+import { type RangeProposer, type RangeProposerOwner, RangeRequest } from '../kv/propose/range-proposer.js';
 import type { WriteBarrier } from '../kv/propose/write-barrier.js';
+import { BATCHES_VERSION } from '../kv/replicated/records.js';
 import { Admissions, type Refusal, UNLIMITED } from './admission.js';
+import { BatchReplies } from './batch-replies.js';
 import type { RetainLimits } from './commands.js';
 import {
   beginSet,
+  beginSetBatch,
   beginWill,
   placeCommand,
   RETAIN_COMMAND,
@@ -127,6 +130,9 @@ export class RetainService implements RangeProposerOwner {
   private readonly times: RequestTimes;
   /** The refused messages whose topics are being cleared, by peer and call id. Each has a command in the proposer. */
   private readonly refusals = new Map<number, Map<number, Refusal>>();
+  private readonly batches = new BatchReplies((peer, callId, exceptions) =>
+    this.reply(peer, callId, STATUS.OK, exceptions),
+  );
   private readonly frame = new ByteWriter(64 * 1024);
   private readonly details = new ByteWriter(16);
   private readonly reader = new ByteReader();
@@ -167,6 +173,7 @@ export class RetainService implements RangeProposerOwner {
     this.refused.take(one => one.peer === peer);
     this.parked.delete(peer);
     this.refusals.delete(peer);
+    this.batches.peerLost(peer);
   }
 
   /** Proposes a command for whose result no caller waits. */
@@ -199,7 +206,7 @@ export class RetainService implements RangeProposerOwner {
   }
 
   owns(op: Op): boolean {
-    return op === OP.RETAIN_SET || op === OP.RETAIN_LOOKUP || op === OP.RETAIN_WILL;
+    return op === OP.RETAIN_SET || op === OP.RETAIN_BATCH || op === OP.RETAIN_LOOKUP || op === OP.RETAIN_WILL;
   }
 
   /** Returns true if a request concerns a topic that each node stores for itself. */
@@ -225,6 +232,7 @@ export class RetainService implements RangeProposerOwner {
   /** Handles a request from an mqtt thread. `body` need only be valid during the call. */
   handle(peer: number, op: Op, callId: number, body: ByteReader): void {
     if (op === OP.RETAIN_SET) return this.set(peer, callId, body);
+    if (op === OP.RETAIN_BATCH) return this.setBatch(peer, callId, body);
     if (op === OP.RETAIN_WILL) return this.changeWill(peer, callId, body);
     const dueMs = this.options.clock.monotonicMs() + TIMINGS.retainedLookupMs;
     const isEarly = this.range === undefined;
@@ -249,6 +257,25 @@ export class RetainService implements RangeProposerOwner {
     if (proposer.isFull) return this.reply(peer, callId, STATUS.NO_QUORUM);
     beginWill(proposer.begin(peer, callId)).raw(body.bytes, body.position, body.end);
     proposer.end(callId === 0 && proposer.ranges.length === 1);
+  }
+
+  /** A batch is one command, unless its messages need decisions or ranges of their own. */
+  private setBatch(peer: number, callId: number, body: ByteReader): void {
+    const { proposer } = this;
+    const { bytes, position, end } = body;
+    const { version } = proposer.directory;
+    const first = this.request.over(new ByteReader(new ByteReader(bytes, position, end).blob())).readRest();
+    const isPlain =
+      first.quotas === undefined &&
+      !isSys(first.message.topic) &&
+      this.times.correctedFence(first) === undefined;
+    const takesBatch = version >= BATCHES_VERSION && proposer.ranges.length === 1 && !proposer.isFull;
+    const limits =
+      isPlain && takesBatch ? this.admissions.limitsIfFitting(end - position, proposer) : undefined;
+    if (limits === undefined)
+      return this.batches.split(peer, callId, body, (id, set) => this.set(peer, id, set));
+    beginSetBatch(proposer.begin(peer, callId), limits).raw(bytes, position, end);
+    proposer.end();
   }
 
   private set(peer: number, callId: number, body: ByteReader): void {
@@ -327,13 +354,24 @@ export class RetainService implements RangeProposerOwner {
       const key = this.keyOf(command, SET_HEAD_BYTES);
       const limits = this.limitsFor(command, proposer.coprocessorFor(key));
       proposer.forward(rangeRequest, key, writer => beginSet(writer, limits).raw(command, SET_HEAD_BYTES));
-    } else if (command[0] === RETAIN_COMMAND.ADD) {
+    } else if (command[0] === RETAIN_COMMAND.SET_BATCH) this.routeSingly(rangeRequest);
+    else if (command[0] === RETAIN_COMMAND.ADD) {
       const key = copyOf(this.keyOf(command, STEP_END));
       proposer.scatter(rangeRequest, all, (writer, _, range) =>
         writer.raw(command, 0, contains(range, key) ? command.length : STEP_END),
       );
     } else if (command[0] === RETAIN_COMMAND.WILL) proposer.forward(rangeRequest, all.start);
     else proposer.scatter(rangeRequest, all, writer => writer.raw(command));
+  }
+
+  /** Turns a SET_BATCH into SETs, because its range has split. */
+  private routeSingly({ caller, callId, command }: RangeRequest): void {
+    const batch = new ByteReader(command, 1);
+    const limits = readSetLimits(batch);
+    this.batches.split(caller, caller === SELF ? 0 : callId, batch, (id, { bytes, position, end }) => {
+      const set = beginSet(new ByteWriter(SET_HEAD_BYTES + end - position), limits).raw(bytes, position, end);
+      this.route(new RangeRequest(caller, id, set.view()));
+    });
   }
 
   /**
@@ -370,18 +408,24 @@ export class RetainService implements RangeProposerOwner {
 
   applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
     if (peer === SELF) return;
-    const { bytes, position, end } = command;
-    if (bytes[position] === RETAIN_COMMAND.WILL) return this.reply(peer, callId, STATUS.OK);
-    const status = output === undefined ? this.inferStatus(command) : (output.u8() as Status);
+    const kind = command.u8();
+    if (kind === RETAIN_COMMAND.WILL) return this.reply(peer, callId, STATUS.OK);
+    command.skip(SET_HEAD_BYTES - 1);
+    if (kind === RETAIN_COMMAND.SET) return this.answerSet(peer, callId, command, output);
+    const statuses = output?.raw(output.remaining);
+    if (this.options.overtaken.isEmpty && statuses?.every(status => status === STATUS.OK))
+      return this.reply(peer, callId, STATUS.OK);
+    let index = 0;
+    this.batches.split(peer, callId, command, (id, set) =>
+      this.answerSet(peer, id, set, statuses && new ByteReader(statuses, index, ++index)),
+    );
+  }
+
+  private answerSet(peer: number, callId: number, set: ByteReader, output: ByteReader | undefined): void {
+    const status = output === undefined ? this.inferStatus(set) : (output.u8() as Status);
     if (status === STATUS.NO_QUORUM) this.refuseLater(peer, callId, TIMINGS.refuseAfterMs);
     else if (status !== STATUS.OK || callId === 0) this.reply(peer, callId, status);
-    else
-      this.reply(
-        peer,
-        callId,
-        status,
-        this.detailsOf(this.reader.over(bytes, position + SET_HEAD_BYTES, end), output),
-      );
+    else this.reply(peer, callId, status, this.detailsOf(set, output));
   }
 
   /** Returns the rest of the reply OK to a request that was applied. It is valid until the next call. */
@@ -401,10 +445,9 @@ export class RetainService implements RangeProposerOwner {
   }
 
   /** Infers the status of a SET that was applied but whose output was lost. */
-  private inferStatus(command: ByteReader): Status {
+  private inferStatus(set: ByteReader): Status {
     if (!this.proposer.hasAllRanges) return STATUS.UNAVAILABLE;
-    command.skip(SET_HEAD_BYTES);
-    const { tenant } = this.request.over(command);
+    const { tenant } = this.request.over(this.reader.over(set.bytes, set.position, set.end));
     return isMovedOutInAny(this.proposer.coprocessors, tenant) ? STATUS.NO_QUORUM : STATUS.OK;
   }
 
@@ -434,7 +477,8 @@ export class RetainService implements RangeProposerOwner {
       .u8(isRefused ? STATUS.LIMIT : status);
     if (isRefused && refusal !== 'limit') writeExceededQuota(frame, refusal);
     if (!isRefused) frame.raw(details);
-    this.options.send(peer, frame.bytes, 0, frame.length);
+    if (BatchReplies.isPart(callId)) this.batches.add(peer, callId, frame.bytes, STATUS_AT, frame.length);
+    else this.options.send(peer, frame.bytes, 0, frame.length);
   }
 
   /** Proposes an import step for a retained message, which never replaces a newer message. */

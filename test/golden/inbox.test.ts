@@ -1097,3 +1097,14 @@ world.step('a message expires in the queue of an absent client', () => {
   holder.ranges.inbox.proposer.submitIn(wholeService(SERVICE.SESSIONS), command);
   world.settle();
 });
+
+world.step('a batch of retained messages is one command', () => {
+  startAnew(0xe9, 15);
+  holder.call(OP.RETAIN_BATCH, writer => {
+    for (const topic of ['plant/one', 'plant/two']) {
+      const request = new ByteWriter();
+      writeRetain(request, TENANT, message(topic, 'kept', { publishedAtMs: world.nowMs }));
+      writer.blob(request.view());
+    }
+  });
+});

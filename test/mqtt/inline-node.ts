@@ -60,7 +60,7 @@ const NODE = 'node-a';
 const MAIN = 0;
 const HASH_SEED = 7;
 const TICK_MS = 100;
-const BRINGS_MESSAGES: ReadonlySet<number> = new Set([OP.INBOX_INSERT, OP.RETAIN_SET]);
+const BRINGS_MESSAGES: ReadonlySet<number> = new Set([OP.INBOX_INSERT, OP.RETAIN_SET, OP.RETAIN_BATCH]);
 const OPENING_TURNS_MAX = 16;
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
 const NO_NODES = { peers: () => [], request: () => undefined, respond: () => undefined };

@@ -1,5 +1,4 @@
-import { assert } from '../../base/assert.js';
-import type { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { DROP_TEXTS } from '../../contract/drops.js';
 import { type ConnectionStamp, isNewer } from '../../contract/fence.js';
@@ -8,6 +7,7 @@ import {
   departureFence,
   type RetainFence,
   readExceededQuota,
+  readPartReplies,
   SET_BY,
   writeRetain,
   writeRetainRest,
@@ -66,27 +66,33 @@ export class Retains {
     } else this.write(publication, this.overtaken.watch(publication, this.qos0CallOf(source), false), 0);
   }
 
-  /** Each message has a request of its own, because ranges divide by topic, and each topic may meet a limit. */
+  /**
+   * In a cluster, an unanswered write must be found by its topic (overtaken-writes.ts). A full disk refuses a whole request,
+   * but must not refuse a deletion. In both cases, each message has a request of its own.
+   */
   private setBatch(batch: Publication, source: Source): void {
-    // In a cluster, an unanswered write must be found by its topic (overtaken-writes.ts).
-    if (this.overtaken.compareTime !== null) return new Slices(batch).singly(one => this.set(one, source));
+    if (this.overtaken.compareTime !== null || hasDeletion(batch))
+      return new Slices(batch).singly(one => this.set(one, source));
+    batch.waits++;
+    new BatchCall(this, batch, source).send();
+  }
+
+  sendBatch(batch: Publication, call: Call): void {
     const { caller, retainedPrefixes } = this.router;
     const { buffer } = batch;
     const { name, retainStore, account } = batch.topic!.tenant;
     const head = batch.toMessageHead(this.message);
     head.origin = null;
-    let index = 0;
+    const frame = caller.begin(OP.RETAIN_BATCH, call);
     forEachPacket(batch, packet => {
-      if (packet.payloadEnd > packet.payloadStart)
-        retainedPrefixes?.add(name, buffer, packet.topicStart, packet.topicEnd);
-      const frame = caller.begin(OP.RETAIN_SET, new PartCall(this, batch, source, index)).text(name);
-      writeMessageIn(frame, head, buffer, packet, 0);
+      retainedPrefixes?.add(name, buffer, packet.topicStart, packet.topicEnd);
+      const start = frame.u32(0).length;
+      writeMessageIn(frame.text(name), head, buffer, packet, 0);
       writeRetainRest(frame, 0, account?.policy.quotas);
-      if (++index < batch.count) caller.send(retainStore);
-      else caller.sendAhead(retainStore);
+      frame.bytes.writeUInt32LE(frame.length - start, start - 4);
     });
-    batch.waits += batch.count;
-    this.sentCount += batch.count;
+    caller.sendAhead(retainStore);
+    this.sentCount++;
   }
 
   /** Call it when the store has accepted a message. */
@@ -204,36 +210,50 @@ class RetainCall extends AckCall {
   }
 }
 
-/** Awaits the reply for one message of a batch. The message gets objects only if that reply is anything but a bare OK. */
-class PartCall extends AckCall {
+/** Awaits the reply to a RETAIN_BATCH. A message gets objects only if its own reply is more than a bare OK. */
+class BatchCall extends AckCall {
   private readonly retains: Retains;
-  private readonly index: number;
 
-  constructor(retains: Retains, batch: Publication, publisher: Source, index: number) {
+  constructor(retains: Retains, batch: Publication, publisher: Source) {
     super(retains.drops, batch, publisher);
     this.retains = retains;
-    this.index = index;
-  }
-
-  override onReply(status: Status, body: ByteReader): void {
-    if (status === STATUS.OK && body.remaining === 0) this.publisher.settle(this.publication);
-    else this.callOfPart().onReply(status, body);
-  }
-
-  override onLost(reason: StoreLoss): void {
-    this.callOfPart().onLost(reason);
   }
 
   send(): void {
-    assert(false, 'the call of the single message repeats the request');
+    this.retains.sendBatch(this.publication, this);
   }
 
-  private callOfPart(): Call {
-    const { retains, publication: batch, index } = this;
+  override onReply(status: Status, body: ByteReader): void {
+    const { bytes, position, end } = body;
+    if (status !== STATUS.OK)
+      return this.forEachPart(call => call.onReply(status, new ByteReader(bytes, position, end)));
+    for (const { index, reply } of readPartReplies(body))
+      this.callOf(index).onReply(reply[0] as Status, new ByteReader(reply, 1));
+    this.publisher.settle(this.publication);
+  }
+
+  override onLost(reason: StoreLoss): void {
+    this.forEachPart(call => call.onLost(reason));
+  }
+
+  private forEachPart(answer: (call: Call) => void): void {
+    for (let index = 0; index < this.publication.count; index++) answer(this.callOf(index));
+    this.publisher.settle(this.publication);
+  }
+
+  private callOf(index: number): Call {
+    const { retains, publication: batch } = this;
     const part = partOf(batch, index);
     part.waits++;
-    batch.waits--;
     batch.awaitSlice(part, index);
     return retains.overtaken.watch(part, new RetainCall(retains, part, this.publisher), true);
   }
+}
+
+function hasDeletion(batch: Publication): boolean {
+  let isFound = false;
+  forEachPacket(batch, ({ payloadStart, payloadEnd }) => {
+    isFound ||= payloadStart === payloadEnd;
+  });
+  return isFound;
 }

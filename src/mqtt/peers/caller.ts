@@ -128,7 +128,7 @@ export class Caller {
   }
 
   private remember(peer: number, op: Op, call: Call): void {
-    const isMessage = op === OP.INBOX_INSERT || op === OP.RETAIN_SET;
+    const isMessage = op === OP.INBOX_INSERT || op === OP.RETAIN_SET || op === OP.RETAIN_BATCH;
     // Attaching and detaching have limits of their own.
     const isLimited = isMessage || op === OP.INBOX_SUBSCRIBE || op === OP.INBOX_UNSUBSCRIBE;
     const ticket = isLimited && call.isUnlimited !== true ? (this.storeRequests?.begin() ?? 0) : 0;

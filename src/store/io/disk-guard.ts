@@ -113,7 +113,7 @@ export class DiskGuard {
   /** Returns true if a request would store a message. An empty retained message is a deletion and does not count. */
   private storesMessage(request: ByteReader): boolean {
     const op = request.u8();
-    if (op !== OP.RETAIN_SET) return op === OP.INBOX_INSERT;
+    if (op !== OP.RETAIN_SET) return op === OP.INBOX_INSERT || op === OP.RETAIN_BATCH;
     request.u32();
     request.text();
     return readMessage(request, this.message).payload.length > 0;

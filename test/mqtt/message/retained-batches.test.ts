@@ -3,7 +3,7 @@
 import { generate } from 'mqtt-packet';
 import { afterEach, expect, it, vi } from 'vitest';
 import { ByteWriter } from '../../../src/base/bytes.js';
-import { STATUS } from '../../../src/contract/contract.js';
+import { OP, STATUS } from '../../../src/contract/contract.js';
 import { Broker } from '../harness.js';
 
 let broker;
@@ -126,4 +126,15 @@ it('a message that is not retained is refused, also if its stored subscriber has
   broker.advance(100);
   expect(sizes.at(-1)).toBe(2);
   expect(codesOf(publisher)).toEqual(['puback 16', 'puback 151']);
+});
+
+it('a batch with a deletion, which a full disk must not refuse, has a request for each message', () => {
+  const { publisher, sizes } = open();
+  send(publisher, 'a=1', 'b=2');
+  broker.pump();
+  send(publisher, 'a=', 'b=3');
+  broker.pump();
+  expect(sizes).toEqual([2, 2]);
+  expect([OP.RETAIN_BATCH, OP.RETAIN_SET].map(op => broker.asked.get(op))).toEqual([1, 2]);
+  expect(retained()).toEqual(['3']);
 });

@@ -26,19 +26,20 @@ describe('a store whose disk is nearly full', () => {
     const asked = () => [
       refuses(OP.INBOX_INSERT, insertRequest(message('t', 'x'))),
       refuses(OP.RETAIN_SET, setRequest('t', 'x')),
+      refuses(OP.RETAIN_BATCH, () => undefined),
       refuses(OP.RETAIN_SET, setRequest('t', '')),
       refuses(OP.INBOX_ATTACH, attachRequest({ clientId: 'c' })),
       refuses(OP.INBOX_SUBSCRIBE, subscribeRequest(1, to('t'))),
     ];
-    expect(asked()).toEqual([true, true, false, false, false]);
+    expect(asked()).toEqual([true, true, true, false, false, false]);
     expect(answers).toEqual(
-      Array.from({ length: 2 }, () => [OP.REPLY, 7, 0, 0, 0, STATUS.UNAVAILABLE, DISK_FULL]),
+      Array.from({ length: 3 }, () => [OP.REPLY, 7, 0, 0, 0, STATUS.UNAVAILABLE, DISK_FULL]),
     );
     expect(counters.values[STORE_FULL]).toBe(1);
     free = 2 ** 50;
     // The guard checks again at once, because the requests were large compared with the last free space.
     guard.check(0);
-    expect(asked()).toEqual([false, false, false, false, false]);
+    expect(asked()).toEqual([false, false, false, false, false, false]);
     expect(counters.values[STORE_FULL]).toBe(0);
     // A failed transaction outweighs the reported free space.
     guard.check(1);

@@ -122,7 +122,7 @@ export class SharedRouter {
       let count = Math.min(slices.left, subscriber.sharedBatchMax(member));
       if (subscriber.storedQueue !== null) count = Math.min(count, storedMax);
       if (take !== TAKE.FOR_SOURCE) count = local.extendTurn(count);
-      slices.next(count, slice => this.deliverToMember(slice, publisher, member));
+      slices.nextOrWhole(count, slice => this.deliverToMember(slice, publisher, member));
     }
   }
 

@@ -218,6 +218,13 @@ export class Slices {
     batch.awaitSlice(slice, index);
   }
 
+  /** Like `next`, but passes the batch itself if the slice would have all its messages. */
+  nextOrWhole(countMax: number, dispatch: (slice: Publication) => void): void {
+    if (this.index > 0 || countMax < this.left) return this.next(countMax, dispatch);
+    this.index = this.batch.count;
+    dispatch(this.batch);
+  }
+
   /** Passes the remaining messages to `dispatch` one by one. */
   singly(dispatch: (message: Publication) => void): void {
     while (this.left > 0) this.next(1, dispatch);

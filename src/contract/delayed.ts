@@ -3,7 +3,7 @@
  * client id {@link DELAYED_ADDRESS}.
  *
  * An mqtt thread stores one with an INBOX_INSERT whose only target is that address, and whose payload is an Envelope. The
- * message thus has the order, the retries and the QoS 2 mark of any stored message. The target's result is QUEUED,
+ * message thus has the order, the retries, the batches and the QoS 2 mark of any stored message. The target's result is QUEUED,
  * DROPPED_NEWEST at a limit or without room, or GONE from a range below version 8, which finds no session with that id.
  *
  * INBOX_DELAYED_DUE
@@ -78,13 +78,17 @@ export function readDelayedDeletion(reader: ByteReader): {
   return { tenant, ids };
 }
 
+/** Writes an Envelope up to its Message. */
+export function writeEnvelopeHead(writer: ByteWriter, limits: DelayedLimits, id: DelayedId): ByteWriter {
+  return writeDelayedId(writer.u53(limits.delayedMessagesMax).u53(limits.delayedBytesMax), id);
+}
+
 export function writeEnvelope(
   writer: ByteWriter,
   limits: DelayedLimits,
   delayed: DelayedMessage,
 ): ByteWriter {
-  writer.u53(limits.delayedMessagesMax).u53(limits.delayedBytesMax);
-  writeMessage(writeDelayedId(writer, delayed), delayed.message);
+  writeMessage(writeEnvelopeHead(writer, limits, delayed), delayed.message);
   if (delayed.origin !== undefined) writeWillOrigin(writer, delayed.origin);
   return writer;
 }

@@ -1,7 +1,11 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { OP, STATUS } from '../../contract/contract.js';
-import { DELAYED_ADDRESS, readDelayedId, writeDelayedDeletion } from '../../contract/delayed.js';
-import { copyOf } from '../../kv/keys.js';
+import {
+  DELAYED_ADDRESS,
+  type DelayedId,
+  readDelayedId,
+  writeDelayedDeletion,
+} from '../../contract/delayed.js';
 import { INBOX_COMMAND } from '../format/commands.js';
 import { type Client, InboxKeys } from '../format/keys.js';
 import { type PartDone, type StepContext, StepLoop } from './step-loop.js';
@@ -17,6 +21,8 @@ const STEP_BYTES_MAX = 256 * 1024; // @tiny 128 2048
 /** The most tenants that have a step in progress. */
 const STEPS_MAX = 64; // @tiny 1 2
 const KEYS = new InboxKeys();
+const DUE = new ByteWriter();
+const READER = new ByteReader();
 
 /**
  * Publishes the delayed messages that are due (state/delayed-messages.ts), on the leader of the range that has them. In
@@ -54,36 +60,34 @@ export class DueMessages {
     const { tenant, clientId, countMax } = owner;
     const range = this.context.proposer.coprocessorFor(KEYS.client(tenant, clientId));
     if (range === undefined || range.placements.isMovedOut(tenant)) return;
-    const due = this.dueOf(tenant, countMax);
-    if (due.length > 0) this.publish(owner, due, begin());
+    const ids = this.readDue(tenant, countMax);
+    if (ids.length > 0) this.publish(owner, ids, begin());
   }
 
-  private dueOf(tenant: string, countMax: number): Uint8Array[] {
+  /** Fills `DUE` with the body of an INBOX_DELAYED_DUE, and returns the ids of its messages. */
+  private readDue(tenant: string, countMax: number): DelayedId[] {
     const { sessions, engine } = this.context;
     const nowMs = this.context.nowMs();
-    const due: Uint8Array[] = [];
-    let bytes = 0;
+    const ids: DelayedId[] = [];
+    DUE.reset().text(tenant);
     sessions().delayed.scan(tenant, engine, (delayed, dueMs) => {
-      bytes += delayed.length;
-      return dueMs <= nowMs && due.push(copyOf(delayed)) < countMax && bytes <= STEP_BYTES_MAX;
+      if (dueMs > nowMs) return false;
+      DUE.blob(delayed);
+      return ids.push(readDelayedId(READER.over(delayed))) < countMax && DUE.length <= STEP_BYTES_MAX;
     });
-    return due;
+    return ids;
   }
 
-  private publish(owner: DueTenant, due: readonly Uint8Array[], done: PartDone): void {
-    const write = (body: ByteWriter) => {
-      body.text(owner.tenant);
-      for (const delayed of due) body.blob(delayed);
-    };
+  private publish(owner: DueTenant, ids: readonly DelayedId[], done: PartDone): void {
+    const write = (body: ByteWriter) => body.raw(DUE.bytes, 0, DUE.length);
     this.context.threads.request(OP.INBOX_DELAYED_DUE, write, status => {
-      if (status === STATUS.OK) return this.delete(owner, due, done);
+      if (status === STATUS.OK) return this.delete(owner, ids, done);
       this.failed.add(owner.tenant);
       done(false);
     });
   }
 
-  private delete(owner: DueTenant, published: readonly Uint8Array[], done: PartDone): void {
-    const ids = published.map(delayed => readDelayedId(new ByteReader(delayed)));
+  private delete(owner: DueTenant, ids: readonly DelayedId[], done: PartDone): void {
     const writer = writeDelayedDeletion(
       new ByteWriter(256).u8(INBOX_COMMAND.DELAYED_DELETE),
       owner.tenant,

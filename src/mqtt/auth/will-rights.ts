@@ -64,6 +64,11 @@ export class WillRights {
     return { clientId, user, address: socket.remoteAddress, listener, login };
   }
 
+  /** Returns whether `originOf` gives the same result for all messages of a client. */
+  hasOneOrigin({ grant }: Identity): boolean {
+    return grant?.rules === undefined && this.permitIssuer() === undefined;
+  }
+
   /** Judges the will of a connection that has just ended. The decision is null if a server has not answered. */
   judge(session: EndedSession, will: DueWill, proceed: (decision: Decision) => void): void {
     const { identity, connection } = session;

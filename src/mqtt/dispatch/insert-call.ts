@@ -209,18 +209,21 @@ export class DelayedCall extends InsertCall {
     this.sender.send(this.publication, this);
   }
 
-  protected override onDropped(_dropped: number, named: Inserted['named']): void {
+  protected override onDropped(_dropped: number, named: Inserted['named'], index: number): void {
+    const { publication } = this;
+    const message = partOf(publication, index);
     const reason = named[0]!.result === INSERT_RESULT.GONE ? 'delay_unsupported' : 'delayed_limit';
-    this.drops.drop(reason, this.publication, this.publisher);
-    this.publication.refuse((this.canEverFit ? noRoomYet : overQuota)(DROP_TEXTS[reason]));
+    const failure = (canEverFit(message) ? noRoomYet : overQuota)(DROP_TEXTS[reason]);
+    this.drops.drop(reason, message, this.publisher);
+    if (publication.count === 1) publication.refuse(failure);
+    else publication.refusePart(index, failure);
   }
+}
 
-  /** False if the limits would refuse even the tenant's only delayed message. */
-  private get canEverFit(): boolean {
-    const { buffer, payloadStart, payloadEnd } = this.publication;
-    const { delayedMessagesMax, delayedBytesMax, delayed } = readEnvelope(
-      buffer.subarray(payloadStart, payloadEnd),
-    );
-    return delayedMessagesMax > 0 && delayed.length <= delayedBytesMax;
-  }
+/** Returns false if the limits would refuse even the tenant's only delayed message. */
+function canEverFit({ buffer, payloadStart, payloadEnd }: Publication): boolean {
+  const { delayedMessagesMax, delayedBytesMax, delayed } = readEnvelope(
+    buffer.subarray(payloadStart, payloadEnd),
+  );
+  return delayedMessagesMax > 0 && delayed.length <= delayedBytesMax;
 }

@@ -15,57 +15,91 @@ const UNMIXED_PACKETS = 16; // @tiny 0 1
 /** Decides which of a client's packets join a batch (message/batch.ts). One object serves one batch after the other. */
 class ClientBatchRule implements BatchRule {
   mayMix = false;
+  /** The length of the `$delayed/SECONDS/` with which all topics of the batch begin, or 0. */
+  delayBytes = 0;
   session: Session | null = null;
   batch: Publication | null = null;
 
   takesTopic(bytes: Buffer, start: number, end: number): boolean {
     if (!this.mayMix) return false;
     const session = this.session!;
-    const { topic, qos, retain, isMixed } = this.batch!;
+    const { qos, retain, isMixed } = this.batch!;
     const { policy, access } = session.connection;
-    const { taps } = session.dispatcher;
     const isAlike =
       topicNameError(bytes, start, end, policy.topicLimits) === TOPIC_ERROR.none &&
-      !mayBeSpecial(bytes, start, end) &&
-      !(retain && session.isStatusTopic(bytes, start, end)) &&
-      session.router.sameReceivers.has(bytes, start, end) &&
-      (taps.isEmpty || taps.areSame(topic!, bytes, start, end));
+      (this.delayBytes === 0
+        ? this.hasSameReceivers(bytes, start, end)
+        : this.hasSameDelay(bytes, start, end));
     if (!isAlike && !isMixed) session.topics.unmixedPackets = UNMIXED_PACKETS;
     if (!isAlike || access.permitsAll) return isAlike;
     const acl = (session.publishAcl ??= new PublishAcl());
-    return acl.mayPublishTo(access.authorizer, session.identity, bytes, start, end, qos, retain);
+    return acl.mayPublishTo(
+      access.authorizer,
+      session.identity,
+      bytes,
+      start + this.delayBytes,
+      end,
+      qos,
+      retain,
+    );
+  }
+
+  private hasSameReceivers(bytes: Buffer, start: number, end: number): boolean {
+    const session = this.session!;
+    const { topic, retain } = this.batch!;
+    const { taps } = session.dispatcher;
+    return (
+      !mayBeSpecial(bytes, start, end) &&
+      !(retain && session.isStatusTopic(bytes, start, end)) &&
+      session.router.sameReceivers.has(bytes, start, end) &&
+      (taps.isEmpty || taps.areSame(topic!, bytes, start, end))
+    );
+  }
+
+  private hasSameDelay(bytes: Buffer, start: number, end: number): boolean {
+    const { topicBytes } = this.batch!;
+    const nameAt = start + this.delayBytes;
+    for (let at = start; at < nameAt; at++) if (bytes[at] !== topicBytes[at - start]) return false;
+    return nameAt < end && !mayBeSpecial(bytes, nameAt, end);
   }
 }
 
 const RULE = new ClientBatchRule();
 
-/** Extends a publication into a batch, within the client's limits. No batch is formed if a plugin must see each message. */
-export function beginBatch(session: Session, publication: Publication, view: PublishView): void {
+/**
+ * Extends a publication into a batch, within the client's limits. No batch is formed if a plugin must see each message.
+ * `delayBytes` is the length of the prefix of a delayed message, whose only receiver is the store.
+ */
+export function beginBatch(
+  session: Session,
+  publication: Publication,
+  view: PublishView,
+  delayBytes = 0,
+): void {
   const { router, dispatcher, connection, hooks } = session;
   const { throttle, policy, io } = connection;
   const { qos, packetStart, packetEnd } = view;
   const topic = publication.topic!;
-  const { retain, topicBytes } = publication;
-  if (qos === 2 || hooks.observer !== null) return;
-  if (retain && (qos === 0 || topic.mayHaveGroups || session.isStatusTopic(topicBytes, 0, topicBytes.length)))
-    return;
-  if (!session.dispatchesAtOnce(topic) || !receiversTakeBatches(session, topic, qos)) return;
+  const isDelayed = delayBytes > 0;
+  if (qos === 2 || hooks.observer !== null || !session.dispatchesAtOnce(topic)) return;
+  if (!(isDelayed ? qos === 1 : receiversTakeBatches(session, publication))) return;
   const inbound = qos > 0 ? session.inflightIn : null;
   let capacity = Math.min(
     io.limits.pendingPublishMax - session.pendingCount,
     policy.limits.inflightInboundMax - (inbound?.open ?? 0),
   );
   if (throttle !== null) capacity = Math.min(capacity, throttle.inputCapacity(packetEnd - packetStart));
-  const { spans } = topic.receivers;
-  if (qos > 0 && spans !== null)
+  const spans = isDelayed ? null : topic.receivers.spans;
+  if (isDelayed || (qos > 0 && spans !== null))
     capacity = Math.min(
       capacity,
       dispatcher.inserts.messagesMax(topic.tenant, session.storeRoute, spans) - 1,
     );
   // HOST_PUBLISH has packets of one topic, without properties and without an origin.
-  if (!needsHostPublish(session, topic, qos)) {
+  if (isDelayed || !needsHostPublish(session, topic, qos)) {
     RULE.session = session;
     RULE.batch = publication;
+    RULE.delayBytes = delayBytes;
     RULE.mayMix = mayMix(session);
     router.sameReceivers.begin(topic, false);
     takeBatch(publication, view, capacity, RULE, io.counters);
@@ -98,7 +132,11 @@ function needsHostPublish({ dispatcher }: Session, { receivers }: Topic, qos: nu
  * must be the only receiver that a member could be, because that member would get its two copies out of order. A sink is no
  * member. At QoS 0 the group's messages share one object, which an offer to another thread would keep.
  */
-function receiversTakeBatches(session: Session, topic: Topic, qos: number): boolean {
+function receiversTakeBatches(session: Session, publication: Publication): boolean {
+  const { qos, retain, topicBytes } = publication;
+  const topic = publication.topic!;
+  if (retain && (qos === 0 || topic.mayHaveGroups || session.isStatusTopic(topicBytes, 0, topicBytes.length)))
+    return false;
   const { router, dispatcher } = session;
   const { taps, gates, unknownGroups } = dispatcher;
   const { shards, liveShards, hosts, spans } = topic.receivers;

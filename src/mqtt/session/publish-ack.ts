@@ -17,24 +17,19 @@ interface Acknowledging {
 
 /** Sends PUBACK or PUBREC for a finished publication, or closes the connection if the client must send it again. */
 export function acknowledgePublish(session: Acknowledging, publication: Publication): void {
-  const { failure } = publication;
+  const { failure, partFailures } = publication;
   if (publication.mustBeResent) {
     const reason = failure!.reasonString ?? 'the message could not be stored';
     session.connection.fail(REASON.implementationSpecificError, '4.13', reason);
     return;
   }
   const isV5 = session.connection.version === 5;
-  if (!isV5 && failure?.isTemporary) {
-    session.connection.fail(REASON.quotaExceeded, '4.13', failure.reasonString!);
-    return;
-  }
   let reasonCode = isV5 && failure !== null ? failure.reasonCode! : 0;
   if (isV5 && failure === null && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
-  const partFailures = isV5 ? publication.partFailures : null;
   if (
     publication.count > 1 &&
     reasonCode === 0 &&
-    partFailures === null &&
+    (failure ?? partFailures) === null &&
     !session.hooks.monitor?.hasTraces
   ) {
     session.inflightIn!.close(publication.count);
@@ -43,7 +38,10 @@ export function acknowledgePublish(session: Acknowledging, publication: Publicat
   for (let at = 0; at < publication.count; at++) {
     const packetId = at === 0 ? publication.packetId : publication.laterPacketIds![at - 1]!;
     const own = partFailures?.get(at);
-    const code = own?.reasonCode ?? reasonCode;
+    const temporary = isV5 ? undefined : own?.isTemporary ? own : failure;
+    if (temporary?.isTemporary)
+      return session.connection.fail(REASON.quotaExceeded, '4.13', temporary.reasonString!);
+    const code = (isV5 ? own?.reasonCode : undefined) ?? reasonCode;
     const message =
       code === REASON.quotaExceeded && publication.isMixed ? partOf(publication, at) : publication;
     respond(session, message, packetId, code, own ?? failure);

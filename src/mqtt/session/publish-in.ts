@@ -77,8 +77,13 @@ function finalNameOf({ sessions, tenant }: Session, { isSpecial, name }: Topic):
   return isSpecial ? finalTopicOf(sessions.tenants, tenant.name, name) : name;
 }
 
-function wrapDelayed({ sessions, tenant, connection, identity }: Session, publication: Publication): void {
+/** `view` is null unless the next packets may join the message. */
+function wrapDelayed(session: Session, publication: Publication, view: PublishView | null): void {
+  const { sessions, tenant, connection, identity } = session;
   const { topic, qos, retain } = publication;
+  const delayBytes = topic!.name.length - finalNameOf(session, topic!).length;
+  if (view !== null && delayBytes > 0 && sessions.willRights.hasOneOrigin(identity))
+    beginBatch(session, publication, view, delayBytes);
   wrapIfDelayed(sessions.tenants, tenant.name, publication, () =>
     sessions.willRights.originOf(connection, identity, { topic: topic!.name, qos, retain }),
   );
@@ -90,8 +95,9 @@ function route(session: Session, view: PublishView, topic: Topic, mayBatch: bool
   if (hooks.observer !== null) notifyPublished(session, view, topic);
   const publication = sessions.reusablePublication;
   fill(publication, view, topic, turns.clusterMs());
-  if (topic.isSpecial) wrapDelayed(session, publication);
-  else if (view.packetEnd < view.batchLimit && mayBatch && !isTraced) beginBatch(session, publication, view);
+  const mayExtend = view.packetEnd < view.batchLimit && mayBatch && !isTraced;
+  if (topic.isSpecial) wrapDelayed(session, publication, mayExtend ? view : null);
+  else if (mayExtend) beginBatch(session, publication, view);
   if (view.qos === 2) publication.markAttachment = session.attachment;
   if (session.submit(publication)) sessions.replaceReusable();
   if (

@@ -6,15 +6,19 @@ import {
   type DelayedLimits,
   NO_DELAYED_LIMIT,
   writeEnvelope,
+  writeEnvelopeHead,
 } from '../../contract/delayed.js';
-import { Message } from '../../contract/message.js';
-import type { WillOrigin } from '../../contract/will.js';
+import { Message, writeMessageIn } from '../../contract/message.js';
+import { type WillOrigin, writeWillOrigin } from '../../contract/will.js';
 import { type Delay, type InvalidDelay, parseDelay } from '../../topic/delay.js';
+import { forEachPacket } from '../message/batch.js';
 import { TARGET } from '../message/kind.js';
 import type { Publication } from '../message/publication.js';
 import type { ShardTenants } from './shard-tenants.js';
 
 const ENVELOPE = new ByteWriter();
+const ORIGIN = new ByteWriter();
+const QOS1_PUBLISH = 0x32;
 /** Each check of a message asks for its delay again. */
 let last = { name: '', nowMs: 0, delay: undefined as Delay | InvalidDelay | undefined };
 
@@ -52,8 +56,8 @@ function delayedLimitsOf(tenants: ShardTenants, tenant: string): DelayedLimits {
 }
 
 /**
- * Puts a publication into an Envelope if its topic has a valid delay, so that it is only stored. `originOf`
- * describes the client whose rights are checked when the message is due.
+ * Puts a message, or each message of a batch, into an Envelope if its topic has a valid delay, so that it is only stored.
+ * `originOf` describes the client whose rights are checked when the message is due.
  */
 export function wrapIfDelayed(
   tenants: ShardTenants,
@@ -67,23 +71,39 @@ export function wrapIfDelayed(
   publication.origin = null;
   const message = publication.toMessage(new Message());
   // The prefix is ASCII, so it has as many bytes as characters.
-  message.topic = message.topic.subarray(name.length - delay.topic.length);
-  const delayed = {
-    dueMs: delay.dueMs,
-    deduplicationId: tenants.dispatcher.deduplicationIds.next(),
-    message,
-    origin: originOf(),
-  };
+  const prefixBytes = name.length - delay.topic.length;
+  const nextId = () => ({ dueMs: delay.dueMs, deduplicationId: tenants.dispatcher.deduplicationIds.next() });
   const limits = delayedLimitsOf(tenants, tenant);
-  const envelope = writeEnvelope(ENVELOPE, limits, delayed).take();
+  const { buffer, count } = publication;
+  if (count === 1) {
+    message.topic = message.topic.subarray(prefixBytes);
+    writeEnvelope(ENVELOPE, limits, { ...nextId(), message, origin: originOf() });
+  } else {
+    writeWillOrigin(ORIGIN.reset(), originOf()!);
+    // The batch becomes packets of MQTT 3 with the same topics and ids, whose payloads are the Envelopes.
+    forEachPacket(publication, packet => {
+      const bodyAt = ENVELOPE.u8(QOS1_PUBLISH).u32(0).length;
+      ENVELOPE.raw(buffer, packet.topicStart - 2, packet.topicEnd + 2);
+      packet.topicStart += prefixBytes;
+      writeMessageIn(writeEnvelopeHead(ENVELOPE, limits, nextId()), message, buffer, packet, 0);
+      setRemainingLength(ENVELOPE.raw(ORIGIN.bytes, 0, ORIGIN.length), bodyAt);
+    });
+  }
   publication.target = TARGET.DELAYED;
-  publication.retain = false;
-  publication.buffer = envelope;
+  publication.retain = publication.passIsV5 = false;
+  publication.buffer = ENVELOPE.take();
   publication.properties = NO_BYTES;
-  publication.payloadStart =
+  publication.passStart =
+    publication.payloadStart =
     publication.propertiesStart =
     publication.propertiesEnd =
-    publication.passEnd =
       0;
-  publication.payloadEnd = envelope.length;
+  publication.payloadEnd = publication.buffer.length;
+  publication.passEnd = count === 1 ? 0 : publication.payloadEnd;
+}
+
+/** Fills the four bytes before a packet's body. No client gets the packet, so the encoding need not be the shortest. */
+function setRemainingLength({ bytes, length }: ByteWriter, bodyAt: number): void {
+  for (let at = 0; at < 4; at++)
+    bytes[bodyAt - 4 + at] = (((length - bodyAt) >> (7 * at)) & 0x7f) | (at < 3 ? 0x80 : 0);
 }

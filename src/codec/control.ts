@@ -199,7 +199,7 @@ function parseSubscribe(version: ProtocolVersion | 0, reader: FieldReader): Cont
   if (!reader.more) reader.illegal('MQTT-3.8.3-2', 'a SUBSCRIBE has no topic filter');
   const subscriptions: SubscriptionRequest[] = [];
   while (reader.more) {
-    const filter = readFilter(reader, 'MQTT-3.8.3-1');
+    const filter = readFilter(reader, 'MQTT-3.8.3-1', subscriptions.length);
     const options = reader.u8();
     checkSubscriptionOptions(reader, version, filter, options);
     subscriptions.push({
@@ -239,7 +239,12 @@ function isShared(filter: string): boolean {
   return filter.startsWith('$share/') || filter.startsWith('$oshare/');
 }
 
-function readFilter(reader: FieldReader, utf8Clause: string): string {
+/** A thread serves nobody else while it reads a packet and answers its filters. */
+const FILTERS_MAX = 16_384;
+const TOO_MANY_FILTERS = `a packet has more than ${FILTERS_MAX} topic filters; send them in several packets`;
+
+function readFilter(reader: FieldReader, utf8Clause: string, index: number): string {
+  if (index === FILTERS_MAX) reader.fail(REASON.quotaExceeded, 'MQTT-3.14.2.1', TOO_MANY_FILTERS);
   const filter = reader.string(utf8Clause);
   if (filter.length === 0) reader.malformed('MQTT-4.7.3-1', 'a topic filter is empty');
   return filter;
@@ -250,7 +255,7 @@ function parseUnsubscribe(version: ProtocolVersion | 0, reader: FieldReader): Co
   const properties = version === 5 ? readProperties(reader, UNSUBSCRIBE_PROPERTIES) : new Properties();
   if (!reader.more) reader.illegal('MQTT-3.10.3-2', 'an UNSUBSCRIBE has no topic filter');
   const filters: string[] = [];
-  while (reader.more) filters.push(readFilter(reader, 'MQTT-3.10.3-1'));
+  while (reader.more) filters.push(readFilter(reader, 'MQTT-3.10.3-1', filters.length));
   return { kind: 'unsubscribe', packetId, filters, userProperties: properties.userProperties };
 }
 

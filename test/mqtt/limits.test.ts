@@ -200,6 +200,22 @@ describe('settings of a session', () => {
     });
   }
 
+  it.each(['subscribe', 'unsubscribe'] as const)(
+    'end a client that sends more than 16,384 filters in one %s',
+    cmd => {
+      open();
+      const client = broker.connect();
+      const filters = Array<string>(16_385).fill('a');
+      const subscriptions = filters.map(topic => ({ topic, qos: 0 as const }));
+      client.send({ cmd, messageId: 1, subscriptions, unsubscriptions: filters });
+      broker.pump();
+      expect(client.take('disconnect')).toMatchObject({
+        reasonCode: 0x97,
+        properties: { reasonString: expect.stringContaining('several packets') },
+      });
+    },
+  );
+
   it('refuse a filter silently in MQTT 3.1, which has no code for that', () => {
     open({ limits: { subscriptionsPerSessionMax: 1 } });
     const subscribe = (version: 3 | 4) => broker.connect({ version }).subscribe(['a', 'b'], { qos: 1 });

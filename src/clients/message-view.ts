@@ -1,7 +1,7 @@
 /** Converts between an operator's messages and the broker's (contract/message.ts). */
 import { bufferOf } from '../base/bytes.js';
 import { Message, remainingSeconds } from '../contract/message.js';
-import type { MessageProperties, MessageView, NewMessage } from './clients.js';
+import { type MessageProperties, type MessageView, type NewMessage, REQUEST_ITEMS_MAX } from './clients.js';
 import { SLICE_BYTES_MAX } from './requests.js';
 
 /** The identifiers of the properties that are forwarded with a message (MQTT 5, table 2-4). */
@@ -64,9 +64,17 @@ export function encodeProperties(properties: MessageProperties): Buffer {
 
 /** Decodes a property block, which the broker checked when the message arrived. */
 export function decodeProperties(block: Buffer): MessageProperties {
+  return decodeUpTo(block, Number.POSITIVE_INFINITY).properties;
+}
+
+/** Decodes at most `userPropertiesMax` user properties, and counts the others. */
+function decodeUpTo(
+  block: Buffer,
+  userPropertiesMax: number,
+): { properties: MessageProperties; omitted: number } {
   const found: { -readonly [K in keyof MessageProperties]: MessageProperties[K] } = {};
   const userProperties: [string, string][] = [];
-  let at = 0;
+  let [at, omitted] = [0, 0];
   const field = (encoding: BufferEncoding = 'utf8') => {
     const start = at + 2;
     at = start + block.readUInt16BE(at);
@@ -78,15 +86,21 @@ export function decodeProperties(block: Buffer): MessageProperties {
     else if (identifier === PROPERTY.CONTENT_TYPE) found.contentType = field();
     else if (identifier === PROPERTY.RESPONSE_TOPIC) found.responseTopic = field();
     else if (identifier === PROPERTY.CORRELATION) found.correlationDataBase64 = field('base64');
-    else if (identifier === PROPERTY.USER) userProperties.push([field(), field()]);
-    else break;
+    else if (identifier !== PROPERTY.USER) break;
+    else if (userProperties.length < userPropertiesMax) userProperties.push([field(), field()]);
+    else {
+      at += 2 + block.readUInt16BE(at);
+      at += 2 + block.readUInt16BE(at);
+      omitted++;
+    }
   }
-  return userProperties.length === 0 ? found : { ...found, userProperties };
+  return { properties: userProperties.length === 0 ? found : { ...found, userProperties }, omitted };
 }
 
+/** A view passes through an mqtt thread and the main thread, which 200,000 user properties would stall. */
 export function viewOf(message: Message, payloadBytesMax: number, nowMs: number): MessageView {
   const { topic, payload, qos, retain, publishedAtMs } = message;
-  const properties = decodeProperties(bufferOf(message.properties));
+  const { properties, omitted } = decodeUpTo(bufferOf(message.properties), REQUEST_ITEMS_MAX);
   const messageExpiryInterval = remainingSeconds(message, nowMs);
   return {
     topic: bufferOf(topic).toString(),
@@ -96,6 +110,7 @@ export function viewOf(message: Message, payloadBytesMax: number, nowMs: number)
     payloadBytes: payload.length,
     payloadBase64: bufferOf(payload.subarray(0, payloadBytesMax)).toString('base64'),
     properties: messageExpiryInterval < 0 ? properties : { ...properties, messageExpiryInterval },
+    ...(omitted > 0 && { omittedUserProperties: omitted }),
   };
 }
 

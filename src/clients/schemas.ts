@@ -162,6 +162,10 @@ export const message = model('Message', {
   payloadBytes: z.int().describe('The length of the whole payload. payloadBase64 may be only its beginning.'),
   payloadBase64: z.string(),
   properties,
+  omittedUserProperties: z
+    .int()
+    .optional()
+    .describe(`The number of user properties behind the first ${REQUEST_ITEMS_MAX}, which are not shown.`),
 });
 
 export const topicLevel = model('TopicLevel', {

@@ -2,6 +2,7 @@ import type { VNode } from 'preact';
 import type { ResultOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
 import { payloadOf } from '../values/bytes.js';
+import { count } from '../values/format.js';
 import { Facts, Name, When } from './layout.js';
 import { Payload } from './payload.js';
 import { Metrics, type SparkplugView } from './sparkplug.js';
@@ -33,6 +34,8 @@ export function Message({
           'User properties': named(
             userProperties?.map(([name, value]) => `${name}: ${value}`).join(', ') || undefined,
           ),
+          'Further user properties':
+            message.omittedUserProperties && `${count(message.omittedUserProperties)}, not shown`,
         }}
       />
     </>

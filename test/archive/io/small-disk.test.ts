@@ -62,12 +62,13 @@ describe.skipIf(lacksSmallDisk())('a small disk', () => {
   it.each([true, false])(
     'does not let a flood displace a tenant that has less than an equal share (shared: %s)',
     async isShared => {
-      const { node } = open(32, isShared);
+      // The archive's share of either disk is 24 MiB.
+      const { node } = open(isShared ? 64 : 32, isShared);
       const own: string[] = [];
-      for (let count = 0; count < 8; count++) own.push(await node.addFile({ bytes: MIB / 2 }));
+      for (let count = 0; count < 20; count++) own.push(await node.addFile({ bytes: MIB / 2 }));
       const kept = await textsOf(node, TENANT);
       expect(kept).toEqual(own);
-      for (let round = 0; round < 4; round++) {
+      for (let round = 0; round < 8; round++) {
         for (let count = 0; count < 50; count++) node.publish({ tenant: BUSY, bytes: MIB / 8 });
         await node.threads[0]!.handOver();
         if (round % 2 === 1) await node.pass();
@@ -76,9 +77,23 @@ describe.skipIf(lacksSmallDisk())('a small disk', () => {
       const last = await node.addFile({ tenant: BUSY });
       expect(await textsOf(node, TENANT)).toEqual(kept);
       expect(await textsOf(node, BUSY)).toContain(last);
-      expect((await node.check(BUSY)).faults).toEqual([]);
+      expect(await node.check(BUSY)).toEqual({ faults: [], reasons: expect.arrayContaining(['deleted']) });
     },
   );
+
+  it('leaves a tenant an equal share if it had more before a flood', { tags: 'long' }, async () => {
+    // The archive's share of this disk is 12 MiB.
+    const { node } = open(32, true);
+    const own: string[] = [];
+    for (let count = 0; count < 20; count++) own.push(await node.addFile({ bytes: MIB / 2 }));
+    for (let round = 0; round < 12; round++) {
+      for (let count = 0; count < 50; count++) node.publish({ tenant: BUSY, bytes: MIB / 8 });
+      await node.threads[0]!.handOver();
+      if (round % 2 === 1) await node.pass();
+    }
+    expect(await textsOf(node, TENANT)).toEqual(expect.arrayContaining(own.slice(-11)));
+    expect(await node.check()).toEqual({ faults: [], reasons: ['deleted'] });
+  });
 
   it.each([true, false])(
     'lets a later tenant grow to an equal share, and no further (shared: %s)',

@@ -1,9 +1,7 @@
-import { bufferOf } from './bytes.js';
-
 /**
- * Decodes text that a person wrote, however their editor saved it: UTF-8 or UTF-16, with or without a byte-order mark,
- * with LF, CRLF or CR. Invalid bytes become U+FFFD ({@link UNREADABLE}), so they do no harm in a comment. Parsers
- * reject values that contain that character.
+ * Decodes text that a person wrote, however their editor saved it: in UTF-8, or in UTF-16 with a byte-order mark,
+ * and with LF, CRLF or CR. Invalid bytes and zero bytes become U+FFFD ({@link UNREADABLE}), so they do no harm in a
+ * comment. Parsers reject values that contain that character.
  */
 
 /** Stands for bytes that are no text: most often a letter from an old code page such as Windows-1252. */
@@ -15,25 +13,14 @@ export const UNREAD_REMEDY = 'Check that the file exists and that this user may 
 /** The error message for a text that contains {@link UNREADABLE}. */
 export const UNREADABLE_ERROR = 'has a letter that is not UTF-8: save the file as UTF-8';
 
+const ENCODINGS_BY_MARK: Readonly<Record<string, string>> = { '255,254': 'utf-16le', '254,255': 'utf-16be' };
+
 /** The text, with every line ended by LF and without the mark. */
 export function writtenText(bytes: Uint8Array): string {
-  const buffer = bufferOf(bytes);
-  return decode(buffer)
-    .replace(/^\ufeff/, '')
+  return new TextDecoder(ENCODINGS_BY_MARK[bytes.subarray(0, 2).join()] ?? 'utf-8')
+    .decode(bytes)
+    .replaceAll('\0', UNREADABLE)
     .replace(/\r\n?/g, '\n');
-}
-
-/** Detects UTF-16 by its zero bytes: half of the bytes of Latin text are zero, and text in UTF-8 has none. */
-function decode(bytes: Buffer): string {
-  const [first, second] = bytes;
-  const isPair = bytes.length >= 2;
-  if (isPair && ((first === 0xff && second === 0xfe) || (first !== 0 && second === 0)))
-    return bytes.toString('utf16le');
-  if (isPair && ((first === 0xfe && second === 0xff) || (first === 0 && second !== 0)))
-    return Buffer.from(bytes.subarray(0, bytes.length & ~1))
-      .swap16()
-      .toString('utf16le');
-  return bytes.toString('utf8');
 }
 
 /** Removes the empty lines that editors leave around a secret. Blanks within its lines may belong to it, and stay. */

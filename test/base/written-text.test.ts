@@ -8,20 +8,23 @@ describe('writtenText', () => {
     ['UTF-8', Buffer.from(TEXT)],
     ['UTF-8 with mark', Buffer.from(`\ufeff${TEXT}`)],
     ['UTF-16 LE with mark', Buffer.from(`\ufeff${TEXT}`, 'utf16le')],
-    ['UTF-16 LE without', Buffer.from(TEXT, 'utf16le')],
     ['UTF-16 BE with mark', Buffer.from(`\ufeff${TEXT}`, 'utf16le').swap16()],
-    ['UTF-16 BE without', Buffer.from(TEXT, 'utf16le').swap16()],
     ['CRLF', Buffer.from(TEXT.replaceAll('\n', '\r\n'))],
     ['CR', Buffer.from(TEXT.replaceAll('\n', '\r'))],
   ])('reads %s', (_, bytes) => {
     expect(writtenText(bytes)).toBe(TEXT);
   });
 
+  it('marks each line of UTF-16 without a byte-order mark, so that no parser takes it for other text', () => {
+    for (const bytes of [Buffer.from('ann\nbob', 'utf16le'), Buffer.from('ann\nbob', 'utf16le').swap16()])
+      expect(writtenText(bytes).split('\n')).toEqual(Array(2).fill(expect.stringContaining(UNREADABLE)));
+  });
+
   it('marks what is no text, and leaves the rest as it is', () => {
     expect(writtenText(Buffer.from('a\nk\xfcche é\n', 'latin1'))).toBe(
       `a\nk${UNREADABLE}che ${UNREADABLE}\n`,
     );
-    expect(writtenText(Buffer.from('\ufeffa', 'utf16le').subarray(0, 3))).toBe('');
+    expect(writtenText(Buffer.from('\ufeffa', 'utf16le').subarray(0, 3))).toBe(UNREADABLE);
     expect(writtenText(Buffer.alloc(0))).toBe('');
   });
 });

@@ -1,4 +1,8 @@
-/** Parses IP addresses and CIDR ranges. An IPv4 address is treated as its IPv4-mapped IPv6 address, `::ffff:a.b.c.d`. */
+/**
+ * Parses IP addresses and CIDR ranges. An IPv4 address is treated as its IPv4-mapped IPv6 address, `::ffff:a.b.c.d`.
+ *
+ * ipaddr.js would ban or trust the wrong host: it reads `010.0.0.1` as 8.0.0.1, `10.1` as 10.0.0.1, and `::1.2.3.4` as 1.2.3.4.
+ */
 
 export interface AddressRange {
   /** The first address of the range, as 128 bits. */

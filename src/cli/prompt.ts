@@ -1,46 +1,13 @@
-import { StringDecoder } from 'node:string_decoder';
-import type { ReadStream } from 'node:tty';
 import { ShoalError } from '../base/errors.js';
 import { UNREADABLE, UNREADABLE_ERROR, writtenText } from '../base/written-text.js';
 
 /** The size of the longest password that a CONNECT can carry, plus a line end. */
 const INPUT_BYTES_MAX = 65_535 + 2;
 
-const CONTROL_C = '\u0003';
-const CONTROL_D = '\u0004';
-const BACKSPACES = ['\u007f', '\b'];
-
-/** Reads a line from the terminal without echoing it. Resolves to undefined if the user cancels with ^C or ^D. */
-export function promptHidden(
-  question: string,
-  input: ReadStream,
-  output: NodeJS.WritableStream,
-): Promise<string | undefined> {
-  // Echo is turned off before the prompt appears, so that even a very quick answer stays hidden.
-  input.setRawMode(true);
-  input.resume();
-  output.write(question);
-  return new Promise(resolve => {
-    const decoder = new StringDecoder('utf8');
-    let typed: string[] = [];
-    const finish = (answer: string | undefined) => {
-      input.off('data', onData);
-      input.setRawMode(false);
-      input.pause();
-      output.write('\n');
-      resolve(answer);
-    };
-    const onData = (chunk: Buffer) => {
-      for (const character of decoder.write(chunk)) {
-        if (character === '\r' || character === '\n') return finish(typed.join(''));
-        if (character === CONTROL_C || character === CONTROL_D) return finish(undefined);
-        if (BACKSPACES.includes(character)) typed.pop();
-        else if (character === '\u0015') typed = [];
-        else if (typed.length < INPUT_BYTES_MAX) typed.push(character);
-      }
-    };
-    input.on('data', onData);
-  });
+/** Asks on the terminal for a password, without echoing it. Exits if the user cancels. */
+export async function askPassword(message: string): Promise<string> {
+  const { default: password } = await import('@inquirer/password');
+  return password({ message, toggleMask: false }, { output: process.stderr }).catch(() => process.exit(130));
 }
 
 /**
@@ -72,11 +39,8 @@ export async function askTwice(user: string): Promise<string> {
       remedy: 'To pipe a password in, use --stdin.',
     });
   }
-  const first = await promptHidden(`Password for ${user}: `, process.stdin, process.stderr);
-  if (first === undefined) process.exit(130);
-  const second = await promptHidden('Repeat the password: ', process.stdin, process.stderr);
-  if (second === undefined) process.exit(130);
-  if (first !== second)
+  const first = await askPassword(`Password for ${user}:`);
+  if (first !== (await askPassword('Repeat the password:')))
     throw new ShoalError('SHOAL_AUTH_FILE', 'the two passwords are not the same', {
       remedy: 'Run the command again; nothing was changed.',
     });

@@ -277,7 +277,7 @@ describe('passwd', () => {
     const before = readFileSync(join(directory, 'typed'), 'utf8');
     const different = await typed('one\r', 'two\r');
     expect(different).toMatchObject({ code: 1, stdout: expect.stringContaining('not the same') });
-    expect(await typed('one\u0003', '')).toMatchObject({ code: 130 });
+    for (const keys of ['one\u0003', '\u0004']) expect(await typed(keys, '')).toMatchObject({ code: 130 });
     expect(readFileSync(join(directory, 'typed'), 'utf8')).toBe(before);
   });
 });

@@ -27,6 +27,7 @@ describe('an address range', () => {
     ['2001:DB8:0:0::1/32', '2001:db8::/32'],
     ['fe80::1%eth0', 'fe80::1'],
     ['::', '::'],
+    ['::1.2.3.4', '::102:304'],
   ])('%s is written as %s', (text, canonical) => {
     expect([canonicalRange(text), canonicalRange(canonical)]).toEqual([canonical, canonical]);
   });

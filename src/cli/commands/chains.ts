@@ -12,7 +12,7 @@ import type { Chain, Settings } from '../../records/definitions.js';
 import { confirmDeletion, readInput, settingsText } from '../definitions.js';
 import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
-import { promptHidden, readLine } from '../prompt.js';
+import { askPassword, readLine } from '../prompt.js';
 
 /** Defines the commands `shoalmq chains …`. */
 
@@ -161,7 +161,7 @@ async function test(name: ChainName, sources: string[], options: Options): Promi
 async function passwordOf({ user, stdin }: Options): Promise<string | undefined> {
   if (stdin) return readLine(process.stdin);
   if (user === undefined || !process.stdin.isTTY) return undefined;
-  return (await promptHidden(`Password for ${user}: `, process.stdin, process.stderr)) ?? process.exit(130);
+  return askPassword(`Password for ${user}:`);
 }
 
 /** Tells an operator at a terminal how to require logins, if the broker has none. It does not ask, because scripts have terminals too. */

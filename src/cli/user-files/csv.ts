@@ -1,4 +1,9 @@
-/** Splits CSV (RFC 4180) into rows, with any separator. */
+/**
+ * Splits CSV (RFC 4180) into rows, with any separator.
+ *
+ * csv-parse skips the blanks around a quoted cell only if it also trims unquoted passwords. It also reports a quote that is not
+ * closed at the last line of the file, or joins the following rows to that cell.
+ */
 
 export interface CsvRow {
   readonly line: number;

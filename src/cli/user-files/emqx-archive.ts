@@ -1,13 +1,15 @@
 /** Reads the users of the built-in database from the archive that `emqx ctl data export` writes since EMQX 5.1. */
 import { basename } from 'node:path';
 import { gunzipSync } from 'node:zlib';
+import { parseTar } from 'nanotar';
 import type { Scheme } from '../../auth/foreign-hashes.js';
+import { bufferOf, NO_BYTES } from '../../base/bytes.js';
 import { list } from '../../control/finding.js';
 import { mnesiaRecords, type Term } from './mnesia-backup.js';
 import { RULES_LEFT_OUT, type UserFile, type UserRow } from './rows.js';
 
 const UNPACKED_BYTES_MAX = 2 ** 30;
-const TAR = { BLOCK_BYTES: 512, NAME_END: 100, SIZE_START: 124, SIZE_END: 136 } as const;
+const TAR_END = Buffer.alloc(512);
 /** The key of the first table is `{Group, Name}`, and that of the second `{Namespace, Group, Name}`. */
 const TABLES = ['emqx_authn_mnesia', 'emqx_authn_mnesia_ns'];
 /** The users of other groups may use only one listener or gateway, so an import would widen their access. */
@@ -30,7 +32,12 @@ export function readEmqxArchive(archive: Buffer): UserFile {
   const otherGroups = new Set<string>();
   const warnings: string[] = [];
   let settings = '';
-  for (const [file, bytes] of tarFiles(gunzipSync(archive, { maxOutputLength: UNPACKED_BYTES_MAX }))) {
+  const tar = gunzipSync(archive, { maxOutputLength: UNPACKED_BYTES_MAX });
+  // The parser would return the first files of an archive whose end is missing.
+  if (!tar.subarray(-TAR_END.length).equals(TAR_END)) throw new Error('it is no whole tar archive');
+  // The parser reads a whole ArrayBuffer, of which a Buffer may be only a part.
+  for (const { name: path, data = NO_BYTES } of parseTar(new Uint8Array(tar))) {
+    const [file, bytes] = [basename(path), bufferOf(data)];
     if (file === 'cluster.hocon') settings += `${bytes}\n`;
     if (OTHER_TABLES.has(file)) warnings.push(OTHER_TABLES.get(file)!);
     if (!TABLES.includes(file)) continue;
@@ -44,17 +51,6 @@ export function readEmqxArchive(archive: Buffer): UserFile {
   if (otherGroups.size > 0)
     warnings.push(`The users of single listeners and gateways are left out: ${list([...otherGroups])}.`);
   return { rows, scheme: schemeOf(settings), warnings };
-}
-
-function* tarFiles(tar: Buffer): Generator<readonly [name: string, bytes: Buffer]> {
-  for (let at = 0; at < tar.length && tar[at] !== 0; ) {
-    const [path] = tar.toString('utf8', at, at + TAR.NAME_END).split('\0');
-    const size = Number.parseInt(tar.toString('latin1', at + TAR.SIZE_START, at + TAR.SIZE_END), 8);
-    at += TAR.BLOCK_BYTES;
-    if (!(size >= 0 && at + size <= tar.length)) throw new Error('it is no whole tar archive');
-    yield [basename(path!), tar.subarray(at, at + size)];
-    at += Math.ceil(size / TAR.BLOCK_BYTES) * TAR.BLOCK_BYTES;
-  }
 }
 
 /** Finds the algorithm in the HOCON that EMQX has printed. It is absent if the operator has set it in `emqx.conf`. */

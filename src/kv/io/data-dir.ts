@@ -39,6 +39,9 @@ export const STOP_FILE = 'stop';
  * the disk, so the owner sets it `LEASE_MS` ahead. Another process asks for a heartbeat by setting it back to the present,
  * which the owner notices within `HEARTBEAT_MS`.
  *
+ * `tryLock` of fs-native-extensions cannot replace this. It has no binary for Alpine or 32-bit ARM, where no node could then
+ * start, and a node of the previous release neither takes nor sees the kernel's lock.
+ *
  * The file is created atomically as a hard link. A stale file is renamed and then verified, so two processes that start
  * together cannot both win.
  *

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
+import { gunzipSync, gzipSync } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
 import { isPasswordOfSync } from '../../../src/auth/io/password-hash.js';
 import { type ImportOptions, readUsers } from '../../../src/cli/user-files/user-files.js';
@@ -152,6 +153,22 @@ describe('a file of users', () => {
       expect.stringMatching(/superusers.*: alice\./),
     ]);
     await expect(read(readFileSync(ARCHIVE).subarray(0, -20))).rejects.toThrow('cannot be imported');
+  });
+
+  it('is refused if its archive ends within a table, or is no tar archive', async () => {
+    const tar = gunzipSync(readFileSync(ARCHIVE));
+    await expect(read(gzipSync(tar.subarray(0, tar.indexOf('alice'))), {})).rejects.toThrow(
+      'no whole tar archive',
+    );
+    await expect(read(gzipSync(`${HEADER}ann,${SHA256},c\n`.repeat(50)))).rejects.toThrow(
+      'no whole tar archive',
+    );
+  });
+
+  it('may have blanks around quotes, but not around an unquoted password', async () => {
+    const { users } = await read('username,password\nann, "a,b" \n', { hash: 'plain' });
+    expect(users.map(({ password }) => password)).toEqual(['a,b']);
+    await expect(read('username,password\nann, ab', { hash: 'plain' })).rejects.toThrow('a blank at one end');
   });
 });
 

@@ -1,4 +1,4 @@
-import { setTimeout as sleep } from 'node:timers/promises';
+import { within } from '../base/io/timeout.js';
 import type { Config } from '../config/config.js';
 import { memoryBytesOf } from '../config/memory.js';
 import { modulesOf } from './modules.js';
@@ -82,7 +82,7 @@ export class Gateways {
   /** Call this once `apply-0` can serve. */
   async assign(mqtt: readonly Thread[]): Promise<void> {
     if (this.threads.length < 2 || mqtt.length < 2) return;
-    await Promise.race([this.stored, sleep(STORED_MS_MAX, undefined, { ref: false })]);
+    await within(STORED_MS_MAX, this.stored);
     this.peers = this.threads.map(({ peer }) => peer);
     for (const thread of mqtt) thread.send({ kind: 'gateway', peer: this.of(thread.index)! });
   }

@@ -1,4 +1,6 @@
 /** Distinguishes a bad job from a bad worker, by the responses of a queue's members. */
+
+import { backoffMs } from '../base/backoff.js';
 import type { Cursor } from './waiting-list.js';
 
 /** A member or a crew is failing after this many failures without an acknowledgement. */
@@ -10,7 +12,7 @@ const PROMPT_PROBES = 3;
 export const PAUSE_MS_MAX = 8_000;
 
 export function growingPauseMs(step: number): number {
-  return step <= 0 ? 0 : Math.min(PAUSE_MS_MAX, 1_000 * 2 ** step);
+  return step <= 0 ? 0 : backoffMs(1_000, PAUSE_MS_MAX, step);
 }
 
 /** The members of a queue as a whole. They are failing if many different jobs have failed, and none has passed since. */

@@ -1,3 +1,4 @@
+import { backoffMs } from '../base/backoff.js';
 import type { Random } from '../base/env.js';
 import { jittered } from '../underlay/chance.js';
 import type { Agenda, Alarm } from './agenda.js';
@@ -29,7 +30,7 @@ export class RpcLink implements Alarm {
   /** When the link broke, by the monotonic clock. */
   brokenSinceMs = 0;
   private triedMs = Number.NEGATIVE_INFINITY;
-  private retryMs = RETRY_MS;
+  private retries = 0;
   private readonly agenda: Agenda;
   private readonly random: Random;
 
@@ -45,14 +46,14 @@ export class RpcLink implements Alarm {
     this.triedMs = nowMs;
     this.channel.connect();
     // The next attempt is scheduled regardless of this one's outcome, because a channel may hang.
-    this.retryMs = Math.min(this.retryMs * 2, RETRY_MS_MAX);
-    this.agenda.at(this, nowMs + jittered(this.random, this.retryMs));
+    this.retries++;
+    this.agenda.at(this, nowMs + this.pauseMs());
   }
 
   /** Reconnects at once, because a server at this address has just announced itself. */
   retrySoon(): void {
     if (!this.isBroken) return;
-    this.retryMs = RETRY_MS;
+    this.retries = 0;
     this.agenda.at(this, this.agenda.nowMs);
   }
 
@@ -68,18 +69,22 @@ export class RpcLink implements Alarm {
     this.channel.close();
   }
 
+  private pauseMs(): number {
+    return jittered(this.random, backoffMs(RETRY_MS, RETRY_MS_MAX, this.retries));
+  }
+
   private onState(connected: boolean): void {
     if (connected === !this.isBroken) {
-      if (connected) this.retryMs = RETRY_MS;
+      if (connected) this.retries = 0;
       return;
     }
     this.isBroken = !connected;
     this.brokenSinceMs = this.agenda.nowMs;
     this.triedMs = this.agenda.nowMs;
     if (connected) {
-      this.retryMs = RETRY_MS;
+      this.retries = 0;
       this.agenda.cancel(this);
-    } else this.agenda.at(this, this.agenda.nowMs + jittered(this.random, this.retryMs));
+    } else this.agenda.at(this, this.agenda.nowMs + this.pauseMs());
     for (const watcher of [...this.watchers.keys()]) watcher.linkChanged();
   }
 }

@@ -1,6 +1,6 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { type CryptoKey, createLocalJWKSet, errors, type JWSHeaderParameters } from 'jose';
 import type { Env } from '../../base/env.js';
+import { within } from '../../base/io/timeout.js';
 import { type Failure, OutsideServer } from '../../base/outside-server.js';
 import { UnavailableError } from '../../plugin/plugin.js';
 import type { JwtSettings } from '../chain/settings.js';
@@ -83,9 +83,7 @@ export class KeySet {
     const isFailing = this.failure !== undefined;
     if (isFailing && this.msSince(this.attemptedMs) < COOLDOWN_MS) return;
     this.underWay ??= this.fetch();
-    await (isFailing
-      ? Promise.race([this.underWay, sleep(OUTAGE_WAIT_MS, undefined, { ref: false })])
-      : this.underWay);
+    await (isFailing ? within(OUTAGE_WAIT_MS, this.underWay) : this.underWay);
   }
 
   private async fetch(): Promise<void> {

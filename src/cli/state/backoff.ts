@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { backoffMs } from '../../base/backoff.js';
 import { ShoalError } from '../../base/errors.js';
 
 const PAUSE_MS = 10;
@@ -10,12 +11,12 @@ const STALL_REMEDY =
 
 /** Waits with exponential backoff, and throws when there has been no progress for `STALL_MS_MAX`. */
 export class Backoff {
-  private pauseMs = PAUSE_MS;
+  private waits = 0;
   /** The time counts from the first wait, because the command's own work before it grows with the data. */
   private sinceMs: number | undefined;
 
   reset(): void {
-    this.pauseMs = PAUSE_MS;
+    this.waits = 0;
     this.sinceMs = undefined;
   }
 
@@ -23,7 +24,6 @@ export class Backoff {
     this.sinceMs ??= performance.now();
     if (performance.now() - this.sinceMs > STALL_MS_MAX)
       throw new ShoalError('SHOAL_ADMIN_REFUSED', `${what} for ${STALL_MS_MAX / 1000} s`, { remedy });
-    await sleep(this.pauseMs);
-    this.pauseMs = Math.min(this.pauseMs * 2, PAUSE_MS_MAX);
+    await sleep(backoffMs(PAUSE_MS, PAUSE_MS_MAX, this.waits++));
   }
 }

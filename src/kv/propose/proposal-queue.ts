@@ -1,4 +1,5 @@
 import { assert } from '../../base/assert.js';
+import { backoffMs } from '../../base/backoff.js';
 import { BoundedWait } from '../../base/bounded-wait.js';
 import { BUFFERS } from '../../base/buffer-pool.js';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
@@ -197,7 +198,7 @@ export class ProposalQueue<Call = number> {
   /** The route on which the in-flight batches were last proposed. */
   private proposedRoute = '';
   private reproposeAtMs = Number.POSITIVE_INFINITY;
-  private pauseMs = RETRY_MS_MIN;
+  private retries = 0;
   /**
    * True if the range rejected an in-flight batch. All of them are then proposed again soon, even if some make
    * progress.
@@ -364,8 +365,9 @@ export class ProposalQueue<Call = number> {
   private repropose(isProbe = false): void {
     this.isRejected = false;
     this.isProbing = isProbe;
-    this.reproposeAtMs = this.clock.monotonicMs() + SILENCE_MS + this.pauseMs;
-    this.pauseMs = Math.min(this.pauseMs * 2, RETRY_MS_MAX);
+    this.reproposeAtMs =
+      this.clock.monotonicMs() + SILENCE_MS + backoffMs(RETRY_MS_MIN, RETRY_MS_MAX, this.retries);
+    this.retries++;
     if (this.target.route === '') return;
     for (const batch of this.inFlight.slice(isProbe ? -1 : 0)) if (!batch.isApplied) this.propose(batch);
   }
@@ -384,7 +386,7 @@ export class ProposalQueue<Call = number> {
       if (isDone) batch.output = new Uint8Array(bytes.subarray(start, end));
       this.reproposeAtMs = Math.min(
         this.reproposeAtMs,
-        this.clock.monotonicMs() + (this.isProbing ? 0 : this.pauseMs),
+        this.clock.monotonicMs() + (this.isProbing ? 0 : backoffMs(RETRY_MS_MIN, RETRY_MS_MAX, this.retries)),
       );
       this.isRejected = true;
       return;
@@ -403,7 +405,7 @@ export class ProposalQueue<Call = number> {
     this.assertHeldBytes();
     this.window.applied(this.proposedRoute, commands.length, inFlightBytes, nowMs - sentMs);
     this.noteProgress(nowMs);
-    this.pauseMs = RETRY_MS_MIN;
+    this.retries = 0;
     if (this.inFlight.length === 0) {
       this.reproposeAtMs = Number.POSITIVE_INFINITY;
       this.isRejected = false;
@@ -446,7 +448,7 @@ export class ProposalQueue<Call = number> {
     const { route } = this.target;
     if (this.inFlight.length === 0 || route === this.proposedRoute) return;
     this.proposedRoute = route;
-    this.pauseMs = RETRY_MS_MIN;
+    this.retries = 0;
     this.repropose();
   }
 

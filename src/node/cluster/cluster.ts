@@ -1,6 +1,6 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { Env } from '../../base/env.js';
 import { HybridClock } from '../../base/hlc.js';
+import { within } from '../../base/io/timeout.js';
 import { packageVersion } from '../../base/io/version.js';
 import type { WatchedFile } from '../../base/io/watched-file.js';
 import { type Closable, Scope } from '../../base/scope.js';
@@ -277,12 +277,7 @@ export class ClusterMembership implements ClusterState, Closable {
     await Promise.all(this.parts.map(part => part.beforeLeaving?.(timeoutMs / 3)));
     this.detachFromCluster();
     await this.services?.drain(Math.min(DRAIN_MS_MAX, timeoutMs / 3));
-    const cancelTimeout = new AbortController();
-    const timeout = sleep((timeoutMs * 2) / 3, undefined, { signal: cancelTimeout.signal }).catch(
-      () => undefined,
-    );
-    await Promise.race([this.driver.leave(), timeout]);
-    cancelTimeout.abort();
+    await within((timeoutMs * 2) / 3, this.driver.leave());
     this.standing = 'left';
     await this.driver.close();
     await this.services?.close();

@@ -1,4 +1,4 @@
-import { setTimeout as sleep } from 'node:timers/promises';
+import { within } from '../../base/io/timeout.js';
 import type { Closable } from '../../base/scope.js';
 import { foundersNeeded } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
@@ -80,8 +80,7 @@ export class JoinWatch implements Closable {
   /** Resolves at once while the node has found no cluster, and otherwise when it has joined or that takes too long. */
   async awaitSteps(): Promise<void> {
     this.check();
-    if (this.phase === 'preparing')
-      await Promise.race([this.prepared, sleep(STEPS_MS_MAX, undefined, { ref: false })]);
+    if (this.phase === 'preparing') await within(STEPS_MS_MAX, this.prepared);
   }
 
   /** True while the node must not found a cluster. */

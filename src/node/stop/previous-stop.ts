@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { ByteReader } from '../../base/bytes.js';
 import type { ClusterEnv } from '../../base/env.js';
+import { within } from '../../base/io/timeout.js';
 import { STOP_ABANDONED } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
 import { STOP_GRACE_MS } from '../../contract/session-dict.js';
@@ -59,7 +60,7 @@ export async function finishPreviousStop(
   const graceMs = record === undefined ? TIMINGS.reconnectGraceMs : STOP_GRACE_MS;
   // The grace period of the persistent sessions begins when the listeners open.
   for (const store of threads.stores) threads.send(store, HOLD_WILLS, waitMs + graceMs);
-  await Promise.race([publishAlone(wills, context), sleep(waitMs, undefined, { ref: false })]);
+  await within(waitMs, publishAlone(wills, context));
   for (const store of threads.stores) threads.send(store, HOLD_WILLS, graceMs);
 }
 

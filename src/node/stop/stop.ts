@@ -3,6 +3,7 @@ import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
+import { within } from '../../base/io/timeout.js';
 import {
   type LeftWill,
   type NodeStop,
@@ -117,7 +118,7 @@ async function announce(
   const wills = joinWills(dict.unplacedWills, listed);
   // A disk or a store that misses the time-out still records the stop, and would be too slow to end all sessions.
   const [isWritten, ...areAnnounced] = await Promise.all([
-    file && Promise.race([file.write({ stop, abandoned: 0, wills }), sleep(timeoutMs, true, { ref: false })]),
+    file && within(timeoutMs, file.write({ stop, abandoned: 0, wills }), true),
     ...threads.stores.map(store => threads.request(store, ANNOUNCE_STOP, stop, timeoutMs).catch(() => true)),
   ]);
   return {

@@ -1,7 +1,7 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { MessageChannel, type MessagePort } from 'node:worker_threads';
 import type { Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
+import { within } from '../../base/io/timeout.js';
 import { CounterBlock } from '../../base/metrics.js';
 import { SOLE_THREAD } from '../../contract/hosts.js';
 import type { StopPlan } from '../../contract/stop.js';
@@ -129,24 +129,21 @@ export async function sendClientsAway(
   plan: StopPlan,
   timeoutMs: number,
 ): Promise<void> {
-  const late = sleep(timeoutMs, undefined, { ref: false });
   // A thread that is dead or dies now has nothing to drain.
   const drained = shards.map(shard =>
-    Promise.race([shard.next('drained'), shard.ended, late]).catch(() => undefined),
+    within(timeoutMs, Promise.race([shard.next('drained'), shard.ended])).catch(() => undefined),
   );
   for (const shard of shards) shard.send({ kind: 'drain', plan, timeoutMs });
   await Promise.all(drained);
 }
 
 /** Returns whether `work` finishes within the time-out. Rejects if `work` does. */
-async function isDoneWithin(work: Promise<unknown>, timeoutMs: number): Promise<boolean> {
-  const cancelTimeout = new AbortController();
-  const timeout = sleep(timeoutMs, false, { signal: cancelTimeout.signal }).catch(() => false);
-  try {
-    return await Promise.race([work.then(() => true), timeout]);
-  } finally {
-    cancelTimeout.abort();
-  }
+function isDoneWithin(work: Promise<unknown>, timeoutMs: number): Promise<boolean> {
+  return within(
+    timeoutMs,
+    work.then(() => true),
+    false,
+  );
 }
 
 /** Returns the error for a thread that ended before the node was ready. */

@@ -1,4 +1,4 @@
-import { setTimeout as sleep } from 'node:timers/promises';
+import { within } from '../../base/io/timeout.js';
 import { BRIDGE_DROPS, type BridgeRow } from '../../contract/bridges.js';
 import type { CollectedMetric } from '../../control/metrics.js';
 import { collected, type Values } from '../../control/metrics.js';
@@ -27,11 +27,9 @@ export function bridgeMetrics(bridges: BridgeControl): CollectedMetric[] {
   const read = async () => {
     const { running } = bridges;
     if (running.length === 0) return running;
-    reading ??= Promise.race([bridges.readRunning(), sleep(BACKLOG_MS_MAX, running, { ref: false })]).finally(
-      () => {
-        reading = undefined;
-      },
-    );
+    reading ??= within(BACKLOG_MS_MAX, bridges.readRunning(), running).finally(() => {
+      reading = undefined;
+    });
     return reading;
   };
   const family = <Label extends string = never>(

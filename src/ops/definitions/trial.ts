@@ -1,8 +1,8 @@
 /** Finds out in an mqtt thread what a chain would do, before it is stored. */
 
-import { setTimeout as sleep } from 'node:timers/promises';
 import { identityAfterReload } from '../../auth/auth.js';
 import type { Auth } from '../../auth/io/open-auth.js';
+import { within } from '../../base/io/timeout.js';
 import type { Config } from '../../config/config.js';
 import type { ThreadContext } from '../../control/worker.js';
 import { confirm } from '../../mqtt/auth/async-acl.js';
@@ -95,7 +95,7 @@ function editsWorkingSource(name: string, tried: Auth, inForce: Auth): Promise<b
     .filter(([id, old]) => !tried.servers.has(id) && withoutPosition(old.name) === withoutPosition(name))
     .map(([, { server }]) => server.probe());
   const isAnyWorking = Promise.all(probes).then(failures => failures.includes(undefined));
-  return Promise.race([isAnyWorking, sleep(FORECAST_MS_MAX, false, { ref: false })]);
+  return within(FORECAST_MS_MAX, isAnyWorking, false);
 }
 
 /**
@@ -137,7 +137,7 @@ export async function countSubscriptions(
     }
   };
   const workers = Array.from({ length: QUESTIONS_MAX }, work);
-  await Promise.race([Promise.all(workers), sleep(FORECAST_MS_MAX, undefined, { ref: false })]);
+  await within(FORECAST_MS_MAX, Promise.all(workers));
   isOver = true;
   return { ...counts, unchecked: Math.max(0, total - counts.checked) };
 }

@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { Agent as HttpAgent, request as httpRequest } from 'node:http';
 import { Agent as HttpsAgent, request as httpsRequest } from 'node:https';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { backoffMs } from '../../base/backoff.js';
 import type { Log } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
 import { reachOrigin } from '../../base/io/reach-origin.js';
@@ -131,7 +132,7 @@ export class Webhook implements Closable {
   private async deliver(batch: readonly string[]): Promise<void> {
     const { values, timing } = this;
     const body = `[${batch.join(',')}]`;
-    for (let retryMs = timing.retryMs; ; retryMs = Math.min(2 * retryMs, timing.retryMsMax)) {
+    for (let failures = 0; ; failures++) {
       const isLastTry = this.closing.signal.aborted;
       const result = await this.post(body);
       if (result === TOO_LARGE && batch.length > 1) return this.deliverHalves(batch, Buffer.byteLength(body));
@@ -142,7 +143,7 @@ export class Webhook implements Closable {
         if (isLastTry && !isTaken) this.closed.abort();
         return;
       }
-      await this.pause(retryMs);
+      await this.pause(backoffMs(timing.retryMs, timing.retryMsMax, failures));
     }
   }
 

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { accessFile } from '../../base/io/file-access.js';
 import { TIME_SCALE, TIME_SCALE_VARIABLE } from '../../base/io/time-scale.js';
+import { within } from '../../base/io/timeout.js';
 import { fileVersion } from '../../base/io/watched-file.js';
 import { withHome } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
@@ -79,7 +79,7 @@ class DescribedFile {
   describe(): Promise<string> {
     this.reading ??= this.read().finally(() => (this.reading = undefined));
     const { reading, text } = this;
-    return text === undefined ? reading : Promise.race([reading, sleep(READ_MS_MAX, text, { ref: false })]);
+    return text === undefined ? reading : within(READ_MS_MAX, reading, text);
   }
 
   private async read(): Promise<string> {

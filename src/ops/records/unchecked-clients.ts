@@ -1,7 +1,7 @@
 /**
  * Ends the clients that an mqtt thread has admitted without the stored chains. Any of them may be a stranger.
  */
-import { setTimeout as sleep } from 'node:timers/promises';
+import { within } from '../../base/io/timeout.js';
 import { AUTH_RESULT, AUTH_RESULTS } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
 import { REASON } from '../../codec/codec.js';
@@ -40,7 +40,7 @@ export async function endUncheckedClients(
     `${UNCHECKED}, so it ends its clients, and drops their wills and unstored messages`,
   );
   const isLate = await shard.router.caller.withoutRepeats(() =>
-    Promise.race([awaitStores(shard), sleep(WAIT_MS_MAX, true, { ref: false })]),
+    within(WAIT_MS_MAX, awaitStores(shard), true),
   );
   if (isLate)
     env.log.error({}, 'a store still holds messages of those clients, and may pass them to the cluster');

@@ -1,3 +1,4 @@
+import { within } from '../../base/io/timeout.js';
 import type { PublishResult } from '../../clients/clients.js';
 import type { MainThread } from '../../control/worker.js';
 import { publish } from '../../mqtt/operator/operator-publisher.js';
@@ -80,7 +81,7 @@ export class Exchanges {
   }
 
   private async send(exchange: TimedExchange, topic: ResponseTopic): Promise<void> {
-    await atMost(SUBSCRIBE_SHARE * exchange.leftMs, topic.subscribed);
+    await within(SUBSCRIBE_SHARE * exchange.leftMs, topic.subscribed);
     await (this.nextTurn ??= this.main.ownTurn().finally(() => (this.nextTurn = undefined)));
     if (exchange.state === 'ended') return;
     const { request } = exchange;
@@ -130,11 +131,4 @@ class TimedExchange implements Exchange {
     clearTimeout(this.timer);
     this.resolve(outcome);
   }
-}
-
-/** Resolves with `work`, or after `waitMs` without it. */
-async function atMost(waitMs: number, work: Promise<unknown>): Promise<void> {
-  let timer: NodeJS.Timeout | undefined;
-  await Promise.race([work, new Promise(resolve => (timer = setTimeout(resolve, waitMs).unref()))]);
-  clearTimeout(timer);
 }

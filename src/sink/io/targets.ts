@@ -1,5 +1,6 @@
 /** The work of the sink thread: it keeps the connection of each sink, and loads a library when a sink first needs it. */
 import { crc32 } from 'node:zlib';
+import { within } from '../../base/io/timeout.js';
 import { type SinkKind, sinkKindOf } from '../../config/bridge-urls.js';
 import { readSecrets } from '../../connector/io/secrets.js';
 import { decodeBatch, type SinkRecord } from '../../connector/sink-record.js';
@@ -74,7 +75,7 @@ function close(handle: number): void {
 async function testTarget(test: NonNullable<SinkTask['test']>): Promise<TaskOutcome> {
   const target = await openTarget(test);
   try {
-    const outcome = await within(TEST_MS_MAX, target.test?.() ?? target.prepare([])());
+    const outcome = await answerWithin(TEST_MS_MAX, target.test?.() ?? target.prepare([])());
     return typeof outcome === 'string' ? { kind: 'stored', response: outcome } : outcome;
   } finally {
     target.close();
@@ -91,7 +92,7 @@ async function writeInTurn(
   const records = decodeBatch(bytes, name, tenants ?? settings.tenant, crc32, timestamps);
   const send = (await target).prepare(json ? records.map((one, at) => withJson(one, json[at])) : records);
   if ((await before).kind !== 'stored') return SKIPPED;
-  return within(settings.timeoutMs, send());
+  return answerWithin(settings.timeoutMs, send());
 }
 
 function withJson(record: SinkRecord, json: string | undefined): SinkRecord {
@@ -103,13 +104,9 @@ function withJson(record: SinkRecord, json: string | undefined): SinkRecord {
 }
 
 /** The libraries may wait for a frozen server without a limit, so the time-out is kept here. */
-function within<T>(timeoutMs: number, work: Promise<T>): Promise<T | Outcome> {
-  let timer: NodeJS.Timeout | undefined;
-  const overdue = new Promise<Outcome>(resolve => {
-    const reason = `no answer came within ${timeoutMs / 1_000} s`;
-    timer = setTimeout(resolve, timeoutMs, { kind: 'failed', reason, isTimeout: true });
-  });
-  return Promise.race([work, overdue]).finally(() => clearTimeout(timer));
+function answerWithin<T>(timeoutMs: number, work: Promise<T>): Promise<T | Outcome> {
+  const reason = `no answer came within ${timeoutMs / 1_000} s`;
+  return within<T, Outcome>(timeoutMs, work, { kind: 'failed', reason, isTimeout: true });
 }
 
 /** The files are read for each connection, so a renewed password or certificate needs no reload. */

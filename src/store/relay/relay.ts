@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { ByteReader } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
+import { within } from '../../base/io/timeout.js';
 import type { Closable } from '../../base/scope.js';
 import { OP } from '../../contract/contract.js';
 import { readEntries, readFrameTo, readOpen } from '../../contract/kv-relay.js';
@@ -333,16 +334,12 @@ export class KvRelay implements Closable {
   }
 
   private async drainStore(store: number, endMs: number): Promise<void> {
-    const cancelTimeout = new AbortController();
-    const waitMs = Math.max(0, endMs - this.env.clock.monotonicMs());
-    const timeout = sleep(waitMs, undefined, { signal: cancelTimeout.signal }).catch(() => undefined);
     while (this.env.clock.monotonicMs() < endMs) {
-      const result = await Promise.race([this.steer(store, STOPPING), timeout]);
+      const result = await within(endMs - this.env.clock.monotonicMs(), this.steer(store, STOPPING));
       // Repeating the order helps only while a transfer is in progress.
       if (result?.kind !== 'ok' || decodeResponse(result.value)?.kind !== 'begun') break;
       await sleep(DRAIN_POLL_MS);
     }
-    cancelTimeout.abort();
   }
 
   close(): void {

@@ -197,7 +197,7 @@ class NativeWsSocket extends WsSocket {
     this.#ws = undefined;
     if (code === CLOSED_WITHOUT_FRAME && message === TOO_BIG) this.reportOversize();
     buffering.delete(this);
-    if (code === CLOSED_WITHOUT_FRAME && !this.closingHere) this.cause ??= causeOf(message);
+    if (code === CLOSED_WITHOUT_FRAME && this.takesCause) this.cause ??= causeOf(message);
     this.closed();
   }
 }

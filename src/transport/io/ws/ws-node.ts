@@ -187,11 +187,11 @@ class NodeWsSocket extends WsSocket {
   }
 
   failed(cause: CloseCause): void {
-    if (!this.closingHere) this.cause ??= cause;
+    if (this.takesCause) this.cause ??= cause;
   }
 
   hasClosed(code: number): void {
-    if (code === CLOSED_WITHOUT_FRAME && !this.closingHere)
+    if (code === CLOSED_WITHOUT_FRAME && this.takesCause)
       this.cause ??= { kind: 'error', code: 'WS_CLOSED_ABNORMALLY' };
     this.closed();
   }

@@ -51,12 +51,23 @@ export interface WsClient {
   readonly failsAtPing: boolean;
 }
 
+/**
+ * | state | the library's socket | meaning |
+ * | --- | --- | --- |
+ * | idle | may not be used | It has not started yet, or it has just closed and its last input is being handled. |
+ * | open | may be used | It reads and writes. |
+ * | flushing | may be used | `end` waits until the kernel has taken the output. |
+ * | closing | may be used | This side has called `abort` or `endFrame`, within which the library may report the close. |
+ * | closeHeld | has closed | The client has closed, and `onClose` waits until its input has been handled. |
+ * | closeReleased | has closed | That wait has ended, and `onClose` follows. |
+ * | closed | has closed | It has closed without such a wait. |
+ */
+type State = 'idle' | 'open' | 'flushing' | 'closing' | 'closeHeld' | 'closeReleased' | 'closed';
+
 export abstract class WsSocket implements ClientSocket, Gathered {
   readonly slot: Slot;
   protected readonly owner: WsSocketOwner;
   protected cause: CloseCause | undefined = undefined;
-  /** True once this side has called `abort` or `endFrame`. The library may run its close handler within that call. */
-  protected closingHere = false;
   /** Undefined without TLS. */
   protected readonly slices: TlsSlices | undefined;
   protected readonly failsAtPing: boolean;
@@ -64,16 +75,10 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   readonly #singlePackets: SinglePackets | undefined;
   #handler: SocketHandler | undefined = undefined;
   #address: string | undefined;
-  /** True from `start` until `closed`, while the socket may be used. */
-  #live = false;
+  #state: State = 'idle';
   #paused = false;
-  #ending = false;
   #deliveryDue = false;
   #drainAwaited = false;
-  /**
-   * True if the client has closed while its input is still unhandled. `onClose` is delayed until it has been handled.
-   */
-  #closeHeld = false;
   #held: Buffer[] | undefined = undefined;
   #heldBytes = 0;
   #timer: NodeJS.Timeout | undefined = undefined;
@@ -86,6 +91,20 @@ export abstract class WsSocket implements ClientSocket, Gathered {
     this.owner = owner;
     this.slot = slot;
     this.#address = address;
+  }
+
+  get #isUsable(): boolean {
+    return this.#state === 'open' || this.#state === 'flushing' || this.#state === 'closing';
+  }
+
+  /** True once the handler gets no more input. */
+  get #isEnding(): boolean {
+    return this.#state !== 'open' && this.#state !== 'idle' && this.#state !== 'closeHeld';
+  }
+
+  /** False once this side has begun to close, because later errors only follow from that. */
+  protected get takesCause(): boolean {
+    return this.#state !== 'closing' && this.#state !== 'closed';
   }
 
   // -- implemented per library, and called only while the socket may be used -------------------------------------
@@ -111,7 +130,7 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   }
 
   get remoteAddress(): string {
-    this.#address ??= this.#live ? this.readAddress() : '';
+    this.#address ??= this.#isUsable ? this.readAddress() : '';
     return this.#address;
   }
 
@@ -128,7 +147,7 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   }
 
   get pendingBytes(): number {
-    return this.#live ? this.bufferedBytes() : 0;
+    return this.#isUsable ? this.bufferedBytes() : 0;
   }
 
   get isNearlyFull(): boolean {
@@ -136,11 +155,11 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   }
 
   get holdsClose(): boolean {
-    return this.#closeHeld;
+    return this.#state === 'closeHeld' || this.#state === 'closeReleased';
   }
 
   write(bytes: Buffer): number {
-    if (!this.#live || this.#ending || bytes.length === 0) return this.pendingBytes;
+    if (this.#state !== 'open' || bytes.length === 0) return this.pendingBytes;
     this.slices?.note(bytes);
     const single = this.#singlePackets;
     const pending = single === undefined ? this.sendMessage(bytes) : this.#sendSingly(bytes, single);
@@ -154,43 +173,42 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   }
 
   pause(): void {
-    if (this.#paused || this.#ending) return;
+    if (this.#paused || this.#isEnding) return;
     this.#paused = true;
-    if (this.#live) this.read(false);
+    if (this.#state === 'open') this.read(false);
   }
 
   resume(): void {
     if (!this.#paused) return;
     this.#paused = false;
-    if (this.#live && !this.#ending) this.read(true);
-    if ((this.#held === undefined && !this.#closeHeld) || this.#deliveryDue) return;
+    if (this.#state === 'open') this.read(true);
+    if ((this.#held === undefined && this.#state !== 'closeHeld') || this.#deliveryDue) return;
     this.#deliveryDue = true;
     setImmediate(onDeliveryDue, this);
   }
 
   end(): void {
-    if (this.#closeHeld) this.destroy();
-    if (!this.#live || this.#ending) return;
-    this.#ending = true;
+    if (this.#state === 'closeHeld') this.#dropClose();
+    if (this.#state !== 'open') return;
+    this.#state = 'flushing';
     this.#releaseHeld();
     // Both libraries would flush by themselves, but without a time limit as long as the client takes a few bytes.
     if (this.bufferedBytes() === 0) this.#closeFrame(CLOSE_NORMAL, '');
     else this.limitEnd();
-    if (this.#paused && this.#live) this.read(true);
+    if (this.#paused && this.#isUsable) this.read(true);
   }
 
   destroy(): void {
-    if (this.#closeHeld && !this.#ending) this.#dropClose();
-    if (!this.#live) return;
-    this.#ending = true;
-    this.closingHere = true;
+    if (this.#state === 'closeHeld') this.#dropClose();
+    if (!this.#isUsable) return;
+    this.#state = 'closing';
     this.abort();
   }
 
   // -- called by the listener ------------------------------------------------------------------------------------
 
   start(accept: Accept): void {
-    this.#live = true;
+    this.#state = 'open';
     const { pingMs = 0 } = this.owner.options;
     if (pingMs > 0) this.#pingTimer = setInterval(onPingDue, pingMs, this);
     this.#handler = accept(this);
@@ -204,7 +222,7 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   }
 
   protected get acceptsInput(): boolean {
-    return this.#live && !this.#ending;
+    return this.#state === 'open';
   }
 
   protected refuseText(): void {
@@ -249,12 +267,9 @@ export abstract class WsSocket implements ClientSocket, Gathered {
 
   /** Checks whether the kernel has taken all output, and then reports the drain or completes a pending `end`. */
   protected drained(): void {
-    if (!this.#live || this.bufferedBytes() > 0) return;
-    if (this.#ending) {
-      if (!this.closingHere) this.#closeFrame(CLOSE_NORMAL, '');
-      return;
-    }
-    if (!this.#drainAwaited) return;
+    if (!this.#isUsable || this.bufferedBytes() > 0) return;
+    if (this.#state === 'flushing') this.#closeFrame(CLOSE_NORMAL, '');
+    if (this.#state !== 'open' || !this.#drainAwaited) return;
     this.#drainAwaited = false;
     this.#handler!.onDrain();
   }
@@ -265,25 +280,26 @@ export abstract class WsSocket implements ClientSocket, Gathered {
    */
   protected closed(): void {
     this.slices?.release();
-    this.#live = false;
+    const wasClosing = this.#state === 'closing';
+    const byClient = !this.#isEnding && !this.owner.destroying;
+    this.#state = byClient ? 'idle' : 'closed';
     clearInterval(this.#pingTimer);
     clearTimeout(this.#timer);
     this.#timer = undefined;
     const last = this.owner.gathering.takeLast(this);
-    const byClient = !this.#ending && !this.owner.destroying;
     if (byClient && last !== undefined) {
       if (!this.#paused && this.#held === undefined) this.#handler!.onData(last, 0, last.length);
       else if (this.owner.mayHold(this.#heldBytes, last.length)) this.#hold(last);
     }
     if (byClient && (this.#paused || this.#held !== undefined)) {
-      this.#closeHeld = true;
+      this.#state = 'closeHeld';
       this.owner.closeHeld.add(this);
       this.#timer = setTimeout(onHeldTimeout, this.owner.endTimeoutMs, this);
       return;
     }
-    this.#ending = true;
+    this.#state = 'closed';
     this.#releaseHeld();
-    if (this.closingHere || this.owner.destroying) setImmediate(onClosedDue, this);
+    if (wasClosing || this.owner.destroying) setImmediate(onClosedDue, this);
     else this.notifyClosed();
   }
 
@@ -297,20 +313,20 @@ export abstract class WsSocket implements ClientSocket, Gathered {
     this.#deliveryDue = false;
     const held = this.#held ?? [];
     let next = 0;
-    while (next < held.length && !this.#paused && !this.#ending) {
+    while (next < held.length && !this.#paused && !this.#isEnding) {
       const chunk = held[next++]!;
       this.#heldBytes -= chunk.length;
       this.owner.heldBytes -= chunk.length;
       this.#handler!.onData(chunk, 0, chunk.length);
     }
-    if (this.#ending) return;
+    if (this.#isEnding) return;
     this.#held = next < held.length ? held.slice(next) : undefined;
-    if (this.#held === undefined && this.#closeHeld && !this.#paused) this.#dropClose();
+    if (this.#held === undefined && this.#state === 'closeHeld' && !this.#paused) this.#dropClose();
   }
 
   /** Ends the wait for `resume` after the client has closed. */
   #dropClose(): void {
-    this.#ending = true;
+    this.#state = 'closeReleased';
     this.owner.closeHeld.delete(this);
     this.#releaseHeld();
     clearTimeout(this.#timer);
@@ -344,12 +360,11 @@ export abstract class WsSocket implements ClientSocket, Gathered {
 
   #refuse(code: number, cause: CloseCause & { readonly reason: string }): void {
     this.cause ??= cause;
-    this.#ending = true;
     this.#closeFrame(code, cause.reason);
   }
 
   #closeFrame(code: number, reason: string): void {
-    this.closingHere = true;
+    this.#state = 'closing';
     this.endFrame(code, reason);
   }
 }

@@ -1,9 +1,6 @@
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { CommonTime, type TimeSample, type TimeStep } from '../../base/common-time.js';
-import { DATE_ERROR_MS, Dates, type Period } from '../../base/dates.js';
+import { DATE_ERROR_MS, type Dates } from '../../base/dates.js';
 import type { Log } from '../../base/env.js';
-import { writeDurably } from '../../base/io/durable-file.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import {
   type ClockSource,
@@ -14,11 +11,10 @@ import {
 } from '../../base/io/steady-clock.js';
 import type { Closable } from '../../base/scope.js';
 import { LARGE_OFFSET_MS, type NodeClock } from '../../control/clock.js';
+import { CHANGE_MS, ClockFiles, type SavedClock } from './clock-files.js';
 import { WallClocks } from './wall-clocks.js';
 
 const CHECK_MS = 1000;
-/** The file is rewritten when the wall clock's offset changes by this much, through a step or through drift. */
-const CHANGE_MS = 1000;
 /** The file is rewritten at least this often, while the node stores anything and while it is idle. */
 const WRITE_MS = 60_000;
 const IDLE_WRITE_MS = 3_600_000;
@@ -29,23 +25,6 @@ const STEPS_MAX = 256;
 
 /** A starting node waits this long to hear of other wall clocks, before it trusts its own. */
 const FIRST_CONTACT_MS = 3000;
-
-const FILE = 'time';
-const STEPS_FILE = 'clock-steps';
-
-interface SavedClock {
-  /** How far the wall clock was ahead of cluster time. */
-  readonly aheadMs: number;
-  readonly nowMs: number;
-}
-
-/** The steps of the wall clock. The file exists only after one. */
-interface SavedSteps {
-  /** The highest value that `aheadMs` has had, if the wall clock has gone back since. */
-  readonly aheadMaxMs?: number | undefined;
-  readonly periods: readonly Period[];
-  readonly correctedAtMs?: number | undefined;
-}
 
 /**
  * Carries cluster time across restarts of this node, and keeps its dates current (base/dates.ts). Stored times, such as a
@@ -60,8 +39,8 @@ interface SavedSteps {
  * A correction of the wall clock changes the dates of all times since the node's start, because the clock was probably
  * wrong from the boot on. Earlier times keep their dates, because cluster time may have missed the downtime in between.
  *
- * The state is in the files `time` and `clock-steps` in the data directory. Without them, cluster time starts at the
- * wall clock's time.
+ * The state is in the files `time` and `clock-steps` in the data directory (clock-files.ts). Without them, cluster time
+ * starts at the wall clock's time.
  */
 export class PersistentClock implements Closable, NodeClock {
   readonly origin: TimeOrigin;
@@ -69,7 +48,7 @@ export class PersistentClock implements Closable, NodeClock {
   readonly previousRunAtMs: number;
   dates: Dates;
   correctedAtMs: number | undefined;
-  private readonly dataDir: string | undefined;
+  private readonly files: ClockFiles;
   private readonly log: Log;
   private readonly readings: ClockSource;
   private readonly clock: SteadyClock;
@@ -81,38 +60,26 @@ export class PersistentClock implements Closable, NodeClock {
   /** The monotonic time from which the dates follow the wall clocks. */
   private correctsFromMs = Number.POSITIVE_INFINITY;
   private readonly timer: Closable;
-  private saved: SavedClock;
-  private savedSteps: SavedSteps | undefined;
-  /** The last steps that have reached the disk. */
-  private writtenSteps: SavedSteps | undefined;
   private savedWrites = 0;
   /** The count of writes at the last tick, if the node was in contact with others then. */
   private sharedWrites: number | undefined;
-  /** A slow disk must not stop the main thread, so the file is written in the background. */
-  private writing: Promise<void> = Promise.resolve();
   /** Counts the node's writes. Without new ones, no stored time is newer than the file. */
   writes: () => number = () => 0;
 
   /** The caller must hold the lock of the data directory. Without a directory nothing is saved. */
   constructor(dataDir: string | undefined, log: Log, readings = MACHINE) {
-    this.dataDir = dataDir;
+    const files = (this.files = new ClockFiles(dataDir));
     this.log = log;
     this.readings = readings;
-    const previous = dataDir === undefined ? undefined : savedClockOf(dataDir);
+    const previous = files.clock;
     this.previousRunAtMs = previous?.nowMs ?? 0;
-    this.savedSteps = this.writtenSteps = previous && savedStepsOf(dataDir!);
-    this.origin = originOf(
-      previous ? startAfter(previous, this.savedSteps, readings.wallMs()) : readings.wallMs(),
-      readings,
-    );
+    this.origin = originOf(files.startMsAt(readings.wallMs()), readings);
     this.clock = new SteadyClock(this.origin, readings);
     this.time = this.newTimeline();
     this.beganMs = previous === undefined ? 0 : this.nowMs();
-    this.dates = this.earlierDates =
-      previous === undefined ? new Dates() : datesOf(previous, this.savedSteps);
+    this.dates = this.earlierDates = files.dates;
     this.origin.dateAheadMs[0] = this.dates.aheadMs;
-    this.correctedAtMs = this.savedSteps?.correctedAtMs;
-    this.saved = previous ?? { aheadMs: 0, nowMs: 0 };
+    this.correctedAtMs = files.correctedAtMs;
     this.save();
     this.timer = everyTick(CHECK_MS, () => this.tick());
   }
@@ -165,12 +132,13 @@ export class PersistentClock implements Closable, NodeClock {
   tick(): void {
     const { aheadMs, nowMs } = this.sample();
     const hasNewDates = this.correctDates(aheadMs);
-    const isSame = !hasNewDates && Math.abs(aheadMs - this.saved.aheadMs) < CHANGE_MS;
+    const saved = this.files.clock!;
+    const isSame = !hasNewDates && Math.abs(aheadMs - saved.aheadMs) < CHANGE_MS;
     const writes = this.writes();
     // A cluster that stores something must not go back to the time of a node that was cut off since its start.
     if (writes > (this.sharedWrites ?? writes)) this.origin.floorMs[0] = nowMs;
     this.sharedWrites = this.wallClocks.hasOthers ? writes : undefined;
-    if (isSame && nowMs - this.saved.nowMs < (writes === this.savedWrites ? IDLE_WRITE_MS : WRITE_MS)) return;
+    if (isSame && nowMs - saved.nowMs < (writes === this.savedWrites ? IDLE_WRITE_MS : WRITE_MS)) return;
     this.savedWrites = writes;
     this.save();
   }
@@ -199,76 +167,17 @@ export class PersistentClock implements Closable, NodeClock {
   }
 
   private save(): void {
-    const { dates, correctedAtMs } = this;
-    const highestMs = Math.max(this.saved.aheadMs, this.savedSteps?.aheadMaxMs ?? Number.NEGATIVE_INFINITY);
-    const saved = (this.saved = this.sample());
-    const aheadMaxMs = highestMs - saved.aheadMs >= CHANGE_MS ? highestMs : undefined;
-    const steps = { aheadMaxMs, periods: dates.periods, correctedAtMs };
-    const hasStepped =
-      aheadMaxMs !== undefined || Math.abs(saved.aheadMs) >= DATE_ERROR_MS || dates.aheadMs !== 0;
-    if (hasStepped || this.savedSteps !== undefined) this.savedSteps = steps;
-    // The stores report a full or missing disk. The previous files are nearly as accurate, and the next save tries again.
-    this.writing = this.writing
-      .then(() => (saved === this.saved ? this.write() : undefined))
-      .catch(() => undefined);
-  }
-
-  private async write(): Promise<void> {
-    const { dataDir, saved, savedSteps } = this;
-    if (dataDir === undefined) return;
-    const steps = JSON.stringify(savedSteps);
-    if (steps !== JSON.stringify(this.writtenSteps)) {
-      await writeDurably(join(dataDir, STEPS_FILE), `${steps}\n`);
-      this.writtenSteps = savedSteps;
-    }
-    await writeDurably(join(dataDir, FILE), `${JSON.stringify(saved)}\n`);
+    this.files.save(this.sample(), this.dates, this.correctedAtMs);
   }
 
   /** Resolves when the last change is on the disk. Only tests call it. */
   whenSaved(): Promise<void> {
-    return this.writing;
+    return this.files.writing;
   }
 
   close(): Promise<void> {
     this.timer.close();
     this.save();
-    return this.writing;
-  }
-}
-
-/**
- * Returns the cluster time at which a node starts. If its wall clock had gone back, it may have been corrected since, and
- * that step is no downtime. In doubt less time has passed, because a session must not expire early.
- */
-function startAfter({ aheadMs, nowMs }: SavedClock, steps: SavedSteps | undefined, wallMs: number): number {
-  const aheadMaxMs = Math.max(aheadMs, steps?.aheadMaxMs ?? aheadMs);
-  return [wallMs - aheadMaxMs, wallMs - aheadMs].find(startMs => startMs >= nowMs) ?? nowMs;
-}
-
-/** An earlier release has saved no periods. Its offset is then that of all times so far. */
-function datesOf({ aheadMs }: SavedClock, steps: SavedSteps | undefined): Dates {
-  return Dates.from(steps?.periods) ?? new Dates([[0, Math.abs(aheadMs) < DATE_ERROR_MS ? 0 : aheadMs]]);
-}
-
-/** Returns the clock as the last node on a directory has saved it. Each start and each stop saves it. */
-function savedClockOf(dataDir: string): SavedClock | undefined {
-  const { aheadMs, nowMs } = readJson<SavedClock>(join(dataDir, FILE));
-  return Number.isFinite(aheadMs) && Number.isFinite(nowMs)
-    ? { aheadMs: aheadMs!, nowMs: nowMs! }
-    : undefined;
-}
-
-function savedStepsOf(dataDir: string): SavedSteps | undefined {
-  const { aheadMaxMs, periods, correctedAtMs } = readJson<SavedSteps>(join(dataDir, STEPS_FILE));
-  const isValid = periods !== undefined && [aheadMaxMs ?? 0, correctedAtMs ?? 0].every(Number.isFinite);
-  return isValid ? { aheadMaxMs, periods, correctedAtMs } : undefined;
-}
-
-/** Returns an empty object for a file that is missing or damaged. */
-function readJson<Fields>(file: string): Partial<Fields> {
-  try {
-    return { ...JSON.parse(readFileSync(file, 'utf8')) };
-  } catch {
-    return {};
+    return this.files.writing;
   }
 }

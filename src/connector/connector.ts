@@ -23,3 +23,6 @@
 export type Direction = 'in' | 'out';
 
 export const SEE_BRIDGES = '"shoalmq bridges" shows the state of the bridge.';
+
+/** The `seq` of a message that is in no queue, so that only memory has it. */
+export const NOT_STORED = 0;

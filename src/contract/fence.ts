@@ -14,6 +14,13 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  * | the delivery of a will | session-dict/will-checks.ts | the connections of all nodes that answer |
  * | a status | retain/fence.ts | the connection that set the topic last |
  *
+ * Four words name the parts of this rule:
+ *
+ * - A *stamp* identifies a connection by its client and the time of its CONNECT.
+ * - A *fence* is a stamp that comes with a request, so that its receiver can refuse a late one.
+ * - A *setter* is the stamp that is stored with a status. A later fence is compared with it (retain/setter.ts).
+ * - An *attachment* is the token of the connection that owns a persistent session. Commands with another have no effect.
+ *
  * A *status* is a retained will, or a retained message of the same connection on the will's topic. Several clients may
  * share that topic, unless `wills.deviceTopics` says that it belongs to one device. The retained store alone decides which
  * status is the latest, and subscribers follow it (mqtt/status/statuses.ts). A lone node stamps only the connections that

@@ -38,7 +38,7 @@ import { later, refused } from '../clients/forecast.js';
 import { tenantOfBridge } from '../config/bridge-tenants.js';
 import type { BridgeSettings } from '../config/bridges.js';
 import { Backoff } from '../connector/backoff.js';
-import { SEE_BRIDGES } from '../connector/connector.js';
+import { NOT_STORED, SEE_BRIDGES } from '../connector/connector.js';
 import { Reporter } from '../connector/reporter.js';
 import { encodeBatch, type Numbered, type RecordId } from '../connector/sink-record.js';
 import {
@@ -98,7 +98,7 @@ export interface Write {
 
 export interface SinkMessage {
   readonly publication: Publication;
-  /** The sequence number in the session's queue, or 0 if the message is not stored. */
+  /** The sequence number in the session's queue, or `NOT_STORED`. */
   readonly seq: number;
   readonly id?: RecordId | undefined;
   /** Only the messages of a sink for all tenants have one. */
@@ -480,7 +480,7 @@ export class Sink {
   /** Takes the messages that only the memory of a closing sink has. They keep their ids. */
   inherit(predecessor: Sink): void {
     const all = [...predecessor.underWay.splice(0).flat(), ...predecessor.waiting.takeAll()];
-    const items = all.filter(({ message }) => message.seq === 0);
+    const items = all.filter(({ message }) => message.seq === NOT_STORED);
     for (const item of items) {
       predecessor.count(item, -1);
       this.count(item, 1);
@@ -589,7 +589,7 @@ export class Sink {
   }
 
   private isCurrent({ message, part, connection }: Item): boolean {
-    return message.seq === 0 || connection === this.connectionOf(part);
+    return message.seq === NOT_STORED || connection === this.connectionOf(part);
   }
 
   /** Both counts only rise, so their sum changes whenever one of them does. */

@@ -7,6 +7,7 @@ import type { Shard } from '../../mqtt/shard.js';
 import { acceptAll, permitAll } from '../../plugin/plugin.js';
 import type { Accept } from '../../transport/transport.js';
 import { Client, type ClientHandler, NO_RESPONSE } from '../client.js';
+import { NOT_STORED } from '../connector.js';
 import { type ConnectRequest, encodeAck, PACKET_BYTES_MAX, SEND_RETAINED } from '../packets.js';
 import type { RecordId } from '../sink-record.js';
 import { openLocalStream } from './local-stream.js';
@@ -14,7 +15,7 @@ import { openLocalStream } from './local-stream.js';
 /** A message of an own session. */
 export interface Delivery {
   readonly publication: Publication;
-  /** The message's position in the session's queue, which a redelivery keeps. It is 0 if the message is not stored. */
+  /** The message's position in the session's queue, which a redelivery keeps. It may be `NOT_STORED`. */
   readonly seq: number;
   /** The id of a dead letter that is sent again, or of a message that was handed over. */
   readonly id: RecordId | undefined;
@@ -121,7 +122,7 @@ export class OwnSession {
           return isFull();
         },
         receive: (publication, packetId, seq, isRedelivery, ids) => {
-          const acknowledge = seq === 0 ? ignore : () => client.send(encodeAck(PUBACK, packetId));
+          const acknowledge = seq === NOT_STORED ? ignore : () => client.send(encodeAck(PUBACK, packetId));
           if (client === this.client)
             onMessage({ publication, seq, id: ids ?? undefined, isRedelivery, acknowledge });
         },

@@ -6,7 +6,16 @@ const KNOWN_MIN = 65_536;
 /** Ids mostly arrive in sequence, so neighbours share an entry, which has one bit for each. */
 const IDS_PER_ENTRY = 16;
 
-/** Assigns deduplication ids, and remembers those of the messages that this thread has already delivered. */
+/**
+ * Assigns deduplication ids, and remembers those of the messages that this thread has already delivered. The range of an id
+ * tells the kind of its message:
+ *
+ * | ids | messages | from |
+ * | --- | --- | --- |
+ * | below `RETURNED_ID_MIN` | statuses that are resent after an outage | `nextReplay` |
+ * | from `RETURNED_ID_MIN` | messages that a member has returned to its shared group | `nextReturned` |
+ * | from `WILL_ID_MIN` | wills, delayed messages and all others | `next` |
+ */
 export class DeduplicationIds {
   private last: number;
   private known = new Map<number, number>();

@@ -3,6 +3,7 @@ import type { ClusterEnv } from '../../base/env.js';
 import { ownLimits } from '../../base/queue-limits.js';
 import { tenantOfBridge } from '../../config/bridge-tenants.js';
 import type { BridgeSettings } from '../../config/bridges.js';
+import { NOT_STORED } from '../../connector/connector.js';
 import { DeadLetters } from '../../connector/io/dead-letters.js';
 import { type Delivery, OwnSession, type OwnSessionOptions } from '../../connector/io/own-session.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
@@ -190,9 +191,9 @@ export class SinkBridge {
       clientId,
       filters: settings.topics.map(({ filter }) => filter),
       receive: (publication, tenant) =>
-        sink.push({ publication, seq: 0, tenant: named(tenant), acknowledge: ignore }),
+        sink.push({ publication, seq: NOT_STORED, tenant: named(tenant), acknowledge: ignore }),
       offer: (publication, id, tenant) =>
-        sink.offer({ publication, seq: 0, id, tenant: named(tenant), acknowledge: ignore }),
+        sink.offer({ publication, seq: NOT_STORED, id, tenant: named(tenant), acknowledge: ignore }),
       forecast: (qos, payloadBytes, tenant) => sink.forecast(qos, payloadBytes, named(tenant)),
     };
   }

@@ -1,5 +1,6 @@
 import type { ClusterEnv } from '../../base/env.js';
 import { isQueued } from '../../clients/raw-entries.js';
+import { NOT_STORED } from '../../connector/connector.js';
 import type { Delivery, OwnSession } from '../../connector/io/own-session.js';
 import { PROBLEM_LENGTH_MAX } from '../../connector/reporter.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
@@ -61,7 +62,7 @@ export class SparkplugInput {
   }
 
   push(delivery: Delivery): void {
-    if (delivery.seq === 0) void this.store(delivery);
+    if (delivery.seq === NOT_STORED) void this.store(delivery);
     else this.stage.push(delivery);
   }
 

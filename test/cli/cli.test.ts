@@ -258,7 +258,7 @@ describe('passwd', () => {
 
   /** `script` gives the command a terminal. */
   async function typed(first: string, second: string): Promise<Outcome> {
-    const line = `"${process.execPath}" "${COMMAND}" passwd typed carol`;
+    const line = `TERM=xterm "${process.execPath}" "${COMMAND}" passwd typed carol`;
     const command = new RunningCommand('script', ['-qec', line, '/dev/null'], directory);
     await command.waitFor(/Password for carol: /);
     command.child.stdin.write(first);

@@ -1,3 +1,4 @@
+import { backoffMs } from '../../base/backoff.js';
 import { TIMINGS } from '../../base/timings.js';
 import { conversion } from '../migrate/conversion.js';
 import type { Balancer, BalancerInput, Command } from './balancer.js';
@@ -118,7 +119,7 @@ export class BalancerLoop {
       return;
     }
     slot.failures++;
-    slot.restsUntilMs = nowMs + Math.min(REST_MS * 2 ** slot.inARow++, REST_MAX_MS) * (1 + jitter);
+    slot.restsUntilMs = nowMs + backoffMs(REST_MS, REST_MAX_MS, slot.inARow++) * (1 + jitter);
   }
 
   /** Starts or stops a balancer, without cancelling its command in flight. It returns false for an unknown name. */

@@ -18,6 +18,7 @@ import { journalLimitsFor } from '../../inbox/state/journal.js';
 import { hasReplicatedData, keySpacesOf } from '../../kv/balance/key-spaces.js';
 import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
+import { logAdviceFailureTo } from '../../kv/io/cache-advice.js';
 import { SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
 import { TimeMark } from '../../kv/replicated/time-mark.js';
@@ -92,6 +93,7 @@ export async function runStoreWorker(input: StoreWorkerInput): Promise<void> {
     // From here on the watchdog notices if opening the database hangs.
     scope.own(startVitals(new CounterBlock(input.metrics)));
     const { clock, log } = envOf(input.port, new SteadyClock(input.origin));
+    logAdviceFailureTo(log);
     const onChecked = progressEvery(
       () => clock.monotonicMs(),
       checked => log.info({ checked }, 'the store checks its data file'),

@@ -6,12 +6,12 @@
  * A tenant's key may not import, because a hash decides how much CPU and memory each login costs.
  */
 
-import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { parseScram } from '../../auth/credentials.js';
 import { isUserHash } from '../../auth/foreign-hashes.js';
 import { Semaphore } from '../../auth/semaphore.js';
 import { type Data, model, version, warnings } from '../../base/data.js';
+import { within } from '../../base/io/timeout.js';
 import { type Refusal, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { newUserError, USER, type User, userId } from '../../records/access.js';
@@ -89,8 +89,7 @@ export function importRoute(sources: AccessSources) {
       const counts = { added: 0, replaced: 0, unchanged: 0 };
       const storing = store(sources.records, users, body.users, counts);
       async function* items(): AsyncIterable<Data<typeof outcome>> {
-        while (query.progress && !(await Promise.race([storing, sleep(PROGRESS_MS)])))
-          yield { ...counts, isRunning: true };
+        while (query.progress && !(await within(PROGRESS_MS, storing))) yield { ...counts, isRunning: true };
         yield { ...(await storing), warnings: warningsOf(sources, 'users') };
       }
       return { status: 200, items: items() };

@@ -1,6 +1,6 @@
 /** Declares and deletes queues. Each command answers when its change is in effect on the nodes that answer. */
 import { isDeepStrictEqual } from 'node:util';
-import type { ClusterClock } from '../../base/env.js';
+import type { Clock } from '../../base/env.js';
 import { ClientsError } from '../../clients/clients.js';
 import { hasOtherDeadLetterTopic, OWN_DEAD_LETTERS, type QueueSettings } from '../../config/queues.js';
 import { DEAD_LETTERS_ID_PREFIX, QUEUE_SOURCE_PREFIX } from '../../contract/dead-letters.js';
@@ -15,7 +15,7 @@ import { declarationOf } from './settings.js';
 export interface QueueSources extends ReportSources {
   readonly records: Records;
   readonly timers: Timers;
-  readonly clock: ClusterClock;
+  readonly clock: Clock;
 }
 
 const SETTLE_MS_MAX = 5_000;

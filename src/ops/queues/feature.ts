@@ -62,10 +62,7 @@ export class QueueControl implements Hooks, QueueSources {
   constructor(context: FeatureContext) {
     const { config, nodes, threads, use } = context;
     this.context = context;
-    this.clock = {
-      clusterMs: () => context.time.nowMs(),
-      monotonicMs: () => context.env.clock.monotonicMs(),
-    };
+    this.clock = context.env.clock;
     this.records = use(recordsFeature).records;
     this.clients = use(clientsFeature).clients;
     this.requests = nodes.serve('queues', {

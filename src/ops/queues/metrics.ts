@@ -38,7 +38,7 @@ export function queueMetrics(queues: QueueControl): CollectedMetric[] {
     family('depth_messages', 'Stored jobs, including those in flight.', row => row.depth?.messages),
     family('depth_bytes', 'Bytes of the stored jobs.', row => row.depth?.bytes),
     family('oldest_seconds', 'Age of the oldest job, or 0.', ({ oldest }) =>
-      oldest === undefined ? 0 : Math.max(0, queues.clock.clusterMs() - oldest.publishedAtMs) / 1_000,
+      oldest === undefined ? 0 : Math.max(0, queues.clock.wallMs() - oldest.publishedAtMs) / 1_000,
     ),
     family('members', 'Connected workers.', row => row.members),
     family(

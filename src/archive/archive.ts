@@ -21,6 +21,7 @@
  * | io/tenant-folder.ts, io/folder-state.ts | the retention and the gaps of one tenant |
  * | io/tenant-files.ts, io/file-names.ts | the files of one tenant, their conversion and their recovery |
  * | io/log-file.ts, io/parquet-file.ts, io/parquet-encoder.ts, io/checked-file.ts | the two file formats, and the checksums of the second |
+ * | io/client-filter.ts | the index by which the search for one device skips files |
  * | io/watermark.ts, io/peer-list.ts | the watermark, from which a start derives the gap of a crash, and the names of the other nodes |
  * | io/search.ts, io/pause.ts | the queries, and the pauses between the steps of long work |
  *
@@ -84,6 +85,7 @@ export const GAP_REASONS = [
   'node-left',
   'timeout',
   'restored',
+  'unreported',
 ] as const;
 export type GapReason = (typeof GAP_REASONS)[number];
 

@@ -14,10 +14,7 @@ export function disconnectText({ atMs, connectedAtMs, detail }: Disconnected): s
 /** Continues the name of a command's state. */
 export function outcomeText({ state, publishedAtMs, endedAtMs = 0, reason, gaps = [] }: Command): string {
   if (state === 'waiting') return 'for the device to acknowledge it';
-  if (state === 'unknown')
-    return gaps.length === 0
-      ? 'because it has left the queue, and no event says how'
-      : `because of the gap ${gaps.map(gap => gapLine(gap, localText)).join('; ')}`;
+  if (state === 'unknown') return `because of the gap ${gaps.map(gap => gapLine(gap, localText)).join('; ')}`;
   const time = `at ${localText(endedAtMs)}, ${duration(endedAtMs - publishedAtMs)} after its publication`;
   return state === 'delivered' ? time : `${time}, because ${UNDELIVERED_TEXTS[reason!] ?? reason}`;
 }

@@ -19,6 +19,7 @@ const GAP_TEXTS: Readonly<Record<GapReason, string>> = {
   'no-answer': 'a node does not answer, and only that node has the messages of its clients',
   'node-left': 'a node has left the cluster, and only that node has the messages of its clients',
   timeout: 'the time for reading has run out; choose a shorter period',
+  unreported: 'no node has reported the outcome, as happens when events.deliveryTopics loses the topic',
 };
 
 /** A search for more topics than the operator has chosen to record has lost nothing, so people read that as a note. */

@@ -49,12 +49,8 @@ function pageOf(all: readonly { ts: number }[], query: Parameters<TimelineSource
   };
 }
 
-async function timelineOf(
-  world: World,
-  { toMs = NOW_MS, limit = 1000, perPage = 1000 } = {},
-): Promise<Timeline> {
-  const { events, gaps = [], queue = [], sentAtMs = [] } = world;
-  const sources: TimelineSources = {
+function sourcesOf({ events, gaps = [], queue = [], onSleep }: World): TimelineSources {
+  return {
     deliveryTopics: ['down/#'],
     findEvents: async query => ({
       ...pageOf(events, query),
@@ -68,8 +64,16 @@ async function timelineOf(
     }),
     dateMs: () => NOW_MS,
     monotonicMs: () => 0,
-    sleep: async () => world.onSleep?.(),
+    sleep: async () => onSleep?.(),
   };
+}
+
+async function timelineOf(
+  world: World,
+  { toMs = NOW_MS, limit = 1000, perPage = 1000 } = {},
+): Promise<Timeline> {
+  const { sentAtMs = [] } = world;
+  const sources = sourcesOf(world);
   const range = { fromMs: 0, toMs };
   const sent = sentAtMs.map(ts => ({ ts }));
   const pages = readTimeline(
@@ -132,6 +136,12 @@ describe.each([1, 1000])('with %i events on a page, a command', perPage => {
     ]);
   });
 
+  it('is unknown within a gap of its own if no other gap explains its missing event', async () => {
+    expect(await commandsOf({ events: [queued] }, 200_000)).toMatchObject([
+      { state: 'unknown', gaps: [{ fromMs: 100_000, toMs: NOW_MS, reason: 'unreported' }] },
+    ]);
+  });
+
   it('is unknown if a gap may hide the acknowledgement before the end of its session', async () => {
     const events = [
       command(200_000, 'undelivered', 'early', 'session_gone'),
@@ -155,6 +165,38 @@ describe.each([1, 1000])('with %i events on a page, a command', perPage => {
     const events = [queued];
     const onSleep = () => events.push(command(NOW_MS + 1, 'delivered', 'a'));
     expect(await commandsOf({ events, onSleep })).toMatchObject([{ state: 'delivered' }]);
+  });
+});
+
+describe('a page whose search ends by time', () => {
+  const DAMAGE: ClusterGap = { ...CRASH, reason: 'damaged' };
+  /** Each call reads a tenth of the range, the only event is in the ninth part, and only the second part meets a gap. */
+  function slowSources(callMs: number): TimelineSources {
+    let calls = 0;
+    return {
+      ...sourcesOf({ events: [] }),
+      monotonicMs: () => calls * callMs,
+      async findEvents(query) {
+        const reachedMs = (query.cursor === undefined ? NOW_MS : timestampOf(query.cursor)) - NOW_MS / 10;
+        const { items } = pageOf(connection(150_000, 160_000), { ...query, fromMs: reachedMs });
+        const met = ++calls === 2 ? { gaps: [DAMAGE], missing: ['b'] } : { gaps: [], missing: [] };
+        return { items, reachedMs, cursor: positionOf(reachedMs), ...met };
+      },
+    };
+  }
+  const query = { fromMs: 0, toMs: NOW_MS, limit: 10 };
+
+  it('goes on to the first entries of a rare device', async () => {
+    expect(await findTimeline(slowSources(100), query)).toMatchObject({
+      items: [{ kind: 'disconnected' }, { kind: 'connected' }],
+      reachedMs: 100_000,
+      gaps: [DAMAGE],
+      missing: ['b'],
+    });
+  });
+
+  it('still ends before its caller gives up', async () => {
+    expect(await findTimeline(slowSources(3000), query)).toMatchObject({ items: [], reachedMs: 800_000 });
   });
 });
 

@@ -6,6 +6,7 @@ import { afterEach, beforeEach } from 'vitest';
 import { type ArchivedMessage, GAP_REASONS } from '../../src/archive/archive.js';
 import type { Peer } from '../../src/archive/gaps.js';
 import { CheckedReader, CheckedWriter } from '../../src/archive/io/checked-file.js';
+import { clientFilterOf, mayHaveClient } from '../../src/archive/io/client-filter.js';
 import {
   type ArchiveFile,
   fileNameOf,
@@ -16,7 +17,8 @@ import { type FolderState, readState, writeState } from '../../src/archive/io/fo
 import { appendBlock, readLog } from '../../src/archive/io/log-file.js';
 import { readPeers, writePeers } from '../../src/archive/io/peer-list.js';
 import { readWatermark, type SavedWatermark, writeWatermark } from '../../src/archive/io/watermark.js';
-import { blockOf, RecordView } from '../../src/archive/record.js';
+import { blockOf, RecordView, recordOf } from '../../src/archive/record.js';
+import { positionOf } from '../../src/archive/slices.js';
 import { writeUuid } from '../../src/base/uuid.js';
 import { Golden } from './golden.js';
 import { NOW_MS, TENANT } from './values.js';
@@ -102,6 +104,37 @@ golden.format('checksums of a Parquet file', file('checked', writeChecked, readC
   content: Buffer.from('the content'),
   footer: Buffer.from('footer\x06\0\0\0PAR1'),
 });
+
+const CLIENTS = ['the device', 'another', 'absent'];
+const TOPICS = ['plant/1', '$SYS/brokers/a'];
+type Sender = readonly [clientid: string, topic: string];
+
+golden.format<readonly Sender[]>(
+  'client filter of a Parquet file',
+  {
+    write(senders) {
+      const rest = { id: positionOf(NOW_MS), username: null, timestamp: NOW_MS, qos: 0, retain: false };
+      const records = senders.map(([clientid, topic]) =>
+        recordOf({ ...rest, topic, clientid, properties: {}, payloadBytes: 0, payloadBase64: '' }),
+      );
+      const starts = records.map((_, at) => Buffer.concat(records.slice(0, at)).length);
+      return clientFilterOf(new RecordView(Buffer.concat(records)), starts);
+    },
+    read(bytes) {
+      const file = {
+        bytes: bytes.length,
+        read: (at: number, length: number) => bytes.subarray(at, at + length),
+      };
+      const all = CLIENTS.flatMap(clientid => TOPICS.map((topic): Sender => [clientid, topic]));
+      return all.filter(([clientid, topic]) => mayHaveClient(file, Buffer.from(clientid), topic));
+    },
+  },
+  [
+    [CLIENTS[0], TOPICS[0]],
+    [CLIENTS[0], TOPICS[1]],
+    [CLIENTS[1], TOPICS[0]],
+  ],
+);
 
 golden.format<SavedWatermark>('watermark', file('watermark.bin', writeWatermark, readWatermark), {
   untilMs: NOW_MS,

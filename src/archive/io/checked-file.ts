@@ -8,6 +8,7 @@
  */
 import { fstatSync, readSync, writeFileSync } from 'node:fs';
 import { crc32 } from 'node:zlib';
+import { NO_BYTES } from '../../base/bytes.js';
 import { LOG_BYTES_MAX } from '../archive.js';
 
 const BLOCK_BYTES = 4096;
@@ -36,10 +37,11 @@ export class CheckedWriter {
     }
   }
 
-  /** Writes the rest of the content and the footer that follows it, and returns the size of the file. */
-  end(rest: Buffer): number {
+  /** Writes `rest`, with `appendix` in front of its footer, and returns the size of the file. */
+  end(rest: Buffer, appendix: Uint8Array = NO_BYTES): number {
     const footer = rest.subarray(-FOOTER_END_BYTES - rest.readUInt32LE(rest.length - FOOTER_END_BYTES));
     this.write(rest.subarray(0, -footer.length));
+    this.write(appendix);
     const table = Buffer.alloc(4 * this.checksums.length + 8);
     for (const [at, value] of [...this.checksums, this.bytes].entries()) table.writeUInt32LE(value, 4 * at);
     table.writeUInt32LE(crc32(footer, crc32(table.subarray(0, -4))), table.length - 4);
@@ -54,9 +56,10 @@ export class DamagedFileError extends Error {}
 /** Its constructor and its methods throw a DamagedFileError if the bytes that they read are damaged. */
 export class CheckedReader {
   readonly footer: Buffer;
+  /** The length of the content. */
+  readonly bytes: number;
   private readonly fd: number;
   private readonly table: Buffer;
-  private readonly bytes: number;
 
   constructor(fd: number) {
     this.fd = fd;

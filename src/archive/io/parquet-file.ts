@@ -1,7 +1,7 @@
 /**
  * Writes and reads the archive's Parquet files. The rows are sorted by topic and then by id. A search for a topic skips row
- * groups by their statistics, and a search for a client id by their Bloom filters. Both directions handle one row group at
- * a time, which bounds their memory.
+ * groups by their statistics, and a search for a client id by their Bloom filters, and whole files by client-filter.ts. Both
+ * directions handle one row group at a time, which bounds their memory.
  *
  * The reader uses the parts of hyparquet that return bytes. Its queries decode texts, which would drop a leading U+FEFF.
  */
@@ -16,6 +16,7 @@ import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import { matchesBytes } from '../../topic/topic.js';
 import { blockOf, NO_PROPERTIES, type RecordView } from '../record.js';
 import { CheckedReader, CheckedWriter, PART_BYTES_MAX } from './checked-file.js';
+import { clientFilterOf, mayHaveClient } from './client-filter.js';
 import { ParquetEncoder, textColumn } from './parquet-encoder.js';
 import { pause } from './pause.js';
 
@@ -37,7 +38,7 @@ export async function writeParquet(
       await pause();
       file.write(await encoder.rowGroup(view, group));
     }
-    const bytes = file.end(await encoder.end());
+    const bytes = file.end(await encoder.end(), clientFilterOf(view, starts));
     fsyncSync(fd);
     return bytes;
   } finally {
@@ -88,7 +89,9 @@ export interface RowFilter {
 export function readParquet(path: string, wanted: RowFilter, view: RecordView, visit: () => void): void {
   const fd = openSync(path, 'r');
   try {
-    const reader = new ParquetReader(fd);
+    const file = new CheckedReader(fd);
+    if (wanted.clientId !== undefined && !mayHaveClient(file, wanted.clientId, wanted.filter)) return;
+    const reader = new ParquetReader(file);
     view.end = 0;
     for (const group of reader.metadata.row_groups)
       if (reader.mayMatch(group, wanted)) copyRows(name => reader.column(group, name), wanted, view, visit);
@@ -101,7 +104,7 @@ export function readParquet(path: string, wanted: RowFilter, view: RecordView, v
 export function rowCountOf(path: string): number {
   const fd = openSync(path, 'r');
   try {
-    return Number(new ParquetReader(fd).metadata.num_rows);
+    return Number(new ParquetReader(new CheckedReader(fd)).metadata.num_rows);
   } finally {
     closeSync(fd);
   }
@@ -163,8 +166,8 @@ class ParquetReader {
   private readonly file: CheckedReader;
   private clientHash: bigint | undefined;
 
-  constructor(fd: number) {
-    this.file = new CheckedReader(fd);
+  constructor(file: CheckedReader) {
+    this.file = file;
     this.metadata = parquetMetadata(new Uint8Array(this.file.footer).buffer, {
       parsers: PARSERS,
       geoparquet: false,

@@ -18,7 +18,7 @@ import type { Waiting } from './waiting-commands.js';
 const RECORDING_MS = 600;
 /** The events of a command come from several threads and nodes, so its outcome may be dated before its first event. */
 const DISORDER_MS = 10_000;
-/** The search for outcomes ends after this time, and reports the rest of its range as a gap. */
+/** The searches for a page's first event, and for outcomes, each end after this time. The second then reports a gap. */
 const SEARCH_MS_MAX = 5000;
 const SEARCH_EVENTS = 1000;
 /** A device may have received such a command, and a gap may hide its acknowledgement. */
@@ -45,7 +45,7 @@ export async function findTimeline(
   sources: TimelineSources,
   query: Omit<EventQuery, 'order'>,
 ): Promise<EventPage> {
-  const { items, cursor, reachedMs, gaps, missing } = await sources.findEvents({ ...query, order: 'newest' });
+  const { items, cursor, reachedMs, gaps, missing } = await findFirstEvents(sources, query);
   // The queue is read after the events. A command that it lacks has therefore left it, and is not still to enter it.
   const waiting = await sources.findWaiting();
   const readAtMs = sources.monotonicMs();
@@ -73,6 +73,21 @@ export async function findTimeline(
     missing: [...new Set([...missing, ...waiting.missing])].sort(),
     deliveryTopics: sources.deliveryTopics,
   };
+}
+
+/** A node searches only for a limited time, in which it may not reach any event of a rare device. */
+async function findFirstEvents(
+  sources: TimelineSources,
+  query: Omit<EventQuery, 'order'>,
+): Promise<MessagePage> {
+  const deadlineMs = sources.monotonicMs() + SEARCH_MS_MAX;
+  let page = await sources.findEvents({ ...query, order: 'newest' });
+  while (page.items.length === 0 && page.cursor !== undefined && sources.monotonicMs() < deadlineMs) {
+    const next = await sources.findEvents({ ...query, order: 'newest', cursor: page.cursor });
+    const missing = [...page.missing, ...next.missing];
+    page = { ...next, gaps: joinGaps([...page.gaps, ...next.gaps]), missing };
+  }
+  return page;
 }
 
 function entriesOf({ payloadBase64 }: ArchivedMessage): EventEntry[] {
@@ -163,6 +178,8 @@ class Outcomes {
     const gaps = this.gaps.filter(({ fromMs, toMs }) => fromMs <= endedAtMs && toMs > publishedAtMs);
     if (state !== 'unknown' && gaps.length === 0) return command;
     if (gaps.length === 0 && waiting.mayBeInFlight(command.id)) return { ...command, state: 'waiting' };
+    if (gaps.length === 0)
+      gaps.push({ fromMs: publishedAtMs, toMs: this.sources.dateMs(), reason: 'unreported', nodes: [] });
     return { ...command, state: 'unknown', endedAtMs: undefined, reason: undefined, gaps };
   }
 }

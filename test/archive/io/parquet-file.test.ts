@@ -1,9 +1,11 @@
 /** The pruning by statistics and Bloom filters must never hide a row, so each search is compared with a plain scan. */
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { type ArchivedMessage, LOG_BYTES_MAX } from '../../../src/archive/archive.js';
+import { CheckedReader } from '../../../src/archive/io/checked-file.js';
+import { mayHaveClient } from '../../../src/archive/io/client-filter.js';
 import { readParquet, writeParquet } from '../../../src/archive/io/parquet-file.js';
 import { blockOf, RecordView } from '../../../src/archive/record.js';
 import { writeUuid } from '../../../src/base/uuid.js';
@@ -11,8 +13,19 @@ import { matches } from '../../../src/topic/topic.js';
 import { cases, randomFor } from '../../seed.js';
 
 /** UTF-16 and UTF-8 sort the last two differently, and the long name is cut in the statistics. */
-const NAMES = ['a', 'a-', 'a0', '', '\ufeffa', `${'é'.repeat(140)}x`, `${'é'.repeat(140)}y`, '\uffee', '😀'];
-const ROWS = 9000;
+const NAMES = [
+  'a',
+  '$',
+  'a-',
+  'a0',
+  '',
+  '\ufeffa',
+  `${'é'.repeat(140)}x`,
+  `${'é'.repeat(140)}y`,
+  '\uffee',
+  '😀',
+];
+const ROWS = 12_000;
 
 const folder = mkdtempSync(join(tmpdir(), 'shoalmq-parquet-'));
 const path = join(folder, 'rows.parquet');
@@ -39,7 +52,7 @@ beforeAll(async () => {
     view.retain = row % 2 === 0;
     view.clientStart = append(topic, view.topicStart);
     // Some row groups have no client id at all.
-    view.userStart = append(topic < 'b' ? '' : `${name()}${row % 400}`, view.clientStart);
+    view.userStart = append(topic >= 'a' && topic < 'b' ? '' : `${name()}${row % 400}`, view.clientStart);
     view.propertiesStart = append(name(), view.userStart);
     view.payloadStart = append(blockOf(properties), view.propertiesStart);
     view.end = append(Buffer.alloc(row === 100 ? 1_100_000 : row % 4, row), view.payloadStart);
@@ -69,6 +82,21 @@ it.each(['\ufeffa3', 'a3', '😀399', '7', 'absent'])(
     expect(read(path, undefined, clientId)).toEqual(written.filter(({ clientid }) => clientid === clientId));
   },
 );
+
+it.each(['#', '$/#', '$/a', '+/a'])('finds exactly the rows of a client id on %s', filter => {
+  const rows = written.filter(({ topic, clientid }) => clientid !== null && matches(filter, topic));
+  for (const { clientid } of [rows[0], rows.at(-1)!])
+    expect(read(path, filter, clientid!)).toEqual(rows.filter(row => row.clientid === clientid));
+});
+
+it('knows from the client filter alone that most other clients are absent', () => {
+  const fd = openSync(path, 'r');
+  const file = new CheckedReader(fd);
+  const absent = Array.from({ length: 500 }, (_, at) => Buffer.from(`device-${at}`));
+  const mistaken = absent.filter(clientId => mayHaveClient(file, clientId, '#'));
+  closeSync(fd);
+  expect(mistaken.length).toBeLessThan(20);
+});
 
 it('throws for a file that is cut short', () => {
   const [whole, cut] = [readFileSync(path), join(folder, 'cut.parquet')];

@@ -23,11 +23,13 @@ export interface Coverage {
   readonly deletedUntilMs: number;
 }
 
-/** Another node that has served clients. `toMs` is absent while it is in the cluster. */
+/** Another node that has recorded. `toMs` is absent while it is in the cluster. */
 export interface Peer {
   readonly name: string;
   readonly fromMs: number;
   readonly toMs?: number | undefined;
+  /** True if it has no clients, and records only the events of its queues. A node has an entry for each role. */
+  readonly isStore?: true | undefined;
 }
 
 /** The part of a node's answer that concerns completeness. */
@@ -65,7 +67,7 @@ export function gapsOf({ periods, gaps, deletedUntilMs }: Coverage, filter = '#'
 }
 
 /**
- * Returns the gaps of a cluster. `answers` has the nodes that serve clients, by name. A node that has joined later than the
+ * Returns the gaps of a cluster. `answers` has the nodes that record, by name. A node that has joined later than the
  * recording began lacks nothing from before its arrival, but one that has lost its files does.
  */
 export function clusterGaps(

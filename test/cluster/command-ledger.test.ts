@@ -9,6 +9,7 @@ import {
   ClusterHost,
   expectReplicated,
   expectWhole,
+  FRONTEND,
   startAll,
   stopAfterAll,
 } from '../e2e/cluster-host.js';
@@ -184,7 +185,7 @@ describe('a ledger of commands', () => {
       hosts.filter((_, at) => sets[at] !== BACKEND),
       devices,
     );
-    await recordingSince(new ApiClient(fleet.serving[0].broker), fleet.serving.length);
+    await recordingSince(new ApiClient(fleet.serving[0].broker), hosts.length);
     for (const device of fleet.devices) await fleet.wake(device, 'works');
     return fleet;
   }
@@ -236,8 +237,44 @@ describe('a ledger of commands', () => {
 
   it('holds through a rolling restart and a kill of each node', { tags: 'long' }, () => run(30, 3, 3));
 
-  it('holds if the queues are on a node without clients', { tags: 'long' }, async () => {
-    const frontend = { 'services.inbox.enabled': false, 'services.retain.enabled': false };
-    await expectAllStates(await start([BACKEND, frontend], 5));
+  it('holds if the queues are on a node without clients, which crashes', { tags: 'long' }, async () => {
+    const fleet = await start([BACKEND, FRONTEND], 5);
+    const [store, front] = hosts.map(({ broker }) => broker);
+    const read = async (query: string) =>
+      (await new ApiClient(front).send(`GET /api/v1/archive/${query}&fromMs=${beganMs}`)).body;
+    const timeline = (): Promise<EventPage> => read(`timeline?clientId=${fleet.devices[0]}`);
+    const beganMs = Date.now();
+    await expectAllStates(fleet);
+
+    // The event of this expiry arises while no node serves clients.
+    const backend = await connect(front, { version: 5 });
+    const topic = `down/${fleet.devices[0]}/unattended`;
+    await backend.publish(topic, 'x', { qos: 1, properties: { messageExpiryInterval: 2 } });
+    await front.stop();
+    await sleep(4000);
+    await front.launch();
+    await eventually(async () =>
+      expect((await timeline()).items).toContainEqual(expect.objectContaining({ topic, reason: 'expired' })),
+    );
+
+    await store.stop();
+    const gapsOfStore = async (query?: string) =>
+      ((query ? await read(query) : await timeline()) as EventPage).gaps
+        .filter(({ nodes }) => nodes.includes('a'))
+        .map(({ reason }) => reason);
+    await eventually(async () => expect(await gapsOfStore()).toContain('node-left'));
+    await store.launch();
+    await expectWhole(hosts);
+    await eventually(async () => expect(await gapsOfStore()).toEqual([]));
+
+    await fleet.during(async () => {
+      await sleep(50);
+      await store.kill9();
+      await store.launch();
+    });
+    await expectWhole(hosts);
+    await eventually(async () => expect(await gapsOfStore()).toEqual(['crash']));
+    await fleet.check();
+    expect(await gapsOfStore('messages?filter=%23')).toEqual([]);
   });
 });

@@ -146,6 +146,10 @@ golden.format<readonly Peer[]>('other nodes', file('peers.json', writePeers, rea
   { name: 'gone', fromMs: 2, toMs: 3 },
 ]);
 
+golden.format<readonly Peer[]>('another node without clients', file('peers.json', writePeers, readPeers), [
+  { name: 'store', fromMs: 1, isStore: true },
+]);
+
 golden.format<FolderState>('state of a folder', file('state.json', writeState, readState), {
   format: 1,
   tenant: TENANT,

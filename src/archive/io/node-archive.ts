@@ -211,10 +211,10 @@ export class NodeArchive {
     this.hasNewMessages ||= parts.size > 0;
   }
 
-  /** Does the periodic work. Call it once per second, with the names of the other nodes that serve clients. */
-  tick(present: readonly string[]): void {
+  /** Does the periodic work. Call it once per second, with the other nodes that serve clients, and those that record only events. */
+  tick(present: readonly string[], stores: readonly string[] = []): void {
     this.noteClockStep();
-    this.notePeers(present);
+    this.notePeers(present, stores);
     this.applyPlans();
     this.maintain();
     if (performance.now() - this.flushedAtMs < FLUSH_MS) return;
@@ -276,10 +276,10 @@ export class NodeArchive {
     this.flushedAtMs = Number.NEGATIVE_INFINITY;
   }
 
-  private notePeers(present: readonly string[]): void {
+  private notePeers(present: readonly string[], stores: readonly string[]): void {
     let keepDays = 0;
     for (const { state } of this.folders.values()) keepDays = Math.max(keepDays, state.settings.keepDays);
-    this.peerList.update(present, this.options.dateMs(), keepDays);
+    this.peerList.update(present, this.options.dateMs(), keepDays, stores);
   }
 
   /** Saves everything that the threads have sent, and converts the logs as far as time allows. */

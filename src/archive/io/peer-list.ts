@@ -24,7 +24,7 @@ export function writePeers(dir: string, peers: readonly Peer[]): void {
   writeDurablySync(join(dir, PEERS_FILE), JSON.stringify(peers));
 }
 
-/** Remembers when the other nodes have served clients, so that a query can name the gap of a node that has left. */
+/** Remembers when the other nodes have recorded, so that a query can name the gap of a node that has left. */
 export class PeerList {
   all: readonly Peer[];
   private readonly dir: string;
@@ -38,11 +38,16 @@ export class PeerList {
   }
 
   /** Forgets a node once the messages of its time have expired. */
-  update(present: readonly string[], dateMs: number, keepDays: number): void {
+  update(present: readonly string[], dateMs: number, keepDays: number, stores: readonly string[]): void {
     // The other nodes may have begun to record before this one first looks at them.
     const isFirstLook = this.all.length === 0 && performance.now() - this.openedAtMs < LATE_MS;
     const seenMs = isFirstLook ? dateMs - LATE_MS : dateMs;
-    this.all = updatePeers(this.all, present, seenMs, dateMs - (keepDays + 1) * DAY_MS);
+    const update = (isStore: true | undefined, names: readonly string[]) => {
+      const known = this.all.filter(peer => peer.isStore === isStore);
+      return updatePeers(known, names, seenMs, dateMs - (keepDays + 1) * DAY_MS);
+    };
+    const withoutClients = update(true, stores).map((peer): Peer => ({ ...peer, isStore: true }));
+    this.all = [...update(undefined, present), ...withoutClients];
     const json = JSON.stringify(this.all);
     try {
       if (json !== this.savedJson) writePeers(this.dir, this.all);

@@ -28,8 +28,9 @@ export interface OpenOptions extends Omit<NodeArchiveOptions, 'warn' | 'nowMs' |
 }
 
 export interface Tick {
-  /** The other nodes that serve clients. */
+  /** The other nodes that serve clients, and those that record only the events of their queues. */
   readonly peers: readonly string[];
+  readonly stores: readonly string[];
   /** True once no rollback can need the plain names of the files (file-names.ts). */
   readonly hidesNames: boolean;
 }
@@ -69,9 +70,9 @@ export class ArchiveTasks {
     this.archive.attach(port);
   }
 
-  tick({ peers, hidesNames }: Tick): ArchiveStatus & { readonly warnings: readonly Warning[] } {
+  tick({ peers, stores, hidesNames }: Tick): ArchiveStatus & { readonly warnings: readonly Warning[] } {
     if (hidesNames) this.archive.hideNames();
-    this.archive.tick(peers);
+    this.archive.tick(peers, stores);
     return { ...this.archive.status, warnings: this.warnings.splice(0) };
   }
 

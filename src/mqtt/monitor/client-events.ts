@@ -141,17 +141,17 @@ export class ClientEvents {
   }
 
   /** Gives an event to the archive, `$SYS` and the webhook, as far as they take it. */
-  report(event: ClientEvent): void {
-    this.recorder?.recordEvent(event);
+  report(event: ClientEvent, isRecorded = false): void {
+    if (!isRecorded) this.recorder?.recordEvent(event);
     if (!this.wanted.has(event.event)) return;
     this.waiting.push(event);
     this.thread.io.turns.endTurn();
   }
 
   /** Accounts for events that a store has left out. */
-  lose(tenant: string, count: number): void {
+  lose(tenant: string, count: number, isRecorded = false): void {
     this.thread.io.counters.values[EVENTS_LOST + EVENT_LOSS.STORE_BACKLOG]! += count;
-    this.recorder?.loseEvents(tenant, count);
+    if (!isRecorded) this.recorder?.loseEvents(tenant, count);
   }
 
   /** Returns a number for the id of a message. */

@@ -4,7 +4,7 @@
  * | file | contents |
  * | --- | --- |
  * | record.ts | the settings and deletions of each tenant, from the configuration file and from the records |
- * | runner.ts, thread.ts | the archive thread, and its connections to the mqtt threads |
+ * | runner.ts, thread.ts, recorder-link.ts | the archive thread, and its connections to the threads that record |
  * | service.ts, queries.ts, turns.ts | the answers of one node, their merging, and the tenants' shares of the queries |
  * | commands.ts | the changes of settings, the deletions, the report and its findings |
  */

@@ -1,7 +1,7 @@
 /** Merges the answers of all nodes to a query. */
 import type { ClusterGap, GapReason, Selection, TimeRange } from '../../archive/archive.js';
 import type { Count } from '../../archive/changes.js';
-import { clusterGaps } from '../../archive/gaps.js';
+import { clusterGaps, type NodeGaps } from '../../archive/gaps.js';
 import type { Part } from '../../archive/io/search.js';
 import type { CountQuery } from '../../archive/io/tasks.js';
 import { joinGaps } from '../../archive/joined-gaps.js';
@@ -10,9 +10,11 @@ import { recordedFromMs } from '../../archive/ranges.js';
 import { type Chart, Downsampler, type SeriesQuery } from '../../archive/series.js';
 import { mergeSlices, messagesIn, type PageQuery, timestampOf } from '../../archive/slices.js';
 import { doubtAbout, isLoss } from '../../archive/words.js';
+import { EVENTS_FILTER } from '../../base/event-names.js';
 import { MODULE } from '../../contract/hosts.js';
 import type { FeatureContext } from '../../control/control.js';
 import type { NodeName, NodeRequest } from '../../control/nodes.js';
+import { overlaps } from '../../topic/topic.js';
 import {
   type ArchiveService,
   type Known,
@@ -145,16 +147,22 @@ export function notesOn(
   ];
 }
 
-/** A node without clients has no messages, so its silence is no gap. */
+/** A node without clients has at most the events of its queues, so its gaps concern only a search for those. */
 function completenessOf(
   { hosts, time }: QueryContext,
   answers: ReadonlyMap<string, NodeAnswer<unknown>>,
   silent: readonly string[],
-  { fromMs, toMs }: TimeRange,
+  { fromMs, toMs, filter = '#' }: Omit<Selection, 'tenant'>,
 ): Completeness {
+  const wantsEvents = overlaps(filter, EVENTS_FILTER);
+  const peersOf = ({ peers }: NodeGaps) => peers.filter(({ isStore }) => wantsEvents || !isStore);
+  const stores = [...answers.values()].flatMap(peersOf).flatMap(({ name, isStore }) => (isStore ? name : []));
   const others = hosts().hosts.filter(({ modules }) => (modules & MODULE.MQTT) === 0);
-  const missing = silent.filter(name => !others.some(host => host.name === name));
-  const serving = new Map([...answers].filter(([, { servesClients }]) => servesClients));
+  const missing = silent.filter(name => stores.includes(name) || !others.some(host => host.name === name));
+  const recording = new Map<string, NodeGaps>();
+  for (const [name, answer] of answers)
+    if (answer.servesClients || stores.includes(name) || (wantsEvents && answer.sinceMs !== undefined))
+      recording.set(name, { ...answer, peers: peersOf(answer) });
   const range = { fromMs, toMs: Math.min(toMs, time.dates.dateOf(time.nowMs()) + 1) };
-  return { gaps: clusterGaps(serving, missing, range), missing };
+  return { gaps: clusterGaps(recording, missing, range), missing };
 }

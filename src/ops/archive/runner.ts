@@ -6,16 +6,25 @@ import type { TenantPlan } from '../../archive/archive.js';
 import { FileGuard } from '../../archive/file-guard.js';
 import { IN_USE } from '../../archive/io/directory-lock.js';
 import type { ArchiveStatus } from '../../archive/io/node-archive.js';
-import type { ArchivePool, TaskInput, TaskName, TaskOutput } from '../../archive/io/tasks.js';
+import type { ArchivePool, TaskInput, TaskName, TaskOutput, Tick } from '../../archive/io/tasks.js';
 import { ShoalError } from '../../base/errors.js';
+import { EVENTS_FILTER } from '../../base/event-names.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
 import { hasDataFiles } from '../../config/cluster.js';
+import type { ClientEvent } from '../../contract/events.js';
 import { MODULE } from '../../contract/hosts.js';
 import type { FeatureContext } from '../../control/control.js';
 import { HIDDEN_NAMES_VERSION } from '../../kv/replicated/records.js';
 import { hasFormat } from '../records/format.js';
-import { RECLAIMABLE_BYTES, RECORDER_PORT, RECORDING } from './thread-messages.js';
+import type { RecorderLink } from './recorder-link.js';
+import {
+  RECLAIMABLE_BYTES,
+  RECORDER_PORT,
+  RECORDING,
+  type RecorderPort,
+  type Recording,
+} from './thread-messages.js';
 
 const TICK_MS = 1000;
 /** A thread that has failed is started again after this time. */
@@ -65,6 +74,9 @@ export class ArchiveRunner {
   /** Resolves when the previous thread has ended, so that two threads never use the directory at once. */
   private ended = Promise.resolve();
   private failure: Failure | undefined;
+  /** The main thread's own recorder. It is loaded with the first event that needs it. */
+  private link: Promise<RecorderLink> | undefined;
+  private recordsEvents = false;
   private timer: Closable | undefined;
   private isClosed = false;
 
@@ -73,11 +85,32 @@ export class ArchiveRunner {
     this.context = context;
     this.dir =
       config.archive.dir ?? (hasDataFiles(config) ? join(config.node.dataDir, 'archive') : undefined);
-    threads.onReport(RECORDER_PORT, ({ run, port }) => {
-      if (run !== this.run?.number) return port.close();
-      void this.tell('attach', port, [port]);
-    });
+    threads.onReport(RECORDER_PORT, farEnd => this.attach(farEnd));
     this.looked = this.lookForFiles();
+  }
+
+  private attach({ run, port }: RecorderPort): void {
+    if (run === this.run?.number) void this.tell('attach', port, [port]);
+    else port.close();
+  }
+
+  /** Records the events of this node's stores, and each tenant's number of lost ones, while no mqtt thread can. */
+  recordEvents(events: readonly ClientEvent[], losses: Iterable<readonly [string, number]>): void {
+    if (!this.recordsEvents || this.isClosed || this.dir === undefined) return;
+    this.link ??= this.openLink();
+    void this.link.then(({ recorder }) => {
+      for (const event of events) recorder.recordEvent(event);
+      for (const [tenant, count] of losses) recorder.loseEvents(tenant, count);
+    });
+  }
+
+  private async openLink(): Promise<RecorderLink> {
+    const { time, env } = this.context;
+    const dateMs = () => Math.floor(time.dates.dateOf(time.nowMs()));
+    const { RecorderLink } = await import('./recorder-link.js');
+    const link = new RecorderLink(dateMs, env.random, farEnd => this.attach(farEnd));
+    link.apply(this.recording);
+    return link;
   }
 
   /** Refuses the start of the node if another node uses the directory. */
@@ -118,7 +151,12 @@ export class ArchiveRunner {
   }
 
   configure(plans: readonly TenantPlan[]): void {
-    const recorded = this.context.config.services.mqtt.enabled ? plans : plans.map(withoutFilters);
+    const { mqtt, inbox } = this.context.config.services;
+    // A node without clients records only the events of its queues. Its own archive then knows the gap of its crash.
+    const recorded = mqtt.enabled
+      ? plans
+      : plans.map(plan => limitedTo(inbox.enabled ? [EVENTS_FILTER] : [], plan));
+    this.recordsEvents = recorded.some(({ settings }) => settings?.filters.includes(EVENTS_FILTER));
     const hadFilters = this.filters.size > 0;
     this.plans = recorded;
     this.filters = new Map(
@@ -186,11 +224,16 @@ export class ArchiveRunner {
     void this.tick();
   }
 
-  private publish(): void {
+  private get recording(): Recording {
     const { threads, config } = this.context;
     const share = UNCONFIRMED_BYTES / Math.max(1, threads.mqtt.length || Number(config.threads.mqtt) || 1);
     const unconfirmedBytesMax = Math.max(THREAD_UNCONFIRMED_BYTES_MIN, share);
-    threads.publish(RECORDING, { run: this.run?.number, filters: this.filters, unconfirmedBytesMax });
+    return { run: this.run?.number, filters: this.filters, unconfirmedBytesMax };
+  }
+
+  private publish(): void {
+    this.context.threads.publish(RECORDING, this.recording);
+    void this.link?.then(link => link.apply(this.recording));
   }
 
   private async tick(): Promise<void> {
@@ -200,7 +243,7 @@ export class ArchiveRunner {
     run.tickingSinceMs = context.env.clock.monotonicMs();
     try {
       const hidesNames = hasFormat(context, HIDDEN_NAMES_VERSION) === true;
-      const { warnings, ...status } = await this.call('tick', { peers: this.otherNodes(), hidesNames });
+      const { warnings, ...status } = await this.call('tick', { ...this.otherNodes(), hidesNames });
       for (const [fields, message] of warnings) context.env.log.warn(fields, message);
       if (run !== this.run) return;
       run.tickingSinceMs = this.failure = undefined;
@@ -211,11 +254,17 @@ export class ArchiveRunner {
     }
   }
 
-  /** Returns the other nodes that may be serving clients. A lost node may do so beyond a network partition. */
-  private otherNodes(): string[] {
+  /** Returns the other nodes that may be recording. A lost node may do so beyond a network partition. */
+  private otherNodes(): Pick<Tick, 'peers' | 'stores'> {
     const { nodes, hosts } = this.context;
-    const serving = hosts().hosts.filter(({ modules }) => (modules & MODULE.MQTT) !== 0);
-    return [...serving.map(({ name }) => name), ...nodes.lost()];
+    const namesOf = (mask: number, bits: number) =>
+      hosts().hosts.flatMap(({ name, modules }) => ((modules & mask) === bits ? name : []));
+    const lost = nodes.lost();
+    const lostStores = lost.filter(one => this.status.peers.findLast(({ name }) => name === one)?.isStore);
+    return {
+      peers: [...namesOf(MODULE.MQTT, MODULE.MQTT), ...lost.filter(one => !lostStores.includes(one))],
+      stores: this.recordsEvents ? [...namesOf(MODULE.MQTT | MODULE.INBOX, MODULE.INBOX), ...lostStores] : [],
+    };
   }
 
   private noteStatus(status: ArchiveStatus): void {
@@ -268,11 +317,13 @@ export class ArchiveRunner {
       .catch(ignore);
   }
 
-  /** Call it when the mqtt threads have ended. */
+  /** Call it when the mqtt threads and the stores have ended. */
   async close(): Promise<void> {
-    const { run } = this;
     this.isClosed = true;
     this.timer?.close();
+    (await this.link)?.close();
+    this.link = undefined;
+    const { run } = this;
     if (run !== undefined) this.stop(run);
     const isLate = await Promise.race([this.ended, sleep(CLOSE_MS, true, { ref: false })]);
     if (!isLate) return;
@@ -286,6 +337,7 @@ function isOutOfMemory({ code }: NodeJS.ErrnoException): boolean {
   return code === 'ERR_WORKER_OUT_OF_MEMORY';
 }
 
-function withoutFilters(plan: TenantPlan): TenantPlan {
-  return { ...plan, settings: plan.settings && { ...plan.settings, filters: [] } };
+function limitedTo(allowed: readonly string[], { settings, ...plan }: TenantPlan): TenantPlan {
+  const filters = allowed.filter(filter => settings?.filters.includes(filter));
+  return { ...plan, settings: settings && { ...settings, filters } };
 }

@@ -7,6 +7,7 @@ import type { CountQuery, Found } from '../../archive/io/tasks.js';
 import type { SeriesQuery } from '../../archive/series.js';
 import { entriesOf, messagesIn, type PageQuery, type Slice } from '../../archive/slices.js';
 import { bufferOf } from '../../base/bytes.js';
+import { EVENTS_FILTER } from '../../base/event-names.js';
 import { loadCollector } from '../../base/io/collector.js';
 import type { FeatureContext } from '../../control/control.js';
 import { type NodeRequest, nodeRequest, objectOf } from '../../control/nodes.js';
@@ -106,7 +107,8 @@ export function serveArchive(
     const gaps = gapsOf({ ...coverage, periods }, filter).filter(
       gap => gap.fromMs < toMs && gap.toMs > fromMs,
     );
-    return { servesClients: true, result, sinceMs: periods[0]?.fromMs, gaps, peers };
+    const hadClients = periods.some(({ filters }) => filters.some(one => one !== EVENTS_FILTER));
+    return { servesClients: servesClients || hadClients, result, sinceMs: periods[0]?.fromMs, gaps, peers };
   }
   return nodes.serve('archive', {
     status: nodeRequest({

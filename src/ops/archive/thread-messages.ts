@@ -9,10 +9,13 @@ export interface Recording {
   readonly unconfirmedBytesMax: number;
 }
 
+export interface RecorderPort {
+  readonly run: number;
+  readonly port: MessagePort;
+}
+
 export const RECORDING = threadMessage<Recording>('archive-recording');
 /** The main thread passes this port on to the archive thread, so that no message goes through the main thread. */
-export const RECORDER_PORT = threadMessage<{ readonly run: number; readonly port: MessagePort }>(
-  'archive-port',
-);
+export const RECORDER_PORT = threadMessage<RecorderPort>('archive-port');
 /** Tells the stores how many bytes of their disk the archive would free for them. */
 export const RECLAIMABLE_BYTES = threadMessage<number>('archive-reclaimable-bytes');

@@ -1,14 +1,19 @@
+import { EVENT_LOSS, EVENTS_LOST } from '../../base/metrics.js';
 import { wantedEvents } from '../../contract/events.js';
 import { MODULE } from '../../contract/hosts.js';
 import type { FeatureContext } from '../../control/control.js';
 import { type NodeRequest, nodeRequest, objectOf } from '../../control/nodes.js';
+import { archiveFeature } from '../archive/feature.js';
 import { FOLLOWING, STORE_REPORT, type StoreReport } from './thread-messages.js';
 
 /** This many reports wait for the mqtt threads of a node that starts. A store bounds the size of each. */
 const WAITING_MAX = 64;
 const FORWARD_DEADLINE_MS = 5000;
 
-/** Tells the stores which topics are followed, and hands their reports to an mqtt thread, on another node if necessary. */
+/**
+ * Tells the stores which topics are followed, and hands their reports to an mqtt thread, on another node if necessary. The
+ * events always go into the archive of this node, so that a crash loses them only within a gap.
+ */
 export class StoreReports {
   private readonly context: FeatureContext;
   /** Undefined once the mqtt threads serve. */
@@ -63,13 +68,23 @@ export class StoreReports {
       return;
     }
     const [thread] = context.threads.mqtt;
-    if (thread !== undefined) return context.threads.send(thread, STORE_REPORT, report);
-    if (!context.config.services.mqtt.enabled) void this.send(report);
+    // When a node stops, its mqtt threads end before its stores.
+    const rest = report.isRecorded || (thread !== undefined && this.isServing) ? report : this.record(report);
+    if (thread !== undefined) context.threads.send(thread, STORE_REPORT, rest);
+    else if (rest.events.length + rest.drops.length + rest.losses.length > 0) void this.send(rest);
+  }
+
+  /** Returns the part of a report that `$SYS`, the webhook and the plugins may want. */
+  private record(report: StoreReport): StoreReport {
+    this.context.use(archiveFeature).runner.recordEvents(report.events, report.losses);
+    return { ...report, events: report.events.filter(({ event }) => event !== 'queued'), isRecorded: true };
   }
 
   private async send(report: StoreReport): Promise<void> {
-    for (const { id, modules } of this.context.hosts().hosts)
+    const { hosts, threads } = this.context;
+    for (const { id, modules } of hosts().hosts)
       if ((modules & MODULE.MQTT) !== 0 && (await this.forward?.request(id, report))?.kind === 'ok') return;
+    threads.block.values[EVENTS_LOST + EVENT_LOSS.STORE_BACKLOG]! += report.events.length;
   }
 }
 

@@ -31,6 +31,8 @@ export interface StoreReport {
   readonly drops: readonly StoreDrop[];
   /** The number of each tenant's events that were left out. */
   readonly losses: readonly (readonly [tenant: string, events: number])[];
+  /** True if the archive of the store's node has the events and the losses already. */
+  readonly isRecorded?: true;
 }
 
 /** Goes from a store through the main thread to an mqtt thread, which treats its contents like its own. */

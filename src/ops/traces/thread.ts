@@ -18,10 +18,10 @@ export const tracesInThread: ThreadFeature = context => {
     monitor.events?.publish(events);
     shard.turns.endTurn();
   });
-  main.on(STORE_REPORT, ({ events, drops, losses }) => {
+  main.on(STORE_REPORT, ({ events, drops, losses, isRecorded }) => {
     shard.turns.beginTurn();
-    for (const event of events) monitor.events!.report(event);
-    for (const [tenant, count] of losses) monitor.events!.lose(tenant, count);
+    for (const event of events) monitor.events!.report(event, isRecorded);
+    for (const [tenant, count] of losses) monitor.events!.lose(tenant, count, isRecorded);
     for (const drop of drops) monitor.reportDrop(drop, Buffer.from(drop.topic), drop.count, drop.reason);
   });
   const follow = () => followTopics(shard, monitor.events!, context.config.events.deliveryTopics);

@@ -247,14 +247,15 @@ function refused({ url }: AdminPort, path: string, status: number, text: string)
   const words =
     parsed(text)?.error ??
     `${shownUrl(url)} is not the administration port of a node (HTTP status ${status})`;
-  const remedy = String(words).startsWith('this node is in no cluster')
-    ? STANDALONE_REMEDY
-    : remedyFor(path, status);
+  const remedy = remedyFor(path, status, String(words));
   return new ShoalError('SHOAL_ADMIN_REFUSED', String(words), remedy === undefined ? {} : { remedy });
 }
 
 /** Returns undefined if the error's default remedy fits, which refers to the state of the cluster. */
-function remedyFor(path: string, status: number): string | undefined {
+function remedyFor(path: string, status: number, words: string): string | undefined {
+  if (words.startsWith('this node is in no cluster')) return STANDALONE_REMEDY;
+  if (words.startsWith('no such route'))
+    return 'If the node runs an earlier release than this command, address an upgraded node with --url.';
   if (status === 401 || status === 403)
     return 'Name a file with the right token or API key with --token-file.';
   if (status === 412) return 'Look at the present settings, and run the command again.';

@@ -9,6 +9,7 @@
  * | calls.ts | the types of all calls, which the commands and the dashboard take from the table |
  * | openapi.ts | generates the OpenAPI document |
  * | body-shape.ts | bounds the values and the nesting of a body before it is parsed |
+ * | common-denials.ts | applies the denials for all tenants to the callers that are bound to a tenant |
  * | audit.ts | the log line for each change and each forbidden request |
  * | io/sign-on.ts, sign-on-rules.ts | single sign-on by OpenID Connect; the rules from claims to rights |
  * | io/ | the fastify application; login links and sessions (io/gate.ts); the token and the client of the commands |

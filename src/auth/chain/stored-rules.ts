@@ -1,5 +1,6 @@
 import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { DEFAULT_TENANT, type Identity, type TopicRule } from '../../plugin/plugin.js';
+import { commonDenialOf, type TopicUse } from './common-denials.js';
 import type { RightsRequest, RightsSource, Verdict } from './rights-chain.js';
 import { ClientRules, ruleText } from './topic-rules.js';
 
@@ -75,6 +76,12 @@ export class StoredRules implements RightsSource {
   deniesUnmatched(tenant: string): boolean {
     const { tenants } = this;
     return tenants.get(tenant)?.has(UNMATCHED) === true || tenants.get(ALL_TENANTS)?.has(UNMATCHED) === true;
+  }
+
+  /** Returns whether the rules for all tenants deny a use to every possible client of a tenant. */
+  deniesTenant(tenant: string, use: TopicUse): boolean {
+    const rules = this.tenants.get(ALL_TENANTS)?.get('all/')?.rules;
+    return rules !== undefined && commonDenialOf(rules, tenant, use) !== undefined;
   }
 
   changedFor(identity: Identity, since: number): boolean {

@@ -4,6 +4,7 @@ import { WaitGroup } from '../../base/wait-group.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX, expirySecondsFor, wrapLetter } from '../../contract/dead-letters.js';
 import { Message, NO_CAPACITY } from '../../contract/message.js';
+import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { append, editQueue } from '../../mqtt/operator/stored-queues.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { letterBytesMaxOf } from '../../tenants/queue-quota.js';
@@ -72,8 +73,20 @@ export class DeadLetters {
         done: parts.add(),
       });
     }
-    this.publisher.send(publication, reason, parts.add());
+    if (this.mayPublish(publication.topicBytes.toString()))
+      this.publisher.send(publication, reason, parts.add());
+    else shard.drops.count('not_authorized');
     parts.close();
+  }
+
+  /** A tenant can make its messages fail, and chooses the topic of a queue's letters. Neither may lift a denial for all tenants. */
+  private mayPublish(original: string): boolean {
+    const { shard, tenant, clientId, topic } = this.options;
+    const { deniesTenant } = shard.hooks;
+    if (deniesTenant === undefined) return true;
+    const isChosen = clientId.startsWith(QUEUE_ID_PREFIX) && topic !== `$dead-letters/${this.source}`;
+    if (isChosen && deniesTenant(tenant, 'publish', topic)) return false;
+    return !deniesTenant(tenant, 'subscribe', original) || deniesTenant(tenant, 'subscribe', topic);
   }
 
   /** Abandons the letters of stored messages, because their queue sends them again to the next connection. */

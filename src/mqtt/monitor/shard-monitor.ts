@@ -33,6 +33,8 @@ export interface ThreadHooks {
   monitor: ShardMonitor | null;
   events: ClientEvents | null;
   deliveries: DeliveryWatcher<unknown> | null;
+  /** Says whether the rules for all tenants deny a topic to a whole tenant. */
+  deniesTenant?: (tenant: string, action: 'publish' | 'subscribe', topic: string) => boolean;
 }
 
 interface MonitoredThread extends EventParts {

@@ -1,4 +1,7 @@
-/** Finds the clients of an mqtt thread that a tenant would lock out by denying the topics that no rule allows. */
+/**
+ * Finds the clients of an mqtt thread that a tenant would lock out by denying the topics that no rule allows, and applies the
+ * denials for all tenants to dead letters.
+ */
 import { identityAfterReload } from '../../auth/auth.js';
 import { StoredRules } from '../../auth/chain/stored-rules.js';
 import { NAMES_MAX } from '../../control/finding.js';
@@ -37,6 +40,8 @@ export function nameIn(scope: string, { tenant, clientId }: Pick<Identity, 'tena
 
 export const accessInThread: ThreadFeature = context => {
   context.main.on(FIND_LOCK_OUTS, trial => findLockOuts(context, trial));
+  context.shard.hooks.deniesTenant = (tenant, action, topic) =>
+    context.auth.stored.rules.deniesTenant(tenant, { action, topic });
 };
 
 async function findLockOuts(

@@ -14,13 +14,14 @@ let broker: Broker;
 let stored: StoredMessages;
 let events: ClientEvent[];
 let drops: StoreDrop[];
+let lost: number;
 let flushes: (() => void)[];
 afterEach(() => broker.close());
 
 /** Joins the parts as the threads of a node do. The events are those that an archive would get. */
 function open(options: BrokerOptions | Broker = {}, filters = ['down/#']): TestClient {
   broker = options instanceof Broker ? options : new Broker(options);
-  [events, drops, flushes] = [[], [], []];
+  [events, drops, flushes, lost] = [[], [], [], 0];
   const [shard] = broker.shards;
   const settings = defaultConfig().events;
   const monitor = new ShardMonitor(shard, () => undefined, { node: 'a', settings, post: () => undefined });
@@ -40,6 +41,8 @@ function open(options: BrokerOptions | Broker = {}, filters = ['down/#']): TestC
     post(report) {
       events.push(...report.events);
       drops.push(...report.drops);
+      for (const [, count] of report.losses) lost += count;
+      expect(JSON.stringify(report).length).toBeLessThan(2 ** 20);
     },
   });
   stored.follow({ filters, isServing: true });
@@ -246,6 +249,20 @@ describe('the queue of a sleeping device', () => {
     expect(queued).toHaveLength(500);
     expect(idsOf(ended).sort()).toEqual(queued.sort());
   });
+});
+
+it("counts the events beyond a store's bound as lost, and reports again when the burst is over", {
+  tags: 'long',
+}, () => {
+  const backend = open();
+  for (let at = 0; at < 20; at++) subscribed({ ...SLEEPER, clientId: `t${at}` }).disconnect();
+  const properties = { correlationData: Buffer.alloc(50_000) };
+  for (let at = 0; at < 20; at++) backend.publish('down/large', 'x', { qos: 1, properties });
+  const { length } = takeEvents();
+  expect([length + lost, lost > 0, length * 2 * 50_000 < 33 * 2 ** 20]).toEqual([400, true, true]);
+  stored.tick();
+  backend.publish('down/small', 'x', { qos: 1 });
+  expect(take()).toEqual(Array(20).fill('queued down/small'));
 });
 
 it('reports a message without any receiver, unless it is retained', () => {

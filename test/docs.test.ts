@@ -30,7 +30,7 @@ it('the index of the manual leads to every page', () => {
 });
 
 it('every test file that the table of guarantees names exists', () => {
-  const [table] = /^\| guarantee \|.*\n(\|.*\n)+/m.exec(readFileSync('docs/testing.md', 'utf8'))!;
+  const [table] = /^\| guarantee \|.*\n(\|.*\n)+/m.exec(readFileSync('docs/internals/testing.md', 'utf8'))!;
   const cells = table.match(/[^|]+\|$/gm)!.join('');
   const files = [...cells.matchAll(/`([^`]+)`/g)].map(([, name]) => `test/${name}.test.ts`);
   expect(files).not.toEqual([]);

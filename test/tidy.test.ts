@@ -150,7 +150,7 @@ const TOP_LEVEL: ReadonlySet<string> = new Set([
   'docs',
 ]);
 
-/** Words that this project once used in a sense of its own. docs/architecture.md has a glossary of today's words. */
+/** Words that this project once used in a sense of its own. docs/internals/architecture.md has a glossary of today's words. */
 const RETIRED_WORD = new RegExp(
   `^(${[
     'lodging|guest|household|territory|attendant|caretaker|errand|book|desk|deputy|deputies|life|lives',

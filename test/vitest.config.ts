@@ -1,4 +1,4 @@
-/** The projects that the test commands are made of; docs/testing.md describes both. */
+/** The projects that the test commands are made of; docs/internals/testing.md describes both. */
 
 import { availableParallelism } from 'node:os';
 import { dirname, join, relative, sep } from 'node:path';

@@ -106,7 +106,7 @@ Examples:
   npm run sim -- --suite programs --seed 7 --shrink        the smallest part of that program that still fails
   npm run sim -- --suite overload --tiny --seeds 20        twenty runs with rings, tables and batches that fill
   npm run sim -- --suite kv --mutants                      shows which checker catches each mutant
-  npm run sim -- --table                                   the table of docs/simulation.md (an hour; with --hosts 100 half a minute)
+  npm run sim -- --table                                   the table of docs/internals/simulation.md (an hour; with --hosts 100 half a minute)
 
 The exit code is 0 if all checks held, 1 if one failed, and 2 for a mistake in the command line.`;
 
@@ -145,7 +145,7 @@ function parse(): Options {
     )
     .option(
       '--table',
-      'prints the table of docs/simulation.md: 3 to 1,000 hosts (or --hosts), its scenarios (or --scenario)',
+      'prints the table of docs/internals/simulation.md: 3 to 1,000 hosts (or --hosts), its scenarios (or --scenario)',
     )
     .option(
       '--simulated <duration>',

@@ -1,5 +1,5 @@
 /**
- * The simulator runs whole clusters in one thread, from one seed. docs/simulation.md is its manual.
+ * The simulator runs whole clusters in one thread, from one seed. docs/internals/simulation.md is its manual.
  *
  *   world.ts          virtual time and the queue of future events
  *   node.ts           an address at which processes are started, paused and killed, and its clocks

@@ -9,7 +9,7 @@ interface Row {
   readonly figure: string | undefined;
 }
 
-/** The rows of docs/simulation.md: each is one figure of one scenario. */
+/** The rows of docs/internals/simulation.md: each is one figure of one scenario. */
 const ROWS: readonly Row[] = [
   {
     label: 'all hosts join at once through one seed: all see all',

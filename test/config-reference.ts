@@ -11,6 +11,8 @@ const KEY_NAMES = new Set(
   listedRows().flatMap(({ key }) => [key, ...(key.match(/\b[a-z]+[A-Z]\w*$/) ?? [])]),
 );
 
+const ALL_LIVE = 'All keys of this section are reloadable.';
+
 const code = (text: string) => `\`${text}\``;
 
 /** A description quotes its commands and values, because a terminal and the dashboard show it as plain text. */
@@ -22,7 +24,7 @@ function description({ meaning }: Row): string {
         ? code(quoted ?? word)
         : word,
     )
-    .replace(/docs\/([\w-]+\.md)/, '[$1]($1)');
+    .replace(/docs\/([\w-]+\.md(?:#[\w-]+)?)/, '[$1]($1)');
 }
 
 /** Rewrites the type of a row, such as `refuse | wait` or `a whole number 1 to 64`. */
@@ -31,10 +33,7 @@ function values({ type }: Row, amount: (digits: string) => string): string {
     .replace(/\b[\w.-]+( \| [\w.-]+)+/g, choices => choices.split(' | ').map(code).join(', '))
     .replace(/^auto\b/, code)
     .replace(', or `true`', ', `true`')
-    .replace(
-      /a whole number (\d+) to (\d+)/g,
-      (_, min, max) => `${code(amount(min))} to ${code(amount(max))}`,
-    )
+    .replace(/a whole number (\d+) to (\d+)/g, (_, min, max) => `${code(amount(min))}–${code(amount(max))}`)
     .replace('a list, each a link with the kind', 'a list of sources of the kinds')
     .replace(
       /a list, each a mapping of (.*)/,
@@ -49,17 +48,15 @@ function values({ type }: Row, amount: (digits: string) => string): string {
 }
 
 /** Returns the description of a key, and below it one line with its default, its values and whether a reload applies it. */
-function summary(row: Row): string {
+function summary(row: Row, isSectionLive: boolean): string {
   const { key, type, default: initial, isLive } = row;
   const amount = (digits: string) => amountWord(Number(digits), unitOf(key));
   const isObvious = type === 'text' || (type === 'true | false' && initial !== '');
+  const isEmpty = initial === '' || initial === '[]';
   const facts = [
-    initial && `Default: ${code(/^\d+$/.test(initial) ? amount(initial) : initial)}.`,
+    !isEmpty && `Default: ${code(/^\d+$/.test(initial) ? amount(initial) : initial)}.`,
     !isObvious && `Values: ${values(row, amount)}.`,
-    isLive &&
-      (isAgreedAtConnect(key)
-        ? 'Reloadable; clients get the new value at their next CONNECT.'
-        : 'Reloadable.'),
+    isLive && (isAgreedAtConnect(key) ? 'Reloadable for new connections.' : !isSectionLive && 'Reloadable.'),
   ];
   return [`${description(row)}.`, facts.filter(Boolean).join(' ')].filter(Boolean).join('<br>\n');
 }
@@ -74,13 +71,19 @@ export function configReference(present: string): string {
   const written = paragraphsOf(present);
   const rows = listedRows();
   const sections = [...new Set(rows.map(({ key }) => key.split('.')[0]!))];
-  const entry = (row: Row) => [`#### ${row.key}`, summary(row), ...(written.get(row.key)?.slice(1) ?? [])];
-  return [
-    sections.map(name => `[${name}](#${name})`).join(', '),
-    ...sections.flatMap(name => [
+  const section = (name: string) => {
+    const own = rows.filter(({ key }) => key.startsWith(`${name}.`));
+    const isLive = own.length > 2 && own.every(row => row.isLive);
+    return [
       `### ${name}`,
-      ...(written.get(name) ?? []),
-      ...rows.filter(({ key }) => key.startsWith(`${name}.`)).flatMap(entry),
-    ]),
-  ].join('\n\n');
+      ...(written.get(name) ?? []).filter(paragraph => paragraph !== ALL_LIVE),
+      ...(isLive ? [ALL_LIVE] : []),
+      ...own.flatMap(row => [
+        `#### ${row.key}`,
+        summary(row, isLive),
+        ...(written.get(row.key)?.slice(1) ?? []),
+      ]),
+    ];
+  };
+  return [sections.map(name => `[${name}](#${name})`).join(', '), ...sections.flatMap(section)].join('\n\n');
 }

@@ -1,5 +1,6 @@
 /** Static checks of the documentation. long/release/docs.test.ts runs its examples. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { dirname } from 'node:path/posix';
 import { expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { packageVersion } from '../src/base/io/version.js';
@@ -15,18 +16,30 @@ it('every link leads to a file, and to a heading if it names one', () => {
   expect(broken).toEqual([]);
 });
 
-it('every page that the product or a deployment file names exists, and the README leads to every page', () => {
-  const named = filesIn('src', 'docs/deploy').flatMap(
-    path => readFileSync(path, 'utf8').match(/docs\/[\w-]+\.md/g) ?? [],
-  );
-  expect(named.filter(page => !PAGES.includes(page))).toEqual([]);
-  const listed = linksOf('README.md').map(({ file }) => file);
-  expect(PAGES.filter(page => page.startsWith('docs/') && !listed.includes(page))).toEqual([]);
+it('every page and heading that the product, a benchmark or a deployment file names exists', () => {
+  const named = filesIn('src', 'workers', 'perf', 'docs/deploy', '.ci', '.github')
+    .filter(path => !path.startsWith('perf/results/'))
+    .flatMap(path =>
+      [...readFileSync(path, 'utf8').matchAll(/(docs\/[\w/-]+\.md)(?:#([\w-]+))?/g)].map(
+        ([, page, anchor]) => ({ path, page: page!, anchor }),
+      ),
+    );
+  expect(named.filter(({ anchor }) => anchor !== undefined)).not.toEqual([]);
+  expect(
+    named.filter(
+      ({ page, anchor }) =>
+        !PAGES.includes(page) || (anchor !== undefined && !anchorsOf(page).includes(anchor)),
+    ),
+  ).toEqual([]);
 });
 
-it('the index of the manual leads to every page', () => {
-  const listed = ['docs/README.md', ...linksOf('docs/README.md').map(({ file }) => file)];
-  expect(PAGES.filter(page => page.startsWith('docs/') && !listed.includes(page))).toEqual([]);
+it.each([
+  ['README.md', 'docs'],
+  ['docs/README.md', 'docs'],
+  ['docs/internals/README.md', 'docs/internals'],
+])('%s leads to every page in %s', (index, folder) => {
+  const listed = [index, ...linksOf(index).map(({ file }) => file)];
+  expect(PAGES.filter(page => dirname(page) === folder && !listed.includes(page))).toEqual([]);
 });
 
 it('every test file that the table of guarantees names exists', () => {
@@ -41,16 +54,6 @@ it('the chart and the changelog name the release that they belong to', () => {
   const { version, appVersion } = parse(readFileSync('docs/deploy/helm/Chart.yaml', 'utf8'));
   const [, changed] = /^## (\d\S+)/m.exec(readFileSync('CHANGELOG.md', 'utf8'))!;
   expect([version, appVersion, changed]).toEqual(Array(3).fill(packageVersion()));
-});
-
-it('every heading that the product names exists', () => {
-  const named = filesIn('src').flatMap(path => [
-    ...readFileSync(path, 'utf8').matchAll(/(docs\/[\w-]+\.md)#([\w-]+)/g),
-  ]);
-  expect(named).not.toEqual([]);
-  expect(named.filter(([, page, anchor]) => !anchorsOf(page).includes(anchor)).map(([link]) => link)).toEqual(
-    [],
-  );
 });
 
 it('no page installs a packed file by a wildcard, with which npm prefers 0.9.0 to 0.10.0', () => {

@@ -30,17 +30,20 @@ import { configReference, paragraphsOf } from './config-reference.js';
 import { parseSource, type SyntaxNode } from './tidy/source-tree.js';
 
 /**
- * Holds docs/names.md, docs/configuration.md and docs/metrics.md to the names that others program against. One that is missing
+ * Holds docs/commands.md, docs/configuration.md and docs/metrics.md to the names that others program against. One that is missing
  * now breaks somebody's program.
  */
 
-const PAGE = new URL('../docs/names.md', import.meta.url);
+const PAGE = new URL('../docs/commands.md', import.meta.url);
 const DIFFERS = `A name that went breaks somebody's program. For new ones, update the pages:
 npx vitest run --config test/vitest.config.ts test/names.test.ts -u
 `;
-/** The page writes these options of the commands that ask a node as `NODE`. */
+/** The page abbreviates these options of the commands that ask a node. */
 const NODE_OPTIONS = '-c|--config -s|--set --url --token-file';
 const LINE_MAX = 120;
+/** These metrics describe mechanisms, and are listed in docs/internals/metrics.md. */
+const INTERNAL_METRIC =
+  /^shoalmq_(ring_|overlay_|rpc_|match_|link_(frames|bytes|connects)|kv_(appl|frames|relay)|kernel_thread|commit_operations|shard_hops|socket_writes|moving_|leaving_|cluster_(probe|indirect|suspicions|refutations|rumours|joins|map_|packet|oversize|incarnation|streams|heals))/;
 /** Whatever is asked of it only when somebody looks. */
 const NOBODY = { machine: {}, driver: {} } as never;
 
@@ -65,7 +68,10 @@ function commands(command: Command, above = ''): string[] {
     .map(({ flags: text }) => text.replace(/, /, '|').replace(/ .*/, ''))
     .filter(flag => flag !== '-h|--help');
   const below = help.visibleCommands(command).filter(one => one.name() !== 'help');
-  const words = [...places, ...flags].join(' ').replace(NODE_OPTIONS, 'NODE');
+  const words = [...places, ...flags]
+    .join(' ')
+    .replace(`${NODE_OPTIONS} --tenant --json`, 'COMMON')
+    .replace(NODE_OPTIONS, 'NODE');
   const own = words === '' && below.length > 0 ? [] : [filled(`${path} ${words}`.trim().split(' '))];
   return [...own, ...below.flatMap(one => commands(one, command.parent ? `${path} ` : ''))];
 }
@@ -88,9 +94,9 @@ interface Member {
   readonly optional: boolean;
 }
 
-function metrics(): string {
+function metrics(areInternal: boolean): string {
   const item = ({ name, labelNames, help }: CollectedMetric) =>
-    `- \`${name}${labelNames.length > 0 ? `{${labelNames.join(',')}}` : ''}\`: ${help.replace(/"([^"]+)"/g, '`$1`')}`;
+    `- \`${name}${labelNames.length > 0 ? `{${labelNames.join(',')}}` : ''}\`: ${help.replace(/"([^"]+)"/g, '`$1`').replace(', by tenant', '')}`;
   const sections = {
     Node: [releaseMetric(), ...collectFamilies(NOBODY)],
     Listeners: listenerMetrics(NOBODY, NOBODY),
@@ -106,7 +112,12 @@ function metrics(): string {
     Cluster: [clusterMetrics, overlayMetrics, rpcMetrics, kvMetrics].flatMap(families => families(NOBODY)),
   };
   return Object.entries(sections)
-    .map(([title, families]) => `## ${title}\n\n${families.map(item).join('\n')}`)
+    .map(([title, all]) => ({
+      title,
+      own: all.filter(({ name }) => INTERNAL_METRIC.test(name) === areInternal),
+    }))
+    .filter(({ own }) => own.length > 0)
+    .map(({ title, own }) => `## ${title}\n\n${own.map(item).join('\n')}`)
     .join('\n\n');
 }
 
@@ -114,9 +125,9 @@ async function routes(): Promise<string> {
   const all = (await routeTable({ context: { use: () => NOBODY } } as never)).filter(
     ({ path }) => !path.startsWith('/groups/'),
   );
-  return ['GET /metrics', 'GET /healthz', 'GET /readyz', ...all.map(one => `${one.method} ${one.path}`)].join(
-    '\n',
-  );
+  const methods = new Map(['/metrics', '/healthz', '/readyz'].map(path => [path, ['GET']]));
+  for (const { method, path } of all) methods.set(path, [...(methods.get(path) ?? []), method]);
+  return [...methods].map(([path, names]) => `${names.join('|')} ${path}`).join('\n');
 }
 
 function sysTopics(): string {
@@ -127,10 +138,10 @@ function sysTopics(): string {
     readPublishTenant(reader);
     topics.push(readMessage(reader, new Message()).topic.toString());
   });
-  return topics.join('\n');
+  return topics.join('\n').replace(/^(.*\/)1min\n\1(?:5min)\n\1(?:15min)$/gm, '$1{1min,5min,15min}');
 }
 
-it('names that others program against are those of docs/names.md', async () => {
+it('names that others program against are those of docs/commands.md', async () => {
   const today: Readonly<Record<string, string>> = {
     commands: commands(commandLine()).join('\n'),
     errors: filled(Object.keys(ERRORS)),
@@ -151,7 +162,8 @@ it('names that others program against are those of docs/names.md', async () => {
 
 it.each([
   ['configuration.md', configReference],
-  ['metrics.md', metrics],
+  ['metrics.md', () => metrics(false)],
+  ['internals/metrics.md', () => metrics(true)],
 ])('the list in docs/%s is that of the program', async (name, list) => {
   const page = new URL(name, PAGE);
   const [head, present, tail] = readFileSync(page, 'utf8').split(/(?<=:begin -->)\n|\n(?=<!-- \w+:end)/);

@@ -49,7 +49,7 @@ const HEADER_BYTES = 65_536;
 const INFLIGHT_DEFAULT = 20;
 
 const OTHER_DIFFERENCES =
-  'wills, IPv6, topics under $delayed/ and a few limits differ: see "Differences" in docs/from-mosquitto.md';
+  'wills, IPv6, topics under $delayed/ and a few limits differ: see docs/migrate.md#differences-from-mosquitto';
 
 type Conversion = readonly [key: string, value: (line: Directive) => number | boolean];
 

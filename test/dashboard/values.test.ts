@@ -132,6 +132,6 @@ it('the first steps take only a host name or an IPv4 address', () => {
 });
 
 it("the first steps show the manual's commands, which long/renewals.test.ts runs", () => {
-  expect(blocks('docs/setup.md', 'yaml')).toEqual([`${TLS_LINES}\n`]);
-  expect(blocks('docs/setup.md')).toContain(`${certificateCommands('192.168.1.20')}\n`);
+  expect(blocks('docs/tutorial.md', 'yaml')).toEqual([`${TLS_LINES}\n`]);
+  expect(blocks('docs/tutorial.md')).toContain(`${certificateCommands('192.168.1.20')}\n`);
 });

@@ -1,7 +1,6 @@
 /** `shoalmq export` and `shoalmq apply` on one node, and the versions of stored settings. */
 import { createHmac } from 'node:crypto';
 import { once } from 'node:events';
-import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
@@ -9,6 +8,7 @@ import { makeChanges } from '../../src/cli/setup/apply.js';
 import { SetupDocument } from '../../src/cli/setup/document.js';
 import { planChanges } from '../../src/cli/setup/plan.js';
 import { runInProcess } from '../cli/in-process.js';
+import { blocks } from '../markdown.js';
 import { ApiClient } from './api-client.js';
 import { useBroker } from './broker.js';
 import { connect } from './client/client.js';
@@ -17,7 +17,7 @@ import { eventually } from './deadline.js';
 const broker = useBroker({ set: { 'threads.mqtt': 1, 'admin.port': 0, 'log.level': 'info' } });
 const api = new ApiClient(broker);
 
-const EXAMPLE = /```yaml\n(.*?)```/s.exec(readFileSync('docs/apply.md', 'utf8'))![1]!;
+const EXAMPLE = blocks('docs/fleet.md', 'yaml')[1]!;
 const SECRETS = { BACKEND_PASSWORD: 'open sesame', HOOK_TOKEN: 't0ken' };
 const EXPORTED_SECRETS = { BRIDGES_HOOK_HEADERS_AUTHORIZATION: 'Bearer t0ken' };
 const KEY = 'k'.repeat(32);

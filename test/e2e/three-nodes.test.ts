@@ -339,7 +339,10 @@ it('a trace follows a message from its publisher to its subscriber, on other nod
 });
 
 it('each series of a node has the labels that docs/metrics.md lists', async () => {
-  const items = readFileSync('docs/metrics.md', 'utf8').matchAll(/^- `(\w+)(?:\{(.*?)\})?`/gm);
+  const items = ['docs/metrics.md', 'docs/internals/metrics.md']
+    .map(page => readFileSync(page, 'utf8'))
+    .join('')
+    .matchAll(/^- `(\w+)(?:\{(.*?)\})?`/gm);
   const series = (name: string, labels: string[]) => `${name}{${labels.sort()}}`;
   const listed = new Set(Array.from(items, ([, name, labels]) => series(name!, labels?.split(',') ?? [])));
   const { body } = await get(hosts[0]!.broker.metricsPort, '/metrics');

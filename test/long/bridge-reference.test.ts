@@ -1,7 +1,7 @@
 /**
  * Runs generated bridge configurations in a mosquitto, and through `shoalmq import` in a ShoalMQ, each against a mosquitto
  * of its own. Both get the same messages, cuts and restarts, and must end with the same topics and retained values. The one
- * difference that docs/from-mosquitto.md allows here is that ShoalMQ keeps a newer value where mosquitto restores an older one.
+ * difference that docs/internals/mosquitto-import.md allows here is that ShoalMQ keeps a newer value where mosquitto restores an older one.
  */
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { COMMAND, RunningCommand } from '../cli/command.js';

@@ -1,4 +1,4 @@
-/** A device sees the same packets in the same order as with mosquitto, but for the differences in docs/from-mosquitto.md. */
+/** A device sees the same packets in the same order as with mosquitto, but for the differences in docs/migrate.md. */
 import { beforeAll, describe, expect, it } from 'vitest';
 import { useBroker } from '../e2e/broker.js';
 import type { Received } from '../e2e/client/client.js';

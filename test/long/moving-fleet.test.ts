@@ -1,4 +1,4 @@
-/** Follows docs/from-emqx.md with its own commands and settings. A real mosquitto is the old broker. */
+/** Follows docs/migrate.md with its own commands and settings. A real mosquitto is the old broker. */
 import { execFile, execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -31,9 +31,9 @@ it.skipIf(lacksProgram('mosquitto', 'mosquitto_passwd', 'mosquitto_sub', 'bash')
 
     const blocksOf = (language: string) =>
       [
-        ...readFileSync('docs/from-emqx.md', 'utf8').matchAll(
-          new RegExp(`\`\`\`${language}\n(.*?)\`\`\``, 'gs'),
-        ),
+        ...readFileSync('docs/migrate.md', 'utf8')
+          .split('## From EMQX')[1]!
+          .matchAll(new RegExp(`\`\`\`${language}\n(.*?)\`\`\``, 'gs')),
       ].map(([, text]) =>
         text
           .replace(/old\.example\.com(:| -p )1883/, `127.0.0.1$1${old.ports.tcp}`)

@@ -157,8 +157,8 @@ const AUTHORITY_AND_KEY = `
   openssl ecparam -name prime256v1 -genkey -noout -out host.key`;
 
 function renewalCommand(): string {
-  const [, command] = /### Renew the certificate.*?```sh\n(.*?)```/s.exec(
-    readFileSync('docs/setup.md', 'utf8'),
+  const [, command] = /### A certificate for real devices.*?```sh\n(.*?)```/s.exec(
+    readFileSync('docs/tutorial.md', 'utf8'),
   )!;
   return command!.replace(/IP:[\d.]+,DNS:[\d.]+/, 'IP:127.0.0.1,DNS:localhost');
 }

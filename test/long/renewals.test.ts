@@ -133,8 +133,8 @@ it.skipIf(lacksMbedTls)(
     const shell = (lines: string) => execFileSync('sh', ['-ec', lines], { cwd: folder, stdio: 'pipe' });
     const sources = join(import.meta.dirname, 'small-tls');
     shell(`cc -o device "${sources}/device.c" "${sources}/mbedtls.c" -lmbedtls -lmbedx509 -lmbedcrypto`);
-    const ofCard = blocks('docs/setup.md')
-      .find(block => block.includes('openssl'))!
+    const ofCard = blocks('docs/tutorial.md')
+      .find(block => block.includes('ca.key'))!
       .replaceAll('192.168.1.20', '127.0.0.1');
     const ofCluster = blocks('docs/cluster.md').find(block => block.includes('openssl'))!;
     shell(`${ofCard}\ncp ca.pem firmware.pem`);

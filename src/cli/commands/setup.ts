@@ -15,7 +15,7 @@ const HELP = `
   $ BRIDGES_CLOUD_PASSWORD=… shoalmq apply setup.yaml --url staging:9465 --token-file staging.key
 
 The file has the sections tenants, accessRules and users, and the sections auth, bridges, queues, devices and archive of the
-configuration file. A value may refer to an environment variable as \${NAME}. docs/apply.md has an example of each section.`;
+configuration file. A value may refer to an environment variable as \${NAME}. docs/fleet.md has an example of each section.`;
 
 const FILE_BYTES_MAX = 64 * 2 ** 20;
 /** The code 1 means a failure. */

@@ -10,7 +10,8 @@ export function willSuite(broker: Broker): void {
   it("shows a device's status as the manual's recipe says", async () => {
     const [topic, clientId] = [unique('status'), unique('lamp')];
     const watching = await watcher(broker, topic);
-    const recipe = blocks('docs/recipes.md', 'js')[0]!
+    const recipe = blocks('docs/recipes.md', 'js')
+      .find(block => block.includes('willDelayInterval'))!
       .replace('localhost', `127.0.0.1:${broker.ports.tcp}`)
       .replace('status/lamp', topic)
       .replace("'lamp'", `'${clientId}'`);

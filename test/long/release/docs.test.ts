@@ -47,7 +47,7 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
   });
 
   it('tutorial: a broker gets TLS and a user, and grows to three nodes', async () => {
-    const rest = blocks('docs/tutorial.md').slice(2);
+    const rest = blocks('docs/tutorial.md').slice(2, 6);
     // The page stops jobs as an interactive shell does, with their child processes.
     const output = await paste(`set -m\n${rest.join('\n')}`);
     expect(output).toMatch(/^home\/lamp on$.*^3 hosts.*^home\/lamp\/set off$/ms);
@@ -125,14 +125,14 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     },
   );
 
-  it('setup: a broker moves to the folders of a service with its user, its data and its certificate', async () => {
-    const [certificate, move, renewal] = blocks('docs/setup.md');
+  it('tutorial: a broker moves to the folders of a service with its user, its data and its certificate', async () => {
+    const [certificate, move, renewal] = blocks('docs/tutorial.md').slice(6);
     const ours = (text: string) =>
       text
         .replace(/\/(etc|var\/lib)\//g, `${directory}$&`)
         .replace('/usr/lib/node_modules/shoalmq', resolve('.'))
         .replace(/(-g|-R) shoalmq/g, '$1 root');
-    writeFileSync(join(directory, 'shoalmq.yaml'), blocks('docs/setup.md', 'yaml')[0]!.trim());
+    writeFileSync(join(directory, 'shoalmq.yaml'), blocks('docs/tutorial.md', 'yaml')[0]!.trim());
     // The test adds no user to the machine, and starts the unit's command in the unit's folder without systemd.
     const output = await paste(`set -em
       mkdir -p etc/systemd/system var/lib; ip addr add 192.168.1.20/32 dev lo
@@ -268,10 +268,12 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
 
   it('recipes: a small broker serves its network, keeps messages for an offline device, and logs its clients', async () => {
     const page = 'docs/recipes.md';
-    writeFileSync(join(directory, 'shoalmq.yaml'), blocks(page, 'yaml').join(''));
-    const commands = blocks(page, 'console').flatMap(
-      block => block.match(/(?<=^\$ )(?!shoalmq start).*/gm) ?? [],
-    );
+    const pages = [page, 'docs/sizing.md'];
+    const settings = [...pages.flatMap(one => blocks(one, 'yaml')), 'log: { level: debug }'];
+    writeFileSync(join(directory, 'shoalmq.yaml'), settings.join(''));
+    const commands = pages
+      .flatMap(one => blocks(one, 'console'))
+      .flatMap(block => block.match(/(?<=^\$ ).*/gm)!);
     const output = await paste(`export SHOALMQ_CONFIG=shoalmq.yaml
       shoalmq() { npx shoalmq "$@"; }
       ip addr add 10.0.0.1/32 dev lo
@@ -280,7 +282,6 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
       set -e
       ${blocks(page)[0]}
       ${commands.join('\n')}
-      ${blocks(page)[1]}
       cat broker.log`);
     expect(output).toMatch(/^tcp +0\.0\.0\.0:1883 /m);
     expect(output).toMatch(/may now grow to about \d+ bytes on the disk\./);
@@ -289,7 +290,7 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
   });
 
   it('from mosquitto: its retained messages are imported', async () => {
-    const [move] = blocks('docs/from-mosquitto.md');
+    const [move] = blocks('docs/migrate.md');
     const output = await paste(`mkdir db
       printf '%s\\n' 'listener 1883' 'allow_anonymous true' 'user root' 'persistence true' "persistence_location $PWD/db/" >mosquitto.conf
       mosquitto -c mosquitto.conf 2>/dev/null &
@@ -303,7 +304,7 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
 });
 
 it('programs of the documentation run, and end', async () => {
-  const [program] = blocks('docs/from-aedes.md', 'js');
+  const [program] = blocks('docs/migrate.md', 'js');
   const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program!]);
   expect(stdout).toBe('alice/greeting: hello\n');
 });

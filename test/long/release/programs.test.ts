@@ -1,4 +1,4 @@
-/** Runs the programs of docs/programs.md as they are printed, apart from their ports, and kills them where it hurts. */
+/** Runs the programs of docs/recipes.md as they are printed, apart from their ports, and kills them where it hurts. */
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readFileSync, rmdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -14,7 +14,7 @@ import { blocks } from '../../markdown.js';
 import { findProgram, lacksProgram } from '../../requirements.js';
 import { QUIET } from '../browser.js';
 
-const PAGE = 'docs/programs.md';
+const PAGE = 'docs/recipes.md';
 const broker = useBroker({ transports: ['tcp', 'ws'], set: { 'threads.mqtt': 1, 'admin.port': 0 } });
 const api = new ApiClient(broker);
 let folder: string;
@@ -26,7 +26,7 @@ beforeAll(() => {
 afterAll(() => rmSync(folder, { recursive: true }));
 
 function programSuite(language: string, program: string, ...args: string[]): void {
-  const [device, backend, worker] = blocks(PAGE, language);
+  const [device, backend, worker] = blocks(PAGE, language).filter(block => block.startsWith('import'));
 
   function start(source: string) {
     const child = spawn(program, [...args, source.replace('1883', String(broker.ports.tcp))], {

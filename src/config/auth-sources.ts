@@ -7,7 +7,7 @@ import { sinkKindOf, urlError, withLoginHint } from './bridge-urls.js';
 import { HIDDEN, shownKey, shownTargetUrl } from './redaction.js';
 import { pem, text, whole, withFacts } from './values.js';
 
-/** Declares the sources of `auth.login` and `auth.rights`. docs/logins.md explains their keys. */
+/** Declares the sources of `auth.login` and `auth.rights`. docs/authentication.md explains their keys. */
 
 const texts = z.union([text, z.array(text).min(1)]);
 /** YAML reads `7` and `true` as no strings, but they mean the same here. */

@@ -528,12 +528,12 @@ export const configSchema = z.strictObject({
       login: loginSources
         .default([])
         .describe(
-          'authentication sources, tried in order; the first one that knows the client accepts or refuses it (docs/logins.md)',
+          'authentication sources, tried in order; the first one that knows the client accepts or refuses it (docs/authentication.md)',
         ),
       rights: rightsSources
         .default([])
         .describe(
-          'authorization sources, tried in order; an action is denied if no source allows it (docs/logins.md)',
+          'authorization sources, tried in order; an action is denied if no source allows it (docs/authentication.md)',
         ),
       staleRecords: choice(
         ['auto', 'refuse', 'use'],

@@ -8,7 +8,7 @@ import { freePort, type Settings } from '../e2e/broker.js';
 import { blocks } from '../markdown.js';
 
 const SECRET = 'a secret/with+odd~characters';
-const EXAMPLE = parse(blocks('docs/sign-on.md', 'yaml')[0]!).admin.oidc;
+const EXAMPLE = parse(blocks('docs/api.md', 'yaml')[0]!).admin.oidc;
 
 const PEOPLE: Readonly<Record<string, object>> = {
   ada: { email: 'ada@example.com', email_verified: true, groups: ['staff', 'broker-admins'] },

@@ -38,7 +38,7 @@ describe('a standalone node', () => {
       if (url === '/acl') return { result: topic === 'open' ? 'allow' : 'deny' };
       return password === 'of the server' ? { result: 'allow', tenant: 'acme' } : { result: 'ignore' };
     });
-    const page = blocks('docs/logins.md', 'yaml')[0]!;
+    const page = blocks('docs/authentication.md', 'yaml')[0]!;
     const { auth } = parse(
       page.replaceAll('http://127.0.0.1:3000', server.url).replace('jwt.key', fileWith(SECRET)),
     );

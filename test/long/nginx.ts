@@ -13,7 +13,7 @@ import { eventually } from '../e2e/deadline.js';
 import { blocks } from '../markdown.js';
 import { findProgram, lacks } from '../requirements.js';
 
-const PAGE = 'docs/production.md';
+const PAGE = 'docs/install.md';
 const STREAM_MODULE = '/usr/lib/nginx/modules/ngx_stream_module.so';
 
 const recipeWith = (word: string) => blocks(PAGE, 'nginx').find(block => block.includes(word))!;

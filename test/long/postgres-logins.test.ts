@@ -16,7 +16,7 @@ import { SMOKE } from '../e2e/tiers.js';
 import { blocks } from '../markdown.js';
 import { lacksPostgres, Postgres } from './sinks/postgres.js';
 
-const PAGE = 'docs/logins.md';
+const PAGE = 'docs/authentication.md';
 const USER = $('username');
 /** EMQX's manual has this hash for the password `secret` and the salt `salt`. */
 const EMQX_HASH = 'f84fa2149dbb62ed4e0cf1f550d2949b33a6513d3a7707e08502511c79ccb0ee';

@@ -1,5 +1,5 @@
 /**
- * A plant runs for a week and then for a month, with the default settings and the commands of docs/production.md. While the
+ * A plant runs for a week and then for a month, with the default settings and the commands of docs/install.md. While the
  * disk has room, every acknowledged message arrives or is a dead letter, and no drop is counted.
  *
  * With SHOALMQ_CLI, the nodes and the commands are those of another build.

@@ -23,7 +23,7 @@ const HELP = `
   $ shoalmq chains set rights rules                 # denies all that "shoalmq acl" does not allow, in every tenant
   $ shoalmq chains undo login
 
-The sources are those of auth.login and auth.rights (docs/logins.md), except for files and plugins.
+The sources are those of auth.login and auth.rights (docs/authentication.md), except for files and plugins.
 A node whose configuration names sources uses those instead.`;
 
 const PATH = '/api/v1/definitions/chains/:name';

@@ -302,7 +302,7 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
     'has pods that are one broker for clients with a password, and are drained before they stop, with %j',
     async set => {
       // The secret is made as the manual describes.
-      const [recipe, kubectl] = blocks('docs/install.md').at(-1)!.split('kubectl') as [string, string];
+      const [recipe, kubectl] = blocks('docs/install.md')[1]!.split('kubectl') as [string, string];
       execFileSync('sh', ['-ec', recipe], { cwd: folder, stdio: 'pipe' });
       const files = kubectl
         .match(/(?<=--from-file=)\S+/g)!

@@ -55,13 +55,14 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
   });
 
   it('cluster, maintenance, storage: three nodes are one broker, one is drained, and all are inspected', async () => {
-    const [nodes, steer, stop] = blocks('docs/cluster.md');
-    const stored = blocks('docs/storage.md', 'console')[0]!.match(/(?<=^\$ ).*/gm)!;
+    const [nodes, steer, stop, , , drain, rebalance] = blocks('docs/cluster.md');
+    const stored = blocks('docs/internals/storage.md', 'console')[0]!.match(/(?<=^\$ ).*/gm)!;
     const replicated = `until ${stored[0]} | grep -q 'apply-0@a apply-0@b apply-0@c'; do sleep 0.1; done`;
     const output = await paste(
       [
         nodes,
-        ...blocks('docs/maintenance.md'),
+        drain,
+        rebalance,
         replicated,
         ...stored,
         'echo',
@@ -97,14 +98,15 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
   it.skipIf(lacksProgram('haproxy', 'promtool', 'iptables'))(
     'production: an imported user publishes over TLS through HAProxy, which takes out a node that is cut off',
     async () => {
-      const page = 'docs/production.md';
-      const [node, , prometheus] = blocks(page, 'yaml');
-      const [rights, publish] = blocks(page);
+      const page = 'docs/install.md';
+      const node = blocks(page, 'yaml').find(block => block.includes('seeds:'));
+      const [prometheus] = blocks('docs/monitoring.md', 'yaml');
+      const [rights, publish] = blocks(page).slice(-2);
       const ours = node!.replaceAll('/etc/shoalmq', directory).replace('/var/lib/shoalmq', 'data');
       writeFileSync(join(directory, 'shoalmq.yaml'), ours);
       writeFileSync(join(directory, 'haproxy.cfg'), blocks(page, 'haproxy')[0]!);
       writeFileSync(join(directory, 'prometheus.yml'), prometheus!);
-      writeFileSync(join(directory, 'users.sh'), `${blocks('docs/logins.md')[2]}npx ${rights}`);
+      writeFileSync(join(directory, 'users.sh'), `${blocks('docs/authentication.md')[2]}npx ${rights}`);
       const output = await paste(`${MACHINES}
         cp ${resolve('docs/deploy/prometheus-alerts.yaml')} . && promtool check config prometheus.yml || exit
         ${blocks('docs/cluster.md').find(block => block.includes('openssl rand'))}
@@ -154,7 +156,7 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
   });
 
   it('deployments: a session is kept by a node that serves no clients', async () => {
-    const output = await paste(blocks('docs/deployments.md')[0]!);
+    const output = await paste(blocks('docs/cluster.md').at(-1)!);
     expect(output).toMatch(/^kept for you$/m);
     expect(output).toMatch(/^\W*left .* mqtt api$/m);
     expect(output).toMatch(/^\W*store .* inbox retain api$/m);
@@ -192,13 +194,13 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
   });
 
   it('logins: a stored user publishes under stored rules', async () => {
-    expect(await paste(blocks('docs/logins.md')[0]!)).toMatch(
+    expect(await paste(blocks('docs/authentication.md')[0]!)).toMatch(
       /^acme +user bob +allow +all +home\/# .*^on$/ms,
     );
   });
 
   it('logins: users are imported with plain-text passwords', async () => {
-    const [storedUser, plainPasswords] = blocks('docs/logins.md');
+    const [storedUser, plainPasswords] = blocks('docs/authentication.md');
     const output = await paste(`${storedUser!.split('\n')[0]}
       up
       ${plainPasswords}

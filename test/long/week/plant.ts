@@ -10,7 +10,7 @@ import { Mosquitto } from '../bridge-rig.js';
 
 export const PASSWORD = 'correct horse';
 
-/** These are the only settings, apart from the addresses. They are those of docs/production.md. */
+/** These are the only settings, apart from the addresses. They are those of docs/install.md. */
 const AUTH = { 'auth.login': '[{"kind":"users"}]', 'auth.rights': '[{"kind":"rules"}]' };
 
 export class Plant {

@@ -1,4 +1,4 @@
-/** The model: a server that applies the rights of docs/logins.md, one step at a time. It shares no code with the broker. */
+/** The model: a server that applies the rights of docs/authentication.md, one step at a time. It shares no code with the broker. */
 import type { QoS } from 'mqtt-packet';
 import { matches } from '../server.js';
 import {

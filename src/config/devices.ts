@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { optionalWhole, text, whole, withFacts } from './values.js';
 
-/** Declares the keys inside `devices`. The API takes those of a rule too. docs/clients.md explains them. */
+/** Declares the keys inside `devices`. The API takes those of a rule too. docs/devices.md explains them. */
 
 /** The limit applies to the file and to the stored rules separately. Each rule is a series of a gauge. */
 export const OVERDUE_RULES_MAX = 1_000;

@@ -169,7 +169,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
 
   it("asks the manual's device and one of MQTT 3, and shows an error in place of an old response", async () => {
     const api = new ApiClient(broker);
-    const program = blocks('docs/requests.md', 'js')[0].replace('1883', `${broker.ports.tcp}`);
+    const program = blocks('docs/delayed.md', 'js')[0].replace('1883', `${broker.ports.tcp}`);
     const lamp = new RunningCommand(process.execPath, ['--input-type=module', '-e', program], '.');
     onTestFinished(() => lamp.kill());
     await eventually(async () => expect(await api.status(ASK, { topic: 'devices/lamp/get' })).toBe(200));

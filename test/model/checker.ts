@@ -545,7 +545,7 @@ function mayRepeat(timeline: Timeline, { state, subscription }: Lookup, message:
 
 /**
  * Returns whether a copy belongs to a filter that gains or loses its identifier while the message is under way. A persistent
- * session may then get only the copy of an overlapping filter (docs/races.md).
+ * session may then get only the copy of an overlapping filter (docs/internals/races.md).
  */
 function changesForm({ ids }: Copy, during: readonly Subscription[]): boolean {
   const own = during.filter(({ id }) => id !== undefined && ids.includes(id));

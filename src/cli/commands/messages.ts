@@ -28,7 +28,7 @@ A device of MQTT 5 publishes its response to the request's Response Topic, below
 Correlation Data. For MQTT 3, name the topic on which it responds. The command prints the response's payload.
 
 After a time-out, the device may have obeyed all the same. At QoS 1 and 2, MQTT also repeats a delivery that the
-device has not acknowledged, however late it returns. docs/requests.md has the details.
+device has not acknowledged, however late it returns. docs/delayed.md has the details.
 
   $ shoalmq request devices/lamp/get state
   $ shoalmq request devices/lamp/get state --timeout 30s --json

@@ -30,7 +30,7 @@ const HELP = `
   $ shoalmq clients timeline tracker-17 --from 2027-01-03T18:00 --to 2027-01-04T08:00
 
 Commands are the messages on the topics of events.deliveryTopics. Each has its present state, even in a past range.
-docs/timeline.md has the details.`;
+docs/devices.md#timelines has the details.`;
 
 const LIMIT_DEFAULT = 200;
 const PREVIEW_BYTES = 256;

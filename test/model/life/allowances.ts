@@ -70,7 +70,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'delayed-will-from-separated-node',
     manual: [
       [
-        'races.md#wills',
+        'internals/races.md#last-will',
         "A delayed will waits in the storage, so another node than its client's may publish it. Clean subscribers miss the will if a network partition separates them from that node.",
       ],
     ],
@@ -97,7 +97,7 @@ export const ALLOWANCES: readonly Allowance[] = [
   },
   {
     name: 'slow-consumer',
-    manual: [['guarantees.md#limits', 'A subscriber that falls further behind loses messages.']],
+    manual: [['limits.md#slow-subscribers', 'A subscriber that falls further behind loses messages.']],
     excuses: { loss: isCountedAsSlow, missedStatus: isCountedAsSlow },
     counterTest: but => {
       const scene = new Scene({ qos: 0 }, CLEAN);
@@ -142,7 +142,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'attempts-counted-again',
     manual: [
       [
-        'races.md#acknowledgements-and-counts',
+        'internals/races.md#acknowledgements-and-counts',
         'During an outage or a shutdown, the broker may offer a message to a full queue more than once. Each attempt is counted as a drop.',
       ],
     ],
@@ -157,7 +157,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'unread-disconnect',
     manual: [
       [
-        'races.md#acknowledgements-and-counts',
+        'internals/races.md#acknowledgements-and-counts',
         "The client's last QoS 0 messages are then lost, and its will can be published although it has sent DISCONNECT.",
       ],
     ],
@@ -177,7 +177,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'unread-after-pause',
     manual: [
       [
-        'guarantees.md#a-node-that-was-paused',
+        'internals/races.md#a-node-that-was-paused',
         'If another connection has taken over the client id in the meantime, or the other nodes have published the will, the node closes the connection without handling that input.',
       ],
     ],
@@ -198,7 +198,7 @@ export const ALLOWANCES: readonly Allowance[] = [
         "If the client's node dies, the session misses QoS 0 messages until the cluster notices the failure.",
       ],
       [
-        'guarantees.md#qos-0-while-a-client-is-away',
+        'internals/races.md#queued-qos-0-messages',
         "The session can also miss QoS 0 messages while a network partition separates the client's last node from another node.",
       ],
     ],
@@ -215,7 +215,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'qos0-queue-without-store',
     manual: [
       [
-        'races.md#reconnects-and-changes-of-subscriptions',
+        'internals/races.md#queued-qos-0-messages',
         'The same happens if the store becomes unavailable while it records the disconnect.',
       ],
       [
@@ -236,7 +236,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'qos0-queue-after-late-stop',
     manual: [
       [
-        'races.md#reconnects-and-changes-of-subscriptions',
+        'internals/races.md#queued-qos-0-messages',
         'A graceful shutdown that runs out of time loses the QoS 0 messages that it has not yet queued',
       ],
     ],
@@ -315,7 +315,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'retained-by-earlier-connection',
     manual: [
       [
-        'races.md#reconnects-and-changes-of-subscriptions',
+        'internals/races.md#reconnects-and-changes-of-subscriptions',
         'Normally, the timeout is 750 ms. After it, the messages that were on their way can be reordered or duplicated.',
       ],
     ],
@@ -344,7 +344,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'will-yields-to-return',
     manual: [
       [
-        'guarantees.md#wills',
+        'internals/races.md#last-will',
         'If a will is held up inside the broker, the broker still delivers it, unless the same client id has connected again.',
       ],
     ],
@@ -367,7 +367,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'will-yields-to-unanswered-connect',
     manual: [
       [
-        'races.md#wills',
+        'internals/races.md#last-will',
         'During an outage, a CONNECT can cancel a delayed will of its client even if that CONNECT is never answered.',
       ],
     ],
@@ -399,7 +399,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'interrupted-will',
     manual: [
       [
-        'races.md#wills',
+        'internals/races.md#last-will',
         "the will may already be retained and delivered to the connected subscribers, but never reach the queues of persistent sessions. The client's node then counts the will as `store_unavailable` or `superseded`",
       ],
     ],
@@ -427,7 +427,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'will-interrupted-by-kill',
     manual: [
       [
-        'races.md#wills',
+        'internals/races.md#last-will',
         "This happens if a shutdown, a failure or a slow disk interrupts its publication, and the will's client reconnects in the meantime. The broker then does not finish publishing the will",
       ],
     ],
@@ -445,16 +445,13 @@ export const ALLOWANCES: readonly Allowance[] = [
   {
     name: 'clean-will-without-backup',
     manual: [
+      ['guarantees.md#wills-after-a-node-dies', 'The non-retained wills of its clean sessions are lost.'],
       [
-        'guarantees.md#when-a-node-dies-clean-sessions',
-        'The non-retained wills of its clean sessions are lost.',
-      ],
-      [
-        'races.md#wills',
+        'internals/races.md#last-will',
         'If a standalone node loses power within a second of a CONNECT, and before it has acknowledged a status of that client, the retained will of a clean session can be lost.',
       ],
       [
-        'races.md#wills',
+        'internals/races.md#last-will',
         "The will can be lost if the client's node dies just after the client has connected, or if both the client's node and the node with the copy die.",
       ],
     ],
@@ -481,11 +478,11 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'will-in-grace',
     manual: [
       [
-        'guarantees.md#the-grace-after-a-nodes-death',
+        'internals/races.md#last-will',
         'After a graceful shutdown, the grace period is a minute: clients with persistent sessions have that long to reconnect before their wills are published.',
       ],
       [
-        'guarantees.md#the-grace-after-a-nodes-death',
+        'guarantees.md#wills-after-a-node-dies',
         'A client with a persistent session also has a minute to reconnect if its node disconnects it because of a network partition or an unavailable store.',
       ],
     ],
@@ -509,7 +506,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'clean-will-at-stop',
     manual: [
       [
-        'guarantees.md#when-a-node-is-stopped',
+        'guarantees.md#wills-during-a-graceful-shutdown',
         'In a cluster, it is published by another node unless the client reconnects within a minute.',
       ],
     ],
@@ -536,7 +533,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'will-of-lost-node',
     manual: [
       [
-        'races.md#wills',
+        'internals/races.md#last-will',
         'If the other nodes have declared a node dead, they can publish the will of a client whose DISCONNECT reached only that node.',
       ],
     ],
@@ -557,7 +554,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'no-repeat-for-ended-connection',
     manual: [
       [
-        'races.md#statuses',
+        'internals/races.md#repeated-statuses',
         "If the subscriber has disconnected, the broker adds the repeat to the session's queue, at QoS 1 or 2. The repeat is lost if the subscriber's node stops before it has queued the repeat.",
       ],
     ],
@@ -583,7 +580,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'late-will-of-throttled-connection',
     manual: [
       [
-        'races.md#statuses',
+        'internals/races.md#device-statuses',
         'The broker does not read the socket of a client that exceeds a rate limit, so it also notices late that this connection has ended.',
       ],
     ],
@@ -613,7 +610,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'will-due-again',
     manual: [
       [
-        'races.md#statuses',
+        'internals/races.md#device-statuses',
         'In a cluster, this holds even if the node had already begun to publish the will',
       ],
     ],
@@ -673,15 +670,15 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'status-repeat',
     manual: [
       [
-        'guarantees.md#wills',
+        'internals/races.md#repeated-statuses',
         'A subscriber can therefore receive the latest status more than once, even at QoS 2: once more for each older message that has followed it, once after an outage, and once for each time that the subscriber has reconnected during a failure or with unfinished QoS 2 messages.',
       ],
       [
-        'races.md#statuses',
+        'internals/races.md#repeated-statuses',
         'If the subscriber received the newer message outside those ten minutes, before the first status on its connection, or on another connection, the broker does not know of it, and may still send the repeat.',
       ],
       [
-        'races.md#statuses',
+        'internals/races.md#repeated-statuses',
         'The topic then keeps its previous status, and the broker may repeat that one to the subscribers that have received the unstored one.',
       ],
     ],
@@ -708,7 +705,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'slow-reconnect-of-subscriber',
     manual: [
       [
-        'races.md#reconnects-and-changes-of-subscriptions',
+        'internals/races.md#reconnects-and-changes-of-subscriptions',
         'Normally, the timeout is 750 ms. After it, the messages that were on their way can be reordered or duplicated.',
       ],
     ],
@@ -729,7 +726,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'clean-start-after-stall',
     manual: [
       [
-        'races.md#reconnects-and-changes-of-subscriptions',
+        'internals/races.md#reconnects-and-changes-of-subscriptions',
         'A client that starts a clean session on that node just as the stall ends can receive those messages, even if its previous session has already received them.',
       ],
     ],
@@ -776,7 +773,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'resent-qos2-to-live-subscriber',
     manual: [
       [
-        'races.md#acknowledgements-and-counts',
+        'internals/races.md#acknowledgements-and-counts',
         'If a publisher resends a QoS 2 message because its connection broke before the PUBREC, a subscriber with a clean session or a QoS 0 subscription can receive a duplicate.',
       ],
     ],
@@ -796,7 +793,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'replaced-link',
     manual: [
       [
-        'races.md#acknowledgements-and-counts',
+        'internals/races.md#acknowledgements-and-counts',
         'If the link between two nodes is reset before the receiving node has confirmed a QoS 1 message, the sending node sends the message again.',
       ],
     ],
@@ -819,7 +816,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'will-attempt-after-reconnect',
     manual: [
       [
-        'races.md#wills',
+        'internals/races.md#last-will',
         'The subscriber has a clean session or a QoS 0 subscription, and reconnects between the two attempts.',
       ],
     ],
@@ -856,7 +853,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'clean-will-from-backup',
     manual: [
       [
-        'races.md#wills',
+        'internals/races.md#last-will',
         "The will can be published twice if the client's node dies after publishing it, but before the stores have confirmed it. The will can also be published twice if the node with the copy dies, or during a network partition.",
       ],
     ],
@@ -877,7 +874,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'clean-will-after-late-stop',
     manual: [
       [
-        'races.md#wills',
+        'internals/races.md#last-will',
         'If a node runs out of time or is killed during its shutdown, while it is publishing the will of a clean session, that will can be published twice.',
       ],
     ],
@@ -903,7 +900,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'qos0-queue-after-slow-return',
     manual: [
       [
-        'races.md#reconnects-and-changes-of-subscriptions',
+        'internals/races.md#queued-qos-0-messages',
         "QoS 0 messages can be reordered or duplicated if a client reconnects while its session's queue is full, or while a node takes more than 750 ms to answer.",
       ],
     ],
@@ -926,11 +923,11 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'qos0-queue-of-node-declared-dead',
     manual: [
       [
-        'guarantees.md#qos-0-while-a-client-is-away',
+        'internals/races.md#queued-qos-0-messages',
         "If the client's node is declared dead although it is only frozen or cut off, the client can receive a QoS 0 message twice: from that node, and later from its queue.",
       ],
       [
-        'races.md#reconnects-and-changes-of-subscriptions',
+        'internals/races.md#queued-qos-0-messages',
         'When that node continues, it may deliver some of these messages before it closes the connections. The clients then receive them again from their queues, behind any older messages that the node has not delivered.',
       ],
     ],
@@ -960,7 +957,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'slow-reconnect-of-publisher',
     manual: [
       [
-        'races.md#reconnects-and-changes-of-subscriptions',
+        'internals/races.md#reconnects-and-changes-of-subscriptions',
         'Normally, the timeout is 750 ms. After it, the messages that were on their way can be reordered or duplicated.',
       ],
     ],
@@ -981,7 +978,7 @@ export const ALLOWANCES: readonly Allowance[] = [
     name: 'resent-after-lost-refusal',
     manual: [
       [
-        'races.md#acknowledgements-and-counts',
+        'internals/races.md#acknowledgements-and-counts',
         'Subscribers that missed it the first time can receive it out of order, after later messages.',
       ],
     ],

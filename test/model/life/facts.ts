@@ -2,7 +2,7 @@
 import type { Connection, History, Message, Party, Receiver, Round } from './history.js';
 import type { Profile } from './plan.js';
 
-/** Events on different connections that are closer than this count in the order of their effects (docs/races.md). */
+/** Events on different connections that are closer than this count in the order of their effects (docs/internals/races.md). */
 export const SAME_MOMENT_MS = 10;
 
 /** Returns whether a connection is open, or has ended with a DISCONNECT behind all of its messages. */

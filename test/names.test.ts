@@ -43,7 +43,7 @@ const NODE_OPTIONS = '-c|--config -s|--set --url --token-file';
 const LINE_MAX = 120;
 /** These metrics describe mechanisms, and are listed in docs/internals/metrics.md. */
 const INTERNAL_METRIC =
-  /^shoalmq_(ring_|overlay_|rpc_|match_|link_(frames|bytes|connects)|kv_(appl|frames|relay)|kernel_thread|commit_operations|shard_hops|socket_writes|moving_|leaving_|cluster_(probe|indirect|suspicions|refutations|rumours|joins|map_|packet|oversize|incarnation|streams|heals))/;
+  /^shoalmq_(ring_|overlay_|rpc_|match_|link_(frames|connects)|kv_(appl|frames|relay)|kernel_thread|commit_operations|shard_hops|socket_writes|moving_|leaving_|cluster_(probe|indirect|suspicions|refutations|rumours|joins|map_|packet|oversize|incarnation|streams|heals))/;
 /** Whatever is asked of it only when somebody looks. */
 const NOBODY = { machine: {}, driver: {} } as never;
 

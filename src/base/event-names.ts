@@ -7,15 +7,14 @@ export const DEFAULT_EVENT_NAMES = [
   'unsubscribed',
   'session_ended',
   'dropped',
+  'overdue',
+  'returned',
 ] as const;
-
-/** The main thread produces these, so they need nothing of an mqtt thread but their publication. */
-export const OVERDUE_EVENT_NAMES = ['overdue', 'returned'] as const;
 
 /** `events.deliveryTopics` turns these on. */
 export const DELIVERY_EVENT_NAMES = ['delivered', 'undelivered'] as const;
 
-export const EVENT_NAMES = [...DEFAULT_EVENT_NAMES, ...OVERDUE_EVENT_NAMES, ...DELIVERY_EVENT_NAMES] as const;
+export const EVENT_NAMES = [...DEFAULT_EVENT_NAMES, ...DELIVERY_EVENT_NAMES] as const;
 
 export type EventName = (typeof EVENT_NAMES)[number];
 

@@ -390,7 +390,7 @@ const events = z.strictObject({
     .array(z.enum(EVENT_NAMES))
     .default([...DEFAULT_EVENT_NAMES])
     .describe(
-      'client events to report, both on $SYS and to the webhook. The webhook gets overdue and returned only if you add them; $SYS also has them with the default list. If the list has neither delivered nor undelivered, deliveryTopics turns on both',
+      'client events to report, both on $SYS and to the webhook. If the list has neither delivered nor undelivered, deliveryTopics turns on both',
     ),
   deliveryTopics: z
     .array(

@@ -755,8 +755,8 @@ world.step(
 
 /** Unlike release 0.6.0, a store names the sessions that it detaches. The stored result is the same. */
 function withDetachStore(lines: readonly string[]): string[] {
-  const detachLost = 'inbox command: 2e58f925d18b010000 0200000000000000 =>';
-  const detachStore = 'inbox command: 0db400000000000000 <incarnation 3 of b4> 58f925d18b01000000 =>';
+  const detachLost = 'inbox command: 2e58f925d18b010000 0200000000000000 => ';
+  const detachStore = 'inbox command: 0db400000000000000 <incarnation 3 of b4> 58f925d18b01000000 => ';
   expect(lines).toContain(detachLost);
   return lines.map(line => (line === detachLost ? detachStore : line));
 }

@@ -171,7 +171,10 @@ it(
     });
     await watcher.disconnect();
     await eventually(() => expect(textsOf(posted)).toContain('watcher disconnected'));
-    expect(textsOf(posted).join()).not.toMatch(/overdue|returned/);
+    expect(textsOf(posted).filter(text => /overdue|returned/.test(text))).toEqual([
+      'dev-1 overdue',
+      'dev-1 returned',
+    ]);
   },
 );
 

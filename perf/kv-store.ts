@@ -122,7 +122,7 @@ export class Bench {
       nextReplica: 2,
       merging: undefined,
       absorbed: [],
-      pristine: true,
+      isEmpty: true,
     };
     this.store.bootstrap(descriptor);
     this.settle();

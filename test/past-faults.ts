@@ -403,7 +403,7 @@ const OF_PRODUCT: readonly Fault[] = [
       'a node that had seen only empty ranges restarted behind a partition, and bootstrapped a second one',
     file: 'test/store/relay/relay.test',
     test: 'lists every service ever seen bootstrapped',
-    edits: [edit('src/kv/balance/bootstrap', '!pristine || members.length > 1', '!pristine')],
+    edits: [edit('src/kv/balance/bootstrap', '!isEmpty || members.length > 1', '!isEmpty')],
   },
   {
     about: 'a store that had just started detached the clients of a peer whose host it had not seen yet',

@@ -1,6 +1,6 @@
 /**
  * Decides how long a queue may grow. The store, Explain, the log, the alarms and the check of the configuration all ask
- * `queuePolicyOf`. Replicas apply their logs with it, so a change of its results needs a new range version.
+ * `queuePolicyOf`. Replicas apply their logs with it, so a change of its results needs a new storage format.
  */
 import { type QueueLimits, STRICT } from './queue-limits.js';
 
@@ -37,7 +37,7 @@ export function queuePolicyOf(node: QueueSettings, kind: QueueKind, own?: QueueL
     return { limits, budgetBytes: 0, growthSeconds, displaces: dropsOldest };
   }
   const budgetBytes = kind === 'away' ? 0 : (node.connectedQueuesBytesMax ?? 0);
-  // Below range version 15, a queue that displaces messages cannot keep a size beyond its limits.
+  // Below storage format 15, a queue that displaces messages cannot keep a size beyond its limits.
   const cannotDisplaceGrown = dropsOldest && limits.strictLimits === undefined;
   return {
     limits,

@@ -78,7 +78,7 @@ export function copyInsert(
  * so gateways store, refuse or repeat it as a whole. A range queues each message by itself. A batch goes either to the
  * ordinary subscribers or to one named target, and has no packet id or deduplication id. Its payload has one of two layouts:
  *
- *     u8 n + WHOLE_MESSAGES [+ MIXED_TOPICS], n × Message     from range version 15 on
+ *     u8 n + WHOLE_MESSAGES [+ MIXED_TOPICS], n × Message     from storage format 15 on
  *     u8 n, n × blob payload                                  from version 10 on, for messages that differ in nothing else
  */
 export const BATCH_QOS = 3;

@@ -135,7 +135,7 @@
  * | type | layout |
  * | --- | --- |
  * | QueueLimits | u8 0 for those of the node, or u8 1 (drop the newest) or 2 (the oldest) plus QueueFlags, u53 messages, u53 bytes |
- * | QueueFlags | 4 for `mayGrow`, plus 8 for `waitsWhenFull`; from range version 15 on, plus 16 + 32 × `strictLimits` |
+ * | QueueFlags | 4 for `mayGrow`, plus 8 for `waitsWhenFull`; from storage format 15 on, plus 16 + 32 × `strictLimits` |
  * | Subscription | text filter (as subscribed), u8 options, u32 subscription id (0 none) |
  * | Will | u32 delaySeconds, Message, [WillOrigin, [ConnectionStamp]] |
  * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery), u8 s, s × u32 subscription id |
@@ -155,11 +155,11 @@ export const INSERT_RESULT = {
   DROPPED_NEWEST: 2,
   /** The message was queued, and the oldest message was dropped to make space. */
   DROPPED_OLDEST: 3,
-  /** The queue has used up its part of the budget for connected sessions, or its overflow. From range version 8 on. */
+  /** The queue has used up its part of the budget for connected sessions, or its overflow. From storage format 8 on. */
   OVER_BUDGET: 4,
-  /** The message was queued although the queue is full, and publishers must now wait. From range version 9 on. */
+  /** The message was queued although the queue is full, and publishers must now wait. From storage format 9 on. */
   OVERFLOWED: 5,
-  /** The queue has no room for a copy at QoS 0, of which no publisher is told. From range version 12 on. */
+  /** The queue has no room for a copy at QoS 0, of which no publisher is told. From storage format 12 on. */
   DROPPED_QOS0: 6,
 } as const;
 export type InsertResult = (typeof INSERT_RESULT)[keyof typeof INSERT_RESULT];

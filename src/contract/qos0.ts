@@ -1,5 +1,5 @@
 /**
- * QoS 0 for absent persistent sessions (`features.queueQos0`, from range version 12 on).
+ * QoS 0 for absent persistent sessions (`features.queueQos0`, from storage format 12 on).
  *
  * A *QoS 0 copy* is that of a message at QoS 0, or that of any message for a subscription at QoS 0. Publishers send such a
  * message both live and to the ranges (mqtt/dispatch/qos0-inserts.ts). The session's mode says whether its range queues the

@@ -1,6 +1,6 @@
 /** Names what a node can run short of, and says when a session counts as offline for long, or as abandoned. */
 
-// Replicas apply their logs with these two times, so a change needs a new range version.
+// Replicas apply their logs with these two times, so a change needs a new storage format.
 
 /** Sessions that have been offline for this long together get only a part of the queues' room on the disk. */
 export const LONG_OFFLINE_MS = 3_600_000;

@@ -65,7 +65,7 @@ export interface Coprocessor {
   recover?(nowMs: number, writer: KvWriter): void;
   /** Returns the number of sessions or messages that each tenant has in the range. It is too low while they are counted. */
   countByTenant?(): (readonly [tenant: string, count: number])[];
-  /** Sets the range's version (replicated/records.ts), which applies to the commands that follow. */
+  /** Sets the range's storage format (replicated/records.ts), which applies to the commands that follow. */
   setVersion?(version: number): void;
   /** Returns a human-readable reason if the range cannot be split at `key`. All replicas return the same. */
   checkSplit?(key: Uint8Array, reader: KvReader): string | undefined;

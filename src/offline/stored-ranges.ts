@@ -23,13 +23,13 @@ export function newestRanges(engines: readonly KvReader[], service: number): Sto
       applied: RangeLog.open(range.id, engine)?.applied ?? 0,
     })),
   );
-  if (new Set(all.filter(({ pristine }) => !pristine).map(({ keySpaceId }) => keySpaceId)).size > 1)
+  if (new Set(all.filter(({ isEmpty }) => !isEmpty).map(({ keySpaceId }) => keySpaceId)).size > 1)
     throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', 'the directories belong to different clusters', {
       remedy: 'Import them one after another.',
     });
   all.sort(
     (one, other) =>
-      Number(one.pristine) - Number(other.pristine) || other.epoch - one.epoch || other.applied - one.applied,
+      Number(one.isEmpty) - Number(other.isEmpty) || other.epoch - one.epoch || other.applied - one.applied,
   );
   const newest: StoredRange[] = [];
   for (const range of all)
@@ -39,7 +39,7 @@ export function newestRanges(engines: readonly KvReader[], service: number): Sto
 
 /**
  * Throws SHOAL_DATA_DIR_UNUSABLE if an import would silently leave out sessions or retained messages of a group. Below
- * range version 7, a node has no range of a service only if it was configured so.
+ * storage format 7, a node has no range of a service only if it was configured so.
  */
 export function assertComplete(
   sessions: readonly StoredRange[],

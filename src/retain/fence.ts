@@ -102,7 +102,7 @@ function isSuperseded(fence: RetainFence, setter: Setter): boolean {
   return followsWill || isNewer(setter.stamp.connectedMs, connectedMs);
 }
 
-/** Returns true on a device topic, and for a command without `dueMs`, as all are below range version 13. */
+/** Returns true on a device topic, and for a command without `dueMs`, as all are below storage format 13. */
 function followsConnections({ isDeviceTopic, dueMs }: RetainFence, setter: Setter | undefined): boolean {
   if (dueMs === undefined) return true;
   return isDeviceTopic === true && setter !== undefined && !setter.hasLeft;

@@ -282,7 +282,7 @@ export class RetainCoprocessor implements Coprocessor {
     return { ...fence, aliveMs: this.knows(SUCCESSOR_VERSION) ? fence.aliveMs : undefined, dueMs: undefined };
   }
 
-  /** Returns the part of a setter that the range's version can store. An import brings its own time of decision. */
+  /** Returns the part of a setter that the range's storage format can store. An import brings its own time of decision. */
   private storable(setter: Setter, importedMs: number | undefined): Setter {
     const decidedMs = importedMs ?? (this.knows(SUCCESSOR_VERSION) ? setter.decidedMs : 0);
     return { ...setter, decidedMs, dueMs: this.version >= DUE_ORDER_VERSION ? setter.dueMs : undefined };

@@ -2,7 +2,7 @@
  * Encodes the connection that has set a status (contract/fence.ts).
  *
  * The stored Message of a status is followed by ConnectionStamp, u8 SET_BY, [u53 decidedMs, [u53 dueMs]].
- * `dueMs` is written only from range version 13 on.
+ * `dueMs` is written only from storage format 13 on.
  */
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { type ConnectionStamp, readConnectionStamp, writeConnectionStamp } from '../contract/fence.js';

@@ -84,19 +84,19 @@ export class RangeSets {
   }
 
   /** Makes the keys of a key space unknown until they have been in a complete set. */
-  expect(genesis: number): void {
-    this.spaceOf(genesis);
+  expect(keySpaceId: number): void {
+    this.spaceOf(keySpaceId);
   }
 
   /** Returns the keys of one key space for which no set was ever complete. */
-  unknownIn(genesis: number): readonly Boundary[] {
-    return this.spaces.get(genesis)?.unknown ?? [ALL_SESSIONS];
+  unknownIn(keySpaceId: number): readonly Boundary[] {
+    return this.spaces.get(keySpaceId)?.unknown ?? [ALL_SESSIONS];
   }
 
-  private spaceOf(genesis: number): KeySpace {
-    let space = this.spaces.get(genesis);
+  private spaceOf(keySpaceId: number): KeySpace {
+    let space = this.spaces.get(keySpaceId);
     if (space !== undefined) return space;
-    this.spaces.set(genesis, (space = new KeySpace()));
+    this.spaces.set(keySpaceId, (space = new KeySpace()));
     this.listUnknown();
     return space;
   }
@@ -150,12 +150,12 @@ export class RangeSets {
     space.sets = sets.filter(({ isDropped }) => !isDropped);
   }
 
-  /** Drops the key spaces in which no leader announces, except those in `geneses`. Their ranges were discarded or lost. */
-  retain(geneses: readonly number[]): void {
-    for (const [genesis, { sets }] of this.spaces) {
-      if (geneses.includes(genesis) || sets.some(({ source }) => source !== ENDED)) continue;
+  /** Drops the key spaces in which no leader announces, except those in `keySpaceIds`. Their ranges were discarded or lost. */
+  retain(keySpaceIds: readonly number[]): void {
+    for (const [keySpaceId, { sets }] of this.spaces) {
+      if (keySpaceIds.includes(keySpaceId) || sets.some(({ source }) => source !== ENDED)) continue;
       for (const set of sets) this.trie.drop(set);
-      this.spaces.delete(genesis);
+      this.spaces.delete(keySpaceId);
       this.listUnknown();
     }
   }

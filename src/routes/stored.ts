@@ -19,15 +19,15 @@ const EVERYWHERE = [ALL_SESSIONS];
 export class StoredSubscriptions {
   readonly trie: FilterTrie<StoredSet>;
   private readonly ranges: RangeSets;
-  /** The genesis of each store's key space, or 0 until the store has named it. */
-  private readonly geneses: Map<number, number>;
+  /** The id of each store's key space, or 0 until the store has named it. */
+  private readonly keySpaceIds: Map<number, number>;
   private areAllNamed: boolean;
 
   /** `stores` are the mesh peers of the store threads that name a key space. */
   constructor(keys: HashKeys, table: ClassTable, stores: readonly number[]) {
     this.trie = new FilterTrie(keys, table);
     this.ranges = new RangeSets(this.trie);
-    this.geneses = new Map(stores.map(peer => [peer, 0]));
+    this.keySpaceIds = new Map(stores.map(peer => [peer, 0]));
     this.areAllNamed = stores.length === 0;
   }
 
@@ -44,16 +44,16 @@ export class StoredSubscriptions {
   /** Returns the stores in which a tenant may have sessions with unknown filters. Only an mqtt thread knows the tenant's store. */
   unknownStoresOf(tenant: string): number[] {
     if (this.isKnown) return [];
-    const isUnknown = (genesis: number) =>
-      genesis === 0 || this.ranges.unknownIn(genesis).some(keys => overlap(keys, keysOf(tenant)));
-    return [...this.geneses].flatMap(([store, genesis]) => (isUnknown(genesis) ? store : []));
+    const isUnknown = (keySpaceId: number) =>
+      keySpaceId === 0 || this.ranges.unknownIn(keySpaceId).some(keys => overlap(keys, keysOf(tenant)));
+    return [...this.keySpaceIds].flatMap(([store, keySpaceId]) => (isUnknown(keySpaceId) ? store : []));
   }
 
-  setKeySpace(store: number, genesis: number): boolean {
-    if ((this.geneses.get(store) ?? genesis) === genesis) return false;
-    this.geneses.set(store, genesis);
-    this.areAllNamed = ![...this.geneses.values()].includes(0);
-    if (genesis !== 0) this.ranges.expect(genesis);
+  setKeySpace(store: number, keySpaceId: number): boolean {
+    if ((this.keySpaceIds.get(store) ?? keySpaceId) === keySpaceId) return false;
+    this.keySpaceIds.set(store, keySpaceId);
+    this.areAllNamed = ![...this.keySpaceIds.values()].includes(0);
+    if (keySpaceId !== 0) this.ranges.expect(keySpaceId);
     this.dropUnused();
     return true;
   }
@@ -74,7 +74,7 @@ export class StoredSubscriptions {
   }
 
   private dropUnused(): void {
-    if (this.areAllNamed) this.ranges.retain([...this.geneses.values()]);
+    if (this.areAllNamed) this.ranges.retain([...this.keySpaceIds.values()]);
   }
 
   /** Appends the stored receivers of a signature to `out`. */

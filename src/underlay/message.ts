@@ -33,7 +33,7 @@ export interface KeySpace {
   /** Identifies the service and the group, in 32 bits. */
   readonly name: number;
   /** The random number that identifies the bootstrap. */
-  readonly genesis: number;
+  readonly keySpaceId: number;
   readonly isWritten: boolean;
 }
 
@@ -43,7 +43,7 @@ export interface Claim {
   readonly store: number;
   /** The identity of the data that the host belongs to (data-identity.ts). */
   readonly keySpaces: readonly KeySpace[];
-  /** True if the host has stopped serving because of a conflict. */
+  /** True if the sender has yielded: it has stopped serving, because a host that has precedence conflicts with it. */
   readonly hasYielded: boolean;
 }
 

@@ -86,8 +86,8 @@ golden.format('packet with a time and a claim', packets, {
   claim: {
     store: 10,
     keySpaces: [
-      { name: 11, genesis: 12, isWritten: true },
-      { name: 13, genesis: 14, isWritten: false },
+      { name: 11, keySpaceId: 12, isWritten: true },
+      { name: 13, keySpaceId: 14, isWritten: false },
     ],
     hasYielded: true,
   },
@@ -368,7 +368,7 @@ golden.value('key of TLS tickets', () =>
 golden.value('names of key spaces', () => {
   const statuses = { view: () => ({ stores: [] }), hostOf: () => 0 } as never;
   const data = new StoredData(new Map(['', 'gold'].map(group => [group, { statuses }])));
-  const keySpaces = [{ service: 0x73, genesis: 3, isWritten: true }];
+  const keySpaces = [{ service: 0x73, keySpaceId: 3, isWritten: true }];
   for (const thread of [0, 1]) data.opened(thread, { store: 4 + thread, keySpaces, isReplicated: true });
   return data.keySpaces().map(({ name }) => name);
 });

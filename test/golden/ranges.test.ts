@@ -229,7 +229,7 @@ const DESCRIPTOR: Descriptor = {
   nextReplica: 16,
   merging: MERGING,
   absorbed: [{ range: 21, epoch: 22 }],
-  pristine: false,
+  isEmpty: false,
 };
 
 golden.codes('role of a replica', ROLE);
@@ -492,7 +492,7 @@ golden.format(
         epoch: 13,
         boundary: BOUNDARY,
         keySpaceId: 14,
-        pristine: true,
+        isEmpty: true,
         term: 15,
         leader: 16,
         stores: [17, 18],
@@ -561,7 +561,7 @@ for (let flag = 0; flag < 5; flag++)
       keySpaceId: 7,
       version: 10,
       leads: flag === 0,
-      pristine: flag === 1,
+      isEmpty: flag === 1,
       changing: flag === 2,
       catchingUp: flag === 3,
       restored: flag === 4,

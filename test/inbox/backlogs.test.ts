@@ -42,9 +42,9 @@ describe('on one node', () => {
     return answers.filter(({ reasonCode }) => !reasonCode).length;
   }
 
-  it('an unused range stays pristine, so that a new cluster can discard a duplicate of it', () => {
+  it('an unused range stays empty, so that a new cluster can discard a duplicate of it', () => {
     open(2 ** 30);
-    expect([...broker.store.raft.replicas].filter(({ descriptor }) => !descriptor!.pristine).length).toBe(0);
+    expect([...broker.store.raft.replicas].filter(({ descriptor }) => !descriptor!.isEmpty).length).toBe(0);
   });
 
   it('a session grows for an hour, keeps its backlog afterwards, and grows again when it is back', () => {

@@ -456,5 +456,5 @@ describe('choosing the receivers of a message', () => {
 it('a store without sessions writes nothing at its start, so that its range can still be discarded', () => {
   const store = new StoreHarness();
   store.pass(2000);
-  expect(store.ranges.inbox.proposer.ranges.map(({ descriptor }) => descriptor!.pristine)).toEqual([true]);
+  expect(store.ranges.inbox.proposer.ranges.map(({ descriptor }) => descriptor!.isEmpty)).toEqual([true]);
 });

@@ -14,16 +14,16 @@ import { Origin } from '../../src/routes/origin.js';
 import { ALL_SESSIONS, keysOf } from '../../src/routes/range-sets.js';
 import { KEYS, MatchThread, STORE_PEER, TENANT } from './route-calls.js';
 
-const GENESIS = 5;
+const KEY_SPACE_ID = 5;
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
 
 const keyOf = (clientId: string) => Buffer.from(new InboxKeys().client(TENANT, clientId));
 
 /** `words` are the first client ids of the range and of the next one, such as `c-m`. Either may be empty. */
-function range(words: string, epoch = 1, term = 1, genesis = GENESIS): RangeSetId {
+function range(words: string, epoch = 1, term = 1, keySpaceId = KEY_SPACE_ID): RangeSetId {
   const [from, to] = words.split('-');
   const boundary = { start: from ? keyOf(from) : ALL_SESSIONS.start, end: to ? keyOf(to) : ALL_SESSIONS.end };
-  return { keySpaceId: genesis, epoch, term, boundary };
+  return { keySpaceId, epoch, term, boundary };
 }
 
 /** The match thread of a node, and the announcer of its store. */
@@ -66,8 +66,8 @@ class Node {
     other.settle();
   }
 
-  nameKeySpace(genesis = GENESIS): void {
-    this.thread.ask(STORE_PEER, OP.ROUTES_STORED, writer => writeKeySpace(writer, genesis));
+  nameKeySpace(keySpaceId = KEY_SPACE_ID): void {
+    this.thread.ask(STORE_PEER, OP.ROUTES_STORED, writer => writeKeySpace(writer, keySpaceId));
   }
 
   lead(...ids: RangeSetId[]): void {
@@ -216,9 +216,9 @@ describe('a new range set', () => {
     node.subscribe('x', ['x'], -1);
     node.lead();
     node.subscribe('a', ['a'], -1);
-    node.lead(range('-', 1, 1, GENESIS + 1));
+    node.lead(range('-', 1, 1, KEY_SPACE_ID + 1));
     expect(node.spans('a')).toBe('whole tenant');
-    node.nameKeySpace(GENESIS + 1);
+    node.nameKeySpace(KEY_SPACE_ID + 1);
     node.settle();
     expect(node.spans('a')).toBeUndefined();
   });

@@ -169,9 +169,9 @@ export class CapacityGrants {
       this.publishedBytes = this.ownBytes;
   }
 
-  /** A grant is a write. The nodes of a new cluster may each create a first range, and can discard only a pristine one. */
+  /** A grant is a write. The nodes of a new cluster may each create a first range, and can discard only an empty one. */
   private mayGrant(replica: Replica): boolean {
-    return this.context.proposer.directory.leads(replica) && !replica.descriptor!.pristine;
+    return this.context.proposer.directory.leads(replica) && !replica.descriptor!.isEmpty;
   }
 
   private grant(replica: Replica): void {

@@ -151,7 +151,7 @@ function writeEntries(writer: ByteWriter, entries: readonly QueuedEntry[]): void
   for (const { seq, value } of entries) writer.u53(seq).blob(value);
 }
 
-/** The body of ADD_DELAYED, from range version 8 on: tenant, text DELAYED_ADDRESS, DelayedMessage. */
+/** The body of ADD_DELAYED, from storage format 8 on: tenant, text DELAYED_ADDRESS, DelayedMessage. */
 export function writeAddDelayed(writer: ByteWriter, tenant: string, delayed: Uint8Array): void {
   writer.text(tenant).text(DELAYED_ADDRESS).raw(delayed);
 }
@@ -168,7 +168,7 @@ export function clientOfStep(command: Uint8Array): Client {
 
 /**
  * PIN keeps a body in all ranges of its tenant (state/body-pins.ts): tenant, Entry with a Reference, Message. UNPIN has no
- * fields. Both exist from range version 9 on.
+ * fields. Both exist from storage format 9 on.
  */
 export function writePin(writer: ByteWriter, tenant: string, value: Uint8Array): void {
   writer.u8(INBOX_COMMAND.PIN).text(tenant).raw(value);

@@ -40,7 +40,7 @@ import type { Boundary } from '../../kv/kv.js';
  * | t due id | DelayedMessage (contract/delayed.ts) | a delayed message |
  * | u | DelayedTotals | their totals |
  *
- * Sessions that were created below range version 5 are keyed by instance until rekey.ts converts them. Their keys have
+ * Sessions that were created below storage format 5 are keyed by instance until rekey.ts converts them. Their keys have
  * the same endings directly after `s tenant 0`, and the client id follows the `s` of the record. That layout also had
  * an index, `n instance`, of which entries may remain.
  */

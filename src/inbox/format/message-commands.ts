@@ -56,7 +56,7 @@ function readStamp(reader: ByteReader): Stamp | undefined {
 
 /**
  * Starts an INSERT_PART, which serves the clients between two keys: blob start, blob end, Stamp, text from, text to. The
- * body of INBOX_INSERT follows with all group members chosen, and for QoS 2 from range version 7 on a Progress [its reply].
+ * body of INBOX_INSERT follows with all group members chosen, and for QoS 2 from storage format 7 on a Progress [its reply].
  */
 export function writePartHead(
   writer: ByteWriter,
@@ -148,7 +148,7 @@ export function readMark(reader: ByteReader): Readonly<typeof MARK> {
   return MARK;
 }
 
-/** RELEASE_PART removes the note of a QoS 2 message: Stamp, u16 packet id, from range version 7 on u53 number [u8 STATUS]. */
+/** RELEASE_PART removes the note of a QoS 2 message: Stamp, u16 packet id, from storage format 7 on u53 number [u8 STATUS]. */
 export function releaseCommand(stamp: Stamp, packetId: number, number: number): Uint8Array {
   const writer = writeStamp(new ByteWriter(96).u8(INBOX_COMMAND.RELEASE_PART), stamp);
   return writer.u16(packetId).u53(number).view();

@@ -15,7 +15,7 @@ export interface EntryLimits extends QueueSettings {
 
 /**
  * LIMITS gives the proposing node's settings to the commands that follow in its log entry: u53 messages, u53 bytes, u8
- * drops the oldest, from range version 8 on u53 budget, u53 stalledBytes, and from version 9 on u32
+ * drops the oldest, from storage format 8 on u53 budget, u53 stalledBytes, and from format 9 on u32
  * backlogAwaySecondsMax, u8 backlogWhileConnected. From version 15 on, u8 strictLimits may follow, and then u53 budget, u32
  * backlogAwaySecondsMax and u8 backlogWhileConnected in place of the earlier ones. An older range ignores the newer fields.
  */
@@ -70,7 +70,7 @@ export function readLimits(reader: ByteReader, version: number): EntryLimits {
   };
 }
 
-// -- Backlogs, from range version 9 on ---------------------------------------------------------------------------
+// -- Backlogs, from storage format 9 on ---------------------------------------------------------------------------
 
 /** Says how the connected sessions of the leader's node share `limits.connectedQueuesBytesMax`. */
 export interface BudgetShares {
@@ -91,7 +91,7 @@ export interface CapacityGrant {
   readonly creditBytes: number;
   /** WHOLE_BUDGET takes no bytes. */
   readonly shares: BudgetShares;
-  /** The part of the capacity that sessions may not use once they have been offline for long. From range version 15 on. */
+  /** The part of the capacity that sessions may not use once they have been offline for long. From storage format 15 on. */
   readonly reservedBytes?: number | undefined;
   /** The room that such sessions have left in their tenants' quotas, where it is tight. From the same version on. */
   readonly quotaLeftBytes?: ReadonlyMap<string, number> | undefined;
@@ -139,7 +139,7 @@ export function readGrantCommand(reader: ByteReader): {
   return { range: reader.u53(), grant: readGrant(reader) };
 }
 
-// -- Evictions (background/evictions.ts), from range version 15 on -----------------------------------------------
+// -- Evictions (background/evictions.ts), from storage format 15 on -----------------------------------------------
 
 export interface Evict {
   readonly nowMs: number;
@@ -166,7 +166,7 @@ export function readEvict(reader: ByteReader): Evict {
 
 /**
  * EXPIRE_MESSAGES removes the listed messages from a detached session's queue, if they have expired and were never sent:
- * tenant, client id, u53 nowMs, u32 n, n × u53 seq. It needs range version 15.
+ * tenant, client id, u53 nowMs, u32 n, n × u53 seq. It needs storage format 15.
  */
 export function expireMessagesCommand(client: Client, nowMs: number, seqs: readonly number[]): Uint8Array {
   const writer = new ByteWriter(256).u8(INBOX_COMMAND.EXPIRE_MESSAGES);
@@ -179,7 +179,7 @@ export function readExpireMessages(reader: ByteReader) {
   return { client, nowMs: reader.u53(), seqs: readSeqList(reader) };
 }
 
-// -- Returned messages (state/group-messages.ts), from range version 8 on ----------------------------------------
+// -- Returned messages (state/group-messages.ts), from storage format 8 on ----------------------------------------
 
 /**
  * RETURN takes messages out of a detached session's queue, unless the session has had another connection: tenant, client

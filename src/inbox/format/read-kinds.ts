@@ -11,7 +11,7 @@ export const READ = {
   EARLIER: 3,
   /** Reads queued messages (message-reads.ts). Layout: that of INBOX_READ [its reply]. */
   MESSAGES: 4,
-  /** Asks whose session a client id has, from range version 15 on. Layout: that of INBOX_OWNER [its reply]. */
+  /** Asks whose session a client id has, from storage format 15 on. Layout: that of INBOX_OWNER [its reply]. */
   OWNER: 5,
   /** Waits until all nodes have filters of the range. Layout: tenant and filters, or nothing for all filters. */
   ANNOUNCE: 10,

@@ -8,7 +8,7 @@ import type { SessionRecord } from './session-record.js';
 
 const KIND_CAPACITY = 0x72;
 
-// All replicas must decide alike, so a change of these numbers needs a new range version.
+// All replicas must decide alike, so a change of these numbers needs a new storage format.
 
 /** A queued message takes about this much of the disk besides its entry: its key, and the unused part of its page. */
 const OVERHEAD_BYTES = 160;
@@ -17,7 +17,7 @@ export const SIZE_PER_CAPACITY = 8;
 /** Messages at QoS 0 stop at half of the space, and leave the rest to those of a higher QoS. */
 export const QOS0_SIZE_PER_CAPACITY = 1;
 /**
- * From range version 15 on, the backlog of a session that has been offline for long may grow only until it is as large as
+ * From storage format 15 on, the backlog of a session that has been offline for long may grow only until it is as large as
  * the room that is left for such sessions. A later backlog can thus reach half of its size.
  */
 const OFFLINE_SIZE_PER_CAPACITY = 1;

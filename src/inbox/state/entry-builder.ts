@@ -9,7 +9,7 @@ import type { RangeMeta } from './range-meta.js';
 
 /**
  * A Message becomes a body (bodies.ts) if it has this size, and its further copies would take that much. Below them, a
- * digest and two keys cost more than the copies. All replicas must decide alike, so a change needs a new range version.
+ * digest and two keys cost more than the copies. All replicas must decide alike, so a change needs a new storage format.
  */
 const BODY_BYTES_MIN = 256;
 const SAVED_BYTES_MIN = 16 * 1024; // @tiny 256 2048

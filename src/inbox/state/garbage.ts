@@ -17,17 +17,17 @@ import type { Sessions } from './sessions.js';
 
 /** The command that ends a session deletes at most this many of its entries. */
 export const COLLECT_MAX = 64; // @tiny 4 16
-/** From range version 9 on, the sessions of a COLLECT that names few share this many, because a backlog may have millions. */
+/** From storage format 9 on, the sessions of a COLLECT that names few share this many, because a backlog may have millions. */
 export const BACKLOG_COLLECT_MAX = 8192;
 export const FEW_SESSIONS = 8;
-/** From range version 13 on, the sessions of a COLLECT also share this many bytes, because a deletion reads each entry. */
+/** From storage format 13 on, the sessions of a COLLECT also share this many bytes, because a deletion reads each entry. */
 const COLLECT_BYTES_MAX = 8 * 1024 * 1024;
 const ANY_BYTES = Number.POSITIVE_INFINITY;
 /** Other members wait for the messages of shared groups, so a command takes more entries of a session that has some. */
 export const RETURN_ENTRIES_MAX = 2048; // @tiny 2 8
 const RETURN_BYTES_MAX = 4 * 1024 * 1024; // @tiny 256 4096
 
-/** Returns how many entries a COLLECT of `count` sessions deletes of each, from range version 9 on. */
+/** Returns how many entries a COLLECT of `count` sessions deletes of each, from storage format 9 on. */
 export function collectedMaxOf(count: number): number {
   return count <= FEW_SESSIONS ? Math.floor(BACKLOG_COLLECT_MAX / count) : COLLECT_MAX;
 }

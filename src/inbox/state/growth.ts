@@ -120,7 +120,7 @@ export class Growth {
     return undefined;
   }
 
-  /** Records where a queue begins to grow. For one that has grown at an earlier range version, that is an estimate. */
+  /** Records where a queue begins to grow. For one that has grown at an earlier storage format, that is an estimate. */
   mark(session: SessionRecord, { queueMessagesMax, queueBytesMax }: QueueLimits): void {
     if (session.grownFromBytes !== NOT_GROWN || this.meta.version < POLICY_VERSION) return;
     const share = Math.min(1, queueMessagesMax / Math.max(1, session.queueMessages));

@@ -34,7 +34,7 @@ export class SessionRecord {
   lastAttachment = 0;
   /** The time of the CONNECT that attached the session last, or 0 if its range was below version 9 then. */
   connectedMs = 0;
-  /** The user to whom the session belongs. From range version 15 on. */
+  /** The user to whom the session belongs. From storage format 15 on. */
   owner: Owner = NOBODY;
   /** These three identify the ATTACH request: the store that proposed it, its incarnation, and its request counter. */
   store = 0;
@@ -45,7 +45,7 @@ export class SessionRecord {
   hasWill = false;
   /** The time for which the session survives without a connection, or NEVER_EXPIRES. */
   expirySeconds = 0;
-  /** True if a raised limit extends the expiry. The record takes that limit when it is due. From range version 12 on. */
+  /** True if a raised limit extends the expiry. The record takes that limit when it is due. From storage format 12 on. */
   followsLimit = false;
   willDelaySeconds = 0;
   detachedAtMs = NO_TIME;
@@ -61,7 +61,7 @@ export class SessionRecord {
   sentSeq = 0;
   queueMessages = 0;
   queueBytes = 0;
-  /** The bytes that the queue held when it began to grow beyond its limits, or NOT_GROWN. From range version 10 on. */
+  /** The bytes that the queue held when it began to grow beyond its limits, or NOT_GROWN. From storage format 10 on. */
   grownFromBytes = NOT_GROWN;
   /** The limits of the session's tenant, bridge or queue, in place of those of the node. */
   queueLimits: QueueLimits | undefined;
@@ -69,7 +69,7 @@ export class SessionRecord {
   isStalled = false;
   /** True from the first returnable message (group-messages.ts) until the session detaches with an empty queue. */
   hasGroupMessages = false;
-  /** These two are stored from range version 12 on (qos0-queues.ts). */
+  /** These two are stored from storage format 12 on (qos0-queues.ts). */
   qos0Mode: Qos0Mode = QOS0_MODE.OFF;
   mayHaveQos0 = false;
   /** No QoS 0 entry has a lower sequence number. It only shortens a search, and is not stored. */

@@ -60,7 +60,7 @@ export function arrival(input: ArrivalInput, own: StoreStatus): Arrival {
     const leadership = leadersOf(view).of(newest.range);
     const range = leadership?.replica ?? newest;
     // A range that was never written to has nothing to lose, and a new cluster need not wait for its voters.
-    const isNew = range.pristine && predecessors.length === 0;
+    const isNew = range.isEmpty && predecessors.length === 0;
     if (lagAt(own, range.range) || lacksReplica(input, own.store, local, range, isNew)) sum.lacking++;
     else if (leadership === undefined) {
       const isOwed = local === undefined && range.members.some(({ store }) => predecessors.includes(store));

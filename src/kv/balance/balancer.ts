@@ -17,7 +17,7 @@ import type { Rules } from './rules.js';
  * | spread.ts | moves and splits ranges of sessions until no store has much more than its share (shares.ts) |
  * | split.ts | splits a range that is too large, too busy or too slow, or has too large a fan-out |
  * | merge.ts | merges cold neighbours, after moving them to the same stores and the same leader |
- * | upgrade.ts | raises a range's version once all nodes support the next one |
+ * | upgrade.ts | raises a range's storage format once all nodes support the next one |
  * | migrate/conversion.ts | converts the ranges of older storage formats, also on a node without a cluster |
  * | redundant.ts | retires obsolete replicas, and discards empty ranges of a duplicate bootstrap |
  *
@@ -42,7 +42,7 @@ import type { Rules } from './rules.js';
  *   reused, or the log of another range records that it absorbed this one.
  * - The replica is a restored copy from the time when it was the only voter, and the range has a leader elsewhere.
  * - Another range was recovered or recreated over its keys, by an operator's command or after the restore of a majority.
- * - The range is empty. It is pristine, and a range of another key-space id overlaps it. If both are pristine, the one with
+ * - The range is empty, and a range of another key-space id overlaps it. If both are empty, the one with
  *   the lower key-space id stays.
  *
  * Two overlapping key spaces that both hold data are both kept. The doctor and the metrics report this, and only an
@@ -143,7 +143,7 @@ export interface Discard {
   readonly keySpaceId: number;
 }
 
-/** Raises a range's version to one that all its current and possible stores support. */
+/** Raises a range's storage format to one that all its current and possible stores support. */
 export interface Raise {
   readonly kind: 'raise';
   readonly range: number;

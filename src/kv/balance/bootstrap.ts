@@ -6,8 +6,8 @@ import { type ReplicaStatus, statusOf } from './cluster-view.js';
  * Returns whether a node that has seen this replica must never bootstrap its service. An empty range counts once it is
  * replicated, because it may be written to while a node without a replica is cut off.
  */
-export function isEstablished({ pristine, members }: Pick<ReplicaStatus, 'pristine' | 'members'>): boolean {
-  return !pristine || members.length > 1;
+export function isEstablished({ isEmpty, members }: Pick<ReplicaStatus, 'isEmpty' | 'members'>): boolean {
+  return !isEmpty || members.length > 1;
 }
 
 /**

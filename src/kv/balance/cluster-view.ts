@@ -44,7 +44,7 @@ export interface StoreStatus {
   readonly zone: string;
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
-  /** The highest range version that the store supports (RANGE_VERSION in replicated/records.ts). */
+  /** The highest storage format that the store supports (RANGE_VERSION in replicated/records.ts). */
   readonly version: number;
   /** The store's replicas, sorted by range id. */
   readonly replicas: readonly ReplicaStatus[];
@@ -81,12 +81,12 @@ export interface ReplicaStatus {
   readonly members: readonly Member[];
   /** The index of the entry that last changed `members`. A higher index means newer members. */
   readonly membersAt: number;
-  /** The range's version, which all its replicas support. */
+  /** The range's storage format, which all its replicas support. */
   readonly version: number;
   /** Identifies the bootstrap that the range descends from. All ranges of a key space should have the same key-space id. */
   readonly keySpaceId: number;
   /** True if the range was never written to. */
-  readonly pristine: boolean;
+  readonly isEmpty: boolean;
   /** True while a membership change or a merge is in progress. */
   readonly changing: boolean;
   /** True if the replica has not caught up with its leader since its store started or was restored. */
@@ -197,25 +197,25 @@ export class Leaders {
   private readonly byStart = new Map<string, Leadership[]>();
   private readonly byEnd = new Map<string, Leadership[]>();
   /** The number of distinct bootstraps among the ranges that have a leader. */
-  readonly geneses: number;
+  readonly keySpaceCount: number;
   /** The leaders of the ranges of sessions, in key order. */
   readonly sessions: readonly Leadership[];
   /** The leaders of the ranges whose epochs show a forced recovery. */
   readonly recovered: readonly Leadership[];
 
   constructor({ stores }: ClusterView) {
-    const geneses = new Set<number>();
+    const keySpaceCount = new Set<number>();
     for (const status of stores) {
       if (!status.alive) continue;
       for (const replica of status.replicas) {
         if (!replica.leads) continue;
-        geneses.add(replica.keySpaceId);
+        keySpaceCount.add(replica.keySpaceId);
         const known = this.byRange.get(replica.range);
         if (known === undefined || replica.term > known.replica.term)
           this.byRange.set(replica.range, { status, replica });
       }
     }
-    this.geneses = geneses.size;
+    this.keySpaceCount = keySpaceCount.size;
     for (const leadership of this.byRange.values()) {
       const { start, end } = leadership.replica.boundary;
       addTo(this.byStart, start, leadership);

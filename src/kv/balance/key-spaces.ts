@@ -11,13 +11,13 @@ export interface HeldKeySpace {
 
 /** Returns the distinct key spaces of some ranges. */
 export function keySpacesOf(
-  ranges: Iterable<Pick<Descriptor, 'boundary' | 'keySpaceId' | 'pristine'> | undefined>,
+  ranges: Iterable<Pick<Descriptor, 'boundary' | 'keySpaceId' | 'isEmpty'> | undefined>,
 ): HeldKeySpace[] {
   const byKeySpace = new Map<number, HeldKeySpace>();
   for (const range of ranges) {
     if (range === undefined || byKeySpace.get(range.keySpaceId)?.isWritten === true) continue;
-    const { keySpaceId, pristine } = range;
-    byKeySpace.set(keySpaceId, { service: serviceOf(range), keySpaceId, isWritten: !pristine });
+    const { keySpaceId, isEmpty } = range;
+    byKeySpace.set(keySpaceId, { service: serviceOf(range), keySpaceId, isWritten: !isEmpty });
   }
   return [...byKeySpace.values()];
 }
@@ -27,10 +27,10 @@ export function keySpacesOf(
  * because its new members may never get the data.
  */
 export function hasReplicatedData(
-  ranges: readonly (Pick<ReplicaStatus | Descriptor, 'pristine' | 'changing' | 'members'> | undefined)[],
+  ranges: readonly (Pick<ReplicaStatus | Descriptor, 'isEmpty' | 'changing' | 'members'> | undefined)[],
 ): boolean {
   return ranges.some(
-    range => range !== undefined && !range.pristine && !range.changing && range.members.length > 1,
+    range => range !== undefined && !range.isEmpty && !range.changing && range.members.length > 1,
   );
 }
 

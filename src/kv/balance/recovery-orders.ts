@@ -26,7 +26,7 @@ export function recreate(hole: Boundary, store: RaftStore, view: ClusterView): O
     return refused(`${name} knows a live replica of those keys: look at "kv ranges" again`);
   if (store.isOccupied(hole)) return refused(`${name} is still receiving or deleting those keys: try again`);
   const known = knownReplicas(view, service);
-  const model = known.find(({ pristine }) => !pristine) ?? known[0];
+  const model = known.find(({ isEmpty }) => !isEmpty) ?? known[0];
   const first = firstRange({ start: hole.start, end: hole.end }, store.id, store.env.random);
   const lostEpochs = known.filter(({ boundary }) => overlap(boundary, hole)).map(({ epoch }) => epoch);
   const descriptor = {
@@ -34,7 +34,7 @@ export function recreate(hole: Boundary, store: RaftStore, view: ClusterView): O
     keySpaceId: model?.keySpaceId ?? first.keySpaceId,
     epoch: Math.max(counterAfterLoss(store.nowMs()), ...lostEpochs.map(epoch => epoch + RECOVERY_STEP)),
     version: model === undefined ? versionOfNewRange(view) : Math.max(...known.map(({ version }) => version)),
-    pristine: false,
+    isEmpty: false,
   };
   // All ranges of a group record which tenants have moved in or out.
   const local = [...store.replicas].flatMap(replica => replica.descriptor ?? []);

@@ -64,7 +64,7 @@ function isLeaderless(view: ClusterView, { range, leads }: ReplicaStatus): boole
 
 function isEmptyTwin(view: ClusterView, replica: ReplicaStatus): boolean {
   // This also applies during a membership change, which may be waiting for a store that the other key space occupies.
-  if (!replica.pristine || !replica.leads || leadersOf(view).geneses < 2) return false;
+  if (!replica.isEmpty || !replica.leads || leadersOf(view).keySpaceCount < 2) return false;
   return view.stores.some(
     ({ alive, replicas }) =>
       alive &&
@@ -73,7 +73,7 @@ function isEmptyTwin(view: ClusterView, replica: ReplicaStatus): boolean {
           other.leads &&
           other.keySpaceId !== replica.keySpaceId &&
           overlap(other.boundary, replica.boundary) &&
-          (!other.pristine || other.keySpaceId < replica.keySpaceId),
+          (!other.isEmpty || other.keySpaceId < replica.keySpaceId),
       ),
   );
 }

@@ -48,7 +48,7 @@ export interface PublishedStore {
   readonly brokenLinks?: readonly number[] | undefined;
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
-  /** The highest range version that the store supports. */
+  /** The highest storage format that the store supports. */
   readonly version: number;
 }
 
@@ -93,8 +93,8 @@ const replicas = table<PublishedReplica>({
       term: found.term(),
       members: Array.from({ length: count }, (_, at) => memberOf(found.members(at))),
       membersAt: found.membersAt(),
-      keySpaceId: found.genesis(),
-      pristine: found.pristine(),
+      keySpaceId: found.keySpaceId(),
+      isEmpty: found.isEmpty(),
       changing: found.changing(),
       catchingUp: found.catchingUp(),
       restored: found.restored(),
@@ -133,8 +133,8 @@ function writeReplica(builder: MessageBuilder, status: PublishedReplica, parts: 
   ReplicaRecord.addTerm(builder, status.term);
   ReplicaRecord.addMembers(builder, parts.members);
   ReplicaRecord.addMembersAt(builder, status.membersAt);
-  ReplicaRecord.addGenesis(builder, status.keySpaceId);
-  ReplicaRecord.addPristine(builder, status.pristine);
+  ReplicaRecord.addKeySpaceId(builder, status.keySpaceId);
+  ReplicaRecord.addIsEmpty(builder, status.isEmpty);
   ReplicaRecord.addChanging(builder, status.changing);
   ReplicaRecord.addBytes(builder, load.bytes);
   ReplicaRecord.addWritesPerSecond(builder, load.writesPerSecond);

@@ -213,7 +213,7 @@ export class StoreStatuses {
   }
 
   private replicaOf(range: number, entry: PublishedReplica, nowMs: number): ReplicaStatus {
-    // Fail if the range's version is too high for this release, or the store would wait for its data forever.
+    // Fail if the range's storage format is too high for this release, or the store would wait for its data forever.
     if (this.self !== 0) assertVersionSupported(entry.version);
     const ageMs = Math.max(0, this.clock.wallMs() - entry.load.epochSinceMs);
     return { ...entry, range, load: { ...entry.load, epochSinceMs: nowMs - ageMs }, silent: [] };

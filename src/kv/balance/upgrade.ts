@@ -11,7 +11,7 @@ import {
 } from './cluster-view.js';
 
 /**
- * Raises a range's version (RANGE_VERSION in replicated/records.ts) to the highest one that its members and all stores
+ * Upgrades a range's storage format (RANGE_VERSION in replicated/records.ts) to the highest version that its members and all stores
  * that accept its service support. Lost stores count until they are forgotten or their
  * nodes have new ones, because they may return with their old release. A version never falls, so raising it rules out a
  * downgrade. An operator can keep that option by stopping this balancer before the upgrade.

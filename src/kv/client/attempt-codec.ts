@@ -54,10 +54,10 @@ export function writeResponse(
   { sequence, outcome, output, locations }: AttemptResponse,
 ): void {
   writer.number(sequence).byte(outcome).blob(output).number(locations.length);
-  for (const { range, epoch, boundary, keySpaceId, pristine, term, leader, stores } of locations) {
+  for (const { range, epoch, boundary, keySpaceId, isEmpty, term, leader, stores } of locations) {
     writer.number(range).number(epoch).blob(boundary.start).blob(boundary.end).number(keySpaceId);
     writer
-      .byte(pristine ? 1 : 0)
+      .byte(isEmpty ? 1 : 0)
       .number(term)
       .number(leader)
       .number(stores.length);
@@ -87,7 +87,7 @@ function readLocation(reader: VarintReader): RangeLocation {
     epoch: reader.number(),
     boundary: { start: new Uint8Array(reader.blob()), end: new Uint8Array(reader.blob()) },
     keySpaceId: reader.number(),
-    pristine: reader.flag(),
+    isEmpty: reader.flag(),
     term: reader.number(),
     leader: reader.number(),
   };

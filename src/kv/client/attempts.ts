@@ -206,7 +206,7 @@ function outcomeOf(reason: RefusalReason | 'wrong-range'): Outcome {
 }
 
 export function locationOf(descriptor: Descriptor, term: number, leader: number): RangeLocation {
-  const { id: range, epoch, boundary, keySpaceId, pristine, members } = descriptor;
+  const { id: range, epoch, boundary, keySpaceId, isEmpty, members } = descriptor;
   const stores = members.filter(({ role }) => role !== ROLE.LEAVING).map(({ store }) => store);
-  return { range, epoch, boundary, keySpaceId, pristine, term, leader, stores };
+  return { range, epoch, boundary, keySpaceId, isEmpty, term, leader, stores };
 }

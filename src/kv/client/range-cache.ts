@@ -8,14 +8,14 @@ export interface RangeLocation {
   readonly epoch: number;
   readonly boundary: Boundary;
   readonly keySpaceId: number;
-  readonly pristine: boolean;
+  readonly isEmpty: boolean;
   /** The leader's term. Of two locations, the one with the later term is trusted. */
   readonly term: number;
   /** The leader's store, or 0 if it is unknown. */
   readonly leader: number;
   /** The stores of the range's voters and learners, which are tried while no leader is known. */
   readonly stores: readonly number[];
-  /** The range's version. The responses to attempts do not carry it. */
+  /** The range's storage format. The responses to attempts do not carry it. */
   readonly version?: number;
 }
 
@@ -150,12 +150,12 @@ export function locationsIn({ stores }: ClusterView): RangeLocation[] {
   return stores
     .filter(({ alive }) => alive)
     .flatMap(({ store, replicas }) =>
-      replicas.map(({ range, epoch, boundary, keySpaceId, pristine, leads, term, members, version }) => ({
+      replicas.map(({ range, epoch, boundary, keySpaceId, isEmpty, leads, term, members, version }) => ({
         range,
         epoch,
         boundary,
         keySpaceId,
-        pristine,
+        isEmpty,
         term,
         version,
         leader: leads ? store : 0,
@@ -175,7 +175,7 @@ function isNewer(one: RangeLocation, other: RangeLocation): boolean {
 
 function byPrecedence(one: RangeLocation, other: RangeLocation): number {
   if (one.keySpaceId !== other.keySpaceId) {
-    if (one.pristine !== other.pristine) return one.pristine ? 1 : -1;
+    if (one.isEmpty !== other.isEmpty) return one.isEmpty ? 1 : -1;
     return one.keySpaceId - other.keySpaceId;
   }
   return other.epoch - one.epoch || other.term - one.term || one.range - other.range;

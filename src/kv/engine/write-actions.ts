@@ -20,7 +20,7 @@ export interface WriteFacts {
   readonly bytes: number;
   /** True if the write has taken the buffer past a multiple of the small buffer's size. */
   readonly hasGrown: boolean;
-  /** True if the range version and the free disk space allow the log to become stepped. */
+  /** True if the free disk space allows the log to become stepped. */
   readonly allowsSteps: boolean;
   /** True if the write is small, and the data file has so few pages that any commit is cheap. */
   readonly isSmallStore: boolean;
@@ -66,7 +66,7 @@ export interface SecondFacts {
   readonly keys: number;
   /** True if this second has brought hardly any changes. */
   readonly isQuiet: boolean;
-  /** True if this second has brought many short-lived values, and the range version and the disk allow segments. */
+  /** True if this second has brought many short-lived values, and the free disk space allows segments. */
   readonly wantsSegments: boolean;
 }
 

@@ -213,7 +213,7 @@ export function findAt<T>(
 
 /** Returns the entry that stands for the unknown ranges of `boundary`. */
 export function unknownRange(boundary: Boundary): RangeLocation {
-  return { range: 0, epoch: 0, boundary, keySpaceId: 0, pristine: true, term: 0, leader: 0, stores: [] };
+  return { range: 0, epoch: 0, boundary, keySpaceId: 0, isEmpty: true, term: 0, leader: 0, stores: [] };
 }
 
 function withGaps(locations: readonly RangeLocation[], all: Boundary): RangeLocation[] {
@@ -231,8 +231,8 @@ function withGaps(locations: readonly RangeLocation[], all: Boundary): RangeLoca
 }
 
 function writeLocation(writer: ByteWriter, location: RangeLocation): void {
-  const { range, epoch, boundary, keySpaceId, pristine, term, leader, version = 0, stores } = location;
-  writeSpan(writer.u53(range).u53(epoch), boundary).u53(keySpaceId).u8(Number(pristine));
+  const { range, epoch, boundary, keySpaceId, isEmpty, term, leader, version = 0, stores } = location;
+  writeSpan(writer.u53(range).u53(epoch), boundary).u53(keySpaceId).u8(Number(isEmpty));
   writer.u53(term).u53(leader).u8(version).u8(stores.length);
   for (const store of stores) writer.u53(store);
 }
@@ -243,7 +243,7 @@ function readLocation(reader: ByteReader): RangeLocation {
     epoch: reader.u53(),
     boundary: readSpan(reader),
     keySpaceId: reader.u53(),
-    pristine: reader.u8() === 1,
+    isEmpty: reader.u8() === 1,
     term: reader.u53(),
     leader: reader.u53(),
     version: reader.u8(),

@@ -34,7 +34,7 @@ export const COMMAND = {
   RECOVER: 7,
   /** Deletes a range that was never written to. It has no body. */
   DISCARD: 9,
-  /** Raises the range's version once all stores support it. Body: u8 version. */
+  /** Raises the range's storage format once all stores support it. Body: u8 version. */
   RAISE: 10,
 } as const;
 

@@ -52,7 +52,7 @@ export interface Descriptor {
   readonly keySpaceId: number;
   /** One of SERVICE in keys.ts. */
   readonly service: number;
-  /** The range version that all replicas of the range support (RANGE_VERSION in records.ts). */
+  /** The storage format that all replicas of the range support (RANGE_VERSION in records.ts). */
   readonly version: number;
   readonly epoch: number;
   readonly boundary: Boundary;
@@ -65,8 +65,8 @@ export interface Descriptor {
   readonly merging: Merging | undefined;
   /** The ranges that were most recently merged into this one. */
   readonly absorbed: readonly Absorbed[];
-  /** True if no coprocessor command was ever applied to the range. */
-  readonly pristine: boolean;
+  /** True until the first coprocessor command is applied. A range whose keys were all deleted does not count as empty. */
+  readonly isEmpty: boolean;
 }
 
 export const BOUNDARY_KEY_BYTES_MAX = 4096;
@@ -92,7 +92,7 @@ export function firstRange(boundary: Boundary, store: number, random: Random): D
     nextReplica: FIRST_REPLICA + 1,
     merging: undefined,
     absorbed: [],
-    pristine: true,
+    isEmpty: true,
   };
 }
 
@@ -161,7 +161,7 @@ export function writeDescriptor(writer: ByteWriter, descriptor: Descriptor): Byt
   writer.u53(membersAt).u53(descriptor.nextReplica);
   writer.u8(
     (descriptor.changing ? FLAG.CHANGING : 0) |
-      (descriptor.pristine ? FLAG.PRISTINE : 0) |
+      (descriptor.isEmpty ? FLAG.EMPTY : 0) |
       (merging === undefined ? 0 : FLAG.MERGING),
   );
   if (merging !== undefined) {
@@ -199,7 +199,7 @@ export function readDescriptor(reader: ByteReader): Descriptor {
   const absorbed: Absorbed[] = [];
   for (let left = reader.u16(); left > 0; left--) absorbed.push({ range: reader.u53(), epoch: reader.u53() });
   const changing = (flags & FLAG.CHANGING) !== 0;
-  const pristine = (flags & FLAG.PRISTINE) !== 0;
+  const isEmpty = (flags & FLAG.EMPTY) !== 0;
   return {
     id,
     keySpaceId,
@@ -213,11 +213,11 @@ export function readDescriptor(reader: ByteReader): Descriptor {
     nextReplica,
     merging,
     absorbed,
-    pristine,
+    isEmpty,
   };
 }
 
-const FLAG = { CHANGING: 1, PRISTINE: 2, MERGING: 4 } as const;
+const FLAG = { CHANGING: 1, EMPTY: 2, MERGING: 4 } as const;
 
 export function putDescriptor(writer: KvWriter, descriptor: Descriptor): void {
   const value = writeDescriptor(new ByteWriter(256), descriptor).view();

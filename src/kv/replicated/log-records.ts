@@ -104,20 +104,20 @@ export function readVersion(reader: ByteReader): number {
   return version;
 }
 
-/** Reads a range's version, and throws SHOAL_STORAGE_VERSION if this release does not support it. */
+/** Reads a range's storage format, and throws SHOAL_STORAGE_VERSION if this release does not support it. */
 export function readRangeVersion(reader: ByteReader): number {
   const version = reader.u8();
   assert(version > 0, 'a descriptor begins with its version');
   assertVersionSupported(version);
-  // A 1 in this place is a layout version, and stands for range version 2.
+  // A 1 in this place is a layout version, and stands for storage format 2.
   return Math.max(version, 2);
 }
 
-/** Throws SHOAL_STORAGE_VERSION if this release cannot run a replica at the given range version. */
+/** Throws SHOAL_STORAGE_VERSION if this release cannot run a replica at the given storage format. */
 export function assertVersionSupported(version: number): void {
   if (version <= RANGE_VERSION) return;
   throw new ShoalError(
     'SHOAL_STORAGE_VERSION',
-    `the cluster's data is at version ${version}, but this release supports only up to ${RANGE_VERSION}`,
+    `the data has storage format ${version}, but this release supports only up to ${RANGE_VERSION}`,
   );
 }

@@ -316,7 +316,7 @@ export class RaftStore implements ReplicaHost {
   }
 
   /**
-   * Proposes to raise the range's version. It returns false for the source of a merge: each store absorbs the version that
+   * Proposes to raise the range's storage format. It returns false for the source of a merge: each store absorbs the version that
    * its own replica has at that moment, so the replicas of the target could end with different ones.
    */
   raise(range: number, version: number, session: number, sequence: number): boolean {
@@ -374,7 +374,7 @@ export class RaftStore implements ReplicaHost {
    */
   discard(range: number): boolean {
     const replica = this.replica(range);
-    if (replica?.descriptor?.pristine !== true || !replica.isLeader) return false;
+    if (replica?.descriptor?.isEmpty !== true || !replica.isLeader) return false;
     this.reconfigurer.propose(replica, discardCommand(replica.descriptor.epoch));
     return true;
   }

@@ -97,7 +97,7 @@ export class RangeState {
       turn.touch(this.coprocessor);
       if (head.isInOrder) this.applyMany(body, turn);
       else this.mutate(body, turn.writer, turn.outcomes.output);
-      if (this.descriptor.pristine) this.change({ pristine: false });
+      if (this.descriptor.isEmpty) this.change({ isEmpty: false });
       outcome = OUTCOME.DONE;
     } else outcome = applyTransition(this, command, body, entry.index, turn, host);
     if (outcome === OUTCOME.DONE)

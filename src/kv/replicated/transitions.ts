@@ -95,13 +95,13 @@ export function applyTransition(
     case COMMAND.RECOVER:
       return recover(state, body, index, turn, host);
     case COMMAND.DISCARD:
-      if (!state.descriptor.pristine || state.descriptor.merging !== undefined) return OUTCOME.REFUSED;
+      if (!state.descriptor.isEmpty || state.descriptor.merging !== undefined) return OUTCOME.REFUSED;
       host.discard(state, turn);
       return OUTCOME.DONE;
     case COMMAND.RAISE:
       return raise(state, body.u8());
     default:
-      // The command belongs to a higher range version, and is never proposed to a range below that version.
+      // The command belongs to a newer storage format, and is never proposed to a range below that.
       return OUTCOME.REFUSED;
   }
 }
@@ -251,9 +251,9 @@ function commitMerge(state: RangeState, body: ByteReader, turn: Turn, host: Tran
     { range, epoch: sourceEpoch },
   ].slice(-ABSORBED_MAX);
   const epoch = Math.max(descriptor.epoch, sourceEpoch) + 1;
-  const pristine = descriptor.pristine && source.descriptor.pristine;
+  const isEmpty = descriptor.isEmpty && source.descriptor.isEmpty;
   const version = Math.max(descriptor.version, source.descriptor.version);
-  state.change({ boundary, epoch, absorbed, pristine, version });
+  state.change({ boundary, epoch, absorbed, isEmpty, version });
   state.sessions.merge(source.sessions, turn.writer);
   state.coprocessor.absorb?.(boundary, range, turn.writer);
   host.removeAbsorbed(source, state.descriptor, turn);

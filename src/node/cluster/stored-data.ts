@@ -119,16 +119,16 @@ function storesIn({ own, extra }: Group): OpenedStore[] {
 }
 
 /**
- * Lists the key spaces of a group: those of live stores before those of lost ones, and among them the lowest genesis
- * first, which is the one that stays if all are pristine (kv/balance/redundant.ts).
+ * Lists the key spaces of a group: those of live stores before those of lost ones, and among them the lowest key-space id
+ * first, which is the one that stays if all are empty (kv/balance/redundant.ts).
  */
 function knownIn(group: Group): KnownKeySpace[] {
   const local = storesIn(group);
   const { stores } = group.statuses.view();
   const describe = (held: readonly HeldKeySpace[], isOwn: boolean) =>
-    held.map(({ service, keySpaceId: genesis, isWritten }) => ({
+    held.map(({ service, keySpaceId, isWritten }) => ({
       name: nameOf(group.name, service),
-      genesis,
+      keySpaceId,
       isWritten,
       isOwn,
     }));
@@ -141,7 +141,7 @@ function knownIn(group: Group): KnownKeySpace[] {
           local.some(({ store }) => store === status.store),
         ),
       )
-      .sort((one, other) => one.genesis - other.genesis);
+      .sort((one, other) => one.keySpaceId - other.keySpaceId);
   return [
     ...heldIf(true),
     ...heldIf(false),

@@ -1,7 +1,7 @@
 import type { FeatureContext } from '../../control/control.js';
 
 /**
- * Returns whether the cluster has upgraded to a range version, so that all nodes obey the records of that version. It
+ * Returns whether the cluster has upgraded to a storage format, so that all nodes obey the records of that format. It
  * returns undefined if this node has not heard of any range yet.
  */
 export function hasFormat({ cluster, groups }: FeatureContext, wanted: number): boolean | undefined {

@@ -191,21 +191,21 @@ function probed({ probes }: KvDoctorInput, ranges: readonly RangeRow[]): Finding
 
 /** Reports a key space that was bootstrapped twice and has data in both copies. Neither is removed automatically. */
 function duplicateKeySpaces({ view }: KvDoctorInput): Finding[] {
-  const byGenesis = new Map<number, { readonly replica: ReplicaStatus; readonly stores: Set<number> }>();
+  const byKeySpace = new Map<number, { readonly replica: ReplicaStatus; readonly stores: Set<number> }>();
   for (const { store, replicas } of view.stores)
     for (const replica of replicas) {
-      if (replica.pristine) continue;
-      const known = byGenesis.get(replica.keySpaceId);
-      if (known === undefined) byGenesis.set(replica.keySpaceId, { replica, stores: new Set([store]) });
+      if (replica.isEmpty) continue;
+      const known = byKeySpace.get(replica.keySpaceId);
+      if (known === undefined) byKeySpace.set(replica.keySpaceId, { replica, stores: new Set([store]) });
       else known.stores.add(store);
     }
-  const spaces = [...byGenesis].sort(([one], [other]) => one - other);
+  const spaces = [...byKeySpace].sort(([one], [other]) => one - other);
   const found = new Map<number, Finding>();
-  for (const [genesis, { replica, stores }] of spaces) {
+  for (const [keySpaceId, { replica, stores }] of spaces) {
     const service = serviceOf(replica);
     const duplicate = spaces.find(
       ([other, space]) =>
-        other > genesis && serviceOf(space.replica) === service && doOverlap(view, genesis, other),
+        other > keySpaceId && serviceOf(space.replica) === service && doOverlap(view, keySpaceId, other),
     );
     if (duplicate === undefined || found.has(service)) continue;
     const names = (of: Set<number>) => list([...of].map(store => storeName(view, store).name).sort());
@@ -213,7 +213,7 @@ function duplicateKeySpaces({ view }: KvDoctorInput): Finding[] {
     found.set(
       service,
       wrong(
-        `${what} exists twice, and both hold data: one on ${names(stores)} (genesis ${genesis.toString(36)}), one on ${names(duplicate[1].stores)} (genesis ${duplicate[0].toString(36)}). Nodes that did not find each other at their first start have each created a copy. The first copy is used wherever it can be reached.`,
+        `${what} exists twice, and both hold data: one on ${names(stores)} (genesis ${keySpaceId.toString(36)}), one on ${names(duplicate[1].stores)} (genesis ${duplicate[0].toString(36)}). Nodes that did not find each other at their first start have each created a copy. The first copy is used wherever it can be reached.`,
         `Neither copy is deleted automatically. Decide which one to keep. Run only the nodes of the other copy, and save what you need ("shoalmq kv list", "kv get"). Then stop those nodes, move the folder "ranges" out of their data directories (it also holds their sessions and retained messages), and start them again.`,
       ),
     );
@@ -223,7 +223,7 @@ function duplicateKeySpaces({ view }: KvDoctorInput): Finding[] {
 
 function doOverlap({ stores }: ClusterView, one: number, other: number): boolean {
   const replicas = stores.flatMap(store => store.replicas);
-  const of = (genesis: number) => replicas.filter(replica => replica.keySpaceId === genesis);
+  const of = (keySpaceId: number) => replicas.filter(replica => replica.keySpaceId === keySpaceId);
   return of(one).some(left => of(other).some(right => overlap(left.boundary, right.boundary)));
 }
 
@@ -254,7 +254,7 @@ function lostStore({ view, status, rules, nowMs }: Lost, ranges: readonly RangeR
     if (leavesForGood(status)) return [];
     const isOlder = view.stores.every(({ alive, version }) => !alive || version > status.version);
     const held = isOlder
-      ? ' It ran an older release, so the ranges keep their version until it is back or forgotten.'
+      ? ' It ran an older release, so the format upgrade waits until it is back or forgotten.'
       : '';
     return [
       note(

@@ -60,7 +60,7 @@ export async function examineKv(
 /**
  * Probes a range with a real write that changes nothing: a conditional delete with a revision that no key has. A range
  * that was never written to gets a read instead, because a duplicate key space is removed automatically only while it
- * is pristine.
+ * is empty.
  */
 async function probe(
   access: MapAccess,

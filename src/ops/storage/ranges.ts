@@ -65,7 +65,7 @@ const rangeRow = model('Range', {
   id: z.string(),
   state: z.enum(RANGE_STATES),
   epoch: z.int(),
-  level: z.int().describe('The format version that all replicas support.'),
+  level: z.int().describe('The storage format of the range, which all its replicas support.'),
   genesis: z
     .string()
     .describe('The bootstrap from which the range descends. A service should have only one.'),
@@ -147,8 +147,8 @@ function replicasByRange({ stores }: ClusterView): Map<number, StoredReplica[]> 
  */
 function isSuperseded(old: ReplicaStatus, all: readonly ReplicaStatus[]): boolean {
   const newer = new KeySpans();
-  for (const { range, boundary, keySpaceId: genesis, epoch, pristine } of all) {
-    const isNewer = genesis === old.keySpaceId ? epoch > old.epoch : old.pristine && !pristine;
+  for (const { range, boundary, keySpaceId, epoch, isEmpty } of all) {
+    const isNewer = keySpaceId === old.keySpaceId ? epoch > old.epoch : old.isEmpty && !isEmpty;
     if (isNewer && range !== old.range && overlap(boundary, old.boundary)) newer.add(boundary);
   }
   return newer.firstGapIn(old.boundary) === undefined;
@@ -192,15 +192,15 @@ function stateOf(view: ClusterView, { range, changing, members }: ReplicaStatus,
 }
 
 function partsOf(replica: ReplicaStatus): Omit<RangeRow, 'state' | 'leader' | 'members'> {
-  const { range, boundary, epoch, version, keySpaceId: genesis, pristine, load } = replica;
+  const { range, boundary, epoch, version, keySpaceId, isEmpty, load } = replica;
   const { bytes, sessions, writesPerSecond, applyMicros, queriesPerSecond, splitKey } = load;
   return {
     id: formatRange(range),
     ...keysRow(boundary),
     epoch,
     level: version,
-    genesis: genesis.toString(36),
-    pristine,
+    genesis: keySpaceId.toString(36),
+    pristine: isEmpty,
     bytes,
     sessions,
     writesPerSecond,

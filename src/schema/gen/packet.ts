@@ -108,22 +108,22 @@ writtenArray():Float64Array|null {
   return offset ? new Float64Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
 
-pristine(index: number):number|null {
+empty(index: number):number|null {
   const offset = this.bb!.__offset(this.bb_pos, 28);
   return offset ? this.bb!.readFloat64(this.bb!.__vector(this.bb_pos + offset) + index * 8) : 0;
 }
 
-pristineLength():number {
+emptyLength():number {
   const offset = this.bb!.__offset(this.bb_pos, 28);
   return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
-pristineArray():Float64Array|null {
+emptyArray():Float64Array|null {
   const offset = this.bb!.__offset(this.bb_pos, 28);
   return offset ? new Float64Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
 
-yielded():boolean {
+hasYielded():boolean {
   const offset = this.bb!.__offset(this.bb_pos, 30);
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
@@ -221,16 +221,16 @@ static startWrittenVector(builder:flatbuffers.Builder, numElems:number) {
   builder.startVector(8, numElems, 8);
 }
 
-static addPristine(builder:flatbuffers.Builder, pristineOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(12, pristineOffset, 0);
+static addEmpty(builder:flatbuffers.Builder, emptyOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(12, emptyOffset, 0);
 }
 
-static createPristineVector(builder:flatbuffers.Builder, data:number[]|Float64Array):flatbuffers.Offset;
+static createEmptyVector(builder:flatbuffers.Builder, data:number[]|Float64Array):flatbuffers.Offset;
 /**
  * @deprecated This Uint8Array overload will be removed in the future.
  */
-static createPristineVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
-static createPristineVector(builder:flatbuffers.Builder, data:number[]|Float64Array|Uint8Array):flatbuffers.Offset {
+static createEmptyVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
+static createEmptyVector(builder:flatbuffers.Builder, data:number[]|Float64Array|Uint8Array):flatbuffers.Offset {
   builder.startVector(8, data.length, 8);
   for (let i = data.length - 1; i >= 0; i--) {
     builder.addFloat64(data[i]!);
@@ -238,12 +238,12 @@ static createPristineVector(builder:flatbuffers.Builder, data:number[]|Float64Ar
   return builder.endVector();
 }
 
-static startPristineVector(builder:flatbuffers.Builder, numElems:number) {
+static startEmptyVector(builder:flatbuffers.Builder, numElems:number) {
   builder.startVector(8, numElems, 8);
 }
 
-static addYielded(builder:flatbuffers.Builder, yielded:boolean) {
-  builder.addFieldInt8(13, +yielded, +false);
+static addHasYielded(builder:flatbuffers.Builder, hasYielded:boolean) {
+  builder.addFieldInt8(13, +hasYielded, +false);
 }
 
 static endPacket(builder:flatbuffers.Builder):flatbuffers.Offset {
@@ -259,7 +259,7 @@ static finishSizePrefixedPacketBuffer(builder:flatbuffers.Builder, offset:flatbu
   builder.finish(offset, undefined, true);
 }
 
-static createPacket(builder:flatbuffers.Builder, protocol:number, environment:number, from:number, incarnation:number, hlc:number, wallMs:number, messagesTypeOffset:flatbuffers.Offset, messagesOffset:flatbuffers.Offset, timeSinceMs:number, timeNowMs:number, store:number, writtenOffset:flatbuffers.Offset, pristineOffset:flatbuffers.Offset, yielded:boolean):flatbuffers.Offset {
+static createPacket(builder:flatbuffers.Builder, protocol:number, environment:number, from:number, incarnation:number, hlc:number, wallMs:number, messagesTypeOffset:flatbuffers.Offset, messagesOffset:flatbuffers.Offset, timeSinceMs:number, timeNowMs:number, store:number, writtenOffset:flatbuffers.Offset, emptyOffset:flatbuffers.Offset, hasYielded:boolean):flatbuffers.Offset {
   Packet.startPacket(builder);
   Packet.addProtocol(builder, protocol);
   Packet.addEnvironment(builder, environment);
@@ -273,8 +273,8 @@ static createPacket(builder:flatbuffers.Builder, protocol:number, environment:nu
   Packet.addTimeNowMs(builder, timeNowMs);
   Packet.addStore(builder, store);
   Packet.addWritten(builder, writtenOffset);
-  Packet.addPristine(builder, pristineOffset);
-  Packet.addYielded(builder, yielded);
+  Packet.addEmpty(builder, emptyOffset);
+  Packet.addHasYielded(builder, hasYielded);
   return Packet.endPacket(builder);
 }
 }

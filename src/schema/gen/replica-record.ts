@@ -88,12 +88,12 @@ membersAt():number {
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
 }
 
-genesis():number {
+keySpaceId():number {
   const offset = this.bb!.__offset(this.bb_pos, 20);
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
 }
 
-pristine():boolean {
+isEmpty():boolean {
   const offset = this.bb!.__offset(this.bb_pos, 22);
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
@@ -250,12 +250,12 @@ static addMembersAt(builder:flatbuffers.Builder, membersAt:number) {
   builder.addFieldFloat64(7, membersAt, 0.0);
 }
 
-static addGenesis(builder:flatbuffers.Builder, genesis:number) {
-  builder.addFieldFloat64(8, genesis, 0.0);
+static addKeySpaceId(builder:flatbuffers.Builder, keySpaceId:number) {
+  builder.addFieldFloat64(8, keySpaceId, 0.0);
 }
 
-static addPristine(builder:flatbuffers.Builder, pristine:boolean) {
-  builder.addFieldInt8(9, +pristine, +false);
+static addIsEmpty(builder:flatbuffers.Builder, isEmpty:boolean) {
+  builder.addFieldInt8(9, +isEmpty, +false);
 }
 
 static addChanging(builder:flatbuffers.Builder, changing:boolean) {
@@ -331,7 +331,7 @@ static endReplicaRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, replica:number, leads:boolean, term:number, membersOffset:flatbuffers.Offset, membersAt:number, genesis:number, pristine:boolean, changing:boolean, bytes:number, writesPerSecond:number, queriesPerSecond:number, queryMicros:number, fanOut:number, splitKeyOffset:flatbuffers.Offset, epochSinceMs:number, sole:boolean, version:number, catchingUp:boolean, restored:boolean, sessions:number, applyMicros:number):flatbuffers.Offset {
+static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, replica:number, leads:boolean, term:number, membersOffset:flatbuffers.Offset, membersAt:number, keySpaceId:number, isEmpty:boolean, changing:boolean, bytes:number, writesPerSecond:number, queriesPerSecond:number, queryMicros:number, fanOut:number, splitKeyOffset:flatbuffers.Offset, epochSinceMs:number, sole:boolean, version:number, catchingUp:boolean, restored:boolean, sessions:number, applyMicros:number):flatbuffers.Offset {
   ReplicaRecord.startReplicaRecord(builder);
   ReplicaRecord.addEpoch(builder, epoch);
   ReplicaRecord.addStart(builder, startOffset);
@@ -341,8 +341,8 @@ static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffse
   ReplicaRecord.addTerm(builder, term);
   ReplicaRecord.addMembers(builder, membersOffset);
   ReplicaRecord.addMembersAt(builder, membersAt);
-  ReplicaRecord.addGenesis(builder, genesis);
-  ReplicaRecord.addPristine(builder, pristine);
+  ReplicaRecord.addKeySpaceId(builder, keySpaceId);
+  ReplicaRecord.addIsEmpty(builder, isEmpty);
   ReplicaRecord.addChanging(builder, changing);
   ReplicaRecord.addBytes(builder, bytes);
   ReplicaRecord.addWritesPerSecond(builder, writesPerSecond);

@@ -210,7 +210,7 @@ export class StoreDriver implements Closable, StoreHandler {
     this.scheduleManager(0);
   }
 
-  /** Sets the nodes that have announced their release. The range version waits for all others, with a store or not. */
+  /** Sets the nodes that have announced their release. The format upgrade waits for all others, with a store or not. */
   setHostList({ self, hosts }: HostList): void {
     this.currentHosts = new Set([self, ...hosts].map(({ id }) => id));
     this.scheduleManager(MANAGER_SOON_MS);

@@ -17,13 +17,13 @@ export interface Conflict {
   readonly host: HostRecord;
   /** For a copy, the name and address of the host that runs the store. */
   readonly owner: string;
-  /** True if that host has stopped serving. */
+  /** True if that host has yielded, to this one or to another, and so has stopped serving. */
   readonly hasYielded: boolean;
   /** The wall clock of the last contact. */
   readonly lastMs: number;
 }
 
-/** The reason why this host must not serve clients. */
+/** This host has yielded to another one that has precedence in a conflict, and so must not serve clients. */
 export interface Yielded {
   readonly kind: ConflictKind;
   /** The name and address of the host that has precedence. */

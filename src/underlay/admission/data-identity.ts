@@ -45,7 +45,7 @@ export function isOtherData(
   for (const one of ours) {
     const other = theirs.find(({ name }) => name === one.name);
     if (other === undefined) continue;
-    if (other.genesis === one.genesis) isShared = true;
+    if (other.keySpaceId === one.keySpaceId) isShared = true;
     else if (one.isWritten && other.isWritten) return true;
     else isSeparate = true;
   }
@@ -58,7 +58,7 @@ export function hasData(keySpaces: readonly KeySpace[]): boolean {
 
 /**
  * Identifies the data that this host belongs to, as the cluster id does in etcd. The identity consists of the random
- * numbers (geneses) that the key spaces got at their bootstrap. Every replica has them on disk, so the identity cannot
+ * ids that the key spaces got at their bootstrap. Every replica has them on disk, so the identity cannot
  * be separated from the data, and needs no agreement.
  *
  * A host without data adopts the identity of the first host with data that it admits, before it handles that packet.
@@ -137,7 +137,7 @@ export class DataIdentity {
     const before = adopted ?? this.chosen.find(keySpace => keySpace.name === name && keySpace.isWritten);
     const seen =
       written.find(({ isOwn }) => isOwn) ??
-      written.find(({ genesis }) => genesis === before?.genesis) ??
+      written.find(({ keySpaceId }) => keySpaceId === before?.keySpaceId) ??
       (adopted === undefined ? written[0] : undefined);
     if (seen === undefined) return adopted ?? candidates[0]!;
     this.adopted.delete(name);

@@ -69,7 +69,7 @@ export function encodePacket(packet: Packet): Uint8Array {
   const messageVector = PacketTable.createMessagesVector(builder, offsets);
   const kindVector = PacketTable.createMessagesTypeVector(builder, kinds);
   const written = addKeySpaces(builder, claim, true);
-  const pristine = addKeySpaces(builder, claim, false);
+  const empty = addKeySpaces(builder, claim, false);
   PacketTable.startPacket(builder);
   PacketTable.addStore(builder, claim?.store ?? 0);
   PacketTable.addFrom(builder, packet.from);
@@ -82,8 +82,8 @@ export function encodePacket(packet: Packet): Uint8Array {
   PacketTable.addMessages(builder, messageVector);
   PacketTable.addMessagesType(builder, kindVector);
   PacketTable.addWritten(builder, written);
-  PacketTable.addPristine(builder, pristine);
-  PacketTable.addYielded(builder, claim?.hasYielded ?? false);
+  PacketTable.addEmpty(builder, empty);
+  PacketTable.addHasYielded(builder, claim?.hasYielded ?? false);
   PacketTable.addProtocol(builder, PROTOCOL);
   builder.finish(PacketTable.endPacket(builder));
   return builder.asUint8Array().slice();

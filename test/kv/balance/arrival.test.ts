@@ -51,7 +51,7 @@ describe('a store that has started', () => {
   it('waits until its predecessor is replaced, also by another store and in a range without data', () => {
     expect(waits(pictureOf(4, [RANGE], RETURNED), 4)).toBe('votes');
     expect(waits(pictureOf(5, [{ ...RANGE, learners: [5] }], RETURNED), 4)).toBe('votes');
-    expect(waits(pictureOf(4, [{ ...RANGE, more: { pristine: true } }], RETURNED), 4)).toBe('votes');
+    expect(waits(pictureOf(4, [{ ...RANGE, more: { isEmpty: true } }], RETURNED), 4)).toBe('votes');
     expect(waits(pictureOf(4, [{ id: 1, stores: [1, 2, 4] }], RETURNED), 4)).toBe('');
   });
 
@@ -61,7 +61,7 @@ describe('a store that has started', () => {
   });
 
   it('does not wait for the voters of a new cluster, or for other nodes that are down', () => {
-    expect(waits(pictureOf(3, [{ id: 1, stores: [1], more: { pristine: true } }]), 3)).toBe('');
+    expect(waits(pictureOf(3, [{ id: 1, stores: [1], more: { isEmpty: true } }]), 3)).toBe('');
     expect(waits(pictureOf(3, [{ ...RANGE, more: { changing: true } }], { 2: { alive: false } }), 3)).toBe(
       '',
     );

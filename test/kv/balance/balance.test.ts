@@ -71,7 +71,7 @@ describe('redundant', () => {
     theirs.keySpaceId = 3;
     expect(redundant.decide(model.input(1))).toEqual({ kind: 'content' });
     expect(redundant.decide(model.input(2))).toEqual({ kind: 'content' });
-    theirs.pristine = true;
+    theirs.isEmpty = true;
     expect(redundant.decide(model.input(2))).toEqual({ kind: 'discard', range: theirs.id, keySpaceId: 3 });
     const input = model.input(2);
     const changing = input.view.stores.map(status => ({
@@ -79,7 +79,7 @@ describe('redundant', () => {
       replicas: status.replicas.map(one => ({ ...one, changing: true })),
     }));
     expect(redundant.decide({ ...input, view: { stores: changing } }).kind).toBe('discard');
-    mine.pristine = true;
+    mine.isEmpty = true;
     expect(redundant.decide(model.input(2))).toEqual({ kind: 'content' });
     expect(redundant.decide(model.input(1))).toEqual({ kind: 'discard', range: mine.id, keySpaceId: 9 });
   });

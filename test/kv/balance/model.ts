@@ -44,7 +44,7 @@ interface ModelRange {
   epoch: number;
   boundary: Boundary;
   keySpaceId: number;
-  pristine: boolean;
+  isEmpty: boolean;
   members: Member[];
   membersAt: number;
   leader: number;
@@ -113,7 +113,7 @@ export class Model {
       epoch: 1,
       boundary: between(start, end),
       keySpaceId: 7,
-      pristine: false,
+      isEmpty: false,
       members: stores.map(store => ({ replica: ++this.ids, store, role: MEMBER.VOTER })),
       membersAt: 1,
       leader: stores[0]!,
@@ -159,7 +159,7 @@ export class Model {
   }
 
   replica(range: ModelRange, store: number): ReplicaStatus {
-    const { id, version, epoch, boundary, term, members, membersAt, keySpaceId, pristine, leader, load } =
+    const { id, version, epoch, boundary, term, members, membersAt, keySpaceId, isEmpty, leader, load } =
       range;
     const leads = leader === store;
     return {
@@ -173,7 +173,7 @@ export class Model {
       members,
       membersAt,
       keySpaceId,
-      pristine,
+      isEmpty,
       changing: false,
       catchingUp: false,
       restored: false,
@@ -227,7 +227,7 @@ export class Model {
       for (const boundary of command.boundaries) {
         const range = this.addRange('', '', [self], { epochSinceMs: this.nowMs });
         range.boundary = boundary;
-        range.pristine = true;
+        range.isEmpty = true;
       }
       return;
     }
@@ -238,7 +238,7 @@ export class Model {
     }
     const range = this.ranges.find(({ id }) => id === command.range)!;
     if (command.kind === 'discard') {
-      if (!range.pristine) throw new Error('a range that holds data was to be discarded');
+      if (!range.isEmpty) throw new Error('a range that holds data was to be discarded');
       this.ranges = this.ranges.filter(other => other !== range);
       return;
     }

@@ -35,7 +35,7 @@ const replica: fc.Arbitrary<PublishedReplica> = fc.record({
   }),
   membersAt: count,
   keySpaceId: id,
-  pristine: fc.boolean(),
+  isEmpty: fc.boolean(),
   changing: fc.boolean(),
   catchingUp: fc.boolean(),
   restored: fc.boolean(),

@@ -16,7 +16,7 @@ function location(more: Partial<RangeLocation> = {}): RangeLocation {
     epoch: 1,
     boundary,
     keySpaceId: 7,
-    pristine: false,
+    isEmpty: false,
     term: 1,
     leader: 1,
     stores: [1, 2, 3],

@@ -18,7 +18,7 @@ function location(
     epoch: 1,
     boundary,
     keySpaceId: 7,
-    pristine: false,
+    isEmpty: false,
     term: 1,
     leader: 1,
     stores: [1, 2, 3],
@@ -79,10 +79,10 @@ describe('RangeCache', () => {
     expect(route.find(key('an'))?.range).toBe(1);
   });
 
-  it('prefers the key space that holds data, then the one of the lower genesis', () => {
+  it('prefers the key space that holds data, then the one of the lower key-space id', () => {
     const route = new RangeCache();
     route.correct(location(1, 'a', 'b', { keySpaceId: 9 }));
-    route.correct(location(2, 'a', 'b', { keySpaceId: 3, pristine: true, epoch: 8 }));
+    route.correct(location(2, 'a', 'b', { keySpaceId: 3, isEmpty: true, epoch: 8 }));
     expect(route.find(key('aa'))?.range).toBe(1);
     route.correct(location(2, 'a', 'b', { keySpaceId: 3, epoch: 9 }));
     expect(route.find(key('aa'))?.range).toBe(2);

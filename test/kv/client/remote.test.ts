@@ -39,7 +39,7 @@ const location = fc.record({
     .tuple(bytes, fc.uint8Array({ minLength: 1, maxLength: 9 }))
     .map(([start, more]) => ({ start, end: new Uint8Array([...start, ...more]) })),
   keySpaceId: id,
-  pristine: fc.boolean(),
+  isEmpty: fc.boolean(),
   term: id,
   leader: id,
   stores: fc.array(id, { maxLength: 5 }),

@@ -289,7 +289,7 @@ export class Cluster {
       nextReplica: members.length + 1,
       merging: undefined,
       absorbed: [],
-      pristine: true,
+      isEmpty: true,
     };
   }
 

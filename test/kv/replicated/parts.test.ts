@@ -192,12 +192,12 @@ const DESCRIPTOR: Descriptor = {
   nextReplica: 8,
   merging: { target: 4, targetEpoch: 5, targetMembersAt: 3, at: 6 },
   absorbed: [{ range: 3, epoch: 2 }],
-  pristine: true,
+  isEmpty: true,
 };
 
 describe('a descriptor', () => {
   it('is read as it was written', () => {
-    const plain = { ...DESCRIPTOR, merging: undefined, changing: false, pristine: false };
+    const plain = { ...DESCRIPTOR, merging: undefined, changing: false, isEmpty: false };
     for (const descriptor of [DESCRIPTOR, plain]) {
       const bytes = writeDescriptor(new ByteWriter(), descriptor).copy();
       const read = readDescriptor(new ByteReader(bytes));

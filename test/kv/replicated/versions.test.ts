@@ -93,7 +93,7 @@ describe('a range on stores of two releases', () => {
     cluster.run(5000);
     raise(cluster);
     cluster.releases[1] = RaftStore;
-    const words = `is at version ${NEXT_VERSION}, but this release supports only up to ${RANGE_VERSION}`;
+    const words = `has storage format ${NEXT_VERSION}, but this release supports only up to ${RANGE_VERSION}`;
     expect(() => cluster.restart(1)).toThrow(words);
   });
 

@@ -37,13 +37,13 @@ describe('the data of a node', () => {
     expect(data.keySpaces()).toBe(data.keySpaces());
     const ranges = [
       { id: 1, stores: [1], more: { keySpaceId: 3 } },
-      { id: 2, to: 'k', stores: [2], more: { pristine: true } },
+      { id: 2, to: 'k', stores: [2], more: { isEmpty: true } },
       { id: 3, from: 'k', stores: [2] },
     ];
     state.view = pictureOf(2, ranges, { 1: { alive: false } });
     expect(data.keySpaces()).toEqual([
-      { name: SERVICE.MAP, genesis: 7, isWritten: true, isOwn: false },
-      { name: SERVICE.MAP, genesis: 3, isWritten: true, isOwn: false },
+      { name: SERVICE.MAP, keySpaceId: 7, isWritten: true, isOwn: false },
+      { name: SERVICE.MAP, keySpaceId: 3, isWritten: true, isOwn: false },
     ]);
   });
 
@@ -63,6 +63,6 @@ describe('the data of a node', () => {
     expect(isReplicatedWith([])).toBe(true);
     expect(isReplicatedWith([{ id: 1, stores: [1] }])).toBe(false);
     expect(isReplicatedWith([{ id: 1, stores: [1], learners: [2] }])).toBe(true);
-    expect(isReplicatedWith([{ id: 1, stores: [1, 2], more: { pristine: true } }])).toBe(false);
+    expect(isReplicatedWith([{ id: 1, stores: [1, 2], more: { isEmpty: true } }])).toBe(false);
   });
 });

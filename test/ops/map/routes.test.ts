@@ -151,8 +151,8 @@ describe('the map, at the administration port', () => {
 });
 
 describe('the doctor', () => {
-  const kv = (isPristine: boolean) => {
-    const { stores } = pictureOf(1, [{ id: 40, stores: [1], more: { pristine: isPristine } }]);
+  const kv = (isEmpty: boolean) => {
+    const { stores } = pictureOf(1, [{ id: 40, stores: [1], more: { isEmpty } }]);
     const statuses = new StoreStatuses(CLOCK);
     const { replicas, ...account } = stores[0]!;
     statuses.applyEntry(
@@ -180,7 +180,7 @@ describe('the doctor', () => {
     expect((await ask('list', {}))[1]).toMatchObject({ entries: [{ key: 'a', revision: 1 }] });
   });
 
-  it('probes a pristine range with a read, so that an empty duplicate can still be removed', async () => {
+  it('probes an empty range with a read, so that an empty duplicate can still be removed', async () => {
     await examineKv(kv(true), CLOCK);
     expect(access.asked).toEqual([CALL_KIND.QUERY]);
   });

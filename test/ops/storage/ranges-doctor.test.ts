@@ -170,7 +170,7 @@ describe('the findings about the replicated storage', () => {
       /^map exists twice, and both hold data: one on apply-0@a, apply-0@b \(genesis 7\), one on apply-0@c \(genesis 9\)/,
     );
     expect(remedy).toMatch(/^Neither copy is deleted automatically/);
-    const empty = { ...twin, more: { keySpaceId: 9, pristine: true } };
+    const empty = { ...twin, more: { keySpaceId: 9, isEmpty: true } };
     expect(examine(pictureOf(3, [first, empty]), { rules })).toEqual([]);
     // Of parts that do not lie across each other.
     const parts = [
@@ -209,7 +209,7 @@ describe('the findings about the replicated storage', () => {
 
   it('say that a lost store of an older release holds the version back', () => {
     expect(finding(pictureOf(4, [WHOLE], { 4: { ...LOST, version: 1 } })).what).toContain(
-      'keep their version',
+      'the format upgrade waits',
     );
   });
 

@@ -59,7 +59,7 @@ function replicaOf(range: RangeSpec, store: number): ReplicaStatus {
     term: 1,
     membersAt: 1,
     keySpaceId: 7,
-    pristine: false,
+    isEmpty: false,
     changing: false,
     catchingUp: false,
     restored: false,

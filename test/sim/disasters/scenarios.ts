@@ -77,7 +77,7 @@ function dataOf({ replicas }: StoreNode): KeySpace[] {
   const held = keySpacesOf([...replicas].map(({ descriptor }) => descriptor));
   return held.map(({ service, keySpaceId, isWritten }) => ({
     name: service,
-    genesis: keySpaceId,
+    keySpaceId,
     isWritten,
   }));
 }

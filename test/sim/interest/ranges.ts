@@ -14,7 +14,7 @@ import type { SimStore } from './store-thread.js';
 import type { InterestWorld } from './world.js';
 
 export const TENANT = 'acme';
-export const GENESIS = 77;
+export const KEY_SPACE_ID = 77;
 
 const CLIENTS = [...'abcdefghijkl'];
 const RANGES_MAX = 4;
@@ -93,7 +93,7 @@ export class SimRanges {
     this.depose(range);
     if (stores.length === 0) return;
     const store = wanted !== undefined && stores.includes(wanted) ? wanted : this.random.pick(stores);
-    const id = { keySpaceId: GENESIS, epoch: range.epoch, term: ++range.term, boundary: range.boundary };
+    const id = { keySpaceId: KEY_SPACE_ID, epoch: range.epoch, term: ++range.term, boundary: range.boundary };
     range.leader = { store, id };
     this.world.note(
       store.thread.label,

@@ -9,13 +9,13 @@ import { keysOf } from '../../../src/routes/range-sets.js';
 import { hashKeys } from '../../../src/topic/hash.js';
 import type { SimMatch } from './match-thread.js';
 import type { SimNode } from './node.js';
-import { GENESIS, type SimRanges, type StoredSubscription, TENANT } from './ranges.js';
+import { KEY_SPACE_ID, type SimRanges, type StoredSubscription, TENANT } from './ranges.js';
 import type { SimThread } from './thread.js';
 
 const TURN_MS = 0.05;
 /** A linearizable read takes at most this long. */
 const READ_MS_MAX = 10;
-const NAMES_KEY_SPACE = writeKeySpace(new ByteWriter(16).u8(OP.ROUTES_STORED).u32(0), GENESIS).copy();
+const NAMES_KEY_SPACE = writeKeySpace(new ByteWriter(16).u8(OP.ROUTES_STORED).u32(0), KEY_SPACE_ID).copy();
 
 /**
  * One incarnation of a store thread, with the product's index of subscriptions and its announcer. It applies commands

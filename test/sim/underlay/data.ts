@@ -78,11 +78,11 @@ function mustServe(seats: readonly Seat[], what: string): void {
 
 /** Fails as soon as a host with data of its own sees one with other data. */
 function keepApart(cluster: Cluster): void {
-  const genesisOf = (index: number) => cluster.seats[index]!.store?.genesis ?? 0;
+  const keySpaceIdOf = (index: number) => cluster.seats[index]!.store?.keySpaceId ?? 0;
   cluster.watch = (host, event) => {
     if (event.kind !== 'joined') return;
     const other = cluster.hostOf(event.host.id)!;
-    const [ours, theirs] = [genesisOf(host.node.index), genesisOf(other.node.index)];
+    const [ours, theirs] = [keySpaceIdOf(host.node.index), keySpaceIdOf(other.node.index)];
     if (ours !== 0 && theirs !== 0 && ours !== theirs)
       fail(`${host.node.label} has admitted ${other.node.label}, which has other data`);
   };
@@ -117,7 +117,7 @@ function twoClusters(cluster: Cluster): readonly Figure[] {
   for (const seat of empty) {
     const [followed] = seat.host!.underlay.identity.keySpaces;
     if (followed === undefined) fail(`${seat.name} follows no side`);
-    seat.side = String.fromCharCode(followed.genesis);
+    seat.side = String.fromCharCode(followed.keySpaceId);
   }
   const tookMs = cluster.mustConverge(2 * MINUTE_MS, 'each side with its followers');
   mustServe(seats, 'two clusters');
@@ -243,7 +243,7 @@ function goneForGood(cluster: Cluster): readonly Figure[] {
 function copyOf(cluster: Cluster, original: Seat, seed: Seat): Seat {
   const copy = cluster.addSeat();
   copy.side = original.side;
-  copy.store = new SimStore(cluster, copy, original.store!.genesis, original.store!.store);
+  copy.store = new SimStore(cluster, copy, original.store!.keySpaceId, original.store!.store);
   copy.seeds = [seed.node.address];
   return copy;
 }

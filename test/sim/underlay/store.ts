@@ -8,25 +8,25 @@ import type { Cluster, Seat } from './world.js';
  */
 export class SimStore implements DataSource {
   readonly store: number;
-  /** The genesis of the data on the disk, or 0 if it is empty. */
-  readonly genesis: number;
+  /** The key-space id of the data on the disk, or 0 if it is empty. */
+  readonly keySpaceId: number;
   isReplicated = false;
   readonly #seat: Seat;
   readonly #keySpaces: readonly KnownKeySpace[];
   readonly #hostByStore = new Map<number, HostId>();
 
-  constructor(cluster: Cluster, seat: Seat, genesis: number, store = 1 + cluster.random.u32()) {
+  constructor(cluster: Cluster, seat: Seat, keySpaceId: number, store = 1 + cluster.random.u32()) {
     this.store = store;
-    this.genesis = genesis;
+    this.keySpaceId = keySpaceId;
     this.#seat = seat;
-    this.#keySpaces = genesis === 0 ? [] : [{ name: 1, genesis, isWritten: true, isOwn: true }];
+    this.#keySpaces = keySpaceId === 0 ? [] : [{ name: 1, keySpaceId, isWritten: true, isOwn: true }];
   }
 
   /** Records that a host with the store `other` has entered the view. */
   onJoined(host: HostId, other: DataSource): void {
     // A store replaces the status that an earlier host has left under its id.
     if (other.store !== this.store) this.#hostByStore.set(other.store, host);
-    this.isReplicated ||= this.genesis !== 0;
+    this.isReplicated ||= this.keySpaceId !== 0;
   }
 
   /** Forgets the statuses, as a stop of all hosts does. The members of the ranges are still on the disk. */

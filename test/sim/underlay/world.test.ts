@@ -8,7 +8,7 @@ describe('a simulated host', () => {
     up(cluster);
     const [sender, receiver] = cluster.seats.map(({ host }) => host!.machine);
     // The estimate allows for a claim of only three key spaces.
-    const keySpaces = Array.from({ length: 16 }, (_, name) => ({ name, genesis: 1, isWritten: true }));
+    const keySpaces = Array.from({ length: 16 }, (_, name) => ({ name, keySpaceId: 1, isWritten: true }));
     vi.spyOn(sender, 'claim').mockReturnValue({ store: 1, keySpaces, hasYielded: false });
     const receive = vi.spyOn(receiver, 'receive');
     const message = { kind: 'payload', channel: 'c', bytes: new Uint8Array(455) } as const;

@@ -380,7 +380,7 @@ describe('the cluster status of a node', () => {
           members: [{ replica: 1, store: 22, role: 0 }],
           membersAt: 1,
           keySpaceId: 1,
-          pristine: false,
+          isEmpty: false,
           changing: false,
           version: 2,
           load: { ...NO_LOAD, splitKey: new Uint8Array(), epochSinceMs: 1 },
@@ -396,13 +396,13 @@ describe('the cluster status of a node', () => {
         one.relay.publish([{ key: replicaKey(22, range), bytes }]);
         world.run(10);
       };
-      publish(7, status(SERVICE.MAP, { pristine: true }));
+      publish(7, status(SERVICE.MAP, { isEmpty: true }));
       expect(statusesAt(one)).toEqual([{ isSettled: true, self: 5, hosts: [5] }]);
       publish(7, status(SERVICE.MAP, {}));
       publish(8, status(SERVICE.MAP, {}));
       expect(statusesAt(one)).toEqual([{ isSettled: true, self: 5, hosts: [5], begun: [SERVICE.MAP] }]);
       const members = [22, 23].map((store, at) => ({ replica: at + 1, store, role: 0 }));
-      publish(9, status(SERVICE.SESSIONS, { pristine: true, members }));
+      publish(9, status(SERVICE.SESSIONS, { isEmpty: true, members }));
       const begun = expect.toSatisfy(
         all => `${all.toSorted()}` === `${[SERVICE.MAP, SERVICE.SESSIONS].sort()}`,
       );

@@ -4,7 +4,7 @@ import { Harness, record } from '../harness.js';
 
 /** Starts host a with data and without statuses. It remembers host b, and its seed s has begun other data alone. */
 function besideEmptiedSeed(isReplicated: boolean): Harness {
-  const keySpaces = [{ name: 1, genesis: 1, isWritten: true, isOwn: true }];
+  const keySpaces = [{ name: 1, keySpaceId: 1, isWritten: true, isOwn: true }];
   const data = {
     store: 1,
     isReplicated,
@@ -18,7 +18,7 @@ function besideEmptiedSeed(isReplicated: boolean): Harness {
   harness.machine.setSeeds([seed.address]);
   harness.claims.set('s', {
     store: 2,
-    keySpaces: [{ name: 1, genesis: 2, isWritten: true }],
+    keySpaces: [{ name: 1, keySpaceId: 2, isWritten: true }],
     hasYielded: false,
   });
   return harness.hear('s', {

@@ -7,8 +7,13 @@ import {
 
 const [SESSIONS, RETAINED, OF_GROUP] = [1, 2, 0x101];
 
-const written = (name: number, genesis: number, isOwn = false) => ({ name, genesis, isWritten: true, isOwn });
-const pristine = (name: number, genesis: number) => ({ name, genesis, isWritten: false, isOwn: true });
+const written = (name: number, keySpaceId: number, isOwn = false) => ({
+  name,
+  keySpaceId,
+  isWritten: true,
+  isOwn,
+});
+const empty = (name: number, keySpaceId: number) => ({ name, keySpaceId, isWritten: false, isOwn: true });
 
 describe('two hosts', () => {
   it.each([
@@ -22,23 +27,23 @@ describe('two hosts', () => {
     [
       'that were bootstrapped separately and wrote to different services',
       true,
-      [written(SESSIONS, 1), pristine(RETAINED, 3)],
-      [pristine(SESSIONS, 2), written(RETAINED, 4)],
+      [written(SESSIONS, 1), empty(RETAINED, 3)],
+      [empty(SESSIONS, 2), written(RETAINED, 4)],
     ],
     [
       'of one cluster that wrote to different services during a partition',
       false,
-      [written(SESSIONS, 1), pristine(RETAINED, 3)],
-      [pristine(SESSIONS, 1), written(RETAINED, 3)],
+      [written(SESSIONS, 1), empty(RETAINED, 3)],
+      [empty(SESSIONS, 1), written(RETAINED, 3)],
     ],
     ['that each know one service', false, [written(SESSIONS, 1)], [written(RETAINED, 3)]],
-    ['of which one has written nothing', false, [written(SESSIONS, 1)], [pristine(SESSIONS, 2)]],
+    ['of which one has written nothing', false, [written(SESSIONS, 1)], [empty(SESSIONS, 2)]],
   ])('%s have other data: %s', (_, expected, one, other) => {
     expect([isOtherData(one, other, true), isOtherData(other, one, true)]).toEqual([expected, expected]);
   });
 
-  it('do not differ by a list that leaves out the pristine key spaces', () => {
-    expect(isOtherData([written(SESSIONS, 1), pristine(RETAINED, 3)], [written(RETAINED, 4)], false)).toBe(
+  it('do not differ by a list that leaves out the empty key spaces', () => {
+    expect(isOtherData([written(SESSIONS, 1), empty(RETAINED, 3)], [written(RETAINED, 4)], false)).toBe(
       false,
     );
   });
@@ -58,36 +63,36 @@ describe('the identity of a host', () => {
       sees(...now: KnownKeySpace[]) {
         known = now;
       },
-      geneses: () => identity.keySpaces.map(({ genesis }) => genesis),
+      keySpaceIds: () => identity.keySpaces.map(({ keySpaceId }) => keySpaceId),
     };
   }
 
   it('is that of the first host with data, until its own disk has other data', () => {
-    const { identity, sees, geneses } = host(pristine(SESSIONS, 5));
-    identity.adopt([written(SESSIONS, 1), pristine(RETAINED, 3), written(OF_GROUP, 4)]);
+    const { identity, sees, keySpaceIds } = host(empty(SESSIONS, 5));
+    identity.adopt([written(SESSIONS, 1), empty(RETAINED, 3), written(OF_GROUP, 4)]);
     identity.adopt([written(SESSIONS, 2)]);
-    expect([geneses(), identity.isExpectingData]).toEqual([[1], true]);
+    expect([keySpaceIds(), identity.isExpectingData]).toEqual([[1], true]);
     sees(written(SESSIONS, 2));
-    expect([geneses(), identity.isExpectingData]).toEqual([[1], true]);
+    expect([keySpaceIds(), identity.isExpectingData]).toEqual([[1], true]);
     sees(written(SESSIONS, 2), written(SESSIONS, 1));
-    expect([geneses(), identity.isExpectingData]).toEqual([[1], false]);
+    expect([keySpaceIds(), identity.isExpectingData]).toEqual([[1], false]);
     sees(written(SESSIONS, 2), written(SESSIONS, 1));
-    expect(geneses()).toEqual([1]);
+    expect(keySpaceIds()).toEqual([1]);
     sees(written(SESSIONS, 1), written(SESSIONS, 5, true));
-    expect(geneses()).toEqual([5]);
+    expect(keySpaceIds()).toEqual([5]);
   });
 
   it('loses a key space whose stores were forgotten, and does not adopt it again', () => {
-    const { identity, sees, geneses } = host(written(SESSIONS, 1));
-    expect(geneses()).toEqual([1]);
+    const { identity, sees, keySpaceIds } = host(written(SESSIONS, 1));
+    expect(keySpaceIds()).toEqual([1]);
     sees();
     identity.adopt([written(SESSIONS, 1)]);
-    expect(geneses()).toEqual([]);
+    expect(keySpaceIds()).toEqual([]);
   });
 
   it('is claimed in full only at a first contact', () => {
-    const { identity } = host(written(SESSIONS, 1), pristine(RETAINED, 2), written(OF_GROUP, 3));
+    const { identity } = host(written(SESSIONS, 1), empty(RETAINED, 2), written(OF_GROUP, 3));
     expect(identity.claim(true, false)?.keySpaces).toHaveLength(3);
-    expect(identity.claim(false, false)).toMatchObject({ store: 9, keySpaces: [{ genesis: 1 }] });
+    expect(identity.claim(false, false)).toMatchObject({ store: 9, keySpaces: [{ keySpaceId: 1 }] });
   });
 });

@@ -109,7 +109,7 @@ export const message: fc.Arbitrary<Message> = fc.oneof(
 );
 
 const keySpaces = (isWritten: boolean) =>
-  fc.array(fc.record({ name: u32, genesis: hostId, isWritten: fc.constant(isWritten) }), { maxLength: 3 });
+  fc.array(fc.record({ name: u32, keySpaceId: hostId, isWritten: fc.constant(isWritten) }), { maxLength: 3 });
 const claim = fc.record({
   store: hostId,
   keySpaces: fc.tuple(keySpaces(true), keySpaces(false)).map(lists => lists.flat()),

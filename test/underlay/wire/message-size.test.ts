@@ -7,7 +7,7 @@ import { messageBytes, PACKET_BYTES } from '../../../src/underlay/wire/message-s
 import { cases } from '../../seed.js';
 import { entry, message } from './arbitrary-packet.js';
 
-const keySpaces = [1, 2, 3].map(name => ({ name, genesis: 2 ** 52, isWritten: true }));
+const keySpaces = [1, 2, 3].map(name => ({ name, keySpaceId: 2 ** 52, isWritten: true }));
 const claim = { store: 2 ** 52, keySpaces, hasYielded: false };
 const header = { environment: 1e9, from: 2 ** 52, incarnation: 3, hlc: 2 ** 52, wallMs: 1.7e12, claim };
 const SEAL_BYTES = 34;

@@ -176,19 +176,18 @@ describe('the route', () => {
   const user = (name: string, salt = '') => ({ tenant: 'default', name, hash: `$md5$prefix$${salt}$${MD5}` });
 
   /** Returns the outcome, or the status of a refusal. */
-  async function send(records: Records, users: object[], isUpgraded = true): Promise<unknown> {
+  async function send(records: Records, users: object[]): Promise<unknown> {
     const sources = { records, env: { clock: { wallMs: () => 0 } }, unusedSource: () => undefined };
-    const answer = await call([importRoute(sources, () => isUpgraded)], 'POST /api/v1/users/import', {
+    const answer = await call([importRoute(sources)], 'POST /api/v1/users/import', {
       body: { users },
     });
     return answer.status === 200 ? (await answer.items.next()).value : answer.status;
   }
 
-  it('stores nobody if one user is bad, or if an older node could not verify the hashes', async () => {
+  it('stores nobody if one user is bad', async () => {
     const records = new Records(undefined, SILENT);
     for (const bad of [user('a'), user('b\n'), user('€'.repeat(300)), user('b', 'x')])
       expect(await send(records, [user('a'), bad])).toBe(400);
-    expect(await send(records, [user('a')], false)).toBe(409);
     expect(records.stored.size).toBe(0);
   });
 

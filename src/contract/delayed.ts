@@ -41,7 +41,7 @@ export interface DelayedMessage extends DelayedId {
 
 /** A limit that is not set has this value. Only the room of the queues then bounds the messages. */
 export const NO_DELAYED_LIMIT = Number.MAX_SAFE_INTEGER;
-/** Without a limit, a tenant can always store this much. All replicas must decide alike, so a change needs a new range version. */
+/** Without a limit, a tenant can always store this much. All replicas must decide alike, so a change needs a new storage format. */
 export const DELAYED_GUARANTEE = { messages: 100_000, bytes: 64 * 1024 * 1024 } as const;
 
 export interface DelayedLimits {

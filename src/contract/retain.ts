@@ -167,7 +167,7 @@ function readFence(reader: ByteReader): RetainFence | undefined {
 
 /**
  * Writes a RETAIN_SET that clears a topic unless its message is later than `publishedAtMs`, which must be at least SKEW_MS.
- * The request is an empty late will of no client. Every replica from range version 9 on lets that yield to a later message.
+ * The request is an empty late will of no client. Every replica from storage format 9 on lets that yield to a later message.
  */
 export function writeClearUnlessLater(
   writer: ByteWriter,

@@ -84,9 +84,9 @@ export function writeKeySpace(writer: ByteWriter, keySpaceId: number): ByteWrite
   return writer.u8(KEY_SPACE).u53(keySpaceId);
 }
 
-/** Returns 0 if the frame names no key space. */
 export function readKeySpace(reader: ByteReader): number {
-  return reader.u8() === KEY_SPACE ? reader.u53() : 0;
+  reader.skip(1);
+  return reader.u53();
 }
 
 function writeHostRoute(writer: ByteWriter, route: HostRoute): void {

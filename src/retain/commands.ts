@@ -22,7 +22,7 @@ export function beginSet(writer: ByteWriter, { messagesMax, bytesMax }: RetainLi
   return writer.u8(RETAIN_COMMAND.SET).u53(messagesMax).u53(bytesMax);
 }
 
-/** Starts a SET_BATCH, from range version 15 on. It has the head of a SET. The body of RETAIN_BATCH follows [u8 STATUS for each]. */
+/** Starts a SET_BATCH, from storage format 15 on. It has the head of a SET. The body of RETAIN_BATCH follows [u8 STATUS for each]. */
 export function beginSetBatch(writer: ByteWriter, { messagesMax, bytesMax }: RetainLimits): ByteWriter {
   return writer.u8(RETAIN_COMMAND.SET_BATCH).u53(messagesMax).u53(bytesMax);
 }
@@ -51,7 +51,7 @@ export function writeAdd(
   writeRetain(writer, tenant, message, 0, undefined, fence);
 }
 
-/** WILL stores or deletes the will of an open connection (open-wills.ts), from range version 15 on. The body of RETAIN_WILL follows. */
+/** WILL stores or deletes the will of an open connection (open-wills.ts), from storage format 15 on. The body of RETAIN_WILL follows. */
 export function beginWill(writer: ByteWriter): ByteWriter {
   return writer.u8(RETAIN_COMMAND.WILL);
 }

@@ -34,7 +34,7 @@ interface Round {
   readonly responded: Set<number>;
 }
 
-/** This is added to the id of a check that includes ended connections. A host of the previous release only returns the id. */
+/** This is added to the id of a check that includes ended connections. */
 export const INCLUDES_ENDED = 2 ** 48;
 
 const ROUND_CHECKS_MAX = 1_000; // @tiny 1 2

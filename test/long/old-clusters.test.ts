@@ -3,21 +3,28 @@
  * in test/data/storage (write-data.test.ts). The nodes of 0.1.0 shared no sessions, and are in upgrade-first.test.ts.
  */
 import { expect, it } from 'vitest';
-import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
+import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../src/kv/replicated/records.js';
 import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { expectEntries, expectStored } from '../cluster/stored/contents.js';
 import { settings } from '../cluster/stored/data.js';
 import { expectFlow, makeHosts, unpackCluster } from '../cluster/stored/killed-cluster.js';
 import { useBrokers } from '../e2e/broker.js';
-import { expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
+import { type ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
-import { RELEASES } from './old-releases.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE, RELEASES } from './old-releases.js';
 
 const SET = await settings();
 /** CI opens the oldest cluster, which needs every conversion. The newest is upgraded in upgrade.test.ts. */
 const OLDEST = '0.2.0';
 
 const brokers = useBrokers();
+
+async function expectFormat(host: ClusterHost, version: number): Promise<void> {
+  await eventually(async () => {
+    const { ranges } = await host.ask<RangesReport>('GET', '/kv/ranges');
+    expect(new Set(ranges.map(({ level }) => level))).toEqual(new Set([version]));
+  });
+}
 
 for (const release of Object.keys(RELEASES).filter(release => release !== '0.1.0'))
   it(`a killed cluster of ${release} starts with all its data`, {
@@ -31,10 +38,7 @@ for (const release of Object.keys(RELEASES).filter(release => release !== '0.1.0
     await startAll(hosts);
     await expectWhole(hosts);
     await expectStored(c.broker, name, 0);
-    await eventually(async () => {
-      const { ranges } = await a.ask<RangesReport>('GET', '/kv/ranges');
-      expect(ranges.map(({ level }) => level)).toEqual(ranges.map(() => RANGE_VERSION));
-    });
+    await expectFormat(a, RANGE_VERSION);
     await expectReplicated(hosts);
     await expectStored(a.broker, name, 1);
     // The node that was behind is now needed for a majority, and serves from its own replicas.
@@ -42,3 +46,28 @@ for (const release of Object.keys(RELEASES).filter(release => release !== '0.1.0
     await expectFlow(c.broker, acknowledged);
     await expectEntries(c.dataDir, name);
   });
+
+it.skipIf(lacksCommit(PREVIOUS_RELEASE))(
+  'a node converts the ranges whose format upgrade the previous release has postponed, and can still be rolled back',
+  async () => {
+    const name = '0.9.0-cluster';
+    const hosts = await makeHosts(SET);
+    const [a, b, c] = hosts;
+    brokers.push(...hosts.map(({ broker }) => broker));
+    const acknowledged = await unpackCluster(hosts, name);
+    a.broker.cli = b.broker.cli = commandOf(PREVIOUS_RELEASE);
+    // The format upgrade waits for the absent member.
+    await startAll([a, b]);
+    await a.ask('POST', '/kv/balancers', { name: 'upgrade', running: false });
+    await expectFormat(a, RANGE_VERSION_MIN - 1);
+    await c.broker.start();
+    await expectFormat(a, RANGE_VERSION_MIN);
+    await expectStored(c.broker, name, 0);
+    await c.broker.stop();
+    c.broker.cli = a.broker.cli;
+    await c.broker.launch();
+    await expectReplicated(hosts);
+    await b.broker.kill9();
+    await expectFlow(c.broker, acknowledged);
+  },
+);

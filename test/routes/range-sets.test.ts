@@ -298,13 +298,3 @@ describe('a barrier in a cluster', () => {
     expect([isSeen, other.spans('t')]).toEqual([true, 'whole tenant']);
   });
 });
-
-describe('a store of 0.3.0 whose ranges are not converted', () => {
-  it('leaves every topic stored until it names its key space', () => {
-    node.lead(...THREE);
-    node.thread.ask(STORE_PEER, OP.ROUTES_STORED, writer => writer.u8(3));
-    expect(node.spans('other')).toBe('whole tenant');
-    node.nameKeySpace();
-    expect(node.spans('other')).toBeUndefined();
-  });
-});

@@ -179,7 +179,7 @@ export async function offerLogins(port: AdminPort): Promise<void> {
     });
     process.stderr.write(`To require logins, run "shoalmq chains set login users". ${effectText(counts)}\n`);
   } catch (error) {
-    // A tenant's key, an earlier release and a site with only files get no offer.
+    // A tenant's key and a site with only files get no offer.
     if (!(error instanceof ShoalError)) throw error;
   }
 }

@@ -92,7 +92,7 @@ async function recover(port: AdminPort, range: string, store: string, options: O
   if (options.yes) effects.forEach(print);
 }
 
-/** Returns undefined if the node refuses, as one of an older release does. The recovery then reports a wrong name. */
+/** Returns undefined if the node refuses. The recovery then reports a wrong name. */
 async function affectedBy(
   port: AdminPort,
   range: string,

@@ -84,7 +84,7 @@ const replicas = table<PublishedReplica>({
   read(buffer) {
     const found = ReplicaRecord.getRootAsReplicaRecord(buffer);
     const count = found.membersLength();
-    if (count > MEMBERS_MAX || found.sole()) return undefined;
+    if (count > MEMBERS_MAX) return undefined;
     const status: PublishedReplica = {
       epoch: found.epoch(),
       boundary: { start: bytesOf(found.startArray()), end: bytesOf(found.endArray()) },

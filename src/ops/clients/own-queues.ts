@@ -58,11 +58,6 @@ export async function readEntries(
   const slices = responses.flatMap(one => (one?.raw === undefined ? [] : { ...one.raw, next: one.next }));
   const [newest] = slices.sort((one, other) => other.endSeq - one.endSeq);
   if (newest !== undefined) return newest;
-  if (responses.some(one => one !== null))
-    throw new ClientsError(
-      'unavailable',
-      'only nodes of an earlier release store these messages; upgrade one of them',
-    );
   if (context.silent.length > 0) throw context.notFound('no node has these messages');
   return { entries: [], endSeq: 0 };
 }

@@ -9,7 +9,6 @@
  * | stored-messages.ts, expiries.ts | in a store: that a queue has taken it, or has lost it |
  * | store-reports.ts | the way from the stores to an mqtt thread, which publishes and records their events |
  */
-import { DEFAULT_EVENT_NAMES } from '../../base/event-names.js';
 import type { ClientEvent } from '../../contract/events.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { StoreReports } from './store-reports.js';
@@ -40,8 +39,7 @@ export class Events implements Hooks {
     const { names } = this.context.config.events;
     const named = events.filter(({ event }) => names.some(name => name === event));
     if (named.length > 0) this.webhook?.add(named);
-    // A subscriber chooses its events by topic, whereas a webhook's server may refuse a batch with an unknown event.
-    this.publish(DEFAULT_EVENT_NAMES.every(name => names.includes(name)) ? events : named);
+    this.publish(named);
   };
 
   open(): void {

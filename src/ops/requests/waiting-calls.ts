@@ -157,12 +157,7 @@ export class WaitingCalls {
     if (result.kind === 'deadline') return timedOut(request);
     if (result.kind !== 'ok')
       return unavailable(`no node with the mqtt module has answered (${result.detail}); ${MAY_HAVE_ARRIVED}`);
-    const { value } = result;
-    if (request.ignoreRetained && value.kind === 'answered' && value.response.retain)
-      return unavailable(
-        `a node of an older release has run the call, and cannot ignore retained messages; ${MAY_HAVE_ARRIVED}`,
-      );
-    return value;
+    return result.value;
   }
 }
 

@@ -148,11 +148,6 @@ epochSinceMs():number {
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
 }
 
-sole():boolean {
-  const offset = this.bb!.__offset(this.bb_pos, 40);
-  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
-}
-
 version():number {
   const offset = this.bb!.__offset(this.bb_pos, 42);
   return offset ? this.bb!.readUint8(this.bb_pos + offset) : 2;
@@ -302,10 +297,6 @@ static addEpochSinceMs(builder:flatbuffers.Builder, epochSinceMs:number) {
   builder.addFieldFloat64(17, epochSinceMs, 0.0);
 }
 
-static addSole(builder:flatbuffers.Builder, sole:boolean) {
-  builder.addFieldInt8(18, +sole, +false);
-}
-
 static addVersion(builder:flatbuffers.Builder, version:number) {
   builder.addFieldInt8(19, version, 2);
 }
@@ -331,7 +322,7 @@ static endReplicaRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, replica:number, leads:boolean, term:number, membersOffset:flatbuffers.Offset, membersAt:number, keySpaceId:number, isEmpty:boolean, changing:boolean, bytes:number, writesPerSecond:number, queriesPerSecond:number, queryMicros:number, fanOut:number, splitKeyOffset:flatbuffers.Offset, epochSinceMs:number, sole:boolean, version:number, catchingUp:boolean, restored:boolean, sessions:number, applyMicros:number):flatbuffers.Offset {
+static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, replica:number, leads:boolean, term:number, membersOffset:flatbuffers.Offset, membersAt:number, keySpaceId:number, isEmpty:boolean, changing:boolean, bytes:number, writesPerSecond:number, queriesPerSecond:number, queryMicros:number, fanOut:number, splitKeyOffset:flatbuffers.Offset, epochSinceMs:number, version:number, catchingUp:boolean, restored:boolean, sessions:number, applyMicros:number):flatbuffers.Offset {
   ReplicaRecord.startReplicaRecord(builder);
   ReplicaRecord.addEpoch(builder, epoch);
   ReplicaRecord.addStart(builder, startOffset);
@@ -351,7 +342,6 @@ static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffse
   ReplicaRecord.addFanOut(builder, fanOut);
   ReplicaRecord.addSplitKey(builder, splitKeyOffset);
   ReplicaRecord.addEpochSinceMs(builder, epochSinceMs);
-  ReplicaRecord.addSole(builder, sole);
   ReplicaRecord.addVersion(builder, version);
   ReplicaRecord.addCatchingUp(builder, catchingUp);
   ReplicaRecord.addRestored(builder, restored);

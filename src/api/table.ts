@@ -30,6 +30,7 @@
 
 import type { FeatureContext } from '../control/control.js';
 import type { Route } from '../control/route.js';
+import { archiveFeature } from '../ops/archive/feature.js';
 import { clientsFeature } from '../ops/clients/feature.js';
 import { monitorFeature } from '../ops/monitor/feature.js';
 import { featureRoutes } from '../ops/ops.js';
@@ -65,7 +66,7 @@ export async function routeTable(sources: ApiSources) {
   const { clients } = use(clientsFeature);
   const routes = [
     ...(await featureRoutes(sources.context)),
-    ...reloadRoutes(sources.reload),
+    ...reloadRoutes(sources.reload, use(archiveFeature)),
     ...sessionRoutes(sources.gate, env, sources.signOn),
     ...signOnRoutes(sources.signOn),
     ...dashboardRoutes(sources.dashboard),

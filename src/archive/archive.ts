@@ -32,6 +32,7 @@
  *   deletes a log whose Parquet file exists, so no message is recorded twice.
  * - A message's id begins with its timestamp and is unique in the cluster. Ids order the answers, and are their cursors.
  * - Timestamps and gaps are dates. Retention and deletions use cluster time, so a wrong clock deletes nothing early.
+ * - Lower limits delete files only after an operator has agreed to that.
  * - The archive deletes only files whose names it has chosen.
  */
 import type { MessageProperties } from '../clients/clients.js';
@@ -66,6 +67,8 @@ export interface Deletion {
 export interface TenantPlan {
   readonly tenant: string;
   readonly settings?: ArchiveSettings | undefined;
+  /** True if no operator has agreed that these settings delete files. */
+  readonly isUnconfirmed?: boolean | undefined;
   readonly deletion?: Deletion | undefined;
   /** The cluster time at which the tenant was deleted. An older folder belongs to the deleted tenant. */
   readonly erasedAtMs?: number | undefined;
@@ -141,4 +144,6 @@ export interface FolderStatus {
   readonly isDeleting: boolean;
   /** The reason why messages were dropped or a file could not be written, if that has happened recently. */
   readonly problem?: string | undefined;
+  /** The configured limits, if they are not in force because they would delete files. */
+  readonly unconfirmedLimits?: Retention | undefined;
 }

@@ -18,7 +18,7 @@ export interface NodeState {
   readonly problem?: string | undefined;
 }
 
-export function countText({ messages, isComplete }: Count): string {
+export function countText({ messages, isComplete }: Omit<Count, 'gaps'>): string {
   if (messages === 0 && !isComplete) return 'an unknown number of messages';
   const noun = messages === 1 ? 'message' : 'messages';
   return `${isComplete ? '' : 'at least '}${messages.toLocaleString('en-US')} ${noun}`;
@@ -35,6 +35,11 @@ export function isLower(
   present: Retention,
 ): boolean {
   return keepDays < present.keepDays || bytesMax < present.bytesMax;
+}
+
+/** Returns whether new limits need the operator's consent. Limits that are not lower delete nothing on a node that is missing. */
+export function needsConsent({ messages, isComplete }: Count, areLower: boolean): boolean {
+  return messages > 0 || (areLower && !isComplete);
 }
 
 /**

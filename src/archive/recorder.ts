@@ -44,6 +44,8 @@ export interface Batch {
   readonly number: number;
   /** Shared memory with the number of the last batch that any archive thread has taken, so that none is written twice. */
   readonly taken: Float64Array;
+  /** True if the recorder has known no earlier archive thread. */
+  readonly isOfNewRecorder?: boolean;
 }
 
 /** The archive thread's reply to a batch. It returns a buffer of the usual size for reuse. */
@@ -73,6 +75,7 @@ export class Recorder implements MessageRecorder, EventRecorder {
   private sentBatches = 0;
   private sentBytes = 0;
   private batches = 0;
+  private connections = 0;
   private view: RecordView | undefined;
   private tenants: string[] = [];
   private ends: number[] = [];
@@ -87,6 +90,7 @@ export class Recorder implements MessageRecorder, EventRecorder {
   /** Begins to send to a new archive thread, first the batches that its predecessor has not confirmed. */
   connect(send: (batch: Batch) => void, unconfirmedBytesMax: number): void {
     this.send = send;
+    this.connections++;
     this.unconfirmedBytesMax = unconfirmedBytesMax;
     this.sentBatches = this.sentBytes = 0;
     this.unconfirmed = this.unconfirmed.filter(
@@ -225,7 +229,11 @@ export class Recorder implements MessageRecorder, EventRecorder {
       const copy = records && this.allocate(records.length);
       records?.copy(copy!);
       this.sentBytes += batch.buffer?.byteLength ?? 0;
-      send({ ...batch, buffer: copy?.buffer as ArrayBuffer | undefined });
+      send({
+        ...batch,
+        buffer: copy?.buffer as ArrayBuffer | undefined,
+        isOfNewRecorder: this.connections === 1,
+      });
     }
   }
 }

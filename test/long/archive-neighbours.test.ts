@@ -70,18 +70,19 @@ it('a file that ends the archive thread costs only its own messages', async () =
   appendBlock(join(dir, `noisy/_${atMs}-0a0b0c0d.log`), 0, view.bytes.subarray(0, view.end));
   await broker.start();
   const api = new ApiClient(broker);
-  await recordingSince(api);
+  const fromMs = await recordingSince(api);
   const publisher = new SteadyPublisher([broker]);
   await publisher.more(20);
   await api.send('PUT /api/v1/archive?tenant=noisy', { filters: ['#'] });
   while (broker.log().split('0a0b0c0d.log').length <= 2) await publisher.more(20);
   await eventually(async () => {
     const { body } = await api.send('GET /api/v1/archive?tenant=noisy');
-    expect(body.items[0].nodes).toMatchObject([{ files: 0, problem: expect.stringContaining('damaged') }]);
+    expect(body.items[0].nodes).toMatchObject([{ files: 1, problem: expect.stringContaining('damaged') }]);
   });
   const found = await publisher.finish(api);
   const always = { fromMs: 0, toMs: Number.POSITIVE_INFINITY };
   expect(faultsOf(publisher.ledger, found, always)).toEqual([]);
+  await eventually(async () => expect((await findAll(api, { fromMs })).gaps).toEqual([]));
   expect((await findAll(api, { tenant: 'noisy' })).gaps).toContainEqual(
     expect.objectContaining({ reason: 'damaged' }),
   );

@@ -19,6 +19,8 @@ import { LATE_MS, Watermark } from './watermark.js';
 
 /** The logs are flushed this often. With the delay of a batch, a power cut loses well under ten seconds. */
 const FLUSH_MS = 4000;
+/** The recorders connect to a new thread within this time. */
+const RECONNECT_MS = 1500;
 /** A shutdown begins no conversion after this time. The next start converts the remaining logs. */
 const CLOSING_MS = 1000;
 const DAY_MS = 86_400_000;
@@ -54,6 +56,8 @@ export class NodeArchive {
   private readonly peerList: PeerList;
   private readonly lock: DirectoryLock;
   private readonly share: DiskShare;
+  /** The time around a death of the previous thread that has lost nothing. The recorders have kept their batches. */
+  private interruption: Gap | undefined;
   private plans = new Map<string, TenantPlan>();
   private flushedAtMs = performance.now();
   private hasNewMessages = false;
@@ -75,19 +79,28 @@ export class NodeArchive {
     );
     this.share = new DiskShare(dir, storeDir, this.folders);
     this.context = { ...options, logBytesMax: this.share.logBytesMax, guard: new FileGuard(options.guard) };
-    this.context.guard.current = '';
+    const { guard } = this.context;
+    const { hasDiedWithoutLoss } = guard;
+    guard.current = '';
+    guard.isWriting = true;
     this.peerList = new PeerList(dir);
     this.watermark = new Watermark(dir, options.dateMs);
     const { previous } = this.watermark;
-    const gap = this.watermark.gapBeforeStart(options.previousRunAtMs);
+    const before = this.watermark.gapBeforeStart(options.previousRunAtMs);
+    if (hasDiedWithoutLoss && previous !== undefined && before?.reason === 'crash')
+      this.interruption = before;
+    const gap = this.interruption === undefined ? before : undefined;
     for (const name of readdirSync(dir)) {
       const state = readState(join(dir, name));
       if (state === undefined) this.strays.add(name);
       if (state === undefined || folderNameOf(state.tenant) !== name) continue;
       const folder = this.openFolder(state, true);
       if (gap !== undefined) folder.addGap(gap);
-      folder.recover(this.view, gap?.reason === 'crash');
+      folder.recover(this.view, before?.reason === 'crash');
+      if (this.interruption !== undefined) folder.files.adoptUnflushed();
     }
+    this.noteSavedGaps();
+    guard.isWriting = false;
     // From here on, a crash must not look like the previous shutdown.
     // The date stays, because the mqtt threads may already have messages.
     if (previous !== undefined || this.folders.size === 0)
@@ -125,7 +138,13 @@ export class NodeArchive {
   }
 
   coverageOf({ coverage }: TenantFolder): Coverage {
-    return { ...coverage, gaps: [...coverage.gaps, ...this.watermark.lateGaps] };
+    const { interruption, watermark } = this;
+    const isCatchingUp =
+      interruption !== undefined && watermark.receivedUntilMs < interruption.toMs + RECONNECT_MS;
+    const late: Gap[] = isCatchingUp
+      ? [{ ...interruption, toMs: this.options.dateMs(), reason: 'overload' }]
+      : [];
+    return { ...coverage, gaps: [...coverage.gaps, ...watermark.lateGaps, ...late] };
   }
 
   /** `atMs` is the cluster time at which the mqtt threads were given the filters of these plans. */
@@ -134,14 +153,15 @@ export class NodeArchive {
     this.applyPlans();
     for (const [tenant, folder] of this.folders) {
       const plan = this.plans.get(tenant);
-      if (folder === this.folderOf(tenant)) folder.configure(plan?.settings, plan?.deletion, atMs);
+      if (folder === this.folderOf(tenant)) folder.configure(plan ?? {}, atMs);
     }
     this.maintain();
   }
 
   /** Deletes the folders of deleted tenants, and creates the missing ones. */
   private applyPlans(): void {
-    for (const { tenant, settings, deletion, erasedAtMs = 0 } of this.plans.values()) {
+    for (const plan of this.plans.values()) {
+      const { tenant, settings, erasedAtMs = 0 } = plan;
       const present = this.folders.get(tenant);
       if (present !== undefined && present !== this.folderOf(tenant) && present.erase())
         this.folders.delete(tenant);
@@ -162,7 +182,7 @@ export class NodeArchive {
       folder.recover(this.view, false);
       if (folder.files.all.some(({ serial }) => serial <= erasedAtMs)) folder.files.removeAll();
       // Batches that have arrived before the folder existed were discarded.
-      folder.configure(settings, deletion, nowMs);
+      folder.configure(plan, nowMs);
     }
   }
 
@@ -186,9 +206,17 @@ export class NodeArchive {
 
   private receive(port: MessagePort, batch: Batch): void {
     const { buffer, untilMs, isLast, number, taken } = batch;
+    const { interruption, context } = this;
+    if (interruption !== undefined && batch.isOfNewRecorder) {
+      // An mqtt thread may have died too while no archive thread could notice that.
+      this.interruption = undefined;
+      this.addGap({ ...interruption, toMs: interruption.toMs + RECONNECT_MS });
+    }
     if (number > taken[0]!) {
+      context.guard.isWriting = true;
       taken[0] = number;
       this.write(batch);
+      context.guard.isWriting = false;
     }
     if (isLast) this.watermark.sources.delete(port);
     else this.watermark.sources.set(port, untilMs);
@@ -266,7 +294,12 @@ export class NodeArchive {
       if (wasBusy) await nextTurn();
     }
     if (isDurable) this.watermark.advance(receivedUntilMs, hasNewMessages);
+    this.noteSavedGaps();
     return isDurable;
+  }
+
+  private noteSavedGaps(): void {
+    this.context.guard.hasUnsavedGaps = [...this.folders.values()].some(folder => !folder.isSaved);
   }
 
   private noteClockStep(): void {

@@ -93,7 +93,7 @@ export class ArchiveTasks {
 
   count(query: CountQuery & { readonly serialMax: number }) {
     return this.find(query, (folder, damaged) => {
-      const chosen = query.limits === undefined ? folder.files.all : folder.filesBeyond(query.limits);
+      const chosen = query.limits === undefined ? folder.files.all : folder.filesLostTo(query.limits);
       return this.search.count(folder.files, chosen, query, damaged);
     });
   }

@@ -64,6 +64,9 @@ export class TenantFiles {
   deletion: Deletion | undefined;
   /** True if the state and all new files have hidden names (file-names.ts). */
   isHidden: boolean;
+  /** The files of which the thread has died. They are not converted, but count as Parquet files do for the limits. */
+  readonly setAside = new Set<ArchiveFile>();
+  /** The logs that wait for their conversion, or are open. */
   private readonly logs = new Set<ArchiveFile>();
   private readonly guard: FileGuard;
   private openRows = 0;
@@ -109,7 +112,13 @@ export class TenantFiles {
   }
 
   get parquetFiles(): number {
-    return this.all.length - this.logs.size;
+    let files = this.all.length - this.logs.size;
+    for (const { isLog } of this.setAside) if (isLog) files--;
+    return files;
+  }
+
+  isWaitingLog(file: ArchiveFile): boolean {
+    return this.logs.has(file);
   }
 
   /**
@@ -138,6 +147,12 @@ export class TenantFiles {
       seen.add(key);
     }
     this.removeNamed(UNFINISHED);
+  }
+
+  /** Makes the next flush cover the logs that an earlier thread has written. */
+  adoptUnflushed(): void {
+    for (const log of this.logs) this.unflushed.add(log);
+    this.hasNewName ||= this.logs.size > 0;
   }
 
   private names(): string[] {
@@ -299,12 +314,14 @@ export class TenantFiles {
   private add(file: ArchiveFile): void {
     this.all.push(file);
     this.bytes += file.bytes;
-    if (file.isLog) this.logs.add(file);
+    if (this.guard.isFatal(fileNameOf(file))) this.setAside.add(file);
+    else if (file.isLog) this.logs.add(file);
   }
 
   private forget(file: ArchiveFile): void {
     this.bytes -= file.bytes;
     this.logs.delete(file);
+    this.setAside.delete(file);
     this.unflushed.delete(file);
     if (this.open === file) this.open = undefined;
   }

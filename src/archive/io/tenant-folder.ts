@@ -9,8 +9,10 @@ import {
   type Gap,
   type GapReason,
   type Retention,
+  type TenantPlan,
   type TimeRange,
 } from '../archive.js';
+import { isLower } from '../changes.js';
 import type { FileGuard } from '../file-guard.js';
 import { type Coverage, withGap } from '../gaps.js';
 import type { RecordView } from '../record.js';
@@ -54,6 +56,8 @@ export class TenantFolder {
   private problem: { readonly text: string; readonly untilMs: number } | undefined;
   /** The `atMs` of the last deletion that has been applied. */
   private deletedAtMs: number | undefined;
+  /** The configured settings, while their lower limits would delete files that nobody has agreed to lose. */
+  private unconfirmed: ArchiveSettings | undefined;
   private convertsFromMs = 0;
   /** The time of each file's last failed conversion. */
   private readonly failedAtMs = new WeakMap<ArchiveFile, number>();
@@ -72,7 +76,7 @@ export class TenantFolder {
   }
 
   get status(): FolderStatus {
-    const { files, problem, isRecording, recordedMessages, droppedMessages } = this;
+    const { files, isRecording, recordedMessages, droppedMessages, unconfirmed } = this;
     return {
       tenant: this.state.tenant,
       isRecording,
@@ -83,8 +87,25 @@ export class TenantFolder {
       recordedMessages,
       droppedMessages,
       isDeleting: files.withDeletedMessages.length > 0,
-      problem: problem !== undefined && this.context.nowMs() < problem.untilMs ? problem.text : undefined,
+      problem: this.deletionProblem ?? this.recentProblem,
+      unconfirmedLimits: unconfirmed && { keepDays: unconfirmed.keepDays, bytesMax: unconfirmed.bytesMax },
     };
+  }
+
+  get isSaved(): boolean {
+    return this.state === this.savedState;
+  }
+
+  private get recentProblem(): string | undefined {
+    const { problem } = this;
+    return problem !== undefined && this.context.nowMs() < problem.untilMs ? problem.text : undefined;
+  }
+
+  private get deletionProblem(): string | undefined {
+    const { files } = this;
+    const file = [...files.setAside].findLast(one => one.firstMs < files.deletedBeforeMs(one));
+    const date = file && new Date(file.lastMs + 1).toISOString();
+    return date && `a damaged file still has deleted messages; a deletion before ${date} removes all of it`;
   }
 
   /** Files that are older than the state count as recorded, but nothing is known about their completeness. */
@@ -118,15 +139,17 @@ export class TenantFolder {
     if (!isRead || this.files.parquetFiles < this.state.parquetFiles)
       this.addGap({ fromMs: 0, toMs, reason: 'damaged' });
     this.save();
+    const { all, setAside } = this.files;
+    if (setAside.size > 0) this.report(gapText({ reason: 'damaged' }));
     // The other tenants catch up before this one can end the thread again.
-    if (this.files.all.some(file => this.context.guard.isSuspect(fileNameOf(file))))
+    if (all.some(file => !setAside.has(file) && this.context.guard.isSuspect(fileNameOf(file))))
       this.convertsFromMs = this.context.nowMs() + RETRY_MS;
   }
 
   /** The mqtt threads have had the settings since `atMs`. Without settings, the recording ends and the last limits stay. */
-  configure(given: ArchiveSettings | undefined, deletion: Deletion | undefined, atMs: number): void {
+  configure({ settings: given, deletion, isUnconfirmed }: Partial<TenantPlan>, atMs: number): void {
     const { state } = this;
-    const settings = given ?? { ...state.settings, filters: [] };
+    const settings = this.withoutUnconfirmedLoss(given ?? { ...state.settings, filters: [] }, isUnconfirmed);
     const { filters } = settings;
     if (JSON.stringify(settings) !== JSON.stringify(state.settings)) this.state = { ...state, settings };
     if (JSON.stringify(filters) !== JSON.stringify(state.periods.at(-1)?.filters)) {
@@ -135,6 +158,25 @@ export class TenantFolder {
     }
     this.applyDeletion(deletion);
     this.save();
+  }
+
+  /** Keeps the higher of the present and the new limits if the new ones would delete files, and nobody has agreed to that. */
+  private withoutUnconfirmedLoss(settings: ArchiveSettings, isUnconfirmed = false): ArchiveSettings {
+    const present = this.state.settings;
+    const lost = isUnconfirmed && isLower(settings, present) ? this.filesLostTo(settings) : [];
+    const { keepDays, bytesMax } = settings;
+    if (lost.length > 0 && this.unconfirmed === undefined)
+      this.context.warn(
+        { tenant: this.state.tenant, keepDays, bytesMax, files: lost.length },
+        'the archive keeps its earlier limits, because the configured ones would delete files; "shoalmq reload" counts their messages',
+      );
+    this.unconfirmed = lost.length > 0 ? settings : undefined;
+    if (lost.length === 0) return settings;
+    return {
+      ...settings,
+      keepDays: Math.max(keepDays, present.keepDays),
+      bytesMax: Math.max(bytesMax, present.bytesMax),
+    };
   }
 
   private applyDeletion(deletion: Deletion | undefined): void {
@@ -180,10 +222,11 @@ export class TenantFolder {
   }
 
   private get hasFault(): boolean {
-    return (this.status.problem ?? DELETED_EARLY) !== DELETED_EARLY;
+    return (this.recentProblem ?? DELETED_EARLY) !== DELETED_EARLY;
   }
 
   addGap(gap: Gap): void {
+    this.context.guard.hasUnsavedGaps = true;
     this.state = { ...this.state, gaps: withGap(this.state.gaps, gap) };
   }
 
@@ -209,10 +252,17 @@ export class TenantFolder {
     if (files.open !== undefined && this.mustClose(files.open, context.nowMs())) files.open = undefined;
     this.delete(this.filesBeyond(this.state.settings));
     this.delete(files.withDeletedMessages.filter(file => file.lastMs < files.deletedBeforeMs(file)));
+    if (this.unconfirmed === undefined) return;
+    const settings = this.withoutUnconfirmedLoss(this.unconfirmed, true);
+    if (this.unconfirmed === undefined) this.state = { ...this.state, settings };
   }
 
-  /** Returns the files that would be deleted now under these limits. */
-  filesBeyond(limits: Retention): ArchiveFile[] {
+  /** Returns the files that other limits would delete now, and that the present ones keep. */
+  filesLostTo(limits: Retention): ArchiveFile[] {
+    return this.filesBeyond(limits).slice(this.filesBeyond(this.state.settings).length);
+  }
+
+  private filesBeyond(limits: Retention): ArchiveFile[] {
     const { files, context } = this;
     const nowMs = context.nowMs();
     let bytes = files.bytes - files.logBytes;
@@ -223,9 +273,10 @@ export class TenantFolder {
       const closedAtMs =
         file.serial + Math.max(context.logAgeMs, Math.min(file.lastMs - file.firstMs, DAY_MS));
       const isExpired = nowMs - closedAtMs > limits.keepDays * DAY_MS;
-      if (!isExpired && (file.isLog || bytes <= bytesMax)) break;
+      const isWaiting = files.isWaitingLog(file);
+      if (!isExpired && (isWaiting || bytes <= bytesMax)) break;
       removed.push(file);
-      if (!file.isLog) bytes -= file.bytes;
+      if (!isWaiting) bytes -= file.bytes;
     }
     return removed;
   }
@@ -240,7 +291,7 @@ export class TenantFolder {
   /** Deletes the oldest file to make room for other data, and returns whether it could. */
   giveWay(): boolean {
     if (this.files.all.length === 0) return false;
-    if (this.status.problem === undefined) this.report(DELETED_EARLY);
+    if (this.recentProblem === undefined) this.report(DELETED_EARLY);
     return this.delete(this.files.all.slice(0, 1));
   }
 
@@ -263,7 +314,7 @@ export class TenantFolder {
     const { files } = this;
     if (this.context.nowMs() < this.convertsFromMs) return undefined;
     const failedAtMs = (file: ArchiveFile): number => this.failedAtMs.get(file) ?? 0;
-    const all = [...files.withDeletedMessages, ...files.closedLogs];
+    const all = [...files.withDeletedMessages, ...files.closedLogs].filter(file => !files.setAside.has(file));
     return all.sort((one, other) => failedAtMs(one) - failedAtMs(other))[0];
   }
 
@@ -333,7 +384,7 @@ export class TenantFolder {
 
   /** Notes a problem for the status. A lasting problem is logged once a minute. */
   private report(text: string, err?: unknown): void {
-    if (this.status.problem === text) return;
+    if (this.recentProblem === text) return;
     const isQuiet = this.hasFault;
     this.problem = { text, untilMs: isQuiet ? this.problem!.untilMs : this.context.nowMs() + PROBLEM_MS };
     const fields = { tenant: this.state.tenant, folder: this.files.folder, err: err && String(err) };

@@ -2,7 +2,7 @@
 import { type Command, InvalidArgumentError } from 'commander';
 import type { InputOf } from '../../api/calls.js';
 import { type AdminPort, call } from '../../api/io/client.js';
-import { countText, isLower } from '../../archive/changes.js';
+import { countText, isLower, needsConsent } from '../../archive/changes.js';
 import { doubtAbout, leftText, NOT_REPLICATED, pendingText } from '../../archive/words.js';
 import { ShoalError } from '../../base/errors.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
@@ -128,9 +128,10 @@ async function turnOn(requests: TenantRequests, added: string[], options: Settin
   const limits = { keepDays: options.days, bytesMax: options.size };
   const loss = isLower(limits, present) ? await countLoss(requests, options, limits) : NO_LOSS;
   if (options.dryRun) return printLoss(options, loss);
-  const isLoss = loss.messages > 0 || !loss.isComplete;
+  const isLoss = needsConsent(loss, true);
   if (isLoss) await confirmLoss(options, 'the archived messages beyond the new limits', loss);
-  const pending = await change(requests, options, present, { filters, ...limits });
+  const force = isLoss || options.yes;
+  const pending = await change(requests, options, present, { filters, ...limits, force });
   if (isLoss && pending.length === 0) complain(`the lower limits have deleted ${countText(loss)}`);
   warn(`${NOT_REPLICATED} docs/sinks.md describes sinks.`);
 }

@@ -1,31 +1,50 @@
 import type { Command } from 'commander';
+import type { ResultOf } from '../../api/calls.js';
 import { call } from '../../api/io/client.js';
+import { countText } from '../../archive/changes.js';
+import { ShoalError } from '../../base/errors.js';
+import { quote } from '../../clients/words.js';
 import { isAgreedAtConnect } from '../../config/agreed.js';
-import type { ReloadReport } from '../../config/reload.js';
+import { clean } from '../../control/finding.js';
 import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
 
 const HELP = `
   $ shoalmq reload --config shoalmq.yaml
 
 The node reads the file with which it was started; --config only finds the node. SIGHUP has the same effect.
-Each node of a cluster is reloaded by itself. A file with a mistake changes nothing, and the command exits with 1.`;
+Each node of a cluster is reloaded by itself. A file with a mistake changes nothing, and the command exits with 1.
+If lower limits of the archive would delete messages, the node counts them, and keeps the earlier limits until you pass --force.`;
 
 /** Defines the command `shoalmq reload`. */
 export function addReloadCommand(program: Command): void {
   withNodeOptions(
     program.command('reload').description("apply the changes of a running node's configuration file"),
   )
+    .option('--force', 'accept that lower limits of the archive delete messages')
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)
-    .action(async (options: NodeRequestOptions & { json?: true }) =>
-      printReport(options, await call(portOf(options), 'POST /api/v1/config/reload'), reportText),
-    );
+    .action(async (options: NodeRequestOptions & { json?: true; force?: true }) => {
+      const { force } = options;
+      const report = await call(portOf(options), 'POST /api/v1/config/reload', { force });
+      printReport(options, report, () => reportText(report, force));
+      if (force || report.archiveLosses === undefined) return;
+      throw new ShoalError('SHOAL_ADMIN_REFUSED', 'the archive keeps its earlier limits', {
+        remedy: 'To delete these messages, add --force. To keep them, raise the limits in the file again.',
+      });
+    });
 }
 
-function reportText({ applied, needRestart }: ReloadReport): string {
+function reportText(
+  { applied, needRestart, archiveLosses = [] }: ResultOf<'POST /api/v1/config/reload'>,
+  isForced = false,
+): string {
   const lines = [
     ...applied.map(key => `applied        ${key}`),
     ...needRestart.map(key => `needs restart  ${key}`),
+    ...archiveLosses.map(
+      loss =>
+        `${isForced ? 'deleted      ' : 'would delete '}  ${countText(loss)} in the archive of tenant ${clean(quote(loss.tenant))}`,
+    ),
   ];
   const agreed = applied.filter(isAgreedAtConnect);
   if (agreed.length > 0)

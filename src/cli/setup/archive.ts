@@ -93,10 +93,13 @@ export const ARCHIVES: Kind<Settings, z.output<z.ZodObject<typeof archiveSection
         // The cluster refuses this filter until it has upgraded its format.
         if (body.filters.includes(EVENTS_FILTER))
           await call(port, `PUT ${PATH}`, { tenant, body, dryRun: true });
+        const loss = row && (await lossOf(context, tenant, row, body));
+        const accepted = loss === undefined ? body : { ...body, force: true };
         return {
           details,
-          loss: row && (await lossOf(context, tenant, row, body)),
-          make: () => call(port, `PUT ${PATH}`, { tenant, body, ifMatch: row?.version ?? NO_VERSION }),
+          loss,
+          make: () =>
+            call(port, `PUT ${PATH}`, { tenant, body: accepted, ifMatch: row?.version ?? NO_VERSION }),
         };
       },
       prune: ({ tenant, value, version }) =>

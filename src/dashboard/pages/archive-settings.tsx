@@ -2,7 +2,14 @@
 import type { VNode } from 'preact';
 import { useRef } from 'preact/hooks';
 import type { InputOf } from '../../api/calls.js';
-import { awaitPending, type Count, countText, isLower, uncountedText } from '../../archive/changes.js';
+import {
+  awaitPending,
+  type Count,
+  countText,
+  isLower,
+  needsConsent,
+  uncountedText,
+} from '../../archive/changes.js';
 import { localText } from '../../archive/io/dates.js';
 import { parseTime } from '../../archive/io/typed-times.js';
 import { pastDateOf } from '../../archive/ranges.js';
@@ -138,9 +145,8 @@ export function Settings({ archive, onChange }: ChangeProps): VNode {
     values.filters!.split(/\r?\n/).flatMap(line => (filters.includes(line) ? line : line.trim() || []));
   const warningFor = async (values: Values) => {
     const limits = limitsIn(values);
-    const found =
-      isLower(limits, archive) && (await call('GET /api/v1/archive/count', { tenant, ...limits }));
-    loss.current = found && (found.messages > 0 || !found.isComplete) ? found : undefined;
+    const found = await call('GET /api/v1/archive/count', { tenant, ...limits });
+    loss.current = needsConsent(found, isLower(limits, archive)) ? found : undefined;
     const [doubt] = filtersIn(values).flatMap(one => (filters.includes(one) ? [] : (doubtAbout(one) ?? [])));
     const warnings = [
       doubt && `${visible(doubt)}. Write each filter on its own line, unless your topics do have this name.`,
@@ -149,7 +155,7 @@ export function Settings({ archive, onChange }: ChangeProps): VNode {
     return warnings.filter(Boolean).join(' ');
   };
   const save = async (values: Values, ifMatch: string | undefined) => {
-    const body = { filters: filtersIn(values), ...limitsIn(values) };
+    const body = { filters: filtersIn(values), ...limitsIn(values), force: loss.current !== undefined };
     const confirmation = await saveSettings(tenant, body, ifMatch, loss.current);
     onChange();
     return confirmation;

@@ -1,18 +1,25 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ArchiveSettings, FolderStatus } from '../../archive/archive.js';
+import type { ArchiveSettings, FolderStatus, Retention } from '../../archive/archive.js';
 import { DELETED_EARLY } from '../../archive/archive.js';
-import type { NodeState } from '../../archive/changes.js';
+import {
+  type Count,
+  countText,
+  isLower,
+  type NodeState,
+  needsConsent,
+  uncountedText,
+} from '../../archive/changes.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
 import { bytesText } from '../../base/units.js';
 import { quote } from '../../clients/words.js';
 import type { FeatureContext } from '../../control/control.js';
-import { clean, type Finding, note, wrong } from '../../control/finding.js';
+import { clean, type Finding, list, note, wrong } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
 import { ok, type Response, refusal } from '../../control/response.js';
 import { DELIVERIES_VERSION } from '../../kv/replicated/records.js';
 import type { Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
-import { versionOf } from '../../records/versions.js';
+import { requireVersion, versionOf } from '../../records/versions.js';
 import { tenantIn } from '../clients/request-context.js';
 import { hasFormat } from '../records/format.js';
 import { ARCHIVE, type ArchiveRecord, settingsInFile } from './record.js';
@@ -123,16 +130,24 @@ export interface SettingsChange {
   readonly filters?: readonly string[] | undefined;
   readonly keepDays?: number | undefined;
   readonly bytesMax?: number | undefined;
+  /** Accepts that the limits delete messages. */
+  readonly force?: boolean | undefined;
 }
 
-/** Changes the given settings. A caller that is bound to its tenant cannot take more of the shared disks. */
+export interface ChangeRequest {
+  /** A caller that is bound to its tenant cannot take more of the shared disks. */
+  readonly isBound: boolean;
+  readonly ifMatch: string | undefined;
+  readonly isDryRun: boolean;
+  countLoss(limits: Retention): Promise<Response<Count>>;
+}
+
+/** Changes the given settings. */
 export async function changeSettings(
   sources: ArchiveSources,
   tenant: string,
   change: SettingsChange,
-  isBound: boolean,
-  ifMatch?: string,
-  isDryRun = false,
+  { isBound, ifMatch, isDryRun, countLoss }: ChangeRequest,
 ): Promise<Response<TenantReport & Pending>> {
   const { context, records, stored } = sources;
   if (settingsInFile(context.config).has(tenant))
@@ -149,6 +164,20 @@ export async function changeSettings(
   if (isBound && (change.bytesMax ?? 0) > allowedBytes)
     return refusal(403, `only a key for all tenants can raise bytesMax above ${bytesText(allowedBytes)}`);
   if (isDryRun) return ok({ ...(await reportArchive(sources, tenant)).items[0]!, pending: [] });
+  if (!change.force) {
+    const present = settingsOf(sources, tenant);
+    const { keepDays = present.keepDays, bytesMax = present.bytesMax } = change;
+    // Even unchanged limits can delete files that a node has kept under those of its configuration.
+    const { status, body: loss } = await countLoss({ keepDays, bytesMax });
+    if ('error' in loss) return refusal(status, loss.error);
+    if (needsConsent(loss, isLower(change, present))) {
+      requireVersion(ARCHIVE, await records.getLatest(ARCHIVE, tenant), ifMatch);
+      return refusal(
+        409,
+        `nothing was changed, because these limits would delete ${countText(loss)}.${uncountedText(loss)} Raise them, or accept that with "shoalmq archive on --yes" ("force": true)`,
+      );
+    }
+  }
   const changedAtMs = await update(
     sources,
     tenant,
@@ -248,7 +277,16 @@ export async function archiveFindings({ service }: ArchiveSources): Promise<Find
   const { responses } = await service.status.requestAll({});
   const remedy =
     'MQTT clients are not affected. Free some space, set archive.dir to a writable directory on a faster or larger disk, or record fewer topics.';
-  return responses.flatMap(({ name, value: { problem, folders } }) => {
+  const unapplied = responses.flatMap(({ name, value: { folders } }) => {
+    const tenants = folders.flatMap(({ tenant, unconfirmedLimits }) =>
+      unconfirmedLimits ? quote(tenant) : [],
+    );
+    const what = `the archive of node ${name} keeps its earlier limits for tenant ${list(tenants)}, because the configured ones would delete messages`;
+    const consent =
+      'On that node, "shoalmq reload" counts the messages, and "shoalmq reload --force" deletes them. Or raise the limits again.';
+    return tenants.length === 0 ? [] : { ...note(clean(what), consent), node: name };
+  });
+  const lacking = responses.flatMap(({ name, value: { problem, folders } }) => {
     const troubled = folders.filter(folder => folder.problem !== undefined);
     const first = troubled.find(folder => folder.problem !== DELETED_EARLY) ?? troubled[0];
     const cause = problem ?? (first && `${first.problem}, for tenant ${quote(first.tenant)}`);
@@ -256,4 +294,5 @@ export async function archiveFindings({ service }: ArchiveSources): Promise<Find
     const kind = problem === undefined && first?.problem === DELETED_EARLY ? note : wrong;
     return { ...kind(clean(`the archive of node ${name} lacks messages: ${cause}`), remedy), node: name };
   });
+  return [...lacking, ...unapplied];
 }

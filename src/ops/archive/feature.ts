@@ -7,7 +7,9 @@
  * | runner.ts, thread.ts, recorder-link.ts | the archive thread, and its connections to the threads that record |
  * | service.ts, queries.ts, turns.ts | the answers of one node, their merging, and the tenants' shares of the queries |
  * | commands.ts | the changes of settings, the deletions, the report and its findings |
+ * | unconfirmed-limits.ts | the consent to lower limits in the configuration file |
  */
+import { isDeepStrictEqual } from 'node:util';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { prefixOf, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
@@ -33,6 +35,8 @@ export class Archive implements Hooks {
   /** The records by tenant. */
   readonly stored = new Map<string, ArchiveRecord>();
   private readonly deleting = new Set<string>();
+  /** The tenants whose limits the configuration file has changed, also by no longer naming them. */
+  private readonly unconfirmed = new Set<string>();
   private isStarted = false;
 
   constructor(context: FeatureContext) {
@@ -42,6 +46,8 @@ export class Archive implements Hooks {
     this.runner = new ArchiveRunner(context);
     this.service = serveArchive(context, this.runner, stored);
     this.records.watch(ARCHIVE, (key, record) => {
+      if (record !== undefined && !isDeepStrictEqual(record.settings, stored.get(record.tenant)?.settings))
+        this.unconfirmed.delete(record.tenant);
       if (record === undefined) stored.delete(key.slice(prefixOf(ARCHIVE).length));
       else stored.set(record.tenant, record);
       if (this.isStarted) this.reload();
@@ -70,8 +76,14 @@ export class Archive implements Hooks {
     return this.runner.checkLock();
   }
 
-  reload(): void {
-    this.runner.configure(plansOf(this.stored.values(), settingsInFile(this.context.config), this.deleting));
+  /** The tenants in `confirmed` get their configured limits even if those delete files. */
+  reload(confirmed: readonly string[] = []): void {
+    const { stored, deleting, unconfirmed } = this;
+    const inFile = settingsInFile(this.context.config);
+    // An embedded broker has no reload that could confirm them.
+    if (!this.context.node.isEmbedded) for (const tenant of inFile.keys()) unconfirmed.add(tenant);
+    for (const tenant of confirmed) unconfirmed.delete(tenant);
+    this.runner.configure(plansOf(stored.values(), inFile, deleting, unconfirmed));
   }
 
   close(): Promise<void> {

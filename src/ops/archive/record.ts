@@ -41,10 +41,12 @@ export function plansOf(
   records: Iterable<ArchiveRecord>,
   inFile: ReadonlyMap<string, ArchiveSettings>,
   deleting: Iterable<string>,
+  unconfirmed: Iterable<string>,
 ): TenantPlan[] {
   const plans = new Map<string, TenantPlan>();
   for (const record of records) plans.set(record.tenant, record);
   for (const [tenant, settings] of inFile) plans.set(tenant, { ...plans.get(tenant), tenant, settings });
+  for (const tenant of unconfirmed) plans.set(tenant, { ...plans.get(tenant), tenant, isUnconfirmed: true });
   for (const tenant of deleting) plans.set(tenant, { tenant, erasedAtMs: Number.MAX_SAFE_INTEGER });
   return [...plans.values()];
 }

@@ -55,6 +55,12 @@ const tenantReport = model('ArchiveTenant', {
         .optional()
         .describe('Whether the node has the latest change. It is present if the request names a tenant.'),
       problem: z.string().optional(),
+      unconfirmedLimits: z
+        .object({ keepDays: z.number(), bytesMax: z.number() })
+        .optional()
+        .describe(
+          'Lower limits from the configuration that would delete messages. A reload with `force` applies them.',
+        ),
     }),
   ),
 });
@@ -62,7 +68,7 @@ const tenantReport = model('ArchiveTenant', {
 export function archiveRoutes(sources: ArchiveSources) {
   const turns = new QueryTurns();
   return [
-    ...settingsRoutes(sources),
+    ...settingsRoutes(sources, turns),
     ...pageRoutes(sources, turns),
     seriesRoute(sources, turns),
     countRoute(sources, turns),
@@ -70,7 +76,7 @@ export function archiveRoutes(sources: ArchiveSources) {
   ];
 }
 
-function settingsRoutes(sources: ArchiveSources) {
+function settingsRoutes(sources: ArchiveSources, turns: QueryTurns) {
   return [
     route({
       ...VIEWING,
@@ -98,6 +104,10 @@ function settingsRoutes(sources: ArchiveSources) {
           .describe('An empty list ends the recording, and keeps the files.'),
         keepDays: archiveKeys.keepDays.optional(),
         bytesMax: archiveKeys.bytesMax.optional().describe('The limit on each node.'),
+        force: z
+          .boolean()
+          .optional()
+          .describe('Accept that the limits delete messages. Otherwise status 409 counts them.'),
       }),
       query: z.object({
         dryRun: z
@@ -107,15 +117,18 @@ function settingsRoutes(sources: ArchiveSources) {
       }),
       response: tenantReport.extend({ pending }),
       isVersioned: true,
-      handle: ({ body, query, tenant, caller, ifMatch }) =>
-        changeSettings(
-          sources,
-          tenantIn({ tenant }),
-          body,
-          caller?.tenant !== undefined,
+      handle({ body, query, tenant, caller, ifMatch, signal }) {
+        const all = { fromMs: 0, toMs: DATE_MAX, ...known(sources, tenant) };
+        return changeSettings(sources, all.tenant, body, {
+          isBound: caller?.tenant !== undefined,
           ifMatch,
-          query.dryRun,
-        ),
+          isDryRun: query.dryRun,
+          countLoss: limits =>
+            turns.run(all.tenant, signal, () =>
+              countMessages(sources.service, sources.context, { ...all, limits }, signal),
+            ),
+        });
+      },
     }),
     route({
       ...CHANGING,

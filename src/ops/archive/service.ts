@@ -160,7 +160,7 @@ async function statusOf(
 }
 
 /** Resolves to undefined if the archive thread fails or takes longer. The runner logs a failure of the thread. */
-function inTime<Value>(task: Promise<Value>, ms: number): Promise<Value | undefined> {
+export function inTime<Value>(task: Promise<Value>, ms: number): Promise<Value | undefined> {
   return new Promise(resolve => {
     const timer = setTimeout(resolve, ms, undefined);
     void task.then(resolve, () => resolve(undefined)).then(() => clearTimeout(timer));

@@ -157,7 +157,7 @@ export class TestNode {
     return this.nowMs + this.aheadMs;
   }
 
-  start(previousRunAtMs = 0): void {
+  start(previousRunAtMs = 0, recorders: readonly Recorder[] = []): void {
     const { isShared = false, threads = 1, unconfirmedBytesMax = 32 * MIB } = this.options;
     this.archive = new NodeArchive({
       dir: this.dir,
@@ -173,7 +173,7 @@ export class TestNode {
     this.isRunning = true;
     this.threads = Array.from(
       { length: threads },
-      () => new TestThread(new Recorder(() => this.dateMs, this.random)),
+      (_, at) => new TestThread(recorders[at] ?? new Recorder(() => this.dateMs, this.random)),
     );
     for (const thread of this.threads) thread.connect(this.archive, unconfirmedBytesMax);
     this.configure(this.plans);
@@ -264,6 +264,21 @@ export class TestNode {
     await this.stop();
     this.dir = copy;
     this.nowMs += 5 * SECOND_MS;
+  }
+
+  /** Ends only the archive thread abruptly, calls `meanwhile`, and starts another one on a copy of the files. */
+  async killThread(meanwhile: () => void, keepsRecorders: boolean): Promise<void> {
+    const { archive, threads, options } = this;
+    const shared = Buffer.from(options.guard!.current);
+    const [noted, copy] = [Buffer.from(shared), join(temporaryFolder(), 'archive')];
+    cpSync(this.dir, copy, { recursive: true });
+    for (const thread of threads) await thread.cut();
+    await archive.close();
+    noted.copy(shared);
+    this.dir = copy;
+    meanwhile();
+    this.nowMs += SECOND_MS;
+    this.start(this.nowMs, keepsRecorders ? threads.map(({ recorder }) => recorder) : []);
   }
 
   ledgerOf(tenant = TENANT): Entry[] {

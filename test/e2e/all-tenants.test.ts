@@ -1,4 +1,5 @@
 /** One sink and one set of rules for all tenants, and commands that find a device's tenant. */
+import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { runInProcess } from '../cli/in-process.js';
 import { freePort } from './broker.js';
@@ -20,7 +21,7 @@ async function start(more: object = {}) {
   const broker = new FileBroker();
   const users = ['early', 'late', 'later'].flatMap(tenant => [`${tenant}/ann`, `${tenant}/bob`]);
   const auth = { passwordFile: broker.file('passwords', passwordsOf(...users)) };
-  await broker.write({ listeners: { tcp: { port } }, auth, ...more }).start();
+  await broker.write({ listeners: { tcp: { port }, ws: { enabled: false } }, auth, ...more }).start();
   return {
     broker,
     api: broker.api,
@@ -134,4 +135,24 @@ it('rules, configured sinks and the commands about one device cover all tenants'
   const bound = await api.newKey('early', 'viewer', 'early');
   for (const [id, items] of Object.entries({ ann: ['early'], bob: [] }))
     expect((await bound.send(`GET /api/v1/devices/${id}/tenants`)).body.items).toEqual(items);
+});
+
+it('a restore brings the rules, the sink and the backlog of every tenant', { tags: 'long' }, async () => {
+  const [original, copy] = await Promise.all([start(), start()]);
+  const settings = { ...target.settings('restored'), topics, allTenants: true };
+  await define(original.broker, 'PUT /bridges/restored', { settings: { ...settings, paused: true } });
+  await original.run('acl set --all-tenants', 'deny all private');
+  for (const user of ['early/ann', 'late/ann'])
+    await (await original.client(user)).publish('up/1', 'before', { qos: 1 });
+  const file = join(original.broker.folder, 'backup');
+  expect(await original.api.run('backup', file)).toMatchObject({ code: 0 });
+  expect(await copy.api.run('restore', file)).toMatchObject({ code: 0 });
+
+  // This tenant is new, and comes while the sink is still paused.
+  const newcomer = await copy.client('later/ann');
+  expect(await newcomer.publish('private', 'x', { qos: 1 })).toBe(DENIED);
+  await newcomer.publish('up/1', 'after', { qos: 1 });
+  expect(await target.read('restored')).toEqual([]);
+  expect(await copy.run('bridges resume restored')).toMatchObject({ code: 0 });
+  await expectWritten('restored', 'early before', 'late before', 'later after');
 });

@@ -1,8 +1,9 @@
 /** The events of commands and the timeline on one real node. test/cluster/command-ledger.test.ts adds failures. */
 import { expect, it } from 'vitest';
 import { ApiClient } from './api-client.js';
-import { useBroker } from './broker.js';
+import { freePort, useBroker } from './broker.js';
 import { connect, sleep } from './client/client.js';
+import { at, FileBroker } from './config-file.js';
 import { eventually } from './deadline.js';
 
 const TRACKER = { version: 4, clientId: 'tracker/17', clean: false } as const;
@@ -52,4 +53,43 @@ it('tells a backend, and only the own tenant, what became of commands, also acro
   expect(JSON.stringify((await api.send('PUT /api/v1/archive', { filters: ['$SYS/#'] })).body)).toContain(
     '$SYS/brokers/#',
   );
+});
+
+it('follows the topics that a reload adds, and names a gap for those that it removes', {
+  tags: 'long',
+}, async () => {
+  const port = await freePort();
+  const node = new FileBroker();
+  const configOf = (...deliveryTopics: string[]) => ({
+    listeners: { tcp: { port } },
+    archive: { filters: ['$SYS/brokers/#'] },
+    events: { deliveryTopics },
+  });
+  await node.write(configOf()).start();
+  const follow = async (...topics: string[]) =>
+    expect((await node.reload(configOf(...topics))).status).toBe(200);
+  const send = (topic: string, properties = {}) =>
+    node.api.send('POST /api/v1/publish', { topic, payload: 'x', qos: 1, properties });
+  const expectStates = (expected: Record<string, string>) =>
+    eventually(async () => {
+      const { items } = (
+        await node.api.send(`GET /api/v1/archive/timeline?clientId=${encodeURIComponent(TRACKER.clientId)}`)
+      ).body;
+      const states = items.flatMap(({ topic, state, reason = state, gaps }) =>
+        topic ? [[topic, gaps?.[0].reason ?? reason]] : [],
+      );
+      expect(Object.fromEntries(states)).toEqual(expected);
+    });
+  const first = await connect(at(port), TRACKER);
+  await first.subscribe('#', { qos: 1 });
+  await first.disconnect();
+
+  await send('kept/early');
+  await send('kept/expires', { messageExpiryInterval: 1 });
+  await follow('kept/#', 'removed');
+  await send('removed');
+  await expectStates({ 'kept/early': 'waiting', 'kept/expires': 'expired', removed: 'waiting' });
+  await follow('kept/#');
+  await (await connect(at(port), TRACKER)).receiveTexts(2);
+  await expectStates({ 'kept/early': 'delivered', 'kept/expires': 'expired', removed: 'unreported' });
 });

@@ -3,9 +3,9 @@
  * (contract/deliveries.ts). The command and the dashboard read it with this file, which therefore also runs in a browser.
  */
 import type { UndeliveredReason } from '../contract/deliveries.js';
-import type { ClusterGap, TimeRange } from './archive.js';
+import type { ArchivedMessage, ClusterGap, TimeRange } from './archive.js';
 import { inWholeSeconds, joinGaps } from './joined-gaps.js';
-import { type Completeness, collectPages, type PageReader } from './pages.js';
+import type { Completeness, PageReader } from './pages.js';
 
 export const COMMAND_STATES = ['unknown', 'waiting', 'undelivered', 'delivered'] as const;
 
@@ -82,7 +82,9 @@ export interface TimelineReader {
   messages(range: TimeRange): PageReader;
 }
 
-const PAGE_EVENTS = 500;
+const PAGE_ENTRIES = 500;
+/** Each message of a device may lie in another file, so a short first page shows the newest ones sooner. */
+const FIRST_MESSAGES = 10;
 /** The order of entries with the same time. */
 const RANKS = { gap: 0, connected: 1, command: 2, sent: 3, disconnected: 4 };
 
@@ -107,7 +109,7 @@ export async function* readTimeline(
   let messagesFromMs = range.toMs;
   let cursor: string | undefined;
   do {
-    const page = await reader.events({ limit: Math.min(limit - events.length, PAGE_EVENTS), cursor });
+    const page = await reader.events({ limit: Math.min(limit - events.length, PAGE_ENTRIES), cursor });
     const fromMs = page.reachedMs ?? range.fromMs;
     const soFar = (): Timeline => ({
       fromMs,
@@ -120,25 +122,27 @@ export async function* readTimeline(
     cursor = page.cursor;
     events.push(...page.items.toReversed());
     note(page);
-    if (sent.length < limit && fromMs < messagesFromMs) {
-      yield soFar();
-      const read = reader.messages({ fromMs, toMs: messagesFromMs });
-      const found = await collectPages(read, { limit: limit - sent.length });
-      note(found);
-      const added = found.items.map(
-        ({ timestamp: atMs, topic, payloadBytes, payloadBase64 }): Sent => ({
-          kind: 'sent',
-          atMs,
-          topic,
-          payloadBytes,
-          payloadBase64,
-        }),
-      );
-      sent.unshift(...added.reverse());
-      messagesFromMs = found.reachedMs ?? fromMs;
-    }
     yield soFar();
+    const read = reader.messages({ fromMs, toMs: messagesFromMs });
+    let next: string | undefined;
+    for (
+      let hasMore = fromMs < messagesFromMs;
+      hasMore && sent.length < limit;
+      hasMore = next !== undefined
+    ) {
+      const pageLimit = sent.length === 0 ? FIRST_MESSAGES : PAGE_ENTRIES;
+      const found = await read({ limit: Math.min(limit - sent.length, pageLimit), cursor: next });
+      note(found);
+      sent.unshift(...found.items.map(sentOf).reverse());
+      messagesFromMs = found.reachedMs ?? fromMs;
+      next = found.cursor;
+      yield soFar();
+    }
   } while (cursor !== undefined && events.length < limit);
+}
+
+function sentOf({ timestamp: atMs, topic, payloadBytes, payloadBase64 }: ArchivedMessage): Sent {
+  return { kind: 'sent', atMs, topic, payloadBytes, payloadBase64 };
 }
 
 function unknownTimes(gaps: readonly ClusterGap[], range: TimeRange): Unknown[] {

@@ -1,7 +1,12 @@
 import { describe, expect, it } from 'vitest';
 import type { ArchivedMessage, ClusterGap } from '../../src/archive/archive.js';
 import { positionOf, timestampOf } from '../../src/archive/slices.js';
-import { type Command, readTimeline, type Timeline } from '../../src/archive/timeline.js';
+import {
+  type Command,
+  readTimeline,
+  type Timeline,
+  type TimelineReader,
+} from '../../src/archive/timeline.js';
 import { foldRoutine, longestSilence } from '../../src/archive/timeline-summary.js';
 import { findTimeline, type TimelineSources } from '../../src/ops/archive/timeline.js';
 
@@ -198,6 +203,18 @@ describe('a page whose search ends by time', () => {
   it('still ends before its caller gives up', async () => {
     expect(await findTimeline(slowSources(3000), query)).toMatchObject({ items: [], reachedMs: 800_000 });
   });
+});
+
+it('shows the newest messages of a device without events before it has read the others', async () => {
+  const sent = Array.from({ length: 50 }, (_, at) => ({ ts: 1000 + at }));
+  const reader: TimelineReader = {
+    events: async () => ({ items: [], gaps: [], missing: [], deliveryTopics: [] }),
+    messages: part => async page => ({ ...pageOf(sent, { ...part, ...page, order: 'newest' }), gaps: [] }),
+  };
+  const counts: number[] = [];
+  for await (const { entries } of readTimeline(reader, { fromMs: 0, toMs: NOW_MS }, 40))
+    counts.push(entries.length);
+  expect(counts).toEqual([0, 10, 40]);
 });
 
 it('names the gaps and the missing nodes of all pages of both searches', async () => {

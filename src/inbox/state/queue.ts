@@ -285,16 +285,7 @@ export class Queue {
   acked(input: ByteReader, writer: KvWriter): void {
     const session = this.sessions.attachedIn(this.meta, readAttachment(input));
     if (session === undefined) return;
-    let first = 0;
-    let count = 0;
-    for (let left = readSeqCount(input); left > 0; left--, count++) {
-      const seq = readSeq(input);
-      if (seq === first + count) continue;
-      this.finishRun(session, first, count, writer);
-      first = seq;
-      count = 0;
-    }
-    this.finishRun(session, first, count, writer);
+    forEachRun(input, (first, count) => this.finishRun(session, first, count, writer));
     // The connection lists only messages that may move, so the record's `sentSeq` does not apply.
     if (hasReturnedSeqs(input) && this.meta.version >= RETURNS_VERSION)
       this.returnListed(session, 0, readSeqList(input), writer);
@@ -302,13 +293,19 @@ export class Queue {
 
   /** Removes the messages, or the receipts, of consecutive sequence numbers. */
   private finishRun(session: SessionRecord, first: number, count: number, writer: KvWriter): void {
+    if (this.unqueueRun(session, first, count)) return;
+    for (let seq = first; seq < first + count; seq++)
+      if (!this.unqueue(session, seq, writer))
+        this.sessions.journal.removeReceipt(session, PENDING_PUBREL_FROM + seq, writer);
+  }
+
+  /** Removes messages with consecutive sequence numbers. Returns false if they must be removed one by one. */
+  private unqueueRun(session: SessionRecord, first: number, count: number): boolean {
     const { journal } = this.sessions;
     const bytes =
       count > 1 && this.meta.version >= BODIES_VERSION ? journal.removeRun(session, first, count) : 0;
-    if (bytes > 0) return this.sessions.countQueued(session, -count, -bytes);
-    for (let seq = first; seq < first + count; seq++)
-      if (!this.unqueue(session, seq, writer))
-        journal.removeReceipt(session, PENDING_PUBREL_FROM + seq, writer);
+    if (bytes > 0) this.sessions.countQueued(session, -count, -bytes);
+    return bytes > 0;
   }
 
   /** Applies RETURN. */
@@ -342,15 +339,18 @@ export class Queue {
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     const { journal } = this.sessions;
-    for (let left = readSeqCount(input); left > 0; left--) {
-      const seq = readSeq(input);
-      this.unqueue(session, seq, writer);
-      if (
-        seq < session.nextSeq &&
-        journal.getReceipt(session, PENDING_PUBREL_FROM + seq, writer) === undefined
-      )
-        journal.addReceipt(session, PENDING_PUBREL_FROM + seq, writer);
-    }
+    forEachRun(input, (first, count) => {
+      // A message that was still queued has no receipt.
+      const wasQueued = this.unqueueRun(session, first, count);
+      for (let seq = first; seq < first + count; seq++) {
+        const receipt = PENDING_PUBREL_FROM + seq;
+        const isNew =
+          wasQueued ||
+          this.unqueue(session, seq, writer) ||
+          (seq < session.nextSeq && journal.getReceipt(session, receipt, writer) === undefined);
+        if (isNew) journal.addReceipt(session, receipt, writer);
+      }
+    });
   }
 
   released(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
@@ -361,4 +361,18 @@ export class Queue {
     this.sessions.journal.removeReceipt(session, packetId, writer);
     this.publishers.release(session, packetId, writer);
   }
+}
+
+/** Reads a list of sequence numbers, and passes each run of consecutive ones to `visit`. */
+function forEachRun(input: ByteReader, visit: (first: number, count: number) => void): void {
+  let first = 0;
+  let count = 0;
+  for (let left = readSeqCount(input); left > 0; left--, count++) {
+    const seq = readSeq(input);
+    if (seq === first + count) continue;
+    visit(first, count);
+    first = seq;
+    count = 0;
+  }
+  visit(first, count);
 }

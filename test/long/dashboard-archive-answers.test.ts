@@ -146,44 +146,49 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])(
       clocks.close();
     });
 
-    it.each(ZONES)('has the messages of the ledger in pages, chart and export, in %s', async timeZone => {
-      await openPage(timeZone);
-      for (let round = 0; round < cases(3); round++) {
-        const fromHours = random.pick([undefined, 4.5, 3.5, 2.5]);
-        const toHours = random.pick([undefined, undefined, 0.5, 1.5]);
-        const [topic, clientId] = [random.pick(['line/+', ...TOPICS]), random.pick(['', '', ...CLIENTS])];
-        const order = random.pick(['newest', 'oldest']);
-        const errorMs = random.pick(CLOCK_ERRORS_MS);
-        await page.clock.setSystemTime(Date.now() + errorMs);
-        await visit('archive?filter=none');
-        await sees('The archive has no such message');
-        await field('Topic filter').fill(topic);
-        await field('Client id').fill(clientId);
-        await field('From').fill(typed(fromHours, timeZone));
-        await field('To').fill(typed(toHours, timeZone));
-        await field('Order').selectOption(order);
-        // These messages are still in their mqtt threads when the search begins.
-        await burst(0, 1);
-        await button('Search').click();
-        const expected = ledger
-          .filter(one => one.ageHours < (fromHours ?? Infinity) && one.ageHours > (toHours ?? -1))
-          .filter(one => [one.topic, 'line/+'].includes(topic) && [one.clientId, ''].includes(clientId))
-          .map(({ payload }) => payload);
-        if (order === 'newest') expected.reverse();
-        for (let skipped = 0; skipped < expected.length; skipped += PER_PAGE) {
-          if (skipped > 0) await button('Next').click();
-          await shows('.preview', expected.slice(skipped, skipped + PER_PAGE));
+    const tags = nodeCount === 1 ? ['smoke'] : [];
+    it.each(ZONES)(
+      'has the messages of the ledger in pages, chart and export, in %s',
+      { tags },
+      async timeZone => {
+        await openPage(timeZone);
+        for (let round = 0; round < cases(3); round++) {
+          const fromHours = random.pick([undefined, 4.5, 3.5, 2.5]);
+          const toHours = random.pick([undefined, undefined, 0.5, 1.5]);
+          const [topic, clientId] = [random.pick(['line/+', ...TOPICS]), random.pick(['', '', ...CLIENTS])];
+          const order = random.pick(['newest', 'oldest']);
+          const errorMs = random.pick(CLOCK_ERRORS_MS);
+          await page.clock.setSystemTime(Date.now() + errorMs);
+          await visit('archive?filter=none');
+          await sees('The archive has no such message');
+          await field('Topic filter').fill(topic);
+          await field('Client id').fill(clientId);
+          await field('From').fill(typed(fromHours, timeZone));
+          await field('To').fill(typed(toHours, timeZone));
+          await field('Order').selectOption(order);
+          // These messages are still in their mqtt threads when the search begins.
           await burst(0, 1);
-          await page.clock.setSystemTime(Date.now() + errorMs + (skipped + 1) * HOUR_MS);
+          await button('Search').click();
+          const expected = ledger
+            .filter(one => one.ageHours < (fromHours ?? Infinity) && one.ageHours > (toHours ?? -1))
+            .filter(one => [one.topic, 'line/+'].includes(topic) && [one.clientId, ''].includes(clientId))
+            .map(({ payload }) => payload);
+          if (order === 'newest') expected.reverse();
+          for (let skipped = 0; skipped < expected.length; skipped += PER_PAGE) {
+            if (skipped > 0) await button('Next').click();
+            await shows('.preview', expected.slice(skipped, skipped + PER_PAGE));
+            await burst(0, 1);
+            await page.clock.setSystemTime(Date.now() + errorMs + (skipped + 1) * HOUR_MS);
+          }
+          if (topic !== 'line/+')
+            await sees(new RegExp(`^${expected.length} messages?, with values|has 0 messages`));
+          const [file] = await Promise.all([page.waitForEvent('download'), button('Export CSV').click()]);
+          const records = csvRecords(readFileSync(await file.path(), 'utf8'));
+          expect(records.map(({ payload }) => payload)).toEqual(expected);
+          expect(await page.getByText('has 0 messages').count()).toBe(Number(expected.length === 0));
         }
-        if (topic !== 'line/+')
-          await sees(new RegExp(`^${expected.length} messages?, with values|has 0 messages`));
-        const [file] = await Promise.all([page.waitForEvent('download'), button('Export CSV').click()]);
-        const records = csvRecords(readFileSync(await file.path(), 'utf8'));
-        expect(records.map(({ payload }) => payload)).toEqual(expected);
-        expect(await page.getByText('has 0 messages').count()).toBe(Number(expected.length === 0));
-      }
-    });
+      },
+    );
 
     it('keeps its page and range on a reload, and begins anew when Search is pressed', async () => {
       await openPage();

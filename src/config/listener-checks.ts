@@ -1,6 +1,7 @@
 import { resolve } from 'node:path';
 import { z } from 'zod';
 import { unknownKeyText } from './keys.js';
+import { namedListener } from './listener-schema.js';
 import {
   authOf,
   isAuthenticated,
@@ -13,7 +14,6 @@ import {
   takesCertificates,
 } from './listeners.js';
 import type { Config } from './schema.js';
-import { namedListener } from './schema.js';
 
 /** Linux and macOS cut a longer path short without an error. */
 const SOCKET_PATH_BYTES_MAX = 103;

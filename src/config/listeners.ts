@@ -1,5 +1,6 @@
 import type { z } from 'zod';
-import type { Config, namedListener } from './schema.js';
+import type { namedListener } from './listener-schema.js';
+import type { Config } from './schema.js';
 import { type ChainName, configuredSources } from './stored-chains.js';
 
 /** Lists the configured listeners, and works out the access settings of each. */

@@ -51,3 +51,11 @@ export const choice = <const T extends readonly string[]>(values: T, initial: T[
     .enum(values)
     .default(initial as never)
     .describe(meaning);
+
+export const countOrAuto = (meaning: string) =>
+  z
+    .union([z.literal('auto'), z.number().int().min(1).max(256)])
+    .default('auto')
+    .describe(meaning);
+
+export const port = (initial: number) => whole(initial, 0, 65_535, 'port; 0 takes any free one');

@@ -132,7 +132,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a status did not reach the subscribers on the other side of a cut',
     file: 'test/sim/devices/scripts.test',
     test: 'reaches the subscribers of both sides once',
-    edits: [edit('src/mqtt/status/statuses', 'this.replays?.tick();', '')],
+    edits: [edit('src/mqtt/status/statuses', 'this.resends?.tick();', '')],
   },
   {
     about: 'a node that was cut off before a late write served the previous status for good',
@@ -150,19 +150,19 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a node dropped the replay of a will that a new subscriber lacked',
     file: 'test/sim/devices/scripts.test',
     test: 'has delivered it as a will',
-    edits: [edit('src/mqtt/status/replays', '[...ownIds, deduplicationIds.nextReplay()]', 'ownIds')],
+    edits: [edit('src/mqtt/status/resends', '[...ownIds, deduplicationIds.nextResent()]', 'ownIds')],
   },
   {
     about: 'a further attempt followed the replay of a will',
     file: 'test/sim/devices/scripts.test',
     test: 'under its own id',
-    edits: [edit('src/mqtt/status/replays', '...ownIds, ', '')],
+    edits: [edit('src/mqtt/status/resends', '...ownIds, ', '')],
   },
   {
     about: 'a status outlasted the will of its connection',
     file: 'test/sim/devices/scripts.test',
     test: 'does not outlast the will',
-    edits: [edit('src/mqtt/status/replays', 'if (!isStored)', 'if (false)')],
+    edits: [edit('src/mqtt/status/resends', 'if (!isStored)', 'if (false)')],
   },
   {
     about: 'a will followed its own repeat',

@@ -15,8 +15,8 @@ export const WILL_ID_MIN = 2 ** 52;
 /** The ids of messages that members have returned to their shared groups lie between this and {@link WILL_ID_MIN}. */
 export const RETURNED_ID_MIN = WILL_ID_MIN / 2;
 
-/** Returns true for the id of a status that is sent again after an outage (mqtt/status/replays.ts). */
-export function isReplayId(id: number): boolean {
+/** Returns true for the id of a status that is sent again after an outage (mqtt/status/resends.ts). */
+export function isResentId(id: number): boolean {
   return id > 0 && id < RETURNED_ID_MIN;
 }
 

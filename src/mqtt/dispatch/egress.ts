@@ -273,7 +273,7 @@ export class Egress {
   }
 
   /** Sends a stored status to one node, and awaits no reply. */
-  replay(status: Publication, tenant: string, peer: number): void {
+  resend(status: Publication, tenant: string, peer: number): void {
     const writer = this.caller.begin(OP.HOST_PUBLISH, null);
     writeHostPublish(
       writer,

@@ -12,7 +12,7 @@ const IDS_PER_ENTRY = 16;
  *
  * | ids | messages | from |
  * | --- | --- | --- |
- * | below `RETURNED_ID_MIN` | statuses that are resent after an outage | `nextReplay` |
+ * | below `RETURNED_ID_MIN` | statuses that are resent after an outage | `nextResent` |
  * | from `RETURNED_ID_MIN` | messages that a member has returned to its shared group | `nextReturned` |
  * | from `WILL_ID_MIN` | wills, delayed messages and all others | `next` |
  */
@@ -34,7 +34,7 @@ export class DeduplicationIds {
     return RETURNED_ID_MIN + (this.next() % RETURNED_ID_MIN);
   }
 
-  nextReplay(): number {
+  nextResent(): number {
     return this.next() % RETURNED_ID_MIN;
   }
 

@@ -274,7 +274,7 @@ function retainWillAgain(session: Session): void {
   session.whenDispatched(() => {
     const publication = will.toPublication(turns.clusterMs());
     session.router.setTopic(publication, tenant);
-    sessions.statuses.replays?.retainAgain(
+    sessions.statuses.resends?.retainAgain(
       publication,
       session.stampAt(stamp.connectedMs, stamp.connectedMs)!,
     );

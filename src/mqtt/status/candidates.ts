@@ -174,7 +174,7 @@ export class Candidates {
     this.topics.release(topic);
   }
 
-  /** A node that has been cut off may yet store the latest message as a status, and replay it. */
+  /** A node that has been cut off may yet store the latest message as a status, and resend it. */
   private settleLatest({ topic, deliveries }: Candidate): void {
     for (const { sent, receivers, count } of deliveries)
       if (sent.hash !== 'none' && sent.publishedAtMs === topic.retainedMs)

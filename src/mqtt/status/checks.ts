@@ -117,7 +117,7 @@ export class StatusChecks {
   private readonly topics: NotedTopics;
   private readonly watches: Watches;
   private readonly lookups: StatusLookups;
-  /** The statuses with which each comparison has ended, so that their replays repeat nothing. A standalone node gets no replays. */
+  /** The statuses with which each comparison has ended, so that their resends repeat nothing. A standalone node gets no resends. */
   private readonly settled: SessionNotes<number | readonly number[]> | null;
   private readonly repeatedBytesMax: number;
   private readonly bySession = new Map<WatchedSession, Map<string, Check>>();

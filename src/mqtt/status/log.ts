@@ -47,7 +47,7 @@ export class LoggedStatus {
   }
 }
 
-/** Lists the latest status that this thread has published on each topic, while another node may lack it (replays.ts). */
+/** Lists the latest status that this thread has published on each topic, while another node may lack it (resends.ts). */
 export class StatusLog {
   ticks = 0;
   /** The number of entries that were removed for lack of memory. */

@@ -11,7 +11,7 @@
  * | had no majority to store a status | dispatch/status-writes.ts tries again |
  * | sent a session an older status last | checks.ts compares it with the store, once candidates.ts has found the topic |
  * | answered a SUBSCRIBE before a first status was stored | scans.ts looks the filter up again, and opens checks |
- * | lost a status with a link | replays.ts sends it to that node, from log.ts, where it opens checks |
+ * | lost a status with a link | resends.ts sends it to that node, from log.ts, where it opens checks |
  *
  * Other retained messages cost a lone node one look into a filter (contract/retained-prefixes.ts), and a cluster one lookup
  * for each topic, however many receivers it has.
@@ -21,14 +21,14 @@
  * The times are in bounds.ts, and each is much longer than the one before:
  *
  * - `settle` is the wait before any comparison. A message that arrives within it costs no repeat.
- * - A replay covers `detection` before an outage, and begins `delay` after it, when the subscriptions are known again.
+ * - A resend covers `detection` before an outage, and begins `delay` after it, when the subscriptions are known again.
  *   A check waits for `delay` too before it takes a status for lost, or repeats one after a wait that has timed out.
  * - `slowStore` bounds the wait for a complete lookup.
- * - `write` bounds how late a status can be. Checks, scans and replays give up after it, and a quiet topic is forgotten.
+ * - `write` bounds how late a status can be. Checks, scans and resends give up after it, and a quiet topic is forgotten.
  * - `absence` bounds the outages that the log covers.
  */
 import type { RetainedPrefixes } from '../../contract/retained-prefixes.js';
-import { isReplayId } from '../../contract/will.js';
+import { isResentId } from '../../contract/will.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { Dispatcher, StatusListener } from '../dispatch/dispatcher.js';
 import { forEachPacket } from '../message/batch.js';
@@ -43,7 +43,7 @@ import { StatusChecks } from './checks.js';
 import { StatusLog } from './log.js';
 import { StatusLookups } from './lookup.js';
 import { isOutdated } from './repeat.js';
-import { StatusReplays } from './replays.js';
+import { StatusResends } from './resends.js';
 import { StatusScans } from './scans.js';
 import { type NotedTopic, NotedTopics } from './topics.js';
 import { type Sent, type StatusIo, type WatchedSession, Watches } from './watches.js';
@@ -58,7 +58,7 @@ export class Statuses implements StatusListener {
   private readonly checks: StatusChecks;
   private readonly scans: StatusScans;
   /** Null on a standalone node. */
-  readonly replays: StatusReplays | null;
+  readonly resends: StatusResends | null;
   /** Undefined in a cluster, where only a lookup tells whether a topic has a status. */
   private readonly prefixes: RetainedPrefixes | undefined;
   private lastSent: Sent | null = null;
@@ -84,27 +84,27 @@ export class Statuses implements StatusListener {
     this.scans = new StatusScans(io, bounds.scans, (session, topicBytes, ids) =>
       this.add(session, topics.of(session.tenant, topicBytes), this.sentOf('none', 0, ids, false, false)),
     );
-    this.replays =
-      cluster && new StatusReplays(cluster, new StatusLog(bounds.log), dispatcher, lookups, topics);
+    this.resends =
+      cluster && new StatusResends(cluster, new StatusLog(bounds.log), dispatcher, lookups, topics);
     dispatcher.statuses = this;
   }
 
   // -- Messages of this thread's publishers --------------------------------------------------------------------
 
   onPublished(status: Publication): void {
-    this.replays?.onPublished(status);
+    this.resends?.onPublished(status);
   }
 
   onStoredLate(status: Publication): void {
-    this.replays?.log.renew(status);
+    this.resends?.log.renew(status);
   }
 
   // -- Messages to this thread's sessions ----------------------------------------------------------------------
 
   onLive(publication: Publication, subscriptions: readonly Subscription[]): readonly Subscription[] {
     if (!publication.retain && !this.topics.isEmpty) this.onLiveUnretained(publication);
-    return isReplayId(publication.deduplicationId)
-      ? this.onReplay(publication, subscriptions)
+    return isResentId(publication.deduplicationId)
+      ? this.onResent(publication, subscriptions)
       : subscriptions;
   }
 
@@ -119,7 +119,7 @@ export class Statuses implements StatusListener {
   }
 
   /** Opens checks for a status that a link may have lost. Returns the subscriptions that get it unchecked, for lack of memory. */
-  private onReplay(status: Publication, subscriptions: readonly Subscription[]): readonly Subscription[] {
+  private onResent(status: Publication, subscriptions: readonly Subscription[]): readonly Subscription[] {
     const topic = this.topics.of(status.topic!.tenant, status.topicBytes);
     const isLatest = topic.retainedMs <= status.publishedAtMs && !isOutdated(topic, status);
     topic.isStatus = true;
@@ -243,7 +243,7 @@ export class Statuses implements StatusListener {
   tick(): void {
     this.lastSent = this.lastListed = null;
     this.topics.tick();
-    this.replays?.tick();
+    this.resends?.tick();
     this.scans.pump();
     this.checks.tick();
     this.candidates.tick();

@@ -19,7 +19,7 @@ export interface WatchedSession extends OrderedSession {
 
 /** A message with RETAIN as it was sent. Sessions that get the same copy share the object. */
 export interface Sent {
-  /** The hash of the payload, or 'none' if a scan or a replay says that the session may have missed a message. */
+  /** The hash of the payload, or 'none' if a scan or a resend says that the session may have missed a message. */
   readonly hash: number | 'none';
   readonly publishedAtMs: number;
   readonly ids: readonly number[] | null;

@@ -3,7 +3,7 @@ import { bufferOf } from '../../base/bytes.js';
 import { decodeProperties, viewOf } from '../../clients/message-view.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { Message } from '../../contract/message.js';
-import { isReplayId } from '../../contract/will.js';
+import { isResentId } from '../../contract/will.js';
 import type { Publication } from '../../mqtt/message/publication.js';
 import type { Subscriber } from '../../mqtt/message/subscriber.js';
 import { Subscription } from '../../mqtt/message/subscription.js';
@@ -65,7 +65,7 @@ export class ResponseTopic implements Subscriber {
   deliver(publication: Publication): boolean {
     const message = publication.toMessage(new Message());
     // A retained status that the broker repeats after an outage may be older than the request.
-    const answered = isReplayId(publication.deduplicationId) ? undefined : this.exchangeOf(message);
+    const answered = isResentId(publication.deduplicationId) ? undefined : this.exchangeOf(message);
     if (answered === undefined) {
       for (const exchange of this.exchanges) exchange.ignored++;
     } else {

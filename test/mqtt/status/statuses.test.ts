@@ -188,7 +188,7 @@ describe.each([
   });
 });
 
-describe.each([{}, PERSISTENT])("another node's replay of a status: %j", session => {
+describe.each([{}, PERSISTENT])("another node's resend of a status: %j", session => {
   function begin() {
     const { a, b, carry } = openPair();
     onTestFinished(() => b.close());
@@ -205,7 +205,7 @@ describe.each([{}, PERSISTENT])("another node's replay of a status: %j", session
       }
       return subscriber.receive();
     };
-    /** Returns the function that replays the status. */
+    /** Returns the function that resends the status. */
     const publish = (payload: string, { isLost = false, earlierMs = 0 } = {}) => {
       if (isLost) onLive.mockReturnValueOnce([]);
       device.publish('state', payload, { retain: true });
@@ -215,7 +215,7 @@ describe.each([{}, PERSISTENT])("another node's replay of a status: %j", session
         publishedAtMs: live.publishedAtMs - earlierMs,
       });
       return () => {
-        status.deduplicationId = dispatcher.deduplicationIds.nextReplay();
+        status.deduplicationId = dispatcher.deduplicationIds.nextResent();
         dispatcher.toThisThread(status, status.topic, null);
       };
     };
@@ -225,18 +225,18 @@ describe.each([{}, PERSISTENT])("another node's replay of a status: %j", session
   it('arrives once, however often it is sent', () => {
     const { publish, settle } = begin();
     settle();
-    const replay = publish('missed', { isLost: true });
-    replay();
+    const resend = publish('missed', { isLost: true });
+    resend();
     expect(settle()).toEqual(['missed']);
-    replay();
+    resend();
     expect(settle()).toEqual([]);
   });
 
   it('skips a session that got the status live during its SUBSCRIBE', () => {
     const { publish, settle } = begin();
-    const replay = publish('online');
+    const resend = publish('online');
     expect(settle()).toEqual(['online']);
-    replay();
+    resend();
     expect(settle()).toEqual([]);
   });
 
@@ -244,19 +244,19 @@ describe.each([{}, PERSISTENT])("another node's replay of a status: %j", session
     const { publish, settle } = begin();
     settle();
     publish('older');
-    const replay = publish('missed', { isLost: true });
+    const resend = publish('missed', { isLost: true });
     expect(settle()).toEqual(['older', 'missed']);
-    replay();
+    resend();
     expect(settle()).toEqual([]);
   });
 
   it('does not follow a later status', () => {
     const { publish, settle } = begin();
     settle();
-    const replay = publish('missed', { isLost: true });
+    const resend = publish('missed', { isLost: true });
     publish('later');
     expect(settle()).toEqual(['later']);
-    replay();
+    resend();
     expect(settle()).toEqual([]);
   });
 

@@ -71,6 +71,6 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'cut-hides-status',
     about: 'a node that returns is not sent the statuses that it has missed',
     scenario: 'traffic-cuts',
-    edits: [edit('src/mqtt/status/replays', 'isSame ? hasReturned : !logged.hasPredecessor', 'true')],
+    edits: [edit('src/mqtt/status/resends', 'isSame ? hasReturned : !logged.hasPredecessor', 'true')],
   },
 ];

@@ -1,8 +1,8 @@
-/** The bounds of the statuses that wait for another node. sim/devices/scripts.test.ts shows their replay on whole nodes. */
+/** The bounds of the statuses that wait for another node. sim/devices/scripts.test.ts shows their resend on whole nodes. */
 import { describe, expect, it } from 'vitest';
 import { Publication } from '../../../src/mqtt/message/publication.js';
 import { StatusLog } from '../../../src/mqtt/status/log.js';
-import { StatusReplays } from '../../../src/mqtt/status/replays.js';
+import { StatusResends } from '../../../src/mqtt/status/resends.js';
 
 const LINK = { id: 7, name: 'b', peer: 1, incarnation: 1 };
 
@@ -15,7 +15,7 @@ function begin() {
     isLate: () => false,
     congested: () => true,
   };
-  const replays = new StatusReplays({ remote, egress: { countLost: n => (state.lost += n) } }, statusLog);
+  const resends = new StatusResends({ remote, egress: { countLost: n => (state.lost += n) } }, statusLog);
   const publish = name => {
     const topic = { name, tenant: { name: 'acme' }, receivers: { hosts: [] } };
     statusLog.add(Object.assign(new Publication(), { topic }));
@@ -23,7 +23,7 @@ function begin() {
   /** Lets ten seconds pass with these links, and returns the number of logged statuses. */
   const keptWith = (...links) => {
     state.links = links;
-    for (let left = 100; left > 0; left--) replays.tick();
+    for (let left = 100; left > 0; left--) resends.tick();
     return statusLog.since(0).length;
   };
   keptWith(LINK);

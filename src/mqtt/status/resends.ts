@@ -21,7 +21,7 @@ interface Host {
   outage: Outage | null;
 }
 
-/** An outage lasts until its replay has ended and has had the time to arrive. */
+/** An outage lasts until its resend has ended and has had the time to arrive. */
 interface Outage {
   /** The statuses from this tick on may have missed the node. */
   readonly fromTick: number;
@@ -30,10 +30,10 @@ interface Outage {
   /** The value of the log's counter up to which evictions are accounted for. */
   evictedCount: number;
   dueTick: number;
-  replay: Replay | null;
+  resend: Resend | null;
 }
 
-interface Replay {
+interface Resend {
   /** The statuses of this round, and those on which the store has not decided yet. */
   pending: LoggedStatus[];
   undecided: LoggedStatus[];
@@ -50,7 +50,7 @@ interface Replay {
  * A device may announce itself without RETAIN, so that its will stays retained. A will is therefore not sent if its client
  * has connected again, and no status is sent if its topic has had a later message.
  */
-export class StatusReplays {
+export class StatusResends {
   readonly log: StatusLog;
   private readonly cluster: Cluster;
   private readonly dispatcher: Dispatcher;
@@ -119,10 +119,10 @@ export class StatusReplays {
       lostTick: -1,
       evictedCount,
       dueTick: 0,
-      replay: null,
+      resend: null,
     };
     host.outage.dueTick = ticks + TICKS.delay;
-    host.outage.replay = null;
+    host.outage.resend = null;
     // The link may refuse frames until just before the next tick.
     if (hasLostFrames) host.outage.lostTick = ticks + 1;
   }
@@ -145,12 +145,12 @@ export class StatusReplays {
 
   private advance(host: Host, outage: Outage): void {
     const { peer } = host.link;
-    const replay = (outage.replay ??= this.begin(outage, peer));
-    if (replay.pending.length === 0) host.outage = null;
-    else if (!this.cluster.remote.congested(peer)) this.lookUp(host, outage, replay);
+    const resend = (outage.resend ??= this.begin(outage, peer));
+    if (resend.pending.length === 0) host.outage = null;
+    else if (!this.cluster.remote.congested(peer)) this.lookUp(host, outage, resend);
   }
 
-  private begin(outage: Outage, peer: number): Replay {
+  private begin(outage: Outage, peer: number): Resend {
     const { log } = this;
     const evictions = log.evictedCount - outage.evictedCount;
     if (evictions > 0 && outage.lostTick >= 0) this.cluster.egress.countLost(evictions);
@@ -161,22 +161,22 @@ export class StatusReplays {
     return { pending, undecided: [], rounds: 0 };
   }
 
-  private lookUp(host: Host, outage: Outage, replay: Replay): void {
-    const batch = replay.pending.splice(-LOOKUP_TOPICS_MAX);
+  private lookUp(host: Host, outage: Outage, resend: Resend): void {
+    const batch = resend.pending.splice(-LOOKUP_TOPICS_MAX);
     const returned = new Set<LoggedStatus>();
     let unanswered = batch.length;
     outage.dueTick = Number.POSITIVE_INFINITY;
     const onResults = (results: readonly LookupResult<LoggedStatus>[]) => {
-      if (outage.replay !== replay) return;
+      if (outage.resend !== resend) return;
       for (const { item: logged, status } of results) {
-        if (!isDecided(logged, status)) replay.undecided.push(logged);
-        else if (this.cluster.remote.congested(host.link.peer)) replay.pending.push(logged);
+        if (!isDecided(logged, status)) resend.undecided.push(logged);
+        else if (this.cluster.remote.congested(host.link.peer)) resend.pending.push(logged);
         else if (status) this.send(logged, status.publication, returned.has(logged), host);
       }
       if ((unanswered -= results.length) > 0) return;
       outage.dueTick = this.log.ticks;
-      if (replay.pending.length > 0) this.advance(host, outage);
-      else outage.dueTick += endRound(replay);
+      if (resend.pending.length > 0) this.advance(host, outage);
+      else outage.dueTick += endRound(resend);
     };
     this.findReturned(batch, returned, () => this.lookups.run(batch, onResults));
   }
@@ -205,9 +205,9 @@ export class StatusReplays {
     if (topic !== undefined && isOutdated(topic, stored)) return;
     // A stored will first goes as a further attempt, so that a node which has never had it drops the next one of its store.
     const ownIds = isSame && logged.deduplicationId !== 0 ? [logged.deduplicationId] : [];
-    for (const id of [...ownIds, deduplicationIds.nextReplay()]) {
+    for (const id of [...ownIds, deduplicationIds.nextResent()]) {
       stored.deduplicationId = id;
-      this.cluster.egress.replay(stored, logged.topic.tenant, host.link.peer);
+      this.cluster.egress.resend(stored, logged.topic.tenant, host.link.peer);
     }
   }
 }
@@ -218,8 +218,8 @@ function isDecided(logged: LoggedStatus, stored: DeviceStatus | null | undefined
 }
 
 /** Prepares the next round, and returns the ticks until it or the end of the outage is due. */
-function endRound(replay: Replay): number {
-  if (replay.undecided.length === 0 || replay.rounds === ROUNDS_MAX) return TICKS.detection;
-  replay.pending = replay.undecided.splice(0);
-  return TICKS.settle << replay.rounds++;
+function endRound(resend: Resend): number {
+  if (resend.undecided.length === 0 || resend.rounds === ROUNDS_MAX) return TICKS.detection;
+  resend.pending = resend.undecided.splice(0);
+  return TICKS.settle << resend.rounds++;
 }

@@ -12,6 +12,7 @@
  * | file | contents |
  * | --- | --- |
  * | session-dict.ts | the connections of this node, and their claims |
+ * | evictions.ts, thread-calls.ts | its kicked connections; the frames to its mqtt threads |
  * | registrars.ts | picks the registrar of an id, and routes messages to it |
  * | registrar.ts | the ids for which this host is the registrar |
  * | links.ts, messages.ts | messages between hosts, delivered once and in order |
@@ -60,7 +61,7 @@
  * already has its session. Here the new connection waits, so two sessions never overlap.
  */
 
-import { ByteReader, ByteWriter } from '../base/bytes.js';
+import { ByteReader } from '../base/bytes.js';
 import { renewedMap } from '../base/renewed-map.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, STATUS, type Status } from '../contract/contract.js';
@@ -68,6 +69,7 @@ import { isNewer } from '../contract/fence.js';
 import { mayTake, prevails, UNCHECKED, type Owner as User } from '../contract/owner.js';
 import { KICK, RELEASE, readOwnership, STOP_GRACE_MS } from '../contract/session-dict.js';
 import type { LeftWill } from '../contract/stop.js';
+import { type Closer, Evictions } from './evictions.js';
 import { HostStop } from './host-stop.js';
 import type { DictHost, OutboundLink } from './links.js';
 import { type ClaimMessage, type DictMessage, MESSAGE } from './messages.js';
@@ -75,10 +77,9 @@ import { OwnWills } from './own-wills.js';
 import { PendingWills, WILL_PEER } from './pending-wills.js';
 import { RecentClaims } from './recent-claims.js';
 import { type DictCluster, Registrars } from './registrars.js';
+import { type Send, ThreadCalls } from './thread-calls.js';
 import { INCLUDES_ENDED, WillChecks } from './will-checks.js';
 import { WillQuota } from './will-quota.js';
-
-type Send = (peer: number, bytes: Uint8Array, start: number, end: number) => void;
 
 /** A connection that owns its client id. */
 class Owner {
@@ -118,25 +119,6 @@ interface PendingClaim {
   awaitsRegistrar: boolean;
 }
 
-/** The kicked connections that must end before the client id can be granted again. */
-interface Eviction {
-  /** The number of kicks that have not been answered. */
-  kicks: number;
-  /** The registrars that wait for these connections to end, each with the id of its CLOSE message. */
-  readonly closers: { readonly host: number; readonly closeId: number }[];
-}
-
-interface Kick {
-  readonly key: string;
-  readonly peer: number;
-}
-
-/** A question that waits for the thread that has the client's connection. */
-interface Probe {
-  readonly peer: number;
-  done(isNewer: boolean): void;
-}
-
 /** A kicked connection of this node may wait for a majority. An overdue claim gives it this much longer. */
 const EVICTION_WAIT_MS = 2 * TIMINGS.claimWaitMs;
 const ENTRIES_PER_TURN = 1_000; // @tiny 1 2
@@ -152,18 +134,15 @@ export class SessionDict {
   private entries = new Map<string, Owner>();
   /** Unanswered claims by claim number, and therefore oldest first. */
   private waiting = new Map<number, PendingClaim>();
-  private readonly evictions = new Map<string, Eviction>();
-  private readonly kicks = new Map<number, Kick>();
-  private readonly probes = new Map<number, Probe>();
+  private readonly evictions = new Evictions((key, closers) => this.onEvicted(key, closers));
+  private readonly threads: ThreadCalls;
   private readonly recentClaims = new RecentClaims();
   private readonly send: Send;
   private willChecks: WillChecks | undefined;
   private registrars: Registrars | undefined;
   private wills: OwnWills | undefined;
   private pendingWills: PendingWills | undefined;
-  private readonly writer = new ByteWriter(256);
   private readonly reader = new ByteReader();
-  private lastCall = 0;
   private lastClaim = 0;
   private cursor: Iterator<[string, Owner]> | undefined;
   /** True from a change of registrars until every entry has been checked for a new registrar. */
@@ -171,6 +150,7 @@ export class SessionDict {
 
   constructor(send: Send) {
     this.send = send;
+    this.threads = new ThreadCalls(send);
   }
 
   /** Enables cluster operation. It must be called before the first client connects. */
@@ -208,13 +188,12 @@ export class SessionDict {
 
   /** Returns the size of every collection, so that leaks can be detected. */
   counts(): Readonly<Record<string, number>> {
-    const { entries, waiting, evictions, kicks, registrars, wills, pendingWills } = this;
+    const { entries, waiting, evictions, registrars, wills, pendingWills } = this;
     const own = {
       entries: entries.size,
       waiting: waiting.size,
-      evictions: evictions.size,
-      kicks: kicks.size,
-      willChecks: (this.willChecks?.size ?? 0) + this.probes.size,
+      ...evictions.counts(),
+      willChecks: (this.willChecks?.size ?? 0) + this.threads.probeCount,
     };
     return {
       ...own,
@@ -233,9 +212,9 @@ export class SessionDict {
     const op = bytes[start];
     if (op === OP.REPLY) {
       const status = reader.u8() as Status;
-      this.onProbed(callId, status === STATUS.GONE);
+      this.threads.onProbed(callId, status === STATUS.GONE);
       this.onPublished(callId, status);
-      this.onKickResponse(callId);
+      this.evictions.onReply(callId);
     } else {
       const ownership = readOwnership(reader);
       const { tenant, clientId, connection } = ownership;
@@ -265,9 +244,11 @@ export class SessionDict {
     const sinceMs = registrars?.sinceMsOf(connectedMs) ?? 0;
     const previous = this.entries.get(key);
     if (previous !== undefined && !mayTake(user, previous.user))
-      return this.probeThread(previous, 0, isOpen => this.refuse(peer, callId, previous.user, isOpen));
+      return this.probeThread(previous, 0, isOpen =>
+        this.threads.refuse(peer, callId, previous.user, isOpen),
+      );
     if (previous !== undefined && !prevails(user, previous.user, !isNewer(previous.sinceMs, sinceMs)))
-      return this.reply(peer, callId, STATUS.GONE);
+      return this.threads.reply(peer, callId, STATUS.GONE);
     const owner = new Owner(peer, connection, ++this.lastClaim, sinceMs, user);
     if (this.cursor === undefined) this.entries = renewedMap(this.entries, owner.claim);
     this.waiting = renewedMap(this.waiting, owner.claim);
@@ -314,19 +295,7 @@ export class SessionDict {
   private response(owner: Owner, callId: number, status: Status): void {
     owner.isOpen = status === STATUS.OK;
     if (owner.peer === WILL_PEER) this.pendingWills!.onClaimed(callId, status);
-    else this.reply(owner.peer, callId, status);
-  }
-
-  /** Answers a claim that leaves the client id to another user. */
-  private refuse(peer: number, callId: number, holder: User, isOpen: boolean): void {
-    const status = isOpen ? STATUS.OWNED : STATUS.CONTESTED;
-    const writer = this.writer.reset().u8(OP.REPLY).u32(callId).u8(status).text(holder);
-    this.send(peer, writer.bytes, 0, writer.length);
-  }
-
-  private reply(peer: number, callId: number, status: Status): void {
-    const writer = this.writer.reset().u8(OP.REPLY).u32(callId).u8(status);
-    this.send(peer, writer.bytes, 0, writer.length);
+    else this.threads.reply(owner.peer, callId, status);
   }
 
   /** Grants a waiting claim if neither the registrar nor a kicked connection holds it up any longer. */
@@ -369,41 +338,17 @@ export class SessionDict {
     }
   }
 
-  private kick(key: string, { peer, connection }: Owner, reason: number): void {
-    const eviction = this.evictions.get(key);
-    if (eviction === undefined) this.evictions.set(key, { kicks: 1, closers: [] });
-    else eviction.kicks++;
-    if (peer === WILL_PEER) {
-      // A will that is being published needs no kick: the reply to its INBOX_WILL call releases the id.
-      this.kicks.set(connection, { key, peer });
-      return;
-    }
-    const callId = this.nextCall();
-    this.kicks.set(callId, { key, peer });
-    const { writer } = this;
-    writer.reset().u8(OP.DICT_KICK).u32(callId).u32(connection).u8(reason);
-    this.send(peer, writer.bytes, 0, writer.length);
-  }
-
-  private nextCall(): number {
-    this.lastCall = (this.lastCall % 0xffff_ffff) + 1;
-    return this.lastCall;
-  }
-
-  private onKickResponse(callId: number): void {
-    const kick = this.kicks.get(callId);
-    if (kick === undefined) return;
-    this.kicks.delete(callId);
-    this.evictions.get(kick.key)!.kicks--;
-    this.finishEviction(kick.key);
+  private kick(key: string, owner: Owner, reason: number): void {
+    // A will that is being published needs no kick: the reply to its INBOX_WILL call releases the id.
+    if (owner.peer === WILL_PEER) return this.evictions.add(key, owner.peer, owner.connection);
+    const callId = this.threads.nextCall();
+    this.evictions.add(key, owner.peer, callId);
+    this.threads.kick(owner, callId, reason);
   }
 
   /** Answers the waiting registrars and the waiting claim once every kicked connection of the id has ended. */
-  private finishEviction(key: string): void {
-    const eviction = this.evictions.get(key)!;
-    if (eviction.kicks > 0) return;
-    this.evictions.delete(key);
-    for (const { host, closeId } of eviction.closers) this.sendClosed(host, closeId);
+  private onEvicted(key: string, closers: readonly Closer[]): void {
+    for (const { host, closeId } of closers) this.sendClosed(host, closeId);
     const owner = this.entries.get(key);
     if (owner !== undefined) this.settle(owner);
   }
@@ -411,11 +356,11 @@ export class SessionDict {
   /** Drops the connections of an mqtt thread that died. Its replacement must already be reachable. */
   peerLost(peer: number): void {
     for (const [key, owner] of this.entries) if (owner.peer === peer) this.release(key, owner);
-    for (const [callId, kick] of [...this.kicks]) if (kick.peer === peer) this.onKickResponse(callId);
-    for (const [callId, probe] of this.probes) if (probe.peer === peer) this.onProbed(callId, false);
+    this.evictions.peerLost(peer);
+    this.threads.peerLost(peer);
     for (const callId of this.pendingWills?.callsTo(peer) ?? []) {
       this.onPublished(callId, STATUS.UNAVAILABLE);
-      this.onKickResponse(callId);
+      this.evictions.onReply(callId);
     }
     this.registrars?.drainLocal();
   }
@@ -528,7 +473,7 @@ export class SessionDict {
     if (owner.registeredAt?.host !== host) this.notify(key, owner, MESSAGE.RELEASE);
     // The claim has not waited for a registrar that was silent.
     if (waiting === undefined) return this.kick(key, owner, KICK.TAKEN_OVER);
-    const done = (isOpen: boolean) => this.refuse(owner.peer, waiting.callId, holder, isOpen);
+    const done = (isOpen: boolean) => this.threads.refuse(owner.peer, waiting.callId, holder, isOpen);
     this.willChecks!.add({ key, connectedMs: 0, done });
     this.registrars!.wake();
   }
@@ -542,9 +487,8 @@ export class SessionDict {
       this.displace(key, owner);
       if (owner.registeredAt?.host !== host) this.notify(key, owner, MESSAGE.RELEASE);
     }
-    const eviction = this.evictions.get(key);
-    if (eviction === undefined) this.sendClosed(host, closeId);
-    else eviction.closers.push({ host, closeId });
+    if (this.evictions.has(key)) this.evictions.addCloser(key, { host, closeId });
+    else this.sendClosed(host, closeId);
   }
 
   private sendClosed(host: number, closeId: number): void {
@@ -563,7 +507,7 @@ export class SessionDict {
     const done = (isSuperseded: boolean) => {
       // If another host has published the will, the kick must precede the reply.
       this.wills?.checkPublished(key);
-      this.reply(peer, callId, isSuperseded ? STATUS.GONE : STATUS.OK);
+      this.threads.reply(peer, callId, isSuperseded ? STATUS.GONE : STATUS.OK);
     };
     if (this.willChecks === undefined) return done(false);
     this.willChecks.add({ key, connectedMs, includesEnded: connection !== 0, done });
@@ -578,20 +522,9 @@ export class SessionDict {
     this.probeThread(owner, connectedMs, isSuperseded => this.respondToCheck(host, checkId, isSuperseded));
   }
 
-  /** Finds out whether a connection has got its CONNACK, is still open, and is newer than `connectedMs`. */
-  private probeThread(owner: Owner | undefined, connectedMs: number, done: Probe['done']): void {
+  private probeThread(owner: Owner | undefined, connectedMs: number, done: (isNewer: boolean) => void): void {
     if (!owner?.isOpen || owner.peer === WILL_PEER) return done(false);
-    const callId = this.nextCall();
-    this.probes.set(callId, { peer: owner.peer, done });
-    const writer = this.writer.reset().u8(OP.DICT_PROBE).u32(callId).u32(owner.connection).u53(connectedMs);
-    this.send(owner.peer, writer.bytes, 0, writer.length);
-  }
-
-  private onProbed(callId: number, isSuperseded: boolean): void {
-    const probe = this.probes.get(callId);
-    if (probe === undefined) return;
-    this.probes.delete(callId);
-    probe.done(isSuperseded);
+    this.threads.probe(owner, connectedMs, done);
   }
 
   private respondToCheck(host: number, checkId: number, isSuperseded: boolean): void {
@@ -608,7 +541,7 @@ export class SessionDict {
   private claimForWill(key: string, message: string, isRetry: boolean): void {
     const registrars = this.registrars!;
     if (this.entries.has(key)) return;
-    const callId = this.nextCall();
+    const callId = this.threads.nextCall();
     this.pendingWills!.add(callId, key, message, isRetry);
     const owner = new Owner(WILL_PEER, callId, ++this.lastClaim, registrars.nowMs - LONG_AGO_MS, UNCHECKED);
     this.entries.set(key, owner);

@@ -285,7 +285,7 @@ export function chainsOf(byLikeness: ReadonlyMap<Likeness, readonly SingleId[]>)
       const habits = new Habits(ids);
       return hasLasted && ids.length >= UNSTEADY_IDS_MIN ? ids.filter(id => habits.suit(id)) : [];
     }
-    // Of two ids that are too close to each other, either may be a fixed one.
+    // If two ids are too close to each other, either may be a fixed one.
     const spaced = ids
       .filter((id, at) => !pace.isExtra(ids[at - 1], id, ids[at + 1]))
       .filter((id, at, all) => pace.hasRoom(all[at - 1], id, all[at + 1]));

@@ -293,7 +293,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     const head = new EntryHead(reader, false);
     if (head.qos === 0 || head.isReference || this.stateOf(id) !== AWAITING.NOTHING) return false;
     MESSAGE.read(reader);
-    if (!this.session.writeStored(reader.bytes, MESSAGE, head, id)) return false;
+    if (!this.session.writeStored(reader.bytes, MESSAGE, head, id, seq)) return false;
     this.takeSeq(seq, head.qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC);
     this.sentSeq = seq;
     return true;

@@ -127,11 +127,7 @@ export class InboxQueues {
 
   private setExtraCredits(): void {
     for (const [queue, count] of this.fast) {
-      const creditMax = Math.min(
-        EXTRA_CREDIT_MAX,
-        Math.max(0, queue.session.prefetchMax - queue.inflightMax),
-      );
-      queue.extraCredit = Math.min(Math.floor(count * EXTRA_CREDIT_SHARE), creditMax);
+      queue.extraCredit = Math.min(Math.floor(count * EXTRA_CREDIT_SHARE), EXTRA_CREDIT_MAX);
       if (count === 0) this.fast.delete(queue);
       else this.fast.set(queue, 0);
     }

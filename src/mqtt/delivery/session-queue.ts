@@ -59,7 +59,14 @@ export interface QueueOwner extends Subscriber {
     retain: number,
     ids: readonly number[] | null,
   ): boolean;
-  writeStored(bytes: Uint8Array, message: MessageHead, entry: SendOptions, packetId: number): boolean;
+  /** `seq` is the message's sequence number, if it comes from the store. */
+  writeStored(
+    bytes: Uint8Array,
+    message: MessageHead,
+    entry: SendOptions,
+    packetId: number,
+    seq?: number,
+  ): boolean;
   resumeOrdered(): void;
   onStoreLost(reason: StoreLoss): void;
 }

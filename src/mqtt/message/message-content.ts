@@ -1,10 +1,9 @@
-import { type ByteReader, NO_BYTES } from '../../base/bytes.js';
+import { NO_BYTES } from '../../base/bytes.js';
 import { compacted, copyAll } from '../../base/word-copy.js';
-import { type Message, MessageHead } from '../../contract/message.js';
+import type { Message, MessageHead } from '../../contract/message.js';
 import type { Encoding } from './encoding.js';
 import { Slab } from './slab.js';
 
-const HEAD = new MessageHead();
 /** Small copies share slabs, because allocating a buffer for each is slow. */
 const COPY_SLAB = new Slab(2048);
 
@@ -163,11 +162,10 @@ export class MessageContent {
     if (message.origin !== null) this.origin = Buffer.from(message.origin);
   }
 
-  protected copyFrame(reader: ByteReader): void {
-    const start = reader.position;
-    HEAD.read(reader);
-    const at = COPY_SLAB.copy(reader.bytes, start, reader.position);
-    this.locate(COPY_SLAB.buffer, HEAD, at - start);
+  /** Copies an encoded message in one piece. */
+  protected copyEncoded(bytes: Uint8Array, head: MessageHead): void {
+    const at = COPY_SLAB.copy(bytes, head.topicStart, head.payloadEnd);
+    this.locate(COPY_SLAB.buffer, head, at - head.topicStart);
   }
 
   /** Refers to an encoded message that lies `shift` behind the offsets of `head`. */

@@ -2,7 +2,7 @@ import type { ByteReader } from '../../base/bytes.js';
 import { duplicate } from '../../base/word-copy.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import type { StatusStamp } from '../../contract/fence.js';
-import type { Message, MessageHead } from '../../contract/message.js';
+import { type Message, MessageHead } from '../../contract/message.js';
 import { isProbeTake } from '../../contract/remote.js';
 import type { Loans, ReceiveMemory } from '../../transport/receive-memory.js';
 import { FAILURE, type Failure } from './failure.js';
@@ -11,6 +11,8 @@ import { KIND, type Kind, TARGET, type Target } from './kind.js';
 import { MessageContent } from './message-content.js';
 import type { InboxTarget } from './subscriber.js';
 import type { Topic } from './topic.js';
+
+const HEAD = new MessageHead();
 
 /** An INBOX_INSERT that is prepared, and must not be sent yet. */
 export interface DeferredInsert {
@@ -226,8 +228,14 @@ export class Publication extends MessageContent {
 
   /** Reads a Message from a frame, and copies it in one piece. */
   static read(reader: ByteReader): Publication {
+    HEAD.read(reader);
+    return Publication.copied(reader.bytes, HEAD);
+  }
+
+  /** Copies the message that `head` has found in `bytes`. */
+  static copied(bytes: Uint8Array, head: MessageHead): Publication {
     const publication = new Publication();
-    publication.copyFrame(reader);
+    publication.copyEncoded(bytes, head);
     return publication;
   }
 

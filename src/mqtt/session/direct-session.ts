@@ -1,8 +1,10 @@
+import type { MessageHead } from '../../contract/message.js';
 import type { DirectReceiver } from '../connection/connection-socket.js';
-import type { Publication } from '../message/publication.js';
+import type { SendOptions } from '../connection/sender.js';
+import { Publication } from '../message/publication.js';
 import { Session } from './session.js';
 
-/** The credit stays small even if the in-flight limit is large, because the receiver is bounded by bytes. */
+/** Until the receiver proves fast, its credit stays small even if the in-flight limit is large, because it is bounded by bytes. */
 const PREFETCH_MAX = 256;
 
 /**
@@ -44,8 +46,22 @@ export class DirectSession extends Session {
     return true;
   }
 
-  override writeStored(): boolean {
-    return false;
+  override writeStored(
+    bytes: Uint8Array,
+    message: MessageHead,
+    { qos, ids }: SendOptions,
+    packetId: number,
+    seq = 0,
+  ): boolean {
+    if (
+      message.expirySeconds >= 0 ||
+      this.hooks.deliveries?.follows(bytes, message.topicStart, message.topicEnd)
+    )
+      return false;
+    const publication = Publication.copied(bytes, message);
+    this.io.sender.countDirect(publication, this.connection, qos, packetId, 0);
+    this.receiver.receive(publication, packetId, seq, false, ids);
+    return true;
   }
 
   override writeBatch(): boolean {

@@ -46,10 +46,12 @@ function summaryOf(value: unknown, depth: number): unknown {
   if (typeof value !== 'object' || value === null) return value;
   if (depth === 0) return '…';
   if (Array.isArray(value)) return value.slice(0, FIELDS_MAX).map(item => summaryOf(item, depth - 1));
-  const shown = Object.entries(value).filter(
-    ([name]) => !HIDDEN.test(name) && name.length <= TEXT_LENGTH_MAX,
-  );
-  return Object.fromEntries(
-    shown.slice(0, FIELDS_MAX).map(([name, field]) => [name, summaryOf(field, depth - 1)]),
-  );
+  const shown: Record<string, unknown> = {};
+  let left = FIELDS_MAX;
+  for (const name in value) {
+    if (HIDDEN.test(name) || name.length > TEXT_LENGTH_MAX || name === '__proto__') continue;
+    shown[name] = summaryOf((value as typeof shown)[name], depth - 1);
+    if (--left === 0) break;
+  }
+  return shown;
 }

@@ -86,12 +86,16 @@ export function shapeOf(schema: unknown): Fields {
 
 function leftOut(kind: Extra['kind'], given: unknown, parsed: unknown, parents = ''): Extra[] {
   if (typeof given !== 'object' || given === null || given === parsed) return [];
-  return Object.entries(given).flatMap(([name, value]) => {
-    if (value === undefined) return [];
-    return Object.hasOwn(parsed ?? {}, name)
-      ? leftOut(kind, value, (parsed as Fields)[name], `${parents}${name}.`)
-      : [{ kind, parents, name, value }];
-  });
+  const extras: Extra[] = [];
+  for (const name of Object.keys(given)) {
+    const value = (given as Fields)[name];
+    if (value === undefined) continue;
+    if (!Object.hasOwn(parsed ?? {}, name)) extras.push({ kind, parents, name, value });
+    else if (typeof value === 'object')
+      for (const extra of leftOut(kind, value, (parsed as Fields)[name], `${parents}${name}.`))
+        extras.push(extra);
+  }
+  return extras;
 }
 
 /** Returns the normalized names of a schema's fields, at any depth, for which a request has no value. */

@@ -71,22 +71,37 @@ export async function createApiServer(options: ApiServerOptions): Promise<Reques
   const { routes, gate, log } = options;
   const app = newApplication(log);
   // Access is checked before the body is read, so that a stranger cannot make the node buffer or parse anything.
-  app.addHook('onRequest', async (request, reply) => {
+  app.addHook('onRequest', (request, reply, proceed) => {
     const route = routeOf(request);
     const login = authenticate(request, route, options);
     if (login !== undefined && 'status' in login) return send(reply, login);
     request.login = login;
     const refused = route && forbidden(route, login?.caller);
     if (refused !== undefined) return respond(route!, reply, refused);
-    if (route?.takesBytes && request.headers['content-type'] === RAW_TYPE) return;
     // A body is JSON whatever its declared type, because `curl -d` declares a form and older commands declare nothing.
-    request.raw.headers['content-type'] = 'application/json';
+    if (!route?.takesBytes || request.headers['content-type'] !== RAW_TYPE)
+      request.raw.headers['content-type'] = 'application/json';
+    proceed();
   });
   const respond = (route: Route, reply: FastifyReply, response: Reply) => {
     const { url, body, ip: address = '' } = reply.request;
     const caller = reply.request.login?.caller;
     if (caller !== undefined) audit(log, route, { url, body, address, caller }, response.status);
-    return send(reply, response);
+    send(reply, response);
+  };
+  const handle = async (route: Route, request: FastifyRequest, reply: FastifyReply) => {
+    const { params, query, body, bytes, headers, login, ip: address = '' } = request;
+    // Logging out must work without a majority, and a login link is checked when its session is used.
+    const denial = login && (await gate.confirm(login, isChange(route) && route.scope !== 'none'));
+    if (denial !== undefined) return respond(route, reply, denial);
+    const signal = isChange(route) && !route.waits && !route.isStream ? NEVER_ABORTED : closeSignal(reply);
+    if ((route.isStream || route.waits) && login !== undefined)
+      endWhenRevoked(reply, signal, () => gate.isValid(login));
+    const raw = { params, query, body, bytes, headers, address, caller: login?.caller, signal };
+    const response = await invoke(route, raw);
+    // The login may have ended since the last check.
+    if (route.waits && !gate.isValid(login!)) reply.raw.destroy();
+    respond(route, reply, response);
   };
   for (const route of routes)
     app.route({
@@ -94,21 +109,9 @@ export async function createApiServer(options: ApiServerOptions): Promise<Reques
       url: route.path,
       config: { route },
       bodyLimit: route.bodyBytesMax ?? BODY_BYTES_MAX,
-      handler: async (request, reply) => {
-        const { params, query, body, bytes, headers, login, ip: address = '' } = request;
-        // Logging out must work without a majority, and a login link is checked when its session is used.
-        const denial = login && (await gate.confirm(login, isChange(route) && route.scope !== 'none'));
-        if (denial !== undefined) return respond(route, reply, denial);
-        const signal =
-          isChange(route) && !route.waits && !route.isStream ? NEVER_ABORTED : closeSignal(reply);
-        if ((route.isStream || route.waits) && login !== undefined)
-          endWhenRevoked(reply, signal, () => gate.isValid(login));
-        const raw = { params, query, body, bytes, headers, address, caller: login?.caller, signal };
-        const response = await invoke(route, raw);
-        // The login may have ended since the last check.
-        if (route.waits && !gate.isValid(login!)) reply.raw.destroy();
-        return respond(route, reply, response);
-      },
+      // If the handler returned its promise, fastify would also watch the stream of each response.
+      handler: (request, reply) =>
+        void handle(route, request, reply).catch(error => send(reply, refusalOf(error, request, log))),
     });
   await app.ready();
   return app.routing;
@@ -166,20 +169,23 @@ function routeOf({ routeOptions }: FastifyRequest): Route | undefined {
   return (routeOptions.config as { readonly route?: Route }).route;
 }
 
-async function parseJson(request: FastifyRequest, body: Buffer): Promise<unknown> {
-  const error = bodyShapeError(body, routeOf(request)?.bodyValuesMax);
-  if (error !== undefined) throw Object.assign(new Error(error), { statusCode: 400 });
+type Parsed = (error: Error | null, body?: unknown) => void;
+
+function parseJson(request: FastifyRequest, body: Buffer, done: Parsed): void {
+  let error = bodyShapeError(body, routeOf(request)?.bodyValuesMax);
+  let value: unknown;
   try {
-    return body.length === 0 ? undefined : JSON.parse(body.toString());
+    if (error === undefined && body.length > 0) value = JSON.parse(body.toString());
   } catch {
-    throw Object.assign(new Error('the body is not JSON'), { statusCode: 400 });
+    error = 'the body is not JSON';
   }
+  done(error === undefined ? null : Object.assign(new Error(error), { statusCode: 400 }), value);
 }
 
-function parseRaw(request: FastifyRequest, body: Buffer): Promise<unknown> {
+function parseRaw(request: FastifyRequest, body: Buffer, done: Parsed): void {
   const [json, bytes] = splitRaw(body);
   request.bytes = bytes;
-  return parseJson(request, json);
+  parseJson(request, json, done);
 }
 
 function refusalOf(error: FastifyError, { routeOptions }: FastifyRequest, log: Log): Refusal {
@@ -206,17 +212,23 @@ function endWhenRevoked({ raw }: FastifyReply, closed: AbortSignal, isValid: () 
   closed.addEventListener('abort', () => clearInterval(timer));
 }
 
-function send(reply: FastifyReply, response: Reply): FastifyReply {
+function send(reply: FastifyReply, response: Reply): void {
   const { request } = reply;
   reply.code(response.status).headers(HEADERS);
   if (response.headers !== undefined) reply.headers(response.headers);
   // The connection is closed so that the node does not read the rest of a refused body.
   if (response.status >= 400 && !request.raw.complete) reply.header('Connection', 'close');
-  if ('items' in response) return sendStream(reply, response.items);
-  if ('bytes' in response) return reply.type(response.contentType).send(response.bytes);
-  if (!('body' in response)) return reply.send();
-  const body = isEmqxPath(request.url) ? emqxBody(response.status, response.body) : response.body;
-  return reply.type('application/json').send(Buffer.from(`${JSON.stringify(body)}\n`));
+  if ('items' in response) sendStream(reply, response.items);
+  else if ('bytes' in response) reply.type(response.contentType).send(response.bytes);
+  else if (!('body' in response)) reply.send();
+  else {
+    const body = isEmqxPath(request.url) ? emqxBody(response.status, response.body) : response.body;
+    // A text leaves in one piece with the headers. Without a serializer, fastify would add a charset to the type.
+    reply
+      .type('application/json')
+      .serializer(String)
+      .send(`${JSON.stringify(body)}\n`);
+  }
 }
 
 function sendStream(reply: FastifyReply, items: AsyncIterable<unknown>): FastifyReply {

@@ -41,6 +41,8 @@ const MAGIC = /^ShoalMQ backup (\d+)\n/;
 const FORMAT = 1;
 const FIRST_LINE = `ShoalMQ backup ${FORMAT}\n`;
 const DIGEST_BYTES = 32;
+/** A longer record is read only after the checksum, because a damaged length could fill the memory. */
+const UNVERIFIED_BYTES_MAX = 8 * 1024 * 1024;
 
 /** A bound on the disk space of a backup. */
 export interface Room {
@@ -197,8 +199,8 @@ export interface Backup {
 }
 
 /**
- * Verifies a whole backup file. It throws SHOAL_BACKUP_FILE for a damaged or foreign file, and SHOAL_STORAGE_VERSION
- * for a newer format. `visit` sees each record once the checksum has been found right.
+ * Verifies a whole backup file, usually in one pass. It throws SHOAL_BACKUP_FILE for a damaged or foreign file, and
+ * SHOAL_STORAGE_VERSION for a newer format. `visit` sees each record, and its error is thrown only if the checksum is right.
  */
 export async function checkBackup(
   file: string,
@@ -207,12 +209,15 @@ export async function checkBackup(
 ): Promise<Backup> {
   const size = await sizeOf(file);
   const hash = createHash('sha256');
+  const scan = new RecordScan(visit);
   let first: Buffer | undefined;
   let digest = Buffer.alloc(0);
-  progress?.begin('verifying the checksum', size);
+  progress?.begin('checking', size);
   for await (const piece of readPieces(file, 0, size - DIGEST_BYTES)) {
+    const start = first === undefined ? FIRST_LINE.length : 0;
     first ??= firstLineOf(file, piece);
     hash.update(piece);
+    if (scan.openBytes < UNVERIFIED_BYTES_MAX) scan.take(piece.subarray(start));
     progress?.add(piece.length);
   }
   for await (const piece of readPieces(file, size - DIGEST_BYTES, size))
@@ -220,19 +225,45 @@ export async function checkBackup(
   if (first === undefined) firstLineOf(file, digest);
   if (!hash.digest().equals(digest))
     throw damaged(file, 'its checksum is wrong: it was cut short or altered');
-  let head: BackupHead | undefined;
-  let end: (Counts & Partial<Pick<Backup, 'lacks'>>) | undefined;
-  progress?.begin('checking the records', size);
-  for await (const record of readBackup(file)) {
-    const { kind, body } = record;
-    visit?.(record);
-    progress?.add(body.length);
-    if (kind === FILE_RECORD.HEAD) head = readJson(body);
-    else if (kind === FILE_RECORD.END) end = readJson(body);
-  }
+  for await (const piece of readPieces(file, scan.offset, size - DIGEST_BYTES)) scan.take(piece);
+  const { head, end, failure } = scan;
+  if (failure !== undefined) throw failure;
   if (head === undefined || end === undefined) throw damaged(file, 'it is incomplete');
   const { lacks = [], ...counts } = end;
   return { file, head, counts, lacks };
+}
+
+/** Visits the records of a file up to the first failure, and keeps HEAD and END. */
+class RecordScan {
+  head: BackupHead | undefined;
+  end: (Counts & Partial<Pick<Backup, 'lacks'>>) | undefined;
+  failure: unknown;
+  /** The position of the next piece in the file. */
+  offset = FIRST_LINE.length;
+  /** The size of the pieces since the last one that has completed a record. */
+  openBytes = 0;
+  private readonly records = new RecordReader();
+  private readonly visit: ((record: StateRecord) => void) | undefined;
+
+  constructor(visit: RecordScan['visit']) {
+    this.visit = visit;
+  }
+
+  take(piece: Buffer): void {
+    this.offset += piece.length;
+    if (this.failure !== undefined) return;
+    this.openBytes += piece.length;
+    try {
+      for (const record of this.records.take(piece)) {
+        this.openBytes = 0;
+        this.visit?.(record);
+        if (record.kind === FILE_RECORD.HEAD) this.head = readJson(record.body);
+        else if (record.kind === FILE_RECORD.END) this.end = readJson(record.body);
+      }
+    } catch (error) {
+      this.failure = error;
+    }
+  }
 }
 
 /** Yields all records of a file that was checked. Each body is valid until the next record. */

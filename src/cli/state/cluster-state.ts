@@ -99,7 +99,10 @@ export class Feed {
   private readonly port: AdminPort;
   private readonly source: number;
   private readonly backoff = new Backoff();
-  private readonly gathered = new ByteWriter();
+  /** One buffer is filled while the other is being sent. */
+  private gathered = new ByteWriter();
+  private sent = new ByteWriter();
+  private sending: Promise<void> | undefined;
   private readonly size = new PieceSize();
   private records = 0;
   private at = 0;
@@ -114,23 +117,31 @@ export class Feed {
 
   /** Copies a record into the buffer, and sends the buffer when it is full. */
   async add(record: StateRecord): Promise<void> {
-    const { gathered, size } = this;
     // A piece of whole records saves the store a copy.
-    if (gathered.length + RECORD_START_BYTES + record.body.length > size.bytes) await this.send();
-    writeRecord(gathered, record);
-    if (++this.records % PIECE_RECORDS_MAX === 0) await this.send();
+    if (this.gathered.length + RECORD_START_BYTES + record.body.length > this.size.bytes)
+      await this.beginSending();
+    writeRecord(this.gathered, record);
+    if (++this.records % PIECE_RECORDS_MAX === 0) await this.beginSending();
   }
 
-  private async send(): Promise<void> {
-    const { gathered, size } = this;
-    for (let from = 0; from < gathered.length; ) {
-      const piece = gathered.view().subarray(from, from + size.bytes);
+  /** Resolves when the previous buffer has been sent. */
+  private async beginSending(): Promise<void> {
+    await this.sending;
+    [this.sent, this.gathered] = [this.gathered, this.sent.reset()];
+    this.sending = this.send(this.sent.view());
+    // Its failure is thrown when it is awaited.
+    this.sending.catch(() => undefined);
+  }
+
+  private async send(bytes: Buffer): Promise<void> {
+    const { size } = this;
+    for (let from = 0; from < bytes.length; ) {
+      const piece = bytes.subarray(from, from + size.bytes);
       const { taken } = await size.adaptTo(this.request(piece));
       if (taken === this.at) await this.backoff.wait('the cluster has imported nothing');
       else from += piece.length;
       this.at = taken;
     }
-    gathered.reset();
   }
 
   private async request(piece: Buffer): Promise<StateImported> {
@@ -148,7 +159,8 @@ export class Feed {
 
   /** Sends the remaining records, and waits until the cluster has imported all of them. */
   async finish(): Promise<void> {
-    await this.send();
+    await this.beginSending();
+    await this.sending;
     while ((await this.request(NO_BYTES)).steps < this.records)
       await this.backoff.wait('the cluster has imported nothing');
   }

@@ -6,7 +6,7 @@ import { assert } from '../../base/assert.js';
 import { ByteReader } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { readDelayedId } from '../../contract/delayed.js';
-import { Message, readMessage } from '../../contract/message.js';
+import { Message, MessageHead, readMessage } from '../../contract/message.js';
 import {
   bodyId,
   isReference,
@@ -99,7 +99,7 @@ function readDelayed(input: ByteReader): Message {
 }
 
 function checkEntry(tenant: string, value: Uint8Array): void {
-  if (!isReference(value)) return checkQueued(value.subarray(messageOffset(value)));
+  if (!isReference(value)) return checkQueued(value, messageOffset(value));
   const [entry, body] = splitBody(value);
   assert(entry.length === messageOffset(entry) + REFERENCE_BYTES, 'a queued message is truncated');
   if (body.length === 0) return;
@@ -107,19 +107,25 @@ function checkEntry(tenant: string, value: Uint8Array): void {
   assert(bodyId(referenceTo(tenant, body)) === bodyId(entry), 'a queued message does not match its digest');
 }
 
-function checkQueued(message: Uint8Array): void {
-  const reader = new ByteReader(message);
-  checkTopic(readMessage(reader, new Message()));
-  checkEnd(reader, 'a queued message');
+const READER = new ByteReader();
+const HEAD = new MessageHead();
+
+function checkQueued(bytes: Uint8Array, start = 0): void {
+  HEAD.read(READER.over(bytes, start));
+  checkName(bytes, HEAD.topicStart, HEAD.topicEnd);
+  checkEnd(READER, 'a queued message');
 }
 
 function checkTopic(message: Message): Message {
-  const { topic } = message;
+  checkName(message.topic, 0, message.topic.length);
+  return message;
+}
+
+function checkName(bytes: Uint8Array, start: number, end: number): void {
   assert(
-    topicNameError(topic, 0, topic.length, PROTOCOL_TOPIC_LIMITS) === TOPIC_ERROR.none,
+    topicNameError(bytes, start, end, PROTOCOL_TOPIC_LIMITS) === TOPIC_ERROR.none,
     'a topic is not valid',
   );
-  return message;
 }
 
 function checkEnd(reader: ByteReader, what: string): void {

@@ -68,6 +68,29 @@ describe('a backup file', () => {
     expect(readdirSync(folder)).toEqual(['backup']);
   });
 
+  it('is checked whole if a record is too long to be read before the checksum', async () => {
+    await write('one', 'x'.repeat(11_000_000), 'three');
+    const lengths: number[] = [];
+    await checkBackup(
+      file,
+      undefined,
+      ({ kind, body }) => kind === RECORD.SESSION && lengths.push(body.length),
+    );
+    expect(lengths).toEqual([3, 11_000_000, 5]);
+  });
+
+  it('blames the checksum before a record', async () => {
+    const refuse = () => {
+      throw new Error('refused');
+    };
+    await write('one');
+    await expect(checkBackup(file, undefined, refuse)).rejects.toThrow('refused');
+    appendFileSync(file, 'x');
+    await expect(checkBackup(file, undefined, refuse)).rejects.toEqual(
+      refusal('SHOAL_BACKUP_FILE', 'checksum'),
+    );
+  });
+
   it('never overwrites another file', async () => {
     writeFileSync(file, 'precious');
     await expect(write('one')).rejects.toEqual(refusal('SHOAL_BACKUP_FILE', 'is there already'));

@@ -382,9 +382,22 @@ export class Flow {
     const qos = message.leavesAtQos0 ? 0 : Math.min(message.qos, target.qosMax);
     const retain = mapping.keepsRetain && target.retainAvailable ? message.retain : 0;
     const packetId = qos > 0 && message.origin !== undefined ? this.freeId() : message.packetId;
-    const mapped = { ...message, topic: mapping.topic, qos, retain, packetId, expirySeconds };
-    const packet = encodePublish(client.version, mapped, target.packetBytesMax);
-    if (packet === undefined) return 'too_large';
+    const { topic } = mapping;
+    // Only this broker's packets are known to have the shortest encoding, which the target may demand.
+    const isUnchanged =
+      context.direction === 'out' &&
+      client.version === 5 &&
+      topic === message.topic &&
+      qos === message.qos &&
+      retain === message.retain;
+    const packet =
+      (isUnchanged ? message.packet : undefined) ??
+      encodePublish(
+        client.version,
+        { ...message, topic, qos, retain, packetId, expirySeconds },
+        target.packetBytesMax,
+      );
+    if (packet === undefined || packet.length > target.packetBytesMax) return 'too_large';
     client.publish(packet, qos);
     context.suspects.onSent(message);
     if (qos === 2) context.unreleased.add(packetId);

@@ -51,7 +51,7 @@ export function withResentDirection(message: Message): Message {
   if (resent === undefined) return message;
   for (let next: Direction | undefined = resent; next !== undefined; next = markedDirection(properties))
     properties = properties.subarray(MARKS[next].length);
-  return { ...message, properties, resent };
+  return { ...message, properties, packet: undefined, resent };
 }
 
 function markedDirection(properties: Buffer): Direction | undefined {

@@ -27,6 +27,11 @@ export function tapsOfBridge(name: string, { tenant, topics, storeQos0 }: Bridge
 export function withOriginalQos(message: Message, topics: TopicMap, storesQos0: boolean): Message {
   const { properties, topic } = message;
   if (properties.length >= MARK.length && MARK.compare(properties, 0, MARK.length) === 0)
-    return { ...message, properties: properties.subarray(MARK.length), leavesAtQos0: true };
+    return {
+      ...message,
+      properties: properties.subarray(MARK.length),
+      packet: undefined,
+      leavesAtQos0: true,
+    };
   return storesQos0 && topics.map(topic)?.qos === 0 ? { ...message, leavesAtQos0: true } : message;
 }

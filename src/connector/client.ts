@@ -12,6 +12,7 @@ import {
   UNSUBACK,
 } from '../codec/codec.js';
 import { PublishView } from '../codec/publish-view.js';
+import { passThroughEnd } from '../mqtt/publish/publish-checks.js';
 import { KeepAlive } from './keep-alive.js';
 import { PacketSplitter } from './packet-splitter.js';
 import {
@@ -328,6 +329,7 @@ export class Client implements StreamHandler {
         ? view.forwardedBuffer.subarray(view.forwardedStart, view.forwardedEnd)
         : NO_BYTES,
       payload: bytes.subarray(view.payloadStart, end),
+      packet: hasProperties && passThroughEnd(view) > 0 ? bytes.subarray(start, end) : undefined,
       expirySeconds,
       receivedAtMs: expirySeconds < 0 ? 0 : clock.monotonicMs(),
     };

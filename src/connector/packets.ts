@@ -47,6 +47,8 @@ export interface Message {
   /** The encoded properties, without their length and without the expiry. */
   readonly properties: Buffer;
   readonly payload: Buffer;
+  /** The received packet, if it has MQTT 5 and exactly these `properties`. */
+  readonly packet?: Buffer | undefined;
   /** The seconds that the message had left when it was received, or -1 if it never expires. */
   readonly expirySeconds: number;
   /** The monotonic time of that moment. It may be 0 for a message that never expires. */

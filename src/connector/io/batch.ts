@@ -28,7 +28,7 @@ export class Batch {
 
   flush(): void {
     if (this.bytes === 0) return;
-    const bytes = Buffer.concat(this.packets, this.bytes);
+    const bytes = this.packets.length === 1 ? this.packets[0]! : Buffer.concat(this.packets, this.bytes);
     this.packets = [];
     this.bytes = 0;
     this.write(bytes);

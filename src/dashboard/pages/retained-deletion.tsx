@@ -24,8 +24,6 @@ interface Loss {
 
 async function countLoss(selection: Selection, signal: AbortSignal): Promise<Loss> {
   const { tenant, filter, olderThanSeconds } = selection;
-  if (filter.startsWith('$SYS/'))
-    throw new Error('only the broker changes the topics below $SYS/, so they cannot be deleted');
   const publishedBeforeMs =
     olderThanSeconds === undefined
       ? undefined
@@ -52,9 +50,11 @@ function remove({ olderThanSeconds, ...topics }: Selection, loss: Loss | undefin
 
 export function RetainedDeletion(
   props: Omit<Selection, 'tenant'> & { readonly action: string; readonly onDeleted: () => void },
-): VNode {
+): VNode | null {
   const { action, filter, olderThanSeconds, onDeleted } = props;
   const tenant = useOneTenant();
+  // Only the broker changes these topics.
+  if (filter.startsWith('$SYS/')) return null;
   const selection = { tenant, filter, olderThanSeconds };
   const age = olderThanSeconds !== undefined && ` older than ${amountText(olderThanSeconds, 'seconds')}`;
   const onSubmit = async (loss: Loss | undefined, _: unknown, onProgress: (text: string) => void) => {

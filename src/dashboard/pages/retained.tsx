@@ -16,9 +16,6 @@ import { RetainedDeletion } from './retained-deletion.js';
 const PER_PAGE = 50;
 const AGES_SECONDS = [3_600, ...[1, 7, 30, 90, 365].map(days => days * 86_400)];
 
-/** Only the broker changes these topics. */
-const isDeletable = (filter: string) => !filter.startsWith('$SYS/');
-
 const topicCell = ({ topic }: { readonly topic: string }) => (
   <Link to="topics" params={{ topic }}>
     <Name text={topic} />
@@ -54,7 +51,7 @@ export function RetainedPage({ params: { filter = '#', olderThan = '' } }: PageP
         title="Retained messages"
         about="The last retained message of each topic, which new subscribers get at once."
       >
-        {mayChange && typed.filter !== '' && isDeletable(typed.filter) && paged.data?.items[0] && (
+        {mayChange && typed.filter !== '' && paged.data?.items[0] && (
           <RetainedDeletion
             action="Delete all that match"
             filter={typed.filter}
@@ -105,15 +102,14 @@ function Messages(props: {
         { title: 'Published', cell: ({ publishedAtMs }) => <When atMs={publishedAtMs} /> },
         useSession().mayChange && {
           title: '',
-          cell: ({ topic }) =>
-            isDeletable(topic) && (
-              <RetainedDeletion
-                action="Delete"
-                filter={topic}
-                olderThanSeconds={olderThanSeconds}
-                onDeleted={paged.reload}
-              />
-            ),
+          cell: ({ topic }) => (
+            <RetainedDeletion
+              action="Delete"
+              filter={topic}
+              olderThanSeconds={olderThanSeconds}
+              onDeleted={paged.reload}
+            />
+          ),
         },
       ]}
       empty={

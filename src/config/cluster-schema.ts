@@ -96,7 +96,7 @@ export const rpc = z.strictObject({
     ),
   port: port(4801),
   groups: groupNames.describe(
-    'labels for this node, which "shoalmq services" shows. With "shoalmq traffic", you can send a tenant\'s API requests to the nodes that carry a given label. Labels do not decide where data is stored; use storage.groups for that',
+    'labels for this node, which "shoalmq services" shows. Labels decide neither which node serves a request nor where data is stored; use storage.groups to place data',
   ),
   tls: z
     .strictObject({

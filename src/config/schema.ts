@@ -75,7 +75,7 @@ const events = z.strictObject({
     .array(z.enum(EVENT_NAMES))
     .default([...DEFAULT_EVENT_NAMES])
     .describe(
-      'client events to report, both on $SYS and to the webhook. If the list has neither delivered nor undelivered, deliveryTopics turns on both',
+      'client events to report, both on $SYS and to the webhook. Setting events.deliveryTopics adds the events "delivered" and "undelivered", unless this list already names one of them',
     ),
   deliveryTopics: z
     .array(

@@ -274,7 +274,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
       if (!this.sendPushed(seq, reader)) return false;
     } else {
       if (this.extraCredit === 0 || reader.remaining > CREDIT_BYTES || isReferenceAt(reader)) return false;
-      (this.prefetched ??= new Prefetched()).push(seq, reader);
+      if (!(this.prefetched ??= new Prefetched(this.all)).push(seq, reader)) return false;
       this.waitingCredit++;
     }
     this.onArrived(seq);
@@ -393,6 +393,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   /** The unsent messages stay in the inbox. */
   close(): void {
     this.all.remove(this);
+    this.prefetched?.abandon();
     this.prefetched = null;
     while (this.head < this.waiting.length) this.forget(this.waiting[this.head++]!);
     for (const { entry } of this.overtaken?.takeAll() ?? []) this.all.cache.release(entry.message);

@@ -20,6 +20,8 @@ const EXTRA_CREDIT_MAX = 2048; // @tiny 2 16
 export class InboxQueues {
   readonly cache: MessageCache;
   readonly reader: MessageReader;
+  /** The memory that the queues of fast clients hold outside the cache (prefetched.ts). */
+  prefetchedBytes = 0;
   private readonly batch = new BatchReader();
   /** The queues whose messages wait, each with the oldest of these and the ticks for which it has been the oldest. */
   private readonly watched = new Map<InboxQueue, { oldest: StoredDelivery | undefined; ticks: number }>();

@@ -5,6 +5,8 @@ import { viewOf, WordCopy } from '../../base/word-copy.js';
 import { CREDIT_BYTES } from '../../contract/inbox-push.js';
 
 const PAGE_BYTES = 16 * CREDIT_BYTES;
+/** The pages of all clients of a thread take at most this much. Further entries go to the `MessageCache`, which can evict them. */
+const THREAD_BYTES_MAX = 16 * 1024 * 1024; // @tiny 1024 32768
 /** Each entry follows its sequence number and its length. */
 const LENGTH_AT = 8;
 const HEAD_BYTES = LENGTH_AT + 2;
@@ -26,16 +28,23 @@ export class Prefetched {
   private last: Page | undefined;
   /** The offset of the oldest entry in the first page. */
   private start = 0;
+  private thread: { prefetchedBytes: number };
+
+  constructor(thread: Prefetched['thread']) {
+    this.thread = thread;
+  }
 
   get isEmpty(): boolean {
     return this.last === undefined;
   }
 
-  /** Copies the entry that `reader` spans, which has at most `CREDIT_BYTES`. */
-  push(seq: number, { bytes, position, end }: ByteReader): void {
+  /** Copies the entry that `reader` spans, which has at most `CREDIT_BYTES`. Returns false if the thread has no room. */
+  push(seq: number, { bytes, position, end }: ByteReader): boolean {
     const length = end - position;
     let page = this.last;
     if (page === undefined || page.end + HEAD_BYTES + length > PAGE_BYTES) {
+      if (this.thread.prefetchedBytes + PAGE_BYTES > THREAD_BYTES_MAX) return false;
+      this.thread.prefetchedBytes += PAGE_BYTES;
       const buffer = BUFFERS.take(PAGE_BYTES);
       this.pages.push((page = this.last = { bytes: buffer, words: viewOf(buffer), end: 0 }));
     }
@@ -43,6 +52,7 @@ export class Prefetched {
     page.words.setUint16(page.end + LENGTH_AT, length, true);
     COPIER.copy(bytes, position, end, page.bytes, page.words, page.end + HEAD_BYTES);
     page.end += HEAD_BYTES + length;
+    return true;
   }
 
   /** The sequence number of the oldest entry. */
@@ -61,8 +71,15 @@ export class Prefetched {
     this.start = this.endIn(page);
     if (this.start < page.end) return;
     BUFFERS.give(this.pages.shift()!.bytes);
+    this.thread.prefetchedBytes -= PAGE_BYTES;
     this.start = 0;
     if (page === this.last) this.last = undefined;
+  }
+
+  /** Stops counting the pages. They are left to the garbage collector, because an entry may just be being sent. */
+  abandon(): void {
+    this.thread.prefetchedBytes -= this.pages.length * PAGE_BYTES;
+    this.thread = { prefetchedBytes: 0 };
   }
 
   private endIn({ words }: Page): number {

@@ -1,8 +1,9 @@
 /** Clients that acknowledge many messages in one write. */
 
 import { generate } from 'mqtt-packet';
-import { afterEach, expect, it } from 'vitest';
+import { afterEach, expect, it, vi } from 'vitest';
 import { OP } from '../../../src/contract/contract.js';
+import { Prefetched } from '../../../src/mqtt/delivery/prefetched.js';
 import { Broker } from '../harness.js';
 
 const BACKEND = { clientId: 'backend', version: 5, clean: false, expiry: 600 };
@@ -81,6 +82,38 @@ it('a fast member that leaves its group returns the prefetched messages', () => 
     numbers.push(...answerAll(other));
   }
   expect([...numbers, ...inFlight].toSorted((one, next) => one - next)).toEqual(range(4000, 8000));
+});
+
+it('the fast sessions of a thread prefetch at most 16 MiB together, which a disconnect frees', () => {
+  broker = new Broker({ limits: { inflightOutboundMax: 16 } });
+  const publisher = broker.connect({ version: 4 });
+  const push = vi.spyOn(Prefetched.prototype, 'push');
+  function publishTo(clients, from, to) {
+    const packetOf = (topic, at) => ({ cmd: 'publish', topic, qos: 1, messageId: at + 1, payload: `${at}` });
+    for (const topic of clients.keys())
+      publisher.socket.send(Buffer.concat(range(from, to).map(at => generate(packetOf(topic, at)))));
+    broker.pump();
+  }
+  /** Leaves each client with a full window, a waiting message and one more, which takes a page of 64 KiB. */
+  function stall(names) {
+    const clients = new Map(
+      names.map(name => [`c${name}`, broker.connect({ ...BACKEND, clientId: `c${name}` })]),
+    );
+    for (const [topic, client] of clients) client.subscribe(topic, { qos: 1 });
+    publishTo(clients, 0, 16);
+    for (const client of clients.values()) answer(client);
+    broker.advance(100);
+    push.mockClear();
+    publishTo(clients, 16, 34);
+    return [...clients.values()];
+  }
+  const prefetching = () => push.mock.results.filter(({ value }) => value !== false).length;
+  const clients = stall(range(0, 260));
+  expect(prefetching()).toBe(256);
+  for (const client of clients.slice(0, 2)) client.cut();
+  for (const client of [clients[2], clients[259]]) expect(answerAll(client)).toEqual(range(16, 34));
+  stall(range(260, 265));
+  expect(prefetching()).toBe(3);
 });
 
 it('the PUBREC packets of one write reach the store in one request', () => {

@@ -7,7 +7,7 @@ export class Crossing {
   connection = -1;
   /** The last value that came in, unless it has been published here too. */
   received: number | undefined;
-  /** The wall-clock time at which that value came in. */
+  /** The cluster time at which that value came in. */
   receivedAtMs = 0;
   /** The monotonic time of the last live message. It is infinite while an incoming one is unconfirmed. */
   liveAtMs = Number.NEGATIVE_INFINITY;

@@ -82,11 +82,11 @@ export class RetainedSync {
   private readonly loading: RetainedScan;
   private saved = '';
   private savedAtMs = NEVER;
-  /** Values until this wall-clock time are not examined, even within `RECHECK_MS`. */
+  /** Values until this cluster time are not examined, even within `RECHECK_MS`. */
   private floorMs = 0;
-  /** The wall-clock time of the last retained message. The record stops advancing once it is past that. */
+  /** The cluster time of the last retained message. The record stops advancing once it is past that. */
   private activeAtMs = 0;
-  /** The unconfirmed live messages to the other broker, in order, with the wall-clock time of their arrival. */
+  /** The unconfirmed live messages to the other broker, in order, with the cluster time of their arrival. */
   private readonly pending = new Map<Message, number>();
   /** The unconfirmed messages of passes. */
   private readonly offered = new Set<Message>();

@@ -14,7 +14,7 @@ export function recordTopicOf(bridgeName: string): string {
  * the bridge's tenant, so it is on disk, is replicated, and is there for the node that takes the bridge over.
  */
 export class SyncRecord {
-  /** The other broker has every retained message that was published here until this wall-clock time. */
+  /** The other broker has every retained message that was published here until this cluster time. */
   syncedAtMs: number;
   /** The hash of the url and the client id of the last connection, or null before the first. */
   address: number | null = null;
@@ -22,7 +22,7 @@ export class SyncRecord {
   topics: number | null = null;
   /** True once two addresses have turned out to be separate brokers. */
   hasSeparateBrokers = false;
-  /** The topics that were deleted here after `syncedAtMs`, with the wall-clock time of the deletion. */
+  /** The topics that were deleted here after `syncedAtMs`, with the cluster time of the deletion. */
   readonly deleted = new Map<string, number>();
   /** The last values of two-way topics that have crossed after `syncedAtMs`, and so are no changes. */
   readonly crossed = new Map<string, { readonly value: number; readonly atMs: number }>();

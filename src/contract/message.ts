@@ -17,7 +17,7 @@ export class Message {
   qos = 0;
   /** The RETAIN flag with which the message was published. */
   retain = false;
-  /** The wall-clock time of the message's arrival, in milliseconds since 1970. */
+  /** The cluster time of the message's arrival, in milliseconds since 1970. */
   publishedAtMs = 0;
   /** The message expiry interval in seconds from arrival, or -1 if there is none. */
   expirySeconds = -1;

@@ -65,7 +65,7 @@ const QUOTA_EXCEEDED = 0x97;
 
 export interface Job {
   readonly topic: Buffer;
-  /** These two are wall-clock times. `expiresAtMs` is infinite for a message without an expiry. */
+  /** These two are cluster times. `expiresAtMs` is infinite for a message without an expiry. */
   readonly publishedAtMs: number;
   readonly expiresAtMs: number;
 }

@@ -21,7 +21,6 @@ import { WillQuota } from './will-quota.js';
 export interface DictCluster {
   /** The id of this host. */
   readonly self: number;
-  /** Its wall clock shows the cluster's time. */
   readonly clock: ClusterClock;
   readonly log: Log;
   readonly sendBatch: SendBatch;

@@ -43,7 +43,7 @@ export class Turns {
   private readonly onBegin: TurnOptions['onBegin'];
   private readonly requestPoll: (run: () => void) => void;
   private nowMs = 0;
-  /** True if the wall clock was read in this turn. */
+  /** True if the clock was read in this turn. */
   private hasReadClock = false;
   private isTurnEnding = false;
   private gatherers: Gatherer[] = [];
@@ -74,7 +74,7 @@ export class Turns {
   }
 
   /**
-   * Returns the wall clock at the start of the current work. Reading the clock per message would cost as much as
+   * Returns the cluster time at the start of the current work. Reading the clock per message would cost as much as
    * decoding it.
    */
   clusterMs(): number {

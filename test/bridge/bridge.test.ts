@@ -1,4 +1,4 @@
-import { generate, type IConnectPacket, type Packet, parser } from 'mqtt-packet';
+import { generate, type IConnectPacket, type IPublishPacket, type Packet, parser } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import { Bridge } from '../../src/bridge/bridge.js';
 import { bridges } from '../../src/config/bridges.js';
@@ -156,6 +156,23 @@ describe('a bridge', () => {
     expect([local.take(), remote.heard()]).toMatchObject([[{ topic: 'a/y' }], []]);
     local.send({ cmd: 'puback', messageId: 7 });
     expect(remote.heard()).toEqual(['puback 7']);
+  });
+
+  it('changes only what it must in a message whose topic stays the same', () => {
+    const { local, remote } = new Rig({ topics: [{ filter: '#', qos: 1 }] }).open({
+      properties: { maximumPacketSize: 99 },
+    });
+    const properties = { userProperties: { k: 'v' } };
+    local.publish(1, 1, { properties, dup: true });
+    local.publish(2, 1, { properties: { userProperties: { 'shoalmq-resent': 'out', k: 'v' } } });
+    local.publish(0, 0, { properties: { userProperties: { 'shoalmq-qos': '0', k: 'v' } } });
+    local.publish(0, 0, { payload: 'x'.repeat(99) });
+    const sent = remote.take() as IPublishPacket[];
+    expect(sent.map(one => [one.messageId, one.dup, { ...one.properties?.userProperties }])).toEqual([
+      [1, true, { k: 'v' }],
+      [2, false, { k: 'v' }],
+      [undefined, false, { k: 'v' }],
+    ]);
   });
 
   it('passes each step of QoS 2 on, also after a reconnect', () => {

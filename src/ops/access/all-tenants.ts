@@ -1,4 +1,5 @@
 /** Keeps rules and sinks for all tenants away from nodes of the previous release, which would ignore them. */
+import { OLDEST_PEER_RELEASE } from '../../contract/host-ports.js';
 import type { FeatureContext } from '../../control/control.js';
 import { clean, type Finding, list, wrong } from '../../control/finding.js';
 import { NOTHING, nodeRequest } from '../../control/nodes.js';
@@ -27,7 +28,7 @@ export class AllTenantsSupport {
         : `upgrade ${earlier}, or wait until it has started`;
     throw new RecordsError(
       'conflict',
-      `nodes of the previous release would ignore settings for all tenants; ${remedy}`,
+      `nodes of release ${OLDEST_PEER_RELEASE} would ignore settings for all tenants; ${remedy}`,
     );
   }
 

@@ -6,6 +6,7 @@ import { RULES_MAX, readRules } from '../../auth/chain/topic-rules.js';
 import type { Data } from '../../base/data.js';
 import { model, version, warnings } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
+import { OLDEST_PEER_RELEASE } from '../../contract/host-ports.js';
 import type { Finding } from '../../control/finding.js';
 import { pageOf, paging, readPage } from '../../control/paging.js';
 import { ok, type Refusal, refusal } from '../../control/response.js';
@@ -63,8 +64,7 @@ const LOCK_OUT_REMEDY = `To add the rules of all clients first, begin with the r
 const ALL_TENANTS_REMEDY = `First give the tenants of these clients the rules that they need. Or store the rules anyway with --force ("force": true).`;
 const HAS_COMMON_RULES =
   'Rules for all tenants apply too. The list without a tenant shows them to an operator of the whole cluster.';
-const NOT_UPGRADED =
-  'Nodes of the previous release ignore the stored rules. Finish the upgrade of the cluster, or run "shoalmq chains set rights rules".';
+const NOT_UPGRADED = `Nodes of release ${OLDEST_PEER_RELEASE} ignore the stored rules. Finish the upgrade of the cluster, or run "shoalmq chains set rights rules".`;
 
 /** A key that is bound to a tenant can store this many users, and as many lists, so that it cannot use up the records. */
 const TENANT_RECORDS_MAX = 10_000;

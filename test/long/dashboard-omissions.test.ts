@@ -85,7 +85,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the dashboard on %i node
     await picture('properties');
   });
 
-  it('offers no deletion of a retained message below $SYS, in the list or on its page', async () => {
+  it('offers no change of a topic below $SYS, in the list or on its page', async () => {
     await visit('retained?filter=$SYS/%23');
     const first = page.locator('tbody tr').getByRole('link', { name: '$SYS' }).first();
     await first.waitFor();
@@ -95,7 +95,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the dashboard on %i node
     await page.getByRole('heading', { name: 'Retained message', exact: true }).waitFor();
     await page.getByText('Published', { exact: true }).waitFor();
     await picture('topic-sys');
-    expect(await page.getByRole('button', { name: 'Delete' }).count()).toBe(0);
+    expect(await page.getByRole('button', { name: /Delete|Publish/ }).count()).toBe(0);
   });
 
   it('lists the ids that it has folded', async () => {

@@ -13,6 +13,7 @@ import { Await, Badge, Card, Empty, Facts, Heading, Link, Name, When } from '../
 import { Message } from '../widgets/message.js';
 import { PayloadPreview } from '../widgets/payload.js';
 import { PagedTable, Table, useTenantColumn } from '../widgets/table.js';
+import { announce } from '../widgets/toast.js';
 
 type Source = Pick<ItemOf<'GET /api/v1/dead-letters'>, 'tenant' | 'source'>;
 
@@ -190,15 +191,16 @@ function Actions(props: Source & { readonly number?: number; readonly onChanged:
   if (!mayChange || (caller.tenant !== undefined && !source.startsWith('queue/'))) return null;
   const [all, which] =
     number === undefined ? [' all', `all dead letters of ${source}`] : ['', 'this dead letter'];
-  const change = async (step: Parameters<typeof countAll>[0], onCount?: (count: number) => void) => {
+  const change = async (step: Parameters<typeof countAll>[0], onCount: (count: number) => void) => {
     const letters = await countAll(step, onCount);
     props.onChanged();
     health.reload();
     return plural(letters, 'dead letter');
   };
   const resend = async ({ to }: Values) => {
-    const letters = await change(cursor =>
-      call('POST /api/v1/dead-letters/resend', { tenant, body: { source, number, to, cursor } }),
+    const letters = await change(
+      cursor => call('POST /api/v1/dead-letters/resend', { tenant, body: { source, number, to, cursor } }),
+      count => announce(`Sent ${plural(count, 'dead letter')} again so far…`),
     );
     return `Sent ${letters} again.`;
   };

@@ -85,7 +85,7 @@ export function TopicDetails({ topic, filter, decodes, values, onChange }: Topic
       </Card>
       {values.length === 0 && retainedCard}
       <TopicArchive {...name} />
-      {mayChange && <Publish topic={topic} onPublished={changed} />}
+      {mayChange && !topic.startsWith('$SYS/') && <Publish topic={topic} onPublished={changed} />}
       {values.length > 0 && retainedCard}
       <Receivers topic={topic} />
     </>

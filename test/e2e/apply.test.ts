@@ -1,7 +1,8 @@
 /** `shoalmq export` and `shoalmq apply` on one node, and the versions of stored settings. */
 import { createHmac } from 'node:crypto';
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
-import { createServer } from 'node:http';
+import { type ClientRequest, createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { makeChanges } from '../../src/cli/setup/apply.js';
@@ -45,6 +46,19 @@ async function applied(text: string, ...options: string[]): Promise<string> {
 describe('rules that a file has together', () => {
   afterEach(async () => void (await applied('{}', '--prune', '--yes')));
   const list = (client: string) => `  - { client: ${client}, rules: [allow all ${client}/#] }\n`;
+
+  it('of many new tenants are checked with one request, unless somebody would be locked out', async () => {
+    const others = Array.from({ length: 20 }, (_, at) => `  - { tenant: t${at}, rules: [allow all a] }\n`);
+    const text = `accessRules:\n${others.join('')}${list('lamp')}`;
+    const paths: string[] = [];
+    const note = (message: unknown) => paths.push((message as { request: ClientRequest }).request.path);
+    subscribe('http.client.request.start', note);
+    await applied(text, '--dry-run').finally(() => unsubscribe('http.client.request.start', note));
+    expect(paths.filter(path => path.endsWith('/unmatched/check'))).toHaveLength(1);
+    const pump = await connect(broker, { version: 5, clientId: 'pump' });
+    expect((await apply(text)).stderr).toMatch(/line 22: .*lock out 1 connected client, such as pump/);
+    await pump.disconnect();
+  });
 
   it('are refused before any change if they lock a client out, and are stored if another list allows it', async () => {
     const [lamp] = await Promise.all(

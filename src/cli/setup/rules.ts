@@ -1,7 +1,7 @@
 /** The lists of access rules, and the tenants that deny the topics which no rule allows. */
 import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
-import { call, callPages } from '../../api/io/client.js';
+import { type AdminPort, call, callPages } from '../../api/io/client.js';
 import { parseRule, ruleLine, type TypedRule } from '../../auth/chain/rule-lines.js';
 import type { Subject } from '../../auth/chain/stored-rules.js';
 import { RULES_MAX, readRules } from '../../auth/chain/topic-rules.js';
@@ -202,6 +202,30 @@ function allowingTenants({ accessRules = [] }: File): Map<string, number> {
   );
 }
 
+async function lockOutOf(
+  port: AdminPort,
+  scope: string,
+  planned: readonly List[],
+): Promise<string | undefined> {
+  const lists = planned
+    .filter(({ tenant }) => scope === ALL_TENANTS || tenant === ALL_TENANTS || tenant === scope)
+    .map(list => ({ tenant: list.tenant, kind: list.kind, name: list.name, rules: rulesOf(list) }));
+  return (await call(port, 'POST /api/v1/access-rules/unmatched/check', { body: { scope, lists } })).lockOut;
+}
+
+/** Beyond this number of tenants, one check of the whole cluster is quicker than a check of each. */
+const SINGLE_CHECKS_MAX = 16;
+
+/** Returns true if no client would be locked out even if all tenants denied. After false, each tenant needs its own check. */
+async function locksNobodyOut(port: AdminPort, planned: readonly List[]): Promise<boolean> {
+  if (new Set(planned.map(({ tenant }) => tenant)).size <= SINGLE_CHECKS_MAX) return false;
+  // A cluster refuses this question until it has upgraded its format.
+  return lockOutOf(port, ALL_TENANTS, planned).then(
+    lockOut => lockOut === undefined,
+    () => false,
+  );
+}
+
 /** A tenant denies unmatched topics if the file has an allow rule for it. The section `unmatchedTopics` names the exceptions. */
 export const UNMATCHED_TOPICS: Kind<boolean, File> = {
   async read(context) {
@@ -219,6 +243,7 @@ export const UNMATCHED_TOPICS: Kind<boolean, File> = {
       (willAllDeny ??=
         denying.has(ALL_TENANTS) ||
         UNMATCHED_TOPICS.wanted(file).some(({ tenant, value }) => tenant === ALL_TENANTS && value));
+    let isHarmless: Promise<boolean> | undefined;
     let planned: readonly List[] | undefined;
     /** Returns the lists that the run will store. An empty one stands for a list that it will delete. */
     const listsOf = (file: File) =>
@@ -236,12 +261,8 @@ export const UNMATCHED_TOPICS: Kind<boolean, File> = {
             'all tenants deny them, so none can be an exception; give this tenant the rule "allow all #" instead',
           );
         if (!denies || stored !== undefined || denying.has(ALL_TENANTS)) return undefined;
-        const trial = listsOf(file)
-          .filter(({ tenant }) => scope === ALL_TENANTS || tenant === ALL_TENANTS || tenant === scope)
-          .map(list => ({ tenant: list.tenant, kind: list.kind, name: list.name, rules: rulesOf(list) }));
-        const { lockOut } = await call(port, 'POST /api/v1/access-rules/unmatched/check', {
-          body: { scope, lists: trial },
-        });
+        isHarmless ??= locksNobodyOut(port, listsOf(file));
+        const lockOut = (await isHarmless) ? undefined : await lockOutOf(port, scope, listsOf(file));
         if (lockOut !== undefined && !force)
           throw new EntryError(`${lockOut} Add rules for them, or accept that with --force`);
         return {

@@ -270,6 +270,19 @@ describe.skipIf(lacksKafka())('a bridge to Kafka', () => {
 
   sinkSuite(kafka, start, SMOKE);
 
+  it('writes the records of all tenants, each with its tenant', async () => {
+    const broker = await start({ tenants: { ...kafka.settings('tenants'), allTenants: true } });
+    const api = new ApiClient(broker);
+    const publish = (tenant: string, payload: string) =>
+      api.send('POST /api/v1/publish', { tenant, topic: 'tenants/x', payload, qos: 1 });
+    const tenants = ['a,"b"', 'acme', 'default'];
+    for (const tenant of tenants) await publish(tenant, tenant);
+    const records = await readWhenThere(kafka, 'tenants', tenants.length);
+    expect(records.map(({ tenant, payload }) => [tenant, `${payload}`]).sort()).toEqual(
+      tenants.map(one => [one, one]),
+    );
+  });
+
   it("chooses Java's partition for the key, and passes the time and the trace context", async () => {
     // These are the hashes of Java's murmur2, from Kafka's own tests.
     const hashes = { '21': -973_932_308, foobar: -790_332_482, abc: 479_470_107 };

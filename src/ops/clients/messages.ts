@@ -147,7 +147,6 @@ export async function deleteStep(context: RequestContext, query: Query<'deleteSt
     { cursor: query.cursor, limit: Number.MAX_SAFE_INTEGER },
     deleter,
   );
-  if (query.kind === 'delayed') requireDelayedStore(context, items.length);
   return { deleted: items.length, cursor };
 }
 
@@ -171,21 +170,29 @@ async function deleteAll(deleter: Deleter): Promise<number> {
 
 export function listDelayed(context: RequestContext, query: Query<'delayed'>): Promise<Page<DelayedView>> {
   const { filter, payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
-  return context.page(query, scan =>
-    readDelayed(context, { ...scan, tenant: tenantIn(query), filter, payloadBytesMax }),
+  const request = { tenant: tenantIn(query), filter, payloadBytesMax };
+  return context.page(
+    query,
+    async scan => (await readDelayed(context, { ...scan, ...request })) ?? { items: [] },
   );
 }
 
-/** One range has all delayed messages of a tenant, so any replica's response is complete. */
-async function readDelayed(context: RequestContext, scan: DelayedScan): Promise<Slice<DelayedView>> {
-  return (await context.requestAll('delayed', scan)).find(slice => slice) ?? { items: [] };
+/**
+ * One range has all delayed messages of a tenant, so any replica's response is complete. Returns undefined if no answering
+ * node has any.
+ */
+async function readDelayed(
+  context: RequestContext,
+  scan: DelayedScan,
+): Promise<Slice<DelayedView> | undefined> {
+  return (await context.requestAll('delayed', scan)).find(slice => slice !== null);
 }
 
 export async function getDelayed(context: RequestContext, name: Query<'getDelayed'>): Promise<DelayedView> {
   const tenant = tenantIn(name);
   const id = name.id.toUpperCase();
   const scan = { tenant, from: id, limit: 1, payloadBytesMax: Number.MAX_SAFE_INTEGER };
-  const [found] = idOfText(id) === undefined ? [] : (await readDelayed(context, scan)).items;
+  const found = idOfText(id) === undefined ? undefined : (await readDelayed(context, scan))?.items[0];
   if (found?.id === id) return found;
   throw context.notFound(`tenant ${quote(tenant)} has no delayed message ${quote(name.id)}`);
 }
@@ -194,20 +201,17 @@ export async function deleteDelayed(context: RequestContext, query: Query<'delet
   const { id, filter } = query;
   const tenant = tenantIn(query);
   if (id !== undefined) return removeDelayed(context, tenant, [await getDelayed(context, { tenant, id })]);
-  const deleted = await deleteAll(delayedDeleter(context, { tenant, filter }));
-  // Without a filter a tenant is being deleted, which must also work while a node is silent.
-  if (filter !== undefined) requireDelayedStore(context, deleted);
-  return deleted;
-}
-
-/** A node that did not answer may have the only replica, so finding nothing then proves nothing. */
-function requireDelayedStore(context: RequestContext, deleted: number): void {
-  if (deleted === 0 && context.silent.length > 0) throw context.notFound('no delayed message matches');
+  return deleteAll(delayedDeleter(context, { tenant, filter }));
 }
 
 function delayedDeleter(context: RequestContext, search: Pick<DelayedScan, 'tenant' | 'filter'>): Deleter {
   return async scan => {
     const slice = await readDelayed(context, { ...search, ...scan, payloadBytesMax: 0 });
+    if (slice === undefined) {
+      // A silent node may have the only replica. Without a filter a tenant is being deleted, which must go on anyway.
+      if (search.filter === undefined || context.silent.length === 0) return { items: [] };
+      throw context.notFound(`no ${scan.from === '' ? '' : 'further '}delayed message matches`);
+    }
     return {
       ...slice,
       items: slice.items.slice(0, await removeDelayed(context, search.tenant, slice.items)),

@@ -218,7 +218,7 @@ export class Webhook implements Closable {
     clearTimeout(timer);
     for (const agent of Object.values(this.agents)) agent.destroy();
     this.values[WEBHOOK_PENDING_BYTES] = 0;
-    const events = this.values[LOST]! - lostBefore + this.waiting.length;
+    const events = (this.values[LOST]! += this.waiting.length) - lostBefore;
     if (events > 0) this.warn({ events }, `${cause} before the webhook has taken all events`);
   }
 }

@@ -139,3 +139,10 @@ it('posts the last events when the node stops, but does not wait long for a sile
   await webhook.close();
   expect(lines.at(-1)).toMatch(/^the node stops before .*"events":3/);
 });
+
+it('counts the events that still wait when its URL is removed', async () => {
+  open({}, { ...TIMING, lingerMs: 60_000 });
+  add('abcde');
+  await Promise.all([webhook.close('its URL is removed'), next(503)]);
+  expect([lost(), lines.at(-1)]).toEqual([5, expect.stringMatching(/^its URL is removed .*"events":5/)]);
+});

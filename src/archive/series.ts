@@ -19,7 +19,7 @@ export type Point = readonly [timestamp: number, value: number];
 export interface Series {
   readonly path: string;
   readonly points: readonly Point[];
-  /** The number of messages with this reading. A node of release 0.11 does not count them. */
+  /** The number of messages with this reading. A node of the previous release does not count them. */
   readonly messages?: number | undefined;
 }
 

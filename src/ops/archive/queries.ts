@@ -67,7 +67,7 @@ export async function chartTopic(
 ): Promise<Chart & Completeness> {
   const sampler = new Downsampler(query);
   const completeness = await readParts(service.series, context, query, signal, part => {
-    // A node of release 0.11 ignores the client id, and would add the messages of other clients.
+    // A node of the previous release ignores the client id, and would add the messages of other clients.
     if (query.clientId !== undefined && part.paths === undefined) return false;
     sampler.addChart(part);
     return true;

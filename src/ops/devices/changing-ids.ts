@@ -30,6 +30,8 @@ const HELD_MAX = 16_384; // @tiny 64 128
 const HELD_BYTES = 1024;
 /** Only the key of an id that has returned is held, which takes this share of `HELD_BYTES`. */
 const RETURNED_WEIGHT = 1 / 8;
+/** A group takes this share without its ids. Ids such as `site-17-meter` have a group each. */
+const GROUP_WEIGHT = 1 / 2;
 /** Connected ids cannot follow each other, so this many in a row are passed on before they burden the heap. */
 const CONNECTED_MAX = 512; // @tiny 32 64
 /** Random ids seldom repeat. If this share of them has, they are fixed. */
@@ -268,7 +270,10 @@ export class ChangingIds {
     const stem = stemOf(key.slice(0, -1));
     const name = `${stem}\0${this.rules.of(key)?.prefix ?? ''}`;
     let group = this.groups.get(name);
-    if (group === undefined) this.groups.set(name, (group = new StemGroup(stem, this.visitor, this.outages)));
+    if (group === undefined) {
+      this.groups.set(name, (group = new StemGroup(stem, this.visitor, this.outages)));
+      this.held += GROUP_WEIGHT;
+    }
     return group;
   }
 

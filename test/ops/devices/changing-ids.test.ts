@@ -221,6 +221,16 @@ it.each([
   expect(held).toBeLessThan(heldMax);
 });
 
+it('counts each stem against its memory, because fixed ids may have one each', () => {
+  const visited: string[] = [];
+  const visit = (key: string) => visited.push(key);
+  const ids = new ChangingIds(2 ** 21, new Rules([]), { device: visit, changingId: visit });
+  const summary = { outcome: OUTCOME.LOST, atMs: 2, timeline: { connectedAtMs: 1 } };
+  ids.add('default\0lamp-1\0', { ...summary, origin: '10.0.0.1' } as never);
+  for (let at = 1_000; at < 5_000; at++) ids.add(`default\0site-${at}-meter\0`, summary as never);
+  expect(visited.includes('default\0lamp-1\0')).toBe(true);
+});
+
 it('finds the stem of an id, and of the beginning of one', () => {
   const ids = ['mqttjs_1f', 'site-17-lamp-8f3a', 'auto-0a1b2c3d-0000-4000-8000-0123456789ab', 'paho123'];
   expect(ids.map(stemOf)).toEqual(['mqttjs_', 'site-17-lamp-', 'auto-', '']);

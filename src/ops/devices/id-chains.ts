@@ -305,6 +305,6 @@ export function chainsOf(byLikeness: ReadonlyMap<Likeness, readonly SingleId[]>)
       return chain.length < CHAIN_IDS_MIN ? [] : { chain, pace };
     });
   const chained = new Set(found.flatMap(({ chain }) => chain));
-  const strays = alike.filter(id => !chained.has(id));
+  const strays = [...alike, ...(byLikeness.get('short') ?? [])].filter(id => !chained.has(id));
   return found.map(({ chain, pace }) => withoutContested(chain, pace, strays)).filter(ids => ids.length > 1);
 }

@@ -15,6 +15,17 @@ function open(megabytes: number, isShared: boolean) {
 
 const textsOf = async (node: TestNode, tenant: string) => (await node.read({ tenant })).texts;
 
+/** Floods the busy tenant for four more rounds after it has first had to give way. */
+async function flood(node: TestNode): Promise<void> {
+  for (let round = 0, left = 4; left > 0; round++) {
+    for (let count = 0; count < 50; count++) node.publish({ tenant: BUSY, bytes: MIB / 8 });
+    await node.threads[0]!.handOver();
+    if (round % 2 === 1) await node.pass();
+    if (node.archive.folderOf(BUSY)!.state.deletedUntilMs > 0) left--;
+  }
+  await node.pass();
+}
+
 describe.skipIf(lacksSmallDisk())('a small disk', () => {
   it('that is shared loses the oldest files of the largest tenant as other data grows', async () => {
     const { disk, node } = open(64, true);
@@ -68,12 +79,7 @@ describe.skipIf(lacksSmallDisk())('a small disk', () => {
       for (let count = 0; count < 20; count++) own.push(await node.addFile({ bytes: MIB / 2 }));
       const kept = await textsOf(node, TENANT);
       expect(kept).toEqual(own);
-      for (let round = 0; round < 8; round++) {
-        for (let count = 0; count < 50; count++) node.publish({ tenant: BUSY, bytes: MIB / 8 });
-        await node.threads[0]!.handOver();
-        if (round % 2 === 1) await node.pass();
-      }
-      await node.pass();
+      await flood(node);
       const last = await node.addFile({ tenant: BUSY });
       expect(await textsOf(node, TENANT)).toEqual(kept);
       expect(await textsOf(node, BUSY)).toContain(last);
@@ -86,11 +92,7 @@ describe.skipIf(lacksSmallDisk())('a small disk', () => {
     const { node } = open(32, true);
     const own: string[] = [];
     for (let count = 0; count < 20; count++) own.push(await node.addFile({ bytes: MIB / 2 }));
-    for (let round = 0; round < 12; round++) {
-      for (let count = 0; count < 50; count++) node.publish({ tenant: BUSY, bytes: MIB / 8 });
-      await node.threads[0]!.handOver();
-      if (round % 2 === 1) await node.pass();
-    }
+    await flood(node);
     expect(await textsOf(node, TENANT)).toEqual(expect.arrayContaining(own.slice(-11)));
     expect(await node.check()).toEqual({ faults: [], reasons: ['deleted'] });
   });

@@ -1,7 +1,7 @@
 import { createRequire } from 'node:module';
 import type { Document, Node } from 'yaml';
 import { ShoalError } from '../base/errors.js';
-import { unquoted } from '../base/written-text.js';
+import { UNREADABLE, UNREADABLE_ERROR, unquoted } from '../base/written-text.js';
 import { configLeaves, factsOf, leafOf, withAnyName } from './keys.js';
 import { HIDDEN, shownValue, typeName } from './redaction.js';
 
@@ -33,6 +33,9 @@ const NO_ANCHOR = `An alias has no anchor. ${QUOTE_HINT}`;
  * @throws ShoalError SHOAL_CONFIG_UNREADABLE when it is not YAML.
  */
 export function readYaml(file: string, text: string, errors: string[], warnings: string[] = []): Given[] {
+  // The parser would report UTF-16 without a byte-order mark as some fault of the syntax.
+  if (text.slice(0, 2).includes(UNREADABLE) && text.includes(`:${UNREADABLE}`))
+    throw new ShoalError('SHOAL_CONFIG_UNREADABLE', `${file} ${UNREADABLE_ERROR}`);
   const { isAlias, isMap, isScalar, LineCounter, parseDocument } = yaml();
   const lines = new LineCounter();
   // At a lower level the library prints warnings that quote the file.

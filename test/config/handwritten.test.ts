@@ -97,6 +97,12 @@ limits: {queueDropPolicy: Oldest}
     expect([config.node.name, config.listeners.tcp.port]).toEqual(['käse', 2001]);
   });
 
+  it('names the encoding of a file in UTF-16 without a byte-order mark', () => {
+    for (const bytes of [Buffer.from(`# a\n${text}`, 'utf16le'), Buffer.from(text, 'utf16le').swap16()])
+      expect(() => load(bytes)).toThrow('save the file as UTF-8');
+    expect(load(Buffer.from('#\xe4\nnode: {name: a}', 'latin1')).node.name).toBe('a');
+  });
+
   it('refuses letters of an old code page in a value, and does not mind them in a comment', () => {
     expect(() => load(Buffer.from('node: {name: k\xe4se}', 'latin1'))).toThrow(
       /node\.name \(from .*shoalmq\.yaml line 1\) has a letter that is not UTF-8: save the file as UTF-8/,

@@ -68,7 +68,7 @@ const COMMANDS = ['test/{cli,embed}/*.test.ts'];
 /** `npm test` runs only these suites of test/e2e, which need one broker and one cluster of three. */
 const ON_SHARED_BROKERS = ['test/e2e/{protocol,three-nodes}.test.ts'];
 
-/** CI runs this suite with the Node.js of the container image. */
+/** CI runs this suite with Node.js 20, so that it covers uWebSockets.js. */
 const WITH_MANY_THREADS = ['test/e2e/protocol-threads.test.ts'];
 
 /** These suites saturate their nodes or their clients. Beside other files they would exceed the product's own time limits. */

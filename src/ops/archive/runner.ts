@@ -1,6 +1,5 @@
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { MessagePort } from 'node:worker_threads';
 import type { TenantPlan } from '../../archive/archive.js';
 import { FileGuard } from '../../archive/file-guard.js';
@@ -10,6 +9,7 @@ import type { ArchivePool, TaskInput, TaskName, TaskOutput, Tick } from '../../a
 import { ShoalError } from '../../base/errors.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
 import { everyTick } from '../../base/io/every-tick.js';
+import { within } from '../../base/io/timeout.js';
 import type { Closable } from '../../base/scope.js';
 import { hasDataFiles } from '../../config/cluster.js';
 import type { ClientEvent } from '../../contract/events.js';
@@ -115,7 +115,10 @@ export class ArchiveRunner {
 
   /** Refuses the start of the node if another node uses the directory. */
   async checkLock(): Promise<void> {
-    await Promise.race([this.looked.then(() => this.opened), sleep(LOCK_MS, undefined, { ref: false })]);
+    await within(
+      LOCK_MS,
+      this.looked.then(() => this.opened),
+    );
     if (this.failure?.text !== IN_USE) return;
     throw new ShoalError('SHOAL_DATA_DIR_LOCKED', `another node has its archive in ${this.dir}`, {
       remedy: 'Give each node a directory of its own in archive.dir.',
@@ -325,11 +328,11 @@ export class ArchiveRunner {
     this.link = undefined;
     const { run } = this;
     if (run !== undefined) this.stop(run);
-    const isLate = await Promise.race([this.ended, sleep(CLOSE_MS, true, { ref: false })]);
+    const isLate = await within(CLOSE_MS, this.ended, true);
     if (!isLate) return;
     this.context.env.log.warn({ dir: this.dir }, 'the archive has not saved its last messages in time');
     const destroyed = run?.pool.then(pool => pool.destroy());
-    await Promise.race([destroyed, sleep(TERMINATE_MS, undefined, { ref: false })]);
+    await within(TERMINATE_MS, destroyed);
   }
 }
 

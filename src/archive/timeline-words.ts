@@ -1,8 +1,8 @@
 /** The sentences of a timeline, which the command and the dashboard share. This file also runs in a browser. */
 import { duration } from '../base/duration.js';
+import { localText } from '../base/io/date-text.js';
 import { counted } from '../clients/words.js';
 import { UNDELIVERED_TEXTS } from '../contract/deliveries.js';
-import { localText } from './io/dates.js';
 import { COMMAND_STATES, type Command, type Disconnected, type Timeline } from './timeline.js';
 import type { Silence } from './timeline-summary.js';
 import { gapLine } from './words.js';

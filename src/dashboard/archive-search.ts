@@ -1,11 +1,11 @@
 /** The conditions of a search in the archive, as the address has them, and the requests of that search. */
 import type { InputOf, ResultOf } from '../api/calls.js';
 import type { TimeRange } from '../archive/archive.js';
-import { localText, utcText } from '../archive/io/dates.js';
 import { parseTime } from '../archive/io/typed-times.js';
 import type { PageReader } from '../archive/pages.js';
 import { fixRange } from '../archive/ranges.js';
 import type { Order } from '../archive/slices.js';
+import { localText, utcText } from '../base/io/date-text.js';
 import { type Loaded, NEVER, useLoadWith } from './loading.js';
 import { read } from './requests.js';
 import { useOneTenant } from './session.js';

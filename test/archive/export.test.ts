@@ -2,8 +2,8 @@ import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import type { ArchivedMessage } from '../../src/archive/archive.js';
 import { formatterOf, rowOf, TEXT_FORMATS } from '../../src/archive/export.js';
-import { utcText } from '../../src/archive/io/dates.js';
 import { entriesOf, positionOf } from '../../src/archive/slices.js';
+import { utcText } from '../../src/base/io/date-text.js';
 import { pageWriterOf } from '../../src/cli/user-files/archive-formats.js';
 import { csvRecords, payloadOfRecord } from '../cli/exported.js';
 

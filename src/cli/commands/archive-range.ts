@@ -1,9 +1,9 @@
 /** Turns the times that a command has been given into dates, by the clock of the node. */
 import type { Command } from 'commander';
 import type { TimeRange } from '../../archive/archive.js';
-import { localText } from '../../archive/io/dates.js';
 import { fixRange, type TypedTime } from '../../archive/ranges.js';
 import { ShoalError } from '../../base/errors.js';
+import { localText } from '../../base/io/date-text.js';
 import { quote } from '../../clients/words.js';
 import { clean, list } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';

@@ -1,8 +1,8 @@
 /** Defines the commands `shoalmq archive list` and `shoalmq archive export`. */
 import { type Command, Option } from 'commander';
-import { utcText } from '../../archive/io/dates.js';
 import { collectPages } from '../../archive/pages.js';
 import { ORDERS, type Order } from '../../archive/slices.js';
+import { utcText } from '../../base/io/date-text.js';
 import { inTenantOf } from '../device-tenant.js';
 import { printReport } from '../node-requests.js';
 import { complain } from '../report.js';

@@ -1,6 +1,5 @@
 /** Defines the command `shoalmq clients timeline`. */
 import type { Command } from 'commander';
-import { localText, utcText } from '../../archive/io/dates.js';
 import { type Entry, readTimeline, type Timeline, type TimelineReader } from '../../archive/timeline.js';
 import { longestSilence } from '../../archive/timeline-summary.js';
 import {
@@ -13,6 +12,7 @@ import {
 import { gapLine } from '../../archive/words.js';
 import { ShoalError } from '../../base/errors.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
+import { localText, utcText } from '../../base/io/date-text.js';
 import { quote, silenceOf } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { wholeNumber } from '../arguments.js';

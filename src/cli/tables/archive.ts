@@ -1,9 +1,9 @@
 /** Formats the reports of `shoalmq archive`. */
 import type { ResultOf } from '../../api/calls.js';
-import { localText } from '../../archive/io/dates.js';
 import { inWholeSeconds } from '../../archive/joined-gaps.js';
 import type { Completeness, MessagePage } from '../../archive/pages.js';
 import { gapLine, isLoss } from '../../archive/words.js';
+import { localText } from '../../base/io/date-text.js';
 import { bytesText } from '../../base/units.js';
 import { counted, quote, silenceOf } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';

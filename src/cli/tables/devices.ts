@@ -1,6 +1,7 @@
 /** Formats the rankings of devices and the history of one. `alignedTable` cleans all text from clients. */
-import { localText } from '../../archive/io/dates.js';
+
 import { duration } from '../../base/duration.js';
+import { localText } from '../../base/io/date-text.js';
 import {
   type DeviceView,
   expectationText,

@@ -5,8 +5,8 @@
  */
 import { isUtf8 } from 'node:buffer';
 import { type ExportRow, type Formatter, formatterOf, type TextFormat } from '../../archive/export.js';
-import { utcText } from '../../archive/io/dates.js';
 import type { RecordView } from '../../archive/record.js';
+import { utcText } from '../../base/io/date-text.js';
 import { UUID_BYTES } from '../../base/uuid.js';
 
 /** The buffer is handed over when it has this much. */

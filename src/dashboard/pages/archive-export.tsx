@@ -2,9 +2,9 @@
 import type { VNode } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import { formatterOf, rowOf, TEXT_FORMATS, type TextFormat } from '../../archive/export.js';
-import { localText, utcText } from '../../archive/io/dates.js';
 import { followPages, type SearchOutcome, shareRead } from '../../archive/pages.js';
 import { isLoss } from '../../archive/words.js';
+import { localText, utcText } from '../../base/io/date-text.js';
 import { type FixedSearch, readerOf } from '../archive-search.js';
 import { messageOf } from '../requests.js';
 import { plural, size, visible } from '../values/format.js';

@@ -10,10 +10,10 @@ import {
   needsConsent,
   uncountedText,
 } from '../../archive/changes.js';
-import { localText } from '../../archive/io/dates.js';
 import { parseTime } from '../../archive/io/typed-times.js';
 import { pastDateOf } from '../../archive/ranges.js';
 import { doubtAbout, leftText, NOT_REPLICATED, nodesText, pendingText } from '../../archive/words.js';
+import { localText } from '../../base/io/date-text.js';
 import { silenceOf } from '../../clients/words.js';
 import { SIZE_BYTES } from '../../config/archive-limits.js';
 import { type ArchiveState, isInUse, readArchive } from '../archive-search.js';

@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
-import { localText } from '../../archive/io/dates.js';
 import { parseTime } from '../../archive/io/typed-times.js';
+import { localText } from '../../base/io/date-text.js';
 import {
   type ArchiveSearch,
   conditionsOf,

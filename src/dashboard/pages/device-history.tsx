@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
-import { localText } from '../../archive/io/dates.js';
 import { duration } from '../../base/duration.js';
+import { localText } from '../../base/io/date-text.js';
 import { sharingText } from '../../clients/device-views.js';
 import type { Device } from '../../clients/devices.js';
 import { useLoad } from '../loading.js';

@@ -1,7 +1,6 @@
 /** The timeline on a device's page. It is not refreshed by itself, because a search is costly. */
 import type { ComponentChildren, VNode } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
-import { localText } from '../../archive/io/dates.js';
 import { type Entry, readTimeline, type Timeline, type TimelineReader } from '../../archive/timeline.js';
 import { foldRoutine, longestSilence } from '../../archive/timeline-summary.js';
 import {
@@ -13,6 +12,7 @@ import {
 } from '../../archive/timeline-words.js';
 import { gapLine } from '../../archive/words.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
+import { localText } from '../../base/io/date-text.js';
 import {
   type ArchiveState,
   type Conditions,

@@ -2,10 +2,10 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import type { ArchivedMessage, ClusterGap, GapReason } from '../../archive/archive.js';
-import { localText } from '../../archive/io/dates.js';
 import { inWholeSeconds } from '../../archive/joined-gaps.js';
 import { collectPages, type MessagePage } from '../../archive/pages.js';
 import { gapLine, isLoss } from '../../archive/words.js';
+import { localText } from '../../base/io/date-text.js';
 import { conditionsOf, type FixedSearch, listOf, readerOf, useSearchPlace } from '../archive-search.js';
 import { NEVER, usePagesWith } from '../loading.js';
 import { useHasSeveralNodes } from '../session.js';

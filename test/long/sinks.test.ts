@@ -270,16 +270,22 @@ describe.skipIf(lacksKafka())('a bridge to Kafka', () => {
 
   sinkSuite(kafka, start, SMOKE);
 
-  it('writes the records of all tenants, each with its tenant', async () => {
+  it('writes the records of all tenants, each with its tenant, although one has a dead letter', async () => {
     const broker = await start({ tenants: { ...kafka.settings('tenants'), allTenants: true } });
     const api = new ApiClient(broker);
     const publish = (tenant: string, payload: string) =>
       api.send('POST /api/v1/publish', { tenant, topic: 'tenants/x', payload, qos: 1 });
     const tenants = ['a,"b"', 'acme', 'default'];
+    expect((await publish('acme', 'x'.repeat(2 ** 20 - 30))).status).toBe(200);
     for (const tenant of tenants) await publish(tenant, tenant);
     const records = await readWhenThere(kafka, 'tenants', tenants.length);
     expect(records.map(({ tenant, payload }) => [tenant, `${payload}`]).sort()).toEqual(
       tenants.map(one => [one, one]),
+    );
+    await eventually(async () =>
+      expect((await api.send('GET /api/v1/dead-letters')).body.items).toMatchObject([
+        { tenant: 'acme', messages: 1 },
+      ]),
     );
   });
 

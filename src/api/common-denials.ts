@@ -17,6 +17,7 @@ import { ALL_TENANTS } from '../plugin/login-name.js';
 import type { TopicRule } from '../plugin/plugin.js';
 import { RULE_LIST, ruleListId } from '../records/access.js';
 import type { Records } from '../records/records.js';
+import { birthFilterOf } from '../sparkplug/topics.js';
 
 /** The fields of all routes in `USES`. Each route has some of them. */
 interface Fields extends Omit<TopicUse, 'action'> {
@@ -66,7 +67,13 @@ export function withCommonDenials(routes: readonly Route[], records: Pick<Record
   const checkOf = (tenant: string): Check | undefined => {
     const rules = records.get(RULE_LIST, COMMON_LIST)?.rules;
     if (!rules?.some(({ permission }) => permission === 'deny')) return undefined;
-    return use => refusalFor(use, commonDenialOf(rules, tenant, use));
+    return use => {
+      // A Sparkplug certificate is a copy of its birth.
+      const birth = use.action === 'subscribe' ? birthFilterOf(use.topic) : undefined;
+      const rule = commonDenialOf(rules, tenant, use);
+      if (rule !== undefined || birth === undefined) return refusalFor(use, rule);
+      return refusalFor(use, commonDenialOf(rules, tenant, { ...use, topic: birth }));
+    };
   };
   const guard = (route: Route) => async (request: ApiRequest, tenant: string) => {
     const check = checkOf(tenant);

@@ -8,7 +8,9 @@ import { useBroker } from './broker.js';
 import { connect } from './client/client.js';
 import { eventually } from './deadline.js';
 
-const broker = useBroker({ set: { 'threads.mqtt': 1, 'admin.port': 0, 'archive.filters': '#' } });
+const broker = useBroker({
+  set: { 'threads.mqtt': 1, 'admin.port': 0, 'archive.filters': '#', 'features.sparkplugAware': true },
+});
 const DENIED = { status: 403, body: { error: expect.stringContaining('for all tenants forbids this key') } };
 let operator: ApiClient;
 let tenant: ApiClient;
@@ -27,6 +29,7 @@ beforeAll(async () => {
   const lines = [
     'deny publish firmware/#',
     'deny subscribe data/secret/#',
+    'deny subscribe spBv1.0/secret/#',
     'allow all #',
     'allow all $queue/#',
   ];
@@ -36,7 +39,8 @@ beforeAll(async () => {
 });
 
 afterAll(async () => {
-  for (const name of ['early', 'all', 'spy', 'plain']) await operator.send(`DELETE /api/v1/queues/${name}`);
+  for (const name of ['early', 'all', 'spy', 'plain', 'births'])
+    await operator.send(`DELETE /api/v1/queues/${name}`);
   await operator.send('DELETE /api/v1/delayed?filter=%23');
 });
 
@@ -145,4 +149,20 @@ it('lets no job queue carry a message past a denial', async () => {
     expect((await tenant.send(letters)).body.items).toHaveLength(name === 'spy' ? 0 : 1);
   }
   expect((await listener.receive()).topic).toBe('$dead-letters/queue/plain');
+});
+
+it('reveals no denied Sparkplug birth through its certificate', async () => {
+  const filter = '$sparkplug/certificates/#';
+  const listener = await connect(broker, { version: 5 });
+  await listener.subscribe('$dead-letters/queue/births', { qos: 1 });
+  expect(await tenant.status('PUT /api/v1/queues/births', { filter, ageSecondsMax: 1 })).toBe(200);
+  const node = await connect(broker, { version: 5 });
+  for (const group of ['secret', 'open']) await node.publish(`spBv1.0/${group}/NBIRTH/n`, group, { qos: 1 });
+  const topicsOf = async (api: ApiClient) =>
+    (await api.send(`GET /api/v1/retained?filter=${encodeURIComponent(filter)}`)).body.items.map(
+      ({ topic }) => topic,
+    );
+  await eventually(async () => expect(await topicsOf(operator)).toHaveLength(2));
+  expect.soft(await topicsOf(tenant)).toEqual(['$sparkplug/certificates/spBv1.0/open/NBIRTH/n']);
+  expect(String((await listener.receive()).payload)).toBe('open');
 });

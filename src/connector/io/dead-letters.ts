@@ -7,6 +7,7 @@ import { Message, NO_CAPACITY } from '../../contract/message.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { append, editQueue } from '../../mqtt/operator/stored-queues.js';
 import type { Shard } from '../../mqtt/shard.js';
+import { birthFilterOf } from '../../sparkplug/topics.js';
 import { letterBytesMaxOf } from '../../tenants/queue-quota.js';
 import { LetterWriter } from '../letter-writer.js';
 import { isStoredNumber, type Numbered, recordIdOf } from '../sink-record.js';
@@ -86,7 +87,9 @@ export class DeadLetters {
     if (deniesTenant === undefined) return true;
     const isChosen = clientId.startsWith(QUEUE_ID_PREFIX) && topic !== `$dead-letters/${this.source}`;
     if (isChosen && deniesTenant(tenant, 'publish', topic)) return false;
-    return !deniesTenant(tenant, 'subscribe', original) || deniesTenant(tenant, 'subscribe', topic);
+    const isHidden = (one: string | undefined) => one !== undefined && deniesTenant(tenant, 'subscribe', one);
+    // A Sparkplug certificate is a copy of its birth.
+    return isHidden(topic) || ![original, birthFilterOf(original)].some(isHidden);
   }
 
   /** Abandons the letters of stored messages, because their queue sends them again to the next connection. */

@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readFileSync, rmdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
+import { createInterface } from 'node:readline';
 import { chromium } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { ApiClient } from '../../e2e/api-client.js';
@@ -106,13 +107,18 @@ describe.skipIf(lacksProgram('python3'))('in Python', () => {
   programSuite('python', 'venv/bin/python', '-c');
 });
 
-it.skipIf(lacksProgram('chromium'))('the page shows a message in a browser', async () => {
-  const file = join(folder, 'page.html');
-  writeFileSync(file, blocks(PAGE, 'html')[0]!.replace('8080', String(broker.ports.ws)));
+it.skipIf(lacksProgram('chromium', 'python3'))('the page shows a message in a browser', async () => {
+  writeFileSync(
+    join(folder, 'index.html'),
+    blocks(PAGE, 'html')[0]!.replace('8080', String(broker.ports.ws)),
+  );
+  const server = spawn('python3', ['-u', '-m', 'http.server', '--bind', '127.0.0.1', '0'], { cwd: folder });
+  onTestFinished(() => void server.kill());
+  const [greeting] = await once(createInterface(server.stdout), 'line');
   await (await connect(broker, { version: 5 })).publish('devices/lamp', 'on', { qos: 1, retain: true });
   const browser = await chromium.launch({ executablePath: findProgram('chromium'), args: QUIET });
   onTestFinished(() => browser.close());
   const page = await browser.newPage();
-  await page.goto(`file://${file}`);
+  await page.goto(/http:\/\/[\d.:]+/.exec(greeting)![0]);
   await page.getByText('devices/lamp on').waitFor({ timeout: DEADLINE_MS });
 });

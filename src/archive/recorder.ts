@@ -153,6 +153,12 @@ export class Recorder implements MessageRecorder, EventRecorder {
     if (this.recordsEvents(tenant)) this.lose(tenant, 'overload', count);
   }
 
+  /** Notes that a crash has lost an unknown number of events. */
+  loseEventsSince(fromMs: number): void {
+    for (const tenant of this.filters.keys())
+      if (this.recordsEvents(tenant)) this.lose(tenant, 'crash', 0, fromMs);
+  }
+
   private add(tenant: string, message: Publication, clientId: string, user: string): void {
     const { topicBytes, propertiesStart, propertiesEnd, payloadStart, payloadEnd, expirySeconds } = message;
     const contentBytes = topicBytes.length + (propertiesEnd - propertiesStart) + (payloadEnd - payloadStart);
@@ -197,13 +203,13 @@ export class Recorder implements MessageRecorder, EventRecorder {
     return spare ? Buffer.from(spare) : Buffer.allocUnsafeSlow(Math.max(bytes, BATCH_BYTES));
   }
 
-  private lose(tenant: string, reason: GapReason, messages = 1): void {
+  private lose(tenant: string, reason: GapReason, messages = 1, fromMs?: number): void {
     const nowMs = this.dateMs();
     const key = `${reason}/${tenant}`;
     let loss = this.losses.get(key);
     if (loss === undefined)
       this.losses.set(key, (loss = { tenant, reason, fromMs: nowMs, toMs: 0, messages: 0 }));
-    loss.fromMs = Math.min(loss.fromMs, nowMs);
+    loss.fromMs = Math.min(loss.fromMs, fromMs ?? nowMs);
     loss.toMs = Math.max(loss.toMs, nowMs + 1);
     loss.messages += messages;
   }

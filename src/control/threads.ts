@@ -15,7 +15,7 @@ export interface WorkerThread {
   /** False for a surplus thread: the configuration may ask for more threads than a role can use. */
   readonly hasWork: boolean;
   /** Settles when the current incarnation ends. Each incarnation has a promise of its own. */
-  readonly ended: Promise<unknown>;
+  readonly ended: Promise<{ readonly kind: 'stopped' | 'failed' }>;
   start(input: object): Promise<void>;
   send(envelope: Envelope): void;
 }
@@ -42,6 +42,7 @@ export class Threads {
   private readonly waiting = new Map<WorkerThread, Waiting>();
   /** The questions of `requestWithOthers` that have not been sent yet. */
   private readonly gathered = new Map<WorkerThread, Envelope[]>();
+  private readonly deathListeners: ((thread: WorkerThread) => void)[] = [];
   private lastId = 0;
 
   constructor(all: readonly WorkerThread[], sendFrame: Threads['sendFrame']) {
@@ -164,6 +165,11 @@ export class Threads {
     this.listeners.set(name, listen);
   }
 
+  /** Adds a listener for each end of a thread other than an orderly stop. */
+  onDeath(listen: (thread: WorkerThread) => void): void {
+    this.deathListeners.push(listen);
+  }
+
   // -- For the node ------------------------------------------------------------------------------------------
 
   /** Starts or restarts a thread, and resolves when it is ready. Its input gains `state`. */
@@ -180,6 +186,10 @@ export class Threads {
     };
     this.waiting.set(thread, waiting);
     thread.ended.then(onEnd, onEnd);
+    const onDeath = () => {
+      for (const listen of this.deathListeners) listen(thread);
+    };
+    thread.ended.then(end => end.kind === 'failed' && onDeath(), onDeath);
     return started;
   }
 

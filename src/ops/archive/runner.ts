@@ -96,12 +96,21 @@ export class ArchiveRunner {
 
   /** Records the events of this node's stores, and each tenant's number of lost ones, while no mqtt thread can. */
   recordEvents(events: readonly ClientEvent[], losses: Iterable<readonly [string, number]>): void {
-    if (!this.recordsEvents || this.isClosed || this.dir === undefined) return;
-    this.link ??= this.openLink();
-    void this.link.then(({ recorder }) => {
+    this.withRecorder(recorder => {
       for (const event of events) recorder.recordEvent(event);
       for (const [tenant, count] of losses) recorder.loseEvents(tenant, count);
     });
+  }
+
+  /** Records that the events since a date may be lost, because a store has died. */
+  noteCrash(fromMs: number): void {
+    this.withRecorder(recorder => recorder.loseEventsSince(fromMs));
+  }
+
+  private withRecorder(use: (recorder: RecorderLink['recorder']) => void): void {
+    if (!this.recordsEvents || this.isClosed || this.dir === undefined) return;
+    this.link ??= this.openLink();
+    void this.link.then(({ recorder }) => use(recorder));
   }
 
   private async openLink(): Promise<RecorderLink> {

@@ -3,6 +3,7 @@ import { wantedEvents } from '../../contract/events.js';
 import { MODULE } from '../../contract/hosts.js';
 import type { FeatureContext } from '../../control/control.js';
 import { type NodeRequest, nodeRequest, objectOf } from '../../control/nodes.js';
+import type { WorkerThread } from '../../control/threads.js';
 import { archiveFeature } from '../archive/feature.js';
 import { FOLLOWING, STORE_REPORT, type StoreReport } from './thread-messages.js';
 
@@ -20,21 +21,40 @@ export class StoreReports {
   private waiting: StoreReport[] | undefined = [];
   private isServing = false;
   private published = '';
+  /** The date since which any topic is followed. It is undefined while none is. */
+  private followsSinceMs: number | undefined;
+  private readonly reportedUntilMs = new Map<WorkerThread, number>();
   private forward: NodeRequest<StoreReport, object> | undefined;
 
   constructor(context: FeatureContext) {
     this.context = context;
-    context.threads.onReport(STORE_REPORT, report => this.handOver(report));
+    context.threads.onReport(STORE_REPORT, (report, store) => {
+      if (report.untilMs === undefined) this.handOver(report);
+      else this.reportedUntilMs.set(store, report.untilMs);
+    });
+    context.threads.onDeath(thread => this.noteDeath(thread));
     this.configure();
   }
 
+  /** A store that dies loses the events that it has not reported yet. */
+  private noteDeath(thread: WorkerThread): void {
+    const { context, followsSinceMs } = this;
+    if (followsSinceMs === undefined || !context.threads.stores.includes(thread)) return;
+    const fromMs = Math.max(followsSinceMs, this.reportedUntilMs.get(thread) ?? 0);
+    context.use(archiveFeature).runner.noteCrash(fromMs);
+  }
+
   configure(): void {
-    const { config, threads, nodes } = this.context;
+    const { config, threads, nodes, time } = this.context;
     const following = {
       filters: config.events.deliveryTopics,
       isServing: this.isServing,
       reportsSessionEnds: wantedEvents(config.events).has('session_ended'),
     };
+    this.followsSinceMs =
+      following.filters.length === 0
+        ? undefined
+        : (this.followsSinceMs ?? Math.floor(time.dates.dateOf(time.nowMs())));
     if (following.filters.length > 0)
       this.forward ??= nodes.serve('events', {
         report: nodeRequest({

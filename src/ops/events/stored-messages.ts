@@ -24,6 +24,8 @@ const BURST_BYTES = 32 * 2 ** 20;
 const REPORT_BYTES = 512 * 1024;
 /** The size of an event or a drop, without its texts. */
 const EVENT_BYTES = 192;
+/** The gap of a store's death begins at most about this many ticks before it. */
+const PROGRESS_TICKS = 10;
 const DROP_REASONS = new Map<Drop, DropReason>([
   [DROP.EXPIRED, 'expired'],
   [DROP.QUEUE_FULL, 'queue_full'],
@@ -55,6 +57,7 @@ export class StoredMessages implements QueueWatcher {
   private unsent: { events: DeliveryEvent[]; drops: StoreDrop[]; losses: Map<string, number> } | undefined;
   private unsentBytes = 0;
   private spentBytes = 0;
+  private ticks = 0;
 
   constructor(options: StoredMessagesOptions) {
     this.options = options;
@@ -76,6 +79,9 @@ export class StoredMessages implements QueueWatcher {
     const { directory } = this.options.inbox.proposer;
     this.ledAtTick = directory.replicas.filter(replica => directory.leads(replica));
     this.expiries?.tick();
+    if (++this.ticks % PROGRESS_TICKS !== 0) return;
+    this.flush();
+    this.options.post({ events: [], drops: [], losses: [], untilMs: Math.floor(this.options.dateMs()) });
   }
 
   follows(bytes: Uint8Array, topicStart: number, topicEnd: number): boolean {

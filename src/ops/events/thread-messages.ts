@@ -33,6 +33,8 @@ export interface StoreReport {
   readonly losses: readonly (readonly [tenant: string, events: number])[];
   /** True if the archive of the store's node has the events and the losses already. */
   readonly isRecorded?: true;
+  /** The store has reported all events before this date. Such a report is otherwise empty, and ends in the main thread. */
+  readonly untilMs?: number;
 }
 
 /** Goes from a store through the main thread to an mqtt thread, which treats its contents like its own. */

@@ -5,6 +5,8 @@
  */
 
 export const HIDDEN = '(not shown)';
+/** An export must know that it stands for a number. */
+export const HIDDEN_NUMBER = `a number ${HIDDEN}`;
 
 const SHOWN_LENGTH_MAX = 200;
 /** A text with one of these may contain credentials, a query, a URL's path, a PEM block, or further keys with their values. */

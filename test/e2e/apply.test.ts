@@ -112,16 +112,30 @@ describe('settings that were stored through the API', () => {
     await client.subscribe('still/connected');
   });
 
-  it('keep the structure of a body', async () => {
+  it('keep the structure and the types of a body, and show none of its texts and numbers', async () => {
     const user = { name: `$${'{username}'}`, password: `$${'{password}'}`, key: KEY };
-    const body = { version: 2, user, list: [true, null, '', KEY] };
+    const body = { pin: 73914682, digits: '73914682', user, list: [true, null, '', KEY, -0.5] };
     await store('definitions/chains/login', {
       links: [{ kind: 'http', url: 'http://127.0.0.1:1', body }],
       force: true,
     });
     const text = await exported();
-    expect(text).not.toContain(KEY);
-    expect(await applyWithKey(text)).toBe(NO_DIFFERENCES);
+    const shown = JSON.stringify((await api.send('GET /api/v1/definitions')).body);
+    expect(text + shown).not.toMatch(new RegExp(`${KEY}|73914682`));
+    const applyWithPin = (pin: string) =>
+      run(['apply', '-'], text, {
+        AUTH_LOGIN_1_BODY_PIN: pin,
+        AUTH_LOGIN_1_BODY_DIGITS: '73914682',
+        AUTH_LOGIN_1_BODY_USER_KEY: KEY,
+        AUTH_LOGIN_1_BODY_LIST_4: KEY,
+        AUTH_LOGIN_1_BODY_LIST_5: '-0.5',
+      });
+    expect(await applyWithPin('73914682')).toMatchObject({ code: 0, stdout: NO_DIFFERENCES });
+    for (const pin of ['sesame', '007', '12345678901234567891']) {
+      const { stderr } = await applyWithPin(pin);
+      expect(stderr).toMatch(/line \d+: auth.login\[0\].body.pin must be a number/);
+      expect(stderr).not.toContain(pin);
+    }
   });
 
   it('keep the denials for a whole name, or show that they end', async () => {

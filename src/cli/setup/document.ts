@@ -11,7 +11,7 @@ import { shownKey } from '../../config/redaction.js';
 import { lostEntries, readingsOf, syntaxErrorOf, withPlainBlanks, yaml } from '../../config/sources.js';
 import { clean } from '../../control/finding.js';
 import type { Path } from './setup.js';
-import { withVariables } from './variables.js';
+import { NUMBER_TAG, withVariables } from './variables.js';
 
 const { isAlias, isMap, isScalar, isSeq, ...library } = yaml();
 
@@ -39,6 +39,7 @@ export class SetupDocument {
     const { lineCounter } = this;
     const document = library.parseDocument(withPlainBlanks(text), {
       lineCounter,
+      customTags: [{ tag: NUMBER_TAG, resolve: (text: string) => text }],
       prettyErrors: false,
       logLevel: 'error',
     });
@@ -166,6 +167,7 @@ export class SetupDocument {
 
   private readScalar(node: Scalar, schema: z.ZodType, path: Path): unknown {
     const text = this.textAt(node, path);
+    if (node.tag === NUMBER_TAG) return this.numberOf(text.trim(), path);
     if (
       /^\$\{\w+\}$/.test(text) &&
       text === textOf(node) &&
@@ -184,6 +186,17 @@ export class SetupDocument {
       reading => isChoice || typeof reading !== 'string',
     );
     return readings.find(fits) ?? readings.findLast(reading => typeof reading === 'number') ?? text;
+  }
+
+  /** An empty text comes from a missing variable, which is a fault already. */
+  private numberOf(text: string, path: Path): number {
+    const number = Number(text);
+    if (text !== '' && !(Number.isFinite(number) && String(number) === text))
+      this.addFault(
+        path,
+        `must be a number with at most 15 digits and no needless zeros; for a text, remove ${NUMBER_TAG}`,
+      );
+    return number;
   }
 
   private textAt(node: Scalar, path: Path): string {

@@ -1,9 +1,9 @@
 import { isObject } from '../../base/json.js';
-import { HIDDEN } from '../../config/redaction.js';
+import { HIDDEN, HIDDEN_NUMBER } from '../../config/redaction.js';
 import { yaml } from '../../config/sources.js';
 import { kindsOf } from './kinds.js';
 import { type Context, compareTexts, type Fields, IN_CONFIGURATION, type Path } from './setup.js';
-import { escaped, newVariable } from './variables.js';
+import { escaped, NUMBER_TAG, newVariable } from './variables.js';
 
 export interface Export {
   readonly text: string;
@@ -60,6 +60,7 @@ function withReferences(value: unknown, path: Path, variables: Set<string>): unk
   if (typeof value !== 'string') return value;
   if (!value.includes(HIDDEN) || (path[0] !== 'auth' && path[0] !== 'bridges')) return escaped(value);
   const reference = new (yaml().Scalar)(`\${${newVariable(path, variables)}}`);
-  if (value !== HIDDEN) reference.comment = ` ${value}`;
+  if (value === HIDDEN_NUMBER) reference.tag = NUMBER_TAG;
+  else if (value !== HIDDEN) reference.comment = ` ${value}`;
   return reference;
 }

@@ -3,6 +3,9 @@
 /** A further `$` before a reference makes it literal. */
 const REFERENCE = /\$(\$*)\{([A-Z_][A-Z\d_]*)\}/g;
 
+/** A reference yields a text, unless it has this YAML tag. */
+export const NUMBER_TAG = '!number';
+
 /** Replaces the references in a text. An empty variable counts as missing, because that is how CI systems pass an unknown secret. */
 export function withVariables(
   text: string,

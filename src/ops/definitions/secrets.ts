@@ -2,11 +2,11 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isObject } from '../../base/json.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
-import { HIDDEN, shownTargetUrl } from '../../config/redaction.js';
+import { HIDDEN, HIDDEN_NUMBER, shownTargetUrl } from '../../config/redaction.js';
 import type { Settings } from '../../records/definitions.js';
 
 export const SECRET_KEYS: readonly string[] = ['password', 'passphrase', 'keyPem', 'secret'];
-/** Each header, and each text in a body, is a secret, unless it is empty or only a placeholder. */
+/** Each header, and each text and number in a body, is a secret, unless it is empty or only a placeholder. */
 const MAPPING_KEYS: readonly string[] = ['headers', 'body'];
 const URL_KEYS: readonly string[] = ['url', 'jwksUrl'];
 /** These keys decide who receives a secret, and in which form. */
@@ -22,7 +22,7 @@ export function withoutSecrets(settings: Settings): Settings {
   return mapValues(settings, (value, key) => {
     if (URL_KEYS.includes(key)) return Array.isArray(value) ? value.map(hiddenUrl) : hiddenUrl(value);
     if (MAPPING_KEYS.includes(key))
-      return isObject(value) ? mapValues(value, key === 'body' ? withHiddenTexts : hiddenValue) : HIDDEN;
+      return isObject(value) ? mapValues(value, key === 'body' ? hiddenBodyValue : hiddenValue) : HIDDEN;
     // Many files of certificates also hold the key.
     return SECRET_KEYS.includes(key) || (typeof value === 'string' && PRIVATE_KEY.test(value))
       ? HIDDEN
@@ -34,9 +34,10 @@ function hiddenValue(value: unknown): unknown {
   return typeof value === 'string' && (value === '' || PLACEHOLDER.test(value)) ? value : HIDDEN;
 }
 
-function withHiddenTexts(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(withHiddenTexts);
-  if (isObject(value)) return mapValues(value, withHiddenTexts);
+function hiddenBodyValue(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(hiddenBodyValue);
+  if (isObject(value)) return mapValues(value, hiddenBodyValue);
+  if (typeof value === 'number') return HIDDEN_NUMBER;
   return typeof value === 'string' ? hiddenValue(value) : value;
 }
 
@@ -59,7 +60,7 @@ function restored(value: unknown, before: unknown): unknown {
     return value.map((one, at) => restored(one, before[at]));
   if (isObject(value) && isObject(before))
     return mapValues(value, (one, name) => (Object.hasOwn(before, name) ? restored(one, before[name]) : one));
-  return value === HIDDEN ? before : value;
+  return value === HIDDEN || value === HIDDEN_NUMBER ? before : value;
 }
 
 /** Fills in each secret that an edit leaves out or repeats in its hidden form. */

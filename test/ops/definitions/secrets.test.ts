@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { HIDDEN } from '../../../src/config/redaction.js';
+import { HIDDEN, HIDDEN_NUMBER } from '../../../src/config/redaction.js';
 import {
   hiddenKeyError,
   withKeptSecrets,
@@ -32,9 +32,11 @@ describe('the secrets of a definition', () => {
     expect(withKeptSecrets({ ...shown, timeoutMs: 100 }, stored)).toEqual({ ...stored, timeoutMs: 100 });
   });
 
-  it('are only the texts of a body, and are not guessed in a list that has changed its length', () => {
+  it('are the texts and numbers of a body, and are not guessed in a list that has changed its length', () => {
     const stored = { body: { version: 2, on: true, keys: ['old', 'new'] } };
-    expect(withoutSecrets(stored)).toEqual({ body: { version: 2, on: true, keys: [HIDDEN, HIDDEN] } });
+    expect(withoutSecrets(stored)).toEqual({
+      body: { version: HIDDEN_NUMBER, on: true, keys: [HIDDEN, HIDDEN] },
+    });
     expect(withKeptSecrets(withoutSecrets(stored), stored)).toEqual(stored);
     expect(withKeptSecrets({ body: { keys: [HIDDEN] } }, stored)).toEqual({ body: { keys: [HIDDEN] } });
   });

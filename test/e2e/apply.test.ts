@@ -138,6 +138,14 @@ describe('settings that were stored through the API', () => {
     }
   });
 
+  it("lose a tenant's own archive limits with --prune, also if its recording has ended", async () => {
+    await store('archive', { filters: ['a/#'], keepDays: 30 });
+    await store('archive?tenant=quiet', { keepDays: 2 });
+    expect(await applied('{}', '--prune', '--yes')).toContain('keepDays: 30 -> 7');
+    expect(await exported()).not.toContain('archive');
+    expect(await apply('{}')).toMatchObject({ stdout: NO_DIFFERENCES, stderr: '' });
+  });
+
   it('keep the denials for a whole name, or show that they end', async () => {
     await store('access-rules/users/far%2Fbob', { rules: [DENIAL] });
     const text = await exported();

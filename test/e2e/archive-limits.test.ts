@@ -48,6 +48,12 @@ it('the API, apply, a reload and a restart keep the messages beyond a lower limi
   expect([lost > 0, await present()]).toEqual([true, (left -= lost)]);
 
   lost = await lostTo(20);
+  broker.write({ archive: { bytesMax: 20 * MIB } });
+  await api.run('reload');
+  expect(await api.run('apply', broker.file('empty.yaml', '{}'), '--prune')).toMatchObject({
+    code: 1,
+    stdout: expect.stringContaining(`${lost} archived messages`),
+  });
   broker.write(fileWith(20));
   const refused = { code: 1, stdout: expect.stringContaining(`would delete   ${lost} messages`) };
   expect(await api.run('reload')).toMatchObject(refused);

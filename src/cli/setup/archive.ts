@@ -6,7 +6,14 @@ import { NO_VERSION } from '../../base/no-version.js';
 import { counted, quote } from '../../clients/words.js';
 import { archiveKeys } from '../../config/archive.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { type Context, detailsOf, EntryError, IN_CONFIGURATION, type Kind } from './setup.js';
+import {
+  type Context,
+  type Difference,
+  detailsOf,
+  EntryError,
+  IN_CONFIGURATION,
+  type Kind,
+} from './setup.js';
 import { tenantName } from './tenants.js';
 
 const PATH = '/api/v1/archive';
@@ -81,35 +88,32 @@ export const ARCHIVES: Kind<Settings, z.output<z.ZodObject<typeof archiveSection
       version: row.version,
       obstacle: row.source === 'file' ? IN_CONFIGURATION : undefined,
     }));
+    async function changeTo(tenant: string, value: Settings): Promise<Difference | undefined> {
+      const row = rows.get(tenant);
+      const { filters = [], keepDays, bytesMax } = { ...defaults, ...row };
+      const body = { ...defaults, ...value } as Settings & Limits;
+      const details = detailsOf({ filters, keepDays, bytesMax }, body);
+      if (details.length === 0) return undefined;
+      // The cluster refuses this filter until it has upgraded its format.
+      if (body.filters.includes(EVENTS_FILTER))
+        await call(port, `PUT ${PATH}`, { tenant, body, dryRun: true });
+      const loss = row && (await lossOf(context, tenant, row, body));
+      const accepted = loss === undefined ? body : { ...body, force: true };
+      return {
+        details,
+        loss,
+        make: () =>
+          call(port, `PUT ${PATH}`, { tenant, body: accepted, ifMatch: row?.version ?? NO_VERSION }),
+      };
+    }
     return {
       // The API cannot delete these settings, so the defaults count as none.
       entries: entries.filter(({ value }) => value.filters.length > 0 || Object.keys(value).length > 1),
-      async compare({ tenant, value }) {
-        const row = rows.get(tenant);
-        const { filters = [], keepDays, bytesMax } = { ...defaults, ...row };
-        const body = { ...defaults, ...value } as Settings & Limits;
-        const details = detailsOf({ filters, keepDays, bytesMax }, body);
-        if (details.length === 0) return undefined;
-        // The cluster refuses this filter until it has upgraded its format.
-        if (body.filters.includes(EVENTS_FILTER))
-          await call(port, `PUT ${PATH}`, { tenant, body, dryRun: true });
-        const loss = row && (await lossOf(context, tenant, row, body));
-        const accepted = loss === undefined ? body : { ...body, force: true };
-        return {
-          details,
-          loss,
-          make: () =>
-            call(port, `PUT ${PATH}`, { tenant, body: accepted, ifMatch: row?.version ?? NO_VERSION }),
-        };
+      compare: ({ tenant, value }) => changeTo(tenant, value),
+      async prune({ tenant }) {
+        const difference = await changeTo(tenant, { filters: [] });
+        return difference && { ...difference, action: 'change' };
       },
-      prune: ({ tenant, value, version }) =>
-        value.filters.length === 0
-          ? undefined
-          : {
-              action: 'change',
-              details: ['the recording ends, and the files stay until they expire'],
-              make: () => call(port, `PUT ${PATH}`, { tenant, body: { filters: [] }, ifMatch: version }),
-            },
     };
   },
   write: entries => ({

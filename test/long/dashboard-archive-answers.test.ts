@@ -5,7 +5,7 @@
 import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Browser, type BrowserContext, chromium, type Page } from 'playwright-core';
+import { type Browser, type BrowserContext, chromium, type Page, type Route } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { csvRecords } from '../cli/exported.js';
 import { ApiClient } from '../e2e/api-client.js';
@@ -281,15 +281,21 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])(
       await button('Save').click();
       await sees('at least 16 MiB');
       await field('Topic filters').fill('home/a, home/b');
-      await field('Size on each node').fill('16 MiB');
+      await field('Size on each node').fill('20 MiB');
       // Only finished files count against the limit.
       await eventually(async () =>
         expect(
           (await api().send('GET /api/v1/archive/count?tenant=bulk&bytesMax=16777216')).body.messages,
         ).toBe(16),
       );
+      const counting = new Promise<Route>(hold => page.route('**/archive/count?*', hold, { times: 1 }));
       await button('Save').click();
+      // The warning about one size is no consent to another, which is typed during the count.
+      const held = await counting;
+      await field('Size on each node').fill('16 MiB');
+      await held.continue();
       await sees('is one filter, although it looks like several');
+      await button('Save anyway').click();
       await sees('The lower limits delete 16 messages');
       await picture('lower');
       expect(await present()).toBe(26);

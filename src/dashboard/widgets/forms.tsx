@@ -77,6 +77,8 @@ function useForm(props: FormProps) {
   const [outcome, setOutcome] = useState<FormState>({});
   const [questioned] = useState(() => new Map<string, string>());
   const form = useRef<HTMLFormElement>(null);
+  /** The values of the last submission, as JSON. */
+  const submitted = useRef('');
   useLayoutEffect(() => {
     // These appear at the end of a form, which a long dialog has to scroll to.
     if (outcome.error || outcome.warning || outcome.tested)
@@ -89,7 +91,10 @@ function useForm(props: FormProps) {
   };
   const act = async (values: Values, isTest: boolean): Promise<FormState> => {
     if (isTest) return { tested: await props.onTest!(values) };
-    const warning = !state.warning && (await props.warningFor?.(values));
+    // The operator may have typed further values while the warning was on its way.
+    const isWarned = state.warning && submitted.current === JSON.stringify(values);
+    submitted.current = JSON.stringify(values);
+    const warning = !isWarned && (await props.warningFor?.(values));
     if (warning) return { warning };
     const confirmation = await props.onSubmit(values, state.otherVersion ?? props.version);
     if (typeof confirmation === 'string') announce(confirmation);

@@ -173,6 +173,29 @@ describe.each([1, 1000])('with %i events on a page, a command', perPage => {
   });
 });
 
+describe.each(['session_gone', 'displaced'])('a command that has ended with %s in a later range', reason => {
+  const events = [command(100_000, 'queued', 'a'), command(600_000, 'undelivered', 'a', reason)];
+  const pageIn = (world: World) =>
+    findTimeline(sourcesOf(world), { fromMs: 500_000, toMs: NOW_MS, limit: 10 });
+
+  it('is unknown if a gap before that range may hide its acknowledgement', async () => {
+    expect(await pageIn({ events, gaps: [CRASH] })).toMatchObject({
+      items: [{ state: 'unknown', gaps: [CRASH] }],
+      gaps: [],
+    });
+  });
+
+  it('is delivered if it was acknowledged before that range', async () => {
+    const { items } = await pageIn({ events: [...events, command(499_999, 'delivered', 'a')] });
+    expect(items).toMatchObject([{ atMs: 600_000, state: 'delivered', endedAtMs: 499_999 }]);
+  });
+
+  it('stays undelivered if the gap precedes its publication', async () => {
+    const { items } = await pageIn({ events, gaps: [{ ...CRASH, fromMs: 10, toMs: 20 }] });
+    expect(items).toMatchObject([{ state: 'undelivered', reason }]);
+  });
+});
+
 describe('a page whose search ends by time', () => {
   const DAMAGE: ClusterGap = { ...CRASH, reason: 'damaged' };
   /** Each call reads a tenth of the range, the only event is in the ninth part, and only the second part meets a gap. */

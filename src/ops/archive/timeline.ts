@@ -62,6 +62,7 @@ export async function findTimeline(
   );
   const outcomes = new Outcomes(sources, entries, gaps);
   await outcomes.search(readAtMs);
+  await outcomes.check(query);
   const resolved = entries.map(entry =>
     entry.kind === 'command' ? outcomes.resolve(entry, waiting) : entry,
   );
@@ -126,16 +127,20 @@ function commandOf({ event, ts, id, topic, reason, ...message }: DeliveryEvent):
 /** Looks for the outcomes that are not on a page, up to the present. */
 class Outcomes {
   private readonly sources: TimelineSources;
+  /** The commands of the page by id, with the outcomes that have been found. */
+  private readonly commands = new Map<string, Command>();
   /** The commands without an outcome, by id. */
   private readonly open = new Map<string, Command>();
-  private readonly found = new Map<string, Command>();
   private gaps: readonly ClusterGap[];
 
   constructor(sources: TimelineSources, entries: readonly EventEntry[], gaps: readonly ClusterGap[]) {
     this.sources = sources;
     this.gaps = gaps;
-    for (const entry of entries)
-      if (entry.kind === 'command' && entry.state === 'unknown') this.open.set(entry.id, entry);
+    for (const entry of entries) {
+      if (entry.kind !== 'command') continue;
+      this.commands.set(entry.id, entry);
+      if (entry.state === 'unknown') this.open.set(entry.id, entry);
+    }
   }
 
   /** `queueReadAtMs` is the monotonic time by which the open commands had left the queue. */
@@ -150,19 +155,37 @@ class Outcomes {
     await this.searchFrom(beganMs, deadlineMs);
   }
 
+  /** Looks outside the requested range for events and gaps that contradict the state of a command. */
+  async check({ fromMs }: TimeRange): Promise<void> {
+    const commands = [...this.commands.values()];
+    const doubtful = commands.filter(({ reason = '' }) => DOUBTFUL_REASONS.includes(reason));
+    const publishedAtMs = Math.min(...doubtful.map(command => command.publishedAtMs));
+    await this.readNewest({ fromMs: Math.max(0, publishedAtMs), toMs: fromMs });
+  }
+
+  /** One page names the gaps of its whole range. */
+  private async readNewest(range: TimeRange): Promise<void> {
+    if (range.fromMs < range.toMs)
+      this.take(await this.sources.findEvents({ ...range, order: 'newest', limit: SEARCH_EVENTS }));
+  }
+
+  private take({ items, gaps }: MessagePage): void {
+    for (const entry of items.flatMap(entriesOf)) {
+      if (entry.kind !== 'command' || entry.state === 'unknown') continue;
+      const known = this.commands.get(entry.id);
+      if (known === undefined) continue;
+      this.commands.set(entry.id, { ...joinCommand(known, entry), atMs: known.atMs });
+      this.open.delete(entry.id);
+    }
+    this.gaps = joinGaps([...this.gaps, ...gaps]);
+  }
+
   private async searchFrom(dateMs: number, deadlineMs: number): Promise<void> {
-    const { sources, open, found } = this;
+    const { sources, open } = this;
     const range = { fromMs: Math.max(0, dateMs - DISORDER_MS), toMs: sources.dateMs() + DISORDER_MS };
     for (let cursor: string | undefined; open.size > 0; ) {
       const page = await sources.findEvents({ ...range, order: 'oldest', limit: SEARCH_EVENTS, cursor });
-      for (const entry of page.items.flatMap(entriesOf)) {
-        if (entry.kind !== 'command' || entry.state === 'unknown') continue;
-        const known = open.get(entry.id) ?? found.get(entry.id);
-        if (known === undefined) continue;
-        found.set(entry.id, joinCommand(known, entry));
-        open.delete(entry.id);
-      }
-      this.gaps = joinGaps([...this.gaps, ...page.gaps]);
+      this.take(page);
       cursor = page.cursor;
       if (cursor === undefined) return;
       if (sources.monotonicMs() < deadlineMs) continue;
@@ -172,7 +195,7 @@ class Outcomes {
   }
 
   resolve(listed: Command, waiting: Waiting): Command {
-    const command = this.found.get(listed.id) ?? listed;
+    const command = this.commands.get(listed.id)!;
     const { state, reason = '', endedAtMs = Number.MAX_SAFE_INTEGER, publishedAtMs } = command;
     if (state !== 'unknown' && !DOUBTFUL_REASONS.includes(reason)) return command;
     const gaps = this.gaps.filter(({ fromMs, toMs }) => fromMs <= endedAtMs && toMs > publishedAtMs);

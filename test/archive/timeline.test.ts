@@ -126,6 +126,17 @@ describe.each([1, 1000])('with %i events on a page, a command', perPage => {
     expect(await commandsOf({ events, queue: [waiting('a')] })).toMatchObject([{ state: 'delivered' }]);
   });
 
+  it('has its outcome in a past range, although a replica that lags still has it in the queue', async () => {
+    const events = [
+      queued,
+      command(900_000, 'delivered', 'a'),
+      command(900_001, 'undelivered', 'b', 'expired'),
+    ];
+    const queue = [waiting('a'), waiting('b', 100_001), waiting('c', 100_002)];
+    const states = (await commandsOf({ events, queue, gaps: [CRASH] }, 200_000)).map(({ state }) => state);
+    expect(states).toEqual(['delivered', 'undelivered', 'waiting']);
+  });
+
   it('waits while the queue has it, even across a gap or without any event', async () => {
     const world = { events: [queued], gaps: [CRASH], queue: [waiting('a'), waiting('b', 305_000)] };
     expect(await commandsOf(world)).toMatchObject([

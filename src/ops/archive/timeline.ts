@@ -156,9 +156,12 @@ class Outcomes {
   }
 
   /** Looks outside the requested range for events and gaps that contradict the state of a command. */
-  async check({ fromMs }: TimeRange): Promise<void> {
-    const commands = [...this.commands.values()];
-    const doubtful = commands.filter(({ reason = '' }) => DOUBTFUL_REASONS.includes(reason));
+  async check({ fromMs, toMs }: TimeRange): Promise<void> {
+    const commands = () => [...this.commands.values()];
+    // The queue may have been read from a replica that lags.
+    if (commands().some(({ state }) => state === 'waiting'))
+      await this.readNewest({ fromMs: toMs, toMs: this.sources.dateMs() + DISORDER_MS });
+    const doubtful = commands().filter(({ reason = '' }) => DOUBTFUL_REASONS.includes(reason));
     const publishedAtMs = Math.min(...doubtful.map(command => command.publishedAtMs));
     await this.readNewest({ fromMs: Math.max(0, publishedAtMs), toMs: fromMs });
   }

@@ -10,6 +10,10 @@ import { FOLLOWING, STORE_REPORT, type StoreReport } from './thread-messages.js'
 /** This many reports wait for the mqtt threads of a node that starts. A store bounds the size of each. */
 const WAITING_MAX = 64;
 const FORWARD_DEADLINE_MS = 5000;
+/** The reports on their way to another node may take as much as the burst of a store. */
+const FORWARDING_BYTES_MAX = 32 * 2 ** 20;
+/** The size of a request, without its report. */
+const REQUEST_BYTES = 512;
 
 /**
  * Tells the stores which topics are followed, and hands their reports to an mqtt thread, on another node if necessary. The
@@ -25,6 +29,7 @@ export class StoreReports {
   private followsSinceMs: number | undefined;
   private readonly reportedUntilMs = new Map<WorkerThread, number>();
   private forward: NodeRequest<StoreReport, object> | undefined;
+  private forwardingBytes = 0;
 
   constructor(context: FeatureContext) {
     this.context = context;
@@ -102,9 +107,19 @@ export class StoreReports {
 
   private async send(report: StoreReport): Promise<void> {
     const { hosts, threads } = this.context;
-    for (const { id, modules } of hosts().hosts)
-      if ((modules & MODULE.MQTT) !== 0 && (await this.forward?.request(id, report))?.kind === 'ok') return;
-    threads.block.values[EVENTS_LOST + EVENT_LOSS.STORE_BACKLOG]! += report.events.length;
+    if (this.forwardingBytes < FORWARDING_BYTES_MAX) {
+      const bytes = REQUEST_BYTES + Buffer.byteLength(JSON.stringify(report));
+      this.forwardingBytes += bytes;
+      try {
+        for (const { id, modules } of hosts().hosts)
+          if ((modules & MODULE.MQTT) !== 0 && (await this.forward?.request(id, report))?.kind === 'ok')
+            return;
+      } finally {
+        this.forwardingBytes -= bytes;
+      }
+    }
+    const lost = report.losses.reduce((sum, [, count]) => sum + count, report.events.length);
+    threads.block.values[EVENTS_LOST + EVENT_LOSS.STORE_BACKLOG]! += lost;
   }
 }
 

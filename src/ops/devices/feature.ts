@@ -15,7 +15,7 @@
  * | survey.ts, rows.ts | the questions to all nodes, and the join |
  * | ranking.ts | the order and the counts of all views |
  * | expectations.ts, estimate.ts, rules.ts | the decision whether a device is overdue |
- * | changing-ids.ts, id-shapes.ts, id-chains.ts, id-handovers.ts | the ids that belong to one device |
+ * | changing-ids.ts, id-shapes.ts, id-chains.ts, id-handovers.ts, fixed-ids.ts | the ids that belong to one device |
  *
  * Invariants
  * - The feature only observes: it has no findings, and nothing of it passes through Raft.

@@ -14,6 +14,7 @@ import { route } from '../../control/route.js';
 import { checkText } from '../clients/checks.js';
 import { tenantIn } from '../clients/request-context.js';
 import type { Devices } from './feature.js';
+import { FixedIds } from './fixed-ids.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
 /** A ranking holds slices of all threads of all nodes, so only a few run at a time. */
@@ -48,6 +49,7 @@ export function deviceRoutes(devices: Pick<Devices, 'survey'>, context: Pick<Fea
     return { ...dates.within(report), recordedSinceMs: dates.dateOf(report.recordedSinceMs) };
   };
   const rankings = new Semaphore(RANKINGS_RUNNING_MAX, RANKINGS_WAITING_MAX);
+  const fixedIds = new FixedIds();
   const inTurn: InTurn = async scan => {
     if (!(await rankings.enter()))
       throw new ClientsError('unavailable', 'too many rankings are waiting; try again');
@@ -76,7 +78,9 @@ export function deviceRoutes(devices: Pick<Devices, 'survey'>, context: Pick<Fea
         const survey = await devices.survey();
         const history = await survey.history(client);
         if (history !== undefined) {
-          const fold = mayBeChanging(history) ? await inTurn(() => survey.foldOf(client)) : undefined;
+          const fold = mayBeChanging(history)
+            ? await inTurn(() => survey.foldOf(client, fixedIds))
+            : undefined;
           return ok(dated({ ...history, ...fold }));
         }
         const { missing, warnings = [] } = survey.coverage();

@@ -10,6 +10,7 @@ import { ChangingIds, type DeviceVisitor, type FoldedDevice } from './changing-i
 import { type Deletion, Deletions } from './deletions.js';
 import { WARNING_MS } from './downtime.js';
 import { Expectations } from './expectations.js';
+import type { FixedIds } from './fixed-ids.js';
 import { stemOf, widened } from './id-shapes.js';
 import type { NodeRecords } from './node-records.js';
 import {
@@ -138,16 +139,22 @@ export class Survey {
   }
 
   /** Returns what is expected of the whole device, if the id is one of its changing ids. It can take as long as a ranking. */
-  async foldOf(client: ClientKey): Promise<Pick<Device, 'expected' | 'folded'> | undefined> {
+  async foldOf(
+    client: ClientKey,
+    fixed?: FixedIds,
+  ): Promise<Pick<Device, 'expected' | 'folded'> | undefined> {
     const wanted = deviceKey(client);
+    if (fixed?.has(wanted, this.nowMs)) return undefined;
     let device: FoldedDevice | undefined;
+    let scannedIds = 0;
     await this.scan(stemOf(wanted.slice(0, -1)), {
-      device: () => undefined,
+      device: () => scannedIds++,
       changingId(key, _, folded) {
+        scannedIds++;
         if (key === wanted) device = folded;
       },
     });
-    if (device === undefined) return undefined;
+    if (device === undefined) return void fixed?.add(wanted, this.nowMs, scannedIds);
     const { key, summary, ids, prefix } = device;
     return { expected: this.expectations.of(key, summary), folded: { ids, prefix } };
   }

@@ -3,6 +3,7 @@ import { CounterBlock, UNDELETED_BYTES, UNDELETED_ENTRIES } from '../../src/base
 import { OP } from '../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../src/contract/inbox.js';
 import { localKindOf, SERVICE } from '../../src/kv/keys.js';
+import { serveOldFormats } from '../kv/old-formats.js';
 import { message, StoreHarness } from '../kv/store-harness.js';
 import {
   type Attach,
@@ -99,6 +100,7 @@ describe('the second in which much is due', () => {
     leave(store, attachments, 0);
     // A standalone store would raise the version again.
     store.ranges.convert = () => undefined;
+    serveOldFormats(store.ranges);
     for (const { state } of store.ranges.raft.replicas) state!.change({ version });
     const before = undeleted(store);
     expect(before).toBeGreaterThanOrEqual(12);

@@ -254,9 +254,9 @@ describe('orders', () => {
 
   it('to hand over are given up at the time-out, with the order still unanswered', async () => {
     const { one } = two();
-    // With fake timers the order's own time-out never fires, so only that of the drain can end the wait.
+    // The order's own time-out is later, so only that of the drain can end the wait.
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
-    await one.relay.drain(100);
+    await Promise.all([one.relay.drain(100), vi.advanceTimersByTimeAsync(100)]);
     expect(orders(one).length).toBe(1);
   });
 });

@@ -260,10 +260,10 @@ describe('passwd', () => {
   async function typed(first: string, second: string): Promise<Outcome> {
     const line = `TERM=xterm "${process.execPath}" "${COMMAND}" passwd typed carol`;
     const command = new RunningCommand('script', ['-qec', line, '/dev/null'], directory);
-    await command.waitFor(/Password for carol: /);
+    await command.waitFor(/Password for carol:/);
     command.child.stdin.write(first);
     if (second !== '') {
-      await command.waitFor(/Repeat the password: /);
+      await command.waitFor(/Repeat the password:/);
       command.child.stdin.write(second);
     }
     return command.outcome();

@@ -94,8 +94,25 @@ export class HeldMessages {
     this.lastSeq = seq;
     this.storedCount++;
     this.add({ request, qos: head.qos, bytes: publication.costBytes, copy: null });
+    this.passLaterRequests(request);
     if (publication.retain) this.session.retainedFeed?.seen.note(publication, head.ids, seq);
     return 'held';
+  }
+
+  /**
+   * Moves the stored message that was just added before the live messages that wait for a later SUBSCRIBE. Behind them, it
+   * would follow the retained messages of that SUBSCRIBE, which may be newer.
+   */
+  private passLaterRequests(own: RetainedRequest | undefined): void {
+    const { messages } = this;
+    const last = messages.length - 1;
+    let place = last;
+    for (let at = last - 1; at >= 0 && messages.at(at)!.copy !== null; at--)
+      if ((messages.at(at)!.request?.number ?? -1) > (own?.number ?? -1)) place = at;
+    if (place === last) return;
+    const stored = messages.at(last)!;
+    for (let at = last; at > place; at--) messages.set(at, messages.at(at - 1)!);
+    messages.set(place, stored);
   }
 
   private startsFor({ topicBytes }: Publication): Start[] {

@@ -89,22 +89,25 @@ export class SeenMessages {
     // A message that its publisher has sent again is retained with a later time than its live copy.
     if (publication.publishedAtMs > seen.atMs && own !== last.hash) return false;
     if (publication.publishedAtMs < seen.atMs) return true;
+    if (start !== undefined && start.tie === undefined && hasCopyFor(seen, own, start, current)) return true;
     // Within one millisecond the time gives no order, but a lookup has seen all that preceded its subscription.
     if (own !== last.hash && (start === undefined || !precedes(last, start))) return 'tie';
-    if (start === undefined) return false;
-    if (start.tie !== undefined) return own === last.hash;
-    const { liveCount, firstSeq = Number.POSITIVE_INFINITY } = start;
-    const { subscription } = start;
-    const ownIds = [subscription, current ?? subscription].map(({ ids }) => ids?.[0]);
-    // Several subscriptions may have replaced a stored one in turn, but the queue shows which messages have followed it.
-    const takesAnyId = current !== subscription && subscription.qos > 0;
-    // A transient session gets all copies of a message together, so each shows that one of the replacements has got it too.
-    const isAnyIdOwn = start.firstSeq === undefined && current !== undefined && current !== subscription;
-    return seen.copies.some(({ hash, ids, count, seq }) => {
-      const hasOwnId = isAnyIdOwn || ownIds.some(id => id === undefined || ids?.includes(id));
-      return hash === own && (seq >= firstSeq ? hasOwnId || takesAnyId : hasOwnId && count > liveCount);
-    });
+    return start?.tie !== undefined && own === last.hash;
   }
+}
+
+/** Returns whether the subscription of `start` has received the message with the hash `own` live. */
+function hasCopyFor({ copies }: LiveMessage, own: number, start: Start, current?: Subscription): boolean {
+  const { liveCount, firstSeq = Number.POSITIVE_INFINITY, subscription } = start;
+  const ownIds = [subscription, current ?? subscription].map(({ ids }) => ids?.[0]);
+  // Several subscriptions may have replaced a stored one in turn, but the queue shows which messages have followed it.
+  const takesAnyId = current !== subscription && subscription.qos > 0;
+  // A transient session gets all copies of a message together, so each shows that one of the replacements has got it too.
+  const isAnyIdOwn = start.firstSeq === undefined && current !== undefined && current !== subscription;
+  return copies.some(({ hash, ids, count, seq }) => {
+    const hasOwnId = isAnyIdOwn || ownIds.some(id => id === undefined || ids?.includes(id));
+    return hash === own && (seq >= firstSeq ? hasOwnId || takesAnyId : hasOwnId && count > liveCount);
+  });
 }
 
 /** Returns whether a copy is known to be older than a subscription. */

@@ -40,3 +40,11 @@ it.each([
     expect(seen.supersedes(found, { liveCount: 0, firstSeq, subscription: {} })).toBe(isSkipped);
   },
 );
+
+it('does not look up again a message that its subscription has received live before another of that millisecond', () => {
+  const seen = new SeenMessages();
+  seen.note(messageOf('found'), [13]);
+  seen.note(messageOf('concurrent'), [13], 8);
+  const start = { liveCount: 0, firstSeq: 8, subscription: { ids: [13] } };
+  expect(seen.supersedes(messageOf('found'), start)).toBe(true);
+});

@@ -18,13 +18,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'queue-proposes-once',
     about: 'a proposal queue never repeats a proposal, even after a time-out or a change of leader',
     scenario: 'range-crashes',
-    edits: [
-      edit(
-        'src/kv/propose/proposal-queue',
-        'this.pauseMs = Math.min(this.pauseMs * 2, RETRY_MS_MAX);',
-        'return;',
-      ),
-    ],
+    edits: [edit('src/kv/propose/proposal-queue', 'this.retries++;', 'return;')],
   },
   {
     name: 'queue-refuses-one',

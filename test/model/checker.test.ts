@@ -136,6 +136,16 @@ describe('the checker', () => {
     expect(replaced('').receive('old', RETAIN).broken).toEqual(['surplus']);
   });
 
+  it('lets a resumed lookup find a later QoS 0 message, but only if it was interrupted', () => {
+    const LATEST = { ...RETAIN, ...QOS_0 };
+    const returned = (script: Script, options = LATEST as Partial<Sent>) =>
+      script.close('b').nextRound().publish('m', options).nextRound().open('b');
+    expect(returned(subscribed()).receive('m', LATEST).broken).toEqual([]);
+    expect(returned(subscribed().nextRound()).receive('m', LATEST).broken).toEqual(['surplus']);
+    expect(returned(subscribed(QOS_0)).receive('m', LATEST).broken).toEqual(['surplus']);
+    expect(returned(subscribed(), RETAIN).receive('m').receive('m', RETAIN).broken).toEqual(['surplus']);
+  });
+
   it("rejects a command that undoes another client's will", () => {
     const stopped = () =>
       subscribed()

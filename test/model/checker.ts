@@ -222,9 +222,23 @@ class Checker {
           each => each.state > state || (each.state > states[0]! && mayRepeat(timeline, each, message)),
         ),
       }));
-      return distinct(all);
+      const resumed = own.filter(each => this.findsOnResume(timeline, each, message, states));
+      return distinct([
+        ...all,
+        ...resumed.map(each => ({ subscription: undefined, mayLose: [], found: [each] })),
+      ]);
     });
     return product(choices);
+  }
+
+  /** An interrupted lookup continues when its session resumes, and then finds a later QoS 0 message that the client has missed. */
+  private findsOnResume(timeline: Timeline, lookup: Lookup, message: Sent, states: number[]): boolean {
+    const { change, state, subscription } = lookup;
+    if (message.qos > 0 || subscription.qos === 0 || !timeline.states[state]!.isPersistent) return false;
+    for (let round = change.round; round < message.round; round++)
+      if (timeline.states[timeline.stateAfter(round)]!.isOnline) return false;
+    const mayMiss = states.some(at => timeline.mayLose(at, message.round, 0, this.profile.queuesQos0));
+    return mayMiss && timeline.closesAfter(state);
   }
 
   private liveDue(timeline: Timeline, message: Sent, placed: readonly Placed[]): Due[][] {

@@ -233,6 +233,24 @@ export const ALLOWANCES: readonly Allowance[] = [
     },
   },
   {
+    name: 'qos0-will-of-killed-node',
+    manual: [
+      [
+        'internals/races.md#queued-qos-0-messages',
+        'A node that is killed loses the QoS 0 messages and QoS 0 wills that it has not yet stored, even if connected subscribers have received them.',
+      ],
+    ],
+    excuses: {
+      loss: it => isQueued(it) && it.message.qos === 0 && isWillOfKilledNode(it),
+    },
+    counterTest: but => {
+      const scene = new Scene({ node: 2 }).withQueueQos0().leave();
+      const will = scene.share({ retain: false, qos: but('the will has QoS 1') ? 1 : 0 });
+      scene.end('cut').see(will);
+      return scene.returnTo(0).with(killOf(but('another node was killed') ? 1 : 2));
+    },
+  },
+  {
     name: 'qos0-queue-after-late-stop',
     manual: [
       [
@@ -432,7 +450,7 @@ export const ALLOWANCES: readonly Allowance[] = [
       ],
     ],
     excuses: {
-      noEffect: it => it.message.connection.node === it.round.killedNode && isWillOfReturnedClient(it),
+      noEffect: it => isWillOfKilledNode(it) && isWillOfReturnedClient(it),
     },
     counterTest: but => {
       const scene = new Scene({ node: 2 });
@@ -1208,6 +1226,10 @@ function publishersOf({ history, round, message, drops }: Case<'loss'>): readonl
 /** Returns whether the broker cannot tell that a later connection belongs to the device that has sent a message. */
 function hidesItsReturn({ namesStatusTopics }: History, { from }: Message): boolean {
   return !namesStatusTopics && from.hasAssignedId === true && !from.isPersistent;
+}
+
+function isWillOfKilledNode({ round, message }: Case<'noEffect'>): boolean {
+  return isWill(message) && message.connection.node === round.killedNode;
 }
 
 function isWillOfReturnedClient({ history, message }: Case<'noEffect'>): boolean {

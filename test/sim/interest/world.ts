@@ -249,7 +249,10 @@ export class InterestWorld {
     if (heldMs < HELD_MS) return;
     const { cuts } = this.links;
     const isCut = cuts.some(({ from, untilMs }) => from === node && untilMs > node.disturbedMs);
-    const waitMs = isCut ? SETTLED_MS + HELD_MS : CAUGHT_UP_MS + 4 * this.slowestMs;
+    // A match thread that began during the pause may not have sent a frame yet, and then gets the full time to answer.
+    const pausedMs = node.match.thread.pauses.at(-1)?.sinceMs ?? Infinity;
+    const hasNewPeer = this.nodes.some(other => other !== node && other.beganMs > pausedMs);
+    const waitMs = isCut || hasNewPeer ? SETTLED_MS + HELD_MS : CAUGHT_UP_MS + 4 * this.slowestMs;
     let startedUpMs = node.beganMs + STARTUP_MS;
     for (const { sinceMs, untilMs } of node.match.thread.pauses) startedUpMs += untilMs - sinceMs;
     if (this.time.nowMs < Math.max(node.disturbedMs + waitMs, startedUpMs)) return;

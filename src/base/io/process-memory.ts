@@ -8,10 +8,11 @@ export interface ProcessMemory {
 
 /**
  * Returns memory for a resource that belongs to the whole process, such as standard error. The first caller allocates it,
- * and the worker threads that it starts afterwards find it under the same name.
+ * and the worker threads that it starts afterwards find it under the same name. The size is part of the key, because a
+ * program may load two releases of this package, whose layouts differ.
  */
 export function processMemory(name: string, bytes: number): ProcessMemory {
-  const key = `shoalmq ${name}`;
+  const key = `shoalmq ${name} ${bytes}`;
   const inherited = getEnvironmentData(key) as SharedArrayBuffer | undefined;
   const memory = inherited ?? new SharedArrayBuffer(bytes);
   setEnvironmentData(key, memory);

@@ -63,6 +63,21 @@ export const EXCEPTIONS: readonly Exception[] = [
     reason: 'Stored rules apply without a chain.',
   },
   {
+    file: 'e2e/api.test.ts',
+    was: 'it takes filter, tenant',
+    is: 'it takes filter, cursor, tenant',
+    reason: 'The route has a new parameter.',
+  },
+  {
+    file: 'e2e/careful-commands.test.ts',
+    was: "'1 tenant, 0 stored sessions, 0 retained messages, 1 user'",
+    is:
+      "'1 tenant, 0 stored sessions, 0 queued messages, 0 retained messages, 0 delayed messages, 0 archived messages, " +
+      '0 bridges and sinks, 0 messages that wait for bridges and sinks, 0 job queues, 0 jobs, 0 dead letters, 1 user, ' +
+      "2 access rules, 0 overdue rules, 0 bans, 0 API keys'",
+    reason: 'The deletion of a tenant counts every kind of data.',
+  },
+  {
     file: 'e2e/definitions.test.ts',
     was: "toBe('1003\\n')",
     is: "toBe('3\\n')",

@@ -352,7 +352,10 @@ describe('a bridge', () => {
     await page.goto(/http\S+#login=\S+/.exec(stdout)![0]);
     await page.getByRole('link', { name: 'Bridges' }).click();
     const card = (name: string, hasText: RegExp) => page.getByRole('region', { name }).filter({ hasText });
-    await card('cloud', /^cloudconnected.*Sent1 message.*Backlog0 messages.*Droppednoneread-only/).waitFor();
+    await card(
+      'cloud',
+      /^cloudconnected.*Sent1 message.*Backlog0 messages.*Droppednone since the counting beganread-only/,
+    ).waitFor();
     await card('away', /^awaydisconnected.*ECONNREFUSED.*Sent0 messages.*Backlog1 message,/).waitFor();
     const folder = process.env.SHOALMQ_SCREENSHOTS;
     if (folder !== undefined) await page.screenshot({ path: join(folder, 'bridges.png') });

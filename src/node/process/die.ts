@@ -1,7 +1,7 @@
 import { standardError } from './log.js';
 
 /** Ends the process with a code, or kills it if its log is blocked in a way that would prevent that. */
-export async function exitAfterLog(code?: number): Promise<void> {
+export async function exitAfterLog(code: typeof process.exitCode = process.exitCode): Promise<void> {
   if (await standardError().isStuck()) dieBy('SIGKILL');
   else process.exit(code);
 }

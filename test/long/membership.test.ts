@@ -9,7 +9,7 @@ import { connect, open, sleep } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 
-const SERVER_UNAVAILABLE = 0x88;
+const USE_ANOTHER_SERVER = 0x9c;
 
 let a: ClusterHost;
 let b: ClusterHost;
@@ -20,6 +20,18 @@ async function addHost(...args: Parameters<typeof ClusterHost.make>): Promise<Cl
   const host = await ClusterHost.make(...args);
   all.push(host);
   return host;
+}
+
+/** An empty node that reaches no cluster finishes its start, but is not ready. */
+async function startUnready(hosts: readonly ClusterHost[]): Promise<void> {
+  for (const { broker } of hosts) broker.probe = '/healthz';
+  await startAll(hosts);
+  for (const { broker } of hosts)
+    await eventually(async () => {
+      const { body } = await get(broker.metricsPort, '/readyz');
+      expect(body).toContain('neither joined nor founded');
+      expect(body).not.toContain('the node is starting');
+    });
 }
 
 let directory: string;
@@ -34,8 +46,12 @@ beforeAll(async () => {
   b = await addHost('b', a, sealed);
   c = await addHost('c', a, sealed);
   // The seed starts last, so the others have to wait for it.
-  await startAll([b, c]);
+  await startUnready([b, c]);
   await a.broker.start();
+  for (const { broker } of [b, c]) {
+    broker.probe = '/readyz';
+    await eventually(async () => expect((await get(broker.metricsPort, '/readyz')).status).toBe(200));
+  }
 });
 afterAll(() => rmSync(directory, { recursive: true }));
 stopAfterAll(() => all);
@@ -193,18 +209,6 @@ describe('a cluster key that changes', () => {
 describe('foreign nodes', () => {
   const otherKey = { 'cluster.key': 'a pass phrase of some length' };
 
-  /** An empty node that the cluster keeps out finishes its start, but is not ready. */
-  async function startUnready(foreign: readonly ClusterHost[]): Promise<void> {
-    for (const { broker } of foreign) broker.probe = '/healthz';
-    await startAll(foreign);
-    for (const { broker } of foreign)
-      await eventually(async () => {
-        const { body } = await get(broker.metricsPort, '/readyz');
-        expect(body).toContain('neither joined nor founded');
-        expect(body).not.toContain('the node is starting');
-      });
-  }
-
   it('of another cluster.env or with another key stay out, and the doctor says why', async () => {
     const other = await addHost('other', a, { ...sealed, 'cluster.env': 'staging' });
     const stranger = await addHost('stranger', a, otherKey);
@@ -234,25 +238,14 @@ describe('foreign nodes', () => {
     });
   });
 
-  it('serve clean sessions, refuse persistent ones, and stop in order', async () => {
-    // The test needs a node that has just started, because a node begins its own cluster after a minute of silent seeds.
+  it('refuse all clients, and stop in order', async () => {
     const stranger = await addHost('newcomer', a, otherKey);
     await startUnready([stranger]);
-    for (const version of [3, 4, 5] as const) {
-      const client = await connect(stranger.broker, { version });
-      await client.subscribe('lone/#');
-      await client.publish('lone/voice', 'hello');
-      await client.receive({ payload: 'hello' });
+    for (const options of [{ version: 5 }, { version: 5, clean: false, expiry: 60 }] as const) {
+      const device = await open(stranger.broker, options);
+      device.sendConnect(options);
+      await device.expect('connack', { reasonCode: USE_ANOTHER_SERVER });
     }
-    const options = { version: 5, clean: false, expiry: 60 } as const;
-    const device = await open(stranger.broker, options);
-    device.sendConnect(options);
-    await device.expect('connack', { reasonCode: SERVER_UNAVAILABLE });
-    // At the stop, clients wait for writes that no majority will ever commit.
-    const publisher = await connect(stranger.broker);
-    publisher.post('lone/voice', 'kept?', { qos: 1 });
-    (await open(stranger.broker, options)).sendConnect(options);
-    await publisher.ping();
     expect(await stranger.broker.stop()).toEqual({ code: 0, signal: null });
   });
 });

@@ -43,6 +43,7 @@
  */
 
 import { randomBytes, randomInt } from 'node:crypto';
+import { aborted } from 'node:util';
 import type { HttpListener } from '../api/io/http.js';
 import { openAuth } from '../auth/io/open-auth.js';
 import type { Env, Log } from '../base/env.js';
@@ -150,17 +151,19 @@ const SAMPLE_MS = 1000;
  *
  * @param openPool creates the pool that runs the tasks of an embedded broker. The default uses worker threads.
  * @param read loads the configuration again, for a reload.
+ * @param signal ends a start that waits for other nodes. The node then closes everything, and throws the signal's reason.
  */
 export async function startNode(
   config: Config,
   log: Log,
   openPool?: OpenPool,
   read?: () => Promise<Config>,
+  signal?: AbortSignal,
 ): Promise<RunningNode> {
   const isEmbedded = openPool !== undefined;
   const node = new Node(config, log, openPool ?? (await import('./pool.js')).openPool, read, isEmbedded);
   try {
-    return await node.start();
+    return await node.start(signal);
   } catch (error) {
     await node.abort(error);
     throw error;
@@ -318,7 +321,7 @@ class Node {
     });
   }
 
-  async start(): Promise<RunningNode> {
+  async start(signal: AbortSignal | undefined): Promise<RunningNode> {
     const { config, scope, log, env, control } = this;
     if (TIME_SCALE !== 1)
       log.warn(
@@ -355,14 +358,14 @@ class Node {
     // Listeners open only after the match thread has learned the subscriptions of other nodes.
     const known = cluster && this.plan.mqtt > 0 ? this.threadsOf('match')[0]!.next('open') : undefined;
     await Promise.all(this.threadsOf('mqtt').map(thread => this.launch(thread)));
-    if (known !== undefined) await this.unlessDead(known);
+    if (known !== undefined) await this.unlessStopped(known, signal);
     control.remote.assertCompatible();
-    await this.unlessDead(stored);
+    await this.unlessStopped(stored, signal);
     control.remote.assertCompatible();
     // Only the store that migrates knows that it must refuse persistent clients meanwhile.
     if (!this.quorumWatches[0]?.isMigrating) await this.gateways.assign(this.threadsOf('mqtt'));
-    await this.unlessDead(control.features.open());
-    if (cluster !== undefined) await this.unlessDead(cluster.joinWatch.awaitSteps());
+    await this.unlessStopped(control.features.open(), signal);
+    if (cluster !== undefined) await this.unlessStopped(cluster.joinWatch.awaitSteps(), signal);
     await scope.own(this.listeners).bind(config);
     await this.unlessDead(this.finishStop(previous));
     for (const thread of this.threadsOf('mqtt')) await this.listeners.listen(thread);
@@ -489,6 +492,16 @@ class Node {
       throw errorOf(await ended, name);
     });
     await Promise.race([settled, ...deaths]);
+  }
+
+  /** Like {@link unlessDead}, but leaves the cluster and throws on `signal`, because silent nodes can outlast the time of a stop. */
+  private async unlessStopped(settled: Promise<unknown>, signal: AbortSignal | undefined): Promise<void> {
+    const { cluster } = this.control;
+    if (cluster === undefined || signal === undefined) return this.unlessDead(settled);
+    await this.unlessDead(Promise.race([settled, aborted(signal, this)]));
+    if (!signal.aborted) return;
+    await cluster.leave(this.config.shutdown.timeoutMs / 4);
+    throw signal.reason;
   }
 
   /** Releases all that a dead thread has held. */

@@ -238,6 +238,14 @@ describe('foreign nodes', () => {
     });
   });
 
+  it('stop in order while their start still waits for the cluster', async () => {
+    const { broker } = await addHost('waiting', a, otherKey);
+    broker.probe = '/healthz';
+    await broker.start();
+    expect(await broker.stop()).toEqual({ code: 0, signal: null });
+    expect(broker.log()).not.toContain('"listening"');
+  });
+
   it('refuse all clients, and stop in order', async () => {
     const stranger = await addHost('newcomer', a, otherKey);
     await startUnready([stranger]);

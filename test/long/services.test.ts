@@ -28,7 +28,7 @@ beforeAll(async () => {
 stopAfterAll(() => all);
 
 const SERVICES =
-  'archive backups bridges clients clock definitions devices health kv maintenance members messages overdue places queues refusals requests serving session-dict stats'.split(
+  'access all-tenants archive backups bridges clients clock definitions devices health kv maintenance members messages overdue places queues refusals requests serving session-dict sink-tenants stats'.split(
     ' ',
   );
 

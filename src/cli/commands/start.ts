@@ -59,14 +59,20 @@ async function start(options: ConfigOptions): Promise<void> {
   const { startNode } = await import('../../node/node.js');
   disableMemoryReducer();
   const manager = new SystemdNotifier(process.env, log);
-  const starting = startNode(config, log, undefined, read);
+  const stopping = new AbortController();
+  const starting = startNode(config, log, undefined, read, stopping.signal).catch(error => {
+    if (error !== stopping.signal.reason) throw error;
+    return undefined;
+  });
   const stop = async () => {
     manager.stopping();
-    await (await starting).stop();
+    stopping.abort();
+    await (await starting)?.stop();
   };
-  const end = stopOnSignal(stop, config.shutdown.timeoutMs, log, async () => (await starting).reload());
+  const end = stopOnSignal(stop, config.shutdown.timeoutMs, log, async () => (await starting)?.reload());
   // The error that ends the process follows the lines that have led to it.
   const node = await starting.finally(() => standardError().flush());
+  if (node === undefined) return;
   announce(config, node, log);
   manager.ready(() => node.isHealthy());
   void node.failed.then(error => {

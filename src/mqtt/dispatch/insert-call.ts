@@ -169,7 +169,7 @@ export class InsertCall extends AckCall implements DeferredInsert {
     const { sender, publication, tenant } = this;
     for (const { clientId, result } of named) {
       const isGone = result === INSERT_RESULT.GONE;
-      if (!isGone && sender.gates.has(tenant.name, clientId)) this.awaitCapacity(clientId, result);
+      if (!isGone && sender.gates.has(tenant.name, clientId)) this.awaitCapacity(clientId, result, index);
       if (result === INSERT_RESULT.OVERFLOWED) continue;
       this.drops.drop(dropReasonOf(result), partOf(publication, index), clientId);
       if (!isGone && sender.onQueueFull(tenant.name, clientId, result)) publication.refuseForFullQueue(index);
@@ -178,13 +178,13 @@ export class InsertCall extends AckCall implements DeferredInsert {
   }
 
   /** Keeps a client from being acknowledged while a sink or a queue with `whenFull: wait` is full. */
-  private awaitCapacity(clientId: string, result: InsertResult): void {
+  private awaitCapacity(clientId: string, result: InsertResult, index: number): void {
     const { sender, publication, publisher } = this;
     // A range below version 9 gives other results, and cannot be asked for room.
     const closesGate = result === INSERT_RESULT.OVERFLOWED || result === INSERT_RESULT.OVER_BUDGET;
     const gate = closesGate ? sender.gates.close(this.tenant.name, clientId) : undefined;
     if (!publisher.canWait) return;
-    if (result === INSERT_RESULT.OVERFLOWED) gate!.withhold(publication, publisher);
+    if (result === INSERT_RESULT.OVERFLOWED) gate!.withhold(publication, index, publisher);
     // This closes the connection, as a full disk does.
     else publication.refuse(FAILURE.UNAVAILABLE);
   }

@@ -26,8 +26,12 @@ export class Gate {
     this.clientId = clientId;
   }
 
-  withhold(publication: Publication, publisher: Source): void {
+  /** Holds back the acknowledgements of a publication's messages from `index` on. */
+  withhold(publication: Publication, index: number, publisher: Source): void {
     if (publisher.drains(this.clientId)) return;
+    const withheld = (publication.withheld ??= { from: index, waits: 0, acknowledged: 0 });
+    withheld.from = Math.min(withheld.from, index);
+    withheld.waits++;
     publication.waits++;
     if (this.withheld.get(publisher)?.push(publication) === undefined)
       this.withheld.set(publisher, [publication]);
@@ -36,7 +40,10 @@ export class Gate {
   settle(publisher: Source): void {
     const publications = this.withheld.get(publisher) ?? [];
     this.withheld.delete(publisher);
-    for (const publication of publications) publisher.settle(publication);
+    for (const publication of publications) {
+      publication.withheld!.waits--;
+      publisher.settle(publication);
+    }
   }
 
   release(publisher: GatedSource): void {

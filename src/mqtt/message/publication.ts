@@ -27,6 +27,16 @@ export interface RemoteReply {
   onFinished(publication: Publication): void;
 }
 
+/** The messages at the end of a publication that full queues have stored beyond their bounds (dispatch/queue-gates.ts). */
+interface Withheld {
+  /** The index of the first one. The messages before it are acknowledged without waiting for room. */
+  from: number;
+  /** The part of the publication's `waits` that the gates hold. */
+  waits: number;
+  /** The number of the publication's messages that have been acknowledged. */
+  acknowledged: number;
+}
+
 /**
  * One message inside the shard, from any source: a client's PUBLISH, a will, another shard, the retained store or an
  * inbox. It records where the message goes, and which replies its acknowledgement awaits.
@@ -62,6 +72,7 @@ export class Publication extends MessageContent {
   reply: RemoteReply | null = null;
   /** The number of replies that must arrive before the message is acknowledged. */
   waits = 0;
+  withheld: Withheld | null = null;
   /** The insert that is sent once the message's other replies have arrived and no earlier insert is deferred. */
   deferredInsert: DeferredInsert | null = null;
   /** The number of receivers found so far. */
@@ -190,7 +201,7 @@ export class Publication extends MessageContent {
     this.waits = 0;
     this.deferredInsert = null;
     this.receivers = 0;
-    this.failure = this.partFailures = this.slices = null;
+    this.failure = this.partFailures = this.slices = this.withheld = null;
     this.encoding?.clear();
     this.cachedCopy = this.payloadHash = this.mayBeStatus = null;
   }

@@ -267,8 +267,9 @@ export abstract class Publisher extends Source {
 
   override settle(publication: Publication): void {
     publication.waits--;
-    if (publication.waits > 0) return;
-    if (publication.wholeBatch !== null) this.settle(publication.endSlice());
+    if (publication.waits > 0) {
+      if (awaitsOnlyGates(publication) && !this.advancing) this.finish();
+    } else if (publication.wholeBatch !== null) this.settle(publication.endSlice());
     else if (this.deferredCount > 0) {
       this.insertDeferred();
       this.advance();
@@ -343,6 +344,8 @@ export abstract class Publisher extends Source {
       this.acknowledge(entry);
       if (entry.loan !== null) entry.loan.open--;
     }
+    const oldest = this.oldestPending;
+    if (oldest !== undefined && awaitsOnlyGates(oldest)) this.acknowledgeFitting(oldest);
     if (this.head === before) return;
     if (this.head === entries.length) {
       entries.length = this.head = this.next = this.requested = 0;
@@ -358,6 +361,9 @@ export abstract class Publisher extends Source {
   /** Called in order for each finished message. Its `failure` is set if a receiver did not get it. */
   protected abstract acknowledge(publication: Publication): void;
 
+  /** Called, perhaps repeatedly, when the messages of a batch that precede its withheld ones are finished. */
+  protected acknowledgeFitting(_publication: Publication): void {}
+
   /** Called when a message is queued because it cannot finish at once. */
   protected onKept(_publication: Publication): void {}
 
@@ -366,6 +372,10 @@ export abstract class Publisher extends Source {
 
   /** Called when the number of pending messages has decreased. */
   protected onPendingDecreased(): void {}
+}
+
+function awaitsOnlyGates({ waits, withheld, deferredInsert }: Publication): boolean {
+  return withheld !== null && waits > 0 && waits === withheld.waits && deferredInsert === null;
 }
 
 function isFinished({ waits, deferredInsert }: Publication): boolean {

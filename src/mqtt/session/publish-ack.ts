@@ -15,9 +15,18 @@ interface Acknowledging {
   readonly inflightIn: InflightIn | null;
 }
 
-/** Sends PUBACK or PUBREC for a finished publication, or closes the connection if the client must send it again. */
-export function acknowledgePublish(session: Acknowledging, publication: Publication): void {
-  const { failure, partFailures } = publication;
+/**
+ * Sends PUBACK or PUBREC for the finished messages of a publication, which precede `end`. It closes the connection instead if
+ * the client must send them again.
+ */
+export function acknowledgePublish(
+  session: Acknowledging,
+  publication: Publication,
+  end = publication.count,
+): void {
+  const { failure, partFailures, withheld } = publication;
+  const start = withheld?.acknowledged ?? 0;
+  if (withheld !== null) withheld.acknowledged = end;
   if (publication.mustBeResent) {
     const reason = failure!.reasonString ?? 'the message could not be stored';
     session.connection.fail(REASON.implementationSpecificError, '4.13', reason);
@@ -29,13 +38,13 @@ export function acknowledgePublish(session: Acknowledging, publication: Publicat
   if (
     publication.count > 1 &&
     reasonCode === 0 &&
-    (failure ?? partFailures) === null &&
+    (failure ?? partFailures ?? withheld) === null &&
     !session.hooks.monitor?.hasTraces
   ) {
     session.inflightIn!.close(publication.count);
     return session.connection.acknowledgeBatch(publication);
   }
-  for (let at = 0; at < publication.count; at++) {
+  for (let at = start; at < end; at++) {
     const packetId = at === 0 ? publication.packetId : publication.laterPacketIds![at - 1]!;
     const own = partFailures?.get(at);
     const temporary = isV5 ? undefined : own?.isTemporary ? own : failure;

@@ -323,6 +323,12 @@ export class Session extends Publisher implements WatchedSession {
     acknowledgePublish(this, publication);
   }
 
+  protected override acknowledgeFitting(publication: Publication): void {
+    const { from, acknowledged } = publication.withheld!;
+    if (acknowledged < from && publication.packetId !== 0 && this.canWait)
+      acknowledgePublish(this, publication, from);
+  }
+
   protected override onKept(publication: Publication): void {
     // The will has no packet id from the client.
     if (publication.qos === 2 && !publication.kind.isWill) this.inflightIn!.wait(publication.packetId);

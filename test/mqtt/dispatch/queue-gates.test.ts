@@ -1,5 +1,6 @@
 /** Publishers wait for a full sink or queue with `whenFull: wait`. */
 
+import { generate } from 'mqtt-packet';
 import { afterEach, expect, it, vi } from 'vitest';
 import { DROP } from '../../../src/base/metrics.js';
 import { Message } from '../../../src/contract/message.js';
@@ -66,6 +67,33 @@ it.each([
     expect(drain(sink)).toBe('abcdef');
     expectAnswers(device, 4, cmd);
     expect([watcher.payloads().join(''), broker.drops(DROP.QUEUE_FULL)]).toEqual(['abc-def', 0]);
+  },
+);
+
+it.each([4, 5] as const)(
+  'version %i gets the acknowledgements for the part of a batch that fits',
+  version => {
+    broker = new Broker();
+    // A topic of one byte forms no batch.
+    const sink = openWaitingOwner(broker, OWNER.clientId, undefined, 'jobs');
+    const device = broker.connect({ version });
+    device.sendPublish('jobs', 'a', { qos: 1 });
+    broker.pump();
+    expectAnswers(device, 1);
+    const packets = [...'bcdef'].map((payload, at) =>
+      generate(
+        { cmd: 'publish', topic: 'jobs', payload, qos: 1, messageId: 10 + at, dup: false, retain: false },
+        { protocolVersion: version },
+      ),
+    );
+    device.socket.send(Buffer.concat(packets));
+    broker.advance(1000);
+    expect(broker.filling).toMatchObject([{ messages: 6 }]);
+    expect(device.take('puback').messageId).toBe(10);
+    device.expectNothing();
+    expect(drain(sink)).toBe('abcdef');
+    for (const messageId of [11, 12, 13, 14]) expect(device.take('puback').messageId).toBe(messageId);
+    device.expectNothing();
   },
 );
 

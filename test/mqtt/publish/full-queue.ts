@@ -2,8 +2,8 @@ import { ownLimits } from '../../../src/base/queue-limits.js';
 import type { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
-/** Returns the session of a sink or a queue with `whenFull: wait`, which holds two messages of the topic `t`. */
-export function openWaitingOwner(broker: Broker, clientId: string, group?: string): TestClient {
+/** Returns the session of a sink or a queue with `whenFull: wait`, which holds two messages of a topic. */
+export function openWaitingOwner(broker: Broker, clientId: string, group?: string, topic = 't'): TestClient {
   const name = { tenant: 'default', clientId };
   const owner = broker.socket();
   Object.assign(owner.socket, {
@@ -12,9 +12,9 @@ export function openWaitingOwner(broker: Broker, clientId: string, group?: strin
   owner.sendConnect({ clientId, expiry: 600 });
   broker.pump();
   owner.take('connack');
-  owner.subscribe('t', { qos: 1 });
+  owner.subscribe(topic, { qos: 1 });
   broker.shards[0].dispatcher.taps.set(clientId, [
-    { ...name, filters: ['t'], storesQos0: true, waitsWhenFull: true, group },
+    { ...name, filters: [topic], storesQos0: true, waitsWhenFull: true, group },
   ]);
   return owner;
 }

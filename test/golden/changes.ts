@@ -95,7 +95,7 @@ export const FORMAT_CHANGES: readonly Fault[] = [
   change(
     'two fields of a batch of the registry',
     'cluster',
-    'registry: claim',
+    'registry: claim of a user',
     [
       'session-dict/messages',
       '.number(batch.epoch).number(batch.sequence)',

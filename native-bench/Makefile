@@ -1,6 +1,6 @@
 # Builds the load generator and the floor server into build/. Needs gcc, and OpenSSL 3 with its headers (libssl-dev).
 CC = gcc
-CFLAGS = -std=gnu11 -D_GNU_SOURCE -O2 -g -Wall -Wextra -Werror -MMD -MP
+CFLAGS = -std=gnu23 -D_GNU_SOURCE -O2 -g -Wall -Wextra -Werror -MMD -MP
 LDLIBS = -lssl -lcrypto -pthread
 BUILD = build
 

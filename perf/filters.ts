@@ -56,7 +56,7 @@ async function subscribe(port: number, client: number, count: number): Promise<S
     reader.on('packet', (packet: IPacket) => {
       if (packet.cmd === 'suback' && --unconfirmed === 0) done();
     });
-    socket.on('data', data => reader.parse(data));
+    socket.on('data', (data: Buffer) => reader.parse(data));
     socket.once('error', fail);
     socket.once('close', () => fail(new Error('a client was disconnected')));
   });

@@ -174,7 +174,7 @@ async function commit({ bytes, ms }: PeerCommands['commit']['with']): Promise<re
   const record = new Uint8Array(Math.min(bytes, RECORD_BYTES)).fill(7);
   const waitsMs: number[] = [];
   const endMs = performance.now() + ms;
-  for (let number = 0; performance.now() < endMs; ) {
+  for (let number = 0; performance.now() < endMs;) {
     const startMs = performance.now();
     engine.write(
       writer => {

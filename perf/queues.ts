@@ -153,7 +153,7 @@ class LoadedStore {
     const before = queued();
     let count = 0;
     while (count < deliveries) {
-      for (const reader = new ByteReader(acks.bytes, 0, acks.length); reader.remaining > 0; ) {
+      for (const reader = new ByteReader(acks.bytes, 0, acks.length); reader.remaining > 0;) {
         const start = reader.skip(reader.u32());
         ranges.handle(PEER, acks.bytes, start, reader.position);
       }

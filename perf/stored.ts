@@ -45,7 +45,7 @@ export class Client {
       this.owed--;
       this.wake();
     });
-    this.socket.on('data', data => reader.parse(data));
+    this.socket.on('data', (data: Buffer) => reader.parse(data));
     this.socket.on('error', error => this.fail(`has failed: ${error.message}`));
     this.socket.once('close', () => this.fail('was disconnected'));
     this.send({ cmd: 'connect', clientId, protocolId: 'MQTT', protocolVersion: 4, clean });

@@ -49,7 +49,7 @@ function subscriber(
 ): Promise<Socket> {
   const socket = connect(port, '127.0.0.1').setNoDelay();
   const reader = parser({ protocolVersion: 4 });
-  socket.on('data', data => reader.parse(data));
+  socket.on('data', (data: Buffer) => reader.parse(data));
   socket.write(generate({ cmd: 'connect', clientId: '', username, clean: true, keepalive: 0 }));
   socket.write(generate({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: filter, qos: 0 }] }));
   return new Promise((resolve, reject) => {

@@ -7,7 +7,7 @@
  * | suites | need |
  * | --- | --- |
  * | real clients, examples of the manual | `mosquitto`, `mosquitto_pub` and `mosquitto_sub` |
- * | bridges to PostgreSQL, InfluxDB and Kafka | PostgreSQL's server; `influxd` 1.x; Java 17 and `mvn`, which fetches Kafka once |
+ * | bridges to PostgreSQL, InfluxDB and Kafka | PostgreSQL's server; `influxd` 1.x; Java and `mvn`, which fetches Kafka once |
  * | programs of the manual, the load balancer, the proxy | `haproxy` and `nginx`; the tests install `paho-mqtt` from PyPI |
  * | real clients beside mosquitto | also `paho.mqtt.c-examples` and `libnginx-mod-stream` |
  * | load generator, slow disks, power cuts | a C compiler, `make`, `openssl` and OpenSSL's headers (`libssl-dev`) |

@@ -2,7 +2,7 @@
  * Runs before every test file: seeds the property tests, has released buffers overwritten, and makes a failed
  * test print how to repeat it.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { beforeEach } from 'vitest';
 import { BUFFERS } from '../src/base/buffer-pool.js';
 import { CASES, cases, SEED } from './seed.js';

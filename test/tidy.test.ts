@@ -486,6 +486,14 @@ describe('style', () => {
     expect(offenders(tests, file => globalsUsed(file, new Set(['Math.random'])))).toEqual([]);
   });
 
+  it('awaits each property test, which could otherwise never fail', () => {
+    const faults = offenders(everything, function* (file) {
+      for (const { index } of file.text.matchAll(/(?<!await )fc\.assert\(/g))
+        yield `line ${lineAt(file, index)}`;
+    });
+    expect(faults).toEqual([]);
+  });
+
   it('exports by name, except from worker entries and where a tool wants it', () => {
     const faults = offenders(everything, function* ({ path, tree }) {
       const isExempt = path.startsWith('workers/') || path.endsWith('.config.ts');

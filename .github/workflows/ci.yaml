@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 50
     container:
       # The script installs Debian's packages. Some tests mount small disks and create network namespaces.
-      image: node:20-bookworm
+      image: node:26-trixie
       options: --privileged --init
     steps:
       - uses: actions/checkout@v6
@@ -43,7 +43,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
       - run: npm ci
       - run: npm test
       - name: npm start

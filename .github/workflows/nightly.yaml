@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 90
     container:
       # Some tests mount small disks and create network namespaces.
-      image: node:20-bookworm
+      image: node:26-trixie
       options: --privileged --init
     steps:
       - uses: actions/checkout@v6
@@ -51,7 +51,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: node:20-bookworm
+      image: node:26-trixie
       options: --privileged --init
     steps:
       - uses: actions/checkout@v6

@@ -33,7 +33,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
       - if: ${{ github.event_name == 'push' }}
         run: .ci/release check "$GITHUB_REF_NAME"
       - if: ${{ matrix.step == 'image' }}
@@ -63,7 +63,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
       - uses: actions/download-artifact@v4
         with:
           pattern: release-*

@@ -1,6 +1,6 @@
 # Build it in the root of the repository: docker build -f docs/deploy/Dockerfile -t shoalmq .
 # Without authentication it serves only its own loopback. docs/install.md has a command that serves other machines.
-FROM node:24-trixie-slim AS build
+FROM node:26-trixie-slim AS build
 WORKDIR /build
 COPY package.json package-lock.json ./
 RUN npm ci --ignore-scripts
@@ -10,16 +10,16 @@ COPY workers workers
 RUN npm run build
 # The packages bring binaries for other systems, C libraries and versions of Node.js. Only debuggers read source maps.
 RUN npm prune --omit=dev --ignore-scripts \
- && abi=$(node -p process.versions.modules) && arch=$(node -p process.arch) \
- && find node_modules -type f -name 'uws_*.node' ! -name "uws_linux_${arch}_$abi.node" -delete \
+ && rm -rf node_modules/uWebSockets.js \
+ && abi=$(node -p process.versions.modules) \
  && find node_modules -type f -name 'node.abi*.node' ! -name "node.abi$abi.*" -delete \
  && find node_modules dist -type f \( -name '*musl.node' -o -name '*.map' -o -name .tsbuildinfo \) -delete
 
-FROM node:24-trixie-slim
+FROM node:26-trixie-slim
 COPY --from=build /build/package.json /opt/shoalmq/
 COPY --from=build /build/node_modules /opt/shoalmq/node_modules
 COPY --from=build /build/dist /opt/shoalmq/dist
-COPY LICENSE docs/notices.txt /opt/shoalmq/
+COPY LICENSE /opt/shoalmq/
 RUN ln -s /opt/shoalmq/dist/cli.js /usr/local/bin/shoalmq \
  && install --directory --mode=0700 --owner=1000 --group=1000 /var/lib/shoalmq
 USER 1000:1000

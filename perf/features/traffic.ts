@@ -69,7 +69,7 @@ function acknowledgeAll(socket: Socket, arrivals: Arrivals): void {
     // A bridge also reports its state, in retained messages.
     if ((bytes[start]! & 1) === 0) count++;
   });
-  socket.on('data', chunk => {
+  socket.on('data', (chunk: Buffer) => {
     splitter.push(chunk);
     socket.write(Buffer.from(answers));
     arrivals.add(count);

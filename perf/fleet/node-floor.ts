@@ -43,7 +43,7 @@ function publish(socket: Socket, packet: Buffer, bodyAt: number): void {
 
 /** Handles the whole packets in `data`, and returns their length. */
 function consume(socket: Socket, data: Buffer): number {
-  for (let start = 0; ; ) {
+  for (let start = 0; ;) {
     let [bodyAt, length] = [start + 1, 0];
     for (let shift = 0, byte = 0x80; byte >= 0x80; shift += 7) {
       if (bodyAt >= data.length) return start;

@@ -14,7 +14,7 @@ export function onPackets(
   let rest: Buffer = Buffer.alloc(0);
   socket.on('data', (data: Buffer) => {
     rest = rest.length === 0 ? data : Buffer.concat([rest, data]);
-    for (let at = 1, length = 0; at < rest.length; ) {
+    for (let at = 1, length = 0; at < rest.length;) {
       length += (rest[at]! & 127) << (7 * (at - 1));
       if (rest[at++]! > 127) continue;
       if (at + length > rest.length) break;

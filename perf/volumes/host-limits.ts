@@ -74,7 +74,7 @@ export class MemoryGroup {
 
   /** Waits for the group's processes, which must have been killed. It blocks, because it also runs when the process exits. */
   remove(): void {
-    for (const endMs = performance.now() + EXIT_MS; this.pids.length > 0 && performance.now() < endMs; )
+    for (const endMs = performance.now() + EXIT_MS; this.pids.length > 0 && performance.now() < endMs;)
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
     rmdirSync(this.folder);
   }

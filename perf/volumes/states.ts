@@ -85,7 +85,7 @@ export class States {
   async offer({ perSecond, window, qos }: Offer, isDone: () => boolean): Promise<void> {
     const [beganMs, sentBefore] = [performance.now(), this.sent];
     const devicesEach = this.versions.length / GATEWAYS;
-    for (let gateway = 0; !isDone(); ) {
+    for (let gateway = 0; !isDone();) {
       await sleep(TICK_MS);
       const due = Math.floor((perSecond * (performance.now() - beganMs)) / 1000) - (this.sent - sentBefore);
       let left = Math.min(due, window - this.unanswered);

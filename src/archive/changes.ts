@@ -51,7 +51,7 @@ export async function awaitPending(
   readNodes: () => Promise<readonly NodeState[]>,
   onWait: (busy: readonly string[]) => Promise<unknown>,
 ): Promise<readonly string[]> {
-  for (let left = pending; left.length > 0; ) {
+  for (let left = pending; left.length > 0;) {
     const nodes = (await readNodes()).filter(({ node, problem }) => left.includes(node) && !problem);
     const busy = nodes.filter(one => one.isDeleting || one.hasApplied === false).map(({ node }) => node);
     left = left.filter(name => busy.includes(name) || !nodes.some(({ node }) => node === name));

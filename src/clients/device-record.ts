@@ -174,7 +174,7 @@ export function keyOf(record: string, start = 0): string {
 export function writeByteString(writer: ByteWriter, text: string, start = 0, end = text.length): ByteWriter {
   writer.reserve(end - start);
   if (end - start > LOOP_BYTES_MAX) writer.bytes.write(text.slice(start, end), writer.length, 'latin1');
-  else for (let at = start, to = writer.length; at < end; ) writer.bytes[to++] = text.charCodeAt(at++);
+  else for (let at = start, to = writer.length; at < end;) writer.bytes[to++] = text.charCodeAt(at++);
   writer.length += end - start;
   return writer;
 }
@@ -319,7 +319,7 @@ function u16In(record: string, at: number): number {
 
 /** Yields the records of a batch, in which each follows its length. */
 export function* readRecords(batch: Buffer): Iterable<string> {
-  for (let at = 0; at < batch.length; ) {
+  for (let at = 0; at < batch.length;) {
     const end = at + 4 + batch.readUInt32LE(at);
     yield batch.toString('latin1', at + 4, end);
     at = end;

@@ -49,7 +49,7 @@ export function joinTimelines(one: Timeline, other: Timeline): Timeline {
 
 function unionOf(one: readonly number[], other: readonly number[]): number[] {
   const spans: number[] = [];
-  for (let inOne = 0, inOther = 0; inOne < one.length || inOther < other.length; ) {
+  for (let inOne = 0, inOther = 0; inOne < one.length || inOther < other.length;) {
     const takesOne = inOther === other.length || one[inOne]! <= other[inOther]!;
     const first = takesOne ? one[inOne++]! : other[inOther++]!;
     const last = takesOne ? one[inOne++]! : other[inOther++]!;

@@ -222,7 +222,7 @@ export class PublishView {
     const inside = (at: number) => at >= from && at < to;
     if (inside(alias) || inside(expiry)) {
       const keep: number[] = [];
-      for (let at = from; at < to; ) {
+      for (let at = from; at < to;) {
         if (at === alias) at += ALIAS_BYTES;
         else if (at === expiry) at += EXPIRY_BYTES;
         else keep.push(buffer[at++]!);

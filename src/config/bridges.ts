@@ -214,7 +214,7 @@ const keys = z.strictObject({
       'PostgreSQL table that the sink writes to, as "TABLE" or "SCHEMA.TABLE". If you set "sparkplug: rows", the default table is "sparkplug_metrics" instead of "mqtt_messages"',
     ),
   statement: text
-    .regex(/\bbatch\b/i, 'must read the messages from the relation batch')
+    .refine(sql => /\bbatch\b/i.test(sql), 'must read the messages from the relation batch')
     .optional()
     .describe(
       'SQL statement to run instead of the built-in INSERT; it reads the messages from a relation named "batch"',

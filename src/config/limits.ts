@@ -12,8 +12,7 @@ export const FOREVER_SECONDS = 0xffff_ffff;
 
 /** The values that a setting takes: a range of whole numbers, some words, or true and false. */
 export type Domain =
-  | { readonly min: number; readonly max: number }
-  | { readonly choices: readonly (string | boolean)[] };
+  { readonly min: number; readonly max: number } | { readonly choices: readonly (string | boolean)[] };
 
 export type Setting = Domain & {
   readonly initial: number | string | boolean;

@@ -119,7 +119,7 @@ export class LetterWriter {
 
   private takeBatch(countMax: number): Letter[] {
     const { waiting, batch } = this;
-    for (let bytes = 0; waiting.length > 0 && batch.size < countMax && bytes < BATCH_BYTES_MAX; ) {
+    for (let bytes = 0; waiting.length > 0 && batch.size < countMax && bytes < BATCH_BYTES_MAX;) {
       const letter = waiting.shift()!;
       bytes += bytesOf(letter);
       batch.add(letter);

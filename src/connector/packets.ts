@@ -220,7 +220,7 @@ function readProperties(reader: FieldReader): ServerProperties {
   const numbers = new Map<number, number>();
   let reason: string | undefined;
   const length = reader.more ? reader.variableInteger() : 0;
-  for (const end = reader.at + length; reader.more && reader.at < end; ) {
+  for (const end = reader.at + length; reader.more && reader.at < end;) {
     const identifier = reader.u8();
     if (BYTE_PROPERTIES.includes(identifier)) numbers.set(identifier, reader.u8());
     else if (U16_PROPERTIES.includes(identifier)) numbers.set(identifier, reader.u16());

@@ -78,7 +78,7 @@ export interface ThreadContext {
 /** The main thread, as a worker sees it. */
 export class MainThread {
   private readonly port: {
-    postMessage(message: Envelope | ResponseEnvelope, transfer?: MessagePort[]): void;
+    postMessage(message: Envelope | ResponseEnvelope, transfer: MessagePort[]): void;
   };
   private readonly log: Log;
   private readonly fail: (error: unknown) => void;
@@ -109,7 +109,7 @@ export class MainThread {
   }
 
   /** `ports` lists the message ports in the value, which move to the main thread. */
-  report<Value>(name: ThreadMessage<Value>, value: NoInfer<Value>, ports?: MessagePort[]): void {
+  report<Value>(name: ThreadMessage<Value>, value: NoInfer<Value>, ports: MessagePort[] = []): void {
     this.port.postMessage({ kind: 'message', name, value }, ports);
   }
 
@@ -139,7 +139,7 @@ export class MainThread {
     }
   }
 
-  private readonly respond = (response: ResponseEnvelope): void => this.port.postMessage(response);
+  private readonly respond = (response: ResponseEnvelope): void => this.port.postMessage(response, []);
 
   /** The responses of one turn leave together, and none waits for a slower one. */
   private readonly respondWithOthers = (response: ResponseEnvelope): void => {

@@ -79,12 +79,7 @@ export interface RepairMessage extends Delta {
 }
 
 export type CrdtMessage =
-  | DeltaMessage
-  | AckMessage
-  | RootMessage
-  | BucketsMessage
-  | DotsMessage
-  | RepairMessage;
+  DeltaMessage | AckMessage | RootMessage | BucketsMessage | DotsMessage | RepairMessage;
 
 /** An array in a message holds at most this many numbers, or `MESSAGE_ENTRIES_MAX` entries. */
 const MESSAGE_NUMBERS_MAX = 65_536;

@@ -148,7 +148,7 @@ export class Outgoing {
   /** Calls `visit` with the body of each of the user's frames that is not acknowledged. */
   forEachPending(visit: (bytes: Buffer, start: number, end: number) => void): void {
     for (const { bytes, begin, used } of this.slabs)
-      for (let at = 0; at < used; ) {
+      for (let at = 0; at < used;) {
         const end = at + HEADER_BYTES + lengthAt(bytes, at);
         if (begin + end > this.acknowledged && kindAt(bytes, at) === KIND.DATA)
           visit(bytes, at + HEADER_BYTES, end);

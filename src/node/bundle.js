@@ -19,8 +19,8 @@ const ENTRIES = {
   workers: readdirSync('workers').map(file => basename(file, '.ts')),
 };
 
-const { dependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
-const external = Object.keys(dependencies).filter(name => name !== 'zod');
+const { dependencies, peerDependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
+const external = Object.keys({ ...dependencies, ...peerDependencies }).filter(name => name !== 'zod');
 const licence = `/*! Of zod, which is part of this file:\n\n${readFileSync('node_modules/zod/LICENSE', 'utf8')}*/`;
 const hasZod = ({ moduleIds }) => moduleIds?.some(id => /node_modules.zod/.test(id));
 
@@ -35,20 +35,15 @@ const compiledMaps = {
 
 /**
  * Saves memory in each thread of the command. An `import` of a built-in module evaluates all its lazy exports, and so loads modules
- * that nothing uses. The entry of mqtt-packet loads its parser with a package of streams. Each import is replaced within
- * its line, so the source maps stay valid.
+ * that nothing uses. Each import is replaced within its line, so the source maps stay valid.
  */
 const leanImports = {
   name: 'lean-imports',
   renderChunk: code => ({
-    code: code
-      .replace(
-        /^import (\{[^}]*\}) from ("node:[\w/]+");$/gm,
-        (_, names, id) => `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${id});`,
-      )
-      .replace(/^import \{ ((?:(?:generate|writeToStream)(?:, )?)+) \} from "mqtt-packet";$/gm, (_, names) =>
-        names.replace(/(\w+)(?:, )?/g, 'import $1 from "mqtt-packet/$1.js";'),
-      ),
+    code: code.replace(
+      /^import (\{[^}]*\}) from ("node:[\w/]+");$/gm,
+      (_, names, id) => `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${id});`,
+    ),
     map: null,
   }),
 };

@@ -37,8 +37,7 @@ export const OWN_PATH: ListenerPath = {
   isOnOneThread: false,
 };
 
-const [MAJOR = 0, MINOR = 0] = process.versions.node.split('.').map(Number);
-const HAS_REUSE_PORT = process.platform === 'linux' && (MAJOR > 23 || (MAJOR === 22 && MINOR >= 12));
+const HAS_REUSE_PORT = process.platform === 'linux';
 
 let tcpProbe: Promise<boolean> | undefined;
 let tlsProbe: Promise<boolean> | undefined;

@@ -1,4 +1,5 @@
 import { Piscina } from 'piscina';
+import type { Pool } from '../base/io/pool.js';
 import { dieBy } from './process/die.js';
 import type { Role, TaskPool } from './threads/task.js';
 
@@ -13,8 +14,10 @@ const YOUNG_GENERATION_MB: Record<Role | 'sink', number> = { mqtt: 24, match: 6,
  */
 const LARGE_STORE = { memoryBytesMin: 2 * 1024 ** 3, youngGenerationMb: 48 };
 
+type PoolClass = new (options: ConstructorParameters<typeof Piscina>[0]) => Pool;
+
 /** Piscina replaces a thread that has ended, even if that was an aborted one which ends only after `destroy`. This pool does not. */
-export class FixedPool extends Piscina {
+export class FixedPool extends (Piscina as unknown as PoolClass) {
   override destroy(): Promise<void> {
     this.options.minThreads = 0;
     return super.destroy();
@@ -58,7 +61,7 @@ export function openHashPool(threadsMax: number, isPinned: boolean): Piscina {
 }
 
 /** Creates the thread of sink/io/sink-thread.ts, in which all sinks of one mqtt thread write at the same time. */
-export function openSinkPool(isPinned: boolean): Piscina {
+export function openSinkPool(isPinned: boolean): Pool {
   return new FixedPool({
     filename: new URL('../../workers/sink.js', import.meta.url).href,
     minThreads: 1,
@@ -86,7 +89,7 @@ class ArchivePool extends FixedPool {
 }
 
 /** Creates the thread of archive/io/tasks.ts. Its heap is small, so that V8 frees the buffers of each row group early. */
-export function openArchivePool(): Piscina {
+export function openArchivePool(): Pool {
   return new ArchivePool({
     filename: new URL('../../workers/archive.js', import.meta.url).href,
     minThreads: 1,

@@ -87,7 +87,7 @@ export function readMosquittoDb(bytes: Buffer, file: string): MosquittoDb {
       },
     );
   const parser = new ChunkParser(format);
-  for (let at = HEADER_BYTES; at < bytes.length; ) {
+  for (let at = HEADER_BYTES; at < bytes.length;) {
     const end = at + 8 <= bytes.length ? at + 8 + bytes.readUInt32BE(at + 4) : Number.POSITIVE_INFINITY;
     if (end > bytes.length) throw truncatedError(file);
     try {

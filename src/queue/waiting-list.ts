@@ -29,7 +29,7 @@ export class WaitingList<Item extends { ticket: number }> {
 
   take(cursor: Cursor, suits: (item: Item) => boolean): Item | undefined {
     while (this.emptyTo < this.lastTicket && !this.items.has(this.emptyTo + 1)) this.emptyTo++;
-    for (cursor.ticket = Math.max(cursor.ticket, this.emptyTo); cursor.ticket < this.lastTicket; ) {
+    for (cursor.ticket = Math.max(cursor.ticket, this.emptyTo); cursor.ticket < this.lastTicket;) {
       const item = this.items.get(++cursor.ticket);
       if (item === undefined || !suits(item)) continue;
       this.items.delete(item.ticket);

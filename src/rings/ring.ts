@@ -333,7 +333,7 @@ export class RingReader {
     this.assembly = undefined;
     let frames = 0;
     const head = Atomics.load(this.header, HEAD);
-    for (let tail = this.tail; tail !== head; ) {
+    for (let tail = this.tail; tail !== head;) {
       const at = tail & this.mask;
       const word = this.words[at >> 2]!;
       if (word === PAD) {

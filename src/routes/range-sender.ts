@@ -58,7 +58,7 @@ export class RangeSender {
   /** Sends filters of a set to all hosts. A host whose link is full misses them, and its stream starts anew later. */
   broadcast(set: OwnSet, filters: Weights, place = 0): void {
     const entries = filters.entries();
-    for (let isDone = false; !isDone; ) {
+    for (let isDone = false; !isDone;) {
       isDone = this.write(set, 0, place, entries);
       for (const stream of this.streams.values()) {
         if (!stream.isReceiver || !stream.getsChanges || stream.isBehind) continue;
@@ -89,7 +89,7 @@ export class RangeSender {
     if (!stream.isReceiver) return;
     for (const set of this.sets) {
       const entries = awaitedOf(set);
-      for (let isDone = false; !isDone && !stream.isBehind; ) {
+      for (let isDone = false; !isDone && !stream.isBehind;) {
         isDone = this.write(set, 0, 0, entries);
         this.send(stream);
       }

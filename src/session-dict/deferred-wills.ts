@@ -99,7 +99,7 @@ export class DeferredWills {
   takeDue(nowMs: number, count: number, publish: (key: string, message: string) => void): void {
     if (nowMs < this.searchAtMs) return;
     this.unsearched ??= this.wills.entries();
-    for (let left = count; left > 0; ) {
+    for (let left = count; left > 0;) {
       const { done, value } = this.unsearched.next();
       if (done === true) {
         this.unsearched = undefined;

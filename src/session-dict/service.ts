@@ -19,7 +19,7 @@ function partsOf<Part>(
 ): Part[] | undefined {
   const view = new DataView(frame.buffer, frame.byteOffset, frame.length);
   const parts: Part[] = [];
-  for (let at = 0; at < frame.length; ) {
+  for (let at = 0; at < frame.length;) {
     const start = at + headBytes + 4;
     if (start > frame.length || parts.length === BATCHES_PER_FRAME_MAX) return undefined;
     const end = start + view.getUint32(start - 4, true);

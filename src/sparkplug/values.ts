@@ -116,7 +116,7 @@ function arrayOf(bytes: Buffer, type: string, count: (values: number) => void): 
 
 function stringsOf(bytes: Buffer, count: (values: number) => void): string[] | undefined {
   const strings: string[] = [];
-  for (let start = 0; start < bytes.length; ) {
+  for (let start = 0; start < bytes.length;) {
     const end = bytes.indexOf(0, start);
     if (end < 0) return undefined;
     count(1);

@@ -129,7 +129,7 @@ export class SharedSlots {
   }
 
   private leave(words: Int32Array, at: number): void {
-    for (let owners = words[at + OWNERS]!; ; ) {
+    for (let owners = words[at + OWNERS]!; ;) {
       const rest = owners & ~this.bit;
       const seen = Atomics.compareExchange(words, at + OWNERS, owners, rest === this.group ? 0 : rest);
       if (seen === owners) return;

@@ -110,8 +110,7 @@ export function isLimitError(error: TopicError): boolean {
 }
 
 export type TopicCheck =
-  | { readonly kind: 'ok' }
-  | { readonly kind: 'invalid'; readonly fault: TopicError; readonly why: string };
+  { readonly kind: 'ok' } | { readonly kind: 'invalid'; readonly fault: TopicError; readonly why: string };
 
 const OK: TopicCheck = { kind: 'ok' };
 

@@ -118,7 +118,7 @@ export class TopicTrie<V> {
     if (matched.bytes !== bytes) matched.bytes = bytes;
     matched.start = start;
     matched.end = end;
-    for (let at = start; ; ) {
+    for (let at = start; ;) {
       const stop = KEY.read(keys, bytes, at, end);
       const to = FRONTIERS.other(from, count * 2);
       let next = 0;
@@ -222,7 +222,7 @@ export class TopicTrie<V> {
     const end = TEXT.encode(filter);
     const { bytes } = TEXT;
     let id = 0;
-    for (let at = 0; ; ) {
+    for (let at = 0; ;) {
       const stop = KEY.read(tree.keys, bytes, at, end);
       if (stop === end && KEY.is(POUND)) return (id << STRIDE_SHIFT) + VALUE_BELOW;
       let child = tree.find(id, KEY);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { Gap } from '../../src/archive/archive.js';
 import { clusterGaps, gapsOf, updatePeers, withGap } from '../../src/archive/gaps.js';
@@ -16,8 +16,8 @@ const topicsOf = (depth: number): string[] =>
   ]);
 const TOPICS = topicsOf(4).filter(topic => topic !== '');
 
-it('a filter covers another only if it matches all its topics', () => {
-  fc.assert(
+it('a filter covers another only if it matches all its topics', async () => {
+  await fc.assert(
     fc.property(filter, filter, (outer, inner) => {
       fc.pre(covers(outer.split('/'), inner.split('/')));
       expect(TOPICS.filter(topic => matches(inner, topic) && !matches(outer, topic))).toEqual([]);

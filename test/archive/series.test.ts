@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { stepsOf } from '../../src/archive/payload-paths.js';
 import { Downsampler, type SeriesQuery } from '../../src/archive/series.js';
@@ -71,9 +71,9 @@ it('finds a known number behind more unknown ones than it names', () => {
   expect(chartOf(payloads).series[0]).toMatchObject({ path: '.a', messages: 3 });
 });
 
-it('returns no series that lacks the values of some part', () => {
+it('returns no series that lacks the values of some part', async () => {
   const kinds = fc.array(fc.constantFrom('power', 'energy', 'state'), { maxLength: 3 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(kinds, { maxLength: 4 }), parts => {
       const merged = new Downsampler(QUERY);
       const payloadOf = (kind: string) =>

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import type { ArchivedMessage } from '../../src/archive/archive.js';
 import { RecordView } from '../../src/archive/record.js';
@@ -32,12 +32,12 @@ function sliceOfMessages(messages: readonly ArchivedMessage[], limit: number, pa
   return sliceOf(view, startsIn(view), { limit, payloadBytesMax });
 }
 
-it('pages have each message of all nodes once and in order, however early a node stops', () => {
+it('pages have each message of all nodes once and in order, however early a node stops', async () => {
   const node = fc.record({
     times: fc.uniqueArray(fc.nat(40), { maxLength: 20 }),
     stopsAfter: fc.integer({ min: 1, max: 8 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(node, { maxLength: 4 }),
       fc.constantFrom(...ORDERS),

@@ -116,7 +116,7 @@ export interface Found {
 /** Follows the pages of a query to its end. */
 export async function findAll(api: ApiClient, query: Record<string, string | number> = {}): Promise<Found> {
   const [items, gaps] = [[] as ArchivedMessage[], new Map<string, ClusterGap>()];
-  for (let next = {}; ; ) {
+  for (let next = {}; ;) {
     const parameters = new URLSearchParams({ order: 'oldest', limit: '1000', ...query, ...next });
     const { status, body } = await api.send(`GET /api/v1/archive/messages?${parameters}`);
     expect(status, JSON.stringify(body?.error)).toBe(200);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AclAuthorizer } from '../../src/auth/acl.js';
 import { DENY, parseAcl, READ } from '../../src/auth/acl-file.js';
@@ -181,8 +181,8 @@ describe('covers and intersects, against all topics of a small alphabet', () => 
     .tuple(fc.array(fc.constantFrom('a', 'b', '+', '', '$s'), { minLength: 0, maxLength: 3 }), fc.boolean())
     .map(([levels, hash]) => (hash || levels.length === 0 ? [...levels, '#'] : levels));
 
-  it('agrees with counting', () => {
-    fc.assert(
+  it('agrees with counting', async () => {
+    await fc.assert(
       fc.property(filter, filter, (left, right) => {
         const ofLeft = topics.filter(topic => matches(left, topic));
         const ofRight = topics.filter(topic => matches(right, topic));
@@ -194,8 +194,8 @@ describe('covers and intersects, against all topics of a small alphabet', () => 
     );
   });
 
-  it('covers itself and everything below #', () => {
-    fc.assert(
+  it('covers itself and everything below #', async () => {
+    await fc.assert(
       fc.property(filter, one => {
         expect(covers(one, one)).toBe(true);
       }),

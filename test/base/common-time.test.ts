@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { CommonTime } from '../../src/base/common-time.js';
 
@@ -23,8 +23,8 @@ class World {
 }
 
 describe('the time of a cluster', () => {
-  it('is taken over by a newcomer, and not moved by it', () => {
-    fc.assert(
+  it('is taken over by a newcomer, and not moved by it', async () => {
+    await fc.assert(
       fc.property(skew, fc.nat(10_000), (skewMs, aloneMs) => {
         const world = new World();
         const member = world.start(0);
@@ -38,8 +38,8 @@ describe('the time of a cluster', () => {
     );
   });
 
-  it('is agreed on by nodes that start together, however slow the way between them', () => {
-    fc.assert(
+  it('is agreed on by nodes that start together, however slow the way between them', async () => {
+    await fc.assert(
       fc.property(skew, fc.nat(2000), fc.nat(400), (skewMs, apartMs, delayMs) => {
         const world = new World();
         const one = world.start(0);

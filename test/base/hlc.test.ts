@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { HLC_AHEAD_MAX_MS, HLC_EPOCH_MS, HybridClock } from '../../src/base/hlc.js';
 import { cases } from '../seed.js';
@@ -15,7 +15,7 @@ describe('HybridClock', () => {
     expect(hlcWallMs(clock.next(NOW_MS + 5.9))).toBe(NOW_MS + 5);
   });
 
-  it('strictly increases, stays exact, and follows what it accepts, whatever the clocks do', () => {
+  it('strictly increases, stays exact, and follows what it accepts, whatever the clocks do', async () => {
     const wall = fc.oneof(
       { weight: 8, arbitrary: fc.integer({ min: -5_000, max: 5_000 }).map(offset => NOW_MS + offset) },
       fc.constantFrom(0, -1, NOW_MS, 1e15, Number.MAX_SAFE_INTEGER, HLC_EPOCH_MS, NOW_MS + 0.5),
@@ -27,7 +27,7 @@ describe('HybridClock', () => {
         .map(offset => new HybridClock().next(NOW_MS) + offset),
       fc.constantFrom(Number.NaN, -1, 0.5, Number.POSITIVE_INFINITY, 2 ** 53, Number.MAX_SAFE_INTEGER),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.tuple(wall, fc.option(remote))), steps => {
         const clock = new HybridClock();
         let last = 0;

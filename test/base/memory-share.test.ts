@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { PRESSURE, verdictOf } from '../../src/base/memory-pressure.js';
 import { shareOf } from '../../src/base/memory-share.js';
@@ -59,12 +59,12 @@ it.each([
   expect(verdicts(change)[0]!.pressure).toBe(pressure);
 });
 
-it('judges a node that is alone by the whole group, whatever it knows of its sockets', () => {
+it('judges a node that is alone by the whole group, whatever it knows of its sockets', async () => {
   const mib = (max: number) => fc.integer({ min: 0, max });
   const holds = fc.property(mib(600), mib(400), mib(7), mib(600), (buffers, sockets, kernel, state) => {
     const resident = 100 + state + buffers;
     const [ofShare, ofGroup] = verdicts({ resident, buffers, sockets, used: resident + sockets + kernel });
     expect(ofShare).toEqual(ofGroup);
   });
-  fc.assert(holds, { numRuns: cases(200) });
+  await fc.assert(holds, { numRuns: cases(200) });
 });

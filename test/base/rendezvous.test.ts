@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { type RendezvousId, rendezvousPick } from '../../src/base/rendezvous.js';
 
@@ -25,8 +25,8 @@ const id: fc.Arbitrary<RendezvousId> = fc.oneof(
 const ids = fc.uniqueArray(id, { minLength: 1, maxLength: 30, selector: value => `${typeof value}${value}` });
 
 describe('rendezvous', () => {
-  it('picks the same whatever the order, and the first of the top', () => {
-    fc.assert(
+  it('picks the same whatever the order, and the first of the top', async () => {
+    await fc.assert(
       fc.property(ids, id, fc.nat(40), (all, key, count) => {
         const top = rendezvousTop(key, all, count);
         const reversed = [...all].reverse();

@@ -1,9 +1,9 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { readUtf8, writeUtf8 } from '../../src/base/short-text.js';
 import { cases } from '../seed.js';
 
-it('writes and reads any text as Node.js does', () => {
+it('writes and reads any text as Node.js does', async () => {
   const texts = fc.oneof(
     fc.string({ maxLength: 80, size: 'max' }),
     fc.string({ unit: 'binary' }),
@@ -15,7 +15,7 @@ it('writes and reads any text as Node.js does', () => {
     expect(bytes.subarray(2, end)).toEqual(Buffer.from(text));
     expect([readUtf8(new Uint8Array(bytes), 2, end), readUtf8(bytes, 2, end)]).toEqual([text, text]);
   });
-  fc.assert(agrees, { numRuns: cases(400) });
+  await fc.assert(agrees, { numRuns: cases(400) });
 });
 
 it('tells names apart that have the same hash', () => {

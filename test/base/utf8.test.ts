@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { isValidMqttUtf8 } from '../../src/base/utf8.js';
 import { cases } from '../seed.js';
@@ -35,7 +35,7 @@ test('agrees with Node on every sequence of one and two bytes, and on all edges 
   }
 });
 
-test('agrees with Node on text with random damage', () => {
+test('agrees with Node on text with random damage', async () => {
   const damaged = fc
     .tuple(fc.string({ unit: 'binary' }), fc.array(fc.tuple(fc.nat(100), fc.nat(255)), { maxLength: 2 }))
     .map(([text, hits]) => {
@@ -43,7 +43,7 @@ test('agrees with Node on text with random damage', () => {
       for (const [at, byte] of hits) if (at < bytes.length) bytes[at] = byte;
       return bytes;
     });
-  fc.assert(
+  await fc.assert(
     fc.property(damaged, bytes => valid(bytes) === expected(bytes)),
     { numRuns: cases(400) },
   );

@@ -1,12 +1,12 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { copyAll, duplicate, viewOf, WordCopy } from '../../src/base/word-copy.js';
 
-it('copies an extent of any length from any place to any other, and nothing beside it', () => {
+it('copies an extent of any length from any place to any other, and nothing beside it', async () => {
   const copier = new WordCopy();
   const source = Buffer.from(Array.from({ length: 2_000 }, (_, at) => (at * 7) & 0xff));
   const other = Buffer.from(source).reverse();
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(1_000), fc.nat(1_000), fc.nat(900), fc.boolean(), (start, length, at, isOther) => {
       const target = Buffer.alloc(2_000, 1);
       const from = isOther ? other : source;
@@ -39,10 +39,10 @@ it('keeps the bits of words that are unusual as doubles', () => {
   }
 });
 
-it('copies short and long extents into and out of shared memory, at any alignment', () => {
+it('copies short and long extents into and out of shared memory, at any alignment', async () => {
   const source = Buffer.from(Array.from({ length: 5_000 }, (_, at) => at % 251));
   const lengths = fc.oneof(fc.nat(4_900), fc.constantFrom(0, 2_047, 2_048));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(16), lengths, fc.nat(16), (start, length, at) => {
       const part = source.subarray(start, start + length);
       const shared = Buffer.from(new SharedArrayBuffer(5_000));

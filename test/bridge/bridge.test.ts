@@ -440,7 +440,7 @@ it('packets are found however the stream is cut, and large ones are cut off', ()
     const splitter = new PacketSplitter(200, (bytes, start, _, end) =>
       found.push(bytes.toString('hex', start, end)),
     );
-    for (let rest = Buffer.concat(packets); rest.length > 0; ) {
+    for (let rest = Buffer.concat(packets); rest.length > 0;) {
       const length = 1 + random.below(random.pick([3, 700]));
       splitter.push(rest.subarray(0, length));
       rest = rest.subarray(length);

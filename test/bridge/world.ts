@@ -262,7 +262,7 @@ export class World {
   }
 
   run(ms: number): this {
-    for (const endMs = this.nowMs + ms; this.nowMs < endMs; ) {
+    for (const endMs = this.nowMs + ms; this.nowMs < endMs;) {
       this.nowMs += STEP_MS;
       for (const act of this.due.get(this.nowMs) ?? []) act();
       this.due.delete(this.nowMs);

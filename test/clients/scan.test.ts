@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { compareClients, compareText, mergeSlices, positionOf, readSlice } from '../../src/clients/scan.js';
 import { SessionIndex } from '../../src/mqtt/session/session-index.js';
@@ -30,7 +30,7 @@ describe('pages that are merged from the slices of several threads', () => {
       stepMs: fc.constantFrom(0, 1, 5),
     });
     const wanted = fc.record({ tenant, prefix: text(1), ids: fc.array(text(2)) }, { requiredKeys: [] });
-    const property = fc.asyncProperty(
+    const property = fc.property(
       fc.array(thread, { maxLength: 3 }),
       wanted,
       fc.integer({ min: 1, max: 5 }),

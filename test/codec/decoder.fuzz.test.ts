@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { generate, type Packet } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import { Decoder } from '../../src/codec/decoder.js';
@@ -10,23 +10,24 @@ import { CONNECT_BYTES, connected, decodeAll, type Recorded, RecordingSink } fro
 
 const VERSIONS = [3, 4, 5] as const;
 
-/** Returns a stream of packets of mixed kinds that the seed determines. */
-function corpus(version: 3 | 4 | 5): Packet[] {
-  return [
-    ...fc.sample(clientPacket(version), { numRuns: cases(8), seed: SEED }),
+/** Returns packets of mixed kinds that the seed determines. */
+async function sampleOf(version: 3 | 4 | 5) {
+  const corpus = [
+    ...(await fc.sample(clientPacket(version), { numRuns: cases(8), seed: SEED })),
     // One whose remaining length takes two bytes.
     { cmd: 'publish', topic: 'long', payload: Buffer.alloc(200, 'x'), qos: 1, messageId: 5 } as Packet,
   ];
+  return { corpus, connects: await fc.sample(connectPacket(version), { numRuns: cases(3), seed: SEED }) };
 }
 
+const SAMPLES = { 3: await sampleOf(3), 4: await sampleOf(4), 5: await sampleOf(5) };
+
 function encoded(version: 3 | 4 | 5): Buffer[] {
-  return corpus(version).map(packet => generate(packet, { protocolVersion: version }));
+  return SAMPLES[version].corpus.map(packet => generate(packet, { protocolVersion: version }));
 }
 
 function connects(version: 3 | 4 | 5): Buffer[] {
-  return fc
-    .sample(connectPacket(version), { numRuns: cases(3), seed: SEED })
-    .map(packet => generate(packet, { protocolVersion: version }));
+  return SAMPLES[version].connects.map(packet => generate(packet, { protocolVersion: version }));
 }
 
 /** At most one violation, and nothing after it. */
@@ -40,16 +41,16 @@ function everyByte(bytes: Buffer): number[] {
 }
 
 describe.each(VERSIONS)('version %i', version => {
-  it('reads a stream alike wherever it is split', () => {
+  it('reads a stream alike wherever it is split', async () => {
     const stream = Buffer.concat(encoded(version));
     const whole = decodeAll(version, stream);
-    expect(whole).toHaveLength(corpus(version).length);
+    expect(whole).toHaveLength(SAMPLES[version].corpus.length);
     for (let cut = 1; cut < stream.length; cut++) {
       const split = decodeAll(version, stream, [cut]);
       if (JSON.stringify(split) !== JSON.stringify(whole)) expect(split, `cut at ${cut}`).toEqual(whole);
     }
     expect(decodeAll(version, stream, everyByte(stream))).toEqual(whole);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.nat(stream.length), { maxLength: 20 }), cuts => {
         const sorted = cuts.sort((a, b) => a - b);
         expect(decodeAll(version, stream, sorted)).toEqual(whole);
@@ -58,10 +59,10 @@ describe.each(VERSIONS)('version %i', version => {
     );
   });
 
-  it('reads a stream alike however often its sink stops', () => {
+  it('reads a stream alike however often its sink stops', async () => {
     const stream = Buffer.concat(encoded(version));
     const whole = decodeAll(version, stream);
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(fc.nat(stream.length), { maxLength: 8 }),
         fc.integer({ min: 1, max: 5 }),
@@ -142,10 +143,10 @@ describe.each(VERSIONS)('version %i', version => {
   it('survives a sample of single flipped bits', { tags: 'long' }, () => flipBits(13));
   it('survives every single flipped bit', { tags: 'long' }, () => flipBits(1));
 
-  it('survives packets spliced from others', () => {
+  it('survives packets spliced from others', async () => {
     const packets = encoded(version);
     const index = fc.nat(packets.length - 1);
-    fc.assert(
+    await fc.assert(
       fc.property(index, index, fc.double({ min: 0, max: 1, noNaN: true }), (a, b, share) => {
         const head = packets[a]!.subarray(0, Math.ceil(packets[a]!.length * share));
         const tail = packets[b]!.subarray(Math.floor(packets[b]!.length * share));
@@ -160,8 +161,8 @@ describe('random bytes', () => {
   const bytes = fc.uint8Array({ maxLength: 300 }).map(value => Buffer.from(value));
   const starts = fc.constantFrom<0 | 3 | 4 | 5>(0, 3, 4, 5);
 
-  it('never throw, and what is kept is never more than what came', () => {
-    fc.assert(
+  it('never throw, and what is kept is never more than what came', async () => {
+    await fc.assert(
       fc.property(starts, bytes, fc.array(fc.nat(300), { maxLength: 5 }), (start, input, cuts) => {
         const { decoder, sink } = connected(start);
         let from = 0;
@@ -176,7 +177,7 @@ describe('random bytes', () => {
     );
   });
 
-  it('behind a legal header never throw either', () => {
+  it('behind a legal header never throw either', async () => {
     const headers = fc.constantFrom(
       0x30,
       0x32,
@@ -193,7 +194,7 @@ describe('random bytes', () => {
       0xf0,
     );
     const body = fc.uint8Array({ maxLength: 120 }).map(value => Buffer.from(value));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(...VERSIONS), headers, body, (version, header, input) => {
         const packet = Buffer.concat([Buffer.from([header, input.length]), input]);
         const events = decodeAll(version, packet);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { generate, type Packet, parser } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import {
@@ -75,8 +75,8 @@ describe('CONNACK', () => {
     expect(encodeConnack(5, plain)).toEqual(first);
   });
 
-  it('of MQTT 5 is parsed alike by mqtt-packet', () => {
-    fc.assert(
+  it('of MQTT 5 is parsed alike by mqtt-packet', async () => {
+    await fc.assert(
       fc.property(connackInput, input => {
         const packet = parsed(5, encodeConnack(5, input)!);
         expect(packet).toMatchObject({
@@ -138,8 +138,8 @@ describe('CONNACK', () => {
 });
 
 describe('DISCONNECT and AUTH', () => {
-  it('are parsed alike by mqtt-packet', () => {
-    fc.assert(
+  it('are parsed alike by mqtt-packet', async () => {
+    await fc.assert(
       fc.property(disconnectInput, authInput, (disconnect, auth) => {
         const goodbye = parsed(5, encodeDisconnect(5, disconnect)!);
         expect(goodbye).toMatchObject({ cmd: 'disconnect', reasonCode: disconnect.reasonCode });
@@ -195,8 +195,8 @@ describe('acknowledgements', () => {
     [PUBCOMP, 'pubcomp', 0x92],
   ] as const;
 
-  it('are, byte for byte, what mqtt-packet generates', () => {
-    fc.assert(
+  it('are, byte for byte, what mqtt-packet generates', async () => {
+    await fc.assert(
       fc.property(
         versions,
         packetId,
@@ -223,9 +223,9 @@ describe('acknowledgements', () => {
     );
   });
 
-  it('of SUBSCRIBE and UNSUBSCRIBE are what mqtt-packet generates', () => {
+  it('of SUBSCRIBE and UNSUBSCRIBE are what mqtt-packet generates', async () => {
     const codes = fc.array(fc.constantFrom(0, 1, 2, 0x80, 0x87, 0x8f), { minLength: 1, maxLength: 200 });
-    fc.assert(
+    await fc.assert(
       fc.property(versions, packetId, codes, (version, messageId, reasonCodes) => {
         const options = { protocolVersion: version };
         const granted = version === 5 ? reasonCodes : reasonCodes.map(code => (code > 2 ? 0x80 : code));
@@ -239,10 +239,10 @@ describe('acknowledgements', () => {
     );
   });
 
-  it('with a reason string too, in MQTT 5, as long as it fits [MQTT-3.9.2-1] [MQTT-3.11.2-1]', () => {
+  it('with a reason string too, in MQTT 5, as long as it fits [MQTT-3.9.2-1] [MQTT-3.11.2-1]', async () => {
     const codes = fc.array(fc.constantFrom(0, 0x87), { minLength: 1, maxLength: 200 });
     const reason = fc.string({ unit: 'grapheme', minLength: 1, maxLength: 300 });
-    fc.assert(
+    await fc.assert(
       fc.property(versions, packetId, codes, reason, (version, messageId, granted, reasonString) => {
         for (const [cmd, encode] of [
           ['suback', encodeSuback],

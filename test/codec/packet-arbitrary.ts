@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Packet } from 'mqtt-packet';
 
 /** Packets in mqtt-packet's own form, for it to generate or to be compared with what it parsed. */

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { generate, type Packet } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import type { ProtocolVersion } from '../../src/codec/codec.js';
@@ -26,8 +26,8 @@ function oracle(version: number, packet: Record<string, unknown>): Buffer {
 }
 
 describe('PUBLISH', () => {
-  it('is, byte for byte, what mqtt-packet generates', () => {
-    fc.assert(
+  it('is, byte for byte, what mqtt-packet generates', async () => {
+    await fc.assert(
       fc.property(versions, outgoing, fc.nat(9), (version, input, at) => {
         const bare = viewOf(
           5,
@@ -140,8 +140,8 @@ describe('canPassThrough', () => {
     expect(canPassThrough(viewOf(4, long), 4, 0, 0)).toBe(true);
   });
 
-  it('where it holds, our own encoding has the same bytes', () => {
-    fc.assert(
+  it('where it holds, our own encoding has the same bytes', async () => {
+    await fc.assert(
       fc.property(
         versions.chain(version => fc.tuple(fc.constant(version), publishPacket(version))),
         ([version, packet]) => {

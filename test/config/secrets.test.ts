@@ -1,6 +1,6 @@
 /** Secrets stay out of errors and printed configurations, and are read as people save them. */
 import { Readable } from 'node:stream';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { SignJWT } from 'jose';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { stringify } from 'yaml';
@@ -55,7 +55,7 @@ describe('no secret is printed', () => {
     ...[...'*!&|>@%"[{', '!!', '!a!', '"\\U'].map(sign => (line: string) => line.replace(': ', `: ${sign}`)),
   ];
 
-  it('whatever slip a file has', { tags: 'long' }, () => {
+  it('whatever slip a file has', { tags: 'long' }, async () => {
     const lines = stringify(WHOLE).split('\n');
     expect(printed({ file: fileWith(lines.join('\n')) })).toContain('"keepAliveSeconds":9');
     const slip = fc.tuple(fc.nat(lines.length - 1), fc.constantFrom(...SLIPS));
@@ -68,7 +68,7 @@ describe('no secret is printed', () => {
           )
           .join('\n'),
       );
-    fc.assert(
+    await fc.assert(
       fc.property(texts, text => !printed({ file: fileWith(text) }).includes('HUSH')),
       { numRuns: cases(150) },
     );

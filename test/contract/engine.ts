@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { KvReader, SnapshotEngine } from '../../src/kv/engine/engine.js';
 import { cases } from '../seed.js';
@@ -6,11 +6,11 @@ import { FIRST } from './engine-keys.js';
 
 /** The contract suite for every `Engine`. `open` returns a fresh engine, which the suite closes. */
 export function engineContract(name: string, open: () => SnapshotEngine): void {
-  function withEngine(work: (engine: SnapshotEngine) => void): () => Promise<void> {
+  function withEngine(work: (engine: SnapshotEngine) => void | Promise<void>): () => Promise<void> {
     return async () => {
       const engine = open();
       try {
-        work(engine);
+        await work(engine);
       } finally {
         await engine.close();
       }
@@ -192,7 +192,7 @@ export function engineContract(name: string, open: () => SnapshotEngine): void {
 
     it(
       'behaves as a sorted map does, with keys of any length',
-      withEngine(engine => {
+      withEngine(async engine => {
         // Long keys share long beginnings, so that directories of directories come about.
         const part = fc.constantFrom(
           'a',
@@ -207,7 +207,7 @@ export function engineContract(name: string, open: () => SnapshotEngine): void {
         const name = fc.array(part, { maxLength: 5 }).map(parts => parts.join(''));
         const step = fc.tuple(fc.boolean(), name, fc.string({ maxLength: 20 }));
         const bounds = fc.tuple(name, name, fc.boolean());
-        fc.assert(
+        await fc.assert(
           fc.property(
             fc.array(fc.array(step, { maxLength: 12 }), { maxLength: 5 }),
             fc.array(bounds, { maxLength: 8 }),

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Delta } from '../../src/crdt/message.js';
 import { OrMap } from '../../src/crdt/or-map.js';
 import { bytes } from './seeded.js';

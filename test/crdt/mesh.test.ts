@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { meshNeighbours } from '../../src/crdt/mesh.js';
 import { cases, SEED } from '../seed.js';
@@ -37,8 +37,8 @@ function eccentricity(all: ReadonlyMap<number, readonly number[]>, start: number
 }
 
 describe('meshNeighbours', () => {
-  it('is mutual and connected for any set of ids', () => {
-    fc.assert(
+  it('is mutual and connected for any set of ids', async () => {
+    await fc.assert(
       fc.property(fc.nat(), fc.integer({ min: 1, max: 70 }), (seed, count) => {
         const ids = randomIds(seed, count);
         expect(eccentricity(links(ids), ids[0]!)).toBeLessThan(Number.POSITIVE_INFINITY);

@@ -1,12 +1,12 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { cases } from '../seed.js';
 import { canonical, joined, play, REPLICAS, steps } from './map-history.js';
 import { NaiveMap, sortedContents } from './naive-map.js';
 
 describe('OrMap.apply', () => {
-  it('is commutative, associative and idempotent', () => {
-    fc.assert(
+  it('is commutative, associative and idempotent', async () => {
+    await fc.assert(
       fc.property(steps, script => {
         const [a, b, c] = play(script).maps.map(map => map.toDelta()) as [never, never, never];
         const abc = canonical(joined(a, b, c));
@@ -20,8 +20,8 @@ describe('OrMap.apply', () => {
     );
   });
 
-  it('makes of deltas in any order, repeated, what it makes of whole states', () => {
-    fc.assert(
+  it('makes of deltas in any order, repeated, what it makes of whole states', async () => {
+    await fc.assert(
       fc.property(steps, fc.array(fc.nat()), (script, order) => {
         const { maps, deltas } = play(script);
         const whole = joined(...maps.map(map => map.toDelta()));
@@ -45,8 +45,8 @@ describe('OrMap.apply', () => {
     );
   });
 
-  it('shows what the definition of an add-wins map says, at every replica and every step', () => {
-    fc.assert(
+  it('shows what the definition of an add-wins map says, at every replica and every step', async () => {
+    await fc.assert(
       fc.property(steps, script => {
         const models = Array.from({ length: REPLICAS }, (_, i) => new NaiveMap(`${i}`));
         for (const [i, step] of script.entries()) {
@@ -62,8 +62,8 @@ describe('OrMap.apply', () => {
     );
   });
 
-  it('names exactly the keys whose values changed', () => {
-    fc.assert(
+  it('names exactly the keys whose values changed', async () => {
+    await fc.assert(
       fc.property(steps, script => {
         const { deltas } = play(script);
         const map = joined();

@@ -1,11 +1,11 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { rangesAdd, rangesCover } from '../../src/crdt/ranges.js';
 import { cases } from '../seed.js';
 
-it('ranges behave as a set of integers, in the shortest form', () => {
+it('ranges behave as a set of integers, in the shortest form', async () => {
   const range = fc.tuple(fc.integer({ min: 1, max: 60 }), fc.nat(8));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(range, { maxLength: 30 }), fc.array(range, { maxLength: 10 }), (added, asked) => {
       const ranges: number[] = [];
       const set = new Set<number>();

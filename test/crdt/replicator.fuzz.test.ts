@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { Replicator } from '../../src/crdt/anti-entropy.js';
 import { type CrdtMessage, crdtMessageBytes, isCrdtMessage } from '../../src/crdt/message.js';
@@ -92,9 +92,9 @@ function expectSound({ map, newsHeld }: Replicator): void {
 }
 
 describe('Replicator.receive', () => {
-  it('withstands messages of any kind, and keeps within its limits', () => {
+  it('withstands messages of any kind, and keeps within its limits', async () => {
     const step = fc.tuple(fc.integer({ min: 1, max: 8 }), message, fc.integer({ min: 0, max: 2_000 }));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 40 }), script => {
         const node = victim();
         let nowMs = 0;

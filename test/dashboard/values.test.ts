@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { amountText, parseAmount } from '../../src/base/units.js';
 import { connectionsText } from '../../src/dashboard/values/connections.js';
@@ -15,8 +15,8 @@ const joined = (text: string, isCut = false) =>
     .join('');
 
 describe('the layout of JSON', () => {
-  it('keeps every character but the spaces', () => {
-    fc.assert(
+  it('keeps every character but the spaces', async () => {
+    await fc.assert(
       fc.property(fc.jsonValue(), value => joined(JSON.stringify(value, null, 1)) === JSON.stringify(value)),
     );
     expect(joined('{"2":1.0,"1":9007199254740993,"1":1e3}')).toBe('{"2":1.0,"1":9007199254740993,"1":1e3}');
@@ -61,12 +61,14 @@ it.each([
 });
 
 describe('amounts with units', () => {
-  it('reads back what it writes', () => {
+  it('reads back what it writes', async () => {
     const amount = fc
       .tuple(fc.nat(2_000), fc.constantFrom(1, 60, 1e3, 1e6, 2 ** 20, 86_400))
       .map(([one, factor]) => one * factor);
     const unit = fc.constantFrom('count', 'bytes', 'seconds');
-    fc.assert(fc.property(amount, unit, (value, one) => parseAmount(amountText(value, one), one) === value));
+    await fc.assert(
+      fc.property(amount, unit, (value, one) => parseAmount(amountText(value, one), one) === value),
+    );
   });
 
   it.each([
@@ -92,14 +94,14 @@ describe('the tree of live topics', () => {
     expect(tree.find('a/b')!.values).toEqual(Array.from({ length: VALUES_PER_TOPIC_MAX }, (_, at) => at + 1));
   });
 
-  it('matches topics as the broker does', () => {
+  it('matches topics as the broker does', async () => {
     const levels = (...names: string[]) =>
       fc.array(fc.constantFrom(...names), { minLength: 1, maxLength: 3 }).map(all => all.join('/'));
     const filter = fc.oneof(
       fc.constant('#'),
       fc.tuple(levels('a', '$b', '+'), fc.constantFrom('', '/#')).map(parts => parts.join('')),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(
         filter,
         levels('a', '$b'),

@@ -15,11 +15,11 @@ const OTHER_USER = '12345';
 
 it('the image has no source maps, no build tools and no binaries for other systems', async () => {
   const files = (await inImage('cd /opt/shoalmq; find . -type f')).split('\n');
-  expect(files).toEqual(expect.arrayContaining(['./LICENSE', './notices.txt', './dist/cli.js']));
+  expect(files).toEqual(expect.arrayContaining(['./LICENSE', './dist/cli.js']));
   expect(files.filter(path => /\.map$|\/typescript\/bin\/|(musl|darwin|win32).*\.node$/.test(path))).toEqual(
     [],
   );
-  expect(files.filter(path => /uws_\w+\.node$/.test(path))).toHaveLength(1);
+  expect(files.filter(path => /uws_\w+\.node$/.test(path))).toEqual([]);
 });
 
 it('the lines of the manual serve a client outside, and only with its login', async () => {
@@ -53,7 +53,7 @@ async function expectDataToSurvive(...options: readonly string[]): Promise<strin
   return first.log();
 }
 
-it('a read-only container without capabilities keeps its data in a volume, and uses uWebSockets.js', async () => {
+it('a read-only container without capabilities keeps its data in a volume, and serves WebSockets', async () => {
   const log = await expectDataToSurvive(
     '--read-only',
     '--cap-drop=ALL',
@@ -62,7 +62,7 @@ it('a read-only container without capabilities keeps its data in a volume, and u
     '--env=SHOALMQ_THREADS__MQTT=2',
     '--env=NODE_OPTIONS=--no-deprecation',
   );
-  expect(log).toContain('"library":"uWebSockets.js"');
+  expect(log).toContain('"library":"ws"');
 });
 
 it('another user keeps its data in a bind mount', async () => {

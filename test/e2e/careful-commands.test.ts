@@ -161,7 +161,7 @@ describe('imported users', () => {
     await importUsers(names.map(name => `${name},many`));
     for (const limit of [3, 100]) {
       const found: string[] = [];
-      for (let cursor = ''; cursor !== undefined; ) {
+      for (let cursor = ''; cursor !== undefined;) {
         const { body } = await api.send(
           `GET /api/v1/users?nameContains=pUMP&limit=${limit}&cursor=${cursor}`,
         );

@@ -130,7 +130,7 @@ it('lets no job queue carry a message past a denial', async () => {
   const worker = await connect(broker, { version: 5 });
   await worker.subscribe('$queue/all', { qos: 1 });
   await publish('data/last');
-  for (let topic = ''; topic !== 'data/last'; ) {
+  for (let topic = ''; topic !== 'data/last';) {
     topic = (await worker.receive()).topic;
     expect(topic).not.toBe('data/secret');
   }

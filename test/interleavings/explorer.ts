@@ -177,7 +177,7 @@ class Explorer<Case> implements Machine {
 
   /** Plays all schedules from a state on, and returns their number. */
   private search(state: State): number {
-    for (let ahead: Lookahead | null = null; ; ) {
+    for (let ahead: Lookahead | null = null; ;) {
       this.checkErrors(state);
       const next = stepAt(1, state.positions[1], state.memory);
       const isEnabled = enabledAt(state.positions[1], state.memory) !== null;
@@ -222,7 +222,7 @@ class Explorer<Case> implements Machine {
   private lookAhead(state: State, next: Step | null): Lookahead {
     const steps: Step[] = [];
     let { memory } = state;
-    for (let position = state.positions[0]; ; ) {
+    for (let position = state.positions[0]; ;) {
       if (enabledAt(position, memory) === null) return { steps, awaited: position.access?.cell };
       const step = stepAt(0, position, memory)!;
       if (steps.push(step) > STEPS_MAX) this.fail('the first thread does not end');

@@ -20,5 +20,5 @@ if (ending === 'throws') {
 } else if (ending === 'is terminated') {
   parentPort.on('message', nothing).postMessage('waiting');
 } else if (ending === 'runs out of memory') {
-  for (const kept = []; ; ) kept.push(new Array(1000).fill(0));
+  for (const kept = []; ;) kept.push(new Array(1000).fill(0));
 }

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import type { KvReader, KvWriter } from '../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
@@ -27,7 +27,7 @@ function engineWith(all: readonly Change[]): MemoryEngine {
   return engine;
 }
 
-it('a write buffer reads like an engine with its changes, also after an undo, a replay and a commit', () => {
+it('a write buffer reads like an engine with its changes, also after an undo, a replay and a commit', async () => {
   const queries = fc.array(fc.tuple(key, key, fc.boolean(), fc.integer({ min: 1, max: 12 })), {
     minLength: 8,
   });
@@ -51,7 +51,7 @@ it('a write buffer reads like an engine with its changes, also after an undo, a 
     below.writeUnflushed(writer => buffer.applyTo(writer));
     expect(answersOf(below)).toEqual(expected);
   });
-  fc.assert(property, { numRuns: cases(150) });
+  await fc.assert(property, { numRuns: cases(150) });
 });
 
 const numbered = (number: number) => Buffer.of(97, number >> 8, number);

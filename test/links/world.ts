@@ -74,7 +74,7 @@ class End implements LinkStream {
       }
       // A transport reuses its read buffer, so this one is overwritten after the delivery.
       const memory = Buffer.concat([Buffer.alloc(3), first.bytes]);
-      for (let at = 3; at < memory.length && !this.isDestroyed; ) {
+      for (let at = 3; at < memory.length && !this.isDestroyed;) {
         const end = world.random.chance(0.3)
           ? Math.min(memory.length, at + 1 + (world.random.u32() % 40))
           : memory.length;
@@ -189,7 +189,7 @@ export class Thread implements LinkSetHandler {
       );
     streams.set(incarnation, { epoch, last: number });
     this.world.delivered++;
-    for (let at = end; bytes[--at] === 0xff && at > start + 12; ) this.world.addedSeen++;
+    for (let at = end; bytes[--at] === 0xff && at > start + 12;) this.world.addedSeen++;
     if (isAnswer || this.shard < 0) return;
     const answered = this.streamTo(peer);
     const answer = Buffer.alloc(13 + ((end - start) % 7));

@@ -266,7 +266,7 @@ describe('a bridge', () => {
       await expectConnected(near, 1);
       const client = await connect(broker);
       await client.subscribe('$SYS/broker/connection/edge7/state', { qos: 1 });
-      for (let text = '0'; text !== '1'; ) [text] = await client.receiveTexts(1);
+      for (let text = '0'; text !== '1';) [text] = await client.receiveTexts(1);
       return client;
     };
     const there = await watch(far);

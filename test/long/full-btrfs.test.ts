@@ -46,7 +46,7 @@ describe.skipIf(lacksProgram('mkfs.btrfs'))('a node on btrfs', () => {
     execFileSync('sync', ['-f', disk]);
     for (const bytes of [2 ** 20, 4096])
       expect(() => {
-        for (const block = Buffer.alloc(bytes, 1); ; ) appendFileSync(filler, block);
+        for (const block = Buffer.alloc(bytes, 1); ;) appendFileSync(filler, block);
       }).toThrow('ENOSPC');
   }
 

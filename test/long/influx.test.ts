@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it, onTestFinished } from 'vitest';
 import { bridges } from '../../src/config/bridges.js';
 import type { SinkRecord } from '../../src/connector/sink-record.js';
@@ -52,7 +52,7 @@ it.skipIf(lacksProgram('influxd'))('no payload changes the point that follows it
     maxLength: 9,
   });
   let time = 0;
-  const isUnchanged = fc.asyncProperty(junk, async parts => {
+  const isUnchanged = fc.property(junk, async parts => {
     const point = `good,device=2 note="ok" ${++time}`;
     // A sink repeats the records of a rejected batch alone.
     if ((await write(parts.join(''), point)).kind !== 'stored') await write(point);

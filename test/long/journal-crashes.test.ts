@@ -63,7 +63,7 @@ it('every acknowledged message is delivered once, after a kill at any write of a
   // each process takes that checkpoint one write further.
   let counts = await countsOf(broker);
   let interrupted = 0;
-  for (let writes = 2; counts.records > 0 && writes < WRITES_MAX; ) {
+  for (let writes = 2; counts.records > 0 && writes < WRITES_MAX;) {
     breaker.dieAfter(writes);
     await broker.launch().catch(ignoreKill);
     await broker.stop();

@@ -113,7 +113,7 @@ describe.each([
       const queue = await fullQueue();
       const worker = await connect(broker, { transport, version: random.pick(VERSIONS) });
       await worker.subscribe(`$share/${queue}/${queue}/#`, { qos: 1 });
-      for (let finished = 0; finished < JOBS; ) finished += await work(worker, queue);
+      for (let finished = 0; finished < JOBS;) finished += await work(worker, queue);
       await eventually(async () => expect(await depthOf(queue)).toMatchObject({ messages: 0, dropped: 0 }));
     });
   });

@@ -13,11 +13,11 @@ export async function shrink(
   isOver: () => boolean,
 ): Promise<Program> {
   let smallest = program;
-  for (let before: Program | undefined; before !== smallest; ) {
+  for (let before: Program | undefined; before !== smallest;) {
     before = smallest;
     for (const candidatesOf of [withoutRound, withoutClient, withoutStep, withSimplerStep]) {
       // After a success the same position holds the next candidate.
-      for (let at = 0; !isOver(); ) {
+      for (let at = 0; !isOver();) {
         const candidate = candidatesOf(smallest)[at]?.filter(round => round.length > 0);
         if (candidate === undefined) break;
         if (await fails(candidate)) smallest = candidate;

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   decodeEntry,
@@ -89,8 +89,8 @@ function start(): { cluster: Cluster; hosts: Host[] } {
 }
 
 describe('the codec', () => {
-  it('reads what it wrote', () => {
-    fc.assert(
+  it('reads what it wrote', async () => {
+    await fc.assert(
       fc.property(linkMessage, message => {
         const read = decodeLinkMessage(encodeLinkMessage(message));
         expect({ ...read, ...(read?.kind === 'data' ? { bytes: new Uint8Array(read.bytes) } : {}) }).toEqual(
@@ -106,8 +106,8 @@ describe('the codec', () => {
     ]);
   });
 
-  it('gives nothing for anything else', () => {
-    fc.assert(
+  it('gives nothing for anything else', async () => {
+    await fc.assert(
       fc.property(anyBytes, bytes => {
         const read = decodeLinkMessage(bytes);
         if (read?.kind === 'data') expect(read.bytes.length).toBeLessThanOrEqual(bytes.length);
@@ -121,11 +121,11 @@ describe('the codec', () => {
 });
 
 describe('a host among liars', () => {
-  it('throws for nothing, keeps little of it, and still does its work', () => {
+  it('throws for nothing, keeps little of it, and still does its work', async () => {
     const { cluster, hosts } = start();
     const [liar, victim, honest] = hosts as [Host, Host, Host];
     const { environment, id } = liar;
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.oneof(payload, crdt), { maxLength: 5 }), messages => {
         const packet = { environment, from: id, incarnation: 0, hlc: 0, wallMs: 0, messages };
         cluster.act(victim, overlay => overlay.receive(packet, liar.address, 'datagram'));

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { HybridClock } from '../../src/base/hlc.js';
 import { decodeLinkMessage, type LinkMessage } from '../../src/overlay/codec.js';
@@ -140,8 +140,8 @@ class Pair {
 }
 
 describe('links', () => {
-  it('bring every message once and in order, or say that they may not have', () => {
-    fc.assert(
+  it('bring every message once and in order, or say that they may not have', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 200 }), steps => {
         const pair = new Pair();
         for (const one of steps) pair.play(one);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { median, metric, quantile, spread } from '../../perf/statistics.js';
 
@@ -17,8 +17,8 @@ describe('median', () => {
     expect(median([])).toBeNaN();
   });
 
-  it('has as many values above as below, whatever their order', () => {
-    fc.assert(
+  it('has as many values above as below, whatever their order', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.integer(), { minLength: 1 }), values => {
         const middle = median(values);
         const below = values.filter(v => v < middle).length;

@@ -84,7 +84,7 @@ export class Bench {
   }
 
   wait(ms: number): void {
-    for (const endMs = this.nowMs + ms; this.nowMs < endMs; ) {
+    for (const endMs = this.nowMs + ms; this.nowMs < endMs;) {
       this.nowMs += TICK_MS;
       if (this.nowMs % STATUS_EACH_MS === 0)
         for (const [member, { filter, window }] of this.members) this.join(member, filter, window);

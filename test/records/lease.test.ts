@@ -100,7 +100,7 @@ class World {
       passGate: () =>
         observe(listener, this.gate.decide(handshakes[listener === 'strict' ? 0 : 1]!, listener)),
     }));
-    for (const endMs = this.nowMs + ms; this.nowMs < endMs; ) {
+    for (const endMs = this.nowMs + ms; this.nowMs < endMs;) {
       if (this.random.chance(changeRate)) this.change();
       await this.step(() => {
         for (const handshake of handshakes) handshake.passGate();

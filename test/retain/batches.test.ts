@@ -1,5 +1,5 @@
 /** A RETAIN_BATCH has the same replies and the same effect as its single requests. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
@@ -58,9 +58,9 @@ function repliesIn(reader, count: number): string[] {
   return replies;
 }
 
-it('at limits, after a delay, and while its range splits', { tags: 'slow' }, () => {
+it('at limits, after a delay, and while its range splits', { tags: 'slow' }, async () => {
   const kinds = new Set();
-  fc.assert(
+  await fc.assert(
     fc.property(scene, one => {
       const single = play(one, false);
       expect(play(one, true)).toEqual(single);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
 import { RetainedPrefixes, retainedPrefixesMemory } from '../../src/contract/retained-prefixes.js';
@@ -8,12 +8,12 @@ import { Broker } from '../mqtt/harness.js';
 import { cases } from '../seed.js';
 
 describe('the filter of retained topics', () => {
-  it('misses no filter that matches, whether it got the topic or its key (property)', () => {
+  it('misses no filter that matches, whether it got the topic or its key (property)', async () => {
     const prefixes = new RetainedPrefixes(retainedPrefixesMemory(), hashKeys(7));
     prefixes.complete();
     const level = fc.tuple(fc.constantFrom('', 'a', 'ab', 'ü', '😀'), fc.boolean());
     let tenants = 0;
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(level, { minLength: 2 }), fc.nat(12), fc.boolean(), (levels, kept, isKey) => {
         const tenant = `tenant-${tenants++}`;
         const topic = levels.map(([name]) => name).join('/');

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
@@ -59,13 +59,13 @@ describe('retained messages', () => {
     expect([retain.messages, retain.bytes]).toEqual([0, 0]);
   });
 
-  it('are found as a naive filter finds them, in order, in pages of any size', () => {
+  it('are found as a naive filter finds them, in order, in pages of any size', async () => {
     const level = fc.constantFrom('a', 'b', 'c', '', '$x', 'a-', 'aa', '\u0001', 'ä');
     const topic = fc.array(level, { minLength: 1, maxLength: 5 }).map(levels => levels.join('/'));
     const filter = fc
       .tuple(fc.array(fc.oneof(level, fc.constant('+')), { maxLength: 5 }), fc.boolean())
       .map(([levels, open]) => [...levels, ...(open || levels.length === 0 ? ['#'] : [])].join('/'));
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.uniqueArray(topic, { maxLength: 60 }),
         fc.array(filter, { minLength: 1, maxLength: 8 }),

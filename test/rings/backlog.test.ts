@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AssertionError } from '../../src/base/assert.js';
 import { Backlog } from '../../src/rings/backlog.js';
@@ -6,10 +6,10 @@ import { heldBytes } from '../base/held-bytes.js';
 import { cases } from '../seed.js';
 
 describe('backlog', () => {
-  it('is a queue of any sizes', () => {
+  it('is a queue of any sizes', async () => {
     const length = fc.oneof(fc.nat(50), fc.integer({ min: 60_000, max: 70_000 }), fc.nat(200_000));
     const step = fc.oneof(fc.record({ append: length }), fc.record({ shifts: fc.nat(6) }));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 120 }), script => {
         const backlog = new Backlog();
         const expected: Buffer[] = [];

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it, vi } from 'vitest';
 import { createMesh, Mesh } from '../../src/rings/mesh.js';
 import type { Bell, MeshPart } from '../../src/rings/rings.js';
@@ -49,10 +49,10 @@ function pair(ringBytes = 1024) {
 const BYTES = Buffer.alloc(4096, 0x5a);
 
 describe('mesh', () => {
-  it('delivers every frame of every pair in order, whatever the sizes and turns', () => {
+  it('delivers every frame of every pair in order, whatever the sizes and turns', async () => {
     const send = fc.record({ from: fc.nat(2), to: fc.nat(2), length: fc.oneof(fc.nat(60), fc.nat(3000)) });
     const step = fc.oneof({ weight: 5, arbitrary: send }, { weight: 1, arbitrary: fc.nat(2) });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 150 }), fc.constantFrom(64, 256, 4096), (script, ringBytes) => {
         const arrivals: Arrival[] = [];
         const mesh = inline(3, ringBytes, arrivals);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AssertionError } from '../../src/base/assert.js';
 import { createRing, RingReader, RingWriter } from '../../src/rings/ring.js';
@@ -93,8 +93,8 @@ function check(ring: RingMemory, script: readonly Step[]): void {
 describe('ring', () => {
   const positions = fc.constantFrom(0, 8, 1000, 2 ** 31 - 64, -64, -2048, -(2 ** 31) + 8);
 
-  it.each([64, 128, 1024, 16384])('behaves as a queue, capacity %i', capacity => {
-    fc.assert(
+  it.each([64, 128, 1024, 16384])('behaves as a queue, capacity %i', async capacity => {
+    await fc.assert(
       fc.property(positions, steps(capacity), (position, script) => {
         check(ringAt(capacity, position), script);
       }),

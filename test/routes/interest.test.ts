@@ -106,7 +106,7 @@ class Machine {
 
 /** Brings all frames to where they go, until there are none. */
 function carry(...machines: Machine[]): void {
-  for (let hasMore = true; hasMore; ) {
+  for (let hasMore = true; hasMore;) {
     hasMore = false;
     for (const from of machines) {
       for (const { peer, bytes } of from.frames.splice(0)) {

@@ -85,7 +85,7 @@ class Node {
 
   settle(): void {
     const { thread, announcer } = this;
-    for (let hasWork = true; hasWork; ) {
+    for (let hasWork = true; hasWork;) {
       announcer.flush();
       thread.service.endTurn();
       const frames = thread.take(OP.ROUTES_RANGE);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
 import { WANTS } from '../../src/contract/interest.js';
@@ -78,14 +78,14 @@ describe('routes', () => {
     expect(thread.add(members(0, 3), members(1, 3, 'h'))).toEqual([ROUTE_RESULT.OK, ROUTE_RESULT.OK]);
   });
 
-  it('match as a naive walk over all filters does', () => {
+  it('match as a naive walk over all filters does', async () => {
     const level = fc.constantFrom('a', 'b', '', '$x', 'long-level-name');
     const topic = fc.array(level, { minLength: 1, maxLength: 4 }).map(levels => levels.join('/'));
     const filter = fc
       .tuple(fc.array(fc.oneof(level, fc.constant('+')), { minLength: 1, maxLength: 4 }), fc.boolean())
       .map(([levels, open]) => [...levels, ...(open ? ['#'] : [])].join('/'));
     const step = fc.record({ add: fc.boolean(), filter, shard: fc.nat(2) });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), fc.array(topic, { maxLength: 10 }), (steps, topics) => {
         const thread = new MatchThread();
         const model = new Set<string>();

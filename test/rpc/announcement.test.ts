@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   ANNOUNCEMENT_BYTES_MAX,
@@ -110,8 +110,8 @@ function weightsBytes(all: readonly (readonly [string, number])[]): Uint8Array {
 }
 
 describe('an announcement', () => {
-  it('is read as it was written', () => {
-    fc.assert(
+  it('is read as it was written', async () => {
+    await fc.assert(
       fc.property(announcement, value => {
         expect(decodeAnnouncement(encodeAnnouncement(value))).toEqual(value);
       }),
@@ -151,8 +151,8 @@ describe('an announcement', () => {
     expect(() => encodeAnnouncement({ ...ANNOUNCED, ...wrong })).toThrow();
   });
 
-  it('of hostile bytes is none, or a proper one', () => {
-    fc.assert(
+  it('of hostile bytes is none, or a proper one', async () => {
+    await fc.assert(
       fc.property(damaged(announcement, encodeAnnouncement), bytes => {
         const value = decodeAnnouncement(bytes);
         if (value !== undefined) expect(decodeAnnouncement(encodeAnnouncement(value))).toEqual(value);
@@ -163,8 +163,8 @@ describe('an announcement', () => {
 });
 
 describe('a directive', () => {
-  it('is read as it was written', () => {
-    fc.assert(
+  it('is read as it was written', async () => {
+    await fc.assert(
       fc.property(weights, value => {
         expect(decodeWeights(encodeWeights(value))).toEqual(value);
       }),
@@ -196,8 +196,8 @@ describe('a directive', () => {
     expect(() => encodeWeights({ red: weight })).toThrow();
   });
 
-  it('of hostile bytes is none, or a proper one', () => {
-    fc.assert(
+  it('of hostile bytes is none, or a proper one', async () => {
+    await fc.assert(
       fc.property(damaged(weights, encodeWeights), bytes => {
         const value = decodeWeights(bytes);
         if (value !== undefined) expect(decodeWeights(encodeWeights(value))).toEqual(value);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { RpcResult } from '../../src/rpc/failure.js';
 import type { RunningServer } from '../../src/rpc/rpc.js';
@@ -113,8 +113,8 @@ const FIXED_SEED = 1;
 const runs = (...examples) => ({ numRuns: examples.length + cases(1), examples });
 
 describe('under breaks, crashes, drains and refusals', () => {
-  it('every unary call is answered once, by its deadline, with the truth', { tags: 'long' }, () => {
-    fc.assert(
+  it('every unary call is answered once, by its deadline, with the truth', { tags: 'long' }, async () => {
+    await fc.assert(
       fc.property(seeds, fc.boolean(), (seed, isIdempotent) => {
         const chaos = new Chaos(seed);
         chaos.run(

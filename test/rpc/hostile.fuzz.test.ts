@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { RpcEndpoint, StreamSink } from '../../src/rpc/transport.js';
 import { cases } from '../seed.js';
@@ -28,9 +28,9 @@ const body = fc.oneof(
 const methods = ['get', 'pay', 'talk', 'blob', 'none', '__proto__'];
 
 describe('whatever comes in', () => {
-  it('a stream goes on or ends once, and the server serves on', () => {
+  it('a stream goes on or ends once, and the server serves on', async () => {
     const { world, node } = serving();
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(...methods), fc.array(body, { maxLength: 8 }), (method, bodies) => {
         let ends = 0;
         const sink: StreamSink<unknown> = {
@@ -59,9 +59,9 @@ describe('whatever comes in', () => {
     expect(node.rpc.entries().agenda).toBe(0);
   });
 
-  it('a unary call is answered', () => {
+  it('a unary call is answered', async () => {
     const { world, node } = serving();
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(...methods), body, (method, bytes) => {
         const ends: string[] = [];
         node.rpc.endpoint.unary(`bank/${method}`, bytes, CONTEXT, {

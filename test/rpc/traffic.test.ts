@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { RpcResult } from '../../src/rpc/failure.js';
 import { DIRECTIVES_MAX, Directives } from '../../src/rpc/traffic.js';
@@ -8,8 +8,8 @@ import { World } from './world.js';
 describe('directives', () => {
   const prefixes = fc.string({ unit: fc.constantFrom('a', 'b', '/'), maxLength: 6 });
 
-  it('are found by the longest prefix, through all changes', () => {
-    fc.assert(
+  it('are found by the longest prefix, through all changes', async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.boolean(), prefixes), { maxLength: 60 }),
         fc.array(prefixes, { minLength: 1, maxLength: 20 }),

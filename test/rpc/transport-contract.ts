@@ -339,7 +339,7 @@ function pressureContract(world: () => RpcWorld): void {
     const write = (body: Uint8Array) => call.write(body);
     let sent = fill(write, OFFERED_BYTES);
     await until(() => served !== undefined, 'the stream arrives');
-    for (let more = 1; more > 0; ) {
+    for (let more = 1; more > 0;) {
       const { rooms } = mine;
       await pause(50);
       more = mine.rooms > rooms ? fill(write, OFFERED_BYTES) : 0;

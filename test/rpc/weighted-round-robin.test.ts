@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { WeightedRoundRobin } from '../../src/rpc/weighted-round-robin.js';
 
@@ -12,8 +12,8 @@ function counts(picks: number, size: number, pick: () => number): number[] {
 const weightLists = fc.array(fc.integer({ min: 1, max: 10 }), { minLength: 1, maxLength: 40 });
 
 describe('weighted round robin', () => {
-  it('serves each exactly by its weight in every cycle', () => {
-    fc.assert(
+  it('serves each exactly by its weight in every cycle', async () => {
+    await fc.assert(
       fc.property(weightLists, fc.nat(), (weights, start) => {
         const balancer = new WeightedRoundRobin(weights, start);
         const cycle = weights.reduce((sum, weight) => sum + weight, 0);

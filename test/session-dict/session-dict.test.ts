@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
@@ -168,14 +168,14 @@ describe('session directory', () => {
     ).not.toThrow();
   });
 
-  it('has one owner at most, and grants the last claim of living shards in the end (property)', () => {
+  it('has one owner at most, and grants the last claim of living shards in the end (property)', async () => {
     const step = fc.record({
       act: fc.constantFrom('claim', 'claim', 'letGo', 'release', 'die'),
       peer: fc.integer({ min: 1, max: 3 }),
       client: fc.constantFrom('a', 'b'),
       pick: fc.nat(10),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), steps => {
         const fixture = new Fixture();
         let connection = 0;

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { cases } from '../seed.js';
 import { checkByKey, checkRegister, OPERATION, type Operation, verdictWords } from './linearizability.js';
@@ -168,9 +168,9 @@ describe('random histories', () => {
     'with additions': { kinds: [READ, READ, WRITE, SWAP, ADD, ADD], isUnique: false },
   };
   for (const [name, setting] of Object.entries(settings)) {
-    it(`are judged as the definition judges them: ${name}`, () => {
+    it(`are judged as the definition judges them: ${name}`, async () => {
       const counts = { right: 0, wrong: 0 };
-      fc.assert(
+      await fc.assert(
         fc.property(histories(setting), history => {
           const expected = isLinearizable(history);
           counts[expected ? 'right' : 'wrong'] += 1;

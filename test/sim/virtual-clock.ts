@@ -41,7 +41,7 @@ export class VirtualClock implements TestClock {
     void Promise.allSettled([work]).then(() => (hasEnded = true));
     await new Promise(setImmediate);
     while (!hasEnded) {
-      for (this.#hasReachedClient = false; !this.#hasReachedClient; ) this.#time.step();
+      for (this.#hasReachedClient = false; !this.#hasReachedClient;) this.#time.step();
       // A tick that a microtask has asked for follows all microtasks, and needs no system call.
       await new Promise(resolve => process.nextTick(resolve));
     }

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { Address, Path } from '../../src/underlay/message.js';
 import { EventQueue } from './event-queue.js';
@@ -73,8 +73,8 @@ function talkers(seed: number, count: number, everyMs = 100) {
 const numbersTo = (end: number) => Array.from({ length: end }, (_, at) => at + 1);
 
 describe('EventQueue', () => {
-  it('fires by time, and among equal times in the order of adding', () => {
-    fc.assert(
+  it('fires by time, and among equal times in the order of adding', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.integer({ min: 0, max: 20 }), { maxLength: 200 }), times => {
         const queue = new EventQueue();
         const fired: { readonly time: number; readonly order: number }[] = [];

@@ -3,7 +3,7 @@ import { createServer, type IncomingHttpHeaders } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { gunzipSync } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { bridges } from '../../src/config/bridges.js';
 import type { SinkRecord } from '../../src/connector/sink-record.js';
@@ -111,7 +111,7 @@ describe('the HTTP target', () => {
     ]);
   });
 
-  it('keeps every payload within its own record of JSON and NDJSON', () => {
+  it('keeps every payload within its own record of JSON and NDJSON', async () => {
     const texts = fc.array(fc.string({ unit: fc.constantFrom(...'"\\\n\r\0,:]}\u2028a') }), { minLength: 1 });
     const isKept = fc.property(texts, payloads => {
       const [json, ndjson] = [BODY_FORMATS.json, BODY_FORMATS.ndjson].map(
@@ -126,7 +126,7 @@ describe('the HTTP target', () => {
           .map(line => JSON.parse(line)),
       ).toEqual(expected);
     });
-    fc.assert(isKept, { numRuns: cases(100) });
+    await fc.assert(isKept, { numRuns: cases(100) });
   });
 
   it.each<[number, Record<string, string>, object]>([

@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { deflateSync, gzipSync } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import protobuf from 'protobufjs';
 import { describe, expect, it } from 'vitest';
 import { Birth } from '../../src/sparkplug/birth.js';
@@ -161,16 +161,16 @@ function canonical({ timestamp, seq, uuid, body, metrics = [] }, isOurs) {
 }
 
 describe('a Sparkplug payload', () => {
-  it('is decoded as Eclipse Tahu decodes it', { tags: 'slow' }, () => {
+  it('is decoded as Eclipse Tahu decodes it', { tags: 'slow' }, async () => {
     const property = fc.property(payload.map(encode), encoded => {
       expect(canonical(decode(encoded), true)).toEqual(canonical(tahu.decodePayload(encoded), false));
     });
-    fc.assert(property, { numRuns: cases(100) });
+    await fc.assert(property, { numRuns: cases(100) });
   });
 
   it('is refused or decoded when it is damaged, and as Tahu does when it is cut off', {
     tags: 'slow',
-  }, () => {
+  }, async () => {
     const outcomes = new Set();
     const property = fc.property(
       payload.map(encode),
@@ -186,7 +186,7 @@ describe('a Sparkplug payload', () => {
           expect(canonical(ours, true)).toEqual(canonical(tahu.decodePayload(damaged), false));
       },
     );
-    fc.assert(property, { numRuns: cases(100) });
+    await fc.assert(property, { numRuns: cases(100) });
     expect(outcomes.size).toBe(2);
   });
 

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { EdgeNodes } from '../../src/sparkplug/edge-nodes.js';
 import { MessageCounter, parseCounts } from '../../src/sparkplug/message-counts.js';
@@ -137,7 +137,7 @@ describe('the aliases of a stream', () => {
     expect(names).toEqual([undefined, 'b', 'c']);
   });
 
-  it('are never wrong, and are missing only after a lost birth, whatever is lost or restarted', () => {
+  it('are never wrong, and are missing only after a lost birth, whatever is lost or restarted', async () => {
     const step = fc.record({
       kind: fc.constantFrom(
         'rebirth',
@@ -199,7 +199,7 @@ describe('the aliases of a stream', () => {
         }
       },
     );
-    fc.assert(property, { numRuns: cases(50) });
+    await fc.assert(property, { numRuns: cases(50) });
   });
 });
 

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
@@ -173,8 +173,8 @@ class World {
 }
 
 describe('a store and crashes', () => {
-  it('loses no acknowledged write, and duplicates no message that is resent with its packet id', () => {
-    fc.assert(
+  it('loses no acknowledged write, and duplicates no message that is resent with its packet id', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 120 }), steps => {
         const world = new World();
         for (const action of steps) world.run(action);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 /** Few distinct levels, so that filters and topics meet; some at and above the length that fits into a node. */
 const arbLevel = fc.constantFrom(

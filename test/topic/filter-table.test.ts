@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { readTableChanges, TableChangeWriter } from '../../src/contract/route-table.js';
@@ -92,7 +92,7 @@ describe('a filter table', () => {
     }
   });
 
-  it('yields exactly the values of a trie, and is empty when all are removed (property)', () => {
+  it('yields exactly the values of a trie, and is empty when all are removed (property)', async () => {
     const property = fc.property(steps, fc.array(topic, { minLength: 20 }), (all, topics) => {
       const both = new Both(KEYS);
       for (const step of all) both.play(step);
@@ -101,10 +101,10 @@ describe('a filter table', () => {
       while (both.present.length > 0) both.remove(0);
       expect(both.table.isEmpty).toBe(true);
     });
-    fc.assert(property, { numRuns: cases(20) });
+    await fc.assert(property, { numRuns: cases(20) });
   });
 
-  it('yields at least those values if a level has a hash of four bits (property)', () => {
+  it('yields at least those values if a level has a hash of four bits (property)', async () => {
     let surplus = 0;
     const property = fc.property(steps, fc.array(topic, { minLength: 20 }), fc.nat(), (all, topics, seed) => {
       const both = new Both(weakKeys(seed));
@@ -121,11 +121,11 @@ describe('a filter table', () => {
       while (both.present.length > 0) both.remove(0);
       expect(both.table.isEmpty).toBe(true);
     });
-    fc.assert(property, { numRuns: cases(20) });
+    await fc.assert(property, { numRuns: cases(20) });
     expect(surplus).toBeGreaterThan(0);
   });
 
-  it('is equal to a copy that was loaded while it changed (property)', () => {
+  it('is equal to a copy that was loaded while it changed (property)', async () => {
     const keys = fc.constantFrom(KEYS, weakKeys(1));
     const property = fc.property(
       steps,
@@ -155,7 +155,7 @@ describe('a filter table', () => {
         expect(copy.isEmpty).toBe(true);
       },
     );
-    fc.assert(property, { numRuns: cases(20) });
+    await fc.assert(property, { numRuns: cases(20) });
   });
 
   it('finds every filter while its parts grow and shrink', () => {
@@ -178,13 +178,13 @@ describe('a filter table', () => {
   });
 });
 
-it('compares a filter with the bytes of a topic as with its text (property)', () => {
+it('compares a filter with the bytes of a topic as with its text (property)', async () => {
   const level = fc.constantFrom('', 'a', 'ab', '$', 'é', 'è', '€', '₭', '😀', '😁');
   const name = fc.array(level, { minLength: 1, maxLength: 3 }).map(levels => levels.join('/') || '/');
   const wanted = fc
     .tuple(fc.array(fc.oneof(level, fc.constant('+')), { maxLength: 3 }), fc.boolean())
     .map(([levels, isOpen]) => (isOpen ? [...levels, '#'] : levels).join('/') || '/');
-  fc.assert(
+  await fc.assert(
     fc.property(wanted, name, (one, text) => matchesBytes(one, Buffer.from(text)) === matches(one, text)),
     { numRuns: cases(5000) },
   );

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { hashBytes, hashKeys, mix } from '../../src/topic/hash.js';
 
@@ -49,6 +49,6 @@ test('topics that collide under one seed do not under another', { tags: 'long' }
   expect(pairs.length).toBeLessThan(400);
 });
 
-test('mix is a bijection on samples: no two of them meet', () => {
-  fc.assert(fc.property(fc.integer(), fc.integer(), (a, b) => a === b || mix(a) !== mix(b)));
+test('mix is a bijection on samples: no two of them meet', async () => {
+  await fc.assert(fc.property(fc.integer(), fc.integer(), (a, b) => a === b || mix(a) !== mix(b)));
 });

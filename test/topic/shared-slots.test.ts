@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { mix } from '../../src/topic/hash.js';
 import { SharedSlots, sharedSlotsMemory } from '../../src/topic/shared-slots.js';
@@ -15,14 +15,14 @@ function threadsOf(slots: SharedSlots, high: number, low: number): number[] {
   return found.toArray().sort(ascending);
 }
 
-it('names exactly the threads that have a fingerprint (property)', () => {
+it('names exactly the threads that have a fingerprint (property)', async () => {
   const threads = [0, 1, 23, 24, 255];
   const step = fc.record({
     act: fc.constantFrom('add', 'add', 'add', 'add', 'add', 'remove', 'remove', 'die'),
     thread: fc.constantFrom(...threads),
     high: fc.nat(5),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 30, size: 'max' }), steps => {
       const memory = sharedSlotsMemory();
       const views = new Map(threads.map(thread => [thread, new SharedSlots(memory, thread)]));

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import {
   checkTopicName,
@@ -86,7 +86,7 @@ describe('topic filters', () => {
       expect(faultOf(checkTopicName(topic)), topic).toBe(TOPIC_ERROR.none);
   });
 
-  test('a filter is valid if and only if the specification in words says so', () => {
+  test('a filter is valid if and only if the specification in words says so', async () => {
     const text = fc.string({ unit: fc.constantFrom('a', '/', '+', '#', 'é'), minLength: 1, maxLength: 8 });
     const inWords = (filter: string): boolean =>
       filter
@@ -96,7 +96,7 @@ describe('topic filters', () => {
             ? level === '#' && i === levels.length - 1
             : !level.includes('+') || level === '+',
         );
-    fc.assert(
+    await fc.assert(
       fc.property(text, filter => {
         expect(parseFilter(filter).kind !== 'invalid').toBe(inWords(filter));
         expect(checkTopicName(filter).kind === 'ok').toBe(!/[+#]/.test(filter));

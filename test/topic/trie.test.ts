@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { hashKeys } from '../../src/topic/hash.js';
 import { matches } from '../../src/topic/topic.js';
@@ -48,9 +48,9 @@ describe('TopicTrie', () => {
     expect(found(trie, 'a/')).toEqual(['a/#', 'a/+', 'a/+/#']);
   });
 
-  test('matches as the oracle does, after any adds and removes', () => {
+  test('matches as the oracle does, after any adds and removes', async () => {
     const step = fc.record({ filter: arbFilter, value: fc.nat(3), add: fc.boolean() });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(step, { maxLength: 60 }),
         fc.array(arbTopic, { maxLength: 10 }),
@@ -187,7 +187,7 @@ describe('TopicTrie', () => {
   });
 });
 
-test('a topic that is said to match as the last one has the same values', () => {
+test('a topic that is said to match as the last one has the same values', async () => {
   const level = fc.constantFrom('a', 'a', 'ab', '', '$x');
   const joined = (one, last = fc.constant([])) =>
     fc
@@ -206,6 +206,6 @@ test('a topic that is said to match as the last one has the same values', () => 
     if (one !== other) alike++;
     expect(oracle(pairs, other)).toEqual(oracle(pairs, one));
   });
-  fc.assert(agrees, { numRuns: cases(10_000) });
+  await fc.assert(agrees, { numRuns: cases(10_000) });
   expect(alike).toBeGreaterThan(cases(10_000) / 100);
 });

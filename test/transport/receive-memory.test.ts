@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { BUFFERS } from '../../src/base/buffer-pool.js';
 import { ReceiveMemory, sameWords } from '../../src/transport/receive-memory.js';
@@ -115,12 +115,12 @@ describe('receive memory', () => {
     expect(seen.size).toBeLessThan(9);
   });
 
-  it('never writes over what was kept, or came in the same turn', () => {
+  it('never writes over what was kept, or came in the same turn', async () => {
     const step = fc.oneof(
       fc.record({ kind: fc.constant('take' as const), length: fc.nat(100_000) }),
       fc.record({ kind: fc.constantFrom('keep' as const, 'pin' as const, 'end' as const), length: fc.nat() }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), steps => {
         const memory = new ReceiveMemory();
         const kept: Taken[] = [];
@@ -161,9 +161,9 @@ describe('receive memory', () => {
     expect(new Set(pages).size).toBe(4);
   });
 
-  it('compares words as bytes would be', () => {
+  it('compares words as bytes would be', async () => {
     const text = fc.uint8Array({ minLength: 4, maxLength: 40 });
-    fc.assert(
+    await fc.assert(
       fc.property(text, fc.nat(200), fc.nat(39), fc.nat(255), (name, gap, at, byte) => {
         const memory = new ReceiveMemory();
         const other = Uint8Array.from(name);

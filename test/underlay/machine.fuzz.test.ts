@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import type { HostRecord, Packet } from '../../src/underlay/message.js';
 import { DEFAULT_TIMING } from '../../src/underlay/timing.js';
@@ -54,8 +54,8 @@ const step = fc.oneof(
   },
 );
 
-it('a machine survives any sequence of messages', () => {
-  fc.assert(
+it('a machine survives any sequence of messages', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), fc.integer(), (steps, seed) => {
       let nowMs = 0;
       const quiet = { debug: () => {}, info: () => {}, warn: () => {}, error: () => {} };

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { DeadlineHeap, type Timed } from '../../src/underlay/deadline-heap.js';
 import type { Message } from '../../src/underlay/message.js';
@@ -12,9 +12,9 @@ import { record } from './harness.js';
 const id = fc.oneof(fc.integer({ min: 1, max: 40 }), fc.integer({ min: 1, max: 2 ** 53 - 1 }));
 
 describe('a table of hosts', () => {
-  it('is a map', () => {
+  it('is a map', async () => {
     const order = fc.tuple(fc.constantFrom('set', 'set', 'delete'), id);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(order, { maxLength: 400 }), orders => {
         const table = new IdTable<number>();
         const model = new Map<number, number>();
@@ -32,13 +32,13 @@ describe('a table of hosts', () => {
 });
 
 describe('a heap of deadlines', () => {
-  it('gives what is due, the first first, however deadlines move', () => {
+  it('gives what is due, the first first, however deadlines move', async () => {
     const order = fc.tuple(
       fc.constantFrom('set', 'set', 'delete', 'take', 'postpone'),
       fc.nat(9),
       fc.nat(100),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(order, { maxLength: 100 }), orders => {
         const heap = new DeadlineHeap<Timed>();
         const items: Timed[] = Array.from({ length: 10 }, () => ({ dueMs: 0, heapIndex: -1 }));
@@ -72,8 +72,8 @@ describe('a heap of deadlines', () => {
 });
 
 describe('ids in order', () => {
-  it('stay so, each once', () => {
-    fc.assert(
+  it('stay so, each once', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.tuple(fc.boolean(), fc.nat(30)), { maxLength: 100 }), orders => {
         const sorted = new SortedIds();
         const model = new Set<number>();

@@ -28,7 +28,7 @@ export class CheckedWriter {
 
   write(content: Uint8Array): void {
     writeFileSync(this.fd, content);
-    for (let at = 0; at < content.length; ) {
+    for (let at = 0; at < content.length;) {
       const block = Math.floor(this.bytes / BLOCK_BYTES);
       const part = content.subarray(at, at + BLOCK_BYTES - (this.bytes % BLOCK_BYTES));
       this.checksums[block] = crc32(part, this.checksums[block] ?? 0);

@@ -7,7 +7,6 @@ import { PRIVATE_FILE } from '../../base/io/private-file.js';
 const LOCK_FILE = 'node.lock';
 export const IN_USE = 'another node uses its directory; give each node its own archive.dir';
 
-/** The version is pinned below 1.6.0, which crashes Node.js 20 when it is loaded. */
 interface LockLibrary {
   tryLock(fd: number): boolean;
 }

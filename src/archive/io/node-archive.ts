@@ -272,7 +272,7 @@ export class NodeArchive {
 
   /** Converts one file of each tenant in turn, so that a busy tenant does not delay the others. */
   private async convertAll(): Promise<void> {
-    for (let hasWork = true; hasWork; ) {
+    for (let hasWork = true; hasWork;) {
       hasWork = false;
       for (const folder of [...this.folders.values()]) {
         const file = folder.due;

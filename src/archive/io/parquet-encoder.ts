@@ -1,7 +1,6 @@
 /** Encodes records as Parquet, for the files of the archive and for an export. */
 import { gzipSync } from 'node:zlib';
-import type { SchemaElement } from 'hyparquet';
-import { ByteWriter, type ColumnSource, ParquetWriter } from 'hyparquet-writer';
+import { ByteWriter, type ColumnSource, ParquetWriter, type SchemaElement } from 'hyparquet-writer';
 import { bufferOf, NO_BYTES } from '../../base/bytes.js';
 import { UUID_BYTES } from '../../base/uuid.js';
 import type { RecordView } from '../record.js';

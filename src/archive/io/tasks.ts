@@ -2,7 +2,7 @@
 import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { MessagePort } from 'node:worker_threads';
-import type { Piscina } from 'piscina';
+import type { Pool } from '../../base/io/pool.js';
 import { SteadyClock, type TimeOrigin } from '../../base/io/steady-clock.js';
 import type { Gap, Retention, Selection, TenantPlan } from '../archive.js';
 import type { Coverage, Peer } from '../gaps.js';
@@ -142,4 +142,4 @@ export interface ArchiveTask {
   readonly input: unknown;
 }
 
-export type ArchivePool = Piscina<ArchiveTask, unknown>;
+export type ArchivePool = Pool<ArchiveTask, unknown>;

@@ -20,10 +20,7 @@ function awakeMs(): number {
 
 const threadStartMs = awakeMs() - performance.now();
 
-/**
- * Returns the same time as `performance.now`, for the path of a message. Node.js 20 checks that method's receiver in a
- * wrapper that all its validators share, which the compiler cannot inline and which allocates at each call.
- */
+/** Returns the same time as `performance.now`, a little more cheaply, for the path of a message. */
 export function monotonicMs(): number {
   return awakeMs() - threadStartMs;
 }

@@ -40,7 +40,7 @@ async function handOver(
   const request = { name, tenant: options.tenant, body: { to } };
   let count = 0;
   await withCount('handed over', 'message', async onCount => {
-    for (let isDone = false; !isDone; ) {
+    for (let isDone = false; !isDone;) {
       const step = await call(portOf(options), 'POST /api/v1/bridges/:name/hand-over', request);
       count += step.count;
       onCount(count);

@@ -52,7 +52,7 @@ export async function* readState(
     return size.adaptTo(callWithBytes(port, 'POST /kv/state/read', input, { into: buffers.reverse()[0]! }));
   };
   let ahead: ReturnType<typeof request> | undefined;
-  for (let isLast = false; !isLast; ) {
+  for (let isLast = false; !isLast;) {
     const [page, raw] = await (ahead ?? request());
     const { state, store, reader, after, piece, last, holes = [] } = page;
     if (reader > 0 || after !== '') body = { ...body, reader, after, store: store || undefined };
@@ -84,7 +84,7 @@ export async function importStatus(
   service: ImportedService,
   source: number,
 ): Promise<StateImported> {
-  for (const backoff = new Backoff(); ; ) {
+  for (const backoff = new Backoff(); ;) {
     const found = await call(port, 'POST /kv/state/adopt', { body: { service, source } });
     if (found.state === 'taken') return found;
     await backoff.wait(unavailable(service));
@@ -135,7 +135,7 @@ export class Feed {
 
   private async send(bytes: Buffer): Promise<void> {
     const { size } = this;
-    for (let from = 0; from < bytes.length; ) {
+    for (let from = 0; from < bytes.length;) {
       const piece = bytes.subarray(from, from + size.bytes);
       const { taken } = await size.adaptTo(this.request(piece));
       if (taken === this.at) await this.backoff.wait('the cluster has imported nothing');

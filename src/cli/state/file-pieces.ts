@@ -13,7 +13,7 @@ export async function* piecesOf(
 ): AsyncGenerator<Buffer> {
   const buffers = [Buffer.allocUnsafe(READ_BYTES), Buffer.allocUnsafe(READ_BYTES)];
   const read = (at: number) => handle.read(buffers.reverse()[0]!, 0, Math.min(READ_BYTES, end - at), at);
-  for (let at = start, ahead = read(at); ; ) {
+  for (let at = start, ahead = read(at); ;) {
     const { buffer, bytesRead } = await ahead;
     if (bytesRead === 0) return;
     at += bytesRead;

@@ -15,9 +15,9 @@ export interface CsvRow {
 /** Yields the rows that are not empty. Lines end with LF. Spreadsheets write `="007"` to keep a number as text. */
 export function* csvRows(text: string, separator: string): Generator<CsvRow> {
   const cell = new RegExp(`(?: *=?"([^"]*(?:""[^"]*)*)" *|([^${separator}\n]*))([${separator}\n]|$)`, 'y');
-  for (let line = 1; cell.lastIndex < text.length; ) {
+  for (let line = 1; cell.lastIndex < text.length;) {
     const row = { line, cells: [] as string[], hasOpenQuote: false };
-    for (let hasMore = true; hasMore; ) {
+    for (let hasMore = true; hasMore;) {
       const [whole, quoted, bare = '', end] = cell.exec(text)!;
       row.cells.push(quoted?.replaceAll('""', '"').replace(/^="(.*)"$/, '$1') ?? bare);
       row.hasOpenQuote ||= bare.trimStart().startsWith('"');

@@ -89,7 +89,7 @@ export class ClientLookups {
       sessions.load(tenant, clientId, this.context.engine) !== undefined ||
       sessions.firedWills.has(nameOf(tenant, clientId));
     const writer = this.writer.reset().u53(meta.newest);
-    for (const reader = new ByteReader(body); reader.remaining > 0; ) {
+    for (const reader = new ByteReader(body); reader.remaining > 0;) {
       const client = { tenant: reader.text(), clientId: reader.text() };
       writer.u8(!meta.holds(client) ? OTHER_RANGE : isStored(client) ? STORED : NOTHING);
     }

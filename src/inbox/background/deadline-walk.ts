@@ -67,7 +67,7 @@ export class DeadlineWalk {
   private takeDue(step: DueStep, nowMs: number): Map<Replica, Uint8Array[]> {
     const unvisited = (this.unvisited ??= this.deadlines.walk(nowMs));
     const byReplica = new Map<Replica, Uint8Array[]>();
-    for (let taken = 0; taken < step.left; ) {
+    for (let taken = 0; taken < step.left;) {
       const { done, value: key } = unvisited.next();
       if (done === true) {
         this.unvisited = undefined;

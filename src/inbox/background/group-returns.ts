@@ -50,7 +50,7 @@ export class GroupReturns {
   tick(): void {
     const { returners, awayMembers } = this.context.sessions().groupMessages;
     for (const client of returners.values()) this.visit(client);
-    for (let left = Math.min(AWAY_PER_TICK, awayMembers.size); left > 0; ) {
+    for (let left = Math.min(AWAY_PER_TICK, awayMembers.size); left > 0;) {
       const next = (this.round ??= awayMembers.values()).next();
       if (next.done === true) this.round = undefined;
       else {

@@ -304,7 +304,7 @@ export class ChunkedFanout {
     this.options.reads().request({ kind: READ.BOUNDS, span, body }, response => {
       if (response === undefined) return this.timeOut(line);
       const bounds: string[] = [];
-      for (const reader = new ByteReader(response.body); reader.remaining > 0; ) bounds.push(reader.text());
+      for (const reader = new ByteReader(response.body); reader.remaining > 0;) bounds.push(reader.text());
       section.bounds = bounds.filter(bound => bound > line.from && (line.to === '' || bound < line.to));
       this.resume(line);
     });

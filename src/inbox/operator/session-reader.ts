@@ -262,7 +262,7 @@ export class SessionReader implements Responder<StoreKind> {
       isByClient ? keys.client(key.tenant, key.clientId) : keys.session({ ...key, isByClient }),
     );
     for (const { start, end } of spans)
-      for (let from = compareKeys(first, start) > 0 ? first : start; compareKeys(from, end) < 0; ) {
+      for (let from = compareKeys(first, start) > 0 ? first : start; compareKeys(from, end) < 0;) {
         const rest = { start: from, end };
         const [entry] = entriesIn(this.options.engine, rest, 1);
         if (entry === undefined) break;

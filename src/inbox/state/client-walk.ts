@@ -18,7 +18,7 @@ export function walkClients(
   visit: (key: Uint8Array, at: number, value: Uint8Array) => boolean,
 ): void {
   const clientAt = kindAt(span.start) + 1;
-  for (let next: Uint8Array | undefined = span.start; next !== undefined; ) {
+  for (let next: Uint8Array | undefined = span.start; next !== undefined;) {
     const from: Uint8Array = next;
     let steps = 0;
     next = undefined;
@@ -44,7 +44,7 @@ export function clientOf(key: Uint8Array, at: number): string {
 
 /** Yields the client id and a copy of the record of each session in the span. */
 export function* recordsByClient(reader: KvReader, { start, end }: Boundary) {
-  for (let from = start; ; ) {
+  for (let from = start; ;) {
     const page: (readonly [clientId: string, record: Uint8Array])[] = [];
     walkClients(reader, { start: from, end }, (key, at, value) => {
       if (key[at] !== KIND.SESSION || page.push([clientOf(key, at), copyOf(value)]) < PAGE_RECORDS)

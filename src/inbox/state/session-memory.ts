@@ -13,7 +13,7 @@ export function estimateSessionMemory(reader: KvReader): number {
   const keys = new InboxKeys();
   const all = wholeService(SERVICE.SESSIONS);
   let bytes = 0;
-  for (let { start } = all; ; ) {
+  for (let { start } = all; ;) {
     const [first] = entriesIn(reader, { start, end: all.end }, 1);
     if (first === undefined) return bytes;
     const tenant = tenantOf(first[0]);

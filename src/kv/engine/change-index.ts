@@ -138,7 +138,7 @@ export class ChangeIndex {
   }
 
   lastOfRun(slot: number): number {
-    for (let from = slot + 1; ; ) {
+    for (let from = slot + 1; ;) {
       const behind = (from & ~OFFSET_MASK) + this.leafOf(from).joins.indexOf(0, from & OFFSET_MASK);
       from = this.skipGap(behind);
       if (from === behind) return this.previous(behind);
@@ -179,7 +179,7 @@ export class ChangeIndex {
     const { words, count, sharedBytes } = this.leafOf(first);
     const head = headOf(key, start + sharedBytes, end);
     let low = 0;
-    for (let high = count; low < high; ) {
+    for (let high = count; low < high;) {
       const middle = (low + high) >>> 1;
       let order = words[2 * middle + 1]! - head;
       if (order === 0) {

@@ -179,7 +179,7 @@ export function decodePointer(id: Uint8Array, stored: Uint8Array): Pointer | und
 
 /** Yields the records that match their checksums, of any commit. */
 function* intactRecords(file: Buffer, id: Uint8Array): Generator<RedoRecord> {
-  for (let at = file.indexOf(id); at >= 0 && at + RECORD_HEAD_BYTES <= file.length; ) {
+  for (let at = file.indexOf(id); at >= 0 && at + RECORD_HEAD_BYTES <= file.length;) {
     const reader = new ByteReader(file, at + LOG_ID_BYTES);
     const [checksum, commit, number, flushed] = [reader.u32(), reader.u53(), reader.u32(), reader.u32()];
     const end = at + RECORD_HEAD_BYTES + reader.u32();

@@ -61,7 +61,7 @@ export class DirectWriter {
 
   write(bytes: Uint8Array, position: number): void {
     if (position < this.start || position > this.end) this.passToCache();
-    for (let done = 0; done < bytes.length; ) {
+    for (let done = 0; done < bytes.length;) {
       if (this.memory === undefined) {
         this.memory = spareMemory.pop() ?? alignedMemory();
         this.start = position + done;
@@ -132,7 +132,7 @@ export class DirectWriter {
 }
 
 export function writeAll(fd: number, bytes: Uint8Array, position: number): void {
-  for (let done = 0; done < bytes.length; )
+  for (let done = 0; done < bytes.length;)
     done += writeSync(fd, bytes, done, bytes.length - done, position + done);
 }
 

@@ -166,7 +166,7 @@ export class LoggedFile {
   private appendChanges(changes: Uint8Array): boolean {
     if (changes.length <= Math.min(RECORD_BYTES_MAX, this.log!.freeBytes)) return this.log!.append(changes);
     if (this.mode !== 'stepped') return false;
-    for (let done = 0; ; ) {
+    for (let done = 0; ;) {
       done = this.log!.appendFragments(changes, done);
       if (done === changes.length) return true;
       if (!this.log!.takesRecords || !this.nextSegment('keep')) return false;

@@ -218,7 +218,7 @@ export class RedoLog implements RecordHead {
 
   /** Appends `changes` from `start` on as far as there is space, and returns the offset of the rest. */
   appendFragments(changes: Uint8Array, start: number): number {
-    for (let done = start; ; ) {
+    for (let done = start; ;) {
       const bytesMax = Math.min(FRAGMENTS_BYTES_MAX, this.freeBytes);
       const { count, end } = encodeFragments(RECORDS, this, changes, done, bytesMax);
       if (count === 0 || !this.appendRecords(count)) return done;

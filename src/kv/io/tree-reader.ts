@@ -55,7 +55,7 @@ export class TreeReader {
   /** Reads the entries from `start` to before `end`, as far as `bytes` of leaves and as many of large values hold them. */
   readWindow(tree: TreeRoot, start: Uint8Array, end: Uint8Array, bytes: number): Window {
     const count = Math.ceil(bytes / this.pageBytes);
-    for (let from = start; ; ) {
+    for (let from = start; ;) {
       const leaves: number[] = [];
       const next = this.findLeaves(tree.root, tree.depth, from, end, count, leaves);
       const { values, last, unread } = entriesOf(this.readLeaves(leaves), from, end, bytes, this.pageBytes);

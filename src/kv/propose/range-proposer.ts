@@ -489,7 +489,7 @@ function boundaryOf({ boundary }: RangeQueue): Boundary {
 /** Cuts two lists that cover the same keys wherever both have a boundary. It yields nothing if either is empty. */
 function* groupsOf(queues: readonly RangeQueue[], ranges: readonly RangeLocation[]) {
   let [queueFrom, rangeFrom] = [0, 0];
-  for (let queue = 0, range = 0; queue < queues.length && range < ranges.length; ) {
+  for (let queue = 0, range = 0; queue < queues.length && range < ranges.length;) {
     const order = compareKeys(queues[queue]!.boundary.end, ranges[range]!.boundary.end);
     if (order <= 0) queue++;
     if (order >= 0) range++;

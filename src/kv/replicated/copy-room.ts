@@ -21,8 +21,7 @@ const MARGIN_LEFT_MIN = 1 / 4;
  * | `missing` | would not fit even in place of the outdated state |
  */
 export type CopyRoom =
-  | { readonly kind: 'enough' | 'outdated' | 'freeing' }
-  | { readonly kind: 'missing'; readonly bytes: number };
+  { readonly kind: 'enough' | 'outdated' | 'freeing' } | { readonly kind: 'missing'; readonly bytes: number };
 
 /** Decides whether the disk has room for a copy. One that has not begun must also leave room for those that have. */
 export function roomFor(install: Install, replica: Replica, host: ReplicaHost): CopyRoom {

@@ -243,7 +243,7 @@ export class RangeLog implements StoredLog {
     assert(first.index > this.applied, 'an applied entry is never replaced');
     if (first.index <= this.last) this.truncate(writer, first.index);
     const { batchEntriesMax, batchBytesMax } = this.limits;
-    for (let at = 0; at < entries.length; ) {
+    for (let at = 0; at < entries.length;) {
       const { term } = entries[at]!;
       let end = at;
       let bytes = 0;

@@ -403,7 +403,7 @@ export class Replica {
   get lastTarget(): number {
     const { log } = this;
     let target = this.descriptor?.merging?.target ?? 0;
-    for (let next = this.appliedTo + 1; next <= log.lastIndex; )
+    for (let next = this.appliedTo + 1; next <= log.lastIndex;)
       for (const entry of log.entries(next, log.lastIndex, CATCH_UP_BYTES)) {
         target = targetOf(entry) || target;
         next++;

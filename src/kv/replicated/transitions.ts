@@ -174,7 +174,7 @@ function copyLocal({ service, id }: Descriptor, child: number, turn: Turn): void
       .blob(value);
     return true;
   });
-  for (const reader = new ByteReader(copies.view()); reader.remaining > 0; )
+  for (const reader = new ByteReader(copies.view()); reader.remaining > 0;)
     turn.writer.put(reader.blob(), reader.blob());
 }
 

@@ -48,7 +48,7 @@ export class InflightOut {
    */
   takeNext(last: number, state: number): number {
     assert(this.inflightCount < 65_535, 'a packet id is free');
-    for (let id = last; ; ) {
+    for (let id = last; ;) {
       id = (id % 65_535) + 1;
       const isSparse = this.inflightCount * 2 < this.slots.length;
       if (isSparse && this.slots[id & (this.slots.length - 1)] !== 0) continue;
@@ -108,7 +108,7 @@ export function renumber(
   lastId: number,
 ): number {
   let id = lastId;
-  for (let at = passStart + 1; at < passEnd; ) {
+  for (let at = passStart + 1; at < passEnd;) {
     let length = buffer[at]! & 0x7f;
     for (let shift = 7; buffer[at++]! >= 0x80; shift += 7) length |= (buffer[at]! & 0x7f) << shift;
     id = inflightOut.takeNext(id, AWAITING.PUBACK);

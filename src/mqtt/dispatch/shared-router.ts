@@ -98,7 +98,7 @@ export class SharedRouter {
     else if (group.ordered || group.destinationCount <= 1) this.choose(publication, group, publisher);
     else {
       const share = Math.ceil(publication.count / group.destinationCount);
-      for (const slices = new Slices(publication); slices.left > 0; )
+      for (const slices = new Slices(publication); slices.left > 0;)
         slices.next(share, slice => this.choose(slice, group, publisher));
     }
   }
@@ -212,7 +212,7 @@ export class SharedRouter {
     publication.leaveLentMemory();
     if (publication.count === 1) this.onStatus(publication, others, publisher, statuses[0]!);
     else
-      for (const slices = new Slices(publication); slices.left > 0; ) {
+      for (const slices = new Slices(publication); slices.left > 0;) {
         const status = statuses[slices.index]!;
         let count = 1;
         while (statuses[slices.index + count] === status) count++;

@@ -129,7 +129,7 @@ export async function readChildren(shard: Shard, scan: ChildrenScan): Promise<Ou
       if (found?.items.length) levels.push({ topic: name, name, hasChildren: true });
     }
   let bytes = 0;
-  for (let from: string | undefined = scan.from; from !== undefined; ) {
+  for (let from: string | undefined = scan.from; from !== undefined;) {
     const found: Slice<MessageView> | undefined = await lookUp(shard, {
       ...scan,
       filter: `${prefix}#`,

@@ -231,7 +231,7 @@ export class Backlog {
   /** Fills `target` with the next bytes and their packet ids. An id may lie across either end. */
   private takeCopy(target: Buffer): Buffer {
     const { ids, position } = this;
-    for (let at = 0; at < target.length; ) {
+    for (let at = 0; at < target.length;) {
       const range = this.ranges[this.head]!;
       const start = range.start + this.skipped;
       const length = Math.min(range.end - start, target.length - at);

@@ -193,7 +193,7 @@ export class Outbox {
       writer.tail = null;
       if (this.meter !== null) this.measureIfDue(this.meter);
     }
-    for (let i = Math.min(this.extentCount, REUSED_EXTENTS); i > 0; ) this.reused[--i]!.clear();
+    for (let i = Math.min(this.extentCount, REUSED_EXTENTS); i > 0;) this.reused[--i]!.clear();
     root.nextBuffer = root.next = this.joinedTail = null;
     this.dirtyCount = this.extentCount = 0;
     this.isFull = false;

@@ -195,7 +195,7 @@ export class Ingress implements BatchRule {
       isBatch && originStart < packetStart ? Buffer.from(bytes.subarray(originStart, packetStart)) : null;
     const shift = this.copy(bytes, packetStart, end) - packetStart;
     let topic: Topic | null = null;
-    for (let start = packetStart; start < end; ) {
+    for (let start = packetStart; start < end;) {
       let next = view.readPacket(bytes, start, end);
       if (next < 0) return false;
       if (topic === null || isBatch) topic = router.topicOf(tenant, bytes, view.topicStart, view.topicEnd);

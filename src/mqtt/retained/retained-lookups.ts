@@ -130,7 +130,7 @@ function copyMessages(reply: ByteReader, start: number, end: number, messages: P
   if (start === end) return;
   const source = reply.bytes.subarray(start, end);
   const bytes = source.length < INTERNED_BYTES_MIN ? duplicate(source) : intern(source);
-  for (COPY.over(bytes); COPY.remaining > 0; ) {
+  for (COPY.over(bytes); COPY.remaining > 0;) {
     HEAD.read(COPY);
     messages.push(Publication.within(bytes, HEAD));
   }

@@ -348,7 +348,7 @@ export function countMessages(input: Buffer): number {
 
 /** Yields the type, start and end of each packet, up to the first that is incomplete or has an invalid length. */
 function* packetsIn(buffer: Buffer, start: number, end: number): Iterable<[number, number, number]> {
-  for (let at = start; bodyStartOf(buffer, at) <= Math.min(end, at + HEADER_BYTES_MAX); ) {
+  for (let at = start; bodyStartOf(buffer, at) <= Math.min(end, at + HEADER_BYTES_MAX);) {
     const packetEnd = packetEndOf(buffer, at);
     if (packetEnd > end) return;
     yield [buffer[at]! >> 4, at, packetEnd];

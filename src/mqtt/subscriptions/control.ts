@@ -45,7 +45,7 @@ export abstract class Control extends OrderedStep {
   /** Continues with the next part. The previous part, if any, is in effect. */
   protected proceed(): void {
     this.shouldProceed = true;
-    for (let control = this.run(); control !== null; ) control = control.run();
+    for (let control = this.run(); control !== null;) control = control.run();
   }
 
   /** Handles the parts that need not wait. Returns the next packet if that is no longer blocked. */

@@ -106,16 +106,13 @@ async function compactHeap(): Promise<void> {
   setImmediate(() => session.disconnect());
 }
 
-/** The `gc` of Node.js 20 does not know the flavor `last-resort`. */
-const HAS_LAST_RESORT = Number.parseInt(process.versions.node, 10) >= 22;
-
 /**
  * Runs a full collection of the calling thread at once. With `releasesPages`, V8 also compacts the heap and returns its unused
  * pages to the system, which takes a few times as long. An embedded broker never does that to its program.
  */
 export function collectGarbage(releasesPages = false): void {
   BUFFERS.clear();
-  if (releasesPages && HAS_LAST_RESORT && getEnvironmentData(OWNS_PROCESS) === true)
+  if (releasesPages && getEnvironmentData(OWNS_PROCESS) === true)
     loadCollector()({ type: 'major', flavor: 'last-resort' });
   else loadCollector()();
 }

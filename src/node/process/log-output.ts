@@ -171,7 +171,7 @@ export class LogOutput {
 
   private locked<T>(work: () => T): T {
     const { state } = this;
-    for (let waits = 0; Atomics.exchange(state, LOCK, 1) === 1 && waits < LOCK_WAITS_MAX; )
+    for (let waits = 0; Atomics.exchange(state, LOCK, 1) === 1 && waits < LOCK_WAITS_MAX;)
       if (Atomics.wait(state, LOCK, 1, RETRY_MS) === 'timed-out') waits++;
     try {
       return work();

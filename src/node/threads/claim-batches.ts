@@ -80,7 +80,7 @@ export class ClaimBatches implements Wire {
     this.unpaced = this.hasWaited && this.claims < 2 ? UNPACED_BATCHES : Math.max(0, this.unpaced - 1);
     this.hasWaited = false;
     this.claims = 0;
-    for (let at = 0; at < frames.length; ) {
+    for (let at = 0; at < frames.length;) {
       const start = at + 4;
       at = start + frames.bytes.readUInt32LE(at);
       wire.send(main, frames.bytes, start, at);

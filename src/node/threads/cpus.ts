@@ -16,7 +16,7 @@ export interface CpuShare {
   readonly isThrottled?: boolean;
 }
 
-/** `read` returns a file's text or undefined. From Node.js 22 on, `parallelism` is lowered by a quota. */
+/** `read` returns a file's text or undefined. `parallelism` is lowered by a quota. */
 export function cpuShare(read = readText, parallelism = availableParallelism()): CpuShare {
   const list = /^Cpus_allowed_list:\s*(\S+)$/m.exec(read('/proc/self/status') ?? '')?.[1];
   // Systems other than Linux have no such list, and no pinning either.

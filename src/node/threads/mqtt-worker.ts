@@ -109,11 +109,7 @@ export type MqttControl =
   | { readonly kind: 'stop' };
 
 export type MqttReport =
-  | LinksReport
-  | Envelope
-  | ResponseEnvelope
-  | { readonly kind: 'ready' }
-  | { readonly kind: 'drained' };
+  LinksReport | Envelope | ResponseEnvelope | { readonly kind: 'ready' } | { readonly kind: 'drained' };
 
 /** A program that embeds the broker, as the broker's single mqtt thread sees it. */
 export interface Embedder {

@@ -91,7 +91,7 @@ export function planThreads(
   const countsFor = (used: number) => countThreads(threads, used, modules, stores, maySpread);
   let counts = countsFor(cpus);
   const shortOf = exceededLimit(counts, share);
-  for (let used = cpus; used > 1 && exceededLimit(counts, share) !== undefined; )
+  for (let used = cpus; used > 1 && exceededLimit(counts, share) !== undefined;)
     counts = counts.hash > 1 ? { ...counts, hash: counts.hash - 1 } : countsFor(--used);
   const { mqtt, match, apply, extra } = counts;
   const workers = mqtt + match + apply;

@@ -104,7 +104,7 @@ async function readParts<Query extends TimeRange & Known, Result extends Part>(
   const missing = nodes.lost();
   const further: ClusterGap[] = [];
   const readNode = async ({ id, name }: NodeName): Promise<unknown> => {
-    for (let serialMax = Number.MAX_SAFE_INTEGER; ; ) {
+    for (let serialMax = Number.MAX_SAFE_INTEGER; ;) {
       const outcome = await ask.request(id, { ...query, serialMax });
       if (outcome.kind !== 'ok') return missing.push(name);
       const { result, gaps } = outcome.value;

@@ -186,7 +186,7 @@ class Outcomes {
   private async searchFrom(dateMs: number, deadlineMs: number): Promise<void> {
     const { sources, open } = this;
     const range = { fromMs: Math.max(0, dateMs - DISORDER_MS), toMs: sources.dateMs() + DISORDER_MS };
-    for (let cursor: string | undefined; open.size > 0; ) {
+    for (let cursor: string | undefined; open.size > 0;) {
       const page = await sources.findEvents({ ...range, order: 'oldest', limit: SEARCH_EVENTS, cursor });
       this.take(page);
       cursor = page.cursor;

@@ -38,7 +38,7 @@ async function count(
   hasTime: () => boolean,
 ): Promise<TenantLoss> {
   let messages = 0;
-  for (let serialMax = Number.MAX_SAFE_INTEGER; hasTime(); ) {
+  for (let serialMax = Number.MAX_SAFE_INTEGER; hasTime();) {
     const query = { tenant, fromMs: 0, toMs: DATE_MAX, limits, serialMax };
     const { result } = (await inTime(runner.call('count', query), QUERY_DEADLINE_MS)) ?? {};
     if (result === undefined) break;

@@ -73,7 +73,7 @@ export async function rankClients(
 ): Promise<Page<Client>> {
   const filter = { tenant, connected: of === 'delayMs' ? true : undefined };
   let top: Found[] = [];
-  for (let from: string | undefined = ''; from !== undefined; ) {
+  for (let from: string | undefined = ''; from !== undefined;) {
     const measure = { of, min: (top[limit - 1]?.measure ?? 0) + 1 };
     const slice: Slice<Found> = await findClients(context, { from, limit: SLICE_ITEMS_MAX, filter, measure });
     top = [...top, ...slice.items].sort((one, other) => other.measure! - one.measure!).slice(0, limit);
@@ -152,7 +152,7 @@ export async function describe(
   seesAllTenants: boolean,
 ): Promise<Described[]> {
   const described: Described[] = [];
-  for (let at = 0; at < keys.length; ) {
+  for (let at = 0; at < keys.length;) {
     const clients = keys.slice(at, at + SLICE_ITEMS_MAX);
     const slices = await context.requestAll('describe', { clients, seesAllTenants });
     const { items, next } = mergeSlices(slices, clients.length, joinDescribed);

@@ -160,7 +160,7 @@ function retainedDeleter(
 
 async function deleteAll(deleter: Deleter): Promise<number> {
   let deleted = 0;
-  for (let from: string | undefined = ''; from !== undefined; ) {
+  for (let from: string | undefined = ''; from !== undefined;) {
     const slice: Slice<unknown> = await deleter({ from, limit: SLICE_ITEMS_MAX });
     deleted += slice.items.length;
     from = slice.next;

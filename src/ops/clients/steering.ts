@@ -26,7 +26,7 @@ export async function kickClients(
 ): Promise<Kicked> {
   const filter = { ...wanted, connected: true };
   let kicked = 0;
-  for (let from = wanted.connected === false ? undefined : ''; from !== undefined; ) {
+  for (let from = wanted.connected === false ? undefined : ''; from !== undefined;) {
     const { items, next }: Slice<Found> = await findClients(context, { from, limit: KICKED_AT_ONCE, filter });
     const clients = items.filter(({ clientId }) => !sparesBridges || !clientId.startsWith(BRIDGE_ID_PREFIX));
     if (clients.length > 0)

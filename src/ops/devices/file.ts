@@ -138,7 +138,7 @@ export class DeviceFile {
 
 /** Yields each block with the number of its section. @throws if the file is damaged or cut off. */
 function* blocksOf(file: Buffer): Iterable<[number, Buffer]> {
-  for (let at = 1, section = 0; ; ) {
+  for (let at = 1, section = 0; ;) {
     const end = at + 4 + file.readUInt32LE(at);
     const block = gunzipSync(file.subarray(at + 4, end));
     if (block.length > 0) yield [section, block];

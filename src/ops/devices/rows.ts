@@ -123,7 +123,7 @@ function joinLoaded(cursors: readonly Cursor[], visit: (key: string, summary: Su
 /** Yields the rows of a slice. */
 export function* rowsOf(slice: Buffer): Iterable<string> {
   const rows = slice.toString('latin1');
-  for (let at = 0; at < rows.length; ) {
+  for (let at = 0; at < rows.length;) {
     const end = connectionEnd(rows, keyEnd(rows, at) + SUMMARY_BYTES);
     yield rows.slice(at, end);
     at = end;

@@ -101,7 +101,7 @@ export function serveDevices(nodes: Nodes, threads: Threads, records: NodeRecord
 export async function readOpenRows(threads: Threads): Promise<Buffer[]> {
   const slices: Buffer[] = [];
   for (const thread of threads.mqtt)
-    for (let from: string | undefined = ''; from !== undefined; ) {
+    for (let from: string | undefined = ''; from !== undefined;) {
       const scan: RowScan = { prefix: '', from };
       const slice = await threads
         .request(thread, SCAN_CONNECTED, scan, THREAD_TIMEOUT_MS)

@@ -140,7 +140,7 @@ export class TenantMove {
     const replicas = this.to.statuses.view().stores.flatMap(({ alive, replicas }) => (alive ? replicas : []));
     const takesOwners = replicas.length > 0 && replicas.every(({ version }) => version >= OWNER_VERSION);
     const leaving = { ...this.plan, takesOwners };
-    for (let position: ExportPosition | undefined = EXPORT_START; position !== undefined; ) {
+    for (let position: ExportPosition | undefined = EXPORT_START; position !== undefined;) {
       const step = await readExport(this.from, { service, leaving }, position);
       if (step.kind === 'refused') throw new MoveStalled(INTERRUPTED);
       position = step.next;

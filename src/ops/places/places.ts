@@ -246,7 +246,7 @@ export class Places {
   // -- Requests to a group -------------------------------------------------------------------------------------
 
   private async *tenants(group: string, service: number): AsyncGenerator<string> {
-    for (let after: string | undefined = ''; after !== undefined; ) {
+    for (let after: string | undefined = ''; after !== undefined;) {
       const response = await this.request(group, { kind: STATE_REQUEST.TENANTS, service, after });
       const page: readonly string[] = response === undefined ? [] : readTenants(response);
       yield* page;

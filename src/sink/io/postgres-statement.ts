@@ -62,7 +62,7 @@ function endOfKeyword(text: string, from: number, keyword: string): number | und
 /** PostgreSQL's block comments nest. */
 function endOfSpace(text: string, from: number): number {
   let depth = 0;
-  for (let at = from; at < text.length; ) {
+  for (let at = from; at < text.length;) {
     const pair = text.slice(at, at + 2);
     if (pair === '/*' || (depth > 0 && pair === '*/')) {
       depth += pair === '/*' ? 1 : -1;

@@ -1,5 +1,5 @@
-import type { Piscina } from 'piscina';
 import type { Log } from '../../base/env.js';
+import type { Pool } from '../../base/io/pool.js';
 import type { BridgeSettings } from '../../config/bridges.js';
 import { shownUrl, type TestResult } from '../../contract/bridges.js';
 import type { Outcome, Write } from '../sink.js';
@@ -20,7 +20,7 @@ export interface SinkTask {
 /** A successful test has the server's `response`, and a successful decoding has `decoded`. */
 export type TaskOutcome = Outcome & { readonly response?: string; readonly decoded?: Decoded };
 
-export type SinkPool = Piscina<SinkTask, TaskOutcome>;
+export type SinkPool = Pool<SinkTask, TaskOutcome>;
 
 export interface TargetHandle {
   /** Takes over the batch's memory. It never rejects, and the outcomes come in order. */

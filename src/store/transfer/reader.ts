@@ -124,7 +124,7 @@ export class StoredState {
   *tenants(service: number): Generator<string> {
     const all = wholeService(service);
     const { start, end } = this.part?.span ?? all;
-    for (let from = start; compareKeys(from, end) < 0; ) {
+    for (let from = start; compareKeys(from, end) < 0;) {
       let tenant: string | undefined;
       this.engine.scan(from, end, key => {
         if (kindAt(key) > 0) tenant = tenantOf(key);
@@ -169,7 +169,7 @@ export class StoredState {
    * Yields copies of the entries in a span. It reads in pages, so no engine cursor stays open while the caller works.
    */
   private *entries(start: Uint8Array, end: Uint8Array): Generator<Entry> {
-    for (let from = start; ; ) {
+    for (let from = start; ;) {
       const page = this.page.reset();
       const hasTime = this.part?.clock && beginScanStep(this.part.clock);
       let isLast = true;

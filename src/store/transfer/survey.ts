@@ -176,7 +176,7 @@ export class Survey {
     this.reads.request({ kind: READ.TENANTS, span }, response => {
       if (response === undefined) return done(undefined);
       const tenants: string[] = [];
-      for (const names = new ByteReader(response.body); names.remaining > 0; ) tenants.push(names.text());
+      for (const names = new ByteReader(response.body); names.remaining > 0;) tenants.push(names.text());
       if (tenants.length > 0 || compareKeys(response.span.end, span.end) >= 0) done(tenants);
       else this.firstTenantsIn({ start: response.span.end, end: span.end }, done);
     });

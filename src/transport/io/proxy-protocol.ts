@@ -51,9 +51,7 @@ interface CompleteHeader {
 }
 
 export type ProxyHeader =
-  | { readonly kind: 'more' }
-  | { readonly kind: 'malformed'; readonly reason: string }
-  | CompleteHeader;
+  { readonly kind: 'more' } | { readonly kind: 'malformed'; readonly reason: string } | CompleteHeader;
 
 /** A trusted proxy's statement about a client. It replaces the certificate of the connection, which is the proxy's own. */
 export interface ProxiedTls {
@@ -158,7 +156,7 @@ function verifiedName(ssl: Buffer): string | undefined {
 
 /** Returns the value of the first TLV of a type, unless it is cut short. */
 function findTlv(tlvs: Buffer, type: number): Buffer | undefined {
-  for (let at = 0; at + TLV_HEAD_BYTES <= tlvs.length; ) {
+  for (let at = 0; at + TLV_HEAD_BYTES <= tlvs.length;) {
     const end = at + TLV_HEAD_BYTES + tlvs.readUInt16BE(at + 1);
     if (tlvs[at] === type && end <= tlvs.length) return tlvs.subarray(at + TLV_HEAD_BYTES, end);
     at = end;

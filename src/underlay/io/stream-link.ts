@@ -95,7 +95,7 @@ export class StreamLink {
       this.isOpen = true;
       this.progressMs = performance.now();
     });
-    socket.on('data', chunk => this.read(chunk));
+    socket.on('data', (chunk: Buffer) => this.read(chunk));
     // 'close' follows each error.
     socket.on('error', () => {});
     socket.on('end', () => this.close());

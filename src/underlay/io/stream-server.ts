@@ -160,7 +160,7 @@ export class StreamServer {
 
   private attach(inbound: Inbound, socket: Socket): void {
     socket.setNoDelay(true);
-    socket.on('data', chunk => this.receive(inbound, socket, chunk));
+    socket.on('data', (chunk: Buffer) => this.receive(inbound, socket, chunk));
   }
 
   private receive(inbound: Inbound, socket: Socket, chunk: Buffer): void {

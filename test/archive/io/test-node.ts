@@ -46,7 +46,7 @@ export async function readArchive(
   } as const;
   const folder = archive.folderOf(query.tenant);
   const [messages, damaged, search] = [[] as ArchivedMessage[], [] as Gap[], new Search()];
-  for (let cursor: string | undefined; folder !== undefined; ) {
+  for (let cursor: string | undefined; folder !== undefined;) {
     const slice = await search.page(folder.files, { ...query, cursor }, damaged);
     messages.push(...messagesIn(slice.entries));
     cursor = slice.reached;

@@ -1,6 +1,6 @@
 /** Damages valid answers and tokens at random places, and checks that no damage widens what a client may do. */
 import { createHmac } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { readRules } from '../../../src/auth/chain/topic-rules.js';
 import { cases } from '../../seed.js';
@@ -94,7 +94,7 @@ async function expectNoWiderGrant(whole: Tree, login: (statements: Tree) => Retu
   const bounds = { tenant: 'acme', expiresAtMs: END * 1_000, forbidden: [] };
   expect(await login(whole)).toEqual({ ...bounds, isOpen: true });
   await fc.assert(
-    fc.asyncProperty(damaged(whole), async one => {
+    fc.property(damaged(whole), async one => {
       expect((await login(one)) ?? bounds).toMatchObject(bounds);
     }),
     { numRuns: cases(600) },

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { parseRule, ruleLine, typoWarning } from '../../../src/auth/chain/rule-lines.js';
 
@@ -12,11 +12,11 @@ it.each([
   expect(parseRule(line)).toEqual({ permission: 'deny', action: 'publish', ...rule });
 });
 
-it('reads every stored rule back from its line unchanged', () => {
+it('reads every stored rule back from its line unchanged', async () => {
   const unit = fc.constantFrom('qos=1 ', 'retain=true ', ' ', '\r', '\n', '"', '" "', '\\', 'a/#');
   const topic = fc.string({ unit, minLength: 1, maxLength: 4 });
   const fields = { topic, qos: fc.constant([0, 1]), retain: fc.boolean() };
-  fc.assert(
+  await fc.assert(
     fc.property(fc.record(fields, { requiredKeys: ['topic'] }), drawn => {
       const rule = { permission: 'allow', action: 'all', ...drawn } as const;
       expect(

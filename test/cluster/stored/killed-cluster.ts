@@ -55,7 +55,7 @@ export async function expectFlow(broker: Broker, acknowledged: number): Promise<
   await client.publish(TOPIC, 'end', { qos: 1 });
   const reader = await connect(broker, READER);
   const numbers: number[] = [];
-  for (let text = ''; ([text] = await reader.receiveTexts(1))[0] !== 'end'; ) numbers.push(Number(text));
+  for (let text = ''; ([text] = await reader.receiveTexts(1))[0] !== 'end';) numbers.push(Number(text));
   expect(numbers.slice(0, acknowledged)).toEqual(Array.from({ length: acknowledged }, (_, at) => at));
   expect(numbers).toEqual([...new Set(numbers)].sort((one, other) => one - other));
 }

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { CounterBlock, QUEUED, SESSIONS } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
@@ -142,8 +142,8 @@ class Model {
 }
 
 describe('an inbox queue', () => {
-  it('behaves like an array across turns, reconnects and restarts', () => {
-    fc.assert(
+  it('behaves like an array across turns, reconnects and restarts', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), steps => {
         const model = new Model();
         for (const action of steps) model.run(action);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { NO_ACTION } from '../../../src/kv/balance/balancer.js';
 import { bootstrap } from '../../../src/kv/balance/bootstrap.js';
@@ -446,8 +446,8 @@ describe('all balancers together', () => {
     expect(model.ranges).toHaveLength(1);
   });
 
-  it('converge from any view to the wanted voters, with the whole key space covered', () => {
-    fc.assert(
+  it('converge from any view to the wanted voters, with the whole key space covered', async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 7 }),
         fc.array(fc.tuple(load, fc.array(fc.integer({ min: 1, max: 7 }), { minLength: 1, maxLength: 5 })), {

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { beforeEach, describe, expect, it } from 'vitest';
 import {
   DRAIN_MODES,
@@ -59,8 +59,8 @@ const answer: fc.Arbitrary<OrderResponse> = fc.oneof(
 );
 
 describe('orders and answers', () => {
-  it('are read as they were written', () => {
-    fc.assert(
+  it('are read as they were written', async () => {
+    await fc.assert(
       fc.property(order, answer, (one, other) => {
         expect(decodeOrder(encodeOrder(one))).toEqual(one);
         expect(decodeResponse(encodeResponse(other))).toEqual(other);
@@ -76,11 +76,11 @@ describe('orders and answers', () => {
     expect(decodeOrder(Buffer.from(bytes))).toEqual(one);
   });
 
-  it('decode to nothing if they are damaged or unknown', () => {
+  it('decode to nothing if they are damaged or unknown', async () => {
     const damaged = fc
       .tuple(fc.oneof(order.map(encodeOrder), answer.map(encodeResponse)), fc.nat(4000), fc.nat(255))
       .map(([bytes, at, byte]) => bytes.with(at % bytes.length, byte));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(damaged, fc.uint8Array()), bytes => {
         const one = decodeOrder(bytes);
         if (one !== undefined) expect(decodeOrder(encodeOrder(one))).toEqual(one);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
 import {
@@ -39,8 +39,8 @@ describe('the entry of rules', () => {
     expect(decodeOverrides(entry(value))).toBeUndefined();
   });
 
-  it('never throws', () => {
-    fc.assert(
+  it('never throws', async () => {
+    await fc.assert(
       fc.property(
         fc.oneof(
           fc.uint8Array(),

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { MEMBER, storesOf } from '../../../src/kv/balance/cluster-view.js';
 import { departure } from '../../../src/kv/balance/departure.js';
@@ -74,14 +74,14 @@ describe('ranges of sessions', () => {
     expect(model.ranges.map(({ members }) => members.length)).toEqual(Array(ranges).fill(Math.min(nodes, 3)));
   });
 
-  it('give no store more than 1.5 times its share, whichever clients are busy', () => {
+  it('give no store more than 1.5 times its share, whichever clients are busy', async () => {
     const shape = fc.record({
       nodes: fc.constantFrom(5, 6, 7, 9),
       zones: fc.constantFrom(0, 3),
       busyFrom: fc.constantFrom(0, 1000, 2000, 3000),
       error: fc.double({ min: -0.04, max: 0.04, noNaN: true }),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(shape, one => {
         fc.pre(one.zones === 0 || one.nodes % 3 === 0);
         const model = cluster(one);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   decodeReplica,
@@ -77,8 +77,8 @@ function damaged<T>(values: fc.Arbitrary<T>, encode: (value: T) => Uint8Array): 
 }
 
 describe('statuses', () => {
-  it('tell a store without broken links from one that does not watch its links', () => {
-    fc.assert(
+  it('tell a store without broken links from one that does not watch its links', async () => {
+    await fc.assert(
       fc.property(
         store,
         fc.option(fc.array(id, { maxLength: 256 }), { nil: undefined }),
@@ -89,8 +89,8 @@ describe('statuses', () => {
     );
   });
 
-  it('are read as they were written, and fit an entry of the shared map', () => {
-    fc.assert(
+  it('are read as they were written, and fit an entry of the shared map', async () => {
+    await fc.assert(
       fc.property(replica, store, (one, other) => {
         const bytes = encodeReplica(one);
         expect(bytes.length).toBeLessThanOrEqual(STATUS_BYTES_MAX);
@@ -100,16 +100,16 @@ describe('statuses', () => {
     );
   });
 
-  it('keep none of the bytes that they were read from', () => {
-    const [one] = fc.sample(replica, 1);
+  it('keep none of the bytes that they were read from', async () => {
+    const [one] = await fc.sample(replica, { numRuns: 1 });
     const bytes = encodeReplica(one!);
     const read = decodeReplica(bytes);
     bytes.fill(0xff);
     expect(read).toEqual(one);
   });
 
-  it('that are damaged are refused or read as something well-formed, and never throw', () => {
-    fc.assert(
+  it('that are damaged are refused or read as something well-formed, and never throw', async () => {
+    await fc.assert(
       fc.property(damaged(replica, encodeReplica), damaged(store, encodeStore), (one, other) => {
         const read = decodeReplica(one);
         if (read !== undefined) expect(decodeReplica(encodeReplica(read))).toEqual(read);
@@ -145,8 +145,8 @@ describe('statuses', () => {
     expect(decodeStore(builder.asUint8Array())).toEqual(read);
   });
 
-  it('have keys that name store and range', () => {
-    fc.assert(
+  it('have keys that name store and range', async () => {
+    await fc.assert(
       fc.property(id, id, (one, range) => {
         expect(statusKey(storeKey(one))).toEqual({ store: one, range: 0 });
         expect(statusKey(replicaKey(one, range))).toEqual({ store: one, range });

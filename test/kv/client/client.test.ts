@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { type Attempt, CALL_KIND, KvClient, type NotDone } from '../../../src/kv/client/client.js';
 import { RangeCache, type RangeLocation } from '../../../src/kv/client/range-cache.js';
@@ -25,8 +25,7 @@ function location(more: Partial<RangeLocation> = {}): RangeLocation {
 }
 
 type Ending =
-  | { readonly kind: 'done'; readonly output: Uint8Array | undefined }
-  | { readonly kind: NotDone | 'unknown' };
+  { readonly kind: 'done'; readonly output: Uint8Array | undefined } | { readonly kind: NotDone | 'unknown' };
 
 class Fixture {
   nowMs = 0;
@@ -249,11 +248,11 @@ describe('the answers of a KvClient', () => {
    */
   const step = fc.record({ what: fc.nat(3), late: fc.boolean() });
 
-  it('are true: done was done once, not done never will be', () => {
-    fc.assert(
+  it('are true: done was done once, not done never will be', async () => {
+    await fc.assert(
       fc.property(
         fc.array(step, { maxLength: 40 }),
-        fc.infiniteStream(fc.nat(0xffff_ffff)),
+        fc.iterator(fc.nat(0xffff_ffff), { minLength: Infinity }),
         (steps, chance) => {
           const draw = chance[Symbol.iterator]();
           const fixture = new Fixture(() => draw.next().value!);

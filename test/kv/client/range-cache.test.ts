@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { CORRECTIONS_MAX, RangeCache, type RangeLocation } from '../../../src/kv/client/range-cache.js';
 import { cases } from '../../seed.js';
@@ -105,10 +105,10 @@ describe('RangeCache', () => {
     expect(route.find(key(name(CORRECTIONS_MAX)))?.range).toBe(CORRECTIONS_MAX + 1);
   });
 
-  it('gives each key to at most one range, and that to the newest there is, whatever the order of the news', () => {
+  it('gives each key to at most one range, and that to the newest there is, whatever the order of the news', async () => {
     const history = fc.array(fc.tuple(fc.boolean(), fc.nat(1000), fc.nat(25)), { maxLength: 12 });
-    fc.assert(
-      fc.property(history, fc.infiniteStream(fc.nat()), (steps, chance) => {
+    await fc.assert(
+      fc.property(history, fc.iterator(fc.nat(), { minLength: Infinity }), (steps, chance) => {
         let now: RangeLocation[] = [location(1, 'a', 'b')];
         const all: RangeLocation[] = [...now];
         let ids = 1;

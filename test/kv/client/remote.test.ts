@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { storeHandlers } from '../../../perf/kv-handlers.js';
 import { VarintReader, VarintWriter } from '../../../src/base/varint.js';
@@ -52,8 +52,8 @@ const answer: fc.Arbitrary<AttemptResponse> = fc.record({
 });
 
 describe('attempts and answers', () => {
-  it('are read as they were written', () => {
-    fc.assert(
+  it('are read as they were written', async () => {
+    await fc.assert(
       fc.property(fc.array(attempt), fc.array(answer), (attempts, answers) => {
         const writer = new VarintWriter(16);
         for (const one of attempts) writeAttempt(writer, one);
@@ -69,8 +69,8 @@ describe('attempts and answers', () => {
     );
   });
 
-  it('are refused or well-formed after damage to a batch of attempts', () => {
-    checkDamaged(
+  it('are refused or well-formed after damage to a batch of attempts', async () => {
+    await checkDamaged(
       attempt,
       writeAttempt,
       reader => readAttempt(reader, 77),
@@ -82,8 +82,8 @@ describe('attempts and answers', () => {
     );
   });
 
-  it('are refused or well-formed after damage to a batch of answers', () => {
-    checkDamaged(answer, writeResponse, readResponse, ({ outcome, locations }) => {
+  it('are refused or well-formed after damage to a batch of answers', async () => {
+    await checkDamaged(answer, writeResponse, readResponse, ({ outcome, locations }) => {
       expect(outcome).toBeLessThanOrEqual(OUTCOME.FORGOTTEN);
       for (const { boundary } of locations) expect(Buffer.compare(boundary.start, boundary.end)).toBe(-1);
     });
@@ -94,14 +94,14 @@ describe('attempts and answers', () => {
  * Cuts or changes batches of values, and reads them. Each read must either mark the reader as broken, or return a
  * well-formed value that is no larger than the bytes from which it was read.
  */
-function checkDamaged<T>(
+async function checkDamaged<T>(
   value: fc.Arbitrary<T>,
   write: (writer: VarintWriter, value: T) => void,
   read: (reader: VarintReader) => T | undefined,
   expectWellFormed: (value: T) => void,
-): void {
+): Promise<void> {
   const changes = fc.array(fc.tuple(fc.nat(2000), fc.nat(255)), { maxLength: 4 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(value, { minLength: 1 }), changes, fc.nat(2000), (values, changed, length) => {
       const writer = new VarintWriter(16);
       for (const one of values) write(writer, one);
@@ -335,9 +335,9 @@ describe('steer', () => {
     expect(answers).toEqual(['heard split', 'server-not-found', 'aborted']);
   });
 
-  it('reads no order out of noise', () => {
+  it('reads no order out of noise', async () => {
     const { request } = kvService.methods.steer;
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), bytes => {
         const read = request.decode(bytes);
         if (read === undefined) return;

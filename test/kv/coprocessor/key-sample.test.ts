@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { NO_BYTES } from '../../../src/base/bytes.js';
 import {
@@ -101,10 +101,10 @@ function expectFair(sampled: Sampled, { bytes, splitKey }: RangeHints): void {
 }
 
 describe('a sample of keys', () => {
-  it('is exact while there are few keys', () => {
+  it('is exact while there are few keys', async () => {
     const key = fc.string({ minLength: 1, maxLength: 4, unit: fc.constantFrom('a', 'b', 'c') });
     const step = fc.tuple(fc.boolean(), key, fc.nat(50));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 100 }), steps => {
         const sampled = new Sampled();
         for (const [isPut, name, bytes] of steps) {

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it, vi } from 'vitest';
 import { SeenIds } from '../../../src/kv/coprocessor/seen-ids.js';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
@@ -7,7 +7,7 @@ import { cases } from '../../seed.js';
 
 const NOTE = new Uint8Array(0);
 
-it('a replica that has just started forgets the same ids as one that has run all the time', () => {
+it('a replica that has just started forgets the same ids as one that has run all the time', async () => {
   const times = fc.array(
     fc.integer({ min: 0, max: 30 }).map(minutes => minutes * 60_000),
     { maxLength: 40 },
@@ -20,7 +20,7 @@ it('a replica that has just started forgets the same ids as one that has run all
     }
     return all.map((_, at) => seenIds.get(at + 1, engine) !== undefined);
   };
-  fc.assert(
+  await fc.assert(
     fc.property(times, all => void expect(knownAfter(all, false)).toEqual(knownAfter(all, true))),
     { numRuns: cases(200) },
   );

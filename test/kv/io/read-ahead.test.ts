@@ -72,7 +72,7 @@ describe.skipIf(lacks(hasDisk ? undefined : 'it needs Linux, and TMPDIR on a dis
     /** Scans in short steps, as a backup does. */
     function scanAll(reader: KvReader): void {
       let [from, count] = [START, 0];
-      for (let before = -1; count > before; ) {
+      for (let before = -1; count > before;) {
         before = count;
         reader.scan(from, END, key => {
           from = Buffer.concat([key], key.length + 1);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   decodeMapResponse,
@@ -145,7 +145,7 @@ describe('a map range', () => {
     expect(revisions.map(answer => 'revision' in answer && answer.revision)).toEqual([2, 3, 4, 5]);
   });
 
-  it('answers bytes that are no command with a status, and changes nothing', () => {
+  it('answers bytes that are no command with a status, and changes nothing', async () => {
     const range = new OneRange(7);
     put(range, 'a');
     const before = [...Object.entries(range.counted()), range.coprocessor.revision];
@@ -163,7 +163,7 @@ describe('a map range', () => {
       })
       // A command that is one all the same is not what is tested.
       .filter(bytes => !['put', 'deleted'].includes(new OneRange(1).mutate(bytes).kind));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(fc.uint8Array({ maxLength: 40 }), cut), bytes => {
         const refused = ['malformed', 'unsupported', 'outside', 'conflict', 'full'];
         expect(refused).toContain(range.mutate(bytes).kind);
@@ -174,8 +174,8 @@ describe('a map range', () => {
     );
   });
 
-  it('has a decoder for answers that accepts any bytes', () => {
-    fc.assert(
+  it('has a decoder for answers that accepts any bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 60 }), fc.boolean(), (bytes, isOurs) => {
         const answer = decodeMapResponse(isOurs ? Uint8Array.of(1, MAP_STATUS.LISTED, ...bytes) : bytes);
         const taken = new MapListing().take(bytes);
@@ -252,8 +252,8 @@ const STEP = fc.oneof(
 );
 
 describe('a map whose ranges are split and merged', () => {
-  it('matches its model, with unique revisions and correct counts', () => {
-    fc.assert(
+  it('matches its model, with unique revisions and correct counts', async () => {
+    await fc.assert(
       fc.property(fc.array(STEP, { maxLength: 80 }), steps => {
         const model = new Model();
         const limits = { entriesMax: 12, bytesMax: 1500 };

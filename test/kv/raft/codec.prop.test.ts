@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { VarintReader, VarintWriter } from '../../../src/base/varint.js';
 import { decodeMessage, encodeMessage } from '../../../src/kv/raft/codec.js';
@@ -90,8 +90,8 @@ function bytesOf(one: Message): Uint8Array {
 }
 
 describe('messages as bytes', () => {
-  it('come back as they were, also from the middle of a frame', () => {
-    fc.assert(
+  it('come back as they were, also from the middle of a frame', async () => {
+    await fc.assert(
       fc.property(message, fc.uint8Array({ maxLength: 5 }), (one, around) => {
         const bytes = bytesOf(one);
         expect(decodeMessage(bytes)).toEqual(one);
@@ -102,8 +102,8 @@ describe('messages as bytes', () => {
     );
   });
 
-  it('are all or nothing', () => {
-    fc.assert(
+  it('are all or nothing', async () => {
+    await fc.assert(
       fc.property(message, fc.nat(), (one, at) => {
         const bytes = bytesOf(one);
         expect(decodeMessage(bytes.subarray(0, at % bytes.length))).toBeUndefined();
@@ -113,7 +113,7 @@ describe('messages as bytes', () => {
     );
   });
 
-  it('that are hostile give nothing, or something that could have been sent', () => {
+  it('that are hostile give nothing, or something that could have been sent', async () => {
     const mangled = fc
       .tuple(message, fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 4 }))
       .map(([one, changes]) => {
@@ -121,7 +121,7 @@ describe('messages as bytes', () => {
         for (const [at, value] of changes) bytes[at % bytes.length] = value;
         return bytes;
       });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(mangled, fc.uint8Array({ maxLength: 200 })), bytes => {
         const read = decodeMessage(bytes);
         if (read === undefined) return;
@@ -146,8 +146,8 @@ describe('messages as bytes', () => {
 });
 
 describe('configurations', () => {
-  it('come back as they were', () => {
-    fc.assert(
+  it('come back as they were', async () => {
+    await fc.assert(
       fc.property(configuration, one => {
         expect(decodeConfiguration(encodeConfiguration(one))).toEqual(one);
       }),
@@ -156,7 +156,7 @@ describe('configurations', () => {
     expect(decodeConfiguration(encodeConfiguration(nobody))).toEqual(nobody);
   });
 
-  it('that are malformed decode to nothing', () => {
+  it('that are malformed decode to nothing', async () => {
     const refused = [
       [[1, 1], [], []],
       [[1, 2], [], [2]],
@@ -164,7 +164,7 @@ describe('configurations', () => {
       [[], [], [3]],
     ].map(([voters, outgoing, learners]) => ({ voters, outgoing, learners }) as unknown as Configuration);
     for (const one of refused) expect(decodeConfiguration(encodeConfiguration(one))).toBeUndefined();
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), bytes => {
         const read = decodeConfiguration(bytes);
         if (read) expect(decodeConfiguration(encodeConfiguration(read))).toEqual(read);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { encodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
 import { RaftLog } from '../../../src/kv/raft/log.js';
@@ -141,8 +141,8 @@ class Pair {
 }
 
 describe('RaftLog', () => {
-  it('is what a plain list would be, through truncation, trimming, compaction and restarts', () => {
-    fc.assert(
+  it('is what a plain list would be, through truncation, trimming, compaction and restarts', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 40 }), steps => {
         const pair = new Pair();
         for (const one of steps) {
@@ -154,13 +154,13 @@ describe('RaftLog', () => {
     );
   });
 
-  it('finds in its hint the last entry that can agree', () => {
+  it('finds in its hint the last entry that can agree', async () => {
     // Each term's leader goes on from the beginning of some log.
     const histories = fc.array(fc.record({ of: fc.nat(), keep: part, add: fc.integer({ min: 1, max: 4 }) }), {
       minLength: 2,
       maxLength: 8,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(histories, part, part, (leaders, cut, cutOther) => {
         const logs: number[][] = [[0]];
         for (const [i, { of, keep, add }] of leaders.entries()) {

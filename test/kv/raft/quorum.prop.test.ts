@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { ReplicaId } from '../../../src/kv/raft/configuration.js';
 import { majorityReached, quorumReached, tally } from '../../../src/kv/raft/quorum.js';
@@ -18,8 +18,8 @@ function naiveMajority(voters: readonly ReplicaId[], reached: (id: ReplicaId) =>
 }
 
 describe('majorityReached', () => {
-  it('is the largest value that more than half have reached', () => {
-    fc.assert(
+  it('is the largest value that more than half have reached', async () => {
+    await fc.assert(
       fc.property(ids, values, (voters, all) => {
         const reached = (id: ReplicaId) => all[id]!;
         expect(majorityReached(voters, reached)).toBe(naiveMajority(voters, reached));
@@ -41,8 +41,8 @@ describe('majorityReached', () => {
 });
 
 describe('quorumReached', () => {
-  it('needs both sets of a joint configuration', () => {
-    fc.assert(
+  it('needs both sets of a joint configuration', async () => {
+    await fc.assert(
       fc.property(someone, ids, values, (voters, outgoing, all) => {
         const reached = (id: ReplicaId) => all[id]!;
         const both = Math.min(naiveMajority(voters, reached), naiveMajority(outgoing, reached));
@@ -52,8 +52,8 @@ describe('quorumReached', () => {
     );
   });
 
-  it('of one configuration and of the next overlap', () => {
-    fc.assert(
+  it('of one configuration and of the next overlap', async () => {
+    await fc.assert(
       fc.property(someone, someone, values, values, (before, after, seen, voted) => {
         const joint = { voters: after, outgoing: before, learners: [] };
         const reachedOne = quorumReached(joint, id => (seen[id]! > 6 ? 1 : 0)) === 1;
@@ -74,8 +74,8 @@ describe('quorumReached', () => {
 describe('tally', () => {
   const votes = fc.array(fc.option(fc.boolean(), { nil: undefined }), { minLength: 10, maxLength: 10 });
 
-  it('is won when a majority of each set granted, lost when that cannot come any more', () => {
-    fc.assert(
+  it('is won when a majority of each set granted, lost when that cannot come any more', async () => {
+    await fc.assert(
       fc.property(someone, ids, votes, (voters, outgoing, cast) => {
         const given = new Map(
           [...cast.entries()].filter((vote): vote is [number, boolean] => vote[1] !== undefined),

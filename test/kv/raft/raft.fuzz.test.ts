@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { encodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
 import { MESSAGE, type Message } from '../../../src/kv/raft/message.js';
@@ -165,8 +165,8 @@ class Target {
 }
 
 describe('one replica among liars', () => {
-  it('breaks nothing of its own: terms and commits go forward, and it starts again from its disk', () => {
-    fc.assert(
+  it('breaks nothing of its own: terms and commits go forward, and it starts again from its disk', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.array(call, { maxLength: 3 }), { maxLength: 40 }), turns => {
         const target = new Target();
         let term = 0;

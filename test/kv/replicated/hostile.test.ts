@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { VarintWriter } from '../../../src/base/varint.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
@@ -18,7 +18,7 @@ function frame(cluster: Cluster, from: number, to: number, kind: number, body: U
 }
 
 describe('forged frames', () => {
-  it('change nothing, whatever is in them', () => {
+  it('change nothing, whatever is in them', async () => {
     const cluster = new Cluster();
     cluster.found(RANGE);
     cluster.put(RANGE, 'a', '1');
@@ -31,7 +31,7 @@ describe('forged frames', () => {
     cluster.run(1000);
     const from = cluster.hosts[1]!.store.id;
     const { store } = cluster.hosts[0]!;
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.nat(),
         fc.nat(),
@@ -53,14 +53,14 @@ describe('forged frames', () => {
     for (const host of cluster.hosts) expect(cluster.held(host)).toEqual(['a=2']);
   });
 
-  it('install no snapshot, even with valid checksums', () => {
+  it('install no snapshot, even with valid checksums', async () => {
     const cluster = new Cluster();
     cluster.found(RANGE);
     cluster.put(RANGE, 'a', '1');
     const index = cluster.hosts.findIndex(host => host !== cluster.leaderOf(RANGE));
     const { store } = cluster.hosts[index]!;
     const other = cluster.hosts.findIndex((_, at) => at !== index);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), fc.nat(2), fc.nat(3), (bytes, number, part) => {
         const chunk = { from: other + 1, to: index + 1, transfer: 7, number, part, bytes };
         const body = encodeChunk(new VarintWriter(256), chunk);

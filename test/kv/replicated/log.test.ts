@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import type { Configuration } from '../../../src/kv/raft/configuration.js';
@@ -196,14 +196,14 @@ describe('a log', () => {
     expect(engine.count).toBe(2);
   });
 
-  it('behaves like a list, and reopens as it was closed', () => {
+  it('behaves like a list, and reopens as it was closed', async () => {
     const step = fc.oneof(
       fc.record({ kind: fc.constant('append'), back: fc.nat(6), count: fc.integer({ min: 1, max: 9 }) }),
       fc.record({ kind: fc.constant('apply'), back: fc.nat(6), count: fc.nat(9) }),
       fc.record({ kind: fc.constant('compact'), back: fc.nat(6), count: fc.nat(4) }),
       fc.record({ kind: fc.constant('reopen'), back: fc.nat(0), count: fc.nat(0) }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 40 }), steps => {
         const engine = new MemoryEngine();
         const limits = { tailBytesMax: 150, batchBytesMax: 150, batchEntriesMax: 4, headersMax: 2 };

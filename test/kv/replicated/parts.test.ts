@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { ShoalError } from '../../../src/base/errors.js';
@@ -30,9 +30,9 @@ function write(engine: MemoryEngine, work: () => void): void {
 }
 
 describe('applied sequence numbers', () => {
-  it('are known exactly in any order, also after reopening and merging', () => {
+  it('are known exactly in any order, also after reopening and merging', async () => {
     const step = fc.tuple(fc.integer({ min: 1, max: 3 }), fc.integer({ min: 1, max: 60 }), fc.boolean());
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 120 }), steps => {
         const engine = new MemoryEngine();
         const halves = [new ProposalDedup(4), new ProposalDedup(5)];
@@ -114,13 +114,13 @@ describe('applied sequence numbers', () => {
     }
   });
 
-  it('are distinguished for a proposer that reports its lowest unanswered number, in any order', () => {
+  it('are distinguished for a proposer that reports its lowest unanswered number, in any order', async () => {
     const call = fc.record({
       wait: fc.nat(20),
       tries: fc.array(fc.nat(30), { maxLength: 3 }),
       half: fc.boolean(),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(call, { maxLength: 100 }), calls => {
         const engine = new MemoryEngine();
         const halves = [new ProposalDedup(4), new ProposalDedup(5)];

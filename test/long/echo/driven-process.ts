@@ -15,9 +15,7 @@ export type CommandTable<C> = {
 
 /** A line of the process's output: it is ready, it reports an event, or it answers a command. */
 export type Line<Event = unknown> =
-  | { readonly ready: true }
-  | { readonly event: Event }
-  | { readonly answer: number; readonly value: unknown };
+  { readonly ready: true } | { readonly event: Event } | { readonly answer: number; readonly value: unknown };
 
 export abstract class DrivenProcess<Settings extends { readonly name: string }, C extends CommandTable<C>> {
   readonly name: string;

@@ -30,7 +30,7 @@ export class Site {
   /** Returns the payloads on all pages of a list of messages. `path` ends with `?` or `&`. */
   async payloads(path: string): Promise<string[]> {
     const all: string[] = [];
-    for (let next = ''; ; ) {
+    for (let next = ''; ;) {
       const { items, cursor } = await this.ask(`GET ${path}limit=1000${next}`);
       for (const { payloadBase64 } of items) all.push(Buffer.from(payloadBase64, 'base64').toString());
       if (cursor === undefined) return all;

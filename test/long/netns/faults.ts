@@ -23,7 +23,7 @@ export async function causeFaults(
   let faults = 0;
   do {
     const repair = await strike(cluster, random);
-    for (let leftMs = random.between(0, FAULT_MS_MAX); leftMs > 0; ) {
+    for (let leftMs = random.between(0, FAULT_MS_MAX); leftMs > 0;) {
       const connectedMs = random.between(0, CONNECTED_MS_MAX);
       await sleep(connectedMs);
       leftMs -= connectedMs;

@@ -60,7 +60,7 @@ class CachedFile {
     const image = Buffer.concat([this.durable], sizeWith(this.durable, kept));
     for (const { at, bytes } of kept) {
       const isTorn = random.chance(tornShare);
-      for (let from = 0; from < bytes.length; ) {
+      for (let from = 0; from < bytes.length;) {
         const to = from + SECTOR_BYTES - ((at + from) % SECTOR_BYTES);
         if (!isTorn || random.chance(0.5)) image.set(bytes.subarray(from, to), at + from);
         from = to;

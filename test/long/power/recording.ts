@@ -63,7 +63,7 @@ export class Recording {
 
   events(): DiskEvent[] {
     const events: DiskEvent[] = [];
-    for (const reader = new ByteReader(readFileSync(this.env.RECORDER_TRACE)); reader.remaining > 0; )
+    for (const reader = new ByteReader(readFileSync(this.env.RECORDER_TRACE)); reader.remaining > 0;)
       events.push({
         kind: KINDS[reader.u32()]!,
         at: reader.u32(),

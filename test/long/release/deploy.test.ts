@@ -133,7 +133,7 @@ it('the image is built by its commands, with the licences and without the secret
   }
   for (const [, from] of fromCheckout(image)) run(directory, `cd checkout && cp ${from} ../image`);
   expect(readdirSync(join(directory, 'build'))).not.toContain('cluster.key');
-  expect(readdirSync(join(directory, 'image')).sort()).toEqual(['LICENSE', 'notices.txt']);
+  expect(readdirSync(join(directory, 'image')).sort()).toEqual(['LICENSE']);
   const needed = fromCheckout(building + image).flatMap(([, from]) => from!.split(' '));
   const patterns = deployed('Dockerfile.dockerignore').match(/^[^#\n].*/gm);
   expect(patterns).toEqual(['*', ...needed.map(name => `!${name}`)]);

@@ -111,7 +111,7 @@ export class Kafka implements SinkTarget {
     try {
       const { id: topicId, partitions } = (await consumer.metadata({ topics: [topic] })).topics.get(topic)!;
       for (let partition = 0; partition < PARTITIONS; partition++)
-        for (let fetchOffset = 0n, end = 1n; fetchOffset < end; ) {
+        for (let fetchOffset = 0n, end = 1n; fetchOffset < end;) {
           const wanted = {
             partition,
             fetchOffset,

@@ -116,7 +116,7 @@ export class LoadClient {
 
   private onData(bytes: Buffer): void {
     const answers: number[] = [];
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       if (this.bodyAt === 0) this.readHeader(bytes[at++]!);
       else {
         const count = Math.min(bytes.length - at, this.bodyAt + this.bodyBytes - this.seen);

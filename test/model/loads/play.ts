@@ -147,7 +147,7 @@ class Play {
     const { payloadBytes, qos, retain, transport, topics, messages, publishers } = this.load;
     const windowBytes = transport.startsWith('ws') ? WINDOW_BYTES.webSocket : WINDOW_BYTES.stream;
     const window = Math.min(WINDOW_MESSAGES, Math.floor(windowBytes / payloadBytes));
-    for (let number = index; number < topics * messages; ) {
+    for (let number = index; number < topics * messages;) {
       const answers: Promise<boolean>[] = [];
       for (; number < topics * messages && answers.length < window; number += publishers) {
         answers.push(

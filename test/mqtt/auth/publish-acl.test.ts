@@ -1,6 +1,6 @@
 /** A session decides on many similar topics with one filter. That must never allow a topic that its rules deny. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { AclAuthorizer } from '../../../src/auth/acl.js';
 import { parseAcl } from '../../../src/auth/acl-file.js';
@@ -69,7 +69,7 @@ function authorizerOf({ lines, own, common, deniesUnmatched, sources }) {
   return chain.length === 0 ? file : new RightsChain(chain, false);
 }
 
-it('a session allows exactly the topics that its authorizer allows', () => {
+it('a session allows exactly the topics that its authorizer allows', async () => {
   let filters = 0;
   const agrees = fc.property(
     world,
@@ -92,7 +92,7 @@ it('a session allows exactly the topics that its authorizer allows', () => {
       if (acl.filter !== null) filters++;
     },
   );
-  fc.assert(agrees, { numRuns: cases(1500) });
+  await fc.assert(agrees, { numRuns: cases(1500) });
   expect(filters).toBeGreaterThan(cases(1500) / 10);
 });
 

@@ -1,5 +1,5 @@
 import { Worker } from 'node:worker_threads';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { Admission, admissionMemory, releaseThreadSlots } from '../../../src/mqtt/connection/admission.js';
 import { SLOT, type Slot } from '../../../src/transport/transport.js';
@@ -15,9 +15,9 @@ function threads(count: number, limits: { connectionsMax?: number; connectRatePe
 }
 
 describe('slots', () => {
-  it('are counted for all threads together (property)', () => {
+  it('are counted for all threads together (property)', async () => {
     const step = fc.record({ thread: fc.nat(2), takes: fc.boolean() });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.integer({ min: 1, max: 8 }), fc.array(step, { maxLength: 80 }), (most, steps) => {
         const { each } = threads(3, { connectionsMax: most });
         const held: Slot[][] = [[], [], []];

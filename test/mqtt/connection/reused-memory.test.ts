@@ -1,6 +1,6 @@
 /** The harness overwrites all receive memory that is free after each turn, and `FakeSocket` checks pending writes. */
 import { createHash } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import { permitAll } from '../../../src/plugin/plugin.js';
@@ -54,7 +54,7 @@ describe('messages that arrive in parts', () => {
   it('stay intact in queues, groups, stores, slow sockets and before a plugin', {
     tags: 'long',
   }, async () => {
-    const property = fc.asyncProperty(lengths, reads, fc.boolean(), async (lengths, reads, isAsked) => {
+    const property = fc.property(lengths, reads, fc.boolean(), async (lengths, reads, isAsked) => {
       const decide = (_: unknown, action: string) => action !== 'publish' || Promise.resolve(true);
       const observed: string[] = [];
       const broker = new Broker({

@@ -1,16 +1,16 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AWAITING, InflightOut } from '../../../src/mqtt/delivery/inflight-out.js';
 import { cases } from '../../seed.js';
 
 describe('InflightOut', () => {
-  it('behaves as a map does (property)', () => {
+  it('behaves as a map does (property)', async () => {
     const step = fc.record({
       act: fc.constantFrom('take', 'next', 'advance', 'release'),
       id: fc.oneof(fc.integer({ min: 1, max: 65_535 }), fc.integer({ min: 1, max: 20 })),
       state: fc.integer({ min: 1, max: 4 }),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 200 }), steps => {
         const window = new InflightOut();
         const model = new Map<number, number>();

@@ -1,6 +1,6 @@
 /** Checks that a stored message which is sent straight from its push equals one that has waited in the thread. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it, vi } from 'vitest';
 import { cases } from '../../seed.js';
 import { Broker } from '../harness.js';
@@ -44,8 +44,8 @@ function play(all, { version, id, rap, limits }, waits: boolean) {
   return result;
 }
 
-it('a message gives the same packet and the same counts on both ways', () => {
-  fc.assert(
+it('a message gives the same packet and the same counts on both ways', async () => {
+  await fc.assert(
     fc.property(messages, receivers, (all, receiver) => {
       expect(play(all, receiver, false)).toEqual(play(all, receiver, true));
     }),

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
@@ -204,13 +204,13 @@ describe('an ordered group', () => {
 });
 
 describe('no message of a shared group is lost or doubled', () => {
-  it('while members come and go (property)', () => {
+  it('while members come and go (property)', async () => {
     const step = fc.record({
       act: fc.constantFrom('publish', 'publish', 'publish', 'join', 'leave'),
       at: fc.nat(5),
       turns: fc.array(fc.nat(5), { maxLength: 20 }),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 40 }), steps => {
         open({ shards: 3, pollFramesMax: 1 });
         const anchor = broker.connect({ shard: 1 });

@@ -1,6 +1,6 @@
 /** Checks that packets that are passed on as a batch have the same effects as when each arrives alone. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { expect, it, vi } from 'vitest';
 import { RecordView } from '../../../src/archive/record.js';
@@ -98,7 +98,7 @@ const tight = fc.constantFrom(
   { inflightOutboundMax: 2, queueMessagesMax: 1 },
 );
 
-it('clients and counters cannot tell a batch from single packets', { tags: 'slow' }, () => {
+it('clients and counters cannot tell a batch from single packets', { tags: 'slow' }, async () => {
   const versions = fc.constantFrom<4 | 5>(4, 5);
   const same = fc.property(versions, fc.array(batch), tight, fc.nat(), (version, batches, limits, cut) => {
     const packets = batches.flatMap(({ topic, qos, sizes, more }) =>
@@ -109,7 +109,7 @@ it('clients and counters cannot tell a batch from single packets', { tags: 'slow
     const together = effectsOf(version, [all.subarray(0, at), all.subarray(at)], limits);
     expect(together).toEqual({ ...effectsOf(version, packets, limits), errors: [] });
   });
-  fc.assert(same, { numRuns: cases(5) });
+  await fc.assert(same, { numRuns: cases(5) });
 });
 
 it('a client with two copies of each message gets them in the order of the messages', () => {
@@ -317,7 +317,7 @@ it.each([0, 1] as const)('a batch of QoS %i stays one when the archive records e
   const sizes: number[] = [];
   recorder.filters = new Map([['default', ['all/#']]]);
   recorder.connect(({ buffer, ends }) => {
-    for (const view = new RecordView(Buffer.from(buffer!)); view.end < ends[0]!; )
+    for (const view = new RecordView(Buffer.from(buffer!)); view.end < ends[0]!;)
       sizes.push(view.read(view.end).payload.length);
   }, 1);
   dispatcher.recorder = recorder;

@@ -3,7 +3,7 @@
  * in the same order, each publisher the same answers, and each drop must be counted alike.
  */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { expect, it, vi } from 'vitest';
 import { DROP } from '../../../src/base/metrics.js';
@@ -195,7 +195,9 @@ const qosOf = packet => (packet[0] >> 1) & 3;
 /** Messages of QoS 0 do not wait for a window or a store, so their order relative to the others depends on timing. */
 const byQos = messages => messages.toSorted((one, other) => Math.sign(one.qos) - Math.sign(other.qos));
 
-it('clients cannot tell batches of mixed topics and properties from single packets', { tags: 'slow' }, () => {
+it('clients cannot tell batches of mixed topics and properties from single packets', {
+  tags: 'slow',
+}, async () => {
   const total = { mixed: 0, messages: 0 };
   const same = fc.property(world, fc.array(fc.nat(), { maxLength: 2 }), (drawn, cuts) => {
     // A member with a full queue drops what another member might have taken, so groups get room for all messages.
@@ -226,6 +228,6 @@ it('clients cannot tell batches of mixed topics and properties from single packe
     );
     expect(together).toEqual(single);
   });
-  fc.assert(same, { numRuns: cases(100) });
+  await fc.assert(same, { numRuns: cases(100) });
   expect(total.mixed / total.messages, 'the share of messages in mixed batches').toBeGreaterThan(0.2);
 });

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
 import { traceLine } from '../../../src/cli/tables/trace.js';
@@ -206,7 +206,7 @@ describe('a trace of a topic', () => {
     expect([shard.hooks.monitor, shard.drops.monitor, shard.io.sender.monitor]).toEqual([null, null, null]);
   });
 
-  it('matches as a subscription does', () => {
+  it('matches as a subscription does', async () => {
     const levels = (...names: string[]) =>
       fc.array(fc.constantFrom(...names), { minLength: 1, maxLength: 3 });
     const names = ['', 'a', 'ab', '$s'];
@@ -216,7 +216,7 @@ describe('a trace of a topic', () => {
       fc.boolean(),
       levels(...names),
     ] as const;
-    fc.assert(
+    await fc.assert(
       fc.property(...cases, (head, tail, isBare, topicLevels) => {
         const filter = isBare && tail.length > 0 ? '#' : [...head, ...tail].join('/');
         const topic = topicLevels.join('/');

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { Outbox } from '../../../src/mqtt/output/outbox.js';
 import { heldBytes } from '../../base/held-bytes.js';
@@ -232,7 +232,7 @@ describe('outbox', () => {
     expect(sink.text.indexOf('-ab-')).toBe(offset - 1);
   });
 
-  it('sends to each what was appended to it, in order and with its own ids, whatever they share (property)', () => {
+  it('sends to each what was appended to it, in order and with its own ids, whatever they share (property)', async () => {
     const append = fc.record({
       to: fc.oneof(fc.constant([0, 1, 2, 3]), fc.subarray([0, 1, 2, 3])),
       source: fc.constantFrom('own', 'received', 'encoded'),
@@ -278,6 +278,6 @@ describe('outbox', () => {
         expect(Buffer.concat(taken).equals(Buffer.concat(expected[at]!))).toBe(true);
       expect(sinks[3]!.given.every(({ length }) => length <= 16_000)).toBe(true);
     });
-    fc.assert(property, { numRuns: cases(30) });
+    await fc.assert(property, { numRuns: cases(30) });
   });
 });

@@ -1,6 +1,6 @@
 /** Checks that delayed messages are stored in batches, with the effects of single messages. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { expect, it } from 'vitest';
 import { DROP } from '../../../src/base/metrics.js';
@@ -78,7 +78,7 @@ it('only the messages beyond the limit are refused, and MQTT 3 gets no PUBACK fo
   expect(run(4)).toMatchObject({ requests: 1, effects: { isClosed: true, answers: { length: 2 } } });
 });
 
-it('nobody can tell a batch of delayed messages from single packets', { tags: 'slow' }, () => {
+it('nobody can tell a batch of delayed messages from single packets', { tags: 'slow' }, async () => {
   const sent = fc.record({
     topic: fc.oneof(
       { weight: 6, arbitrary: fc.constantFrom(...to('1/a', '1/b/c', '1/$own').map(({ topic }) => topic)) },
@@ -100,5 +100,5 @@ it('nobody can tell a batch of delayed messages from single packets', { tags: 's
   const same = fc.property(fc.constantFrom<4 | 5>(4, 5), limits, traffic, (...drawn) => {
     expect(effectsOf(...drawn, true).effects).toEqual(effectsOf(...drawn, false).effects);
   });
-  fc.assert(same, { numRuns: cases(15) });
+  await fc.assert(same, { numRuns: cases(15) });
 });

@@ -1,6 +1,6 @@
 /** Checks that a batch for persistent sessions is one request to the store, with the effects of single messages. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { expect, it, onTestFinished } from 'vitest';
 import { DROP } from '../../../src/base/metrics.js';
@@ -75,7 +75,7 @@ it("a batch beyond its tenant's quota is refused and counted message by message"
   expect(queued()).toEqual(['first']);
 });
 
-it('subscribers cannot tell a batch from single packets', { tags: 'slow' }, () => {
+it('subscribers cannot tell a batch from single packets', { tags: 'slow' }, async () => {
   const effectsOf = (version: 4 | 5, limits: BrokerOptions['limits'], isKept: boolean, chunks: Buffer[]) => {
     const { broker, publisher, send, answers, queued } = open(version, limits, isKept);
     publisher.subscribe('t/b', { qos: 1, nl: true });
@@ -114,5 +114,5 @@ it('subscribers cannot tell a batch from single packets', { tags: 'slow' }, () =
     const single = effectsOf(version, limit, isKept, packets);
     expect(effectsOf(version, limit, isKept, [Buffer.concat(packets)])).toEqual(single);
   });
-  fc.assert(same, { numRuns: cases(15) });
+  await fc.assert(same, { numRuns: cases(15) });
 });

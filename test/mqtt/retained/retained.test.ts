@@ -71,7 +71,7 @@ describe('retained messages', () => {
         const client = broker.connect({ expiry });
         client.subscribe('r/#', { qos: 2 });
         const received: string[] = [];
-        for (let idle = 0; idle < 3; ) {
+        for (let idle = 0; idle < 3;) {
           const packets = client.socket.packets.splice(0);
           idle = packets.length === 0 ? idle + 1 : 0;
           for (const { cmd, topic, retain, messageId } of packets) {

@@ -1,6 +1,6 @@
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, test } from 'vitest';
 import type { Router } from '../../../src/mqtt/routing/router.js';
 import { acceptAll, DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
@@ -247,7 +247,7 @@ test.each([
 ])(
   'with %s, a message goes to those who subscribe now (property)',
   { tags: 'long' },
-  (_, topicCacheBytesMax, keys) => {
+  async (_, topicCacheBytesMax, keys) => {
     const authenticate = ({ userName = '' }) => ({ kind: 'accept', tenant: userName, user: '' }) as const;
     const play = fc.property(STEPS, steps => {
       open({
@@ -300,6 +300,6 @@ test.each([
       }
       broker.close();
     });
-    fc.assert(play, { numRuns: cases(2) });
+    await fc.assert(play, { numRuns: cases(2) });
   },
 );

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
 import { cases } from '../../seed.js';
@@ -68,10 +68,10 @@ describe('routing', () => {
     }
   });
 
-  it('knows the topic of each message, however like the last one it is and however they come together', () => {
+  it('knows the topic of each message, however like the last one it is and however they come together', async () => {
     const topics = ['abc', 'abd', 'abcd', 'abce', 'abcdefgh', 'abcdefgi', 'bbcdefgh', 'a'];
     const reads = fc.array(fc.array(fc.constantFrom(...topics), { maxLength: 6 }), { maxLength: 6 });
-    fc.assert(
+    await fc.assert(
       fc.property(reads, fc.boolean(), (chunks, inOneTurn) => {
         open();
         const subscriber = broker.connect();
@@ -228,7 +228,7 @@ describe.each([false, true])('a PUBLISH sent after a SUBACK (in a cluster: %s)',
   const schedule = fc.array(fc.nat(5), { maxLength: 60 });
   const client = fc.record({ shard: fc.nat(2), expiry: fc.constantFrom(undefined, 100) });
 
-  it('reaches the subscriber, under any schedule of threads (property)', () => {
+  it('reaches the subscriber, under any schedule of threads (property)', async () => {
     const round = fc.record({
       subscriber: fc.nat(3),
       publisher: fc.nat(3),
@@ -239,7 +239,7 @@ describe.each([false, true])('a PUBLISH sent after a SUBACK (in a cluster: %s)',
       after: schedule,
       unsubscribes: fc.boolean(),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(client, { minLength: 4, maxLength: 4 }),
         fc.array(round, { maxLength: 6 }),
@@ -281,12 +281,12 @@ describe.each([false, true])('a PUBLISH sent after a SUBACK (in a cluster: %s)',
     );
   });
 
-  it('keeps the order of a publisher under changes of routes (property)', () => {
+  it('keeps the order of a publisher under changes of routes (property)', async () => {
     const act = fc.oneof(
       { weight: 3, arbitrary: fc.constant('publish') },
       { weight: 1, arbitrary: fc.constantFrom('subscribe', 'unsubscribe') },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(act, schedule), { maxLength: 25 }),
         fc.constantFrom(undefined, 100),

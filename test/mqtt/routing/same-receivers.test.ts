@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { matches } from '../../../src/topic/topic.js';
 import { cases } from '../../seed.js';
@@ -18,7 +18,7 @@ const subscription = fc.record({ filter, shard: fc.nat(1), expiry: fc.constantFr
 
 it.each([false, true])(
   'two names have the same receivers exactly if they match the same filters, in a cluster: %s',
-  isInCluster => {
+  async isInCluster => {
     const agrees = fc.property(
       fc.uniqueArray(subscription, { maxLength: 4, selector: one => one.filter }),
       fc.array(fc.array(name, { minLength: 2, maxLength: 6 }), { minLength: 20, maxLength: 20 }),
@@ -43,6 +43,6 @@ it.each([false, true])(
         broker.close();
       },
     );
-    fc.assert(agrees, { numRuns: cases(60) });
+    await fc.assert(agrees, { numRuns: cases(60) });
   },
 );

@@ -1,6 +1,6 @@
 /** Checks that requests go to the store that serves their keys, and that a publisher's messages stay in order. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it, onTestFinished } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
@@ -96,7 +96,7 @@ it('a message goes to the store that serves all its receivers, and otherwise to 
   expect(queued()).toEqual(['one', 'two', 'three']);
 });
 
-it("a publisher's messages keep their order while the reports change", () => {
+it("a publisher's messages keep their order while the reports change", async () => {
   const steps = fc.array(fc.constantFrom('publish', 'publish', 'serves', 'leaves', 'passes'), {
     minLength: 8,
     maxLength: 30,
@@ -112,7 +112,7 @@ it("a publisher's messages keep their order while the reports change", () => {
     passOn();
     expect(queued()).toEqual(sent);
   });
-  fc.assert(property, { numRuns: cases(20) });
+  await fc.assert(property, { numRuns: cases(20) });
 });
 
 it('later messages do not overtake a refused one that is still stored', () => {

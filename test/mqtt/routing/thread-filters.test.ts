@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { ROUTES, SHARD_HOPS } from '../../../src/base/metrics.js';
 import { REASON } from '../../../src/codec/codec.js';
@@ -34,10 +34,10 @@ it.each(['t/1', 't/+', '#'])('a subscription to %s needs no other thread', filte
 
 it('a message goes once to exactly the threads that subscribe, with any number of shapes (property)', {
   tags: ['long'],
-}, () => {
+}, async () => {
   const filter = fc.oneof(fc.nat(63).map(shaped), fc.constantFrom(DEEP, 'a/#', 'b/#'));
   const step = fc.record({ shard: fc.constantFrom(1, 2), filter, subscribes: fc.boolean() });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(0, 15, 40), fc.array(step, { maxLength: 12 }), (shapes, steps) => {
       open({ limits: { topicLevelsMax: 40 } });
       const clients = [0, 1, 2].map(shard => broker.connect({ shard }));
@@ -92,13 +92,13 @@ describe.each([false, true])('the thread of a persistent subscriber (in a cluste
     expect([stored.payloads(), hops()]).toEqual([['live'], 1]);
   });
 
-  it('gets every message that one of its subscribers needs (property)', () => {
+  it('gets every message that one of its subscribers needs (property)', async () => {
     const step = fc.record({
       client: fc.nat(2),
       filter: fc.constantFrom('t/1', 't/+'),
       qos: fc.constantFrom(0, 1, undefined),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 8 }), steps => {
         open({ isInCluster });
         const publisher = broker.connect();

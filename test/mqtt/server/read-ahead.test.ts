@@ -1,6 +1,6 @@
 /** A client whose connection is paused is still heard, whatever the reason for the pause. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
 import { PRESSURE } from '../../../src/base/memory-pressure.js';
@@ -124,7 +124,7 @@ describe.each(STALLING)('a client that waits for %s', (name, pause) => {
       readBytes: fc.constantFrom(1_001, 65_536),
       ending: fc.constantFrom('stays', 'closes', 'disconnects', 'falls silent'),
     });
-    const isHeard = fc.asyncProperty(inputs, async ({ version, sizes, readBytes, ending }) => {
+    const isHeard = fc.property(inputs, async ({ version, sizes, readBytes, ending }) => {
       const { watcher, device, connection, end } = open(pause, version);
       for (const command of ['a', 'b']) watcher.sendPublish('command', command, { qos: 1 });
       broker.pump();

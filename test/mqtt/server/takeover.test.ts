@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import { STORE_LOSS } from '../../../src/mqtt/peers/store-loss.js';
 import { type AuthDecision, acceptAll } from '../../../src/plugin/plugin.js';
@@ -283,13 +283,13 @@ describe.each(DECIDERS)(
 describe.each(DECIDERS)('one session, decided by $by', ({ isInCluster }) => {
   const open = opener(isInCluster);
 
-  it('has one connection at most, and loses nothing, under any schedule of threads (property)', () => {
+  it('has one connection at most, and loses nothing, under any schedule of threads (property)', async () => {
     const step = fc.record({
       act: fc.constantFrom('connect', 'connect', 'cut', 'publish', 'publish', 'read'),
       at: fc.nat(5),
       turns: fc.array(fc.nat(5), { maxLength: 25 }),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 30 }), steps => {
         open({ shards: 3, pollFramesMax: 1 });
         const first = broker.connect(SAME);

@@ -1,6 +1,6 @@
 /** Each wait that the broker imposes meets each end of a connection, and changes neither the messages nor the will. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import { PRESSURE } from '../../../src/base/memory-pressure.js';
@@ -206,7 +206,7 @@ it('every reason for a pause has a wait below', () => {
 
 describe.each(Object.entries(WAITS))('a client that waits for %s', SLOW, (name, wait) => {
   it.each(Object.entries(ENDS))('loses nothing by %s', async (endName, end) => {
-    const changesNothing = fc.asyncProperty(HISTORIES, async history => {
+    const changesNothing = fc.property(HISTORIES, async history => {
       const { version, messages, disconnects, readBytes } = history;
       const { broker, watcher, device, release } = open(wait, history);
       const packets: AnyPacket[] = messages.map(({ qos, retain }, n) => ({

@@ -1,5 +1,5 @@
 import { Worker } from 'node:worker_threads';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it, vi } from 'vitest';
 import { ByteReader } from '../../../src/base/bytes.js';
 import { ClientPresence, clientPresenceMemory } from '../../../src/contract/client-presence.js';
@@ -152,10 +152,10 @@ class Node {
   }
 
   settle(): void {
-    for (let isBusy = true; isBusy; ) {
+    for (let isBusy = true; isBusy;) {
       const { frames } = this;
       for (const shard of this.shards)
-        for (const peer of this.shards) for (this.tell(shard, peer); this.step(shard, peer); );
+        for (const peer of this.shards) for (this.tell(shard, peer); this.step(shard, peer););
       const ending = this.clients.filter(({ state }) => state === 'ending');
       for (const client of ending) this.release(client);
       isBusy = ending.length > 0 || this.frames > frames;
@@ -208,12 +208,12 @@ describe('the client ids of a standalone node', () => {
     expect([older.wasEvicted, node.clients[1]!.state]).toEqual([true, 'granted']);
   });
 
-  it('have one owner at a time, and the newest in the end, whatever the threads do (property)', () => {
+  it('have one owner at a time, and the newest in the end, whatever the threads do (property)', async () => {
     const acts = ['connect', 'race', 'step', 'step', 'step', 'step', 'release', 'restart', 'tell'] as const;
     const step = fc.tuple(fc.constantFrom(...acts), fc.nat(2), fc.nat(2));
     const shape = fc.constantFrom([0, 0, 0], [0, 1, 1], [0, 1, 2], [3, 8, 10]);
     const keys = fc.constantFrom(DISTINCT, COLLIDING);
-    fc.assert(
+    await fc.assert(
       fc.property(shape, keys, fc.array(step, { maxLength: 60, size: 'max' }), (used, keys, steps) => {
         const node = new Node(used[2] + 1, keys);
         for (const [act, one, other] of steps) {

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it, vi } from 'vitest';
 import { ACL_DENIALS, SUBSCRIPTIONS } from '../../../src/base/metrics.js';
 import { Session } from '../../../src/mqtt/session/session.js';
@@ -37,8 +37,10 @@ const settings = fc.record({
   features: fc.record({ wildcards: fc.boolean(), subscriptionIdentifiers: fc.boolean() }),
 });
 
-it('a client cannot tell whether its SUBSCRIBE was handled at once (property)', { tags: ['long'] }, () => {
-  fc.assert(
+it('a client cannot tell whether its SUBSCRIBE was handled at once (property)', {
+  tags: ['long'],
+}, async () => {
+  await fc.assert(
     fc.property(settings, fc.array(packet, { maxLength: 5 }), (settings, packets) => {
       const play = (more: BrokerOptions) => {
         const maySubscribe = (_: unknown, filter: string) => filter !== 'denied';

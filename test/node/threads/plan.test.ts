@@ -1,5 +1,5 @@
 import { availableParallelism } from 'node:os';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { defaultConfig } from '../../../src/config/config.js';
 import { MODULE } from '../../../src/contract/hosts.js';
@@ -104,9 +104,9 @@ describe('the limits of memory and open files', () => {
     expect(within(cores, limits)).toMatchObject({ mqtt, apply, shortOf, isExcessive: false });
   });
 
-  it('hold all threads, with those for hashes and sinks, and leave room for clients (property)', () => {
+  it('hold all threads, with those for hashes and sinks, and leave room for clients (property)', async () => {
     const between = (min: number, max: number) => fc.integer({ min, max });
-    fc.assert(
+    await fc.assert(
       fc.property(between(1, 256), between(384, 32_768), between(256, 8192), (cores, mib, filesMax) => {
         const { mqtt, match, apply, hash, mqttFiles } = within(cores, {
           memoryBytesMax: mib * MIB,
@@ -160,8 +160,8 @@ describe('CPUs', () => {
   );
 
   it.each([
-    ['half of the CPUs, to which Node.js 24 lowers its parallelism', 4, 4],
-    ['half of the CPUs on Node.js 20', 4, 8],
+    ['half of the CPUs, to which Node.js lowers its parallelism', 4, 4],
+    ['half of the CPUs, if the parallelism is not lowered', 4, 8],
     ['all CPUs', 8, 8],
   ])('are not given under a quota of %s', (_, quota, parallelism) => {
     const share = cpuShare(hostOf8({ '/sys/fs/cgroup/cpu.max': `${quota}00000 100000\n` }), parallelism);

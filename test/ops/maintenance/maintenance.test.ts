@@ -25,7 +25,7 @@ class Node {
   }
 
   pass(ms: number): Steps {
-    for (const endMs = this.nowMs + ms; this.nowMs < endMs; ) {
+    for (const endMs = this.nowMs + ms; this.nowMs < endMs;) {
       this.nowMs += TICK_MS;
       this.steps = this.machine.tick(this);
       this.clients -= Math.round(this.steps.clients * (1 - this.returning));

@@ -1,10 +1,10 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { Reservations } from '../../../src/ops/requests/reservations.js';
 
 it('exactly one of several rival calls goes on, in any order of their messages', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.scheduler(), fc.constantFrom('ab', 'abc'), async (network, ids) => {
+    fc.property(fc.scheduler(), fc.constantFrom('ab', 'abc'), async (network, ids) => {
       const travel = <T>(value: T) => network.schedule(Promise.resolve(value));
       const nodes: Reservations[] = [...ids].map(
         (_, at) =>

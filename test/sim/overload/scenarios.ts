@@ -60,8 +60,8 @@ const standalone: Deploy = (seed, random, limits, size) => {
   };
   const tick = (load: MixedLoad) => {
     running = node.peers;
-    for (let quiet = 0; quiet < 4 * running.length; ) quiet = work(load) ? 0 : quiet + 1;
-    for (node.pump(); work(load); ) node.pump();
+    for (let quiet = 0; quiet < 4 * running.length;) quiet = work(load) ? 0 : quiet + 1;
+    for (node.pump(); work(load);) node.pump();
     node.advance(TICK_MS);
     time.run(TICK_MS);
     sockets = sockets.filter(({ closed }) => !closed);

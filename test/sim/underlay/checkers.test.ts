@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { HostRecord } from '../../../src/underlay/message.js';
 import type { HostEvent, HostView } from '../../../src/underlay/underlay.js';
@@ -81,8 +81,8 @@ describe('ViewReplay', () => {
 });
 
 describe('idHash', () => {
-  it('gives sets of hosts digests that differ', () => {
-    fc.assert(
+  it('gives sets of hosts digests that differ', async () => {
+    await fc.assert(
       fc.property(
         fc.uniqueArray(fc.integer({ min: 1, max: 2 ** 53 - 1 }), { minLength: 2 }),
         ([one, other]) => {

@@ -90,7 +90,7 @@ function list(...numbers: number[]): HostList {
 
 /** Delivers frames in both directions until none is left. */
 function carry(): void {
-  for (let moved = true; moved; ) {
+  for (let moved = true; moved;) {
     moved = false;
     for (const [peer, backend] of backends)
       for (const frame of backend.out.splice(0)) {

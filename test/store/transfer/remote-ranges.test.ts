@@ -50,7 +50,7 @@ class Halves extends GatewayCluster implements Stores {
     const reader = new RecordReader();
     const records = [];
     let pauses = 0;
-    for (let position: ExportPosition | undefined = EXPORT_START; position !== undefined; ) {
+    for (let position: ExportPosition | undefined = EXPORT_START; position !== undefined;) {
       const step = await readExport(this, { service: SERVICE.SESSIONS }, position);
       if (step.kind === 'refused') throw new Error(JSON.stringify(step.answer));
       expect(pauses, JSON.stringify(position)).toBeLessThan(PAUSES_MAX);

@@ -34,7 +34,7 @@ describe.each(['handle', 'net', 'unix'] as const)('a listener with three duplica
     await new Promise(setImmediate);
     execFileSync(process.execPath, ['-e', `for (let i = 0; i < ${CLIENTS}; i++) ${connect}`]);
     const counts = [];
-    for (const goal = counters.accepted + CLIENTS; counters.accepted < goal; ) {
+    for (const goal = counters.accepted + CLIENTS; counters.accepted < goal;) {
       const before = counters.accepted;
       await new Promise(setImmediate);
       counts.push(counters.accepted - before);

@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { parseRange } from '../../../src/base/address.js';
 import { ProxyHeaderParser } from '../../../src/transport/io/proxy-protocol.js';
@@ -53,10 +53,10 @@ describe('a PROXY header', () => {
     ['a name that is not UTF-8', header(ssl(7, 0, Buffer.of(0xff))), undefined],
   ])('with %s', (_, bytes, name) => expect(nameIn(bytes)).toBe(name));
 
-  it('is read whatever its TLVs hold', () => {
+  it('is read whatever its TLVs hold', async () => {
     const small = fc.uint8Array({ max: 3, maxLength: 12 });
     const holds = fc.property(small, bytes => nameIn(header(tlv(0x20, bytes))) === undefined);
-    fc.assert(holds, { numRuns: cases(200) });
+    await fc.assert(holds, { numRuns: cases(200) });
   });
 });
 

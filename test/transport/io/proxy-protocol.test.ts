@@ -1,5 +1,5 @@
 import { isIPv6 } from 'node:net';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import { ipv6Text, type ProxyHeader, ProxyHeaderParser } from '../../../src/transport/io/proxy-protocol.js';
 import { listenTcpHandle } from '../../../src/transport/io/tcp/tcp-handle.js';
@@ -37,12 +37,12 @@ const sizes = fc.array(fc.integer({ min: 1, max: 40 }), { minLength: 1, maxLengt
 const rest = fc.uint8Array({ maxLength: 50 }).map(bytes => Buffer.from(bytes));
 
 describe('the PROXY header', () => {
-  it('version 1 gives the client, in whatever pieces it comes', () => {
+  it('version 1 gives the client, in whatever pieces it comes', async () => {
     const source = fc.oneof(
       fc.record({ name: fc.constant('TCP4'), address: fc.ipV4() }),
       fc.record({ name: fc.constant('TCP6'), address: fc.ipV6() }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(source, port, sizes, rest, ({ name, address }, number, pieces, after) => {
         const other = name === 'TCP4' ? '10.0.0.1' : '::1';
         const line = Buffer.from(`PROXY ${name} ${address} ${other} ${number} 1883\r\n`);
@@ -53,13 +53,13 @@ describe('the PROXY header', () => {
     );
   });
 
-  it('version 2 gives the client, in whatever pieces it comes, and skips what it does not know', () => {
+  it('version 2 gives the client, in whatever pieces it comes, and skips what it does not know', async () => {
     const source = fc.oneof(
       fc.tuple(fc.constant(0x11), fc.uint8Array({ minLength: 4, maxLength: 4 })),
       fc.tuple(fc.constant(0x21), fc.uint8Array({ minLength: 16, maxLength: 16 })),
     );
     const tlvs = fc.uint8Array({ maxLength: 200 });
-    fc.assert(
+    await fc.assert(
       fc.property(source, port, tlvs, sizes, rest, ([family, address], number, extra, pieces, after) => {
         const ports = Buffer.from([number >> 8, number & 255, 7, 91]);
         const body = Buffer.concat([address, Buffer.alloc(address.length), ports, extra]);
@@ -133,7 +133,7 @@ describe('the PROXY header', () => {
     } else expect(result.kind).toBe('malformed');
   });
 
-  it('answers any bytes, the same however they are cut, within its bounds', () => {
+  it('answers any bytes, the same however they are cut, within its bounds', async () => {
     const seeds = [
       Buffer.from('PROXY TCP4 192.168.0.1 10.0.0.1 56324 443\r\n'),
       Buffer.from('PROXY TCP6 2001:db8::1 ::1 1 2\r\n'),
@@ -152,7 +152,7 @@ describe('the PROXY header', () => {
         return bytes.subarray(0, bytes.length - (cut % bytes.length));
       });
     const wild = fc.uint8Array({ maxLength: 300 }).map(bytes => Buffer.from(bytes));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(damaged, wild), sizes, (bytes, pieces) => {
         const whole = parse(bytes);
         const cut = parse(bytes, pieces);
@@ -165,8 +165,8 @@ describe('the PROXY header', () => {
     );
   });
 
-  it('writes IPv6 addresses as RFC 5952 does', () => {
-    fc.assert(
+  it('writes IPv6 addresses as RFC 5952 does', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ minLength: 16, maxLength: 16 }), fc.nat(65535), (bytes, zeros) => {
         for (let i = 0; i < 16; i++) if ((zeros >> i) & 1) bytes[i] = 0;
         const text = ipv6Text(bytes, 0);

@@ -1,5 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { WebSocket } from 'ws';
@@ -53,7 +53,7 @@ function recordsOf({ client, server }: { client: ByteClient; server: Recorder })
   };
 }
 
-it('the ends of packets are found wherever the pieces end', () => {
+it('the ends of packets are found wherever the pieces end', async () => {
   const sizes = fc.array(fc.constantFrom(0, 1, 124, 125, 300, 16_380, 16_381), {
     minLength: 1,
     maxLength: 6,
@@ -63,13 +63,13 @@ it('the ends of packets are found wherever the pieces end', () => {
     const all = Buffer.concat(packets);
     const boundaries = new PacketBoundaries();
     const ends = [0];
-    for (let at = 0; at < all.length; ) {
+    for (let at = 0; at < all.length;) {
       at = boundaries.advance(all, at, Math.min(all.length, at - (at % pieceBytes) + pieceBytes));
       if (boundaries.isAtBoundary) ends.push(at);
     }
     expect(ends.slice(1).map((end, at) => end - ends[at]!)).toEqual(packets.map(({ length }) => length));
   });
-  fc.assert(holds, { numRuns: cases(50) });
+  await fc.assert(holds, { numRuns: cases(50) });
 });
 
 /** Counts the write calls of this thread on Linux. */

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { FrameReader } from '../../../src/underlay/io/frame-reader.js';
 
@@ -9,9 +9,9 @@ function framed(bytes: Uint8Array): Buffer {
 }
 
 describe('frames', () => {
-  it('come out whole however the stream is cut', () => {
+  it('come out whole however the stream is cut', async () => {
     const cuts = fc.array(fc.integer({ min: 1, max: 900 }), { minLength: 1, maxLength: 30 });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.uint8Array({ maxLength: 2_000 }), { maxLength: 12 }), cuts, (frames, sizes) => {
         const stream = Buffer.concat(frames.map(framed));
         const reader = new FrameReader(2_000);

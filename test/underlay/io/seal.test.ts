@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   REPLAY_SENDERS_MAX,
@@ -135,10 +135,10 @@ describe('a sealed packet', () => {
     }
   });
 
-  it('of random bytes is refused and leaves nothing behind', () => {
+  it('of random bytes is refused and leaves nothing behind', async () => {
     const receiver = new Seal([A]);
     const sealed = new Seal([A]).seal(packet, 'datagram', NOW);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), fc.nat({ max: 18 }), (bytes, honest) => {
         bytes.set(sealed.subarray(0, Math.min(honest, bytes.length)));
         expect(receiver.open(bytes, NOW).kind).not.toBe('ok');
@@ -150,11 +150,11 @@ describe('a sealed packet', () => {
 });
 
 describe('the replay window', () => {
-  it('agrees with a set of all that was taken', () => {
+  it('agrees with a set of all that was taken', async () => {
     const steps = fc.array(fc.oneof(fc.nat({ max: 5_000 }), fc.nat({ max: 2 ** 32 - 1 })), {
       maxLength: 300,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(steps, counters => {
         const window = new ReplayWindow();
         const taken = new Set<number>();

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { GoneReason, HostRecord, Message } from '../../../src/underlay/message.js';
 import { cases } from '../../seed.js';
@@ -336,8 +336,8 @@ describe('the order of arrival', () => {
     return `${harness.view()} ${harness.take().filter(line => line.includes('notice'))}`;
   }
 
-  it('does not matter for who is in the view and who is gone for which reason', () => {
-    fc.assert(
+  it('does not matter for who is in the view and who is gone for which reason', async () => {
+    await fc.assert(
       fc.property(
         fc
           .array(report, { minLength: 2, maxLength: 6 })
@@ -355,11 +355,11 @@ describe('the order of arrival', () => {
     );
   });
 
-  it('does not matter for suspicion of a host that is in the view', () => {
+  it('does not matter for suspicion of a host that is in the view', async () => {
     const step = fc.tuple(fc.boolean(), fc.nat(4));
     const say = ([isSuspect, incarnation]: [boolean, number]) =>
       isSuspect ? suspect(incarnation) : alive({ incarnation });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.shuffledSubarray([0, 1, 2, 3, 4, 5]),
         fc.array(step, { minLength: 6, maxLength: 6 }),
@@ -377,14 +377,14 @@ describe('the order of arrival', () => {
     );
   });
 
-  it('events replayed give the view', () => {
+  it('events replayed give the view', async () => {
     const message = fc.oneof(
       report.map(toMessage),
       fc.nat(4).map(incarnation => suspect(incarnation)),
       fc.nat(3).map(startedMs => alive({ startedMs }, 'e')),
       fc.constant<Message>({ kind: 'alive', record: record('f', { address: 'b:4800', startedMs: 9e12 }) }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(message, { maxLength: 12 }), messages => {
         const harness = new Harness();
         const seen = new Map<string, string>();

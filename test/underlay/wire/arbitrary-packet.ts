@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { CrdtMessage, Entry } from '../../../src/crdt/message.js';
 import type { GoneReason, HostRecord, Message, Packet } from '../../../src/underlay/message.js';
 

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { decodePacket, encodePacket, PACKET_MESSAGES_MAX } from '../../../src/underlay/wire/codec.js';
 import { cases } from '../../seed.js';
@@ -32,19 +32,19 @@ describe('hostile packets', () => {
     expect(decodePacket(packetOf(PACKET_MESSAGES_MAX + 1))).toBeUndefined();
   });
 
-  it('of random bytes are refused or small', () => {
-    fc.assert(fc.property(fc.uint8Array({ maxLength: 400 }), decodeBounded), { numRuns: cases(1000) });
+  it('of random bytes are refused or small', async () => {
+    await fc.assert(fc.property(fc.uint8Array({ maxLength: 400 }), decodeBounded), { numRuns: cases(1000) });
   });
 
-  it('cut off at each offset are refused or small', () => {
-    for (const sent of fc.sample(packet, { numRuns: cases(10) })) {
+  it('cut off at each offset are refused or small', async () => {
+    for (const sent of await fc.sample(packet, { numRuns: cases(10) })) {
       const bytes = encodePacket(sent);
       for (let end = 0; end < bytes.length; end++) decodeBounded(bytes.subarray(0, end));
     }
   });
 
-  it('with flipped bits are refused or small', { tags: 'long' }, () => {
-    for (const sent of fc.sample(packet, { numRuns: cases(2) })) {
+  it('with flipped bits are refused or small', { tags: 'long' }, async () => {
+    for (const sent of await fc.sample(packet, { numRuns: cases(2) })) {
       const bytes = encodePacket(sent);
       for (let bit = 0; bit < bytes.length * 8; bit++) {
         bytes[bit >> 3]! ^= 1 << (bit & 7);
@@ -54,9 +54,9 @@ describe('hostile packets', () => {
     }
   });
 
-  it('with overwritten words are refused or small', () => {
+  it('with overwritten words are refused or small', async () => {
     const words = fc.constantFrom(0, 1, 4, 8, 0x7fff_ffff, 0xffff_ffff, 0x8000_0000, 0x0001_0000, 100, 1_000);
-    fc.assert(
+    await fc.assert(
       fc.property(packet, fc.nat(), words, fc.nat(), words, (sent, firstAt, first, secondAt, second) => {
         const bytes = encodePacket(sent);
         const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { Message, Packet } from '../../../src/underlay/message.js';
 import { decodePacket, encodePacket } from '../../../src/underlay/wire/codec.js';
@@ -20,8 +20,8 @@ const sample: Packet = {
 };
 
 describe('packets', () => {
-  it('come out as they went in', () => {
-    fc.assert(
+  it('come out as they went in', async () => {
+    await fc.assert(
       fc.property(packet, sent => {
         expect(decodePacket(encodePacket(sent))).toEqual(sent);
       }),
@@ -93,16 +93,16 @@ describe('host records', () => {
     expect([startedMs, incarnation]).toEqual([Number.MAX_SAFE_INTEGER, INCARNATION_MAX]);
   });
 
-  it('come out as they went in', () => {
-    fc.assert(
+  it('come out as they went in', async () => {
+    await fc.assert(
       fc.property(hostRecord, record => {
         expect(decodeHostRecord(encodeHostRecord(record))).toEqual(record);
       }),
     );
   });
 
-  it('are undefined for other bytes', () => {
-    fc.assert(
+  it('are undefined for other bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 100 }), bytes => {
         const record = decodeHostRecord(bytes);
         expect(record === undefined || record.id >= 1).toBe(true);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { type Entry, entryBytes } from '../../../src/crdt/message.js';
 import type { Message } from '../../../src/underlay/message.js';
@@ -19,8 +19,8 @@ function repairOf(entry: Entry, count: number): Message {
 }
 
 describe('the size of a message, estimated', () => {
-  it('is near the truth for a packet of one', () => {
-    fc.assert(
+  it('is near the truth for a packet of one', async () => {
+    await fc.assert(
       fc.property(message, sent => {
         const bytes = encodePacket({ ...header, messages: [sent] }).length + SEAL_BYTES;
         const over = PACKET_BYTES + messageBytes(sent) - bytes;
@@ -31,8 +31,8 @@ describe('the size of a message, estimated', () => {
     );
   });
 
-  it('is not far below the truth for many of a kind', () => {
-    fc.assert(
+  it('is not far below the truth for many of a kind', async () => {
+    await fc.assert(
       fc.property(message, sent => {
         const messages = Array.from({ length: 20 }, () => sent);
         const bytes = encodePacket({ ...header, messages }).length + SEAL_BYTES;
@@ -44,8 +44,8 @@ describe('the size of a message, estimated', () => {
 });
 
 describe('the size of an entry of a CRDT, estimated', () => {
-  it('is at most 4 bytes too high, and never too low', () => {
-    fc.assert(
+  it('is at most 4 bytes too high, and never too low', async () => {
+    await fc.assert(
       fc.property(entry, sent => {
         const bytesOf = (count: number) =>
           encodePacket({ ...header, messages: [repairOf(sent, count)] }).length;

@@ -76,7 +76,7 @@ export class TlsContext {
     };
     this.server = createServer({
       requestCert: this.requestsCertificate,
-      // Node.js 24 would also refuse a client with a pre-shared key. `identify` refuses the others in any case.
+      // Node.js would also refuse a client with a pre-shared key. `identify` refuses the others in any case.
       rejectUnauthorized: this.requiresCertificate && this.preSharedKeys === undefined,
       // The gate has its own timer, which a reload can change.
       handshakeTimeout: 2 ** 31 - 1,

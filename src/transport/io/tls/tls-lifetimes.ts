@@ -134,7 +134,7 @@ function signedFields(der: Buffer, versionTag: number): Field[] {
 /** Splits DER into its fields. */
 function fieldsOf(der: Buffer): Field[] {
   const fields: Field[] = [];
-  for (let at = 0; at + 2 <= der.length; ) {
+  for (let at = 0; at + 2 <= der.length;) {
     const size = der[at + 1]!;
     const sizeBytes = size < 0x80 ? 0 : size - 0x80;
     const start = at + 2 + sizeBytes;

@@ -49,9 +49,7 @@ const TOO_BIG = 'Received too big message';
 
 /** uWS closes a socket without a request after 8 to 12 seconds. */
 const REQUEST_TIMEOUT_MS_MIN = 7500;
-const TIMED_OUT = {
-  text: 'It has timed out. On Node.js 20, uWebSockets.js also ignores a request with "_" or "." in the name of a header; "library: ws" accepts it.',
-};
+const TIMED_OUT = { text: 'It has timed out.' };
 const CLOSED_EARLY =
   'a connection closed before its WebSocket handshake: unless it is a health check, its TLS has failed or its request is not HTTP/1.1 (nginx needs "proxy_http_version 1.1"); "library: ws" accepts more requests, and names the cause';
 const CLOSED_EARLY_LOG_MS = 3_600_000;

@@ -46,10 +46,7 @@
  *   for short records, so the small slices of `tls-slices.ts` are shorter here.
  * - uWS cannot reset a socket, so the kernel keeps the output of a closed one until the client sends, or for minutes.
  * - The bytes of an unfinished message are not reported, so only whole messages count as activity.
- * - The parser refuses HTTP/1.0. The binary for Node.js 20 is older than the others: it also refuses a first line that
- *   comes in pieces, and waits in vain at a header with `_` or `.` in its name. No handler sees such a request, so the log
- *   can only name these causes. The handshake cannot be read elsewhere either: that binary has no `adoptSocket`, and
- *   Node.js cannot give a descriptor away without keeping a handle for it for ever (`shared-port.ts`).
+ * - The parser refuses HTTP/1.0. No handler sees such a request, so the log can only name that as a possible cause.
  * - Headers that arrive in pieces are read only up to UWS_HTTP_MAX_HEADERS_SIZE, which uWS reads when it is loaded.
  *
  * With `ws`, a pause leaves input in the kernel, and threads share a port by `fd`, as on TCP. Only `ws` supports client

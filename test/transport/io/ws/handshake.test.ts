@@ -94,10 +94,6 @@ describe.each(IMPLEMENTATIONS.filter(isWeb))('the handshake of %s', name => {
 });
 
 describe.each(IMPLEMENTATIONS.filter(name => isWeb(name) && !isSecure(name)))('behind a proxy, %s', name => {
-  // The binary of uWebSockets.js for Node.js 20 has an older parser. It needs the request's first line in one piece, and
-  // waits until its time-out at an unusual name of a header.
-  const isStrict = !isOnNode(name) && process.version.startsWith('v20.');
-
   it.each([
     [['127.0.0.1', '10.0.0.0/8'], false, '192.0.2.6, 203.0.113.9, 10.0.0.2', '203.0.113.9'],
     [['127.0.0.1', '10.0.0.0/8'], false, '10.0.0.7, [2001:db8::1]:443, 10.0.0.2:80', '2001:db8::1'],
@@ -131,14 +127,7 @@ describe.each(IMPLEMENTATIONS.filter(name => isWeb(name) && !isSecure(name)))('b
     onTestFinished(() => void socket.destroy());
     const response = once(socket, 'data');
     const request = `${['GET /mqtt HTTP/1.1', 'Host: broker', ...UPGRADE].join('\r\n')}\r\n\r\n`;
-    const ends = [
-      ...(isStrict ? [] : [1, 4, 15, 19]),
-      22,
-      60,
-      request.length - 3,
-      request.length - 1,
-      request.length,
-    ];
+    const ends = [1, 4, 15, 19, 22, 60, request.length - 3, request.length - 1, request.length];
     for (const [at, end] of ends.entries()) {
       socket.write(request.slice(ends[at - 1] ?? 0, end));
       await pause(2);
@@ -176,19 +165,14 @@ describe.each(IMPLEMENTATIONS.filter(name => isWeb(name) && !isSecure(name)))('b
     );
   });
 
-  it('serves _ and . in the name of a header, or logs the remedy', {
-    tags: isStrict ? ['long'] : [],
-  }, async () => {
+  it('serves _ and . in the name of a header', async () => {
     const { listener, rejected } = await open(name);
     const statuses = await Promise.all(
       ['api_key', 'app.version'].map(header =>
         statusOf(listener.port, 'GET /mqtt HTTP/1.1', [`${header}: 1`, ...UPGRADE]),
       ),
     );
-    const remedy = expect.stringMatching(/^127.0.0.1: .*library: ws/);
-    expect([statuses, rejected, listener.counters.handshakeFailed]).toEqual(
-      isStrict ? [[0, 0], [remedy, remedy], 2] : [[101, 101], [], 0],
-    );
+    expect([statuses, rejected, listener.counters.handshakeFailed]).toEqual([[101, 101], [], 0]);
   });
 
   it('counts an upgrade with a malformed key', async () => {

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import { connect as connectNet, type Socket } from 'node:net';
+import { Duplex } from 'node:stream';
 import { connect as connectTls } from 'node:tls';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { randomFor } from '../../seed.js';
@@ -161,6 +162,8 @@ export interface ConnectOptions {
   readonly headers?: Readonly<Record<string, string>>;
   /** Sent before anything else, also before the TLS handshake. */
   readonly prologue?: Buffer;
+  /** Makes the TLS socket emit each record by itself. */
+  readonly byRecord?: boolean;
 }
 
 /** Thrown when a WebSocket server answers the upgrade with a status other than 101. */
@@ -189,13 +192,40 @@ async function handshakes(raw: Socket, options: ConnectOptions): Promise<ByteCli
   let socket: Socket = raw;
   if (options.tls !== undefined) {
     raw.on('error', () => {});
-    socket = connectTls({ socket: raw, ...options.tls, servername: 'localhost' });
+    socket = connectTls({
+      socket: options.byRecord ? splitRecords(raw) : raw,
+      ...options.tls,
+      servername: 'localhost',
+    });
     socket.on('error', () => {});
     await eventOrError(socket, 'secureConnect');
   }
   if (options.webSocket !== true) return new ByteClient(socket, undefined);
   await upgrade(socket, options);
   return new ByteClient(socket, new WsFrames(socket));
+}
+
+const RECORD_HEADER_BYTES = 5;
+
+/** Passes a socket's input on in single TLS records. Node.js joins the contents of all records that it reads at once. */
+function splitRecords(raw: Socket): Duplex {
+  const records = new Duplex({
+    read() {},
+    write: (chunk, _, done) => raw.write(chunk, done),
+    destroy: (error, done) => done(raw.destroy() && error),
+  });
+  let bytes = Buffer.alloc(0);
+  raw.on('end', () => records.push(null));
+  raw.on('data', (chunk: Buffer) => {
+    bytes = Buffer.concat([bytes, chunk]);
+    while (bytes.length >= RECORD_HEADER_BYTES) {
+      const end = RECORD_HEADER_BYTES + bytes.readUInt16BE(3);
+      if (bytes.length < end) return;
+      records.push(bytes.subarray(0, end));
+      bytes = bytes.subarray(end);
+    }
+  });
+  return records;
 }
 
 async function upgrade(socket: Socket, options: ConnectOptions): Promise<void> {

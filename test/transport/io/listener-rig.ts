@@ -10,6 +10,7 @@ import { type ConnectOptions, connectBytes } from './byte-client.js';
 import { wsOptions } from './options.js';
 
 const HAS_UWS = chooseWebSockets({ ...wsOptions(), pemFiles: [] }).library !== 'ws';
+export const WEB_SOCKET_LIBRARIES = HAS_UWS ? (['uWebSockets.js', 'ws'] as const) : (['ws'] as const);
 
 /** Each name is a transport and its implementation. */
 export const IMPLEMENTATIONS = [

@@ -38,7 +38,7 @@ function writerOf(server: Recorder): (bytes: Buffer) => void {
   };
 }
 
-/** Returns a function that sends bytes to the client, and returns the largest record. A TLS socket emits each by itself. */
+/** Returns a function that sends bytes to the client, and returns the largest record. The client needs `byRecord`. */
 function recordsOf({ client, server }: { client: ByteClient; server: Recorder }) {
   const write = writerOf(server);
   let largest = 0;
@@ -140,7 +140,7 @@ describe('the slices of a connection', () => {
 
 describe.each(IMPLEMENTATIONS.filter(isSecure))('the records of %s', name => {
   it('are small until the connection is fast', async () => {
-    const largestFor = recordsOf(await (await open(name)).pair());
+    const largestFor = recordsOf(await (await open(name)).pair({ byRecord: true }));
     for (const bytes of [1500, 3500, 100_000])
       expect(await largestFor(repeated(publish(100), bytes))).toBeLessThanOrEqual(
         isOnNode(name) ? SMALL_BYTES + 4 : 1024,
@@ -151,7 +151,7 @@ describe.each(IMPLEMENTATIONS.filter(isSecure))('the records of %s', name => {
 
   if (isOnNode(name) && existsSync(THREAD_IO))
     it('of a fleet stay small, and share their system calls from the first burst on', async () => {
-      const pair = await (await open(name)).pair();
+      const pair = await (await open(name)).pair({ byRecord: true });
       const largestFor = recordsOf(pair);
       const burst = repeated(publish(100), 100 * SMALL_BYTES);
       let records = 0;
@@ -166,13 +166,16 @@ describe.each(IMPLEMENTATIONS.filter(isSecure))('the records of %s', name => {
 
   if (isOnNode(name))
     it('keep to a fixed size', async () => {
-      const largestFor = recordsOf(await (await open(name, { recordBytes: 512 })).pair());
+      const largestFor = recordsOf(await (await open(name, { recordBytes: 512 })).pair({ byRecord: true }));
       expect(await largestFor(publish(2 * LARGE_PACKET_BYTES))).toBe(512);
     });
 
   if (isWeb(name))
     it('are large for a browser', async () => {
-      const pair = await (await open(name)).pair({ headers: { 'user-agent': 'Mozilla/5.0' } });
+      const pair = await (await open(name)).pair({
+        byRecord: true,
+        headers: { 'user-agent': 'Mozilla/5.0' },
+      });
       expect(await recordsOf(pair)(publish(5000))).toBeGreaterThan(5000);
     });
 });

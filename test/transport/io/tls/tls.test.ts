@@ -13,6 +13,7 @@ import type { ClientSocket, Listener } from '../../../../src/transport/transport
 import { makeCertificates, removeCertificates } from '../../../e2e/certificates.js';
 import { pattern, Recorder, transportContract, until } from '../../transport.contract.js';
 import { type ByteClient, connectBytes } from '../byte-client.js';
+import { WEB_SOCKET_LIBRARIES } from '../listener-rig.js';
 import { tcpOptions, wsOptions } from '../options.js';
 
 const certificates = makeCertificates();
@@ -215,7 +216,7 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
     await until(() => counters.handshakeFailed === 1, 'the count');
   });
 
-  it.each(implementation === 'handle' ? (['tls'] as const) : (['uWebSockets.js', 'ws'] as const))(
+  it.each(implementation === 'handle' ? (['tls'] as const) : WEB_SOCKET_LIBRARIES)(
     'uses a renewed certificate for new clients, and keeps open connections (%s)',
     async by => {
       const other = makeCertificates();

@@ -11,7 +11,7 @@ const frame = (bytes: Buffer) => Buffer.concat([Buffer.from([0x82, bytes.length]
 
 describe.each(IMPLEMENTATIONS.filter(isWeb))('the output of %s', name => {
   async function connect(headers: Record<string, string>, listener?: Awaited<ReturnType<typeof open>>) {
-    const { client, server } = await (listener ?? (await open(name))).pair({ headers });
+    const { client, server } = await (listener ?? (await open(name))).pair({ headers, byRecord: true });
     const chunks: Buffer[] = [];
     client.socket.on('data', chunk => chunks.push(chunk));
     return { client, server, chunks };

@@ -132,5 +132,6 @@ function copyOf(status: Publication): Publication {
   copy.kind = status.kind;
   copy.topic = status.topic;
   copy.stamp = status.stamp;
+  copy.deduplicationId = status.deduplicationId;
   return copy;
 }

@@ -5,6 +5,7 @@ import { WILLS } from '../../../src/base/metrics.js';
 import { STATUS } from '../../../src/contract/contract.js';
 import { readLeftWills } from '../../../src/contract/stop.js';
 import { listWills } from '../../../src/mqtt/server/thread-stop.js';
+import { dueSince } from '../../../src/session-dict/deferred-wills.js';
 import { PendingWills } from '../../../src/session-dict/pending-wills.js';
 import { cases, SEED } from '../../seed.js';
 import { Broker } from '../harness.js';
@@ -166,6 +167,27 @@ describe('the will of a clean session on a lone node', () => {
     broker.pump();
     const next = broker.crashed();
     publishLeft(next, left);
+    expect(subscriber(next, 'state').receive()).toEqual(['later']);
+  });
+
+  it.each([0, 1, 2])('at QoS %i does not replace a later message if a crash finds it still stored', qos => {
+    const broker = open();
+    const other = broker.connect();
+    const device = broker.connect({ will: { ...WILL, qos } });
+    // The crash comes before the will's deletion.
+    for (const { dispatcher } of broker.shards) dispatcher.statusWrites.deleteWill = () => undefined;
+    device.cut();
+    broker.advance(200);
+    other.publish('state', 'later', { qos: 1, retain: true });
+    const next = broker.crashed();
+    next.advance(5000);
+    const left = readLeftWills(new ByteReader(next.store.retain.listOpenWills()));
+    expect(left).toHaveLength(1);
+    const nowMs = next.shards[0].turns.clusterMs();
+    publishLeft(
+      next,
+      left.map(will => ({ ...will, message: dueSince(will.message, nowMs) })),
+    );
     expect(subscriber(next, 'state').receive()).toEqual(['later']);
   });
 

@@ -269,7 +269,7 @@ it(
     await site.sees('bridges', {
       items: [{ backlog: { messages: 2 }, out: { dropped: { dead_letter: 5 } } }],
     });
-    await site.finds('wrong', /sink hook .* hold up its backlog/);
+    await site.finds('wrong', /bridge hook .* hold up its backlog/);
     await site.sees(session, { expirySeconds: 0xffff_ffff });
     site.status = 200;
     await site.api.send(RESEND, { source: 'hook' });

@@ -33,6 +33,12 @@ interface Exception {
 
 export const EXCEPTIONS: readonly Exception[] = [
   {
+    file: 'setup.ts',
+    was: 'import fc from',
+    is: 'import * as fc from',
+    reason: "The tests run with today's libraries, and fast-check 5 has no default export.",
+  },
+  {
     file: 'e2e/api-walk.ts',
     was: "openapi.json')).body);",
     is: "openapi.json')).body).filter(one => ROUTES.map(nameOf).includes(nameOf(one)));",

@@ -198,7 +198,7 @@ describe.skipIf(lacksAny)('real clients', { tags: 'long' }, () => {
     folder = mkdtempSync(join(tmpdir(), 'shoalmq-clients-'));
     cleanUps.push(() => rmSync(folder, { recursive: true }));
     execFileSync('python3', ['-m', 'venv', 'venv'], { cwd: folder });
-    execFileSync('venv/bin/pip', ['install', '--quiet', 'paho-mqtt==2.1.0'], { cwd: folder });
+    execFileSync('venv/bin/pip', ['install', '--quiet', 'paho-mqtt==2.2.0'], { cwd: folder });
     await startBrokers();
   });
   afterAll(async () => {

@@ -40,7 +40,7 @@ const startMqttJs: StartDevice = async (broker, protocolVersion, topic) => {
 
 function installPaho(folder: string): StartDevice {
   execFileSync('python3', ['-m', 'venv', 'venv'], { cwd: folder });
-  execFileSync('venv/bin/pip', ['install', '--quiet', 'paho-mqtt==2.1.0'], { cwd: folder });
+  execFileSync('venv/bin/pip', ['install', '--quiet', 'paho-mqtt==2.2.0'], { cwd: folder });
   return async (broker, version, topic) => {
     const words = [
       resolve('test/long/real-clients/responder.py'),

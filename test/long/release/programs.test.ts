@@ -102,7 +102,7 @@ describe('in JavaScript', () => programSuite('js', process.execPath, '--input-ty
 describe.skipIf(lacksProgram('python3'))('in Python', () => {
   beforeAll(() => {
     execFileSync('python3', ['-m', 'venv', 'venv'], { cwd: folder });
-    execFileSync('venv/bin/pip', ['install', '--quiet', 'paho-mqtt==2.1.0'], { cwd: folder });
+    execFileSync('venv/bin/pip', ['install', '--quiet', 'paho-mqtt==2.2.0'], { cwd: folder });
   });
   programSuite('python', 'venv/bin/python', '-c');
 });

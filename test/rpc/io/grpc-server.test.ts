@@ -185,6 +185,8 @@ describe('limits', () => {
     await until(() => hearing.messages.length === 1, 'the stream runs');
     const sink = { done: () => undefined, failed: () => undefined };
     for (let round = 0; round < 10; round++) {
+      // Calls that are not reset run until their deadline, and must not reach the limit of a connection's streams.
+      await until(() => world.server.callsRunning < 600, 'there is room for 400 calls');
       const before = slow.sinks.length;
       const calls = Array.from({ length: 400 }, () =>
         channel.unary('s/slow', BODY, { ...CONTEXT, deadlineMs: 300 }, sink),

@@ -382,7 +382,7 @@ describe('ws in several threads', () => {
   const errors: string[] = [];
   const start = async (name: string, port: number) => {
     const { slots: _, handshakeTimeoutMs: __, ...common } = wsOptions({ port });
-    const options = { ...common, exclusive: port === 0 };
+    const options = { ...common, exclusive: port === 0, reusePort: true };
     const worker = new Worker(WORKER, { workerData: { options, name } });
     worker.on('error', error => errors.push(error.message));
     // Unlike once(), which would reject for the error that comes first.

@@ -181,7 +181,9 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])(
             await page.clock.setSystemTime(Date.now() + errorMs + (skipped + 1) * HOUR_MS);
           }
           if (topic !== 'line/+')
-            await sees(new RegExp(`^${expected.length} messages?, with values|has 0 messages`));
+            await sees(
+              new RegExp(`^${expected.length.toLocaleString('en')} messages?, with values|has 0 messages`),
+            );
           const [file] = await Promise.all([page.waitForEvent('download'), button('Export CSV').click()]);
           const records = csvRecords(readFileSync(await file.path(), 'utf8'));
           expect(records.map(({ payload }) => payload)).toEqual(expected);

@@ -30,6 +30,13 @@ export function isQueuedAtQos0({ queuesQos0 }: History, receiver: Receiver, mess
   return closedAt < at && !isConnectedSince(receiver, at) && isConnectedSince(receiver, Infinity);
 }
 
+/** Returns the time since which a receiver has had the session or the connection on which a message has arrived `at`. */
+export function subscribedAt(history: History, receiver: Receiver, message: Message, at: number): number {
+  const { profile, connections } = receiver;
+  const isStored = isStoredFor(profile, message) || (history.queuesQos0 && profile.isPersistent);
+  return (isStored ? connections[0]! : connectionAt(receiver, at)).readyAt ?? Infinity;
+}
+
 function isConnectedSince({ connections }: Receiver, at: number): boolean {
   const { readyAt = Infinity, end } = connections.at(-1)!;
   return end === undefined && readyAt < at;

@@ -73,6 +73,24 @@ describe('messages', () => {
     expect(broken(scene, { hasTimeouts: true })).toEqual(rules);
   });
 
+  it.each([
+    ['a new session', { isPersistent: true }, true, []],
+    ['a clean session', { isPersistent: false }, true, []],
+    ['a resumed session', { isPersistent: true }, true, ['order']],
+    ['a new session', { isPersistent: true }, false, ['order']],
+  ])(
+    'judges the order for %s that begins between two messages (%o, resent: %s)',
+    (kind, profile, isResent, rules) => {
+      const scene = new Scene({}, profile);
+      const first = scene.send();
+      scene.returnTo(0);
+      if (kind === 'a new session') scene.receiving.shift();
+      const second = scene.send();
+      if (isResent) scene.resend(first, second);
+      expect(broken(scene.receive(second, first))).toEqual(rules);
+    },
+  );
+
   it('finds a second copy at QoS 2', () => {
     const scene = new Scene({ qos: 2 }, { qos: 2 });
     const message = scene.send();

@@ -15,6 +15,7 @@ import {
   keyOf,
   publishedAt,
   rootOf,
+  subscribedAt,
   wordOf,
 } from './facts.js';
 import {
@@ -156,7 +157,10 @@ class Oracle {
     }
   }
 
-  /** The first copies of a topic's messages arrive in order. Each topic has one publisher and one QoS. */
+  /**
+   * The first copies of a topic's messages arrive in order. Each topic has one publisher and one QoS. A subscription that begins
+   * between two messages gets the later one first, and the earlier one only if its publisher resends it.
+   */
   private *judgeOrder(receiver: Receiver): Iterable<Violation> {
     const seen = new Set<Message>();
     /** The messages that have arrived on each topic, in the order in which they were sent. */
@@ -166,6 +170,7 @@ class Oracle {
       if (message === undefined || isRetained || rootOf(message) !== 'data' || seen.has(message)) continue;
       seen.add(message);
       if (message.sentAt < this.round.beganAt) continue;
+      if (message.isResent && message.sentAt < subscribedAt(this.history, receiver, message, at)) continue;
       if (!byTopic.has(message.topic)) byTopic.set(message.topic, []);
       const arrived = byTopic.get(message.topic)!;
       const place = arrived.findLastIndex(({ sentAt }) => sentAt < message.sentAt) + 1;

@@ -23,6 +23,12 @@ export interface Fault {
 
 const OF_PRODUCT: readonly Fault[] = [
   {
+    about: "a lost node's will yielded to a message from between its last sign of life and its death",
+    file: 'test/sim/devices/pauses.test',
+    test: 'just before a kill of its node',
+    edits: [edit('src/session-dict/will-backup', '- agoMs, uncertaintyMs)', '- agoMs)')],
+  },
+  {
     about: "a shared group's copy from another node looked newer than the same retained message",
     file: 'test/sim/devices/retained-races.test',
     test: 'has just got for a shared group',

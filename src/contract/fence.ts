@@ -41,6 +41,11 @@ export interface StatusStamp extends ConnectionStamp {
   readonly aliveMs: number;
   /** The time at which the message was published, or the will was due. */
   readonly dueMs: number;
+  /**
+   * The will of a node that has died or paused is dated by that node's last sign of life, and the node may have run for this
+   * much longer. It is 0 for all other statuses.
+   */
+  readonly uncertaintyMs: number;
 }
 
 /** The cluster times of two nodes differ by the delay between them (base/common-time.ts). */

@@ -12,7 +12,7 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  * RETAIN_SET
  *   request: text tenant, Message (contract/message.ts), [u53 deduplication id (contract/will.ts),
  *            [u53 messagesMax, u53 bytesMax: the quotas of the tenant,
- *            [ConnectionStamp, u8 SET_BY, u53 sentMs, [u53 aliveMs, [u53 dueMs]]]]]
+ *            [ConnectionStamp, u8 SET_BY, u53 sentMs, [u53 aliveMs, [u53 dueMs, [u53 uncertaintyMs]]]]]]
  *   reply:   u8 STATUS, [after LIMIT, u8 the exceeded quota; after OK, u53 the time of an earlier attempt at this will,
  *            or u53 the message's own time and u8 OVERTAKEN]
  * - An empty payload clears the topic [MQTT-3.3.1-6]. A message with a deduplication id is set only once.
@@ -92,6 +92,8 @@ export interface RetainFence {
   readonly isDeviceTopic?: boolean | undefined;
   /** The time at which the message was published, or the will was due. An entry in a log may lack it. */
   readonly dueMs?: number | undefined;
+  /** The will may have become due up to this much later than `dueMs` (fence.ts). */
+  readonly uncertaintyMs?: number | undefined;
 }
 
 /**
@@ -149,10 +151,10 @@ export function writeRetainRest(
   writer.u53(deduplicationId).u53(retainedMessagesMax).u53(retainedBytesMax);
   if (fence !== undefined) writeConnectionStamp(writer, fence.stamp).u8(fence.setBy).u53(fence.sentMs);
   if (fence?.aliveMs === undefined) return;
-  const { aliveMs, dueMs, isDeviceTopic } = fence;
-  if (dueMs === undefined) writer.u53(aliveMs);
-  else
-    writer.u53(isDeviceTopic === false ? Math.max(aliveMs, aliveMsWithoutDevice(dueMs)) : aliveMs).u53(dueMs);
+  const { aliveMs, dueMs, uncertaintyMs, isDeviceTopic } = fence;
+  if (dueMs === undefined) return void writer.u53(aliveMs);
+  writer.u53(isDeviceTopic === false ? Math.max(aliveMs, aliveMsWithoutDevice(dueMs)) : aliveMs).u53(dueMs);
+  if (uncertaintyMs) writer.u53(uncertaintyMs);
 }
 
 function readFence(reader: ByteReader): RetainFence | undefined {
@@ -161,8 +163,9 @@ function readFence(reader: ByteReader): RetainFence | undefined {
   const [setBy, sentMs] = [reader.u8(), reader.u53()];
   const aliveMs = reader.remaining > 0 ? reader.u53() : undefined;
   const dueMs = reader.remaining > 0 ? reader.u53() : undefined;
+  const uncertaintyMs = reader.remaining > 0 ? reader.u53() : undefined;
   const isDeviceTopic = dueMs === undefined ? undefined : aliveMs! < aliveMsWithoutDevice(dueMs);
-  return { stamp, setBy, sentMs, aliveMs, dueMs, isDeviceTopic };
+  return { stamp, setBy, sentMs, aliveMs, dueMs, uncertaintyMs, isDeviceTopic };
 }
 
 /**

@@ -61,7 +61,10 @@ export function readWillOrigin(reader: ByteReader): WillOrigin | undefined {
   return { ...names, address: reader.text(), listener: reader.text(), login: reader.text() };
 }
 
-/** A will as a session, a backup file and another node keep it: Message, [WillOrigin, [ConnectionStamp, [u53 dueMs]]]. */
+/**
+ * A will as a session, a backup file and another node keep it:
+ * Message, [WillOrigin, [ConnectionStamp, [u53 dueMs, [u53 uncertaintyMs]]]].
+ */
 export interface StoredWill {
   readonly message: Message;
   /**
@@ -74,18 +77,22 @@ export interface StoredWill {
   readonly stamp?: ConnectionStamp | null;
   /** The time at which a retained will has become due, if it has. */
   readonly dueMs?: number | undefined;
+  /** The will may have become due up to this much later than `dueMs` (contract/fence.ts). */
+  readonly uncertaintyMs?: number | undefined;
 }
 
 export function writeStoredWill(
   writer: ByteWriter,
-  { message, willId, origin, stamp, dueMs }: StoredWill,
+  { message, willId, origin, stamp, dueMs, uncertaintyMs }: StoredWill,
 ): void {
   writeMessage(writer, willId ? { ...message, publishedAtMs: willId } : message);
   if (origin === undefined) return;
   writeWillOrigin(writer, origin);
   if (!stamp) return;
   writeConnectionStamp(writer, stamp);
-  if (dueMs !== undefined) writer.u53(dueMs);
+  if (dueMs === undefined) return;
+  writer.u53(dueMs);
+  if (uncertaintyMs) writer.u53(uncertaintyMs);
 }
 
 /** Reads a will that ends with the reader's bytes. The arrays of its message are views of them. */
@@ -93,7 +100,9 @@ export function readStoredWill(reader: ByteReader): Required<StoredWill> {
   const message = readMessage(reader, new Message());
   const willId = message.publishedAtMs >= WILL_ID_MIN ? message.publishedAtMs : 0;
   const [origin, stamp] = [readWillOrigin(reader), readConnectionStamp(reader)];
-  return { message, willId, origin, stamp, dueMs: reader.remaining > 0 ? reader.u53() : undefined };
+  const dueMs = reader.remaining > 0 ? reader.u53() : undefined;
+  const uncertaintyMs = reader.remaining > 0 ? reader.u53() : undefined;
+  return { message, willId, origin, stamp, dueMs, uncertaintyMs };
 }
 
 /** Returns the connection of a will. A stored retained will without a stamp may have it in its login. */
@@ -102,10 +111,14 @@ export function stampOfWill({ message, origin, stamp }: StoredWill): ConnectionS
 }
 
 /** Returns an encoded will with the time at which it has become due, if it is retained and has none yet. */
-export function withDueTime(bytes: Uint8Array, dueMs: number): Uint8Array {
+export function withDueTime(bytes: Uint8Array, dueMs: number, uncertaintyMs = 0): Uint8Array {
   if ((bytes[0]! & FLAG_RETAIN) === 0) return bytes;
   const will = readStoredWill(new ByteReader(bytes));
   const writer = new ByteWriter(bytes.length + 32);
-  writeStoredWill(writer, { ...will, stamp: stampOfWill(will), dueMs: will.dueMs ?? Math.ceil(dueMs) });
+  const due = will.dueMs === undefined && {
+    dueMs: Math.ceil(dueMs),
+    uncertaintyMs: Math.ceil(uncertaintyMs),
+  };
+  writeStoredWill(writer, { ...will, stamp: stampOfWill(will), ...due });
   return writer.view();
 }

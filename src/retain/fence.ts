@@ -43,7 +43,7 @@ const STORED = new Message();
 
 /** Decides on a status for a topic that has the stored value `previous`. A repeated will never replaces it. */
 export function decide(
-  fence: RetainFence,
+  request: RetainFence,
   message: Message,
   previous: Uint8Array | undefined,
   isRepeated: boolean,
@@ -51,7 +51,8 @@ export function decide(
 ): Decision {
   const stored = previous && readMessage(READER.over(previous), STORED);
   const setter = stored && readSetter(READER, stored.publishedAtMs);
-  const isComparable = stored !== undefined && stored.publishedAtMs <= fence.sentMs + clocks.aheadMsMax;
+  const isComparable = stored !== undefined && stored.publishedAtMs <= request.sentMs + clocks.aheadMsMax;
+  const fence = isComparable ? datedAfter(request, setter, stored, clocks.skewMs) : request;
   const judged = isComparable ? verdictOn(fence, message, setter, stored, clocks.skewMs) : 'replace';
   const verdict = isRepeated && judged === 'replace' ? 'keep' : judged;
   const isConcurrent = isComparable && areConcurrent(fence, setter, stored, verdict);
@@ -78,6 +79,22 @@ export function precedesStored(
 export function isPostdated(stored: Uint8Array, nowMs: number): boolean {
   HEAD.read(READER.over(stored));
   return isNewer(HEAD.publishedAtMs, nowMs);
+}
+
+/**
+ * Dates a will after the stored message, as far as the uncertainty of its date allows. The status of a connection that began
+ * after the earliest date is the exception, because it may come from the same device under a new client id.
+ */
+function datedAfter(
+  fence: RetainFence,
+  setter: Setter | undefined,
+  stored: Message,
+  skewMs: number,
+): RetainFence {
+  const { dueMs, uncertaintyMs } = fence;
+  if (dueMs === undefined || !uncertaintyMs || (setter?.stamp.connectedMs ?? 0) > dueMs) return fence;
+  const afterMs = Math.max(dueMs, dueMsOf(setter, stored) + skewMs + 1);
+  return { ...fence, dueMs: Math.min(afterMs, dueMs + uncertaintyMs) };
 }
 
 function verdictOn(

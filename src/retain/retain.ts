@@ -52,6 +52,7 @@ import {
   PLAIN_ORDER_VERSION,
   SUCCESSOR_VERSION,
 } from '../kv/migrate/old-rules.js';
+import { UNCERTAIN_WILL_VERSION } from '../kv/replicated/records.js';
 import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
 import { CLUSTER_CLOCKS, type ClockBounds, decide, LONE_CLOCK, precedesStored } from './fence.js';
@@ -278,7 +279,8 @@ export class RetainCoprocessor implements Coprocessor {
   /** Returns the part of a fence that all replicas understand. */
   private supported(fence: RetainFence | undefined): RetainFence | undefined {
     if (fence === undefined || isPlain(fence) || this.version < FENCE_VERSION) return undefined;
-    if (this.knows(DUE_ORDER_VERSION)) return fence;
+    if (this.knows(UNCERTAIN_WILL_VERSION)) return fence;
+    if (this.knows(DUE_ORDER_VERSION)) return { ...fence, uncertaintyMs: undefined };
     return { ...fence, aliveMs: this.knows(SUCCESSOR_VERSION) ? fence.aliveMs : undefined, dueMs: undefined };
   }
 

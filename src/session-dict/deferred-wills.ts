@@ -18,10 +18,12 @@ export function waitAtStopMs(message: string, unretainedMs: number): number {
   return isRetained(message) ? 0 : unretainedMs;
 }
 
-/** Returns a will with the cluster time at which its connection has ended. */
-export function dueSince(message: string, endedMs: number): string {
+/** Returns a will with the cluster time at which its connection has ended, or may have ended `uncertaintyMs` later. */
+export function dueSince(message: string, endedMs: number, uncertaintyMs = 0): string {
   try {
-    return Buffer.from(withDueTime(Buffer.from(message, 'latin1'), endedMs)).toString('latin1');
+    return Buffer.from(withDueTime(Buffer.from(message, 'latin1'), endedMs, uncertaintyMs)).toString(
+      'latin1',
+    );
   } catch {
     // Bytes from another host must not stop the main thread, which otherwise only passes them on.
     return message;

@@ -11,6 +11,8 @@ import type { WillQuota } from './will-quota.js';
 const DEAD_HOSTS_MAX = 1_024;
 /** The wills of a stopped host wait at least this long, until no registrar takes its clients for connected. */
 const SETTLE_MS = TIMINGS.claimWaitMs;
+/** A running host answers a batch within this time. */
+const ANSWER_MS = 250;
 
 interface WillCopy {
   readonly inbound: InboundLink;
@@ -249,12 +251,16 @@ export class WillBackup {
 
   /**
    * A will must not replace what has been retained since its host went away. The clients notice that before any other host
-   * does, so only the host's last sign of life is sure to precede their new statuses.
+   * does, so only the host's last sign of life is sure to precede their new statuses. A dead host may have run until it
+   * failed to answer, and the will must still follow what other clients have retained until then.
    */
   private dated({ inbound, message }: WillCopy): string {
     const { clock } = this;
-    const goneMs = inbound === this.unstored ? inbound.endedMs : Math.min(inbound.endedMs, inbound.aliveMs);
-    return dueSince(message, clock.clusterMs() - Math.max(0, clock.monotonicMs() - goneMs));
+    if (inbound === this.unstored) return message;
+    const { aliveMs, endedMs } = inbound;
+    const agoMs = Math.max(0, clock.monotonicMs() - Math.min(aliveMs, endedMs));
+    const uncertaintyMs = this.dead.has(inbound) ? Math.abs(endedMs - aliveMs) + ANSWER_MS : 0;
+    return dueSince(message, clock.clusterMs() - agoMs, uncertaintyMs);
   }
 
   /** Keeps a will whose publication failed for one more attempt. */

@@ -243,6 +243,22 @@ golden.format(
 );
 
 golden.format(
+  'request to retain a will with an uncertain due time',
+  fields(
+    (writer, fence: RetainFence) => writeRetain(writer, 'acme', ONLINE, 0, undefined, fence),
+    reader => new RetainReader().over(reader).readRest().fence,
+  ),
+  {
+    stamp: STATUS_STAMP,
+    setBy: SET_BY.WILL,
+    sentMs: NOW_MS + 1,
+    aliveMs: Number.MAX_SAFE_INTEGER,
+    dueMs: NOW_MS - 3,
+    uncertaintyMs: 450,
+  },
+);
+
+golden.format(
   'fence of a departure',
   fields(
     (writer, fence: RetainFence) => writeRetain(writer, 'acme', ONLINE, 0, undefined, fence),
@@ -275,6 +291,14 @@ golden.format('stored will with its due time', fields(writeStoredWill, readStore
   origin: { clientId: 'panel', user: 'anna', address: '::1', listener: 'tcp', login: '' },
   stamp: STATUS_STAMP,
   dueMs: NOW_MS - 3,
+});
+
+golden.format('stored will with an uncertain due time', fields(writeStoredWill, readStoredWill), {
+  message: ONLINE,
+  origin: { clientId: 'panel', user: 'anna', address: '::1', listener: 'tcp', login: '' },
+  stamp: STATUS_STAMP,
+  dueMs: NOW_MS - 3,
+  uncertaintyMs: 450,
 });
 
 golden.format(

@@ -13,21 +13,30 @@ import {
 } from '../../src/contract/retain.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { DUE_ORDER_VERSION, FENCE_VERSION, SUCCESSOR_VERSION } from '../../src/kv/migrate/old-rules.js';
-import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
+import { RANGE_VERSION, UNCERTAIN_WILL_VERSION } from '../../src/kv/replicated/records.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { page, setRequest } from './retain-calls.js';
 
 const { CLIENT, WILL, LATE_WILL } = SET_BY;
 const FIRST = { client: 1, nonce: 1, connectedMs: 100_000, atMs: 101_000, setBy: CLIENT as number };
-type Setter = Partial<typeof FIRST & { sentMs: number; aliveMs: number; dueMs: number }>;
+type Setter = Partial<
+  typeof FIRST & { sentMs: number; aliveMs: number; dueMs: number; uncertaintyMs: number }
+>;
 
 function set(store: StoreHarness, payload: string, setter: Setter, topic = 'state'): number {
-  const { atMs, setBy, sentMs = atMs, aliveMs, dueMs, ...stamp } = { ...FIRST, ...setter };
+  const { atMs, setBy, sentMs = atMs, aliveMs, dueMs, uncertaintyMs, ...stamp } = { ...FIRST, ...setter };
   const sent = message(topic, payload, { publishedAtMs: atMs });
   return store
     .call(1, OP.RETAIN_SET, writer =>
-      writeRetain(writer, TENANT, sent, 0, undefined, { stamp, setBy, sentMs, aliveMs, dueMs }),
+      writeRetain(writer, TENANT, sent, 0, undefined, {
+        stamp,
+        setBy,
+        sentMs,
+        aliveMs,
+        dueMs,
+        uncertaintyMs,
+      }),
     )
     .u8();
 }
@@ -192,6 +201,39 @@ describe('a topic that clients share', () => {
     set(store, '', event(1, 100_000, 119_950, WILL));
     set(store, 'online', event(2, 119_000, 119_900, CLIENT));
     expect(decidedMsOf(store, 'state')).toBe(119_900);
+  });
+
+  describe('and a will that was due between two times', () => {
+    const will = { ...event(1, 100_000, 102_000, WILL), uncertaintyMs: 400 };
+
+    it.each([
+      ['replaces a status from that period', event(2, 101_000, 102_400, CLIENT), 'will'],
+      ['yields to a later status', event(2, 101_000, 102_420, CLIENT), 'status'],
+      ['yields to a connection that began in that period', event(2, 102_001, 102_100, CLIENT), 'status'],
+    ])('%s', (_, status, payload) => {
+      const store = new StoreHarness();
+      set(store, 'status', status);
+      set(store, 'will', will);
+      expect(retainedIn(store)).toEqual([payload]);
+    });
+
+    it('yields to the status of a returned device that reaches the store after it', () => {
+      const store = new StoreHarness();
+      set(store, 'old', event(1, 100_000, 100_100, CLIENT));
+      set(store, 'will', will);
+      set(store, 'new', event(2, 102_050, 102_100, CLIENT));
+      expect(retainedIn(store)).toEqual(['new']);
+    });
+
+    it.each([
+      [UNCERTAIN_WILL_VERSION - 1, 'status'],
+      [UNCERTAIN_WILL_VERSION, 'will'],
+    ])('is applied as every replica of range version %i applies it', (version, payload) => {
+      const store = new StoreCluster(1, version).stores[0];
+      set(store, 'status', event(2, 101_000, 102_100, CLIENT));
+      set(store, 'will', will);
+      expect(retainedIn(store)).toEqual([payload]);
+    });
   });
 
   it.each([SUCCESSOR_VERSION, DUE_ORDER_VERSION])(

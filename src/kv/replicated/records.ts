@@ -51,12 +51,14 @@ export const RECORDS_VERSION = 2;
  *      abandoned sessions can be ended (inbox/background/evictions.ts),
  *      a subscription records how far its retained messages are queued (inbox/state/retained-cursors.ts),
  *      messages can expire in the queue of an absent client (ops/events/expiries.ts),
- *      a batch may have several topics (contract/inbox-messages.ts), and
+ *      a batch may have several topics (contract/inbox-messages.ts),
+ *      the date of a lost node's will may be uncertain (retain/fence.ts), and
  *      a standalone node stores the retained wills of clean sessions (retain/open-wills.ts)
  */
 export const RANGE_VERSION = 15;
 export const DELAYED_GROWTH_VERSION = 15;
 export const BATCHES_VERSION = 15;
+export const UNCERTAIN_WILL_VERSION = 15;
 /** A session's record names the user to whom it belongs (contract/owner.ts). */
 export const OWNER_VERSION = 15;
 /** A subscription may have the cursor of its retained messages (inbox/state/retained-cursors.ts). */

@@ -36,8 +36,10 @@ export function publishStoredWill(parts: DueParts, peer: number, callId: number,
     router.counters.values[WILLS]! += 1;
     parts.hooks.monitor?.published(name, origin?.clientId, publication, 'will');
     wrapIfDelayed(tenants, name, publication, () => origin);
-    if (publication.retain && stamp !== null)
-      publication.stamp = { ...stamp, clientId: origin!.clientId, aliveMs: stamp.connectedMs, dueMs };
+    if (publication.retain && stamp !== null) {
+      const times = { aliveMs: stamp.connectedMs, dueMs, uncertaintyMs: will.uncertaintyMs ?? 0 };
+      publication.stamp = { ...stamp, clientId: origin!.clientId, ...times };
+    }
     // The reply lets the will's client connect again, and its messages must not overtake the will.
     const flushAndReply = (status: Status) => flusher.thread(() => reply(status));
     const isRepeatedHere =

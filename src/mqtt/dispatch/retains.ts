@@ -170,6 +170,7 @@ export class Retains {
       sentMs,
       aliveMs: stamp.aliveMs,
       dueMs: stamp.dueMs + lagMs,
+      uncertaintyMs: stamp.uncertaintyMs,
       isDeviceTopic: this.isDeviceTopic(topic!.name),
     };
   }

@@ -8,6 +8,7 @@ import { type StopPlan, writeLeftWill } from '../../contract/stop.js';
 import { writeStoredWill } from '../../contract/will.js';
 import type { WillPolicy } from '../connection/connection.js';
 import { InboxQueue } from '../delivery/inbox-queue.js';
+import { STALL_MS } from '../dispatch/stalls.js';
 import type { Publication } from '../message/publication.js';
 import type { UnfinishedEnd } from '../session/closing.js';
 import type { Session } from '../session/session.js';
@@ -255,7 +256,9 @@ function beginWill(session: Session, closedMs: number, dueMs: number): Publicati
   );
   if (publication.retain) {
     const silentMs = turns.monotonicMs() - session.connection.lastReceivedMs;
-    publication.stamp = session.stampAt(turns.clusterMs() - silentMs, dueMs);
+    // A will from before a pause has the time of the thread's last tick, and the thread may have run until its next one.
+    const uncertaintyMs = dueMs < closedMs ? STALL_MS : 0;
+    publication.stamp = session.stampAt(turns.clusterMs() - silentMs, dueMs, uncertaintyMs);
     // The wait for a slot must not make the will newer than later statuses, nor use up its lifetime.
     if (publication.expirySeconds < 0) publication.publishedAtMs = closedMs;
   }

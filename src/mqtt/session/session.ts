@@ -228,12 +228,12 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   /** Returns the stamp for a status, given the cluster times at which the client's last packet was read and the status was due. */
-  stampAt(readMs: number, dueMs: number): StatusStamp | null {
+  stampAt(readMs: number, dueMs: number, uncertaintyMs = 0): StatusStamp | null {
     if (this.stamp === null) return null;
     const { connectedMs, client, nonce } = this.stamp;
     const sentMs = this.sessions.cluster?.stalls.sentAfterMs(readMs) ?? readMs;
     const aliveMs = Math.max(connectedMs, Math.floor(sentMs));
-    return { connectedMs, client, nonce, clientId: this.clientId, aliveMs, dueMs };
+    return { connectedMs, client, nonce, clientId: this.clientId, aliveMs, dueMs, uncertaintyMs };
   }
 
   override onSuperseded(): void {

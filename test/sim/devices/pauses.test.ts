@@ -133,3 +133,34 @@ describe('devices with assigned client ids', () => {
     expect(endOf('device')).toEqual(['online', 'online']);
   });
 });
+
+describe('a retained will on a shared topic', () => {
+  it.each(['kill', 'long pause', 'short pause'])(
+    'replaces what was retained just before a %s of its node, but not what was retained later',
+    fault => {
+      const { world, time, sick, well, endOf } = begin(`shared ${fault}`);
+      const operator = connect(well, 'operator');
+      const command = (topic: string) => retain(operator, topic, 'RUN');
+      // The last sign of life lies somewhere among these messages.
+      const before = Array.from({ length: 20 }, (_, at) => [`command ${at}`, `status ${at}`] as const);
+      const peers = before.map(([, topic]) => connect(well, `peer ${topic}`, willOn(topic)));
+      const panels = [...before.flat(), 'later'].map(topic => connect(sick, topic, willOn(topic)));
+      time.run(3050);
+      for (const [at, [commandTopic, statusTopic]] of before.entries()) {
+        command(commandTopic);
+        retain(peers[at]!, statusTopic, 'RUN');
+        time.run(20);
+      }
+      const repair = fault === 'kill' ? world.kill(sick) : world.freeze(sick);
+      time.run(1000);
+      command('later');
+      for (const panel of panels) panel.hangUp();
+      time.run(fault === 'short pause' ? 2000 : NOTICED_MS);
+      repair();
+      time.run(SETTLED_MS);
+      const wrong = before.flat().filter(topic => endOf(topic).some(payload => payload !== 'offline'));
+      expect(wrong).toEqual([]);
+      expect(world.retained('later')).toEqual(['RUN']);
+    },
+  );
+});

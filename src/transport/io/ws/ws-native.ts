@@ -40,7 +40,7 @@ import {
   wrongPath,
 } from './ws-handshake.js';
 import type { PacketBatch } from './ws-single-packets.js';
-import { WsSocket, type WsSocketOwner } from './ws-socket.js';
+import { type WsClient, WsSocket, type WsSocketOwner } from './ws-socket.js';
 
 const SEND_DONE = 1;
 /** The code that uWS reports if no close frame arrived. If uWS itself closed the socket, its message says why. */
@@ -81,11 +81,17 @@ class NativeWsSocket extends WsSocket {
   #ping: 'none' | 'sent' | 'answered' = 'none';
   /** The output since the client's last message. It is counted only for a client that fails at a ping. */
   #unansweredBytes = 0;
+  /** The other end of the TCP connection. It is read before the upgrade, in which uWS 20.69 forgets it. */
+  readonly #peerAddress: string;
+
+  constructor(owner: WsSocketOwner, client: WsClient, peerAddress: string) {
+    super(owner, { ...client, address: client.address ?? peerAddress });
+    this.#peerAddress = peerAddress;
+  }
 
   open(ws: WebSocket<UserData>, accept: Accept): void {
     this.#ws = ws;
     this.start(accept);
-    void this.remoteAddress; // The log needs the address, which a closed socket no longer has.
   }
 
   get sliceBytes(): number {
@@ -163,7 +169,7 @@ class NativeWsSocket extends WsSocket {
   }
 
   protected readAddress(): string {
-    return addressOf(this.#ws!);
+    return this.#peerAddress;
   }
 
   protected read(): void {}
@@ -459,28 +465,29 @@ class NativeListener implements Listener, WsSocketOwner {
 
   #upgrade(response: HttpResponse, request: HttpRequest, context: us_socket_context_t): void {
     const header = headersOf(request);
+    const peerAddress = addressOf(response);
     const result = handshakeResponse(this.options, header);
     if (typeof result !== 'string') {
-      this.#report(addressOf(response), result);
+      this.#report(peerAddress, result);
       refuse(response, result);
       return;
     }
     this.counters.accepted++;
     this.connections++;
-    const address = forwardedAddress(this.options, () => addressOf(response), header);
-    const socket = new NativeWsSocket(this, {
+    const client = {
       slot: this.#takeSocketSlot(false),
-      address,
+      address: forwardedAddress(this.options, () => peerAddress, header),
       slices: this.#slicesFor(header),
       needsSinglePackets: needsSinglePackets(header),
       failsAtPing: failsAtPing(header),
-    });
+    };
+    const socket = new NativeWsSocket(this, client, peerAddress);
     response.upgrade({ socket }, request.getHeader('sec-websocket-key'), result, '', context);
   }
 }
 
-function addressOf(socket: Pick<HttpResponse, 'getRemoteAddress'>): string {
-  const bytes = new Uint8Array(socket.getRemoteAddress());
+function addressOf(response: HttpResponse): string {
+  const bytes = new Uint8Array(response.getRemoteAddress());
   if (bytes.length === 4) return bytes.join('.');
   return bytes.length === 16 ? plainAddress(ipv6Text(bytes, 0)) : '';
 }

@@ -23,6 +23,12 @@ export interface Fault {
 
 const OF_PRODUCT: readonly Fault[] = [
   {
+    about: 'a will that its backup repeated was dated by the death of its node, and replaced a later status',
+    file: 'test/sim/devices/pauses.test',
+    test: 'repeats it after a kill',
+    edits: [edit('src/session-dict/will-backup', 'copy.message = will;', '')],
+  },
+  {
     about: "a lost node's will yielded to a message from between its last sign of life and its death",
     file: 'test/sim/devices/pauses.test',
     test: 'just before a kill of its node',

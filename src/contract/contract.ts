@@ -99,6 +99,8 @@ export const OP = {
   DICT_PROBE: 54,
   /** On a standalone node, an mqtt thread asks another to release a client id (contract/session-dict.ts). */
   SHARD_EVICT: 55,
+  /** An mqtt thread tells main when a clean session's retained will has become due. */
+  DICT_WILL_DUE: 56,
 
   /** Carries a message to the subscribers of another mqtt thread. The optional reply is OK or FULL. */
   SHARD_PUBLISH: 60,

@@ -19,6 +19,11 @@ import { type Owner, UNCHECKED } from './owner.js';
  * - It is ignored if another connection has claimed the id since.
  * - It deletes the backup's copy of the will, so it waits until a published will is stored.
  *
+ * DICT_WILL_DUE
+ *   request (no reply): Ownership, u53 dueMs, u53 uncertaintyMs (fence.ts)
+ * - It dates the backup's copy of a retained will. It precedes the will's DICT_CHECK, so the backup has the date before any
+ *   subscriber has the will. If this node then dies, the repeated will does not replace what was retained in response.
+ *
  * DICT_KICK
  *   push to the previous owner: u32 connection, u8 KICK
  *   reply: u8 STATUS

@@ -54,7 +54,7 @@ export class HostStop {
     const unplaced = [...publishing];
     const uncopied = new Set<string>();
     for (const [, message] of registrars.links.unconfirmed()) {
-      if (message.kind !== MESSAGE.WILL) continue;
+      if (message.kind !== MESSAGE.WILL || message.isUpdate) continue;
       if (message.waitMs > 0) unplaced.push({ key: message.key, message: message.will });
       else uncopied.add(message.key);
     }

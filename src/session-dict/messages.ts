@@ -64,9 +64,13 @@ export type ClaimMessage = Of<
 
 /**
  * `will` has the will's bytes as a latin1 string, which takes a tenth of the memory of a small buffer. `waitMs` is
- * the time until a deferred will is due, and 0 for the will of an open connection.
+ * the time until a deferred will is due, and 0 for the will of an open connection. `isUpdate` is not sent. It marks a
+ * message that only adds the date to an earlier copy, so that its loss does not count as the loss of that copy.
  */
-export type WillMessage = Of<'WILL', { key: string; will: string; sinceMs: number; waitMs: number }>;
+export type WillMessage = Of<
+  'WILL',
+  { key: string; will: string; sinceMs: number; waitMs: number; isUpdate?: boolean }
+>;
 
 export type OwnerMessage = ClaimMessage | WillMessage;
 

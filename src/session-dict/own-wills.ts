@@ -1,4 +1,5 @@
 import { TIMINGS } from '../base/timings.js';
+import { dueSince } from './deferred-wills.js';
 import type { OutboundLink } from './links.js';
 import { MESSAGE } from './messages.js';
 import type { Registrars } from './registrars.js';
@@ -8,7 +9,7 @@ const NONE: readonly number[] = [];
 const PREVIOUS_EPOCHS_MAX = 8;
 
 class Will {
-  readonly message: string;
+  message: string;
   readonly sinceMs: number;
   /** The link to the host that has a copy of the will. */
   backup: OutboundLink | null = null;
@@ -79,6 +80,16 @@ export class OwnWills {
     return this.wills.get(key);
   }
 
+  /** Records the cluster time at which a will has become due, also in the backup's copy. */
+  date(key: string, dueMs: number, uncertaintyMs: number): void {
+    const will = this.wills.get(key);
+    if (will === undefined) return;
+    const dated = dueSince(will.message, dueMs, uncertaintyMs);
+    this.quota.replace(will.message, dated);
+    will.message = dated;
+    if (will.backup !== null) this.notify(will.backup, key, will, dated, true);
+  }
+
   /** Removes a will that this host has published or discarded, and deletes the backup's copy. */
   remove(key: string): void {
     const will = this.wills.get(key);
@@ -89,8 +100,8 @@ export class OwnWills {
     if (will.backup !== null) this.notify(will.backup, key, will, '');
   }
 
-  private notify(link: OutboundLink, key: string, { sinceMs }: Will, will: string): void {
-    this.registrars.enqueue(link, { kind: MESSAGE.WILL, key, will, sinceMs, waitMs: 0 });
+  private notify(link: OutboundLink, key: string, { sinceMs }: Will, will: string, isUpdate = false): void {
+    this.registrars.enqueue(link, { kind: MESSAGE.WILL, key, will, sinceMs, waitMs: 0, isUpdate });
   }
 
   /** Records that the will never reached the backup at the other end of `link`. */

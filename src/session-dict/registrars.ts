@@ -111,8 +111,8 @@ export class Registrars {
         if (this.links.linkTo(host) === undefined) this.orphans = this.orphans.concat(unconfirmed, unsent);
         for (const message of [...unconfirmed, ...unsent].filter(isWill))
           if (message.waitMs > 0) this.keepWill(message, false);
-        for (const { key } of unsent.filter(isWill)) events.onWillUnsent(link, key);
-        for (const { key } of unconfirmed.filter(isWill)) events.onWillUnconfirmed(link, key);
+        for (const { key } of unsent.filter(isCopy)) events.onWillUnsent(link, key);
+        for (const { key } of unconfirmed.filter(isCopy)) events.onWillUnconfirmed(link, key);
         this.local.resendCloses(host);
         events.onMoved();
       },
@@ -337,4 +337,8 @@ function isClaim(message: DictMessage): message is ClaimMessage {
 
 function isWill(message: DictMessage): message is WillMessage {
   return message.kind === MESSAGE.WILL;
+}
+
+function isCopy(message: DictMessage): message is WillMessage {
+  return isWill(message) && !message.isUpdate;
 }

@@ -30,6 +30,7 @@
  * | --- | --- |
  * | DICT_CLAIM | Kicks the previous owner, or answers its waiting claim GONE. Is answered OK when they are gone. |
  * | DICT_RELEASE | Removes the entry if the connection still owns it. |
+ * | DICT_WILL_DUE | Dates the connection's will, here and on its backup. |
  * | reply to DICT_KICK | Confirms that the kicked connection has ended. |
  * | DICT_CHECK | Is answered GONE if a host has accepted a newer connection, which it learns by DICT_PROBE. |
  * | a thread dies | Removes the entries of that thread. |
@@ -205,7 +206,7 @@ export class SessionDict {
 
   // -- threads -----------------------------------------------------------------------------------------------
 
-  /** Handles a frame from an mqtt thread: DICT_CLAIM, DICT_CHECK, DICT_RELEASE, or the REPLY to a kick, a probe or a will. */
+  /** Handles a frame from an mqtt thread: a request of contract/session-dict.ts, or the REPLY to a kick, a probe or a will. */
   onFrame(peer: number, bytes: Uint8Array, start: number, end: number): void {
     const reader = this.reader.over(bytes, start + 1, end);
     const callId = reader.u32();
@@ -221,15 +222,22 @@ export class SessionDict {
       const key = `${tenant}\0${clientId}`;
       if (op === OP.DICT_CLAIM) this.claim(key, peer, ownership, callId, reader);
       else if (op === OP.DICT_CHECK) this.check(key, ownership, peer, callId);
-      else {
+      else if (op === OP.DICT_WILL_DUE) {
+        if (this.ownerAt(key, peer, connection)) this.wills?.date(key, reader.u53(), reader.u53());
+      } else {
         const kind = reader.remaining > 0 ? reader.u8() : 0;
         if (kind === RELEASE.REFUSED) this.recentClaims.onRefused(key, ownership.connectedMs);
-        const owner = this.entries.get(key);
-        if (owner?.peer === peer && owner.connection === connection)
-          this.release(key, owner, kind === RELEASE.DEFERS_WILL ? STOP_GRACE_MS : undefined);
+        const owner = this.ownerAt(key, peer, connection);
+        if (owner) this.release(key, owner, kind === RELEASE.DEFERS_WILL ? STOP_GRACE_MS : undefined);
       }
     }
     this.registrars?.drainLocal();
+  }
+
+  /** Returns the entry of a client id if this connection still owns it. */
+  private ownerAt(key: string, peer: number, connection: number): Owner | undefined {
+    const owner = this.entries.get(key);
+    return owner?.peer === peer && owner.connection === connection ? owner : undefined;
   }
 
   private claim(
@@ -564,8 +572,8 @@ export class SessionDict {
     const pendingWill = this.pendingWills?.end(callId);
     if (pendingWill === undefined) return;
     const { key, message, isRetry } = pendingWill;
-    const owner = this.entries.get(key);
-    if (owner?.peer !== WILL_PEER || owner.connection !== callId) return;
+    const owner = this.ownerAt(key, WILL_PEER, callId);
+    if (owner === undefined) return;
     this.release(key, owner);
     if (status !== STATUS.OK && !isRetry) this.registrars?.willBackup.retryLater(key, message);
     this.registrars?.wake();

@@ -16,7 +16,7 @@ const ANSWER_MS = 250;
 
 interface WillCopy {
   readonly inbound: InboundLink;
-  readonly message: string;
+  message: string;
   /** The time at which the will's client connected. */
   readonly sinceMs: number;
 }
@@ -85,8 +85,14 @@ export class WillBackup {
     const copy = this.wills.get(key);
     // A host that has returned sends its old wills again. It is about to drop them, so their due copies must stay.
     if (copy !== undefined && this.isDueFrom(inbound.host, copy) && sinceMs < copy.inbound.endedMs) return;
-    if (will !== '') this.store(key, { inbound, message: will, sinceMs });
-    else if (copy?.inbound === inbound) this.drop(key, copy);
+    if (copy?.inbound !== inbound) {
+      if (will !== '') this.store(key, { inbound, message: will, sinceMs });
+    } else if (will === '') this.drop(key, copy);
+    else {
+      // A host deletes a will before it sends another for the same client id, so this is the same will with its date.
+      this.quota.replace(copy.message, will);
+      copy.message = will;
+    }
   }
 
   private isDueFrom(host: number, { inbound }: WillCopy): boolean {

@@ -34,6 +34,11 @@ export class WillQuota {
     return fits;
   }
 
+  /** Moves a reservation to the same will with its date. That is a few bytes longer, and is never refused. */
+  replace(will: string, dated: string): void {
+    this.bytes += dated.length - will.length;
+  }
+
   release(key: string, will: string): void {
     this.bytes -= sizeOf(key, will);
   }

@@ -15,6 +15,15 @@ export class WillCheck {
     this.drops = drops;
   }
 
+  /** Sends DICT_WILL_DUE. */
+  dateBackup(ownership: Ownership, dueMs: number, uncertaintyMs: number): void {
+    const { caller, links } = this.router;
+    const frame = caller.begin(OP.DICT_WILL_DUE, null);
+    writeOwnership(frame, ownership);
+    frame.u53(dueMs).u53(uncertaintyMs);
+    caller.send(links.main);
+  }
+
   /** Finds out whether a newer connection has superseded a will, and counts the will as dropped if so. */
   checkWill(
     tenant: string,

@@ -77,13 +77,17 @@ class SessionEnd implements UnfinishedEnd {
   private readonly closedMs: number;
   /** A retained will does not replace a message that is later than this. */
   private readonly dueMs: number;
+  /** A will from before a pause has the time of the thread's last tick, and the thread may have run until its next one. */
+  private readonly uncertaintyMs: number;
   private isWillPublishedElsewhere = false;
   readonly defersWill: boolean;
 
   constructor(session: Session, willPolicy: WillPolicy) {
     this.session = session;
     this.closedMs = session.turns.clusterMs();
-    this.dueMs = session.will?.retain ? this.closedMs - session.connection.unnoticedMs() : this.closedMs;
+    const unnoticedMs = session.will?.retain ? session.connection.unnoticedMs() : 0;
+    this.dueMs = this.closedMs - unnoticedMs;
+    this.uncertaintyMs = unnoticedMs > 0 ? STALL_MS : 0;
     this.defersWill =
       willPolicy === 'defer-any-will' &&
       session.will?.retain === false &&
@@ -141,10 +145,15 @@ class SessionEnd implements UnfinishedEnd {
     const fate = this.fate!;
     if (this.hasBegun || session.sessions.closing.leaves(session.connection.id, this)) return;
     this.hasBegun = true;
-    const { sessions, tenant, clientId, stamp } = session;
+    const { sessions, tenant, clientId, stamp, connection, will, queue } = session;
     const ticket = session.io.workLimits.endings.begin();
     if (fate !== 'publish' || sessions.cluster === null) return this.carryOut(session, fate, ticket);
-    sessions.cluster.willCheck.checkWill(tenant.name, clientId, stamp!, isSuperseded => {
+    const { willCheck } = sessions.cluster;
+    if (will!.retain && !queue.isStored) {
+      const ownership = { tenant: tenant.name, clientId, connection: connection.id };
+      willCheck.dateBackup(ownership, this.dueMs, this.uncertaintyMs);
+    }
+    willCheck.checkWill(tenant.name, clientId, stamp!, isSuperseded => {
       if (this.isWillPublishedElsewhere && !isSuperseded) retainWillAgain(session);
       this.carryOut(session, isSuperseded || this.isWillPublishedElsewhere ? WILL.DISCARD : fate, ticket);
     });
@@ -175,7 +184,7 @@ class SessionEnd implements UnfinishedEnd {
   private publishWill(proceed: (fate: number) => void): void {
     const { session } = this;
     const { cluster, closing } = session.sessions;
-    const will = beginWill(session, this.closedMs, this.dueMs);
+    const will = beginWill(session, this.closedMs, this.dueMs, this.uncertaintyMs);
     // The client's next connection needs no majority, so it waits for a fenced will only as for the other messages.
     // During a stop the end waits until the will is stored, so that the report counts it as left otherwise.
     if (cluster !== null && will.retain && !session.queue.isStored && closing.stopPlan === null) {
@@ -243,7 +252,7 @@ function decideWill(session: Session, willPolicy: WillPolicy, proceed: (fate: Fa
 }
 
 /** Counts the will as published, and returns the message to submit. */
-function beginWill(session: Session, closedMs: number, dueMs: number): Publication {
+function beginWill(session: Session, closedMs: number, dueMs: number, uncertaintyMs: number): Publication {
   const { turns, io, hooks, sessions, tenant, will } = session;
   io.counters.values[WILLS]! += 1;
   // A stop may begin at any time and leave this will to the next start, which must not queue it again.
@@ -256,8 +265,6 @@ function beginWill(session: Session, closedMs: number, dueMs: number): Publicati
   );
   if (publication.retain) {
     const silentMs = turns.monotonicMs() - session.connection.lastReceivedMs;
-    // A will from before a pause has the time of the thread's last tick, and the thread may have run until its next one.
-    const uncertaintyMs = dueMs < closedMs ? STALL_MS : 0;
     publication.stamp = session.stampAt(turns.clusterMs() - silentMs, dueMs, uncertaintyMs);
     // The wait for a slot must not make the will newer than later statuses, nor use up its lifetime.
     if (publication.expirySeconds < 0) publication.publishedAtMs = closedMs;

@@ -21,7 +21,6 @@ import {
   isWill,
   isWillOfLostNode,
   laterConnections,
-  orderOfSender,
   publishedAt,
   rootOf,
   roundAt,
@@ -622,25 +621,6 @@ export const ALLOWANCES: readonly Allowance[] = [
       if (but('the rate is limited only later')) scene.history.rounds.push({ beganAt: 1_000, limitedTenant });
       else scene.with(but('its node was killed instead') ? killOf(2) : { limitedTenant });
       return scene.receive(online, will).retain(will);
-    },
-  },
-  {
-    name: 'will-due-again',
-    manual: [
-      [
-        'internals/races.md#device-statuses',
-        'In a cluster, this holds even if the node had already begun to publish the will',
-      ],
-    ],
-    excuses: { retained: ({ history, message, kept }) => kept && isDueAgain(history, kept, message) },
-    counterTest: but => {
-      const scene = new Scene();
-      const will = scene.share();
-      const command = scene.end('cut').receive(will).wait().sendOther(SHARED, true);
-      return scene
-        .receive(command)
-        .retain(will)
-        .with(lossOf(but('another node was given up') ? 1 : 0));
     },
   },
 
@@ -1244,11 +1224,6 @@ function hasLostBackup({ round, message: { connection, payload } }: Case<'noEffe
     : areSeparated(round, connection.node, backup);
 }
 
-/** A node that is lost just after a will cannot report it as done, so the will becomes due once more, behind `other`. */
-function isDueAgain(history: History, will: Message, other: Message): boolean {
-  return isWillOfLostNode(history, will) && orderOfSender(will, other) === undefined;
-}
-
 function messagesOf(history: History, arrivals: readonly Arrival[]): Message[] {
   return arrivals.map(({ payload }) => messageOf(history, payload)!);
 }
@@ -1277,7 +1252,7 @@ function isRepeatOfLatest(it: Case<'twice'>): boolean {
   const stored = noted.filter((one, index) =>
     one.retain ? !mayBeUnstored(it, one) : index > noted.indexOf(message),
   );
-  const isLater = (one: Message) => isBefore(history, message, one) && !isDueAgain(history, message, one);
+  const isLater = (one: Message) => isBefore(history, message, one);
   if (!isRestoredWill(history, message) && stored.some(isLater)) return false;
   return followsOlder(history, message, noted) || takeCopy(it, repeatsMaxOf(it));
 }

@@ -117,7 +117,7 @@ export function isBefore(history: History, one: Message, other: Message): boolea
 }
 
 /** Returns whether `one` precedes `other` because their sender has ordered them, or undefined if it has not. */
-export function orderOfSender(one: Message, other: Message): boolean | undefined {
+function orderOfSender(one: Message, other: Message): boolean | undefined {
   if (one.from !== other.from || one.isResent || other.isResent) return undefined;
   if (one.connection === other.connection)
     return isWill(other) || (!isWill(one) && one.sentAt < other.sentAt);

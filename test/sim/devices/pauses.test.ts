@@ -164,3 +164,30 @@ describe('a retained will on a shared topic', () => {
     },
   );
 });
+
+describe('a will that its node has delivered but not yet stored', () => {
+  it.each(['kill', 'cut'])('keeps its date when another node repeats it after a %s', fault => {
+    const { world, time, sick, well, heardOn, endOf } = begin(`repeated ${fault}`);
+    const announce = (at: WholeNode, topic: string) =>
+      retain(connect(at, '', willOn(topic)), topic, 'online');
+    const standby = connect(well, 'standby', willOn('pump'));
+    const lost = ['returns', 'pump', 'dead'].map(topic => announce(sick, topic));
+    time.run(3000);
+    const repairs = world.nodes.map(node => world.slowDisk(node, 700));
+    for (const socket of lost) socket.hangUp();
+    time.run(50);
+    expect(heardOn('pump')).toEqual(['online', 'offline']);
+    announce(well, 'returns');
+    retain(standby, 'pump', 'RUN');
+    time.run(400);
+    repairs.push(fault === 'kill' ? world.kill(sick) : world.cut([sick]));
+    time.run(NOTICED_MS);
+    for (const repair of repairs) repair();
+    time.run(SETTLED_MS);
+    expect(['returns', 'pump', 'dead'].map(endOf)).toEqual([
+      ['online', 'online'],
+      ['RUN', 'RUN'],
+      ['offline', 'offline'],
+    ]);
+  });
+});

@@ -4,7 +4,7 @@
  */
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it, onTestFailed, onTestFinished } from 'vitest';
 import { lacksSmallDisk, SmallDisk } from '../archive/small-disk.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, type Settings } from '../e2e/broker.js';
@@ -27,6 +27,7 @@ const EVICTED = 'shoalmq_sessions_evicted_total';
 
 async function start(set: Settings): Promise<Broker> {
   const broker = new Broker({ set: { 'admin.enabled': true, 'admin.port': 0, ...set }, env: {} });
+  onTestFailed(() => console.error(`log of the broker:\n${broker.log()}`));
   onTestFinished(async () => {
     cutAllClients();
     await broker.stop();

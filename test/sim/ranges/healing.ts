@@ -143,7 +143,10 @@ function cutPower(stores: readonly RangeStoreNode[]): void {
   for (const store of stores) store.start();
 }
 
-/** Waits until a store is a current member of both ranges, and counts the copies of the registers that it needs. */
+/**
+ * Waits until a store is a current member of both ranges, and counts the copies of the registers that it needs. A copy counts
+ * after its first seconds, because until then the balancers do not know of it, and may give the range another leader.
+ */
 function catchUp(world: RangeWorld, store: RangeStoreNode, copiesMax: number): void {
   const { rangeId } = world.stores.map(replicaOf).find(replica => replica !== undefined)!;
   const copies = new Set<number>();
@@ -153,7 +156,7 @@ function catchUp(world: RangeWorld, store: RangeStoreNode, copiesMax: number): v
     world.stores.every(other => (other.store.replica(rangeId)?.appliedIndex ?? 0) <= appliedIndex + 2);
   waitFor(world, `${store.node.label} does not catch up`, () => {
     const install = store.store.replica(rangeId)?.install;
-    if (install !== undefined) copies.add(install.transfer);
+    if (install !== undefined && install.received >= INTERRUPTED_CHUNKS) copies.add(install.transfer);
     if (copies.size > copiesMax) fail(`${store.node.label} needs more than ${copiesMax} copies`);
     return store.replicas.length === 2 && store.replicas.every(isCurrent);
   });

@@ -23,6 +23,18 @@ export interface Fault {
 
 const OF_PRODUCT: readonly Fault[] = [
   {
+    about: 'the second lookup of a replaced subscription sent its replacement a retained message twice',
+    file: 'test/mqtt/retained/same-millisecond.test',
+    test: 'a replaced subscription leaves',
+    edits: [
+      edit(
+        'src/mqtt/retained/retained-feed',
+        'current !== undefined && !this.goesOn(',
+        'false && !this.goesOn(',
+      ),
+    ],
+  },
+  {
     about: 'a will that its backup repeated was dated by the death of its node, and replaced a later status',
     file: 'test/sim/devices/pauses.test',
     test: 'repeats it after a kill',

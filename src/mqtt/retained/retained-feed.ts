@@ -146,7 +146,7 @@ export class RetainedFeed implements PageReader {
 
   /** Lets the lookup of a replaced subscription go on, because `heir` gets no retained messages of its own. */
   inherit(replaced: Subscription, heir: Subscription): void {
-    (this.origins ??= new WeakMap()).set(heir, this.origins.get(replaced) ?? replaced);
+    (this.origins ??= new WeakMap()).set(heir, this.originOf(replaced));
   }
 
   /** Continues the lookups that an earlier connection has left. The queue comes first, because its messages are older. */
@@ -184,7 +184,7 @@ export class RetainedFeed implements PageReader {
 
   /** Cancels the lookup for a subscription if it is no longer wanted. */
   prune(subscription: Subscription): void {
-    const start = this.waiting.get(this.origins?.get(subscription) ?? subscription);
+    const start = this.waiting.get(this.originOf(subscription));
     if (start === undefined || this.isWanted(start)) return;
     this.waiting.delete(start.subscription);
     start.request.endLookup();
@@ -192,10 +192,18 @@ export class RetainedFeed implements PageReader {
 
   /** A subscription that has ended still gets its messages before the later answers, unless its rights must be checked. */
   private isWanted({ subscription, request }: Start): boolean {
-    const { subscriptions, readAcl } = this.session;
-    if (request.step.isOrdered && readAcl === null) return true;
-    const current = subscriptions.get(subscription.filter);
-    return current === subscription || (current !== undefined && this.origins?.get(current) === subscription);
+    return (request.step.isOrdered && this.session.readAcl === null) || this.goesOn(subscription);
+  }
+
+  /** Returns whether a subscription is still in effect, or has passed its lookup on to one that is. */
+  private goesOn(subscription: Subscription): boolean {
+    const current = this.session.subscriptions.get(subscription.filter);
+    return current !== undefined && this.originOf(current) === this.originOf(subscription);
+  }
+
+  /** Returns the subscription whose lookup this one continues, which may be itself. */
+  private originOf(subscription: Subscription): Subscription {
+    return this.origins?.get(subscription) ?? subscription;
   }
 
   /** True while lookups are likely to be late. A refused one is repeated, so an old refusal is out of date. */
@@ -425,8 +433,10 @@ export class RetainedFeed implements PageReader {
     // A live message that is held would be sent after this one.
     const mayOvertake =
       session.outputOrder?.held.isIdle === false && start && seen.followsLive(publication, start);
-    const isPostponed = (result === 'tie' || mayOvertake === true) && this.postpone(publication, current);
-    return isPostponed || result === 'tie';
+    if (result !== 'tie' && mayOvertake !== true) return false;
+    // A replacement has its own lookup, so a second one on its behalf would send the message twice.
+    if (current !== undefined && !this.goesOn(start!.subscription)) return true;
+    return this.postpone(publication, current) || result === 'tie';
   }
 
   /** Returns false if the message cannot be looked up again. */

@@ -56,3 +56,21 @@ it('the session does not get the earlier one after the later one', () => {
   reader.take('suback');
   expect(reader.receive()).toEqual(['closed']);
 });
+
+it('a replaced subscription leaves the second lookup to its replacement', () => {
+  const slow = broker.connect({ ...PERSISTENT, shard: 1 });
+  slow.publish('valve', 'route', { qos: 1 });
+  slow.sendPublish('valve', 'open', { qos: 2, retain: true });
+  broker.turn(OTHER_SHARD);
+  broker.hold(OTHER_SHARD);
+  broker.pump();
+  broker.connect().publish('valve', 'closed', { qos: 1, retain: true });
+  reader.sendSubscribe('valve', { qos: 1 });
+  reader.sendSubscribe('valve', { qos: 0 });
+  broker.pump();
+  broker.release(OTHER_SHARD);
+  broker.pump();
+  reader.take('suback');
+  reader.take('suback');
+  expect(reader.receive()).toEqual(['open', 'closed']);
+});

@@ -146,6 +146,27 @@ describe('the checker', () => {
     expect(returned(subscribed(), RETAIN).receive('m').receive('m', RETAIN).broken).toEqual(['surplus']);
   });
 
+  it('lets a resumed lookup and a later one each find the message once', () => {
+    const LATEST = { ...RETAIN, ...QOS_0 };
+    const twice = () =>
+      subscribed()
+        .close('b')
+        .publish('m', LATEST)
+        .open('b')
+        .receive('m', LATEST)
+        .nextRound()
+        .subscribe()
+        .receive('m', LATEST);
+    expect(twice().broken).toEqual([]);
+    expect(twice().receive('m', LATEST).broken).toEqual(['surplus']);
+  });
+
+  it('lets only a resumed lookup find a later message of its own client despite No Local', () => {
+    const published = () => subscribed({ noLocal: true }).publish('m', { ...RETAIN, client: 'b' });
+    expect(published().close('b').open('b').receive('m', RETAIN).broken).toEqual([]);
+    expect(published().receive('m', RETAIN).broken).toEqual(['surplus']);
+  });
+
   it("rejects a command that undoes another client's will", () => {
     const stopped = () =>
       subscribed()

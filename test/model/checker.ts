@@ -223,22 +223,31 @@ class Checker {
         ),
       }));
       const resumed = own.filter(each => this.findsOnResume(timeline, each, message, states));
-      return distinct([
-        ...all,
-        ...resumed.map(each => ({ subscription: undefined, mayLose: [], found: [each] })),
-      ]);
+      const late = resumed.flatMap(each =>
+        all.map(({ found }) => ({
+          subscription: undefined,
+          mayLose: [],
+          found: [...new Set([each, ...found])],
+        })),
+      );
+      return distinct([...all, ...late]);
     });
     return product(choices);
   }
 
-  /** An interrupted lookup continues when its session resumes, and then finds a later QoS 0 message that the client has missed. */
+  /**
+   * An interrupted lookup continues when its session resumes. It then finds a later message that the client has not been sent:
+   * one that it has missed at QoS 0, or its own with No Local.
+   */
   private findsOnResume(timeline: Timeline, lookup: Lookup, message: Sent, states: number[]): boolean {
     const { change, state, subscription } = lookup;
-    if (message.qos > 0 || subscription.qos === 0 || !timeline.states[state]!.isPersistent) return false;
+    if (subscription.qos === 0 || !timeline.states[state]!.isPersistent) return false;
     for (let round = change.round; round < message.round; round++)
       if (timeline.states[timeline.stateAfter(round)]!.isOnline) return false;
-    const mayMiss = states.some(at => timeline.mayLose(at, message.round, 0, this.profile.queuesQos0));
-    return mayMiss && timeline.closesAfter(state);
+    const mayMiss =
+      message.qos === 0 && states.some(at => timeline.mayLose(at, message.round, 0, this.profile.queuesQos0));
+    const isOwn = subscription.noLocal && message.client === timeline.client;
+    return (mayMiss || isOwn) && timeline.closesAfter(state);
   }
 
   private liveDue(timeline: Timeline, message: Sent, placed: readonly Placed[]): Due[][] {

@@ -21,8 +21,8 @@ import { type Owner, UNCHECKED } from './owner.js';
  *
  * DICT_WILL_DUE
  *   request (no reply): Ownership, u53 dueMs, u53 uncertaintyMs (fence.ts)
- * - It dates the backup's copy of a retained will. It precedes the will's DICT_CHECK, so the backup has the date before any
- *   subscriber has the will. If this node then dies, the repeated will does not replace what was retained in response.
+ * - It dates the backup's copy of a retained will when the connection ends. If this node dies before the will is stored,
+ *   the backup's will then replaces neither the status of the returned device, nor a response to the will.
  *
  * DICT_KICK
  *   push to the previous owner: u32 connection, u8 KICK

@@ -40,6 +40,8 @@ export class OwnWills {
   /** The keys of the wills whose backup must be checked, starting at index `next`. */
   private unchecked: string[] = [];
   private next = 0;
+  /** The keys of the wills whose dates wait for room in the links, because a whole fleet may vanish at once. */
+  private readonly unsentDates = new Set<string>();
   private readonly publishedEpochs = new Set<number>();
   /** The wills that one backup may have published, each with the time until which another backup can confirm that. */
   private readonly uncertain = new Map<string, number>();
@@ -87,7 +89,14 @@ export class OwnWills {
     const dated = dueSince(will.message, dueMs, uncertaintyMs);
     this.quota.replace(will.message, dated);
     will.message = dated;
-    if (will.backup !== null) this.notify(will.backup, key, will, dated, true);
+    this.unsentDates.add(key);
+    this.registrars.wake();
+  }
+
+  /** Sends a will's date to its backup, without waiting for its turn. */
+  sendDate(key: string): void {
+    const will = this.unsentDates.delete(key) ? this.wills.get(key) : undefined;
+    if (will?.backup) this.notify(will.backup, key, will, will.message, true);
   }
 
   /** Removes a will that this host has published or discarded, and deletes the backup's copy. */
@@ -96,6 +105,7 @@ export class OwnWills {
     if (will === undefined) return;
     this.wills.delete(key);
     this.uncertain.delete(key);
+    this.unsentDates.delete(key);
     this.quota.release(key, will.message);
     if (will.backup !== null) this.notify(will.backup, key, will, '');
   }
@@ -142,8 +152,14 @@ export class OwnWills {
     this.added = [];
   }
 
-  /** Checks the backups of up to `count` wills. Returns true when no will is left to check. */
+  /** Sends up to `count` dates, and checks the backups of as many wills. Returns true when no work is left. */
   turn(count: number): boolean {
+    if (this.unsentDates.size > 0)
+      for (const key of this.unsentDates.values().take(count)) this.sendDate(key);
+    return this.checkBackups(count) && this.unsentDates.size === 0;
+  }
+
+  private checkBackups(count: number): boolean {
     const { unchecked } = this;
     if (unchecked.length === 0 && this.publishedEpochs.size === 0) return true;
     for (let left = count; left > 0 && this.next < unchecked.length; left--)

@@ -518,6 +518,8 @@ export class SessionDict {
       this.threads.reply(peer, callId, isSuperseded ? STATUS.GONE : STATUS.OK);
     };
     if (this.willChecks === undefined) return done(false);
+    // The backup must have the will's date before any subscriber has the will.
+    this.wills?.sendDate(key);
     this.willChecks.add({ key, connectedMs, includesEnded: connection !== 0, done });
     this.registrars!.wake();
   }

@@ -27,6 +27,7 @@ export function endSession(session: Session, willPolicy: WillPolicy): void {
   // The time of this moment orders the will among the messages of its topic.
   if (session.will?.retain) session.turns.readClock();
   const end = new SessionEnd(session, willPolicy);
+  if (willPolicy !== 'drop-will') end.dateBackup();
   removeSession(session);
   // The will is judged at once, because a plugin may forget its client after the disconnection.
   decideWill(session, willPolicy, fate => end.beginInTurn(fate));
@@ -95,6 +96,15 @@ class SessionEnd implements UnfinishedEnd {
       !session.hasAssignedId;
   }
 
+  /** Tells the backup of a retained will when it has become due. In a stop, the node's announcement dates all of them. */
+  dateBackup(): void {
+    const { sessions, tenant, clientId, connection, will, queue } = this.session;
+    if (sessions.cluster === null || !will?.retain || queue.isStored || sessions.closing.stopPlan !== null)
+      return;
+    const ownership = { tenant: tenant.name, clientId, connection: connection.id };
+    sessions.cluster.willCheck.dateBackup(ownership, this.dueMs, this.uncertaintyMs);
+  }
+
   beginInTurn(fate: Fate): void {
     const { sessions, io, tenant, connection, queue } = this.session;
     const { endings } = io.workLimits;
@@ -145,15 +155,10 @@ class SessionEnd implements UnfinishedEnd {
     const fate = this.fate!;
     if (this.hasBegun || session.sessions.closing.leaves(session.connection.id, this)) return;
     this.hasBegun = true;
-    const { sessions, tenant, clientId, stamp, connection, will, queue } = session;
+    const { sessions, tenant, clientId, stamp } = session;
     const ticket = session.io.workLimits.endings.begin();
     if (fate !== 'publish' || sessions.cluster === null) return this.carryOut(session, fate, ticket);
-    const { willCheck } = sessions.cluster;
-    if (will!.retain && !queue.isStored) {
-      const ownership = { tenant: tenant.name, clientId, connection: connection.id };
-      willCheck.dateBackup(ownership, this.dueMs, this.uncertaintyMs);
-    }
-    willCheck.checkWill(tenant.name, clientId, stamp!, isSuperseded => {
+    sessions.cluster.willCheck.checkWill(tenant.name, clientId, stamp!, isSuperseded => {
       if (this.isWillPublishedElsewhere && !isSuperseded) retainWillAgain(session);
       this.carryOut(session, isSuperseded || this.isWillPublishedElsewhere ? WILL.DISCARD : fate, ticket);
     });

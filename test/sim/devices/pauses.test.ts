@@ -191,3 +191,24 @@ describe('a will that its node has delivered but not yet stored', () => {
     ]);
   });
 });
+
+it('a will that still waits for its turn when its node dies does not replace the status of the returned device', () => {
+  const { world, time, sick, well, heardOn, endOf } = begin('waiting will');
+  const announce = (at: WholeNode) => retain(connect(at, '', willOn('device')), 'device', 'online');
+  const old = announce(sick);
+  time.run(3000);
+  const { endings } = sick.shard.sessions.io.workLimits;
+  while (!endings.isReached) endings.begin();
+  // No slot becomes free before the node dies.
+  endings.wait = () => {};
+  old.hangUp();
+  time.run(50);
+  announce(well);
+  time.run(400);
+  expect(heardOn('device')).toEqual(['online', 'online']);
+  const repair = world.kill(sick);
+  time.run(NOTICED_MS);
+  repair();
+  time.run(SETTLED_MS);
+  expect(endOf('device')).toEqual(['online', 'online']);
+});

@@ -1234,6 +1234,9 @@ function mayBeUnstored({ history, round }: Circumstances, one: Message): boolean
   // The will of a client whose DISCONNECT has reached only its own node counts as older than its statuses.
   if (isWill(one)) return connection.end === 'disconnect' && isWillOfLostNode(history, one);
   const isLost = acceptedAt === undefined && connection.node === round.killedNode;
+  // A client that has left hears of no refusal.
+  const isUnanswered = one.qos > 0 && acceptedAt === undefined && connection.end === 'cut';
+  if (round.hasOutage && isUnanswered) return true;
   return isStatus(one) && (isLost || (round.hasOutage === true && isRefused === true));
 }
 

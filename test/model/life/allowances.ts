@@ -218,6 +218,10 @@ export const ALLOWANCES: readonly Allowance[] = [
         'The same happens if the store becomes unavailable while it records the disconnect.',
       ],
       [
+        'internals/races.md#queued-qos-0-messages',
+        'It also happens if the client moves to another node while the node that registers its client id has stalled',
+      ],
+      [
         'guarantees.md#without-a-quorum',
         'Connected subscribers receive it. If it cannot be stored, it is counted as `store_unavailable`.',
       ],
@@ -228,6 +232,8 @@ export const ALLOWANCES: readonly Allowance[] = [
       scene.send();
       if (but('more messages are missing than were counted')) scene.send();
       scene.returnTo(2).count(but('another node has counted the drop') ? 1 : 0, 'store_unavailable');
+      if (but('a node has stalled, but the client has not moved'))
+        return scene.with({ ...TIMEOUTS, stalledNodes: [1] });
       return scene.with(but('there was no outage') ? {} : cutBetween(0, 1));
     },
   },
@@ -1138,8 +1144,11 @@ function missesQueueAfterLoss(it: Case<'loss'>): boolean {
 
 /** The publisher's node queues a message, unless it still reaches the node that the receiver has just left. */
 function isRefusedByQueueStore(it: Case<'loss'>): boolean {
-  if (!isQueued(it) || !it.round.hasOutage) return false;
-  const { message, receiver } = it;
+  if (!isQueued(it)) return false;
+  const { round, message, receiver } = it;
+  const [left, present] = receiver.connections.slice(-2);
+  const hasMovedInStall = round.hasTimeouts && round.stalledNodes?.length && left!.node !== present!.node;
+  if (!round.hasOutage && !hasMovedInStall) return false;
   return [message.connection, receiver.connections.at(-2)!].some(one =>
     takeDrop(it, one, receiver.profile.id, 'store_unavailable'),
   );

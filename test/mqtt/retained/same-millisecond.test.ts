@@ -16,6 +16,17 @@ beforeEach(() => {
 });
 afterEach(() => broker.close());
 
+/** Retains "open", and holds it back from the queues until the other shard is released. */
+function retainDelayed(): void {
+  const slow = broker.connect({ ...PERSISTENT, shard: 1 });
+  slow.publish('valve', 'route', { qos: 1 });
+  // A QoS 2 message is queued only when its thread has heard that it is retained.
+  slow.sendPublish('valve', 'open', { qos: 2, retain: true });
+  broker.turn(OTHER_SHARD);
+  broker.hold(OTHER_SHARD);
+  broker.pump();
+}
+
 it.each([
   [0, 0],
   [1, 0],
@@ -23,13 +34,7 @@ it.each([
 ] as const)(
   'the session gets the later one at QoS %i, %i ms after an earlier one that was delayed',
   (qos, laterMs) => {
-    const slow = broker.connect({ ...PERSISTENT, shard: 1 });
-    slow.publish('valve', 'route', { qos: 1 });
-    // A QoS 2 message is queued only when its thread has heard that it is retained.
-    slow.sendPublish('valve', 'open', { qos: 2, retain: true });
-    broker.turn(OTHER_SHARD);
-    broker.hold(OTHER_SHARD);
-    broker.pump();
+    retainDelayed();
     broker.pass(laterMs);
     broker.connect().publish('valve', 'closed', { qos, retain: true });
     reader.sendSubscribe('valve', { qos: 1 });
@@ -58,12 +63,7 @@ it('the session does not get the earlier one after the later one', () => {
 });
 
 it('a replaced subscription leaves the second lookup to its replacement', () => {
-  const slow = broker.connect({ ...PERSISTENT, shard: 1 });
-  slow.publish('valve', 'route', { qos: 1 });
-  slow.sendPublish('valve', 'open', { qos: 2, retain: true });
-  broker.turn(OTHER_SHARD);
-  broker.hold(OTHER_SHARD);
-  broker.pump();
+  retainDelayed();
   broker.connect().publish('valve', 'closed', { qos: 1, retain: true });
   reader.sendSubscribe('valve', { qos: 1 });
   reader.sendSubscribe('valve', { qos: 0 });

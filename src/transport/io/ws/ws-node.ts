@@ -232,7 +232,7 @@ class NodeListener implements Listener, WsSocketOwner {
     this.#upgrades.on('wsClientError', (error, socket) => {
       this.#refuse(socket, { status: '400 Bad Request', text: `${error.message}.` });
     });
-    this.#http = createServer({ maxHeaderSize: HEADER_BYTES_MAX });
+    this.#http = createServer({ maxHeaderSize: HEADER_BYTES_MAX, shouldUpgradeCallback: hasNoBody });
     this.#http.on('request', (request, response) => this.#request(request, response));
     this.#http.on('upgrade', (request, socket, head) =>
       this.#upgrade(request, socket as UpgradeSocket, head),
@@ -425,6 +425,11 @@ export async function listenWsNode(options: WsListenOptions, accept: Accept): Pr
   const listener = new NodeListener(options, accept, gate);
   await listener.listen();
   return listener;
+}
+
+/** No WebSocket handshake has a body. For an upgrade with one, Node.js would pass on a wrapper instead of the socket. */
+function hasNoBody({ headers }: IncomingMessage): boolean {
+  return headers['transfer-encoding'] === undefined && Number(headers['content-length'] ?? 0) === 0;
 }
 
 function headersOf(headers: IncomingHttpHeaders): HeaderOf {

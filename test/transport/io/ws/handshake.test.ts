@@ -175,6 +175,23 @@ describe.each(IMPLEMENTATIONS.filter(name => isWeb(name) && !isSecure(name)))('b
     expect([statuses, rejected, listener.counters.handshakeFailed]).toEqual([[101, 101], [], 0]);
   });
 
+  it.each([
+    ['a length', 'Content-Length: 2', '{}'],
+    ['chunks', 'Transfer-Encoding: chunked', '2\r\n{}\r\n0\r\n\r\n'],
+  ])(
+    'refuses a POST that asks for HTTP/2, and whose body with %s follows later',
+    async (_, framing, body) => {
+      const { listener, pair } = await open(name);
+      const socket = connect(listener.port, '127.0.0.1').on('error', () => {});
+      onTestFinished(() => void socket.destroy());
+      const upgrade = ['Connection: Upgrade, HTTP2-Settings', 'Upgrade: h2c', 'HTTP2-Settings: AAMAAABk'];
+      socket.write(`${['POST /mqtt HTTP/1.1', 'Host: broker', ...upgrade, framing].join('\r\n')}\r\n\r\n`);
+      expect(String((await once(socket, 'data'))[0])).toMatch(/^HTTP\/1.1 4\d\d/);
+      socket.end(body);
+      await pair();
+    },
+  );
+
   it('counts an upgrade with a malformed key', async () => {
     const { listener } = await open(name);
     const headers = UPGRADE.map(line => line.replace('AAAA', ''));

@@ -54,8 +54,9 @@ export const RECORDS_VERSION = 2;
  *      a batch may have several topics (contract/inbox-messages.ts),
  *      the date of a lost node's will may be uncertain (retain/fence.ts), and
  *      a standalone node stores the retained wills of clean sessions (retain/open-wills.ts)
+ *  16  is the newest; each of its changes has a constant below
  */
-export const RANGE_VERSION = 15;
+export const RANGE_VERSION = 16;
 export const DELAYED_GROWTH_VERSION = 15;
 export const BATCHES_VERSION = 15;
 export const UNCERTAIN_WILL_VERSION = 15;

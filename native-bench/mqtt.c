@@ -89,11 +89,15 @@ size_t mqtt_put_disconnect(uint8_t *out, int version, bool forget) {
   return length;
 }
 
-struct mqtt_template mqtt_publish_template(int version, const char *topic, int qos, bool retain, bool with_properties,
+struct mqtt_template mqtt_publish_template(int version, const char *topic, int qos, bool retain, unsigned with,
                                            size_t payload) {
-  /* A content type and a user property. */
-  static const char properties[] = "\x03\0\020application/json" "\x26\0\004site\0\007plant-7";
-  size_t properties_length = with_properties ? sizeof properties - 1 : 0;
+  static const char expiry[] = "\x02\0\0\x0e\x10", alias[] = "\x23\0\x01";
+  static const char metadata[] = "\x03\0\020application/json" "\x26\0\004site\0\007plant-7";
+  uint8_t properties[sizeof expiry + sizeof alias + sizeof metadata], *end = properties;
+  if (with & WITH_EXPIRY) end = mempcpy(end, expiry, sizeof expiry - 1);
+  if (with & WITH_ALIAS) end = mempcpy(end, alias, sizeof alias - 1);
+  if (with & WITH_METADATA) end = mempcpy(end, metadata, sizeof metadata - 1);
+  size_t properties_length = (size_t)(end - properties);
   size_t body = 2 + strlen(topic) + (qos ? 2 : 0) + (version == 5 ? 1 + properties_length : 0) + payload;
   struct mqtt_template made = {.length = (uint32_t)(1 + varint_size((uint32_t)body) + body)};
   made.bytes = allocate(1, made.length);

@@ -86,8 +86,11 @@ size_t mqtt_put_ack(uint8_t *out, enum mqtt_type type, uint16_t id);
 /* DISCONNECT; in MQTT 5 with session expiry 0 where `forget` asks for it. */
 size_t mqtt_put_disconnect(uint8_t *out, int version, bool forget);
 
+/* The properties that a PUBLISH may have: a content type and a user property, an expiry of an hour, the topic alias 1. */
+enum { WITH_METADATA = 1, WITH_EXPIRY = 2, WITH_ALIAS = 4 };
+
 /* Allocates a PUBLISH with a payload of `payload` bytes of filler. */
-struct mqtt_template mqtt_publish_template(int version, const char *topic, int qos, bool retain, bool with_properties,
+struct mqtt_template mqtt_publish_template(int version, const char *topic, int qos, bool retain, unsigned with,
                                            size_t payload);
 
 /* Reads a PUBLISH body; false when malformed. */

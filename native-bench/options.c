@@ -66,6 +66,8 @@ static const char help[] =
     "  --filters-per-packet N (1)    --wild PERCENT (0) of filters with a '+'   --prime N (500, see idle)\n"
     "  --topics-each N           for fan-in, shared and persistent: each publisher uses N topics in turn, like a gateway\n"
     "  --properties              a content type and a user property in each message; needs --version 5\n"
+    "  --expiry                  each message expires after an hour; needs --version 5\n"
+    "  --publisher-aliases       a publisher names its only topic once, and then by an alias; needs --version 5\n"
     "  --aliases                 subscribers allow 32 topic aliases, and use a subscription identifier; needs --version 5\n"
     "  --retain                  all messages have RETAIN. They stay in the broker after the run\n"
     "  --once                    for topics: the last level differs in each message, and all filters have a '+' there\n"
@@ -92,6 +94,7 @@ enum {
   OPTION_RATE, OPTION_FILTERS, OPTION_FILTERS_PER_PACKET, OPTION_WILD, OPTION_RETAINED, OPTION_PRIME, OPTION_ORDERED,
   OPTION_PERSISTENT_SUBSCRIBERS, OPTION_PERSISTENT_PUBLISHERS, OPTION_TOPICS, OPTION_ONCE, OPTION_KEEP, OPTION_CHURN,
   OPTION_SLOW, OPTION_SEGMENT, OPTION_BY_THREAD, OPTION_TOPICS_EACH, OPTION_RETAIN, OPTION_PROPERTIES, OPTION_ALIASES,
+  OPTION_EXPIRY, OPTION_PUBLISHER_ALIASES,
   OPTION_WARMUP, OPTION_SECONDS, OPTION_DRAIN, OPTION_SETTLE, OPTION_STALL, OPTION_HUMAN, OPTION_HELP,
 };
 
@@ -132,6 +135,8 @@ static const struct option long_options[] = {
     {"topics-each", 1, 0, OPTION_TOPICS_EACH},
     {"retain", 0, 0, OPTION_RETAIN},
     {"aliases", 0, 0, OPTION_ALIASES},
+    {"publisher-aliases", 0, 0, OPTION_PUBLISHER_ALIASES},
+    {"expiry", 0, 0, OPTION_EXPIRY},
     {"properties", 0, 0, OPTION_PROPERTIES},
     {"once", 0, 0, OPTION_ONCE},
     {"keep", 0, 0, OPTION_KEEP},
@@ -216,6 +221,8 @@ static void apply(struct options *o, int option, const char *name) {
     case OPTION_TOPICS_EACH: o->topics_each = whole(name, optarg, 1, 1 << 4 * ITEM_DIGITS); break;
     case OPTION_RETAIN: o->retain = true; break;
     case OPTION_ALIASES: o->aliases = true; break;
+    case OPTION_PUBLISHER_ALIASES: o->publisher_aliases = true; break;
+    case OPTION_EXPIRY: o->expiry = true; break;
     case OPTION_PROPERTIES: o->properties = true; break;
     case OPTION_ONCE: o->once = true; break;
     case OPTION_KEEP: o->keep = true; break;
@@ -279,6 +286,9 @@ static void check_topics(const struct options *o) {
   if (o->topics_each && !has_wildcard) die("--topics-each: want the scenario fan-in, shared or persistent");
   if (o->aliases && o->version != 5) die("--aliases: want --version 5");
   if (o->properties && o->version != 5) die("--properties: want --version 5");
+  if (o->expiry && o->version != 5) die("--expiry: want --version 5");
+  if (o->publisher_aliases && (o->version != 5 || o->topics_each || has_many_topics(o)))
+    die("--publisher-aliases: want --version 5, and one topic for each publisher");
   if (o->scenario == SCENARIO_FLEET && (o->publishers % 10 || o->subscribers != 1))
     die("fleet: want a multiple of 10 for -P, and no -S");
   if (o->scenario != SCENARIO_TOPICS) return;

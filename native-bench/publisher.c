@@ -1,16 +1,22 @@
 #include "publisher.h"
 
+#include <stdlib.h>
+
 #include "base.h"
 #include "topics.h"
 
 enum { ID_FREE, ID_AWAITS_ACK, ID_AWAITS_COMP };
 
+static struct mqtt_template template_for(const struct options *o, const char *topic) {
+  unsigned with = (o->properties ? WITH_METADATA : 0) | (o->expiry ? WITH_EXPIRY : 0) | (o->publisher_aliases ? WITH_ALIAS : 0);
+  return mqtt_publish_template(o->version, topic, o->qos, o->retain, with, o->payload);
+}
+
 void publisher_start(struct publisher *publisher, struct client *client, uint32_t number, const char *topic,
                      uint32_t fan) {
   const struct options *options = client->loop->options;
   *publisher = (struct publisher){.client = client, .number = number, .fan = fan};
-  publisher->packet = mqtt_publish_template(options->version, topic, options->qos, options->retain, options->properties,
-                                            options->payload);
+  publisher->packet = template_for(options, topic);
   if (!options->qos) return;
   publisher->id_count = 2 * options->window < 64 ? 64 : 2 * options->window;
   publisher->id_states = allocate(publisher->id_count, sizeof *publisher->id_states);
@@ -45,7 +51,10 @@ bool publisher_send(struct publisher *publisher, uint64_t sent_ns) {
   struct stamp stamp = {options->run_id, publisher->number, publisher->sent, sent_ns};
   memcpy(packet->bytes + packet->payload_offset, &stamp, sizeof stamp);
   client_write(client, packet->bytes, packet->length);
-  publisher->sent++;
+  if (publisher->sent++ == 0 && options->publisher_aliases) {
+    free(packet->bytes);
+    *packet = template_for(options, "");
+  }
   return true;
 }
 

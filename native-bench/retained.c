@@ -30,7 +30,7 @@ static void send_one(struct client *client, uint32_t number) {
   char topic[64];
   snprintf(topic, sizeof topic, "r/%08x/%u", o->run_id, number);
   bool clear = retaining.phase == PHASE_CLEAR;
-  struct mqtt_template packet = mqtt_publish_template(o->version, topic, 1, true, false, clear ? 0 : o->payload);
+  struct mqtt_template packet = mqtt_publish_template(o->version, topic, 1, true, 0, clear ? 0 : o->payload);
   put16(packet.bytes + packet.id_offset, 1 + number / o->publishers % 65535);
   if (!clear) {
     struct stamp stamp = {o->run_id, publisher, number, clock_ns()};

@@ -42,7 +42,7 @@ void stagger_packet_ids(struct client *publisher, struct client *subscribers, ui
   fleet_await(loop, &answers, count, "subscribe");
   for (uint32_t group = 0; group < GROUPS && group < count; group++) {
     snprintf(topic, sizeof topic, TOPIC_FORMAT, loop->options->run_id, group);
-    struct mqtt_template packet = mqtt_publish_template(publisher->version, topic, 1, false, false, 1);
+    struct mqtt_template packet = mqtt_publish_template(publisher->version, topic, 1, false, 0, 1);
     for (uint32_t i = 0; i < group; i++) {
       put16(packet.bytes + packet.id_offset, ++sent);
       client_write(publisher, packet.bytes, packet.length);

@@ -53,6 +53,7 @@ import { ROWS, type Row, serverOf, TARGETS, type TargetName } from './scenarios.
 import { CHOSEN_SHAPE, environmentOfShape } from './shape.js';
 import { measureSinks } from './sinks.js';
 import { measureStored } from './stored.js';
+import { measureSweep } from './sweep/sweep.js';
 import { buildNative, ROOT, type RunningBroker, targetVersion, type Variant } from './targets.js';
 import { measureTenants } from './tenants.js';
 import { measureTls } from './tls.js';
@@ -217,6 +218,7 @@ if (CHOSEN_SHAPE !== undefined) Object.assign(process.env, environmentOfShape(CH
 const [topic, ...rest] = process.argv.slice(2);
 const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>>> = {
   compare: compareBuilds,
+  sweep: measureSweep,
   cores: measureCores,
   fleet: measureFleet,
   'fleet-day': measureFleetDay,

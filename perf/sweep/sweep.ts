@@ -1,0 +1,164 @@
+/**
+ * `npm run perf -- sweep` runs random shapes of load on ShoalMQ and on a peer, and prints the ratios, the worst first.
+ * Fixed rows show only the loads for which somebody has optimized, so judge a change by a seed that you have not seen.
+ *
+ * FlashMQ runs with one thread and with its default, and the run with the higher rate counts. A run that fails, or that
+ * loses, repeats or reorders a message, has no figures. If it is ShoalMQ's, the command exits with 1.
+ */
+import { randomInt } from 'node:crypto';
+import path from 'node:path';
+import { Command, Option } from 'commander';
+import { describeMachine, machineLine } from '../machine.js';
+import { faults, measure } from '../measurement.js';
+import { positive } from '../options.js';
+import { alignedTable, formatNumber } from '../report.js';
+import { type Row, SESSIONS, type Session, serverOf, type TargetName, TRANSPORTS } from '../scenarios.js';
+import { median, metric } from '../statistics.js';
+import { buildNative } from '../targets.js';
+import { drawLoad } from './loads.js';
+
+/** FlashMQ compiles nothing while it runs, so it only has to fill its buffers. */
+const FLASHMQ_WARMUP_SECONDS = 0.5;
+
+interface Options {
+  readonly flashmq?: string;
+  readonly with?: string;
+  readonly seed: string;
+  readonly shapes: number;
+  readonly sessions: Session;
+  readonly load?: string;
+  readonly together: boolean;
+  readonly rounds: number;
+  readonly seconds: number;
+  readonly warmup: number;
+}
+
+/** Deliveries per second, and the broker's microseconds of CPU time for each. Both are NaN without a correct run. */
+interface Figures {
+  readonly rate: number;
+  readonly cpuUs: number;
+}
+
+interface Comparison {
+  readonly load: string;
+  readonly own: Figures;
+  readonly peer: Figures;
+}
+
+async function run(load: string, target: TargetName, options: Options): Promise<Figures> {
+  const words = load.trim().split(/\s+/);
+  const transport = TRANSPORTS.find(name => words.includes(`--${name}`)) ?? 'tcp';
+  const row: Row = { name: load, title: load, load: words, transport, targets: [target], goals: [] };
+  const warmupSeconds = serverOf(target) === 'flashmq' ? FLASHMQ_WARMUP_SECONDS : options.warmup;
+  const variant = { flashmq: options.flashmq, root: target === 'other' ? options.with : undefined };
+  const outcome = await measure(row, target, { warmupSeconds, seconds: options.seconds }, variant);
+  const isCorrect = outcome.kind === 'measured' && faults(outcome.result) === 0;
+  if (!isCorrect) {
+    const reason = outcome.kind === 'failed' ? outcome.reason : `${faults(outcome.result)} faults`;
+    process.stderr.write(`  ${target}: ${reason}\n`);
+    if (target === 'shoalmq') process.exitCode = 1;
+  }
+  const figure = (name: string) => (isCorrect ? metric(outcome.result, name) : undefined) ?? Number.NaN;
+  return { rate: figure('deliveriesPerSecond'), cpuUs: figure('broker.cpuUsPerMessage') };
+}
+
+function medianOf(runs: readonly Figures[]): Figures {
+  if (runs.some(({ rate }) => Number.isNaN(rate))) return { rate: Number.NaN, cpuUs: Number.NaN };
+  return { rate: median(runs.map(({ rate }) => rate)), cpuUs: median(runs.map(({ cpuUs }) => cpuUs)) };
+}
+
+async function compare(load: string, options: Options): Promise<Comparison> {
+  const peers: TargetName[] = options.with === undefined ? ['flashmq-1', 'flashmq'] : ['other'];
+  const sides = ['shoalmq' as const, ...peers].map(target => ({ target, runs: [] as Figures[] }));
+  const play = async ({ target, runs }: (typeof sides)[number]) =>
+    runs.push(await run(load, target, options));
+  for (let round = 0; round < options.rounds; round++) {
+    if (options.together) await Promise.all(sides.map(play));
+    else for (const side of sides) await play(side);
+  }
+  const [own, ...others] = sides.map(({ runs }) => medianOf(runs));
+  return { load, own: own!, peer: others.toSorted((a, b) => (b.rate || 0) - (a.rate || 0))[0]! };
+}
+
+const rateRatio = ({ own, peer }: Comparison): number => own.rate / peer.rate;
+const cpuRatio = ({ own, peer }: Comparison): number => own.cpuUs / peer.cpuUs;
+const formatRatio = (ratio: number): string => (Number.isNaN(ratio) ? 'failed' : ratio.toFixed(2));
+
+function report(comparisons: readonly Comparison[]): string {
+  const head = ['rate ×', 'CPU ×', 'deliveries/s', "peer's", 'µs of CPU', "peer's", 'to run it alone'];
+  const rows = comparisons
+    .toSorted((a, b) => (rateRatio(a) || 0) - (rateRatio(b) || 0))
+    .map(one => [
+      ...[rateRatio(one), cpuRatio(one)].map(formatRatio),
+      ...[one.own.rate, one.peer.rate, one.own.cpuUs, one.peer.cpuUs].map(formatNumber),
+      `--load '${one.load}'`,
+    ]);
+  const compared = comparisons.filter(one => !Number.isNaN(rateRatio(one)));
+  const [rates, costs] = [compared.map(rateRatio), compared.map(cpuRatio)];
+  const summary = [
+    `${compared.length} of ${comparisons.length} shapes ran correctly on both sides.`,
+    `Rate: median ${formatRatio(median(rates))} ×, lowest ${formatRatio(Math.min(...rates))} ×.`,
+    `CPU time per delivery: median ${formatRatio(median(costs))} ×, highest ${formatRatio(Math.max(...costs))} ×.`,
+  ];
+  return `${alignedTable(head, [head.length - 1], rows)}\n\n${summary.slice(0, compared.length > 0 ? 3 : 1).join('\n')}`;
+}
+
+function parse(args: readonly string[]): Options {
+  const command = new Command('perf sweep')
+    .description(
+      'Runs random shapes of load on ShoalMQ and on a peer, and prints the ratios, the worst first.',
+    )
+    .option('--flashmq <file>', 'the binary of FlashMQ, as the peer', file => path.resolve(file))
+    .addOption(
+      new Option('--with <directory>', 'another checkout, built, as the peer')
+        .argParser(directory => path.resolve(directory))
+        .conflicts('flashmq'),
+    )
+    .addOption(
+      new Option('--seed <text>', 'decides the shapes').default(String(randomInt(1_000_000)), 'a new one'),
+    )
+    .option('--shapes <n>', 'the number of shapes', positive, 40)
+    .addOption(
+      new Option('--sessions <kind>', "the subscribers' sessions").choices(SESSIONS).default('clean'),
+    )
+    .addOption(
+      new Option('--load <arguments>', 'one shape alone, as arguments of the load generator').conflicts([
+        'seed',
+        'shapes',
+        'sessions',
+      ]),
+    )
+    .addOption(
+      new Option('--together', 'both checkouts run at once, so that a noisy machine slows them alike')
+        .default(false)
+        .conflicts('flashmq'),
+    )
+    .option('--rounds <n>', 'runs of each shape on each side', positive, 1)
+    .option('--seconds <s>', 'measured seconds of a run', positive, 1.5)
+    .option('--warmup <s>', "ShoalMQ's seconds before them", positive, 3)
+    .parse(args, { from: 'user' });
+  const options = command.opts<Options>();
+  if (options.flashmq === undefined && options.with === undefined)
+    command.error('Name the peer with --flashmq or --with.');
+  return options;
+}
+
+export async function measureSweep(args: readonly string[]): Promise<void> {
+  const options = parse(args);
+  const { seed, shapes, sessions } = options;
+  buildNative();
+  process.stdout.write(`${machineLine(describeMachine())}\n`);
+  if (options.load === undefined) process.stdout.write(`--seed ${seed} --sessions ${sessions}\n`);
+  const loads =
+    options.load === undefined
+      ? Array.from({ length: shapes }, (_, index) => drawLoad(seed, index, sessions))
+      : [options.load];
+  const comparisons: Comparison[] = [];
+  for (const load of loads) {
+    const one = await compare(load, options);
+    comparisons.push(one);
+    const ratios = `rate ${formatRatio(rateRatio(one))}, CPU ${formatRatio(cpuRatio(one))}`;
+    process.stderr.write(`${comparisons.length} of ${loads.length}: ${ratios}: ${load}\n`);
+  }
+  process.stdout.write(`\n${report(comparisons)}\n`);
+}

@@ -117,7 +117,7 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
   setPolicy(policy: Policy): void {
     const { bridge } = this.socket;
     this.policy = bridge === undefined ? policy : internalPolicyOf(policy, bridge);
-    this.decoder.limits = policy.decoderLimits;
+    this.decoder.limits = this.policy.decoderLimits;
   }
 
   /** True if the client runs inside this process. */

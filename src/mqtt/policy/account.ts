@@ -52,6 +52,8 @@ export class TenantAccount {
   private readonly used = RATES.map(() => 0);
   /** True if other threads should learn of a change before the period ends. */
   private isUrgent = false;
+  /** The connections of bridges, sinks and queues, which are in no statistics. */
+  private internalConnections = 0;
   /** Null until the tenant has a quota of an amount. */
   private admissions: TenantAdmissions | null = null;
   /** The sessions and subscriptions that quotas have refused in the present period, by AMOUNT. */
@@ -160,6 +162,11 @@ export class TenantAccount {
     this.admissions?.setHeld(amount, this.own[amount]!);
     this.isUrgent ||= this.policy.quotas[AMOUNT_QUOTAS[amount]!] !== undefined;
     this.owner.active.add(this);
+  }
+
+  addConnection(isClient: boolean, change: number): void {
+    if (isClient) this.add(AMOUNT.CONNECTIONS, change);
+    else this.internalConnections += change;
   }
 
   /** Like `admits`, for an amount that a store will report. An admission counts at once. */
@@ -282,12 +289,12 @@ export class TenantAccount {
   }
 
   get isConnected(): boolean {
-    return this.own[AMOUNT.CONNECTIONS]! > 0;
+    return this.own[AMOUNT.CONNECTIONS]! + this.internalConnections > 0;
   }
 
   /** True if the tenant has a connection or stored data anywhere in the cluster. */
   get holdsAnything(): boolean {
-    return holdsAnything(this.own) || holdsAnything(this.others);
+    return this.isConnected || holdsAnything(this.own) || holdsAnything(this.others);
   }
 
   /** Forgets the totals, because the tenant was deleted. */

@@ -30,8 +30,12 @@ export interface Policy {
 const CLIENT_RULES = {
   /** The CONNECT must keep to the limits, may not have a reserved id, and may be refused, delayed or redirected. */
   isScreened: true,
-  /** The tenant's quotas of connections, CONNECTs, persistent sessions and subscriptions can refuse the session. */
+  /** The session counts as a connection of its tenant, whose quotas of connections, sessions and subscriptions can refuse it. */
   hasQuotas: true,
+  /** The tenant's features and limits decide which subscriptions the session may have. */
+  hasFilterLimits: true,
+  /** The session must reconnect if new settings take back what its CONNACK has granted. */
+  dependsOnConnack: true,
   /** The session has a login, so its will is judged by its listener's rules and the plugin. */
   hasLogin: true,
   /** The tenant's bans apply. Its own key can add them, so they must not stop the operator's bridges. */
@@ -49,6 +53,8 @@ type Rules = Readonly<typeof CLIENT_RULES>;
 const BRIDGE_RULES: Rules = {
   isScreened: false,
   hasQuotas: false,
+  hasFilterLimits: false,
+  dependsOnConnack: true,
   hasLogin: false,
   hasTenantBans: false,
   expires: false,
@@ -56,8 +62,13 @@ const BRIDGE_RULES: Rules = {
   hasRates: true,
 };
 
-/** A sink or a queue sends nothing to a client. */
-const RECEIVER_RULES: Rules = { ...BRIDGE_RULES, hasRates: false };
+/** A sink or a queue publishes nothing through its session, and sends nothing to a client. */
+const RECEIVER_RULES: Rules = { ...BRIDGE_RULES, dependsOnConnack: false, hasRates: false };
+
+const ANY_PACKET: DecoderLimits = {
+  packetBytesMax: Number.POSITIVE_INFINITY,
+  connectBytesMax: Number.POSITIVE_INFINITY,
+};
 
 /** The settings of a node. A reload changes the objects in place. */
 export interface NodeSettings {
@@ -87,7 +98,8 @@ export function internalPolicyOf(
   own: QueueLimits & { readonly receiver?: object },
 ): Policy {
   const rules = own.receiver === undefined ? BRIDGE_RULES : RECEIVER_RULES;
-  return { ...ofTenant, queueLimits: own, rules, ofTenant };
+  // A SUBSCRIBE may exceed the tenant's limit. A bridge keeps its messages within the limit that the CONNACK names.
+  return { ...ofTenant, decoderLimits: ANY_PACKET, queueLimits: own, rules, ofTenant };
 }
 
 export function tenantPolicyOf(policy: Policy): Policy {

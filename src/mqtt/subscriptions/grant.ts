@@ -43,13 +43,16 @@ export function refusal(
   isDecided: Decision = true,
 ): number {
   const { counters } = session.io;
-  const { features, limits } = session.connection.policy;
+  const { features, limits, rules } = session.connection.policy;
   const { authorizer } = session.connection.access;
-  const code = unsupported(features, filter);
-  if (code !== 0 || filter.kind === 'invalid') return code;
-  if (id !== 0 && !features.subscriptionIdentifiers) return REASON.subscriptionIdentifiersNotSupported;
-  const isNew = session.subscriptions.get(request.filter) === undefined;
-  if (isNew && session.subscriptions.size >= limits.subscriptionsPerSessionMax) return REASON.quotaExceeded;
+  if (filter.kind === 'invalid') return REASON.topicFilterInvalid;
+  if (rules.hasFilterLimits) {
+    const code = unsupported(features, filter);
+    if (code !== 0) return code;
+    if (id !== 0 && !features.subscriptionIdentifiers) return REASON.subscriptionIdentifiersNotSupported;
+    const isNew = session.subscriptions.get(request.filter) === undefined;
+    if (isNew && session.subscriptions.size >= limits.subscriptionsPerSessionMax) return REASON.quotaExceeded;
+  }
   const qos = Math.min(request.qos, limits.qosMax);
   if (isDecided && isAllowed(session, filter, qos)) return 0;
   counters.values[ACL_DENIALS + ACL_DENIAL.SUBSCRIBE]! += 1;

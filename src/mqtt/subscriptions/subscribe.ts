@@ -91,7 +91,8 @@ export class Subscribing extends Control {
   protected handlePart(start: number, end: number): void {
     const { session, codes } = this;
     const { subscriptions, subscriptionId } = this.packet;
-    const { limits, topicLimits } = session.connection.policy;
+    const { policy } = session.connection;
+    const { topicLimits } = policy.rules.hasFilterLimits ? policy : session.io;
     const { authorizer } = session.connection.access;
     const granted: Granted[] = [];
     const change = new SubscriptionChange(session);
@@ -106,7 +107,7 @@ export class Subscribing extends Control {
         (this.reasons ??= new Map()).set(index, quotaReached('subscriptions'));
       }
       if (code === 0 && filter.kind !== 'invalid') {
-        code = Math.min(request.qos, limits.qosMax);
+        code = policy.rules.hasFilterLimits ? Math.min(request.qos, policy.limits.qosMax) : request.qos;
         const options = code | flagsOf(session, request, filter, subscriptionId);
         change.note(request.filter, filter);
         granted.push(this.grant(index, filter, options));

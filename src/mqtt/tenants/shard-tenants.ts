@@ -245,8 +245,9 @@ export class ShardTenants implements AccountOwner {
 
   /** Counts a connection for its tenant, unless the tenant has as many as its quota allows. */
   admit(connection: Connection, account: TenantAccount): boolean {
-    if (connection.policy.rules.hasQuotas && !account.admits(AMOUNT.CONNECTIONS)) return false;
-    account.add(AMOUNT.CONNECTIONS, 1);
+    const { hasQuotas } = connection.policy.rules;
+    if (hasQuotas && !account.admits(AMOUNT.CONNECTIONS)) return false;
+    account.addConnection(hasQuotas, 1);
     connection.account = account;
     connection.throttle = Throttle.of(connection, account);
     return true;
@@ -256,7 +257,7 @@ export class ShardTenants implements AccountOwner {
     const { account } = connection;
     if (account === null) return;
     meter(connection, account);
-    account.add(AMOUNT.CONNECTIONS, -1);
+    account.addConnection(connection.policy.rules.hasQuotas, -1);
     connection.throttle?.cancel();
   }
 
@@ -276,7 +277,9 @@ export class ShardTenants implements AccountOwner {
   private renew(session: TenantSession, account: TenantAccount): void {
     const { connection } = session;
     const { policy } = account;
-    const mustReconnect = revokesAgreement(connection.policy, policy, connection.version);
+    const mustReconnect =
+      connection.policy.rules.dependsOnConnack &&
+      revokesAgreement(connection.policy, policy, connection.version);
     const reason =
       policy.refusal ?? (mustReconnect ? "the tenant's settings have changed; reconnect" : undefined);
     if (reason !== undefined) {

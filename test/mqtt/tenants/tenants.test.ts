@@ -492,6 +492,38 @@ describe('the local session of a bridge', () => {
   });
 
   it.each([
+    ['bridge', {}],
+    ['sink', { receiver: { isFull: false, receive: () => undefined } }],
+  ])("of a %s ignores the tenant's features and limits of subscriptions", (_, own) => {
+    const limits = { subscriptionsPerSessionMax: 1, topicLevelsMax: 2, qosMax: 0, packetBytesMax: 128 };
+    start({ limits, features: { wildcards: false } });
+    const bridge = openBridge(own);
+    for (const filter of ['status', 'up/#', 'a/+/c/d', 'long'.repeat(40)]) {
+      bridge.sendSubscribe(filter, { qos: 1 });
+      broker.pump();
+      expect(bridge.take('suback').granted, filter).toEqual([1]);
+    }
+  });
+
+  it("is none of the tenant's connections", () => {
+    start({ quotas: { connectionsMax: 1 } });
+    const bridge = openBridge();
+    expect(connackOf().reasonCode).toBe(0);
+    bridge.cut();
+    broker.advance(2_000);
+    expect(usage()).toMatchObject({ connections: 1 });
+    expect(connackOf({ clientId: 'second' })).toMatchObject(naming('connectionsMax'));
+  });
+
+  it('of a sink stays connected when the tenant loses a feature', () => {
+    start({});
+    const sink = openBridge({ receiver: { isFull: false, receive: () => undefined } });
+    configure({ features: { wildcards: false, mqtt5: false } });
+    broker.advance(2_000);
+    expect(sink.closed).toBe(false);
+  });
+
+  it.each([
     ['acme', 0],
     [undefined, 0x8a],
   ])('is banned only by a ban for all tenants: %s', (tenant, reasonCode) => {

@@ -24,6 +24,8 @@
  * - The reply is OWNED if the Owner may not take the stored session (owner.ts), which otherwise passes to that Owner. A
  *   request without an Owner, such as an operator's, takes any session and leaves it to its owner. The gateway removes the
  *   Owner for ranges below version 15.
+ * - OWNED is followed by text Owner, and by u8 1 if the session is abandoned (shortages.ts). A request with the part
+ *   ENDS_ABANDONED then ends it. A range below version 16 calls no session abandoned.
  * - In a cluster, nowMs is the time of the CONNECT. The reply is GONE if a newer connection has attached (fence.ts).
  * - The owner sends PULL next. It stays attached until DETACH, or until another connection's ATTACH replaces it, by
  *   which time session-dict has kicked it.
@@ -180,7 +182,7 @@ export const WILL = {
 const START = { RESUME: 0, CLEAN: 1, RESUME_FOLLOWING_LIMIT: 2 } as const;
 
 /** The flags of the optional parts of INBOX_ATTACH. */
-const PARTS = { WILL: 1, OWNER: 2 } as const;
+const PARTS = { WILL: 1, OWNER: 2, ENDS_ABANDONED: 4 } as const;
 
 export interface AttachRequest {
   readonly tenant: string;
@@ -193,6 +195,8 @@ export interface AttachRequest {
   /** True if a Will follows the request ({@link writeWill}). */
   readonly hasWill: boolean;
   readonly owner?: Owner | undefined;
+  /** True if an abandoned session of another user is to be ended. */
+  readonly endsAbandoned?: boolean;
 }
 
 /** Writes the body of INBOX_ATTACH, up to the optional Will. */
@@ -203,10 +207,11 @@ export function writeAttach(writer: ByteWriter, request: AttachRequest): void {
     .text(tenant)
     .text(clientId)
     .u8(cleanStart ? START.CLEAN : resume);
-  writer
-    .u32(expirySeconds)
-    .u53(nowMs)
-    .u8((hasWill ? PARTS.WILL : 0) | (owner === undefined ? 0 : PARTS.OWNER));
+  const parts =
+    (hasWill ? PARTS.WILL : 0) |
+    (owner === undefined ? 0 : PARTS.OWNER) |
+    (request.endsAbandoned ? PARTS.ENDS_ABANDONED : 0);
+  writer.u32(expirySeconds).u53(nowMs).u8(parts);
   if (owner !== undefined) writer.text(owner);
 }
 
@@ -226,7 +231,23 @@ export function readAttach(reader: ByteReader): AttachRequest {
     nowMs,
     hasWill: (parts & PARTS.WILL) !== 0,
     owner: (parts & PARTS.OWNER) === 0 ? undefined : reader.text(),
+    endsAbandoned: (parts & PARTS.ENDS_ABANDONED) !== 0,
   };
+}
+
+/** The fields that follow the status OWNED in the reply to INBOX_ATTACH. */
+export interface Owned {
+  readonly owner: Owner;
+  readonly isAbandoned: boolean;
+}
+
+export function writeOwned(writer: ByteWriter, { owner, isAbandoned }: Owned): void {
+  writer.text(owner);
+  if (isAbandoned) writer.u8(1);
+}
+
+export function readOwned(reader: ByteReader): Owned {
+  return { owner: reader.text(), isAbandoned: reader.remaining > 0 && reader.u8() === 1 };
 }
 
 /** Returns the body of an INBOX_ATTACH in the form that the previous release reads. */

@@ -10,7 +10,7 @@ import { shortDigestOf } from '../base/digest.js';
  * | stored | inbox/state/lifecycle.ts | the owner in the session's record |
  *
  * All three decide by {@link mayTake}, before anything happens to the session. mqtt/server/session-opener.ts joins their
- * answers.
+ * answers. A stored session that is abandoned (shortages.ts) protects its id no longer: another verified user ends it.
  *
  * An owner is one short text, because each connection keeps one: `[!]USER[:LIST]`.
  * - USER is {@link NOBODY}, {@link NAMED_AS_ID}, or a digest of the user's name, which may be a secret token.
@@ -38,6 +38,11 @@ export function ownerOf(user: string, clientId: string): Owner {
 
 export function userDigestOf(user: string): string {
   return shortDigestOf('user', user);
+}
+
+/** Returns whether an owner is a user whose name has been verified. */
+export function isVerified(owner: Owner): boolean {
+  return userOf(owner) !== NOBODY;
 }
 
 /** Returns whether a request of `newcomer` may take over, resume or discard a session of `holder`. */

@@ -1108,3 +1108,16 @@ world.step('a batch of retained messages is one command', () => {
     }
   });
 });
+
+// -- Range version 16 --------------------------------------------------------------------------------------------
+
+for (const version of [15, 16])
+  world.step(`another user asks a range of version ${version} for an abandoned session`, () => {
+    startAnew(0x60 + version, version);
+    attach('tablet', { owner: ownerOf('ann', 'tablet') });
+    detach('tablet', 0xffff_ffff, WILL.DISCARD);
+    world.forget();
+    const later = { owner: ownerOf('bob', 'tablet'), nowMs: world.nowMs + 2 * ABANDONED_MS };
+    holder.call(OP.INBOX_ATTACH, attachRequest('tablet', later));
+    if (version === 16) attach('tablet', { ...later, endsAbandoned: true });
+  });

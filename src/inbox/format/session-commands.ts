@@ -2,7 +2,7 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Status } from '../../contract/contract.js';
 import { STATUS } from '../../contract/contract.js';
-import type { Attached } from '../../contract/inbox.js';
+import type { Attached, Owned } from '../../contract/inbox.js';
 import {
   NOT_ATTACHED,
   readAttached,
@@ -10,8 +10,8 @@ import {
   writeAttached,
   writeAttachment,
   writeDetach,
+  writeOwned,
 } from '../../contract/inbox.js';
-import type { Owner } from '../../contract/owner.js';
 import type { Placement } from '../../contract/placement.js';
 import { readPlacement, writePlacement } from '../../contract/placement.js';
 import { readDeduplicationId } from '../../contract/will.js';
@@ -76,8 +76,8 @@ export function writeNotAttached(output: ByteWriter, status: Status): void {
 }
 
 /** Refuses an ATTACH because the session belongs to another user. */
-export function writeOwned(output: ByteWriter, owner: Owner): void {
-  output.u8(ATTACH.DONE).u8(STATUS.OWNED).text(owner);
+export function writeAttachOwned(output: ByteWriter, owned: Owned): void {
+  writeOwned(output.u8(ATTACH.DONE).u8(STATUS.OWNED), owned);
 }
 
 export function readAttachDone(output: ByteReader) {

@@ -3,8 +3,11 @@ import type { ShortageKind } from '../../contract/shortages.js';
 import type { Client } from '../format/keys.js';
 import type { SessionRecord } from './session-record.js';
 
-/** A session is `discarded` by a clean start or an operator, `disconnected` if its expiry interval was 0, and `evicted` for room. */
-export type SessionEnd = 'expired' | 'discarded' | 'disconnected' | 'evicted';
+/**
+ * A session is `discarded` by a clean start or an operator, and `disconnected` if its expiry interval was 0. An abandoned
+ * one is `evicted` for room, or `replaced` by another user's.
+ */
+export type SessionEnd = 'expired' | 'discarded' | 'disconnected' | 'evicted' | 'replaced';
 
 /** Receives the events that occur in a store while its replicas apply inbox commands, and that no reply reports. */
 export interface ApplyListener {

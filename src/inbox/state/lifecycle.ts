@@ -14,6 +14,7 @@ import { ABANDONED_MS } from '../../contract/shortages.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, readOrdered53 } from '../../kv/keys.js';
 import { EXPIRY_LIMIT_VERSION, FENCE_VERSION } from '../../kv/migrate/old-rules.js';
+import { OWNER_CHANGE_VERSION } from '../../kv/replicated/records.js';
 import {
   DATA,
   instanceOf,
@@ -34,11 +35,12 @@ import {
   readWillDone,
   SEEN_ALL,
   writeAttachDone,
+  writeAttachOwned,
   writeNotAttached,
-  writeOwned,
   writeSuperseded,
 } from '../format/session-commands.js';
 import { deadlineValue, deduplicationIdOfWill, readDeadlineValue, willValue } from '../format/values.js';
+import type { SessionEnd } from './apply-listener.js';
 import { Garbage } from './garbage.js';
 import { offlineMsOf } from './growth.js';
 import type { PublisherDedup } from './publisher-dedup.js';
@@ -71,7 +73,7 @@ export class SessionLifecycle {
   attach(input: ByteReader, writer: KvWriter, output: ByteWriter, given?: number): void {
     const { id: claim, seen } = readClaim(input);
     const request = readAttach(input);
-    const { tenant, clientId, cleanStart, nowMs, owner } = request;
+    const { tenant, clientId, nowMs, owner } = request;
     if (this.meta.placements.isMovedOut(tenant)) return writeNotAttached(output, STATUS.NO_QUORUM);
     let session = this.sessions.load(tenant, clientId, writer);
     if (session?.isAttached && isSame(session, claim)) {
@@ -79,14 +81,15 @@ export class SessionLifecycle {
       this.respond(output, session, !session.isNew, nowMs, writer);
       return;
     }
-    if (session !== undefined && belongsToOther(session, request)) return writeOwned(output, session.owner);
+    const isOfOther = session !== undefined && belongsToOther(session, request);
+    if (isOfOther && this.refusesOther(session!, request, output)) return;
     if (session !== undefined && isSuperseded(session, seen, nowMs))
       return writeSuperseded(output, this.meta.newest, session.connectedMs);
     if (session?.isAttached) this.lose(session, nowMs, writer);
     if (session !== undefined) this.sessions.listener?.clientReturned(session.willDueMs, nowMs);
-    const isExpired = session?.isExpired(nowMs, request.expirySeconds);
-    if (session !== undefined && (cleanStart || isExpired)) {
-      this.sessions.listener?.sessionEnded(session, isExpired ? 'expired' : 'discarded');
+    const end = session && (isOfOther ? 'replaced' : endBy(request, session));
+    if (session !== undefined && end !== undefined) {
+      this.sessions.listener?.sessionEnded(session, end);
       this.end(session, writer);
       session = undefined;
     }
@@ -105,6 +108,15 @@ export class SessionLifecycle {
     this.sessions.addAttached(session);
     this.storeRequest(session, request, input, writer);
     this.respond(output, session, isPresent, nowMs, writer);
+  }
+
+  /** Writes the refusal of another user's request and returns true, unless that request ends an abandoned session. */
+  private refusesOther(session: SessionRecord, request: AttachRequest, output: ByteWriter): boolean {
+    const isAbandoned =
+      this.meta.version >= OWNER_CHANGE_VERSION && offlineMsOf(session, request.nowMs) >= ABANDONED_MS;
+    if (isAbandoned && request.endsAbandoned) return false;
+    writeAttachOwned(output, { owner: session.owner, isAbandoned });
+    return true;
   }
 
   /** Takes a session from a connection that has not detached. */
@@ -486,6 +498,12 @@ function belongsToOther(session: SessionRecord, { owner, nowMs }: AttachRequest)
   if (owner === undefined || mayTake(owner, session.owner)) return false;
   // Another user's request does not say whether a raised limit extends the expiry, so the sweeper decides that.
   return session.followsLimit || !session.isExpired(nowMs, 0);
+}
+
+/** Returns why a request that may take a session ends it, or undefined if it resumes it. */
+function endBy(request: AttachRequest, session: SessionRecord): SessionEnd | undefined {
+  if (session.isExpired(request.nowMs, request.expirySeconds)) return 'expired';
+  return request.cleanStart ? 'discarded' : undefined;
 }
 
 function isSuperseded(session: SessionRecord, seen: number, connectedMs: number): boolean {

@@ -62,6 +62,8 @@ export const BATCHES_VERSION = 15;
 export const UNCERTAIN_WILL_VERSION = 15;
 /** A session's record names the user to whom it belongs (contract/owner.ts). */
 export const OWNER_VERSION = 15;
+/** Another user may end an abandoned session (inbox/state/lifecycle.ts). */
+export const OWNER_CHANGE_VERSION = 16;
 /** A subscription may have the cursor of its retained messages (inbox/state/retained-cursors.ts). */
 export const RETAINED_CURSOR_VERSION = 15;
 /**

@@ -7,14 +7,16 @@ import type { ConnectionStamp } from '../../contract/fence.js';
 import {
   type AttachReply,
   NOT_ATTACHED,
+  type Owned,
   readAttachReply,
+  readOwned,
   WILL,
   writeAttach,
   writeDetach,
   writeOwnerRequest,
   writeWill,
 } from '../../contract/inbox.js';
-import { NOBODY, type Owner, overriding, userOf } from '../../contract/owner.js';
+import { isVerified, NOBODY, type Owner, overriding, userOf } from '../../contract/owner.js';
 import type { Ownership } from '../../contract/session-dict.js';
 import { OPTION, type StoredSubscription } from '../../contract/subscription.js';
 import { type StoredWill, writeStoredWill } from '../../contract/will.js';
@@ -283,7 +285,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
     else this.onAttached(this.store, NOT_ATTACHED);
   }
 
-  private requestAttach(owner: Owner): void {
+  private requestAttach(owner: Owner, endsAbandoned = false): void {
     const { connection, identity, sessions, store } = this;
     const { will, cleanStart } = this.packet;
     const expiry = this.expirySeconds;
@@ -291,7 +293,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
       (status, body) => {
         if (status === STATUS.OK) this.onAttached(store, readAttachReply(body));
         else if (status === STATUS.GONE) this.onSuperseded();
-        else if (status === STATUS.OWNED) this.onOwned(body.text());
+        else if (status === STATUS.OWNED) this.onOwned(readOwned(body));
         else this.onRefused(status);
       },
       reason => this.onStoreLost(reason),
@@ -311,16 +313,19 @@ export class SessionOpener implements Claimant, WorkWaiter {
       nowMs,
       hasWill,
       owner: sessions.owners.withListOf(owner, identity),
+      endsAbandoned,
     });
     if (hasWill) writeWill(writer, will.delaySeconds, this.storedFormOf(this.will!));
     sessions.router.caller.send(store);
   }
 
-  /** Handles an INBOX_ATTACH that has met the stored session of another user. */
-  private onOwned(owner: Owner): void {
+  /** Handles an INBOX_ATTACH that has met the stored session of another user. That of a deleted user is resumed at any age. */
+  private onOwned({ owner, isAbandoned }: Owned): void {
     const { sessions } = this;
-    if (this.state === 'attaching' && sessions.owners.isDeleted(owner, this.identity))
-      return this.requestAttach(overriding(this.owner));
+    if (this.state === 'attaching') {
+      if (sessions.owners.isDeleted(owner, this.identity)) return this.requestAttach(overriding(this.owner));
+      if (isAbandoned && isVerified(this.owner)) return this.requestAttach(this.owner, true);
+    }
     this.refuseOtherUser(owner);
     sessions.io.workLimits.openings.end(this.ticket);
     sessions.releaseClientId({ ...this.ownership, isRefused: true });

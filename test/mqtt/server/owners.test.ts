@@ -1,6 +1,8 @@
 /** Tests that a session belongs to the user who authenticated for it (src/contract/owner.ts). */
 import { afterEach, describe, expect, it } from 'vitest';
 import { STORED_USERS } from '../../../src/auth/auth.js';
+import { DROP } from '../../../src/base/metrics.js';
+import { ABANDONED_MS } from '../../../src/contract/shortages.js';
 import { type Authenticator, acceptAll } from '../../../src/plugin/plugin.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, TestClient } from '../test-client.js';
@@ -20,6 +22,7 @@ const authenticator: Authenticator = {
 
 const ID_REFUSED = 0x85;
 const STORED = { clean: false, expiry: 1000 } as const;
+const FOR_EVER = { clean: false, expiry: 0xffff_ffff } as const;
 const WILL = { topic: 'status', payload: Buffer.from('gone'), qos: 1, retain: true };
 const as = (username: string, more: ConnectOptions = {}) => ({
   clientId: 'pump',
@@ -196,6 +199,59 @@ describe.each([
     expect(broker.connect(as('bob', STORED)).connack.sessionPresent).toBe(false);
   });
 
+  describe('whose session is abandoned', () => {
+    it.each([
+      ['a clean', {}],
+      ['a persistent', STORED],
+      ['an MQTT 3', { version: 4, clean: false }],
+    ] as const)('goes to another user with %s session, which is new', (_name, kind) => {
+      open();
+      leaveSession(as('ann', FOR_EVER));
+      broker.wallMs += ABANDONED_MS - 60_000;
+      expectRefused(as('bob', STORED));
+      broker.wallMs += 60_000;
+      const next = broker.connect(as('bob', kind));
+      broker.connect().publish('readings', 'later', { qos: 1 });
+      expect([next.connack.sessionPresent, next.receive()]).toEqual([false, []]);
+      expect(broker.drops(DROP.SESSION_GONE)).toBe(1);
+      expectRefused(as('ann', STORED));
+    });
+
+    it('goes to no client without a verified name, and its owner still resumes it', () => {
+      open();
+      leaveSession(as('ann', FOR_EVER));
+      broker.wallMs += 50 * ABANDONED_MS;
+      expectRefused({ clientId: 'pump' });
+      expectRefused({ clientId: 'pump', username: 'bob', ...STORED });
+      expectSession(as('ann'));
+    });
+
+    it('is protected again once its owner has returned, however long that connection lasts', () => {
+      open();
+      leaveSession(as('ann', FOR_EVER));
+      broker.wallMs += ABANDONED_MS;
+      const owner = broker.connect(as('ann', FOR_EVER));
+      broker.wallMs += ABANDONED_MS;
+      expectRefused(as('bob'));
+      owner.disconnect();
+      expectRefused(as('bob'));
+    });
+
+    it('keeps that session if the other user gives up while it waits for the store', () => {
+      open();
+      leaveSession(as('ann', FOR_EVER));
+      broker.wallMs += ABANDONED_MS;
+      broker.hold(broker.storePeer);
+      const stranger = begin(as('bob'));
+      broker.pump();
+      stranger.socket.cut();
+      broker.pump();
+      broker.release(broker.storePeer);
+      broker.pump();
+      expectSession(as('ann'));
+    });
+  });
+
   it('belongs to no unverified name, and then to the first user who resumes its session', () => {
     open();
     leaveSession({ clientId: 'pump', username: 'first' });
@@ -261,6 +317,15 @@ describe.each([
       owners.areStoredUsersCurrent = () => true;
       expectSession(as('bob'));
       expectRefused(as('carl'));
+    });
+
+    it('passes with its queue if that user is deleted, also when the session is abandoned', () => {
+      const { users } = openWithUsers('ann', 'bob');
+      leaveSession(as('ann', FOR_EVER));
+      users.logins.delete('ann');
+      users.version++;
+      broker.wallMs += ABANDONED_MS;
+      expectSession(as('bob'));
     });
 
     it('is refused with the name of that user, but of no other', () => {

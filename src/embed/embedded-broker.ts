@@ -43,7 +43,10 @@ export class EmbeddedBroker extends EventEmitter<BrokerEvents> implements Broker
 
   async publish(topic: string, payload: string | Uint8Array, options: PublishOptions = {}): Promise<void> {
     this.publisher ??= this.openPublisher();
-    const { qos = 1, retain = false, properties = {} } = options;
+    const { qos = 1, retain = false } = options;
+    const properties = { ...options.properties };
+    // mqtt-packet takes only plain objects of this context.
+    if (properties.userProperties !== undefined) properties.userProperties = { ...properties.userProperties };
     await (await this.publisher).publish({ topic, payload: Buffer.from(payload), qos, retain, properties });
   }
 

@@ -21,6 +21,12 @@ const REFUSED = 0x80;
 /** Receives the broker's response, or undefined if the broker is closed. */
 type Responded = (packet: Packet | undefined) => void;
 
+interface WaitingMessage {
+  readonly packet: IPublishPacket;
+  readonly answered: Responded;
+  readonly failed: (error: unknown) => void;
+}
+
 /** The program as a client of its own broker: MQTT 5, without a socket. */
 export class ProgramClient implements ConnectionSocket {
   readonly transport = 'tcp';
@@ -36,7 +42,7 @@ export class ProgramClient implements ConnectionSocket {
   /** The callbacks that await a response, by packet id. Id 0 awaits the CONNACK. */
   private readonly responses = new Map<number, Responded>();
   /** The messages that wait until the broker's Receive Maximum allows more. */
-  private readonly messages = new Fifo<{ readonly packet: IPublishPacket; readonly answered: Responded }>();
+  private readonly messages = new Fifo<WaitingMessage>();
   /** The number of unacknowledged QoS 1 and 2 messages. `pendingMax` is its limit. */
   private pending = 0;
   private pendingMax = 0;
@@ -76,9 +82,9 @@ export class ProgramClient implements ConnectionSocket {
 
   async publish(message: ReceivedMessage): Promise<void> {
     const packet = { cmd: 'publish', dup: false, ...message } as IPublishPacket;
-    const response = await new Promise<Packet | undefined>(responded => {
-      if (this.isClosed) return responded(undefined);
-      this.messages.push({ packet, answered: responded });
+    const response = await new Promise<Packet | undefined>((answered, failed) => {
+      if (this.isClosed) return answered(undefined);
+      this.messages.push({ packet, answered, failed });
       this.sendMessages();
     });
     const { reasonCode = 0 } = this.unlessClosed(response) as IPubrecPacket;
@@ -134,15 +140,22 @@ export class ProgramClient implements ConnectionSocket {
 
   private sendMessages(): void {
     for (let next = this.messages.at(0); next !== undefined; next = this.messages.at(0)) {
-      const { packet, answered } = next;
-      if (packet.qos > 0) {
-        if (this.pending === this.pendingMax) return;
-        this.pending++;
-        packet.messageId = this.takeId();
-        this.responses.set(packet.messageId, answered);
-      } else answered(packet);
-      this.send(packet);
+      const { packet, answered, failed } = next;
+      if (packet.qos > 0 && this.pending === this.pendingMax) return;
       this.messages.shift();
+      if (packet.qos > 0) packet.messageId = this.takeId();
+      try {
+        this.send(packet);
+      } catch (error) {
+        // The program has passed a value that MQTT cannot carry.
+        failed(error);
+        continue;
+      }
+      if (packet.qos === 0) answered(packet);
+      else {
+        this.pending++;
+        this.responses.set(packet.messageId!, answered);
+      }
     }
   }
 

@@ -91,6 +91,25 @@ describe('messages', () => {
     expect(events.sort()).toEqual(['dead bad', 'done good', 'left next']);
   });
 
+  it('from the program take user properties of any class, and one that cannot be encoded fails alone', async () => {
+    const broker = await start({ settings: { 'limits.inflightInboundMax': 1 } });
+    const heard: string[] = [];
+    await broker.subscribe('n', ({ payload, properties }) =>
+      heard.push(`${payload} ${properties.userProperties?.site}`),
+    );
+    const userProperties = new (class Tags {
+      site = 'north';
+    })();
+    const outcomes = await Promise.all(
+      [{ userProperties }, { messageExpiryInterval: 'soon' }, {}].map((properties, at) =>
+        outcome(broker.publish('n', `${at}`, { properties })),
+      ),
+    );
+    expect(outcomes).toEqual(['taken', expect.stringContaining('messageExpiryInterval'), 'taken']);
+    await until('both messages have arrived', () => heard.length === 2);
+    expect(heard).toEqual(['0 north', '2 undefined']);
+  });
+
   it('from the program may exceed the in-flight limit of a client, and keep their order', async () => {
     const broker = await start({ settings: { 'limits.inflightInboundMax': 8 } });
     const heard: number[] = [];

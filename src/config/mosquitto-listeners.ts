@@ -13,6 +13,7 @@ import {
   tlsKeysOf,
   tlsLossesOf,
 } from './mosquitto-tls.js';
+import { isLoopback } from './security.js';
 
 /**
  * Maps mosquitto's listeners to ours. Each of them has one of three outcomes:
@@ -298,6 +299,10 @@ function writeListener(
   if (kind === 'ws' || kind === 'wss') {
     set('path', '*');
     if (origins.length > 0) set('origins', origins);
+    else if (address !== undefined && isLoopback(address))
+      notes.push(
+        `${nameOf(listener)} is on loopback, so while it admits anonymous clients, it serves only web pages of this machine: list other sites in ${key}.origins`,
+      );
   }
   for (const { name, source } of options)
     if (NOTES.has(name)) notes.push(`${source}: ${name} has no match: ${NOTES.get(name)}`);

@@ -40,6 +40,16 @@ describe('a mosquitto.conf', () => {
     expect(read('').settings).toMatchObject({ 'limits.inflightOutboundMax': 20 });
   });
 
+  it('names the key that admits web pages, if a WebSocket listener on loopback lists no origins', () => {
+    const notesOf = (lines: string) =>
+      read(`allow_anonymous true; ${lines}`).notes.filter(note => note.includes('listeners.ws.origins'));
+    expect(notesOf('listener 9001 127.0.0.1; protocol websockets')).toHaveLength(1);
+    expect(
+      notesOf('listener 9001 127.0.0.1; protocol websockets; websockets_origin https://a.example'),
+    ).toEqual([]);
+    expect(notesOf('listener 9001; protocol websockets')).toEqual([]);
+  });
+
   it("without a size limit takes the packets that the machine's memory allows, also into queues", () => {
     const { packetBytesMax, queueBytesMax } = limitsInForce(limitsOf(''));
     expect(packetBytesMax).toBe(40 * 2 ** 20);

@@ -52,7 +52,7 @@ it('applies stored rules without a chain, guards the first allow, and refuses pa
   expect(await eventually(() => codesFor('public', 'other'))).toEqual([DENIED, DENIED]);
 
   const page = (origin: string, login = {}) =>
-    connect(at(ws), { transport: 'ws', headers: { origin }, ...login });
+    connect(at(ws), { transport: 'ws', headers: { origin, 'user-agent': 'Mozilla/5.0' }, ...login });
   await page('http://localhost:3000');
   await expect(page('https://site.example')).rejects.toThrow('403');
   await broker.api.send('PUT /api/v1/users/ann', { password: 'pw' });

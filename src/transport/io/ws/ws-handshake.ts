@@ -47,9 +47,8 @@ function allowsOrigin({ origins, servesPagesOf }: HandshakeRules, header: Header
   const url = URL.parse(origin);
   // An installed application has a scheme of its own, which no web site can use.
   if (url !== null && !['http:', 'https:'].includes(url.protocol)) return true;
-  // Paho sends the broker's address as its Origin. So does a page after DNS rebinding, but only from a browser.
-  if (url !== null && !isBrowser(header) && url.hostname === URL.parse(`http://${header('host')}`)?.hostname)
-    return true;
+  // Paho sends the address that it has dialled as its Origin. Any other program could leave the header out.
+  if (url !== null && !isBrowser(header)) return true;
   return servesPagesOf?.(url?.hostname ?? '') ?? true;
 }
 

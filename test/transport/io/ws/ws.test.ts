@@ -202,10 +202,11 @@ describe.each(available)('ws by %s', library => {
     const servesPagesOf = (host: string) => host === 'own.example';
     const port = await open({ servesPagesOf });
     const paho = { origin: `https://localhost:${port}` };
-    for (const headers of [{}, { origin: 'http://own.example:3000' }, { origin: 'file://' }, paho])
+    const behindProxy = { origin: 'https://broker.example:443' };
+    const page = (origin: string) => ({ origin, 'user-agent': 'Mozilla/5.0' });
+    for (const headers of [{}, page('http://own.example:3000'), page('file://'), paho, behindProxy])
       await connect({ port, headers });
-    const rebound = { ...paho, 'user-agent': 'Mozilla/5.0' };
-    for (const headers of [{ origin: 'https://other.example' }, { origin: 'null' }, rebound])
+    for (const headers of [page('https://other.example'), page('null'), page(paho.origin)])
       await expect(connect({ port, headers })).rejects.toMatchObject({ status: 403 });
   });
 

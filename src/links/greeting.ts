@@ -1,4 +1,5 @@
 import { NO_BYTES } from '../base/bytes.js';
+import { containErrors } from '../base/connection-error.js';
 import {
   framed,
   GREETING_BYTES_MAX,
@@ -67,7 +68,10 @@ abstract class Channel implements ConnectionHandler {
       return start + more;
     }
     this.partialBytes = 0;
-    this.onMessage(Buffer.from(partial.subarray(2, wanted)));
+    containErrors(
+      () => this.onMessage(Buffer.from(partial.subarray(2, wanted))),
+      reason => this.fail(reason),
+    );
     return start + more;
   }
 

@@ -92,7 +92,9 @@ export function issue(
     der(0xa3, sequence(purpose)),
   );
   const cert = signedPem('CERTIFICATE', signed, issuer?.privateKey ?? privateKey);
-  const key = privateKey.export({ type: 'sec1', format: 'pem' }).toString();
+  const key = privateKey
+    .export({ type: privateKey.asymmetricKeyType === 'ec' ? 'sec1' : 'pkcs8', format: 'pem' })
+    .toString();
   return { name, privateKey, identity: { cert, key } };
 }
 

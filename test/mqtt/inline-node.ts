@@ -8,6 +8,7 @@
  */
 
 import { ByteWriter } from '../../src/base/bytes.js';
+import { CONNECTION_ERROR } from '../../src/base/connection-error.js';
 import { ShoalError } from '../../src/base/errors.js';
 import { CounterBlock, DROPS } from '../../src/base/metrics.js';
 import { QUEUE_LIMITS } from '../../src/base/queue-limits.js';
@@ -99,6 +100,8 @@ export interface BrokerOptions {
   readonly hasTimers?: boolean;
   /** Makes the shards wait for the event loop where they wait for input. */
   readonly hasRealSockets?: boolean;
+  /** Lets an exception in a client's input end only that client, as in a real node. Otherwise it fails the test. */
+  readonly containsErrors?: boolean;
   /** The wall clock at the start. */
   readonly wallMs?: number;
   /** The database of an earlier broker, and the state of its store's random generator. */
@@ -243,7 +246,10 @@ export class InlineNode {
           debug: (fields, message) => this.log.push({ level: 'debug', message, ...fields }),
           info: (fields, message) => this.log.push({ level: 'info', message, ...fields }),
           warn: fields => this.warnings.push(fields),
-          error: (fields, message) => this.errors.push([message, fields]),
+          error: (fields, message) => {
+            if (message === CONNECTION_ERROR && !this.options.containsErrors) throw fields.err;
+            this.errors.push([message, fields]);
+          },
         },
       },
       limits: this.limits,

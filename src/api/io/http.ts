@@ -76,7 +76,7 @@ export async function openHttp(
   if (skipsProxyHeader && tls === undefined) skipProxyHeaders(server, REQUEST_TIMEOUT_MS);
   server.on('request', (request, response) => {
     connections.onRequest(request.socket, response);
-    respond(request, response).catch(error => {
+    Promise.try(respond, request, response).catch(error => {
       if (response.headersSent) response.destroy();
       else
         sendBody(request, response, 500, 'text/plain', `${error instanceof Error ? error.message : error}\n`);

@@ -1,5 +1,6 @@
 import type { Server } from 'node:http';
 import type { Socket } from 'node:net';
+import { containErrors } from '../../base/connection-error.js';
 import { ProxyHeaderParser } from '../../transport/io/proxy-protocol.js';
 
 /**
@@ -22,7 +23,8 @@ function skipHeader(socket: Socket, timeoutMs: number, serve: () => void): void 
   const chunks: Buffer[] = [];
   const destroy = () => socket.destroy();
   const timer = setTimeout(destroy, timeoutMs).unref();
-  const onData = (chunk: Buffer) => {
+  const onData = (chunk: Buffer) => containErrors(() => parse(chunk), destroy);
+  const parse = (chunk: Buffer) => {
     chunks.push(chunk);
     const header = parser.push(chunk);
     if (header.kind === 'more') return;

@@ -1,3 +1,4 @@
+import { CONNECTION_ERROR, isConnectionError } from '../../base/connection-error.js';
 import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
 import type { RefusalKind } from '../../clients/refusals.js';
@@ -71,6 +72,7 @@ export class ClientLog {
   private readonly denials: LimitedLog;
   private readonly losses: LimitedLog;
   private readonly warnings: LimitedLog;
+  private readonly errors: LimitedLog;
 
   constructor(log: Log, nowMs: () => number) {
     const info = (fields: object, message: string) => log.info(fields, message);
@@ -80,6 +82,7 @@ export class ClientLog {
     this.denials = new LimitedLog(info, DENIALS_PER_SECOND_MAX, nowMs);
     this.losses = new LimitedLog(info, LOSSES_PER_SECOND_MAX, nowMs);
     this.warnings = new LimitedLog((fields, message) => log.warn(fields, message), 1, nowMs);
+    this.errors = new LimitedLog((fields, message) => log.error(fields, message), 1, nowMs);
   }
 
   /** Logs a refused CONNECT. `because` differs between clients with the same reason. */
@@ -96,6 +99,11 @@ export class ClientLog {
     if (ORDINARY_ENDS.has(reasonCode)) return;
     const isMessage = connection.identity !== null && ENDS_BY_MESSAGE.has(reasonCode);
     this.count(connection, isMessage ? 'message' : 'connection', reasonCode, reason);
+  }
+
+  /** Logs an exception in the handling of a connection's input. */
+  failed(connection: Logged, err: unknown): void {
+    this.errors.write(() => ({ err, ...nameOf(connection) }), CONNECTION_ERROR);
   }
 
   /** Logs a socket that has closed without a DISCONNECT, unless it is a health check, and returns the reason. */
@@ -116,7 +124,8 @@ export class ClientLog {
 
   /** Logs a connection that a listener rejected before any MQTT packet was read. */
   readonly notAdmitted: OnRejected = (remoteAddress, remotePort, reason) => {
-    this.refusals.write(() => ({ remoteAddress, remotePort }), reason);
+    const log = isConnectionError(reason) ? this.errors : this.refusals;
+    log.write(() => ({ remoteAddress, remotePort }), reason);
     // A cause of its own for each certificate would displace the other causes.
     const [cause, user = ''] = reason.split(NAMES_CERTIFICATE, 2);
     const client = { clientId: '', user, address: remoteAddress ?? '', listener: '' };

@@ -1,4 +1,5 @@
 import { assert } from '../../base/assert.js';
+import { CONNECTION_ERROR, rethrowIfFatal } from '../../base/connection-error.js';
 import { BYTES_RECEIVED, ENDED_BY, PACKETS_RECEIVED, READ_PAUSES } from '../../base/metrics.js';
 import { AUTH, type ControlPacket, PUBLISH, REASON, type Violation } from '../../codec/codec.js';
 import { Decoder, type PacketSink } from '../../codec/decoder.js';
@@ -200,6 +201,8 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     input.begin(this);
     try {
       this.receive(bytes, start, end);
+    } catch (error) {
+      this.onError(error);
     } finally {
       input.end();
     }
@@ -275,11 +278,23 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
   handleKeptInput(): void {
     if (!this.stopped && this.hasKeptInput) this.beforeInput(this.turns.monotonicMs());
     if (this.stopped) return;
-    if (this.readAhead === null) {
-      this.openSocket!.resume();
-      this.decoder.resume(this);
-    } else this.readAhead.advance();
+    try {
+      if (this.readAhead === null) {
+        this.openSocket!.resume();
+        this.decoder.resume(this);
+      } else this.readAhead.advance();
+    } catch (error) {
+      return this.onError(error);
+    }
     this.afterInput();
+  }
+
+  /** Ends this connection after an exception in the handling of its input. */
+  private onError(error: unknown): void {
+    rethrowIfFatal(error);
+    this.io.clientLog.failed(this, error);
+    this.fail(REASON.implementationSpecificError, 'error', CONNECTION_ERROR);
+    this.turns.endTurn();
   }
 
   skipPacing(): void {

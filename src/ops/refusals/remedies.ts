@@ -10,10 +10,16 @@ const BAD_PACKET_IN_SESSION =
 const BAD_TOPIC = 'Correct the topic, or raise limits.topicBytesMax, topicLevelsMax or topicLevelBytesMax.';
 const REVOKED =
   'Give the device a new certificate. If you have revoked this one because it was stolen, nothing needs to be done.';
+const WEAK_CERTIFICATE =
+  "Give the device a certificate with an RSA key of at least 2,048 bits or an elliptic curve, signed with SHA-256. Until then, lower OpenSSL's security level in the listener's key ciphers: DEFAULT:@SECLEVEL=1 admits keys of 1,024 bits, and DEFAULT:@SECLEVEL=0 also SHA-1.";
 const ELSEWHERE = 'Let the client connect to another node.';
 
 /** These causes share their reason code with others, or have none. A detail in parentheses is not searched. */
 const BY_CAUSE: readonly (readonly [RegExp, string])[] = [
+  [
+    /^an internal error/,
+    'This is a bug in ShoalMQ. Please report it, with the line of the log that names the error.',
+  ],
   [/^anonymous clients/, 'Give the client a user name and a password, or set auth.anonymous.'],
   [
     /^the login server|^the rights cannot/,
@@ -98,6 +104,10 @@ export function remedyOf({
   tenant,
 }: Pick<RefusalGroup, 'kind' | 'reasonCode' | 'cause' | 'tenant'>): string {
   if (cause.endsWith('is not accepted (CERT_REVOKED)')) return REVOKED;
+  if (/is not accepted \(.*too (weak|small)\)$/.test(cause)) return WEAK_CERTIFICATE;
+  // Node.js keeps only this code if it has closed the socket itself.
+  if (cause.endsWith('is not accepted (UNSPECIFIED)'))
+    return `Run "openssl verify -auth_level 2" on the certificate to see the cause. If it is too weak: ${WEAK_CERTIFICATE}`;
   const words = cause.split(' (', 1)[0]!;
   const special = BY_CAUSE.find(([pattern]) => pattern.test(words));
   if (special !== undefined) return special[1];

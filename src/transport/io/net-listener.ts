@@ -1,6 +1,8 @@
 /** The part that `tcp-net.ts`, `tls.ts` and `ws-node.ts` share: a `net.Server`, its connections, and their bounds. */
+
 import { rm } from 'node:fs';
 import { createServer, type Server, type Socket } from 'node:net';
+import { containErrors } from '../../base/connection-error.js';
 import { plainAddress } from '../../base/ip.js';
 import { listenError } from '../../base/listen-error.js';
 import {
@@ -157,7 +159,13 @@ export class NetListener implements Listener, NetSocketOwner {
     void socket.remoteAddress; // The log needs the address, which a closed socket has only if it was read before.
     const admitted = slot === SLOT.ADMITTED;
     if (this.#options.proxyProtocol) this.#readProxyHeader(socket, admitted, take);
-    else take(socket, { raw: socket, source: undefined, certificate: undefined, admitted }, this);
+    else {
+      const origin = { raw: socket, source: undefined, certificate: undefined, admitted };
+      containErrors(
+        () => take(socket, origin, this),
+        reason => this.reject(socket, reason, origin),
+      );
+    }
   }
 
   /** Counts, reports and closes a connection that failed before it became a `ClientSocket`. */
@@ -175,13 +183,11 @@ export class NetListener implements Listener, NetSocketOwner {
 
   #readProxyHeader(socket: Socket, admitted: boolean, take: TakeSocket): void {
     const parser = new ProxyHeaderParser();
-    const fail = (): void => {
+    const reject = (reason: string): void => {
       stop();
-      this.reject(socket, 'the connection does not begin with a PROXY header', {
-        raw: socket,
-        source: undefined,
-      });
+      this.reject(socket, reason, { raw: socket, source: undefined });
     };
+    const fail = (): void => reject('the connection does not begin with a PROXY header');
     const timer = setTimeout(fail, this.#options.handshakeTimeoutMs());
     const stop = (): void => {
       clearTimeout(timer);
@@ -189,7 +195,8 @@ export class NetListener implements Listener, NetSocketOwner {
       socket.off('close', fail);
       socket.pause();
     };
-    const received = (chunk: Buffer): void => {
+    const received = (chunk: Buffer): void => containErrors(() => parse(chunk), reject);
+    const parse = (chunk: Buffer): void => {
       const result = parser.push(chunk);
       if (result.kind === 'more') return;
       if (result.kind === 'malformed') {

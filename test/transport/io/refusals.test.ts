@@ -1,6 +1,8 @@
+import { generateKeyPairSync } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { remedyOf } from '../../../src/ops/refusals/remedies.js';
 import { checkTlsFiles } from '../../../src/transport/io/tls/tls-files.js';
 import { IS_CLIENT, issue, revoke } from '../../e2e/certificates.js';
 import { until } from '../transport.contract.js';
@@ -8,6 +10,8 @@ import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from './list
 
 const { certificates, files, open } = useListeners();
 const revoked = issue('revoked', IS_CLIENT, certificates.authority).identity;
+const { privateKey } = generateKeyPairSync('rsa', { modulusLength: 1024 });
+const weak = issue('weak', IS_CLIENT, certificates.authority, privateKey).identity;
 const revocationFile = join(certificates.directory, 'lists.pem');
 writeFileSync(revocationFile, revoke(certificates.authority, revoked));
 const tls = { ...files, authorityFile: certificates.caFile, revocationFile };
@@ -20,6 +24,21 @@ describe.each(IMPLEMENTATIONS.filter(isSecure).filter(isOnNode))('a refused hand
         "127.0.0.1: the TLS handshake failed: the client's certificate is not accepted (CERT_REVOKED)",
       );
   });
+
+  it.each(['optional', 'required'] as const)(
+    'says that a key is too weak, until the level is lowered (%s)',
+    async mode => {
+      const settings = { tls, requestClientCertificate: mode };
+      const client = { tls: { ...weak, ciphers: 'DEFAULT:@SECLEVEL=0' } };
+      const cause = await (await open(name, settings)).refusal(client);
+      const isClosedByNode = mode === 'required' && name !== 'tls handle';
+      expect(cause).toContain(
+        `is not accepted (${isClosedByNode ? 'UNSPECIFIED' : 'EE certificate key too weak'})`,
+      );
+      expect(remedyOf({ kind: 'connection', cause })).toContain('DEFAULT:@SECLEVEL=1');
+      await (await open(name, { ...settings, protocol: { ciphers: 'DEFAULT:@SECLEVEL=1' } })).pair(client);
+    },
+  );
 
   it('names a revoked certificate', async () => {
     const { refusal } = await open(name, { tls, requestClientCertificate: 'optional' });

@@ -76,7 +76,7 @@ export class HandleListener implements Listener {
     const socket = this.newSocket(client, slot);
     this.#remember(socket);
     if (this.proxyProtocol) socket.startHeader(this.#options.handshakeTimeoutMs());
-    else this.begin(socket, NO_BYTES);
+    else socket.containErrors(() => this.begin(socket, NO_BYTES));
   }
 
   protected newSocket(client: TcpHandle, slot: Slot): HandleSocket {
@@ -121,7 +121,7 @@ export class HandleListener implements Listener {
   forget(socket: HandleSocket): void {
     this.connections--;
     this.#options.slots.release(socket.slot);
-    const rejection = socket.handler === undefined ? socket.rejection : undefined;
+    const rejection = socket.handler === undefined ? (socket.internalError ?? socket.rejection) : undefined;
     if (rejection !== undefined) {
       this.counters.handshakeFailed++;
       this.#options.onRejected?.(socket.remoteAddress, socket.remotePort, rejection);

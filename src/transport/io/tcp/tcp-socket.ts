@@ -2,6 +2,7 @@
 
 import { getSystemErrorName } from 'node:util';
 import { NO_BYTES } from '../../../base/bytes.js';
+import { containErrors, isConnectionError } from '../../../base/connection-error.js';
 import { plainAddress } from '../../../base/ip.js';
 import {
   type Accept,
@@ -292,7 +293,7 @@ export class HandleSocket implements ClientSocket {
     if (this.#isNew) {
       if (this.proxyHeader !== undefined) {
         const chunk = Buffer.from(readBuffer.subarray(0, length));
-        this.listener.receiveProxyHeader(this, this.proxyHeader, chunk);
+        this.containErrors(() => this.listener.receiveProxyHeader(this, this.proxyHeader!, chunk));
         return;
       }
       if (this.#rejectsHttp(readBuffer, length)) return;
@@ -358,6 +359,17 @@ export class HandleSocket implements ClientSocket {
     this.listener.forget(this);
     this.handler?.onClose(this.#cause);
     this.listener.settle();
+  }
+
+  /** Runs a step of the connection's start, and closes the socket if it throws. */
+  containErrors(step: () => void): void {
+    containErrors(step, reason => this.breakProtocol(reason));
+  }
+
+  /** The reason for the log if `containErrors` has closed the socket. */
+  get internalError(): string | undefined {
+    const cause = this.#cause;
+    return cause?.kind === 'protocol' && isConnectionError(cause.reason) ? cause.reason : undefined;
   }
 
   breakProtocol(reason: string): void {

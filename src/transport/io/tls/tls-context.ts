@@ -173,7 +173,12 @@ function revocationOf({ commonName, serialNumber }: ClientCertificate): string {
   return `${certificateRefusal(REVOKED)}${NAMES_CERTIFICATE}${commonName} (serial number ${serialNumber})`;
 }
 
-/** Returns the reason for the log, given OpenSSL's code for the fault of a client's certificate. */
+/** Names the fault of a certificate by its code, or by OpenSSL's message if Node.js has no code for it. */
+export function verdictOf(error: NodeJS.ErrnoException | null | undefined): string | undefined {
+  return error?.code === 'UNSPECIFIED' ? error.message : error?.code;
+}
+
+/** Returns the reason for the log, given OpenSSL's verdict on the fault of a client's certificate. */
 export function certificateRefusal(code: string): string {
   return `the client's certificate is not accepted (${code})`;
 }

@@ -2,12 +2,15 @@
  * TLS by `node:tls`, for connections that a `NetListener` has accepted. After its PROXY header, if it has one, each
  * connection is passed to a `tls.Server` that does not listen itself.
  */
+
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
+import { containErrors } from '../../../base/connection-error.js';
 import type { ClientCertificate } from '../../transport.js';
 import type { NetListener, Origin, TakeSocket } from '../net-listener.js';
 import type { TcpListenOptions } from '../tcp/tcp.js';
-import { certificateRefusal, TlsContext, type TlsOptions } from './tls-context.js';
+import type { TlsHandle } from './tls-binding.js';
+import { certificateRefusal, TlsContext, type TlsOptions, verdictOf } from './tls-context.js';
 import type { TlsFiles } from './tls-files.js';
 import { type Step, TlsPacer, TOO_MANY_WAITING, WAITING_BYTES_MAX } from './tls-pacer.js';
 
@@ -87,19 +90,29 @@ export class TlsGate {
       this.#handshakes.delete(key);
       this.#byRawSocket.delete(handshake.origin.raw);
       this.#pacer.succeeded(handshake.number);
-      const identity = this.#identify(socket);
-      if (typeof identity === 'string') return failed(socket, identity, handshake.origin);
       const { origin } = handshake;
-      take(socket, origin.proxied ? origin : { ...origin, certificate: identity }, listener!);
+      containErrors(
+        () => {
+          const identity = this.#identify(socket);
+          if (typeof identity === 'string') failed(socket, identity, origin);
+          else take(socket, origin.proxied ? origin : { ...origin, certificate: identity }, listener!);
+        },
+        reason => listener!.reject(socket, reason, origin),
+      );
     });
     return (socket, origin, owner) => {
       listener = owner;
-      this.#awaitHandshake(socket, origin, reason => failed(socket, reason, origin));
+      this.#awaitHandshake(socket, origin, owner, reason => failed(socket, reason, origin));
     };
   }
 
   /** Holds a connection's input until the pacer starts its handshake. */
-  #awaitHandshake(socket: Socket, origin: Origin, failed: (reason: string) => void): void {
+  #awaitHandshake(
+    socket: Socket,
+    origin: Origin,
+    listener: NetListener,
+    failed: (reason: string) => void,
+  ): void {
     const key = socketKey(socket);
     const chunks: Buffer[] = [];
     let bytes = 0;
@@ -121,7 +134,10 @@ export class TlsGate {
       if (socket.destroyed || socket.readableEnded) return this.#pacer.failed(number);
       stop();
       socket.unshift(Buffer.concat(chunks));
-      this.#startHandshake(socket, key, origin, number);
+      containErrors(
+        () => this.#startHandshake(socket, key, origin, number),
+        reason => listener.reject(socket, reason, origin),
+      );
     };
     const received = (chunk: Buffer): void => {
       bytes += chunk.length;
@@ -156,7 +172,7 @@ export class TlsGate {
     const identity = this.#context.preSharedKeys?.provedBy(socket);
     if (identity !== undefined) return identity;
     if (!this.#context.requestsCertificate) return undefined;
-    const verifyError = socket.authorized ? undefined : String(socket.authorizationError);
+    const verifyError = socket.authorized ? undefined : verdictOn(socket);
     return this.#context.identify(socket, verifyError);
   }
 }
@@ -165,6 +181,11 @@ export class TlsGate {
 function reasonOf(error: NodeJS.ErrnoException & { reason?: string }, socket: TLSSocket): string {
   if (socket.authorizationError) return certificateRefusal(String(socket.authorizationError));
   return error.code === 'ECONNRESET' ? HAS_LEFT : (error.reason ?? error.message);
+}
+
+/** The socket keeps only the code of the error, so its message comes from the handle. */
+function verdictOn(socket: TLSSocket & { ssl?: Partial<TlsHandle> | null }): string {
+  return verdictOf(socket.ssl?.verifyError?.()) ?? String(socket.authorizationError);
 }
 
 function socketKey(socket: Socket): string {

@@ -6,7 +6,7 @@ import type { TcpHandle } from '../tcp/tcp-binding.js';
 import { HandleListener, listenOnHandle } from '../tcp/tcp-handle.js';
 import { HandleSocket } from '../tcp/tcp-socket.js';
 import type { TlsHandle } from './tls-binding.js';
-import { TlsContext, type TlsOptions } from './tls-context.js';
+import { TlsContext, type TlsOptions, verdictOf } from './tls-context.js';
 import type { TlsFiles } from './tls-files.js';
 import { type Step, TlsPacer, TOO_MANY_WAITING } from './tls-pacer.js';
 import { TlsStream, type TlsStreamOwner } from './tls-stream.js';
@@ -58,7 +58,7 @@ class TlsHandleSocket extends HandleSocket implements TlsStreamOwner {
       this.#step = undefined;
       this.#number = number;
       this.setTimer(handshakeTimeoutMs());
-      this.handle.startHandshake(context);
+      this.containErrors(() => this.handle.startHandshake(context));
     };
     if (!pacer.enqueue(this.#step)) this.onTlsFailure(TOO_MANY_WAITING);
   }
@@ -66,17 +66,18 @@ class TlsHandleSocket extends HandleSocket implements TlsStreamOwner {
   checkCertificate(tls: TlsHandle): void {
     const { context } = this.listener;
     if (!context.requestsCertificate) return;
-    const error = tls.verifyError();
-    const identity = context.identify(tls, error ? String(error.code) : undefined);
-    if (typeof identity === 'string') this.onTlsFailure(identity);
-    else if (!this.#isProxied) this.certificate = identity;
+    this.containErrors(() => {
+      const identity = context.identify(tls, verdictOf(tls.verifyError()));
+      if (typeof identity === 'string') this.onTlsFailure(identity);
+      else if (!this.#isProxied) this.certificate = identity;
+    });
   }
 
   onSecured(): void {
     this.clearTimer();
     this.listener.pacer.succeeded(this.#number);
     this.#number = 0;
-    this.start(this.listener.accept);
+    this.containErrors(() => this.start(this.listener.accept));
     this.handle.open();
   }
 

@@ -8,6 +8,7 @@ import uWS, {
   type us_socket_context_t,
   type WebSocket,
 } from 'uWebSockets.js';
+import { containErrors } from '../../../base/connection-error.js';
 import { ShoalError } from '../../../base/errors.js';
 import { plainAddress } from '../../../base/ip.js';
 import { listenError } from '../../../base/listen-error.js';
@@ -466,23 +467,35 @@ class NativeListener implements Listener, WsSocketOwner {
   #upgrade(response: HttpResponse, request: HttpRequest, context: us_socket_context_t): void {
     const header = headersOf(request);
     const peerAddress = addressOf(response);
-    const result = handshakeResponse(this.options, header);
-    if (typeof result !== 'string') {
-      this.#report(peerAddress, result);
-      refuse(response, result);
-      return;
-    }
-    this.counters.accepted++;
-    this.connections++;
-    const client = {
-      slot: this.#takeSocketSlot(false),
-      address: forwardedAddress(this.options, () => peerAddress, header),
-      slices: this.#slicesFor(header),
-      needsSinglePackets: needsSinglePackets(header),
-      failsAtPing: failsAtPing(header),
+    const fail = (refusal: HttpRefusal): void => {
+      this.#report(peerAddress, refusal);
+      refuse(response, refusal);
     };
-    const socket = new NativeWsSocket(this, client, peerAddress);
-    response.upgrade({ socket }, request.getHeader('sec-websocket-key'), result, '', context);
+    containErrors(
+      () => {
+        const result = handshakeResponse(this.options, header);
+        if (typeof result !== 'string') return fail(result);
+        const client = {
+          address: forwardedAddress(this.options, () => peerAddress, header),
+          slices: this.#slicesFor(header),
+          needsSinglePackets: needsSinglePackets(header),
+          failsAtPing: failsAtPing(header),
+        };
+        this.counters.accepted++;
+        this.connections++;
+        const socket = new NativeWsSocket(
+          this,
+          { ...client, slot: this.#takeSocketSlot(false) },
+          peerAddress,
+        );
+        response.upgrade({ socket }, request.getHeader('sec-websocket-key'), result, '', context);
+      },
+      reason => {
+        this.counters.handshakeFailed++;
+        this.options.onRejected?.(peerAddress, undefined, reason);
+        refuse(response, { status: '500 Internal Server Error', text: 'The handshake has failed.' });
+      },
+    );
   }
 }
 

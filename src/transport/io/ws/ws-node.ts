@@ -11,6 +11,7 @@ import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { TLSSocket } from 'node:tls';
 import { type RawData, type WebSocket, WebSocketServer } from 'ws';
+import { containErrors } from '../../../base/connection-error.js';
 import { plainAddress } from '../../../base/ip.js';
 import {
   type Accept,
@@ -233,9 +234,11 @@ class NodeListener implements Listener, WsSocketOwner {
       this.#refuse(socket, { status: '400 Bad Request', text: `${error.message}.` });
     });
     this.#http = createServer({ maxHeaderSize: HEADER_BYTES_MAX, shouldUpgradeCallback: hasNoBody });
-    this.#http.on('request', (request, response) => this.#request(request, response));
+    this.#http.on('request', (request, response) =>
+      this.#containErrors(request, () => this.#request(request, response)),
+    );
     this.#http.on('upgrade', (request, socket, head) =>
-      this.#upgrade(request, socket as UpgradeSocket, head),
+      this.#containErrors(request, () => this.#upgrade(request, socket as UpgradeSocket, head)),
     );
     this.#http.on('clientError', (error: NodeJS.ErrnoException, socket) => {
       // Only the parser's errors are refusals. Health checks often end with a reset.
@@ -319,6 +322,11 @@ class NodeListener implements Listener, WsSocketOwner {
     this.#http.emit('connection', socket);
     socket.resume();
   };
+
+  #containErrors({ socket }: IncomingMessage, work: () => void): void {
+    const origin = (socket as UpgradeSocket)[PENDING_UPGRADE]?.origin ?? { raw: socket, source: undefined };
+    containErrors(work, reason => this.#net.reject(socket, reason, origin));
+  }
 
   #request(request: IncomingMessage, response: ServerResponse): void {
     const refusal = this.#pathRefusal(request) ?? REFUSALS.plain;

@@ -47,6 +47,8 @@ export interface FullQueue {
   readonly remedy: string;
   /** True for a client's stored session that has refused a message, of which an MQTT 5 publisher is told. */
   readonly failsPublishers?: boolean;
+  /** True if its client has been offline for over seven days. */
+  readonly isAbandoned?: boolean;
 }
 
 /** A stored queue that will soon be full, or that is full and makes its publishers wait. */

@@ -325,7 +325,9 @@ const NAMED_MAX = 16;
 /** The broker's own sessions are named beyond that, because publishers may have to wait for them. */
 const OWN_NAMED_MAX = 255;
 
-function isNamed(clientId: string, named: number): boolean {
+function isNamed(clientId: string, result: InsertResult, named: number): boolean {
+  // Abandoned sessions must not crowd out a session of which the publisher is told.
+  if (result === INSERT_RESULT.DROPPED_ABANDONED) return named < NAMED_MAX / 2;
   return named < NAMED_MAX || (named < OWN_NAMED_MAX && clientId.startsWith(BRIDGE_ID_PREFIX));
 }
 
@@ -377,7 +379,7 @@ export class InsertOutcome {
       this.receivers++;
     if (result === INSERT_RESULT.QUEUED) return;
     this.dropped++;
-    if (!isNamed(clientId, this.named)) return;
+    if (!isNamed(clientId, result, this.named)) return;
     this.named++;
     this.writer.text(clientId).u8(result);
   }
@@ -400,7 +402,7 @@ export interface Inserted {
 
 export function writeInserted(writer: ByteWriter, { receivers, dropped, named }: Inserted): void {
   const kept: Inserted['named'][number][] = [];
-  for (const one of named) if (isNamed(one.clientId, kept.length)) kept.push(one);
+  for (const one of named) if (isNamed(one.clientId, one.result, kept.length)) kept.push(one);
   writer.u32(receivers).u32(dropped).u8(kept.length);
   for (const { clientId, result } of kept) writer.text(clientId).u8(result);
 }

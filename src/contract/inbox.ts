@@ -163,6 +163,11 @@ export const INSERT_RESULT = {
   OVERFLOWED: 5,
   /** The queue has no room for a copy at QoS 0, of which no publisher is told. From storage format 12 on. */
   DROPPED_QOS0: 6,
+  /**
+   * Like DROPPED_NEWEST, but the session is abandoned (shortages.ts), so no publisher is told. Both leave the same state, and
+   * a thread takes an unknown result for DROPPED_NEWEST, so it needs no storage format.
+   */
+  DROPPED_ABANDONED: 7,
 } as const;
 export type InsertResult = (typeof INSERT_RESULT)[keyof typeof INSERT_RESULT];
 

@@ -2,12 +2,14 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { DROP } from '../../src/base/metrics.js';
 import { OP } from '../../src/contract/contract.js';
+import type { FullQueue } from '../../src/contract/events.js';
 import { WILL, writeDetach } from '../../src/contract/inbox.js';
 import { ABANDONED_MS, type Shortage } from '../../src/contract/shortages.js';
 import { diskBytesOf } from '../../src/inbox/state/backlog-capacity.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { ROOM_VERSION } from '../../src/kv/replicated/records.js';
 import { append, editQueue } from '../../src/mqtt/operator/stored-queues.js';
+import { fullQueuesProblem } from '../../src/ops/monitor/queue-alarms.js';
 import { AMOUNT } from '../../src/tenants/tenants.js';
 import { message, TENANT } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';
@@ -51,12 +53,14 @@ describe('on one node', () => {
     broker.wallMs += ms;
     broker.advance(1000);
   }
-  /** Returns the number of messages that no queue has refused. */
+  /** Returns the number of messages that no queue has dropped. */
   function publish(topic: string, count: number): number {
     const publisher = broker.connect({ keepalive: 0 });
     let accepted = 0;
     for (let n = 0; n < count; n++) {
-      if (!publisher.publish(topic, n + LARGE, { qos: 1 }).reasonCode) accepted++;
+      const drops = broker.drops(DROP.QUEUE_FULL);
+      publisher.publish(topic, n + LARGE, { qos: 1 });
+      if (broker.drops(DROP.QUEUE_FULL) === drops) accepted++;
       if (n % 4 === 3) broker.advance(500);
     }
     return accepted;
@@ -76,6 +80,54 @@ describe('on one node', () => {
     wait(30 * DAY_MS);
     broker.connect().publish('commands', 'close', { qos: 1 });
     expect(resume('device').payloads()).toEqual(['open', 'close']);
+  });
+
+  describe('a full queue', () => {
+    /** Returns a function that publishes a message, and returns its reason code. */
+    function fill(clientIds: string[], awayMs: number): () => number {
+      broker = new Broker({ limits: { queueMessagesMax: 1 } });
+      for (const clientId of clientIds) leave(clientId, '#');
+      wait(awayMs);
+      const publisher = broker.connect({ keepalive: 0 });
+      const send = () => publisher.publish('reading', 'x', { qos: 1 }).reasonCode ?? 0;
+      expect(send()).toBe(0);
+      return send;
+    }
+
+    it('of an abandoned session refuses no publisher, counts the drop and is named', () => {
+      const send = fill(['laptop'], ABANDONED_MS);
+      const reports: FullQueue[] = [];
+      broker.shards[0].dispatcher.dropLog.report = queue => reports.push(queue);
+      expect([send(), send()]).toEqual([0, 0]);
+      expect(broker.drops(DROP.QUEUE_FULL)).toBe(2);
+      const { what, remedy } = fullQueuesProblem(reports);
+      expect(what).toMatch(/The latest: "laptop" of the tenant default\.$/);
+      expect(remedy).toContain('kick --end-session --tenant default laptop');
+      expect(resume('laptop').payloads()).toEqual(['x']);
+    });
+
+    it('of a younger session refuses the publisher, however many abandoned ones precede it', () => {
+      const abandoned = Array.from({ length: 40 }, (_, n) => `abandoned-${n}`);
+      const send = fill(abandoned, 60_000);
+      leave('younger', '#');
+      wait(ABANDONED_MS - 30_000);
+      expect([send(), send()]).toEqual([0, 0x97]);
+      expect(broker.drops(DROP.QUEUE_FULL)).toBe(2 * abandoned.length + 1);
+    });
+
+    it("of an abandoned member takes no message from a shared group's younger member", () => {
+      broker = new Broker({ limits: { queueMessagesMax: 20 } });
+      for (let n = 0; n < 4; n++) leave(`abandoned-${n}`, '$share/workers/jobs');
+      wait(ABANDONED_MS);
+      const publisher = broker.connect({ keepalive: 0 });
+      for (let n = 0; n < 200; n++) publisher.publish('jobs', 'early', { qos: 1 });
+      expect(broker.drops(DROP.QUEUE_FULL)).toBe(120);
+      const worker = resume('worker');
+      worker.subscribe('$share/workers/jobs', { qos: 1 });
+      worker.cut();
+      for (let n = 0; n < 10; n++) publisher.publish('jobs', 'late', { qos: 1 });
+      expect(broker.drops(DROP.QUEUE_FULL)).toBe(120);
+    });
   });
 
   it('sessions that have been offline for over an hour leave a quarter of the share to all others', () => {

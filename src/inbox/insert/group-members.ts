@@ -3,11 +3,13 @@ import { hashText } from '../../base/hash.js';
 import { TIMINGS } from '../../base/timings.js';
 import { type InsertTarget, insertTarget, readTarget, writeTarget } from '../../contract/inbox-messages.js';
 import type { Span } from '../../contract/spans.js';
+import type { KvReader } from '../../kv/engine/engine.js';
 import { compareKeys } from '../../kv/keys.js';
 import type { Boundary } from '../../kv/kv.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
 import { READ } from '../format/read-kinds.js';
+import { drawYounger } from '../state/group-draw.js';
 import type { Sessions } from '../state/sessions.js';
 import { clientsIn } from '../state/subscriber-chunks.js';
 
@@ -67,13 +69,21 @@ function inDrawnOrder(spans: readonly Span[], hash: number): Span[] {
 }
 
 /** Answers READ.MEMBER with a Target among the clients of the asked span, or with nothing. */
-export function serveMember({ span, body, respond }: ServedRead, sessions: Sessions): void {
+export function serveMember(
+  { span, body, respond }: ServedRead,
+  sessions: Sessions,
+  engine: KvReader,
+  nowMs: number,
+): void {
   const reader = new ByteReader(body);
   const tenant = reader.text();
-  const isMeant = clientsIn(tenant, span);
-  const member = sessions
-    .subscribersOf(tenant)
-    ?.pick(reader.text(), reader.u32(), reader.u8(), reader.u8() === 1, true, isMeant);
+  const isInSpan = clientsIn(tenant, span);
+  const [group, draw, qos, retain] = [reader.text(), reader.u32(), reader.u8(), reader.u8() === 1];
+  const member = drawYounger(sessions, engine, tenant, nowMs, isMeant =>
+    sessions
+      .subscribersOf(tenant)
+      ?.pick(group, draw, qos, retain, true, id => isInSpan(id) && isMeant?.(id) !== false),
+  );
   const writer = new ByteWriter(64);
   if (member !== undefined) writeTarget(writer, insertTarget(member));
   respond(writer.view());

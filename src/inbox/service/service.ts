@@ -233,7 +233,9 @@ export class InboxService implements ApplyListener {
     const { memory, reads } = this;
     memory.listener = this;
     memory.groupMessages.onReturned = client => this.groupReturns.visit(client);
-    reads.serve(READ.MEMBER, read => serveMember(read, this.localSessions));
+    reads.serve(READ.MEMBER, read =>
+      serveMember(read, this.localSessions, this.options.engine, this.options.nowMs()),
+    );
     reads.serve(READ.BOUNDS, read => serveBounds(read, this.localSessions));
     reads.serve(READ.NOTE, read => serveNote(read, this.localSessions, this.options.engine));
   }

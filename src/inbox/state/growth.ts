@@ -8,7 +8,7 @@ import {
 } from '../../base/queue-policy.js';
 import { type MessageHead, NO_CAPACITY } from '../../contract/message.js';
 import { entryBytes } from '../../contract/queue-entry.js';
-import { LONG_OFFLINE_MS } from '../../contract/shortages.js';
+import { ABANDONED_MS, LONG_OFFLINE_MS } from '../../contract/shortages.js';
 import { POLICY_VERSION } from '../../kv/migrate/old-rules.js';
 import { ROOM_VERSION } from '../../kv/replicated/records.js';
 import type { BudgetShares, EntryLimits } from '../format/queue-commands.js';
@@ -40,6 +40,10 @@ export function awayMsOf(session: SessionRecord, nowMs: number): number {
 /** Returns the time for which a client has been offline. The broker's own sessions have no client, and are never abandoned. */
 export function offlineMsOf(session: SessionRecord, nowMs: number): number {
   return session.isAttached || session.isOwn ? 0 : awayMsOf(session, nowMs);
+}
+
+export function isAbandoned(session: SessionRecord, nowMs: number): boolean {
+  return offlineMsOf(session, nowMs) >= ABANDONED_MS;
 }
 
 export function isLongOffline(session: SessionRecord, nowMs: number, version: number): boolean {

@@ -9,9 +9,10 @@ import {
   isToBeDrawn,
 } from '../../contract/inbox-messages.js';
 import { isReturnedId } from '../../contract/will.js';
-import type { KvWriter } from '../../kv/engine/engine.js';
+import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
 import { DELAYED_VERSION, RETURNS_VERSION, STORING_MEMBER_VERSION } from '../../kv/migrate/old-rules.js';
+import { YIELD_VERSION } from '../../kv/replicated/records.js';
 import {
   type DeliveredSet,
   hasServed,
@@ -37,13 +38,14 @@ import {
   readProgress,
 } from '../format/progress.js';
 import { EntryBuilder } from './entry-builder.js';
+import { drawYounger } from './group-draw.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
 import type { SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
 import { clientsIn, keysOfChunk } from './subscriber-chunks.js';
-import type { MatchedSession, Subscribers } from './subscribers.js';
+import type { ClientTest, MatchedSession } from './subscribers.js';
 
 /** Puts a message into the queue of every matching session that has not received it before (delivered-set.ts). */
 export class Insertion {
@@ -150,14 +152,25 @@ export class Insertion {
         writer,
       );
     if (chunk.from !== '' || request.targets.length === 0) return NONE;
-    const served = withMembers(
-      unserved(delivered, request.targets),
-      this.sessions.subscribersOf(tenant),
-      request,
-      this.meta.version >= STORING_MEMBER_VERSION,
+    const served = unserved(delivered, request.targets).map(one =>
+      isToBeDrawn(one) ? this.withMember(tenant, one, writer) : one,
     );
     this.toTargets(tenant, served, writer);
     return served;
+  }
+
+  /** Chooses a member of a shared group. If there is none, the client id stays empty and the range reports GONE for it. */
+  private withMember(tenant: string, one: InsertTarget, reader: KvReader): InsertTarget {
+    const { sessions } = this;
+    const { version } = this.meta;
+    const { qos, retain, publishedAtMs } = this.request.message;
+    const pick = (isMeant?: ClientTest) =>
+      sessions
+        .subscribersOf(tenant)
+        ?.pick(one.group, one.draw, qos, retain, version >= STORING_MEMBER_VERSION, isMeant);
+    const member =
+      version >= YIELD_VERSION ? drawYounger(sessions, reader, tenant, publishedAtMs, pick) : pick();
+    return { ...one, qos, ...member };
   }
 
   /**
@@ -293,23 +306,6 @@ export class Insertion {
     const value = progressBytes({ ...before, delivered: join(before.delivered, now) });
     this.meta.seenIds.put(deduplicationId, message.publishedAtMs, value, writer);
   }
-}
-
-/**
- * Chooses a member for each shared group among the targets. If a group has no member, the client id stays empty and
- * the range reports GONE for it.
- */
-function withMembers(
-  all: readonly InsertTarget[],
-  subscribers: Subscribers | undefined,
-  { message: { qos, retain } }: InsertReader,
-  skipsLive: boolean,
-): InsertTarget[] {
-  return all.map(one =>
-    isToBeDrawn(one)
-      ? { ...one, qos, ...subscribers?.pick(one.group, one.draw, qos, retain, skipsLive) }
-      : one,
-  );
 }
 
 type ClientFilter = ((clientId: string) => boolean) | undefined;

@@ -23,7 +23,7 @@ import { readExpireMessages, readReturn } from '../format/queue-commands.js';
 import { SIZE_PER_CAPACITY } from './backlog-capacity.js';
 import { messageOf } from './bodies.js';
 import { returnableTo } from './group-messages.js';
-import { Growth, policyOf } from './growth.js';
+import { Growth, isAbandoned, policyOf } from './growth.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import { Qos0Queues } from './qos0-queues.js';
 import type { RangeMeta } from './range-meta.js';
@@ -116,7 +116,8 @@ export class Queue {
   enqueue(session: SessionRecord, entry: Uint8Array, writer: KvWriter): InsertResult {
     const result = this.admit(session, entry, writer);
     if (this.isFollowed) this.sessions.watcher!.offered(session, entry, result, writer);
-    return result;
+    if (!isAbandoned(session, this.request?.message.publishedAtMs ?? 0)) return result;
+    return result === INSERT_RESULT.DROPPED_NEWEST ? INSERT_RESULT.DROPPED_ABANDONED : result;
   }
 
   private admit(session: SessionRecord, entry: Uint8Array, writer: KvWriter): InsertResult {

@@ -71,6 +71,8 @@ export const RETAINED_CURSOR_VERSION = 15;
  * the queues' room (inbox/state/backlog-capacity.ts), and abandoned ones can be ended (inbox/background/evictions.ts).
  */
 export const ROOM_VERSION = 15;
+/** Shared groups pass over abandoned members (inbox/state/group-draw.ts), and EVICT may name the shortage of time. */
+export const YIELD_VERSION = 16;
 /** A range applies EXPIRE_MESSAGES, and all nodes accept an archive that records events (contract/deliveries.ts). */
 export const DELIVERIES_VERSION = 15;
 /** All nodes apply the stored access rules even if no chain names them (records/access.ts). */

@@ -16,9 +16,9 @@ const NAMED_MAX = 20;
 
 /**
  * A queue that drops a message either has only its limits, or has a part in the budget for connected sessions. A stored
- * message at QoS 0 has lower bounds of its own.
+ * message at QoS 0 has lower bounds of its own. The full queue of an abandoned session refuses no publisher.
  */
-export type DropBound = Extract<QueueBound, 'limits' | 'budget'> | 'qos0';
+export type DropBound = Extract<QueueBound, 'limits' | 'budget'> | 'qos0' | 'abandoned';
 
 /** The settings and the usage of a tenant, which tell why a queue is full. */
 interface Account extends TenantQuotas {
@@ -80,14 +80,21 @@ export class DropLog {
       bound === 'budget' ? { connectedQueuesBytesMax } : { queueMessagesMax, queueBytesMax, queueDropPolicy };
     // The limits of the node and of the tenant do not apply to the sessions of queues and bridges.
     const isOwn = clientId.startsWith(BRIDGE_ID_PREFIX);
+    const isAbandoned = bound === 'abandoned';
     const remedy = isOwn
       ? ownRemedyFor(clientId, account)
-      : clientRemedyFor(clientId, account, bound, isRefusal);
+      : clientRemedyFor(clientId, account, isAbandoned ? 'limits' : bound, isRefusal || isAbandoned);
     this.log.warn(
       { tenant, clientId, ...(!isOwn && values) },
       `a session is losing messages because its queue is full; ${remedy}`,
     );
-    this.report?.({ tenant, clientId, remedy, failsPublishers: isRefusal && !isOwn });
+    this.report?.({
+      tenant,
+      clientId,
+      remedy,
+      failsPublishers: isRefusal && !isOwn,
+      ...(isAbandoned && { isAbandoned }),
+    });
   }
 }
 
@@ -109,7 +116,7 @@ function letterRemedyFor(clientId: string, { policy: { limits, quotas }, noCapac
 function clientRemedyFor(
   clientId: string,
   { policy, noCapacity, hasCapacityForQos0 }: Account,
-  dropBound: DropBound,
+  dropBound: Exclude<DropBound, 'abandoned'>,
   isRefusal: boolean,
 ): string {
   const { limits: node, queueLimits } = policy;

@@ -39,6 +39,10 @@ function dropReasonOf(insertResult: number): DropReason {
   return insertResult === INSERT_RESULT.DROPPED_OLDEST ? 'displaced' : 'queue_full';
 }
 
+function isAbandoned({ result }: Inserted['named'][number]): boolean {
+  return result === INSERT_RESULT.DROPPED_ABANDONED;
+}
+
 const NO_TARGETS: readonly never[] = [];
 
 /** Inserts a message into the queues of stored sessions. */
@@ -152,7 +156,9 @@ export class InsertCall extends AckCall implements DeferredInsert {
     const { publication } = this;
     const mayDiffer = publication.count > 1 && publication.receivers === 0 && this.targets.length === 0;
     for (let index = 0; hasInserted(body); index++) {
-      const { receivers, dropped, named } = readInserted(body);
+      const { receivers: queued, dropped, named } = readInserted(body);
+      // The topic has a subscriber even if only an abandoned session has dropped the message.
+      const receivers = queued || Number(named.some(isAbandoned));
       publication.receivers += receivers;
       if (receivers === 0 && mayDiffer && publication.failure === null)
         publication.refusePart(index, FAILURE.NO_SUBSCRIBERS);

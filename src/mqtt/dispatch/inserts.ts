@@ -138,8 +138,8 @@ export class Inserts implements InsertSender {
   }
 
   onQueueFull(tenant: string, clientId: string, result: InsertResult): boolean {
-    if (result === INSERT_RESULT.DROPPED_QOS0) {
-      this.dropLog.queueFull(tenant, clientId, 'qos0');
+    if (result === INSERT_RESULT.DROPPED_QOS0 || result === INSERT_RESULT.DROPPED_ABANDONED) {
+      this.dropLog.queueFull(tenant, clientId, result === INSERT_RESULT.DROPPED_QOS0 ? 'qos0' : 'abandoned');
       return false;
     }
     const isLeftover = this.leftovers?.has(`${tenant}\0${clientId}`) === true;

@@ -18,10 +18,11 @@ export function fullQueuesProblem(queues: readonly FullQueue[]): Problem {
     failing.length === 0
       ? ''
       : ` MQTT 5 publishers are refused because of ${failing.map(({ clientId }) => quote(clientId)).join(', ')}.`;
+  const offline = queues.filter(({ failsPublishers, isAbandoned }) => failsPublishers || isAbandoned);
   const ending =
-    failing.length === 0
+    offline.length === 0
       ? ''
-      : ` If a session is no longer needed, end it with ${failing.map(endCommandOf).join(' or ')}.`;
+      : ` If a session is no longer needed, end it with ${offline.map(endCommandOf).join(' or ')}.`;
   return {
     what: clean(`Sessions with full queues have lost messages within the last minute.${latest}${refusals}`),
     remedy: clean(

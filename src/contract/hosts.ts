@@ -99,10 +99,8 @@ export function portOf(remote: RemoteHost, shard: number): number {
 
 /** The highest version of frames between nodes that this release reads and writes. */
 export const FRAME_VERSION = 5;
-/** Nodes read HOST_BATCH from this version on. */
-export const BATCH_FRAME_VERSION = 5;
 /** A node with a lower version is not listed, and gets no links. */
-export const FRAME_VERSION_MIN = 4;
+export const FRAME_VERSION_MIN = 5;
 
 /**
  * The peer number of another node is HOST_PEER plus its host number. The threads of this node have lower peer numbers.

@@ -78,8 +78,8 @@ export function copyInsert(
  * so gateways store, refuse or repeat it as a whole. A range queues each message by itself. A batch goes either to the
  * ordinary subscribers or to one named target, and has no packet id or deduplication id. Its payload has one of two layouts:
  *
- *     u8 n + WHOLE_MESSAGES [+ MIXED_TOPICS], n × Message     from storage format 15 on
- *     u8 n, n × blob payload                                  from version 10 on, for messages that differ in nothing else
+ *     u8 n + WHOLE_MESSAGES [+ MIXED_TOPICS], n × Message
+ *     u8 n, n × blob payload                                  only in old logs, for messages that differ in nothing else
  */
 export const BATCH_QOS = 3;
 const WHOLE_MESSAGES = 0x80;
@@ -101,10 +101,8 @@ export function endBatch(writer: ByteWriter, start: number): void {
 
 /** The most messages in a batch. Together with the size of a chunk, this bounds the work of one command. */
 export const BATCH_MESSAGES_MAX = 32; // @tiny 2 4
-/** The last byte of a reply to INBOX_INSERT, if all ranges of the store's group take batches of whole Messages. */
+/** The last byte of a reply to INBOX_INSERT. The mqtt threads of the previous release send no batches without it. */
 export const TAKES_BATCHES = 2;
-/** The last byte of such a reply if they take only the other layout, which the mqtt threads of the previous release write. */
-export const TAKES_PAYLOAD_BATCHES = 1;
 
 /** A named receiver of a message, in addition to the ordinary subscribers. */
 export interface InsertTarget extends Target {

@@ -22,7 +22,7 @@ export function creditFor(entryBytes: number): number {
 }
 
 export function writePull(writer: ByteWriter, attachment: number, fromSeq: number, credit: number): void {
-  writer.u53(attachment).u53(fromSeq).u32(credit).u8(1);
+  writer.u53(attachment).u53(fromSeq).u32(credit);
 }
 
 export class PullReader {

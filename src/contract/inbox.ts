@@ -22,8 +22,7 @@
  *   attaches an existing session, which ends at DETACH. If no session exists, the reply has attachment 0 and nothing is
  *   stored. An expired session counts as absent.
  * - The reply is OWNED if the Owner may not take the stored session (owner.ts), which otherwise passes to that Owner. A
- *   request without an Owner, such as an operator's, takes any session and leaves it to its owner. The gateway removes the
- *   Owner for ranges below version 15.
+ *   request without an Owner, such as an operator's, takes any session and leaves it to its owner.
  * - OWNED is followed by text Owner, and by u8 1 if the session is abandoned (shortages.ts). A request with the part
  *   ENDS_ABANDONED then ends it. A range below version 16 calls no session abandoned.
  * - In a cluster, nowMs is the time of the CONNECT. The reply is GONE if a newer connection has attached (fence.ts).
@@ -57,14 +56,13 @@
  *   request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…), [Cursors (subscription.ts)]
  *   reply:   u8 STATUS, [Cursors]
  * - A cursor is stored with its subscription, if that awaits retained messages. An empty one asks for the stored cursor.
- * - A range below version 15 ignores the Cursors, so a resumed lookup starts from the beginning.
  *
  * INBOX_INSERT
  *   request: tenant, u53 source attachment (0 none), u16 source packet id (0 none), text publisher, u8 isForAll,
  *            Message, u32 n, n × Target, u32 g, g × (text key of a shared group, u32 draw),
  *            [u53 deduplication id (contract/will.ts) or 0, n × text key of the Target's shared group,
  *            [spans (contract/spans.ts)]]
- *   reply:   u8 STATUS, then `Inserted` for each message, [TAKES_BATCHES]
+ *   reply:   u8 STATUS, then `Inserted` for each message, u8 TAKES_BATCHES
  * - The message goes to all stored sessions whose ordinary subscriptions match (if isForAll), to the named targets, and
  *   to one stored member of each group.
  * - If isForAll is 2, only the ordinary subscriptions of the client in `publisher` get the message.
@@ -75,18 +73,17 @@
  * - The request may end with spans (spans.ts), and then with the single byte WAITS. That byte says that the publisher
  *   is an MQTT 3 client or a will, and gets no reason code (inbox/insert/waiting-inserts.ts). Empty lists of targets and
  *   groups may be omitted before it.
- * - The Message may be a batch (inbox-messages.ts) while the store's replies end with TAKES_BATCHES. If no session matches
- *   any message of a batch, the reply may have only one `Inserted`.
+ * - The Message may be a batch (inbox-messages.ts). If no session matches any of its messages, the reply may have only one
+ *   `Inserted`.
  *
  * INBOX_HAS_CAPACITY
  *   request: tenant, client id
  *   reply:   u8 STATUS, which is FULL while the session's publishers must wait
  *
  * INBOX_PULL
- *   request (no reply): u53 attachment, u53 fromSeq (0 continues after the last push), u32 credit, u8 1
+ *   request (no reply): u53 attachment, u53 fromSeq (0 continues after the last push), u32 credit
  * - It adds to the connection's credit, within which messages are pushed now and as they arrive. An entry takes one unit for
  *   each CREDIT_BYTES that it begins (inbox-push.ts), or all that is left.
- * - Without the last byte, a store of the previous release would send no INBOX_BATCH.
  * - With 0 for both numbers, it says that the connection has ended while its DETACH waits for its messages.
  *
  * INBOX_BATCH
@@ -143,7 +140,7 @@
  * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery), u8 s, s × u32 subscription id |
  */
 
-import { ByteReader, ByteWriter } from '../base/bytes.js';
+import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import type { QueueLimits } from '../base/queue-limits.js';
 import type { Owner } from './owner.js';
 import { readSubscriptions, type StoredSubscription, writeSubscriptions } from './subscription.js';
@@ -253,14 +250,6 @@ export function writeOwned(writer: ByteWriter, { owner, isAbandoned }: Owned): v
 
 export function readOwned(reader: ByteReader): Owned {
   return { owner: reader.text(), isAbandoned: reader.remaining > 0 && reader.u8() === 1 };
-}
-
-/** Returns the body of an INBOX_ATTACH in the form that the previous release reads. */
-export function attachWithoutOwner(body: Uint8Array): Uint8Array {
-  const reader = new ByteReader(body);
-  const writer = new ByteWriter(body.length);
-  writeAttach(writer, { ...readAttach(reader), owner: undefined });
-  return writer.raw(reader.raw(reader.remaining)).view();
 }
 
 /** Writes the body of INBOX_OWNER. */

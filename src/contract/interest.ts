@@ -1,11 +1,13 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { OP, type Op } from './contract.js';
-import { FRAME_VERSION_MIN } from './hosts.js';
+
+/** The frame version in which the format of these frames last changed. */
+const INTEREST_VERSION = 4;
 
 /**
  * Starts a frame between the match threads of different nodes. These frames announce the filters for which a node has
  * subscribers, and routes/interest.ts explains their meaning. After the usual `u8 op, u32 callId` (never replied to)
- * comes `u8 version`, the frame version in which the format of the rest last changed.
+ * comes `u8 version`.
  *
  * | op | body after the version |
  * | --- | --- |
@@ -20,7 +22,7 @@ import { FRAME_VERSION_MIN } from './hosts.js';
  * filter. contract/range-sets.ts has the frames for the filters of stored sessions.
  */
 export function beginInterest(writer: ByteWriter, op: Op): ByteWriter {
-  return writer.reset().u8(op).u32(0).u8(FRAME_VERSION_MIN);
+  return writer.reset().u8(op).u32(0).u8(INTEREST_VERSION);
 }
 
 /**

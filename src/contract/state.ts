@@ -93,7 +93,7 @@ function endOf(bytes: Uint8Array, at: number): number {
  *
  * READ returns the next piece of an export. With a tenant, it exports only that tenant during the LEAVING phase of its
  * move.
- *   request: u53 reader (0 starts a new export), [text tenant, u32 move, u8 1, u8 1, [u8 takesOwners]]
+ *   request: u53 reader (0 starts a new export), [text tenant, u32 move, 3 × u8 1]
  *   answer:  u8 STATE, u53 reader, u8 PAGE, [blob next key], piece
  * READ_FROM starts an export like READ, of as many keys from `from` on as the store has replicas for. The last page
  * names the key at which another export must continue.
@@ -140,10 +140,7 @@ export interface ReadRequest {
   readonly leaving?: Leaving | undefined;
 }
 
-export interface Leaving extends Pick<Placement, 'tenant' | 'move'> {
-  /** True if the target's ranges have version 15. Otherwise sessions lack their owners. */
-  readonly takesOwners?: boolean | undefined;
-}
+export type Leaving = Pick<Placement, 'tenant' | 'move'>;
 
 export interface ImportRequest {
   readonly kind: typeof STATE_REQUEST.IMPORT;
@@ -169,10 +166,9 @@ export function encodeStateRequest(request: StateRequest): Uint8Array {
     case STATE_REQUEST.READ:
       writer.u53(request.reader);
       if (from !== undefined) writer.blob(from);
-      // Without the two flags, a store of the previous release would leave out references and stamps.
+      // Without the third flag, a store of the previous release would leave out the owners of sessions.
       if (request.leaving !== undefined)
-        writer.text(request.leaving.tenant).u32(request.leaving.move).u8(1).u8(1);
-      if (request.leaving?.takesOwners) writer.u8(1);
+        writer.text(request.leaving.tenant).u32(request.leaving.move).u8(1).u8(1).u8(1);
       return writer.view();
     case STATE_REQUEST.IMPORT:
       return writer.u53(request.source).u53(request.at).raw(request.piece).view();
@@ -207,9 +203,9 @@ export function readStateRequest(reader: ByteReader): StateRequest | undefined {
 }
 
 function readLeaving(reader: ByteReader): Leaving {
-  const [tenant, move] = [reader.text(), reader.u32()];
-  reader.skip(Math.min(2, reader.remaining));
-  return { tenant, move, takesOwners: reader.remaining > 0 ? reader.u8() === 1 : undefined };
+  const leaving = { tenant: reader.text(), move: reader.u32() };
+  reader.skip(reader.remaining);
+  return leaving;
 }
 
 const REQUEST_BYTES_MIN = 1 + 1 + 8;

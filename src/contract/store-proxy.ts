@@ -33,7 +33,7 @@ export const BACKEND_STATE = {
   STORED: 1,
   /** The backend's ranges have leaders, so a majority is reachable. */
   LED: 2,
-  /** The backend understands INBOX_OWNER and the Owner in INBOX_ATTACH, which the previous release does not. */
+  /** Always set. Without it, a frontend of the previous release sends no INBOX_OWNER, and no Owner in INBOX_ATTACH. */
   KNOWS_OWNERS: 4,
 } as const;
 

@@ -29,8 +29,8 @@ import {
   earlyRulesOf,
   POLICY_VERSION,
   QOS0_VERSION,
+  RETAINED_CURSOR_VERSION,
 } from '../kv/migrate/old-rules.js';
-import { RETAINED_CURSOR_VERSION } from '../kv/replicated/records.js';
 import { INBOX_COMMAND } from './format/commands.js';
 import { readPin } from './format/import-commands.js';
 import { KIND } from './format/keys.js';

@@ -70,7 +70,6 @@ import {
   LINKS,
 } from '../base/metrics.js';
 import {
-  BATCH_FRAME_VERSION,
   callerPeer,
   FRAME_VERSION,
   HOST_PEER,
@@ -322,10 +321,6 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
   isUp(peer: number): boolean {
     const link = this.byPeer.get(peer);
     return link !== undefined && link.connection !== null;
-  }
-
-  takesBatches(peer: number): boolean {
-    return (this.byPeer.get(peer)?.frameVersion ?? 0) >= BATCH_FRAME_VERSION;
   }
 
   /** Returns whether the peer has acknowledged nothing for longer than its heartbeats take. */

@@ -51,8 +51,8 @@ import {
   FIRST_ATTEMPT_VERSION,
   PLAIN_ORDER_VERSION,
   SUCCESSOR_VERSION,
+  UNCERTAIN_WILL_VERSION,
 } from '../kv/migrate/old-rules.js';
-import { UNCERTAIN_WILL_VERSION } from '../kv/replicated/records.js';
 import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
 import { CLUSTER_CLOCKS, type ClockBounds, decide, LONE_CLOCK, precedesStored } from './fence.js';

@@ -33,7 +33,6 @@ import { contains, wholeService } from '../kv/kv.js';
 import { type DueJob, type DueWork, STEP_UNITS } from '../kv/propose/due-work.js';
 import { type RangeProposer, type RangeProposerOwner, RangeRequest } from '../kv/propose/range-proposer.js';
 import type { WriteBarrier } from '../kv/propose/write-barrier.js';
-import { BATCHES_VERSION } from '../kv/replicated/records.js';
 import { Admissions, type Refusal, UNLIMITED } from './admission.js';
 import { BatchReplies } from './batch-replies.js';
 import type { RetainLimits } from './commands.js';
@@ -263,13 +262,12 @@ export class RetainService implements RangeProposerOwner {
   private setBatch(peer: number, callId: number, body: ByteReader): void {
     const { proposer } = this;
     const { bytes, position, end } = body;
-    const { version } = proposer.directory;
     const first = this.request.over(new ByteReader(new ByteReader(bytes, position, end).blob())).readRest();
     const isPlain =
       first.quotas === undefined &&
       !isSys(first.message.topic) &&
       this.times.correctedFence(first) === undefined;
-    const takesBatch = version >= BATCHES_VERSION && proposer.ranges.length === 1 && !proposer.isFull;
+    const takesBatch = proposer.ranges.length === 1 && !proposer.isFull;
     const limits =
       isPlain && takesBatch ? this.admissions.limitsIfFitting(end - position, proposer) : undefined;
     if (limits === undefined)

@@ -23,8 +23,6 @@ export interface DictHost {
   readonly id: number;
   /** True if the host has clients. It can then act as a will backup, answer checks, and finish the stop of another host. */
   readonly takesWills: boolean;
-  /** True if the host reads the users in claims, which the previous release does not. */
-  readonly knowsUsers?: boolean;
 }
 
 /**

@@ -59,8 +59,6 @@ export class Registrars {
   /** The ids of all hosts in the view. The list is empty while this host is alone. */
   private ids: readonly number[] = [];
   private willBackups: readonly number[] = [];
-  /** The other hosts that cannot read the users in claims. */
-  private hostsWithoutUsers: readonly number[] = [];
   /** This host's STOPPING, with which each new link begins. */
   private stopMessage: DictMessage | undefined;
   private isStopping = false;
@@ -143,7 +141,6 @@ export class Registrars {
     const ids = others.length === 0 ? [] : [this.cluster.self, ...others.map(({ id }) => id)];
     this.ids = ids;
     this.willBackups = others.filter(({ takesWills }) => takesWills).map(({ id }) => id);
-    this.hostsWithoutUsers = others.filter(({ knowsUsers }) => !knowsUsers).map(({ id }) => id);
     this.deferredWills.recheckAll();
     this.links.hosts(others);
     this.forwardOrphans();
@@ -197,8 +194,6 @@ export class Registrars {
   /** Queues an ordered message about a local connection for a registrar or a will backup. */
   enqueue(registrar: OutboundLink, message: DictMessage): void {
     if (registrar === this.selfLink) this.localMessages.push(message);
-    else if (this.hostsWithoutUsers.includes(registrar.host) && isClaim(message))
-      this.links.enqueue(registrar, { ...message, user: undefined });
     else this.links.enqueue(registrar, message);
     this.cluster.schedule();
   }

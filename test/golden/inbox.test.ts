@@ -252,11 +252,18 @@ world.step('a persistent client publishes at QoS 2', () => {
   insert(FULL_MESSAGE, { publisher: 'writer', packetId: 0x8182 });
 });
 
-world.step('a gateway pulls a message', () => {
-  gateway.tell(OP.INBOX_PULL, writer => writePull(writer, of('reader'), 5, 9));
-  const pull = world.item(ITEM.GATEWAY, GATEWAY_MESSAGE.PULL);
-  world.note('gateway message', pull.subarray(0, 1), '<pull> <index>', pull.subarray(17));
-});
+world.step(
+  'a gateway pulls a message',
+  () => {
+    gateway.tell(OP.INBOX_PULL, writer => writePull(writer, of('reader'), 5, 9));
+    const pull = world.item(ITEM.GATEWAY, GATEWAY_MESSAGE.PULL);
+    world.note('gateway message', pull.subarray(0, 1), '<pull> <index>', pull.subarray(17));
+  },
+  undefined,
+  // Releases up to 0.12.0 add a byte to the request and a bit to the credit, and ignore both.
+  lines =>
+    lines.map(line => line.replace(/ 09000000$/, line.startsWith('frame') ? ' 09000000 01' : ' 090000 80')),
+);
 
 world.step(
   'a replica serves the first message of a pull, and refuses a later one',
@@ -783,6 +790,8 @@ world.step(
   (label, bytes) =>
     (label === 'stored' && isRoom(bytes)) ||
     (label === 'inbox command' && bytes[0] === INBOX_COMMAND.CAPACITY),
+  // The releases that served this version granted no separate room to offline sessions.
+  lines => lines.map(line => line.replace(' 0100000000 9058730700000000', '')),
 );
 
 world.step('a session of release 0.2.0 gets its present keys', () => {
@@ -1009,33 +1018,45 @@ world.step('the will of an open connection is stored, and another is deleted aga
   holder.call(OP.RETAIN_WILL, writer => writer.u53(WILL_ID_MIN + 21));
 });
 
-world.step('a queue is strict in one limit, and its abandoned session is evicted', () => {
-  startAnew(0xe7, 15);
-  gateway = holder;
-  attach('abandoned');
-  const limits = ownLimits({ queueMessagesMax: 61 });
-  gateway.call(OP.INBOX_SUBSCRIBE, writer => writeSetLimits(writer, of('abandoned'), limits, false));
-  detach('abandoned', 0xffff_ffff, WILL.DISCARD);
-  const node = {
-    ...limits,
-    connectedQueuesBytesMax: 62,
-    backlogAwaySecondsMax: 63,
-    backlogWhileConnected: true,
-  };
-  world.note('limits', limitsCommand({ ...node, stalledBytes: 31 }));
-  const grant = {
-    baseBytes: 64,
-    capacityBytes: 65,
-    creditBytes: 66,
-    shares: WHOLE_BUDGET,
-    reservedBytes: 17,
-  };
-  world.note('grant', grantCommand(67, grant));
-  const clients = [{ tenant: TENANT, clientId: 'abandoned' }];
-  const command = evictCommand({ nowMs: world.nowMs + 2 * ABANDONED_MS, kind: 'subscriptions', clients });
-  holder.ranges.inbox.proposer.submitIn(wholeService(SERVICE.SESSIONS), command);
-  world.settle();
-});
+world.step(
+  'a queue is strict in one limit, and its abandoned session is evicted',
+  () => {
+    startAnew(0xe7, 15);
+    gateway = holder;
+    attach('abandoned');
+    const limits = ownLimits({ queueMessagesMax: 61 });
+    gateway.call(OP.INBOX_SUBSCRIBE, writer => writeSetLimits(writer, of('abandoned'), limits, false));
+    detach('abandoned', 0xffff_ffff, WILL.DISCARD);
+    const node = {
+      ...limits,
+      connectedQueuesBytesMax: 62,
+      backlogAwaySecondsMax: 63,
+      backlogWhileConnected: true,
+    };
+    world.note('limits', limitsCommand({ ...node, stalledBytes: 31 }));
+    const grant = {
+      baseBytes: 64,
+      capacityBytes: 65,
+      creditBytes: 66,
+      shares: WHOLE_BUDGET,
+      reservedBytes: 17,
+    };
+    world.note('grant', grantCommand(67, grant));
+    const clients = [{ tenant: TENANT, clientId: 'abandoned' }];
+    const command = evictCommand({ nowMs: world.nowMs + 2 * ABANDONED_MS, kind: 'subscriptions', clients });
+    holder.ranges.inbox.proposer.submitIn(wholeService(SERVICE.SESSIONS), command);
+    world.settle();
+  },
+  undefined,
+  // Release 0.12.0 writes zeros into the fields that the ones behind `strictLimits` replace.
+  lines =>
+    lines.map(line =>
+      line.replace(
+        '400000000000 3e00000000000000 1f00000000000000 3f000000 0101',
+        '4000000000000000000000000000 1f000000000000000000000000 01',
+      ),
+    ),
+);
 
 for (const version of [14, 15])
   world.step(

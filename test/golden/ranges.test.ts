@@ -627,9 +627,23 @@ const { READ, IMPORT, PLACE, PLACEMENTS, TENANTS } = state.STATE_REQUEST;
 const service = SERVICE.SESSIONS;
 const leaving = { tenant: TENANT, move: 8 };
 
+// Releases up to 0.11.0 sent these requests without their last flag.
 for (const [name, request] of Object.entries<state.StateRequest>({
   'an export with stamps from a key': { kind: READ, service, reader: 7, from: utf8('first key'), leaving },
   'an export with stamps': { kind: READ, service, reader: 7, leaving },
+}))
+  golden.format(
+    `request for ${name}`,
+    {
+      label: 'transfer request',
+      write: value => state.encodeStateRequest(value).subarray(0, -1),
+      read: bytes => state.readStateRequest(new ByteReader(bytes)),
+    },
+    request,
+  );
+
+for (const [name, request] of Object.entries<state.StateRequest>({
+  'an export with owners': { kind: READ, service, reader: 7, leaving },
   'an import': { kind: IMPORT, service, source: 7, at: 8, piece: utf8('piece') },
   'a step of a move': { kind: PLACE, service, placement: PLACEMENT },
   placements: { kind: PLACEMENTS, service, since: 7 },

@@ -9,6 +9,7 @@ import { vi } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { VarintReader } from '../../src/base/varint.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
+import { TAKES_BATCHES } from '../../src/contract/inbox-messages.js';
 import { INBOX_COMMAND } from '../../src/inbox/format/commands.js';
 import { READ } from '../../src/inbox/format/read-kinds.js';
 import { InboxCoprocessor } from '../../src/inbox/inbox.js';
@@ -167,9 +168,17 @@ export class Store {
     const body = this.send(op, callId, write).subarray(5);
     return () => {
       this.world.until(() => this.replies.has(callId));
-      this.world.note('frame', Uint8Array.of(op), '<call>', body, '=>', this.replies.get(callId)!);
-      return new ByteReader(this.replies.get(callId));
+      const reply = this.replies.get(callId)!;
+      this.world.note('frame', Uint8Array.of(op), '<call>', body, '=>', this.replyAsReleased(op, reply));
+      return new ByteReader(reply);
     };
+  }
+
+  /** The releases that served ranges below version 15 ended the reply to an insert with 1. */
+  private replyAsReleased(op: number, reply: Buffer): Buffer {
+    const isOld = this.ranges.inbox.proposer.directory.version < 15;
+    if (!isOld || op !== OP.INBOX_INSERT || reply.at(-1) !== TAKES_BATCHES) return reply;
+    return Buffer.concat([reply.subarray(0, -1), Uint8Array.of(1)]);
   }
 
   call(op: number, write: Write): ByteReader {

@@ -9,20 +9,18 @@ import {
   hasInserted,
   readInserted,
   TAKES_BATCHES,
-  TAKES_PAYLOAD_BATCHES,
   writeInsertHead,
   writeTargets,
 } from '../../src/contract/inbox-messages.js';
 import { writeMessage } from '../../src/contract/message.js';
 import { SERVICE } from '../../src/kv/keys.js';
-import { BATCHES_VERSION } from '../../src/kv/replicated/records.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { GatewayCluster } from './gateway-cluster.js';
 import { attach, insertRequest, payloads, pull, subscribe, to } from './inbox-calls.js';
 
 const CLIENTS = ['ann', 'bob', 'cid', 'xia', 'yan', 'zoe'];
 
-/** The layout that the mqtt threads of 0.11.0 write, and that is found in their logs. */
+/** The layout that is found in the logs of releases up to 0.11.0. */
 function payloadBatch(...texts: string[]): (writer: ByteWriter) => void {
   const payload = new ByteWriter().u8(texts.length);
   for (const text of texts) payload.text(text);
@@ -134,12 +132,4 @@ it('a batch is stored once when the leader dies with it', () => {
   cluster.until(() => cluster.leaderOf('ann') >= 0);
   cluster.pass(3000);
   expect(payloads(cluster.gateway)).toEqual(['1:one', '2:two']);
-});
-
-it('ranges of the previous storage format refuse a layout that the previous release cannot read', () => {
-  const cluster = new GatewayCluster(1, BATCHES_VERSION - 1);
-  cluster.connect('ann', 't');
-  expect(resultOf(cluster.reply(cluster.publish('t', 'single'))).invitation).toBe(TAKES_PAYLOAD_BATCHES);
-  expect(cluster.call(OP.INBOX_INSERT, batch('one', 'two')).u8()).toBe(STATUS.UNAVAILABLE);
-  expect(payloads(cluster.gateway)).toEqual(['1:single']);
 });

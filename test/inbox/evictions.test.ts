@@ -7,7 +7,7 @@ import { WILL, writeDetach } from '../../src/contract/inbox.js';
 import { ABANDONED_MS, type Shortage } from '../../src/contract/shortages.js';
 import { diskBytesOf } from '../../src/inbox/state/backlog-capacity.js';
 import { SERVICE } from '../../src/kv/keys.js';
-import { ROOM_VERSION } from '../../src/kv/replicated/records.js';
+import { ROOM_VERSION } from '../../src/kv/migrate/old-rules.js';
 import { append, editQueue } from '../../src/mqtt/operator/stored-queues.js';
 import { fullQueuesProblem } from '../../src/ops/monitor/queue-alarms.js';
 import { AMOUNT } from '../../src/tenants/tenants.js';
@@ -344,13 +344,10 @@ describe('on three replicas', () => {
     expect(others).toEqual([first, first]);
   });
 
-  it.each([
-    [ROOM_VERSION, 0],
-    [ROOM_VERSION - 1, 3],
-  ])('at range version %i, a follower that lacks memory leaves %i sessions', (version, count) => {
-    const { cluster, replicas } = open(version);
+  it('a follower that lacks memory has the sessions ended on all replicas', () => {
+    const { cluster, replicas } = open(ROOM_VERSION);
     replicas()[(cluster.leaderOf('ann') + 1) % 3].relieve(ANY_MEMORY);
     cluster.pass(1000);
-    expect(replicas().map(({ storedCount }) => storedCount)).toEqual([count, count, count]);
+    expect(replicas().map(({ storedCount }) => storedCount)).toEqual([0, 0, 0]);
   });
 });

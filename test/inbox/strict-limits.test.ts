@@ -5,7 +5,7 @@ import { ownLimits } from '../../src/base/queue-limits.js';
 import { loadConfig } from '../../src/config/config.js';
 import { limitsInForce } from '../../src/config/limits.js';
 import { limitsCommand, readLimits } from '../../src/inbox/format/queue-commands.js';
-import { ROOM_VERSION } from '../../src/kv/replicated/records.js';
+import { ROOM_VERSION } from '../../src/kv/migrate/old-rules.js';
 import { append, editQueue } from '../../src/mqtt/operator/stored-queues.js';
 import { message } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';
@@ -95,12 +95,10 @@ describe('on one node', () => {
   });
 });
 
-it('a range of the previous version keeps to a limit that is set, because its queues do not grow', () => {
+it('a range of an old version ignores the strict limits in its log', () => {
   const command = limitsCommand({ ...configured({ queueMessagesMax: 8 }), stalledBytes: 0 });
   expect(readLimits(new ByteReader(command.subarray(1)), ROOM_VERSION - 1)).toMatchObject({
     queueMessagesMax: 8,
-    connectedQueuesBytesMax: 0,
-    backlogAwaySecondsMax: 0,
-    backlogWhileConnected: false,
+    strictLimits: undefined,
   });
 });

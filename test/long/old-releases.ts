@@ -9,8 +9,8 @@ import { join, resolve } from 'node:path';
 import { onTestFinished } from 'vitest';
 import { lacks } from '../requirements.js';
 
-/** Release 0.11.0, the only one whose nodes must run beside those of this commit. `.ci/run` reads this line. */
-export const PREVIOUS_RELEASE = 'c6048a7';
+/** Release 0.12.0, the only one whose nodes must run beside those of this commit. `.ci/run` reads this line. */
+export const PREVIOUS_RELEASE = 'a8a4728';
 
 /** The commit of each release. This commit must open the data that any of them has stored. */
 export const RELEASES = {
@@ -25,6 +25,7 @@ export const RELEASES = {
   '0.9.0': '7f839ab',
   '0.10.0': 'c992934',
   '0.11.0': 'c6048a7',
+  '0.12.0': 'a8a4728',
 } as const;
 
 /** Returns whether to skip a suite because this clone lacks `commit`. */

@@ -34,8 +34,6 @@ export class Way implements Remote {
   }
   mqttPeers = () => this.peers;
   identities = () => [];
-  isOld = false;
-  takesBatches = () => !this.isOld;
   isLate = () => false;
   has = () => !this.isGone;
   congested = () => this.isFull;

@@ -12,8 +12,13 @@ import {
   writeStatusLookup,
 } from '../../src/contract/retain.js';
 import { SERVICE } from '../../src/kv/keys.js';
-import { DUE_ORDER_VERSION, FENCE_VERSION, SUCCESSOR_VERSION } from '../../src/kv/migrate/old-rules.js';
-import { RANGE_VERSION, UNCERTAIN_WILL_VERSION } from '../../src/kv/replicated/records.js';
+import {
+  DUE_ORDER_VERSION,
+  FENCE_VERSION,
+  SUCCESSOR_VERSION,
+  UNCERTAIN_WILL_VERSION,
+} from '../../src/kv/migrate/old-rules.js';
+import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { page, setRequest } from './retain-calls.js';

@@ -1,11 +1,10 @@
 import { BoundedWait } from '../../base/bounded-wait.js';
-import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { STATUS } from '../../contract/contract.js';
 import { isNewer, SKEW_MS } from '../../contract/fence.js';
 import {
   type AttachRequest,
-  attachWithoutOwner,
   NOT_ATTACHED,
   readAttach,
   readOwnerRequest,
@@ -20,7 +19,6 @@ import { onlyKey } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads, ReadRequest, ReadResponse, ServedRead } from '../../kv/propose/range-reads.js';
-import { OWNER_VERSION } from '../../kv/replicated/records.js';
 import type { RangeFilters } from '../announce/range-filters.js';
 import { type Client, InboxKeys, nameOf } from '../format/keys.js';
 import { READ } from '../format/read-kinds.js';
@@ -105,37 +103,25 @@ export class Claims {
     const request = readAttach(body);
     const wantsSession = request.expirySeconds > 0 || request.hasWill;
     if (wantsSession && this.refusesSessions) return this.context.reply(peer, callId, NO_QUORUM);
-    if (wantsSession && (this.version > 0 || request.owner === undefined))
-      return this.claim(peer, callId, request, bytes);
+    if (wantsSession) return this.claim(peer, callId, request, bytes);
     const kept = Buffer.from(bytes);
-    if (wantsSession) return this.claimOnceKnown(peer, callId, request, kept);
     const deaths = this.deaths.get(peer);
     this.lookups.request(request, (newest, hasResponse) => {
       if (this.deaths.get(peer) !== deaths) return;
-      if (!hasResponse && request.cleanStart && this.version > 0) this.missed.add(request);
+      if (!hasResponse && request.cleanStart && this.knowsRanges) this.missed.add(request);
       if (newest === undefined) return this.context.reply(peer, callId, NOT_ATTACHED_REPLY);
       this.context.attachments.heard(request, newest);
       this.claim(peer, callId, request, kept);
     });
   }
 
-  /** The lowest version of the ranges, or 0 while none is known. */
-  private get version(): number {
-    return this.context.proposer.directory.version;
-  }
-
-  /** Waits for any answer of the client's range, because only its version says whether the command may name an owner. */
-  private claimOnceKnown(peer: number, callId: number, client: Client, body: Uint8Array): void {
-    this.request(peer, client, { kind: READ.CLIENTS, body: NO_BYTES }, response =>
-      response === undefined
-        ? this.context.reply(peer, callId, NO_QUORUM)
-        : this.claim(peer, callId, client, body),
-    );
+  private get knowsRanges(): boolean {
+    return this.context.proposer.directory.version > 0;
   }
 
   /** Handles INBOX_OWNER. */
   findOwner(peer: number, callId: number, body: ByteReader): void {
-    if (this.version < OWNER_VERSION) return this.context.reply(peer, callId, NO_QUORUM);
+    if (!this.knowsRanges) return this.context.reply(peer, callId, NO_QUORUM);
     const kept = Buffer.from(body.bytes.subarray(body.position, body.end));
     const read = { kind: READ.OWNER, body: kept, timeoutMs: TIMINGS.claimWaitMs };
     this.request(peer, readOwnerRequest(body), read, response =>
@@ -179,8 +165,7 @@ export class Claims {
     const { proposer, numbers, store } = this.context;
     this.lastClaim = (this.lastClaim + 1) >>> 0;
     const id = { store: store(), storeIncarnation: proposer.incarnation, claim: this.lastClaim };
-    const command = writeClaim(this.command.reset(), id, newest);
-    command.raw(this.version >= OWNER_VERSION ? body : attachWithoutOwner(body));
+    const command = writeClaim(this.command.reset(), id, newest).raw(body);
     numbers.route(new RangeRequest(peer, callId, command.copy()));
   }
 

@@ -10,7 +10,6 @@ import type { KvReader } from '../../kv/engine/engine.js';
 import { type Boundary, intersection, overlap } from '../../kv/kv.js';
 import type { DueStep, DueWork } from '../../kv/propose/due-work.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
-import { ROOM_VERSION } from '../../kv/replicated/records.js';
 import { type Client, InboxKeys, KIND } from '../format/keys.js';
 import { evictCommand } from '../format/queue-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
@@ -158,8 +157,7 @@ export class Evictions {
   private partsOf(shortage: Shortage): (readonly [tenant: string, range: Boundary])[] {
     const { proposer, sessions } = this.context;
     const tenants = shortage.tenant === undefined ? [...sessions().tenantStates.keys()] : [shortage.tenant];
-    return proposer.directory.replicas.flatMap(({ descriptor, heldBoundary, state }) => {
-      if (descriptor!.version < ROOM_VERSION) return [];
+    return proposer.directory.replicas.flatMap(({ heldBoundary, state }) => {
       const { placements } = state!.coprocessor as InboxCoprocessor;
       return tenants.filter(one => !placements.isMovedOut(one)).map(one => [one, heldBoundary!] as const);
     });

@@ -1,7 +1,6 @@
 import { LONG_OFFLINE_MS } from '../../contract/shortages.js';
 import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
-import { ROOM_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { CapacityGrant } from '../format/queue-commands.js';
 import { grantCommand, WHOLE_BUDGET } from '../format/queue-commands.js';
@@ -178,10 +177,9 @@ export class CapacityGrants {
     const { grant, chargedBytes, spentBytes, leftBytes, offlineLeftBytes } = capacityOf(replica);
     const room = this.roomFor(replica);
     const { capacityBytes } = room;
-    const hasOfflineRoom = replica.descriptor!.version >= ROOM_VERSION;
-    const offlineBytes = hasOfflineRoom ? Math.max(0, room.offlineLeftBytes) : capacityBytes;
+    const offlineBytes = Math.max(0, room.offlineLeftBytes);
     const { byTenant } = (replica.state!.coprocessor as InboxCoprocessor).tally;
-    const quotaLeftBytes = hasOfflineRoom ? this.offlineQuotas.tightAmong(byTenant) : undefined;
+    const quotaLeftBytes = this.offlineQuotas.tightAmong(byTenant);
     const isOfflineRoomOff =
       isOff(offlineBytes, offlineLeftBytes) || isAnyOff(quotaLeftBytes, grant.quotaLeftBytes);
     const creditBytes = Math.ceil(capacityBytes / this.ranges);

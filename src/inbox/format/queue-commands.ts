@@ -3,8 +3,7 @@ import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { QueueSettings } from '../../base/queue-policy.js';
 import { readSeqList, writeSeqList } from '../../contract/inbox-messages.js';
 import { SHORTAGES, type ShortageKind } from '../../contract/shortages.js';
-import { BACKLOG_VERSION, CAPACITY_VERSION } from '../../kv/migrate/old-rules.js';
-import { ROOM_VERSION } from '../../kv/replicated/records.js';
+import { BACKLOG_VERSION, CAPACITY_VERSION, ROOM_VERSION } from '../../kv/migrate/old-rules.js';
 import { INBOX_COMMAND } from './commands.js';
 import type { Client } from './keys.js';
 
@@ -26,18 +25,15 @@ export function limitsCommand(limits: EntryLimits): Buffer {
     backlogAwaySecondsMax = 0,
     backlogWhileConnected = false,
   } = limits;
-  // An older range keeps to a limit, and displaces messages, only if its queues do not grow at all.
-  const growsInOlder =
-    strictLimits === undefined || (strictLimits === 0 && limits.queueDropPolicy === 'newest');
   const writer = new ByteWriter(64)
     .u8(INBOX_COMMAND.LIMITS)
     .u53(limits.queueMessagesMax)
     .u53(limits.queueBytesMax)
     .u8(limits.queueDropPolicy === 'newest' ? 0 : 1)
-    .u53(growsInOlder ? connectedQueuesBytesMax : 0)
+    .u53(connectedQueuesBytesMax)
     .u53(limits.stalledBytes)
-    .u32(growsInOlder ? backlogAwaySecondsMax : 0)
-    .u8(Number(growsInOlder && backlogWhileConnected));
+    .u32(backlogAwaySecondsMax)
+    .u8(Number(backlogWhileConnected));
   if (strictLimits !== undefined)
     writer
       .u8(strictLimits)

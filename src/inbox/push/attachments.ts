@@ -12,15 +12,7 @@ import type { RaftStore } from '../../kv/replicated/raft-store.js';
 import { type Client, InboxKeys } from '../format/keys.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import type { Grant, PushDispatcher } from './dispatcher.js';
-import {
-  BODY_AT,
-  HEARTBEAT_MS,
-  type PullServer,
-  RELEASE,
-  Source,
-  TAKES_BATCHES,
-  WINDOW_BYTES,
-} from './pull-server.js';
+import { BODY_AT, HEARTBEAT_MS, type PullServer, RELEASE, Source, WINDOW_BYTES } from './pull-server.js';
 import { PushBatches, type PushTarget } from './push-batches.js';
 
 /** A connection of this gateway that owns a session. */
@@ -308,10 +300,7 @@ export class Attachments {
 
   private tell(pull: Pull, { attachment, cursor, credit }: Grant): void {
     if (pull.number === 0) return;
-    const grants = (pull.grants ??= new ByteWriter(256))
-      .u53(attachment)
-      .u53(cursor)
-      .u32(credit === RELEASE ? credit : credit + TAKES_BATCHES);
+    const grants = (pull.grants ??= new ByteWriter(256)).u53(attachment).u53(cursor).u32(credit);
     this.hasGrants = true;
     if (grants.length > GRANTS_BYTES_MAX) this.send(pull);
   }

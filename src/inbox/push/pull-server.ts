@@ -14,8 +14,8 @@ import type { Grant, Owner, PushDispatcher } from './dispatcher.js';
 
 /** The credit with which a gateway takes an attachment out of a pull. */
 export const RELEASE = 0xffff_ffff;
-/** A gateway adds this to each credit, because a store of the previous release otherwise sends no INBOX_BATCH. */
-export const TAKES_BATCHES = 0x8000_0000;
+/** A gateway of the previous release sets this bit in each credit. It has no meaning. */
+const UNUSED_BIT = 0x8000_0000;
 /** At most about this many bytes are pushed beyond those that the gateway has passed on. */
 export const WINDOW_BYTES = 1024 * 1024; // @tiny 256 4096
 /** Both ends of a pull send a message at least this often, so that a lost last message shows as a gap. */
@@ -170,7 +170,7 @@ export class PullServer {
     const grant = {
       attachment,
       cursor,
-      credit: credit & ~TAKES_BATCHES,
+      credit: credit & ~UNUSED_BIT,
     };
     if (credit === RELEASE) {
       stream.attachments.delete(attachment);

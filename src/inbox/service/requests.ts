@@ -3,13 +3,7 @@ import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { DISK_FULL, OP, type Op, STATUS, type Status } from '../../contract/contract.js';
 import { readAttachment, readQueueReport, WILL, writeDetach } from '../../contract/inbox.js';
-import {
-  InsertReader,
-  TAKES_BATCHES,
-  TAKES_PAYLOAD_BATCHES,
-  writeInsert,
-  writeTargets,
-} from '../../contract/inbox-messages.js';
+import { InsertReader, TAKES_BATCHES, writeInsert, writeTargets } from '../../contract/inbox-messages.js';
 import { PullReader } from '../../contract/inbox-push.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readQos0Change } from '../../contract/qos0.js';
@@ -20,7 +14,6 @@ import { copyOf } from '../../kv/keys.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
-import { BATCHES_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { RangeFilters } from '../announce/range-filters.js';
 import { AttachLines } from '../attach/attach-lines.js';
@@ -154,10 +147,6 @@ export class InboxRequests implements RangeProposerOwner {
     if (this.router.followsRefusal(insert)) return this.reply(peer, callId, STATUS.GONE);
     if (this.fullRanges.refuses(insert))
       return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));
-    // The thread may have had TAKES_BATCHES from ranges that have since been replaced.
-    const { version } = proposer.directory;
-    if (count > 1 && insert.isPartWhole && version !== 0 && version < BATCHES_VERSION)
-      return this.reply(peer, callId, STATUS.UNAVAILABLE);
     if (proposer.isFull || fanout.isFull) return this.refuse(peer, callId, INBOX_COMMAND.INSERT, body, true);
     if (insert.isForOne) return this.proposeForOne(peer, callId, insert);
     if (fanout.take(peer, callId, body, insert)) return;
@@ -242,9 +231,7 @@ export class InboxRequests implements RangeProposerOwner {
     end = bytes.length,
   ): void {
     const reply = this.out.begin(peer, OP.REPLY, callId).raw(bytes, start, end);
-    const { version } = this.proposer.directory;
-    if (bytes[start] === STATUS.OK)
-      reply.u8(version >= BATCHES_VERSION ? TAKES_BATCHES : TAKES_PAYLOAD_BATCHES);
+    if (bytes[start] === STATUS.OK) reply.u8(TAKES_BATCHES);
     this.out.end();
   }
 

@@ -12,7 +12,7 @@ import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import { entriesIn } from '../../kv/kv.js';
-import { DELAYED_GROWTH_VERSION } from '../../kv/replicated/records.js';
+import { DELAYED_GROWTH_VERSION } from '../../kv/migrate/old-rules.js';
 import { dueMsOf, InboxKeys } from '../format/keys.js';
 import type { DelayedTotals } from '../format/values.js';
 import { delayedTotalsValue, readDelayedTotalsValue } from '../format/values.js';

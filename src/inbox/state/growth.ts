@@ -9,8 +9,7 @@ import {
 import { type MessageHead, NO_CAPACITY } from '../../contract/message.js';
 import { entryBytes } from '../../contract/queue-entry.js';
 import { ABANDONED_MS, LONG_OFFLINE_MS } from '../../contract/shortages.js';
-import { POLICY_VERSION } from '../../kv/migrate/old-rules.js';
-import { ROOM_VERSION } from '../../kv/replicated/records.js';
+import { POLICY_VERSION, ROOM_VERSION } from '../../kv/migrate/old-rules.js';
 import type { BudgetShares, EntryLimits } from '../format/queue-commands.js';
 import { SIZE_PER_CAPACITY } from './backlog-capacity.js';
 import type { RangeMeta } from './range-meta.js';

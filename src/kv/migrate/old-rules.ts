@@ -39,6 +39,17 @@ export const PLAIN_ORDER_VERSION = 14;
 export const FIRST_ATTEMPT_VERSION = 14;
 /** A shared group's message is stored only for a member that can queue it (inbox/state/subscribers.ts). */
 export const STORING_MEMBER_VERSION = 14;
+/** Delayed messages grow within the queues' room (inbox/state/delayed-messages.ts). */
+export const DELAYED_GROWTH_VERSION = 15;
+/** The date of a lost node's will may be uncertain (retain/fence.ts). */
+export const UNCERTAIN_WILL_VERSION = 15;
+/** A subscription may have the cursor of its retained messages (inbox/state/retained-cursors.ts). */
+export const RETAINED_CURSOR_VERSION = 15;
+/**
+ * A queue may be strict in one limit only, and the sessions that have been offline for long have a part of the queues' room
+ * (inbox/state/backlog-capacity.ts).
+ */
+export const ROOM_VERSION = 15;
 
 /**
  * The rules of a range below {@link NUMBERS_VERSION}. Releases up to 0.3.0 start every range at version 2. Such a range also

@@ -46,31 +46,11 @@ export const RECORDS_VERSION = 2;
  * To change the format, raise this number. Write the new format only to ranges whose `Descriptor.version` has reached it,
  * and the previous format to all others. migrate/old-rules.ts lists the versions up to {@link RANGE_VERSION_MIN}.
  *
- *  15  a session names its owner (contract/owner.ts),
- *      offline sessions and delayed messages grow within the queues' room (inbox/state/backlog-capacity.ts),
- *      abandoned sessions can be ended (inbox/background/evictions.ts),
- *      a subscription records how far its retained messages are queued (inbox/state/retained-cursors.ts),
- *      messages can expire in the queue of an absent client (ops/events/expiries.ts),
- *      a batch may have several topics (contract/inbox-messages.ts),
- *      the date of a lost node's will may be uncertain (retain/fence.ts), and
- *      a standalone node stores the retained wills of clean sessions (retain/open-wills.ts)
- *  16  is the newest; each of its changes has a constant below
+ * Each change of version 16 has a constant below.
  */
 export const RANGE_VERSION = 16;
-export const DELAYED_GROWTH_VERSION = 15;
-export const BATCHES_VERSION = 15;
-export const UNCERTAIN_WILL_VERSION = 15;
-/** A session's record names the user to whom it belongs (contract/owner.ts). */
-export const OWNER_VERSION = 15;
 /** Another user may end an abandoned session (inbox/state/lifecycle.ts). */
 export const OWNER_CHANGE_VERSION = 16;
-/** A subscription may have the cursor of its retained messages (inbox/state/retained-cursors.ts). */
-export const RETAINED_CURSOR_VERSION = 15;
-/**
- * From this version on, a queue may be strict in one limit only, the sessions that have been offline for long have a part of
- * the queues' room (inbox/state/backlog-capacity.ts), and abandoned ones can be ended (inbox/background/evictions.ts).
- */
-export const ROOM_VERSION = 15;
 /** Shared groups pass over abandoned members (inbox/state/group-draw.ts), and EVICT may name the shortage of time. */
 export const YIELD_VERSION = 16;
 /** A range applies EXPIRE_MESSAGES, and all nodes accept an archive that records events (contract/deliveries.ts). */
@@ -85,7 +65,7 @@ export const BRIDGE_RECORDS_VERSION = 15;
 export const HIDDEN_NAMES_VERSION = 15;
 
 /** The version of the previous release, and the lowest that is served. An older range is converted first (migrate/conversion.ts). */
-export const RANGE_VERSION_MIN = 14;
+export const RANGE_VERSION_MIN = 15;
 
 /** Returns whether a range may be served. */
 export function isConverted({ version }: { readonly version: number }): boolean {

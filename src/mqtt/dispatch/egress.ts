@@ -1,4 +1,3 @@
-import { assert } from '../../base/assert.js';
 import type { ByteReader } from '../../base/bytes.js';
 import { type CounterBlock, HOST_HOPS } from '../../base/metrics.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
@@ -121,7 +120,7 @@ export class Egress {
   forward(publication: Publication, source: Source): void {
     const { hosts } = publication.topic!.receivers;
     publication.receivers += hosts.length;
-    let [isWritten, wasBatch] = [false, false];
+    let isWritten = false;
     for (const target of hosts) {
       const { peer } = target;
       // Stored sessions on that node get the message from their inbox instead.
@@ -146,11 +145,9 @@ export class Egress {
       if (needsReply) publication.waits++;
       if (this.appendToFrame(publication, source, peer, null, needsReply)) continue;
       const call = needsReply ? this.callFor(publication, source, target) : null;
-      const isBatch = this.goesAsBatch(publication, peer);
-      if (isWritten && isBatch === wasBatch) this.caller.repeat(call);
-      else this.write(publication, source, peer, null, call);
+      if (isWritten) this.caller.repeat(call);
+      else this.write(publication, source, null, call);
       isWritten = true;
-      wasBatch = isBatch;
       this.send(publication, source, peer, null, call);
     }
   }
@@ -168,7 +165,7 @@ export class Egress {
   ): boolean {
     const frame = this.frames.get(peer);
     if (frame === undefined || frame.topic !== publication.topic || frame.offer !== offer) return false;
-    if (this.goesAsBatch(publication, peer)) return false;
+    if (publication.count > 1) return false;
     const { call } = frame;
     if (frame.key !== keyOf(publication, source) || needsReply !== (call !== null) || !isPacket(publication))
       return false;
@@ -177,29 +174,18 @@ export class Egress {
     const { buffer, passStart, passEnd } = publication;
     if (!this.remote.extend(peer, frame.id, buffer, passStart, passEnd)) return false;
     call?.add(publication);
-    this.counters.values[HOST_HOPS]! += publication.count;
+    this.counters.values[HOST_HOPS]! += 1;
     return true;
-  }
-
-  /** Returns whether a node takes batches of any form. The others take only those that have one topic and no properties. */
-  takesBatches(peer: number): boolean {
-    return this.remote.takesBatches(peer);
-  }
-
-  private goesAsBatch({ count }: Publication, peer: number): boolean {
-    return count > 1 && this.takesBatches(peer);
   }
 
   private write(
     publication: Publication,
     source: Source,
-    peer: number,
     offer: Offer | null,
     call: Call | null,
     requestsName = false,
   ): void {
-    const isBatch = this.goesAsBatch(publication, peer);
-    assert(isBatch || !publication.isMixed, 'HOST_PUBLISH has one topic');
+    const isBatch = publication.count > 1;
     const writer = this.caller.begin(isBatch ? OP.HOST_BATCH : OP.HOST_PUBLISH, call);
     const { nameBytes } = publication.topic!.tenant;
     const key = offer === null ? source.sourceKey : offer.group.sourceOf(source);
@@ -232,7 +218,7 @@ export class Egress {
     let frame = this.frames.get(peer);
     if (frame === undefined) this.frames.set(peer, (frame = new OpenFrame()));
     frame.id = this.remote.lastFrame(peer);
-    frame.topic = isPacket(publication) && !this.goesAsBatch(publication, peer) ? publication.topic : null;
+    frame.topic = isPacket(publication) && publication.count === 1 ? publication.topic : null;
     frame.key = keyOf(publication, source);
     frame.stampMs = stampOf(publication, offer);
     frame.offer = offer;
@@ -266,7 +252,7 @@ export class Egress {
     call: FrameCall | null,
     requestsName: boolean,
   ): void {
-    this.write(publication, source, peer, offer, call, requestsName);
+    this.write(publication, source, offer, call, requestsName);
     if (call !== null) this.awaitResponse(call);
     this.send(publication, source, peer, offer, call);
     if (requestsName) this.frames.get(peer)!.topic = null;
@@ -330,7 +316,7 @@ export class Egress {
     const { peer } = target;
     if (this.appendToFrame(publication, source, peer, null, true)) return;
     const call = this.callFor(publication, source, target);
-    this.write(publication, source, peer, null, call);
+    this.write(publication, source, null, call);
     this.send(publication, source, peer, null, call);
   }
 

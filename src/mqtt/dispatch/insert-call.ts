@@ -3,13 +3,7 @@ import { STATUS, type Status } from '../../contract/contract.js';
 import { DELAYED_ADDRESS, readEnvelope } from '../../contract/delayed.js';
 import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
-import {
-  hasInserted,
-  type Inserted,
-  insertTarget,
-  readInserted,
-  TAKES_BATCHES,
-} from '../../contract/inbox-messages.js';
+import { hasInserted, type Inserted, insertTarget, readInserted } from '../../contract/inbox-messages.js';
 import type { EncodedSpans } from '../../contract/spans.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { partOf } from '../message/batch.js';
@@ -28,8 +22,6 @@ export interface InsertSender {
   readonly drops: Drops;
   readonly gates: QueueGates;
   send(publication: Publication, call: InsertCall): void;
-  onRefused(call: InsertCall): void;
-  onInserted(call: InsertCall, takesBatches: boolean): void;
   /** Logs that a session's queue has dropped a message. Returns true if the publisher is to be told. */
   onQueueFull(tenant: string, clientId: string, result: InsertResult): boolean;
 }
@@ -145,7 +137,6 @@ export class InsertCall extends AckCall implements DeferredInsert {
   }
 
   override onReply(status: Status, body: ByteReader): void {
-    if (status !== STATUS.OK) this.sender.onRefused(this);
     if (this.endsConnection(status)) return this.fail(lossOf(status));
     if (status !== STATUS.NO_QUORUM || !this.awaitsMajority) this.releasePendingShared();
     if (status === STATUS.OK) this.onInserted(body);
@@ -164,7 +155,7 @@ export class InsertCall extends AckCall implements DeferredInsert {
         publication.refusePart(index, FAILURE.NO_SUBSCRIBERS);
       if (dropped > 0) this.onDropped(dropped, named, index);
     }
-    this.sender.onInserted(this, body.remaining > 0 && body.u8() === TAKES_BATCHES);
+    if (this.route !== undefined) this.route.openInserts--;
   }
 
   /**

@@ -2,7 +2,6 @@ import type { ByteWriter } from '../../base/bytes.js';
 import { OP } from '../../contract/contract.js';
 import { INSERT_RESULT, type InsertResult, WAITS } from '../../contract/inbox.js';
 import {
-  BATCH_MESSAGES_MAX,
   beginBatch,
   endBatch,
   type InsertTarget,
@@ -17,7 +16,6 @@ import type { Drops } from '../message/drops.js';
 import type { DeferredInsert, Publication } from '../message/publication.js';
 import { NO_SOURCE, type Source, type StoreRoute } from '../message/source.js';
 import type { InboxTarget } from '../message/subscriber.js';
-import type { Tenant } from '../message/tenant.js';
 import type { Caller } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
 import type { ServingStores } from '../routing/serving-stores.js';
@@ -25,7 +23,7 @@ import type { DropLog } from './drop-log.js';
 import { DelayedCall, InsertCall, type InsertSender } from './insert-call.js';
 import type { QueueGates } from './queue-gates.js';
 
-/** Sends the INBOX_INSERT requests of a thread. A batch is one request, if its store takes batches. */
+/** Sends the INBOX_INSERT requests of a thread. A batch is one request. */
 export class Inserts implements InsertSender {
   /** The number of requests that were sent. */
   sentCount = 0;
@@ -42,8 +40,6 @@ export class Inserts implements InsertSender {
   private readonly stores: ServingStores;
   /** The persistent members that were chosen for `gathering`. */
   private readonly chosen: InboxTarget[] = [];
-  /** For each store thread, whether its last reply has ended with TAKES_BATCHES. */
-  private readonly takesBatches: (boolean | undefined)[] = [];
   private readonly message = new Message();
 
   constructor(
@@ -120,21 +116,6 @@ export class Inserts implements InsertSender {
     if (publication.mustBeResent) call.drop();
     else begin(publication, call);
     continueFlush?.();
-  }
-
-  /** Returns the most messages that a source's next request for these spans may carry. */
-  messagesMax(tenant: Tenant, route: StoreRoute | undefined, spans: EncodedSpans | null): number {
-    const store = this.stores.forInsert(tenant, route, spans);
-    return this.takesBatches[store] === true ? BATCH_MESSAGES_MAX : 1;
-  }
-
-  onRefused({ store }: InsertCall): void {
-    this.takesBatches[store] = false;
-  }
-
-  onInserted({ store, route }: InsertCall, takesBatches: boolean): void {
-    if (route !== undefined) route.openInserts--;
-    this.takesBatches[store] = takesBatches;
   }
 
   onQueueFull(tenant: string, clientId: string, result: InsertResult): boolean {

@@ -2,7 +2,7 @@ import { type ByteReader, bufferOf } from '../../base/bytes.js';
 import { SHARD_HOPS } from '../../base/metrics.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { isRemote } from '../../contract/hosts.js';
-import { insertTarget, readTarget } from '../../contract/inbox-messages.js';
+import { BATCH_MESSAGES_MAX, insertTarget, readTarget } from '../../contract/inbox-messages.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { encodeTake, FrameStatuses, readStatuses, TAKE } from '../../contract/remote.js';
 import { OfferReader, readPackets, writeOffer, writePackets, writePublish } from '../../contract/shard.js';
@@ -107,12 +107,10 @@ export class SharedRouter {
   private deliverSlices(
     slices: Slices,
     local: LocalGroup,
-    tenant: Tenant,
     take: number,
     source: number,
     publisher: Source,
   ): void {
-    const storedMax = this.inserts.messagesMax(tenant, publisher.storeRoute, null);
     while (slices.left > 0) {
       let member =
         take === TAKE.FOR_SOURCE ? local.pickForSource(source) : local.pickWithCapacity(1, this.clusterMs());
@@ -120,7 +118,7 @@ export class SharedRouter {
       if (member === undefined) return;
       const { subscriber } = member;
       let count = Math.min(slices.left, subscriber.sharedBatchMax(member));
-      if (subscriber.storedQueue !== null) count = Math.min(count, storedMax);
+      if (subscriber.storedQueue !== null) count = Math.min(count, BATCH_MESSAGES_MAX);
       if (take !== TAKE.FOR_SOURCE) count = local.extendTurn(count);
       slices.nextOrWhole(count, slice => this.deliverToMember(slice, publisher, member));
     }
@@ -158,7 +156,7 @@ export class SharedRouter {
     const local = tenant.groups.get(group.key);
     if (publication.count > 1) {
       const slices = new Slices(publication);
-      if (local !== undefined) this.deliverSlices(slices, local, tenant, take, source, publisher);
+      if (local !== undefined) this.deliverSlices(slices, local, take, source, publisher);
       if (slices.left > 0)
         slices.next(slices.left, rest => this.refused(rest, offer.without(peer), publisher));
       return;
@@ -170,8 +168,6 @@ export class SharedRouter {
 
   private offerHost(publication: Publication, offer: Offer, publisher: Source, peer: number): void {
     const egress = this.egress();
-    if (publication.count > 1 && !egress.takesBatches(peer))
-      return new Slices(publication).singly(one => this.offerHost(one, offer, publisher, peer));
     const mayExceed = offer.isLast && !publisher.isMove && !this.waiting.has(peer);
     if (!egress.admits(peer, mayExceed, publication.qos))
       return this.refused(publication, offer.without(peer), publisher);
@@ -371,7 +367,7 @@ export class SharedRouter {
     if (group === undefined) publication.refuse(FAILURE.NO_MEMBER);
     else if (isBatch) {
       const slices = new Slices(publication);
-      this.deliverSlices(slices, group, tenant, request.take!, source, response);
+      this.deliverSlices(slices, group, request.take!, source, response);
       if (slices.left > 0) slices.next(slices.left, rest => rest.refuse(FAILURE.NO_MEMBER));
     } else {
       const member = this.pick(group, publication, source, request.take!);

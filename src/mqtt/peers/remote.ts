@@ -14,8 +14,6 @@ export interface Remote {
   extend(peer: number, frame: number, bytes: Uint8Array, start: number, end: number): boolean;
   /** Returns false if the node is gone, or while its link is given up. */
   has(peer: number): boolean;
-  /** Returns whether the node reads HOST_BATCH. */
-  takesBatches(peer: number): boolean;
   /** Returns whether the peer has taken nothing from its link for a second and a half. */
   isLate(peer: number): boolean;
   /** Returns the peers of the other nodes that have mqtt threads and a connected link. */

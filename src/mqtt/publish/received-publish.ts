@@ -45,7 +45,7 @@ export function takeBatch(
   publication: Publication,
   view: PublishView,
   capacity: number,
-  rule: BatchRule | null,
+  rule: BatchRule,
   { values }: CounterBlock,
 ): void {
   extendBatch(publication, view.batchLimit, 1 + capacity, rule);

@@ -1,11 +1,12 @@
 import type { PublishView } from '../../codec/publish-view.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { BATCH_MESSAGES_MAX } from '../../contract/inbox-messages.js';
 import { WANTS } from '../../contract/interest.js';
 import { TOPIC_ERROR, topicNameError } from '../../topic/topic.js';
 import { PublishAcl } from '../auth/publish-acl.js';
 import type { BatchRule } from '../message/batch.js';
 import type { Publication } from '../message/publication.js';
-import { mayBeSpecial, type Topic } from '../message/topic.js';
+import { mayBeSpecial } from '../message/topic.js';
 import { takeBatch } from '../publish/received-publish.js';
 import type { Session } from './session.js';
 
@@ -76,7 +77,7 @@ export function beginBatch(
   view: PublishView,
   delayBytes = 0,
 ): void {
-  const { router, dispatcher, connection, hooks } = session;
+  const { router, connection, hooks } = session;
   const { throttle, policy, io } = connection;
   const { qos, packetStart, packetEnd } = view;
   const topic = publication.topic!;
@@ -89,23 +90,16 @@ export function beginBatch(
     policy.limits.inflightInboundMax - (inbound?.open ?? 0),
   );
   if (throttle !== null) capacity = Math.min(capacity, throttle.inputCapacity(packetEnd - packetStart));
-  const spans = isDelayed ? null : topic.receivers.spans;
-  if (isDelayed || (qos > 0 && spans !== null))
-    capacity = Math.min(
-      capacity,
-      dispatcher.inserts.messagesMax(topic.tenant, session.storeRoute, spans) - 1,
-    );
-  // HOST_PUBLISH has packets of one topic, without properties and without an origin.
-  if (isDelayed || !needsHostPublish(session, topic, qos)) {
-    RULE.session = session;
-    RULE.batch = publication;
-    RULE.delayBytes = delayBytes;
-    RULE.mayMix = mayMix(session);
-    router.sameReceivers.begin(topic, false);
-    takeBatch(publication, view, capacity, RULE, io.counters);
-    router.sameReceivers.end();
-    RULE.session = RULE.batch = null;
-  } else if (!dispatcher.taps.matches(topic)) takeBatch(publication, view, capacity, null, io.counters);
+  if (isDelayed || (qos > 0 && topic.receivers.spans !== null))
+    capacity = Math.min(capacity, BATCH_MESSAGES_MAX - 1);
+  RULE.session = session;
+  RULE.batch = publication;
+  RULE.delayBytes = delayBytes;
+  RULE.mayMix = mayMix(session);
+  router.sameReceivers.begin(topic, false);
+  takeBatch(publication, view, capacity, RULE, io.counters);
+  router.sameReceivers.end();
+  RULE.session = RULE.batch = null;
   const more = publication.count - 1;
   if (throttle !== null) throttle.received(more, view.packetEnd - packetEnd);
   if (inbound !== null) inbound.open += more;
@@ -117,13 +111,6 @@ export function beginBatch(
 function mayMix({ topics, hooks, connection }: Session): boolean {
   if (topics.unmixedPackets === 0) return hooks.monitor?.hasTraces !== true && !connection.access.hasAsyncAcl;
   topics.unmixedPackets--;
-  return false;
-}
-
-function needsHostPublish({ dispatcher }: Session, { receivers }: Topic, qos: number): boolean {
-  for (const { peer, wants } of receivers.hosts)
-    if ((qos === 0 || (wants & WANTS.LIVE) !== 0) && !dispatcher.cluster!.egress.takesBatches(peer))
-      return true;
   return false;
 }
 

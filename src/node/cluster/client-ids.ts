@@ -69,9 +69,9 @@ export class ClientIds implements ClusterPart, Closable {
     const handlers = batchHandlers(batch => dict.receive(batch));
     const attributes = {
       level: String(BATCH_VERSION),
+      // Without it, a node of the previous release leaves out the users of its claims.
       users: 'yes',
-      // Nodes of the previous release read all four attributes.
-      ...(publishers.length > 0 && { wills: 'yes', checks: 'yes', defers: 'yes', stops: 'yes' }),
+      ...(publishers.length > 0 && { wills: 'yes' }),
     };
     own(rpc.serve(dictService, handlers, { id: String(self), attributes }));
     this.updateHosts();
@@ -95,7 +95,6 @@ export class ClientIds implements ClusterPart, Closable {
       .map(({ host, announcement: { attributes } }) => ({
         id: host,
         takesWills: attributes.wills !== undefined,
-        knowsUsers: attributes.users !== undefined,
       }));
     this.streams?.keepOnly(others.map(({ id }) => id));
     this.dict.hosts(others);

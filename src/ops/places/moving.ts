@@ -10,7 +10,6 @@ import {
   STATE_REQUEST,
 } from '../../contract/state.js';
 import { SERVICE } from '../../kv/keys.js';
-import { OWNER_VERSION } from '../../kv/replicated/records.js';
 import { PIECE_BYTES_MAX } from '../backups/commands.js';
 import {
   EXPORT_START,
@@ -137,11 +136,8 @@ export class TenantMove {
   }
 
   private async *read(service: number): AsyncGenerator<Uint8Array> {
-    const replicas = this.to.statuses.view().stores.flatMap(({ alive, replicas }) => (alive ? replicas : []));
-    const takesOwners = replicas.length > 0 && replicas.every(({ version }) => version >= OWNER_VERSION);
-    const leaving = { ...this.plan, takesOwners };
     for (let position: ExportPosition | undefined = EXPORT_START; position !== undefined;) {
-      const step = await readExport(this.from, { service, leaving }, position);
+      const step = await readExport(this.from, { service, leaving: this.plan }, position);
       if (step.kind === 'refused') throw new MoveStalled(INTERRUPTED);
       position = step.next;
       if (step.kind === 'later') await this.pause(COPY_PAUSES_MAX);

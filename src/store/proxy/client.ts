@@ -5,7 +5,6 @@ import { TIMINGS } from '../../base/timings.js';
 import { duplicate } from '../../base/word-copy.js';
 import { OP, type Op, STATUS } from '../../contract/contract.js';
 import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../contract/hosts.js';
-import { attachWithoutOwner } from '../../contract/inbox.js';
 import { InsertReader } from '../../contract/inbox-messages.js';
 import { BACKEND_STATE, beginProxyFrame, writeThreads } from '../../contract/store-proxy.js';
 import { beginStoreFrame, type Marks } from '../../contract/stores.js';
@@ -226,17 +225,6 @@ export class StoreProxyClient implements PendingWrites {
   }
 
   private pass(peer: number, bytes: Uint8Array, start: number, end: number): void {
-    const op = bytes[start];
-    const hasOwner = op === OP.INBOX_ATTACH || op === OP.INBOX_OWNER;
-    if (!hasOwner || (this.state & BACKEND_STATE.KNOWS_OWNERS) !== 0)
-      return this.forward(peer, bytes, start, end);
-    if (op === OP.INBOX_OWNER) return void this.refuse(peer, duplicate(bytes.subarray(start, end)));
-    const body = attachWithoutOwner(bytes.subarray(start + BODY_AT, end));
-    const frame = Buffer.concat([bytes.subarray(start, start + BODY_AT), body]);
-    this.forward(peer, frame, 0, frame.length);
-  }
-
-  private forward(peer: number, bytes: Uint8Array, start: number, end: number): void {
     this.begin(OP.PROXY_FRAME).u16(peer).raw(bytes, start, end);
     this.flow.countSent(end - start);
     this.post();

@@ -3,7 +3,6 @@ import type { MonotonicClock } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { comparePlacement, PHASE } from '../../contract/placement.js';
 import {
-  type Leaving,
   RECORD,
   type ReadRequest,
   STATE,
@@ -40,26 +39,18 @@ const WORK_MS = 5;
  * Yields the retained messages, or the sessions and delayed messages, lazily. Each body is valid until the next is read.
  * A move leaves out the wills that have fired, because its source goes on publishing them.
  */
-export function* recordsOf(
-  state: StoredState,
-  service: number,
-  move?: Pick<Leaving, 'takesOwners'>,
-): Generator<StateRecord> {
+export function* recordsOf(state: StoredState, service: number, isMove = false): Generator<StateRecord> {
   const writer = new ByteWriter(4096);
   if (service === SERVICE.RETAINED) {
-    for (const { tenant, message } of state.retained(move !== undefined))
+    for (const { tenant, message } of state.retained(isMove))
       yield { kind: RECORD.RETAINED, body: writer.reset().text(tenant).raw(message).view() };
     return;
   }
   const encode = entryEncoder(state.engine);
   const encoded = (entries: readonly QueuedEntry[]) =>
     entries.map(({ seq, value }) => ({ seq, value: encode(value) }));
-  for (const { session, more } of state.sessions(0, move === undefined)) {
-    writeSessionExport(writer.reset(), {
-      ...session,
-      queue: encoded(session.queue),
-      owner: move && !move.takesOwners ? undefined : session.owner,
-    });
+  for (const { session, more } of state.sessions(0, !isMove)) {
+    writeSessionExport(writer.reset(), { ...session, queue: encoded(session.queue) });
     yield { kind: RECORD.SESSION, body: writer.view() };
     for (const entries of more) {
       writeQueueExport(writer.reset(), session, encoded(entries));
@@ -208,7 +199,11 @@ export class StateExport implements Closable {
       expiryLimits: ranges.expiryLimits,
       clock: this.clock,
     };
-    return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, part), service, this.request.leaving);
+    return recordsOf(
+      new StoredState(snapshot, CURRENT_LAYOUT, part),
+      service,
+      this.request.leaving !== undefined,
+    );
   }
 
   /**

@@ -25,7 +25,6 @@ import {
 import { NEVER_EXPIRES } from '../../inbox/state/session-record.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { SERVICE } from '../../kv/keys.js';
-import { OWNER_VERSION } from '../../kv/replicated/records.js';
 import { isChainGuard } from '../migrate/chain-guard.js';
 import type { StoreRanges } from '../store.js';
 import { carriesCleanWill } from './clean-wills.js';
@@ -137,7 +136,6 @@ export class StateImport {
       ...session,
       queue,
       queueLimits: this.limitsOf(session),
-      owner: this.ranges.inbox.proposer.directory.version >= OWNER_VERSION ? session.owner : undefined,
       detachedAtMs,
       will: will && willFrom({ ...will, value: willUntil(nowMs, will.value) }, expirySeconds, nowMs),
     };

@@ -1,6 +1,5 @@
 import { expect, it } from 'vitest';
 import { OP, STATUS } from '../../../src/contract/contract.js';
-import { OWNER_VERSION } from '../../../src/kv/replicated/records.js';
 import { GATEWAY, GatewayCluster } from '../gateway-cluster.js';
 import { type Attach, attachRequest, readAttachReply } from '../inbox-calls.js';
 
@@ -31,11 +30,6 @@ it("an operator's request leaves a session to its owner", () => {
   const cluster = new GatewayCluster();
   const statuses = [{ owner: 'ann' }, {}, { owner: 'bob' }].map(request => statusOf(cluster, request));
   expect(statuses).toEqual([STATUS.OK, STATUS.OK, STATUS.OWNED]);
-});
-
-it('a range of release 0.11.0 is sent no owner', () => {
-  const cluster = new GatewayCluster(1, OWNER_VERSION - 1);
-  expect(['ann', 'bob'].map(owner => statusOf(cluster, { owner }))).toEqual([STATUS.OK, STATUS.OK]);
 });
 
 it('a gateway that knows no range yet keeps the owner of a request', () => {

@@ -13,6 +13,7 @@ import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
 import { split } from '../../../src/kv/balance/split.js';
 import { upgrade } from '../../../src/kv/balance/upgrade.js';
 import type { Lag } from '../../../src/kv/replicated/lag.js';
+import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
 import { cases } from '../../seed.js';
 import { between, Model } from './model.js';
 
@@ -319,31 +320,31 @@ describe('leader-spread', () => {
 });
 
 describe('upgrade', () => {
-  const between14and15 = () => {
+  const beforeUpgrade = () => {
     const model = new Model(4);
     const range = model.addRange('a', 'b', [1, 2, 3]);
-    for (const store of model.stores) store.version = 15;
+    for (const store of model.stores) store.version = RANGE_VERSION;
     return { model, range };
   };
 
   it('raises a range’s version when all current and possible members support it', () => {
-    const { model, range } = between14and15();
+    const { model, range } = beforeUpgrade();
     for (const late of [2, 4]) {
-      model.stores[late - 1]!.version = 14;
+      model.stores[late - 1]!.version = RANGE_VERSION_MIN;
       model.settle();
-      expect(range.version).toBe(14);
-      model.stores[late - 1]!.version = 15;
+      expect(range.version).toBe(RANGE_VERSION_MIN);
+      model.stores[late - 1]!.version = RANGE_VERSION;
     }
     model.settle();
-    expect(range.version).toBe(15);
+    expect(range.version).toBe(RANGE_VERSION);
   });
 
   it('waits for a member that is lost, and for one that nobody knows', () => {
-    const { model, range } = between14and15();
-    model.stores[2]!.version = 14;
+    const { model, range } = beforeUpgrade();
+    model.stores[2]!.version = RANGE_VERSION_MIN;
     model.kill(3);
     model.settle(DEFAULT_RULES.replaceAfterMs / 2);
-    expect(range.version).toBe(14);
+    expect(range.version).toBe(RANGE_VERSION_MIN);
     const input = model.input(1);
     const stores = input.view.stores.filter(({ store }) => store !== 3);
     expect(upgrade.decide({ ...input, view: { stores } })).toEqual({ kind: 'content' });

@@ -4,6 +4,7 @@ import { MEMBER, storesOf } from '../../../src/kv/balance/cluster-view.js';
 import { departure } from '../../../src/kv/balance/departure.js';
 import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
 import { conversion } from '../../../src/kv/migrate/conversion.js';
+import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
 import { cases } from '../../seed.js';
 import { between, Model } from './model.js';
 
@@ -169,7 +170,7 @@ describe('ranges of sessions', () => {
 describe('the conversion of old ranges', () => {
   function old(...bounds: string[]) {
     const model = new Model(4, [between('s', 't')]);
-    for (const store of model.stores) store.version = 15;
+    for (const store of model.stores) store.version = RANGE_VERSION;
     for (let at = 1; at < bounds.length; at++)
       model.addRange(bounds[at - 1]!, bounds[at]!, [1, 2, 3], { bytes: 2 ** 29 }).version = 6;
     return model;
@@ -183,29 +184,32 @@ describe('the conversion of old ranges', () => {
     expect(versions(model)).toEqual(['t 6']);
     model.areHostsCurrent = true;
     model.settle(CALM_MS);
-    expect(versions(model)).toEqual(['t 15']);
+    expect(versions(model)).toEqual([`t ${RANGE_VERSION}`]);
   });
 
   it('does not wait for a member that has not returned', () => {
     const input = old('s', 't').input(1);
     const view = { stores: input.view.stores.filter(({ store }) => store !== 3) };
-    expect(conversion.decide({ ...input, view })).toMatchObject({ kind: 'raise', version: 14 });
+    expect(conversion.decide({ ...input, view })).toMatchObject({
+      kind: 'raise',
+      version: RANGE_VERSION_MIN,
+    });
   });
 
   it('is proposed by a follower only if the leader runs the previous release', () => {
     const model = old('s', 't');
     expect(conversion.decide(model.input(2))).toEqual({ kind: 'content' });
     const mixed = old('s', 't');
-    mixed.stores[0]!.version = 14;
-    expect(conversion.decide(mixed.input(2))).toMatchObject({ kind: 'raise', version: 14 });
+    mixed.stores[0]!.version = RANGE_VERSION_MIN;
+    expect(conversion.decide(mixed.input(2))).toMatchObject({ kind: 'raise', version: RANGE_VERSION_MIN });
   });
 
   it('comes only after the ranges of a tenant that was split by hand have been merged', () => {
     const model = old('s', 'sacme\0zm', 'sbeta', 't');
     model.settle(CALM_MS);
-    expect(versions(model)).toEqual(['sbeta 15', 't 15']);
+    expect(versions(model)).toEqual([`sbeta ${RANGE_VERSION}`, `t ${RANGE_VERSION}`]);
     const steps = model.commands.filter(
-      one => one.kind === 'merge' || (one.kind === 'raise' && one.version === 14),
+      one => one.kind === 'merge' || (one.kind === 'raise' && one.version === RANGE_VERSION_MIN),
     );
     expect(steps.map(({ kind }) => kind)).toEqual(['merge', 'raise', 'raise']);
   });

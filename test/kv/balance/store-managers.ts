@@ -5,6 +5,7 @@ import {
   type OrderResponse,
 } from '../../../src/kv/balance/order-codec.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
+import { RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
 import { Cluster, type Host, registerKey, SERVICE } from '../replicated/cluster.js';
 
 /** Runs real stores with their managers, which see each other's statuses at once. Balancers wait for `isSettled`. */
@@ -38,7 +39,7 @@ export class StoreManagers {
         draining: false,
         isFull: false,
         services: [SERVICE],
-        version: 14,
+        version: RANGE_VERSION_MIN,
       },
       services: [{ start: registerKey(''), end: Uint8Array.of(SERVICE + 1) }],
       loadOf: () => ({

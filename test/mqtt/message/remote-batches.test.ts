@@ -53,19 +53,14 @@ const opsOf = ({ frames }) => frames.map(({ bytes }) => bytes[0]);
 const textsOf = client =>
   client.messages().map(({ topic, payload, properties }) => `${topic} ${payload} ${properties?.contentType}`);
 
-it.each([
-  [false, false],
-  [false, true],
-  [true, false],
-])('each client gets only its own topics, on a node of 0.11.0: %s, with RETAIN: %s', (isOld, retain) => {
+it.each([false, true])('each client gets only its own topics, with RETAIN: %s', retain => {
   const { publisher, clients } = open({ hosts: [new HostTarget(B, LIVE)] }, b => [
     subscriber(b, 'far/1'),
     subscriber(b, 'far/22', { shard: 1 }),
     subscriber(b, 'far/+'),
   ]);
-  pair.there.isOld = isOld;
   sendAll(publisher, 6, retain);
-  expect(opsOf(pair.there)).toEqual(isOld ? new Array(6).fill(OP.HOST_PUBLISH) : [OP.HOST_BATCH]);
+  expect(opsOf(pair.there)).toEqual([OP.HOST_BATCH]);
   pair.carry();
   const all = [0, 1, 2, 3, 4, 5].map(
     at => `${TOPICS[at % 3]} ${at} ${at % 2 === 0 ? undefined : `type ${at}`}`,
@@ -95,17 +90,12 @@ function numbersOf(members) {
   return numbers.toSorted((one, other) => one - other);
 }
 
-it.each([
-  [false, {}],
-  [false, { clean: false, expiry: 600 }],
-  [true, {}],
-])(
-  'a busy group there gets each message once, on a node of 0.11.0: %s, with sessions %j',
-  (isOld, options) => {
+it.each([{}, { clean: false, expiry: 600 }])(
+  'a busy group there gets each message once, with sessions %j',
+  options => {
     const { publisher, clients } = openGroup(options);
-    pair.there.isOld = isOld;
     sendAll(publisher, 30);
-    expect(opsOf(pair.there)).toEqual(isOld ? new Array(30).fill(OP.HOST_PUBLISH) : [OP.HOST_BATCH]);
+    expect(opsOf(pair.there)).toEqual([OP.HOST_BATCH]);
     // The members take what fits into their windows, and are then asked to queue the rest.
     pair.carry();
     pair.carry();

@@ -114,7 +114,7 @@ describe('without a source of rights', () => {
   it('a cluster with earlier nodes says that they ignore the rules', async () => {
     const node = await start({}, { isUpgraded: () => false });
     expect((await node.set(['deny all private'])).body).toMatchObject({
-      warnings: [expect.stringContaining('0.11.0')],
+      warnings: [expect.stringContaining('0.12.0')],
     });
   });
 });

@@ -86,7 +86,6 @@ export class IdsWorld {
         id,
         takesWills: !keepsNoWills,
         answersChecks: true,
-        knowsUsers: true,
       })),
     );
   }

@@ -301,11 +301,7 @@ describe('a backend that is behind', () => {
   });
 });
 
-it.each([
-  ['passes the owner of a session to its backend', STORED, 'ann'],
-  ['leaves out the owner of a session for a backend of release 0.11.0', BACKEND_STATE.STORED, undefined],
-])('a frontend %s', (_name, state, owner) => {
-  for (const backend of backends.values()) backend.state = state;
+it('a frontend passes the owner of a session to its backend', () => {
   proxyClient.hosts(list(2));
   const request = { tenant: 't', clientId: 'c', cleanStart: false, expirySeconds: 9, nowMs, hasWill: true };
   const frame = new ByteWriter(64).u8(OP.INBOX_ATTACH).u32(1);
@@ -316,7 +312,10 @@ it.each([
   pass(200);
   const [attach, ...lookups] = backendNow().asked;
   const body = new ByteReader(attach!.body);
-  expect([readAttach(body), body.text()]).toEqual([{ ...request, followsLimit: false, owner }, 'the will']);
+  expect([readAttach(body), body.text()]).toEqual([
+    { ...request, followsLimit: false, owner: 'ann' },
+    'the will',
+  ]);
   const refusals = received.filter(({ op, callId }) => op === OP.REPLY && callId === 2);
-  expect([lookups.length, refusals.length]).toEqual(owner === undefined ? [0, 1] : [1, 0]);
+  expect([lookups.length, refusals.length]).toEqual([1, 0]);
 });

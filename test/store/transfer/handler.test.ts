@@ -250,7 +250,7 @@ describe('export and import', () => {
     setStatus(from, 'stale', 1000, 7000);
 
     for (const service of [SERVICE.RETAINED, SERVICE.SESSIONS])
-      target.give(service, [...recordsOf(stateOf(from), service, {})]);
+      target.give(service, [...recordsOf(stateOf(from), service, true)]);
     expect(setterIn(target)).toMatchObject({ stamp, setBy: SET_BY.CLIENT, decidedMs: 7000 });
     expect(setStatus(target, 'stale', 1000, 8000)).toBe(STATUS.GONE);
     const { will } = readSessionExport(new ByteReader(target.records(SERVICE.SESSIONS)[0]!.body));
@@ -354,7 +354,7 @@ it('moves the body of a broadcast once', () => {
   from.store.checkpoint();
   const stream = new ByteWriter();
   const state = new StoredState(from.store.engine, CURRENT_LAYOUT);
-  for (const record of recordsOf(state, SERVICE.SESSIONS, {})) writeRecord(stream, record);
+  for (const record of recordsOf(state, SERVICE.SESSIONS, true)) writeRecord(stream, record);
   expect(Math.floor(stream.length / 20_000)).toBe(1);
   const { store } = target;
   store.split(SERVICE.SESSIONS, 'acme/b');

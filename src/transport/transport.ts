@@ -59,15 +59,15 @@ export interface ClientSocket {
   readonly transport: TransportName;
   /** The client's address, from the PROXY header if there is one. An IPv4-mapped IPv6 address is shown as IPv4. */
   readonly remoteAddress: string;
-  /** The client's port, or 0 where the transport does not tell (WS and WSS). */
+  /** The client's port, or 0 if it is unknown, as behind a proxy that names only the address. */
   readonly remotePort: number;
   /** Present if the listener asked for a client certificate and a valid one came, or as {@link certificateNaming} says. */
   readonly certificate: ClientCertificate | undefined;
   /** False for a connection above the limit ({@link SLOT}.REFUSAL), whose CONNECT must be refused. */
   readonly admitted: boolean;
   /**
-   * A number that grows when bytes arrive. It is set if the transport holds input back until a TLS record or WebSocket
-   * message is complete. uWebSockets.js holds input back too, but does not tell.
+   * A number that grows when bytes arrive. It is set if the transport holds input back until a TLS record is
+   * complete. uWebSockets.js holds input back too, but does not tell.
    */
   readonly arrivedBytes?: number | undefined;
   /**

@@ -194,7 +194,7 @@ export function transportContract(name: string, harness: TransportHarness): void
       expect(server.socket.transport).toBe(harness.transport);
       expect(listener.transport).toBe(harness.transport);
       expect(server.socket.remoteAddress).toBe('127.0.0.1');
-      if (server.socket.remotePort !== 0) expect(server.socket.remotePort).toBe(client.socket.localPort);
+      expect(server.socket.remotePort).toBe(client.socket.localPort);
       expect(listener.port).toBeGreaterThan(0);
       expect(listener.connections).toBe(1);
       expect(listener.counters.accepted).toBe(1);

@@ -281,5 +281,5 @@ function sharersOf(connections: readonly DeviceConnection[]): string[] | undefin
   if (addresses.length > 1) return turns.length > addresses.length ? addresses : undefined;
   const brief = displaced.filter(({ connectedAtMs, endedAtMs }) => endedAtMs! - connectedAtMs < CONTESTED_MS);
   if (brief.length < RECONNECTS_MIN) return undefined;
-  return displaced.slice(0, 2).map(({ address, port }) => `${address} port ${port}`);
+  return displaced.slice(0, 2).map(({ address, port }) => (port === 0 ? address : `${address} port ${port}`));
 }

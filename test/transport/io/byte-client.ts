@@ -136,7 +136,7 @@ class WsFrames {
   }
 }
 
-function frame(opcode: number, payload: Buffer, final = true): Buffer {
+export function frame(opcode: number, payload: Buffer, final = true): Buffer {
   const first = (final ? 128 : 0) | opcode;
   const mask = randomBytes(4);
   let head: Buffer;

@@ -64,7 +64,7 @@ describe('arrivedBytes', () => {
     expect(server.socket.arrivedBytes).toBe(before);
     client.sendFrame(2, Buffer.from('part'), false);
     await until(() => server.socket.arrivedBytes! > before, 'the part');
-    expect(server.receivedBytes).toBe(0);
+    expect(server.receivedBytes).toBe(4);
   });
 
   it.each(ON_NODE.filter(isSecure))('grows with part of a record (%s)', async name => {

@@ -14,6 +14,7 @@ import { plainAddress } from '../../../base/ip.js';
 import { listenError } from '../../../base/listen-error.js';
 import {
   type Accept,
+  type Gatherer,
   type Listener,
   type ListenerCounters,
   SLOT,
@@ -26,7 +27,7 @@ import { ipv6Text } from '../proxy-protocol.js';
 import { checkTlsFiles, type TlsFiles } from '../tls/tls-files.js';
 import { TlsSlices } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
-import { GATHERED_MESSAGE_BYTES_MAX, Gathering } from './ws-gathering.js';
+import { GATHERED_MESSAGE_BYTES_MAX, type Gathered, Gathering } from './ws-gathering.js';
 import {
   failsAtPing,
   forwardedAddress,
@@ -74,7 +75,8 @@ const NARROW_SLICE_BYTES = 16_000;
 const SMALL_SLICE_BYTES = 1020;
 const buffering = new Set<WsSocket>();
 
-class NativeWsSocket extends WsSocket {
+class NativeWsSocket extends WsSocket implements Gathered {
+  declare protected readonly owner: NativeListener;
   /** Must not be touched after uWS's close handler has run. */
   #ws: WebSocket<UserData> | undefined = undefined;
   #pingedSecond: number | undefined = undefined;
@@ -85,7 +87,7 @@ class NativeWsSocket extends WsSocket {
   /** The other end of the TCP connection. It is read before the upgrade, in which uWS 20.69 forgets it. */
   readonly #peerAddress: string;
 
-  constructor(owner: WsSocketOwner, client: WsClient, peerAddress: string) {
+  constructor(owner: NativeListener, client: WsClient, peerAddress: string) {
     super(owner, { ...client, address: client.address ?? peerAddress });
     this.#peerAddress = peerAddress;
   }
@@ -109,7 +111,7 @@ class NativeWsSocket extends WsSocket {
   }
 
   /**
-   * uWS does not tell the client's port, so the table gives only the longest queue to its address. That is not this
+   * Not every uWS tells the client's port, so the table gives only the longest queue to its address. That is not this
    * client's if it has answered the previous call's ping, which it finds behind all earlier output. If a client cannot be
    * pinged, any message counts as its response until its socket blocks.
    */
@@ -175,6 +177,10 @@ class NativeWsSocket extends WsSocket {
 
   protected read(): void {}
 
+  announce(gatherer: Gatherer): void {
+    this.handler.onGathering(gatherer);
+  }
+
   received(message: ArrayBuffer, isBinary: boolean): void {
     const length = message.byteLength;
     if (!this.acceptsInput || (isBinary && length === 0)) return;
@@ -182,15 +188,14 @@ class NativeWsSocket extends WsSocket {
       this.#unansweredBytes = 0;
       this.caughtUp();
     }
-    if (!isBinary) this.refuseText();
-    else if (length <= GATHERED_MESSAGE_BYTES_MAX) this.owner.gathering.add(this, new Uint8Array(message));
-    else {
-      this.owner.gathering.end();
-      // The message is uWS's own memory, for as long as this call lasts.
-      const own = Buffer.allocUnsafeSlow(length);
-      own.set(new Uint8Array(message));
-      this.deliver(own, 0, length);
-    }
+    const { gathering } = this.owner;
+    if (isBinary && length <= GATHERED_MESSAGE_BYTES_MAX) return gathering.add(this, new Uint8Array(message));
+    gathering.end();
+    if (!isBinary) return this.refuseText();
+    // The message is uWS's own memory, for as long as this call lasts.
+    const own = Buffer.allocUnsafeSlow(length);
+    own.set(new Uint8Array(message));
+    this.deliver(own, 0, length);
   }
 
   /** If a large send blocks within uWS's drain handler, uWS stops polling the socket, and no further drain follows. */
@@ -203,7 +208,7 @@ class NativeWsSocket extends WsSocket {
     if (code === CLOSED_WITHOUT_FRAME && message === TOO_BIG) this.reportOversize();
     buffering.delete(this);
     if (code === CLOSED_WITHOUT_FRAME && this.takesCause) this.cause ??= causeOf(message);
-    this.closed();
+    this.closed(this.owner.gathering.takeLast(this));
   }
 }
 
@@ -475,8 +480,10 @@ class NativeListener implements Listener, WsSocketOwner {
       () => {
         const result = handshakeResponse(this.options, header);
         if (typeof result !== 'string') return fail(result);
+        const address = forwardedAddress(this.options, () => peerAddress, header);
         const client = {
-          address: forwardedAddress(this.options, () => peerAddress, header),
+          address,
+          port: address === undefined ? portOf(response) : 0,
           slices: this.#slicesFor(header),
           needsSinglePackets: needsSinglePackets(header),
           failsAtPing: failsAtPing(header),
@@ -503,6 +510,11 @@ function addressOf(response: HttpResponse): string {
   const bytes = new Uint8Array(response.getRemoteAddress());
   if (bytes.length === 4) return bytes.join('.');
   return bytes.length === 16 ? plainAddress(ipv6Text(bytes, 0)) : '';
+}
+
+/** Older releases of uWS do not tell the port, and the types of the copy on npm lack the method. */
+function portOf(response: HttpResponse & { getRemotePort?(): number }): number {
+  return response.getRemotePort?.() ?? 0;
 }
 
 /** Reads all headers, because `getHeader` returns only the first line of a name. */

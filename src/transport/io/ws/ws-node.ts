@@ -1,4 +1,7 @@
-/** WebSockets on the package `ws`, over the listener that TCP and TLS use as well. */
+/**
+ * WebSockets on the package `ws`, over the listener that TCP and TLS use as well. `ws` makes the handshake and sends the
+ * frames. It reads none, because it would collect each message before the broker could apply any limit to it.
+ */
 
 import {
   createServer,
@@ -10,9 +13,10 @@ import {
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { TLSSocket } from 'node:tls';
-import { type RawData, type WebSocket, WebSocketServer } from 'ws';
+import { type WebSocket, WebSocketServer } from 'ws';
 import { containErrors } from '../../../base/connection-error.js';
 import { plainAddress } from '../../../base/ip.js';
+import { SLAB_BYTES } from '../../receive-memory.js';
 import {
   type Accept,
   type ClientCertificate,
@@ -29,7 +33,7 @@ import type { TlsFiles } from '../tls/tls-files.js';
 import { TlsGate } from '../tls/tls-gate.js';
 import { TlsSlices } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
-import { GATHERED_MESSAGE_BYTES_MAX, Gathering } from './ws-gathering.js';
+import { CLOSE, type ControlSink, FrameReader, type FramesEnd } from './ws-frames.js';
 import {
   failsAtPing,
   forwardedAddress,
@@ -49,11 +53,9 @@ import { type WsClient, WsSocket, type WsSocketOwner } from './ws-socket.js';
 
 const MESSAGE_OPTIONS = { binary: true, compress: false } as const;
 const FRAGMENT_OPTIONS = { ...MESSAGE_OPTIONS, fin: false } as const;
-const CLOSED_WITHOUT_FRAME = 1006;
 
 const CLIENT_SOCKET = Symbol('socket');
 const PENDING_UPGRADE = Symbol('visit');
-type OwnedWebSocket = WebSocket & { [CLIENT_SOCKET]?: NodeWsSocket };
 type UpgradeSocket = Socket & { [CLIENT_SOCKET]?: NodeWsSocket; [PENDING_UPGRADE]?: PendingUpgrade };
 
 /** The state of a connection between its acceptance and its upgrade. */
@@ -66,8 +68,9 @@ interface PendingUpgrade {
 /** A client that leaves this many pongs unread gets no further ones. */
 const UNWRITTEN_PONGS_MAX = 256;
 
-class NodeWsSocket extends WsSocket {
-  readonly #ws: OwnedWebSocket;
+class NodeWsSocket extends WsSocket implements ControlSink {
+  readonly #ws: WebSocket;
+  readonly #frames: FrameReader;
   readonly #socket: UpgradeSocket;
   readonly #raw: Socket;
   readonly #certificate: ClientCertificate | undefined;
@@ -85,7 +88,7 @@ class NodeWsSocket extends WsSocket {
     this.#socket = socket;
     this.#raw = origin.raw;
     this.#certificate = origin.certificate;
-    this.#ws[CLIENT_SOCKET] = this;
+    this.#frames = new FrameReader(owner.options.messageBytesMax);
     this.#socket[CLIENT_SOCKET] = this;
   }
 
@@ -104,7 +107,7 @@ class NodeWsSocket extends WsSocket {
   }
 
   /** Keeps a ping or pong out of `arrivedBytes`, because a proxy or library may send it for a client that is dead. */
-  ignoreControlFrame(): void {
+  #ignoreControlFrame(): void {
     this.#ignoredBytes = this.#raw.bytesRead - this.#reportedBytes;
   }
 
@@ -161,27 +164,46 @@ class NodeWsSocket extends WsSocket {
   }
 
   protected read(wanted: boolean): void {
-    if (wanted) this.#ws.resume();
-    else this.#ws.pause();
+    if (wanted) this.#socket.resume();
+    else this.#socket.pause();
   }
 
-  received(message: Buffer, isBinary: boolean): void {
-    const { length } = message;
-    if (!this.acceptsInput || (isBinary && length === 0)) return;
-    if (!isBinary) this.refuseText();
-    else if (length <= GATHERED_MESSAGE_BYTES_MAX) this.owner.gathering.add(this, message);
-    else {
-      this.owner.gathering.end();
-      this.deliver(message, 0, length);
+  /** Takes the socket's next bytes, which it changes. `mayEndTurn` is that of `SocketHandler.onData`. */
+  received(chunk: Buffer, mayEndTurn: boolean): void {
+    const frames = this.#frames;
+    if (frames.end !== undefined) return;
+    const length = frames.read(chunk, this);
+    for (let at = 0; at < length && this.acceptsInput; at += SLAB_BYTES) {
+      const { memory } = this;
+      const count = Math.min(length - at, SLAB_BYTES);
+      const start = memory.takePart(chunk, at, at + count);
+      this.deliver(memory.bytes, start, start + count, mayEndTurn);
     }
+    if (frames.end !== undefined) this.#answerEnd(frames.end);
+  }
+
+  /** Sends a close frame, unless this side has done so, and closes without waiting for further frames. */
+  #answerEnd({ code, fault }: FramesEnd): void {
+    if (fault !== undefined) {
+      if (code === CLOSE.TOO_BIG && this.acceptsInput) this.reportOversize();
+      this.failed({ kind: 'protocol', reason: fault });
+      this.limitEnd();
+    }
+    this.#ws.close(code, fault);
+    // Only a flowing socket sees the client's FIN.
+    this.#socket.end().resume();
+  }
+
+  onPong(): void {
+    this.#ignoreControlFrame();
   }
 
   /** Answers a ping. The pong may be the socket's last write, so its end must report the drain too. */
-  pinged(data: Buffer): void {
-    this.ignoreControlFrame();
+  onPing(data: Buffer): void {
+    this.#ignoreControlFrame();
     if (this.#unwrittenPongs === UNWRITTEN_PONGS_MAX) return;
     this.#unwrittenPongs++;
-    this.#ws.pong(Buffer.from(data), false, () => {
+    this.#ws.pong(data, false, () => {
       this.#unwrittenPongs--;
       this.#onWritten();
     });
@@ -191,9 +213,11 @@ class NodeWsSocket extends WsSocket {
     if (this.takesCause) this.cause ??= cause;
   }
 
-  hasClosed(code: number): void {
-    if (code === CLOSED_WITHOUT_FRAME && this.takesCause)
-      this.cause ??= { kind: 'error', code: 'WS_CLOSED_ABNORMALLY' };
+  hasClosed(): void {
+    // A closed stream emits no data, but still returns it.
+    for (let chunk = this.#socket.read(); chunk !== null; chunk = this.#socket.read())
+      this.received(chunk, false);
+    if (this.#frames.end === undefined) this.failed({ kind: 'error', code: 'WS_CLOSED_ABNORMALLY' });
     this.closed();
   }
 }
@@ -201,7 +225,6 @@ class NodeWsSocket extends WsSocket {
 class NodeListener implements Listener, WsSocketOwner {
   readonly transport: 'ws' | 'wss';
   readonly endTimeoutMs: number;
-  readonly gathering = new Gathering();
   heldBytes = 0;
   readonly closeHeld = new Set<WsSocket>();
   destroying = false;
@@ -228,7 +251,6 @@ class NodeListener implements Listener, WsSocketOwner {
       autoPong: false,
       clientTracking: false,
       perMessageDeflate: false,
-      maxPayload: options.messageBytesMax,
     });
     this.#upgrades.on('wsClientError', (error, socket) => {
       this.#refuse(socket, { status: '400 Bad Request', text: `${error.message}.` });
@@ -358,7 +380,7 @@ class NodeListener implements Listener, WsSocketOwner {
     this.#upgrades.handleUpgrade(request, socket, head, ws => this.#onUpgraded(ws, socket, headers));
   }
 
-  #onUpgraded(ws: OwnedWebSocket, socket: UpgradeSocket, headers: IncomingHttpHeaders): void {
+  #onUpgraded(ws: WebSocket, socket: UpgradeSocket, headers: IncomingHttpHeaders): void {
     const { origin, timer } = socket[PENDING_UPGRADE]!;
     clearTimeout(timer);
     const { onePacketPerMessage } = this.options;
@@ -370,17 +392,15 @@ class NodeListener implements Listener, WsSocketOwner {
     const clientSocket = new NodeWsSocket(this, ws, socket, origin, {
       slot: origin.admitted ? SLOT.ADMITTED : SLOT.REFUSAL,
       address: address ?? origin.source?.address,
+      port: address === undefined ? (origin.source?.port ?? origin.raw.remotePort ?? 0) : 0,
       slices,
       needsSinglePackets: onePacketPerMessage || needsSinglePackets(header),
       failsAtPing: failsAtPing(header),
     });
     this.counters.accepted++;
     this.#sockets++;
-    ws.on('message', onMessage);
-    ws.on('ping', onPing);
-    ws.on('pong', onPong);
-    ws.on('error', onError);
-    ws.on('close', onClose);
+    // The socket's input must never reach `ws`, which also reads what a closed socket has left.
+    socket.removeAllListeners('data').on('data', onData).prependListener('close', onClose);
     socket.on('error', onSocketError);
     clientSocket.start(this.#accept);
   }
@@ -401,25 +421,12 @@ class NodeListener implements Listener, WsSocketOwner {
   }
 }
 
-function onMessage(this: OwnedWebSocket, message: RawData, isBinary: boolean): void {
-  this[CLIENT_SOCKET]!.received(message as Buffer, isBinary);
+function onData(this: UpgradeSocket, chunk: Buffer): void {
+  this[CLIENT_SOCKET]!.received(chunk, true);
 }
 
-function onPing(this: OwnedWebSocket, data: Buffer): void {
-  this[CLIENT_SOCKET]!.pinged(data);
-}
-
-function onPong(this: OwnedWebSocket): void {
-  this[CLIENT_SOCKET]!.ignoreControlFrame();
-}
-
-function onError(this: OwnedWebSocket, error: NodeJS.ErrnoException): void {
-  if (error.code === 'WS_ERR_UNSUPPORTED_MESSAGE_LENGTH') this[CLIENT_SOCKET]!.reportOversize();
-  this[CLIENT_SOCKET]!.failed({ kind: 'protocol', reason: error.message });
-}
-
-function onClose(this: OwnedWebSocket, code: number): void {
-  this[CLIENT_SOCKET]!.hasClosed(code);
+function onClose(this: UpgradeSocket): void {
+  this[CLIENT_SOCKET]!.hasClosed();
 }
 
 function onSocketError(this: UpgradeSocket, error: NodeJS.ErrnoException): void {

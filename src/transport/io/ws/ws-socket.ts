@@ -9,19 +9,14 @@ import {
   type ClientCertificate,
   type ClientSocket,
   type CloseCause,
-  type Gatherer,
   SLOT,
   type Slot,
   type SocketHandler,
 } from '../../transport.js';
 import type { TlsSlices } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
-import type { Gathered, Gathering } from './ws-gathering.js';
+import { CLOSE } from './ws-frames.js';
 import { type PacketBatch, SinglePackets } from './ws-single-packets.js';
-
-const CLOSE_NORMAL = 1000;
-const CLOSE_NOT_ACCEPTABLE = 1003;
-const CLOSE_TRY_AGAIN_LATER = 1013;
 
 /** The part of its listener that a socket uses. */
 export interface WsSocketOwner {
@@ -30,7 +25,6 @@ export interface WsSocketOwner {
   readonly options: WsListenOptions;
   readonly endTimeoutMs: number;
   readonly destroying: boolean;
-  readonly gathering: Gathering;
   /** Bytes held for all paused sockets; each socket keeps its share in here. */
   heldBytes: number;
   /** The sockets whose client has closed before all of its input was handled. */
@@ -45,6 +39,8 @@ export interface WsClient {
   readonly slot: Slot;
   /** The address that a proxy has named. */
   readonly address: string | undefined;
+  /** 0 if a proxy has named only the address. */
+  readonly port: number;
   /** Undefined without TLS. */
   readonly slices: TlsSlices | undefined;
   readonly needsSinglePackets: boolean;
@@ -64,8 +60,9 @@ export interface WsClient {
  */
 type State = 'idle' | 'open' | 'flushing' | 'closing' | 'closeHeld' | 'closeReleased' | 'closed';
 
-export abstract class WsSocket implements ClientSocket, Gathered {
+export abstract class WsSocket implements ClientSocket {
   readonly slot: Slot;
+  readonly remotePort: number;
   protected readonly owner: WsSocketOwner;
   protected cause: CloseCause | undefined = undefined;
   /** Undefined without TLS. */
@@ -84,12 +81,16 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   #timer: NodeJS.Timeout | undefined = undefined;
   #pingTimer: NodeJS.Timeout | undefined = undefined;
 
-  constructor(owner: WsSocketOwner, { slot, address, slices, needsSinglePackets, failsAtPing }: WsClient) {
+  constructor(
+    owner: WsSocketOwner,
+    { slot, address, port, slices, needsSinglePackets, failsAtPing }: WsClient,
+  ) {
     this.#singlePackets = needsSinglePackets ? new SinglePackets() : undefined;
     this.slices = slices;
     this.failsAtPing = failsAtPing;
     this.owner = owner;
     this.slot = slot;
+    this.remotePort = port;
     this.#address = address;
   }
 
@@ -132,10 +133,6 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   get remoteAddress(): string {
     this.#address ??= this.#isUsable ? this.readAddress() : '';
     return this.#address;
-  }
-
-  get remotePort(): number {
-    return 0;
   }
 
   get admitted(): boolean {
@@ -193,7 +190,7 @@ export abstract class WsSocket implements ClientSocket, Gathered {
     this.#state = 'flushing';
     this.#releaseHeld();
     // Both libraries would flush by themselves, but without a time limit as long as the client takes a few bytes.
-    if (this.bufferedBytes() === 0) this.#closeFrame(CLOSE_NORMAL, '');
+    if (this.bufferedBytes() === 0) this.#closeFrame(CLOSE.NORMAL, '');
     else this.limitEnd();
     if (this.#paused && this.#isUsable) this.read(true);
   }
@@ -226,12 +223,11 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   }
 
   protected refuseText(): void {
-    this.owner.gathering.end();
     if (!this.acceptsInput) return;
-    this.#refuse(CLOSE_NOT_ACCEPTABLE, { kind: 'protocol', reason: 'a WebSocket text frame' });
+    this.#refuse(CLOSE.NOT_ACCEPTABLE, { kind: 'protocol', reason: 'a WebSocket text frame' });
   }
 
-  /** Logs a message that the library has refused for its size, so that its packet has not reached the decoder. */
+  /** Logs a message that was refused for its size, so that its packet has not reached the decoder. */
   reportOversize(): void {
     const { messageBytesMax, onRejected } = this.owner.options;
     const reason = `a WebSocket message has more than ${messageBytesMax} bytes, which is far above limits.packetBytesMax`;
@@ -242,16 +238,16 @@ export abstract class WsSocket implements ClientSocket, Gathered {
     return this.#handler!.memory;
   }
 
-  announce(gatherer: Gatherer): void {
-    this.#handler!.onGathering(gatherer);
+  protected get handler(): SocketHandler {
+    return this.#handler!;
   }
 
-  deliver(bytes: Buffer, start: number, end: number): void {
+  deliver(bytes: Buffer, start: number, end: number, mayEndTurn = false): void {
     if (this.#held !== undefined && this.acceptsInput) this.#makeRoom(end - start);
     if (!this.acceptsInput) return;
-    if (!this.#paused && this.#held === undefined) this.#handler!.onData(bytes, start, end);
+    if (!this.#paused && this.#held === undefined) this.#handler!.onData(bytes, start, end, mayEndTurn);
     else if (this.owner.mayHold(this.#heldBytes, end - start)) this.#hold(bytes.subarray(start, end));
-    else this.#refuse(CLOSE_TRY_AGAIN_LATER, { kind: 'limit', reason: 'sent too much while paused' });
+    else this.#refuse(CLOSE.TRY_AGAIN_LATER, { kind: 'limit', reason: 'sent too much while paused' });
   }
 
   /** The handler looks at `isNearlyFull` only once a second, and a fast client fills the rest sooner. */
@@ -268,7 +264,7 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   /** Checks whether the kernel has taken all output, and then reports the drain or completes a pending `end`. */
   protected drained(): void {
     if (!this.#isUsable || this.bufferedBytes() > 0) return;
-    if (this.#state === 'flushing') this.#closeFrame(CLOSE_NORMAL, '');
+    if (this.#state === 'flushing') this.#closeFrame(CLOSE.NORMAL, '');
     if (this.#state !== 'open' || !this.#drainAwaited) return;
     this.#drainAwaited = false;
     this.#handler!.onDrain();
@@ -276,9 +272,10 @@ export abstract class WsSocket implements ClientSocket, Gathered {
 
   /**
    * Handles the socket's close. For a paused socket `onClose` is delayed by up to `endTimeoutMs`. This mirrors TCP, where
-   * a paused socket does not see the close until it has handled the earlier input.
+   * a paused socket does not see the close until it has handled the earlier input. `last` is input that was not
+   * delivered yet.
    */
-  protected closed(): void {
+  protected closed(last?: Buffer): void {
     this.slices?.release();
     const wasClosing = this.#state === 'closing';
     const byClient = !this.#isEnding && !this.owner.destroying;
@@ -286,7 +283,6 @@ export abstract class WsSocket implements ClientSocket, Gathered {
     clearInterval(this.#pingTimer);
     clearTimeout(this.#timer);
     this.#timer = undefined;
-    const last = this.owner.gathering.takeLast(this);
     if (byClient && last !== undefined) {
       if (!this.#paused && this.#held === undefined) this.#handler!.onData(last, 0, last.length);
       else if (this.owner.mayHold(this.#heldBytes, last.length)) this.#hold(last);

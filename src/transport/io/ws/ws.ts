@@ -1,7 +1,7 @@
 /**
  * WebSocket transports (WS and WSS). A listener uses uWebSockets.js (`ws-native.ts`) if its binary loads and it
  * supports the listener's settings. Otherwise it uses the package `ws` (`ws-node.ts`), which runs wherever Node.js
- * does. One contract suite holds both to the same behaviour, and they share `ws-socket.ts` and `ws-gathering.ts`.
+ * does. One contract suite holds both to the same behaviour, and they share `ws-socket.ts`.
  *
  * Both libraries:
  * - Handshake: the path must be the configured one, with or without a trailing slash, or `/`; else the response is 404. The
@@ -9,19 +9,18 @@
  *   is 400; the first of these that it offers is echoed ([MQTT-6.0.0-4]). A browser's Origin must be allowed by the
  *   `HandshakeRules`, or the response is 403. Each refused upgrade is counted and logged.
  * - Frames: a client may split and join MQTT packets across frames as it likes, so messages are passed up as bytes. A
- *   text frame closes the connection with 1003 ([MQTT-6.0.0-1]). The library closes it for a message above
- *   `messageBytesMax`, answers pings and handles fragmentation. Compression is off, because it costs memory per
- *   connection and gains nothing on small binary packets.
+ *   text frame closes the connection with 1003 ([MQTT-6.0.0-1]). So does a message above `messageBytesMax`.
+ *   Compression is off, because it costs memory per connection and gains nothing on small binary packets.
  * - Output: the packets of one write share a message. A client whose handshake looks like that of Paho C gets a message
  *   for each packet instead, still in one write.
- * - Gathering: clients send each packet in its own frame, and many frames are read at a time. Consecutive frames of one
- *   client are delivered in one piece, at the latest when the turn ends and before its output is written. A separate
- *   setImmediate would run after that write and delay input by a turn, which makes the writes smaller. A frame per
- *   packet still costs more than TCP, because the library makes an ArrayBuffer and a call into JavaScript for each.
  * - If the client closes while the socket is paused, `onClose` waits for `resume` as it would on TCP, but at most for
  *   `endTimeoutMs`. The client's last packets, such as the DISCONNECT that discards the will, may still be unhandled.
  *
  * uWebSockets.js only:
+ * - Gathering (`ws-gathering.ts`): clients send each packet in its own frame, and many frames are read at a time. Consecutive
+ *   frames of one client are delivered in one piece, at the latest when the turn ends and before its output is written. A
+ *   separate setImmediate would run after that write and delay input by a turn, which makes the writes smaller. A frame per
+ *   packet still costs more than TCP, because the library makes an ArrayBuffer and a call into JavaScript for each.
  * - Reading cannot be stopped, because this build of uWS pauses only HTTP bodies. Input for a paused socket is buffered
  *   here and delivered by `resume`, up to `heldBytesMax` per socket and `heldTotalBytesMax` per listener. Beyond that the
  *   client is closed with 1013 (try again later). A publisher that obeys its Receive Maximum never reaches the limit;
@@ -49,7 +48,8 @@
  * - The parser refuses HTTP/1.0. No handler sees such a request, so the log can only name that as a possible cause.
  * - Headers that arrive in pieces are read only up to UWS_HTTP_MAX_HEADERS_SIZE, which uWS reads when it is loaded.
  *
- * With `ws`, a pause leaves input in the kernel, and threads share a port by `fd`, as on TCP. Only `ws` supports client
+ * With `ws`, the payload of a message is passed up as it arrives (`ws-frames.ts`), so the limits on unfinished packets apply
+ * to it. A pause leaves input in the kernel, and threads share a port by `fd`, as on TCP. Only `ws` supports client
  * certificates, PROXY headers, `onePacketPerMessage` and the further settings of TLS, so a listener that needs them uses
  * it on every platform.
  *

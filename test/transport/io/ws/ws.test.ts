@@ -223,7 +223,7 @@ describe.each(available)('ws by %s', library => {
     await listener.destroy();
     await connect({ port: await open({ trustForwardedFor: true }), headers });
     await until(() => recorders.length === 1, 'the peer');
-    expect(recorders[0]!.socket.remoteAddress).toBe('203.0.113.9');
+    expect(recorders[0]!.socket).toMatchObject({ remoteAddress: '203.0.113.9', remotePort: 0 });
     const lines = [
       'X-Forwarded-For: 6.6.6.6',
       'X-Forwarded-For: 7.7.7.7:80',
@@ -269,7 +269,17 @@ describe.each(available)('ws by %s', library => {
       kind: 'protocol',
       reason: expect.stringMatching(/too big|size exceeded/),
     });
-    expect(server.receivedBytes).toBe(1000);
+    expect(server.receivedBytes).toBe(holds ? 1000 : 1600);
+  });
+
+  it('takes a message of 17 MB in frames of 1 kB', async () => {
+    const { client, server } = await accepted({ messageBytesMax: 2 ** 25 });
+    const part = pattern(1000);
+    client.socket.cork();
+    for (let at = 0; at < 17_000; at++) client.sendFrame(at === 0 ? 2 : 0, part, at === 16_999);
+    client.socket.uncork();
+    await until(() => server.receivedBytes === 17_000_000 || server.closes > 0, 'the message');
+    expect([server.receivedBytes, server.cause]).toEqual([17_000_000, undefined]);
   });
 
   it.runIf(holds)('cuts off a client that floods a paused peer, and lets the others be', async () => {

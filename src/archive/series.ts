@@ -19,8 +19,8 @@ export type Point = readonly [timestamp: number, value: number];
 export interface Series {
   readonly path: string;
   readonly points: readonly Point[];
-  /** The number of messages with this reading. A node of the previous release does not count them. */
-  readonly messages?: number | undefined;
+  /** The number of messages with this reading. */
+  readonly messages: number;
 }
 
 /** The chart of some messages. Each series has all their readings with its path. */
@@ -42,7 +42,7 @@ interface Bucket {
  * only as far as the points require, so a long range costs a short recording no resolution.
  */
 class Line {
-  messages: number | undefined = 0;
+  messages = 0;
   private readonly bucketsMax: number;
   private buckets = new Map<number, Bucket>();
   private widthMs = 1;
@@ -102,7 +102,7 @@ export class Downsampler {
       const line = this.lineOf(path);
       if (line === undefined) return;
       line.add([this.timestamp, reading]);
-      line.messages!++;
+      line.messages++;
     });
   }
 
@@ -113,7 +113,7 @@ export class Downsampler {
   }
 
   /** A series that the other chart may have left out is dropped, because it would lack values without a gap. */
-  addChart({ messages, series, paths = [], hasMorePaths = false }: Chart): void {
+  addChart({ messages, series, paths, hasMorePaths }: Chart): void {
     const { byPath } = this;
     this.messages += messages;
     this.hasMorePaths ||= hasMorePaths;
@@ -121,8 +121,7 @@ export class Downsampler {
       const line = this.lineOf(one.path);
       if (line === undefined) continue;
       for (const point of one.points) line.add(point);
-      const isCounted = line.messages !== undefined && one.messages !== undefined;
-      line.messages = isCounted ? line.messages! + one.messages! : undefined;
+      line.messages += one.messages;
     }
     if (series.length < SERIES_MAX && !hasMorePaths) return;
     this.isClosed = true;

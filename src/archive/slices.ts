@@ -6,7 +6,7 @@ import { NO_BYTES } from '../base/bytes.js';
 import { partitionPoint } from '../base/search.js';
 import { uuidText } from '../base/uuid.js';
 import type { ArchivedMessage, Selection } from './archive.js';
-import { RecordView, recordOf } from './record.js';
+import { RecordView } from './record.js';
 
 export const ORDERS = ['newest', 'oldest'] as const;
 export type Order = (typeof ORDERS)[number];
@@ -60,16 +60,6 @@ export function startsIn(view: RecordView): number[] {
 export function messagesIn(entries: Buffer): ArchivedMessage[] {
   const view = new RecordView(entries);
   return startsIn(view).map(start => view.read(start).toMessage(entries.readUInt32LE(view.end)));
-}
-
-export function entriesOf(messages: readonly ArchivedMessage[]): Buffer {
-  return Buffer.concat(
-    messages.flatMap(message => {
-      const length = Buffer.alloc(LENGTH_BYTES);
-      length.writeUInt32LE(message.payloadBytes);
-      return [recordOf(message), length];
-    }),
-  );
 }
 
 /** Copies the records at the offsets `starts` until the slice is full. */

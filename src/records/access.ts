@@ -68,14 +68,6 @@ export function hasStoredRules(records: Pick<Records, 'keys'>): boolean {
   return [prefixOf(RULE_LIST), prefixOf(UNMATCHED_DENIAL)].some(prefix => !records.keys(prefix).next().done);
 }
 
-/** Returns whether a key is that of a list of rules, or of the mark, for all tenants. */
-export function isAllTenantsKey(key: string): boolean {
-  return (
-    key.startsWith(`${prefixOf(RULE_LIST)}${ALL_TENANTS}/`) ||
-    key === prefixOf(UNMATCHED_DENIAL) + ALL_TENANTS
-  );
-}
-
 export function hasRulesForAllTenants(records: Pick<Records, 'usageByPrefix'>): boolean {
   return records.usageByPrefix.has(`${prefixOf(RULE_LIST)}${ALL_TENANTS}/`);
 }

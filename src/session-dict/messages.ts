@@ -26,8 +26,8 @@ import type { Owner } from '../contract/owner.js';
  * | STOPPING | owner → all | ms for which unretained wills wait | The backups take over the wills that remain when the owner is gone. |
  *
  * A key is the tenant, a zero byte and the client id. A claim is a number that the owner increments for each
- * connection. A user is the text of contract/owner.ts, and sets the highest bit of the message's kind. The previous release
- * neither sends nor reads users, so a claim without one is UNCHECKED.
+ * connection. A user is the text of contract/owner.ts, and sets the highest bit of the message's kind. A claim without
+ * a user is UNCHECKED.
  */
 export const MESSAGE = {
   CLAIM: 0,

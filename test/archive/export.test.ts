@@ -2,10 +2,11 @@ import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import type { ArchivedMessage } from '../../src/archive/archive.js';
 import { formatterOf, rowOf, TEXT_FORMATS } from '../../src/archive/export.js';
-import { entriesOf, positionOf } from '../../src/archive/slices.js';
+import { positionOf } from '../../src/archive/slices.js';
 import { utcText } from '../../src/base/io/date-text.js';
 import { pageWriterOf } from '../../src/cli/user-files/archive-formats.js';
 import { csvRecords, payloadOfRecord } from '../cli/exported.js';
+import { entriesOf } from './entries.js';
 
 const TIMESTAMP = 1_799_080_647_006;
 

@@ -3,7 +3,6 @@ import { expect, it } from 'vitest';
 import type { ArchivedMessage } from '../../src/archive/archive.js';
 import { RecordView } from '../../src/archive/record.js';
 import {
-  entriesOf,
   mergeSlices,
   messagesIn,
   ORDERS,
@@ -13,6 +12,7 @@ import {
   startsIn,
   timestampOf,
 } from '../../src/archive/slices.js';
+import { entriesOf } from './entries.js';
 
 const messageAt = (timestamp: number, node: number, payloadBytes = 0): ArchivedMessage => ({
   id: `${positionOf(timestamp).slice(0, -1)}${node + 1}`,

@@ -1,8 +1,8 @@
 /**
  * The names of the archive's folders and files. The name of a Parquet file has the dates of its oldest and its newest
  * message, so that a query opens only the files of its time range, and the archive needs no index. All other names in
- * a tenant's folder are *hidden* once the cluster has upgraded its format: they begin with an underscore, so that pandas
- * and Spark skip them. The previous release knows only the plain names.
+ * a tenant's folder are *hidden*: they begin with an underscore, so that pandas and Spark skip them. The plain names of
+ * earlier releases are read too.
  */
 import { createHash } from 'node:crypto';
 

@@ -61,7 +61,6 @@ export class NodeArchive {
   private plans = new Map<string, TenantPlan>();
   private flushedAtMs = performance.now();
   private hasNewMessages = false;
-  private hidesNames = false;
   private flushing: Promise<unknown> | undefined;
   private converting: Promise<void> | undefined;
   private convertsUntilMs = Number.POSITIVE_INFINITY;
@@ -111,14 +110,8 @@ export class NodeArchive {
     const path = join(this.options.dir, folderNameOf(state.tenant));
     const folder = new TenantFolder(path, state, isSaved, this.context);
     this.folders.set(state.tenant, folder);
-    if (this.hidesNames) folder.hideNames();
+    folder.hideNames();
     return folder;
-  }
-
-  /** Call it once the cluster has upgraded its format, and again with each tick, which repeats a renaming that has failed. */
-  hideNames(): void {
-    this.hidesNames = true;
-    for (const folder of this.folders.values()) folder.hideNames();
   }
 
   get peers(): readonly Peer[] {

@@ -31,8 +31,6 @@ export interface Tick {
   /** The other nodes that serve clients, and those that record only the events of their queues. */
   readonly peers: readonly string[];
   readonly stores: readonly string[];
-  /** True once no rollback can need the plain names of the files (file-names.ts). */
-  readonly hidesNames: boolean;
 }
 
 /** The main thread writes these entries to the log. */
@@ -70,8 +68,7 @@ export class ArchiveTasks {
     this.archive.attach(port);
   }
 
-  tick({ peers, stores, hidesNames }: Tick): ArchiveStatus & { readonly warnings: readonly Warning[] } {
-    if (hidesNames) this.archive.hideNames();
+  tick({ peers, stores }: Tick): ArchiveStatus & { readonly warnings: readonly Warning[] } {
     this.archive.tick(peers, stores);
     return { ...this.archive.status, warnings: this.warnings.splice(0) };
   }

@@ -242,6 +242,7 @@ export class TenantFolder {
     return this.save();
   }
 
+  /** Renames the files of an earlier release. `maintain` repeats it if that fails. */
   hideNames(): void {
     this.attempt('rename a file', () => this.files.hideNames());
   }
@@ -249,6 +250,7 @@ export class TenantFolder {
   /** Closes an old log, and deletes the files that have expired or exceed the size limit. */
   maintain(): void {
     const { files, context } = this;
+    this.hideNames();
     if (files.open !== undefined && this.mustClose(files.open, context.nowMs())) files.open = undefined;
     this.delete(this.filesBeyond(this.state.settings));
     this.delete(files.withDeletedMessages.filter(file => file.lastMs < files.deletedBeforeMs(file)));

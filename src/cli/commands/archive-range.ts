@@ -70,8 +70,7 @@ export async function presentOf(
   requests: TenantRequests,
   options: TenantOptions,
 ): Promise<{ readonly nowMs: number; readonly report: TenantReport | undefined }> {
-  // A node of release 0.11 does not tell its date.
-  const { items, nowMs = Date.now() } = await requests.request(options, 'GET /api/v1/archive', {});
+  const { items, nowMs } = await requests.request(options, 'GET /api/v1/archive', {});
   const tenant = (await tenantOf(options)) ?? DEFAULT_TENANT;
   const used = items
     .filter(({ filters, nodes }) => filters.length > 0 || nodes.some(({ files }) => files > 0))

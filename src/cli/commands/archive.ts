@@ -168,7 +168,7 @@ async function change(
   return report.pending;
 }
 
-/** Warns if a node that leaves for good has files. A node of an earlier release refuses the request, and has none. */
+/** Warns if a node that leaves for good has files. A failed request does not keep it from leaving. */
 export async function warnOfLeavingArchive(port: AdminPort, node: string): Promise<void> {
   const report = await call(port, 'GET /api/v1/archive').catch(error => {
     if (!(error instanceof ShoalError)) throw error;

@@ -151,8 +151,6 @@ export const ACCESS_RULES: Kind<List, File> = {
         ifMatch: stored?.version ?? NO_VERSION,
         body: { rules: rulesOf(value), wholeNameTenant, defersDenial: true },
       };
-      // The cluster refuses such rules while it has nodes of an earlier release.
-      if (value.tenant === ALL_TENANTS) await call(context.port, `PUT ${path}`, { ...request, dryRun: true });
       return {
         details: changedLines(shownLines(stored?.value), shownLines(value)),
         make: () => call(context.port, `PUT ${path}`, request),

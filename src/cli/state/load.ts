@@ -7,7 +7,6 @@
 import type { Command } from 'commander';
 import { type AdminPort, call } from '../../api/io/client.js';
 import { ByteWriter } from '../../base/bytes.js';
-import { ShoalError } from '../../base/errors.js';
 import { RECORD, type StateRecord } from '../../contract/state.js';
 import { writeQueueExport } from '../../inbox/format/import-commands.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
@@ -132,18 +131,10 @@ export async function load(
 async function pauseBridges(port: AdminPort, { contents, isMerged }: Source): Promise<boolean> {
   const own = (await call(port, 'GET /api/v1/bridges')).items.map(({ name }) => name);
   if (!contents.hasBridges && (isMerged || own.length === 0)) return false;
-  try {
-    const body = { except: isMerged ? own : [] };
-    const { warnings = [] } = await call(port, 'PUT /api/v1/definitions/restore-pause', { body });
-    for (const warning of warnings) complain(`pausing the bridges: ${warning}`);
-    return true;
-  } catch (error) {
-    // A node of the previous release lacks the route.
-    if (!(error instanceof ShoalError && error.message.startsWith('no such route'))) throw error;
-    throw new ShoalError('SHOAL_STORAGE_VERSION', 'the node cannot pause the bridges and sinks', {
-      remedy: 'Nothing was changed. Upgrade the node first, or pass --no-pause-bridges.',
-    });
-  }
+  const body = { except: isMerged ? own : [] };
+  const { warnings = [] } = await call(port, 'PUT /api/v1/definitions/restore-pause', { body });
+  for (const warning of warnings) complain(`pausing the bridges: ${warning}`);
+  return true;
 }
 
 async function checkChainsApply(port: AdminPort): Promise<void> {

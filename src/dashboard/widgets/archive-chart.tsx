@@ -95,7 +95,7 @@ function Numbers(props: {
   const placeOf = useSearchPlace(search.tenant);
   const { atMs, values } = useMemo(() => lineOf(points, answer.gaps), [points]);
   const numbers = points.map(([, value]) => value);
-  const leftOut = answer.messages - (series.messages ?? answer.messages);
+  const leftOut = answer.messages - series.messages;
   // The time before the recording would squeeze the values to the edge.
   const beginMs = search.from === undefined ? Infinity : recordedFromMs(answer.fromMs, answer.gaps);
   const fromMs = Math.min(beginMs, points[0]![0]);

@@ -53,16 +53,6 @@ export const RANGE_VERSION = 16;
 export const OWNER_CHANGE_VERSION = 16;
 /** Shared groups pass over abandoned members (inbox/state/group-draw.ts), and EVICT may name the shortage of time. */
 export const YIELD_VERSION = 16;
-/** A range applies EXPIRE_MESSAGES, and all nodes accept an archive that records events (contract/deliveries.ts). */
-export const DELIVERIES_VERSION = 15;
-/** All nodes apply the stored access rules even if no chain names them (records/access.ts). */
-export const DEFAULT_RULES_VERSION = 15;
-/** Nodes of this version obey the rules and sinks for all tenants. */
-export const ALL_TENANTS_VERSION = 15;
-/** All nodes know the stored client ids of bridges, and the pause after a restore (ops/bridges/client-ids.ts). */
-export const BRIDGE_RECORDS_VERSION = 15;
-/** The logs and the state of an archive may have hidden names (archive/io/file-names.ts). */
-export const HIDDEN_NAMES_VERSION = 15;
 
 /** The version of the previous release, and the lowest that is served. An older range is converted first (migrate/conversion.ts). */
 export const RANGE_VERSION_MIN = 15;

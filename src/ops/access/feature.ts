@@ -2,12 +2,9 @@
 import { isAdminExposed } from '../../config/cluster.js';
 import { feature } from '../../control/control.js';
 import { note } from '../../control/finding.js';
-import { DEFAULT_RULES_VERSION } from '../../kv/replicated/records.js';
-import { hasRulesForAllTenants, isAllTenantsKey } from '../../records/access.js';
+import { NOTHING, nodeRequest } from '../../control/nodes.js';
 import { withStoredChains } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
-import { hasFormat } from '../records/format.js';
-import { AllTenantsSupport } from './all-tenants.js';
 import { ApiKeys } from './keys.js';
 import { serveLockOuts } from './lock-outs.js';
 import type { AccessSources, RuleSources } from './routes.js';
@@ -20,19 +17,18 @@ const UNENCRYPTED = note(
 export const accessFeature = feature({
   name: 'access',
   start(context) {
-    const { records, importChecks } = context.use(recordsFeature);
-    const allTenants = new AllTenantsSupport(context);
-    importChecks.push(async keys => {
-      if (keys.some(isAllTenantsKey)) await allTenants.require();
+    const { records } = context.use(recordsFeature);
+    // A node of the previous release refuses settings for all tenants unless each node offers this service.
+    context.nodes.serve('all-tenants', {
+      supports: nodeRequest({ request: NOTHING, response: NOTHING, handle: () => ({}) }),
     });
     return {
       records,
-      allTenants,
       keys: new ApiKeys(records),
       forecastLockOuts: serveLockOuts(context, records),
     };
   },
-  async routes({ records, allTenants, keys, forecastLockOuts }, context) {
+  async routes({ records, keys, forecastLockOuts }, context) {
     const { config, env } = context;
     const { unusedSource, usesRulesByDefault } = await import('./doctor.js');
     const sources: AccessSources = {
@@ -44,9 +40,7 @@ export const accessFeature = feature({
     const ruleSources: RuleSources = {
       ...sources,
       forecastLockOuts,
-      requireAllTenantsSupport: () => allTenants.require(),
       usesRulesByDefault: () => usesRulesByDefault(withStoredChains(config, records)),
-      isUpgraded: () => hasFormat(context, DEFAULT_RULES_VERSION) === true,
     };
     return [
       ...(await import('./key-routes.js')).keyRoutes(keys, env),
@@ -58,10 +52,9 @@ export const accessFeature = feature({
       (await import('./export-route.js')).exportRoute(records),
     ];
   },
-  findings: async ({ records, allTenants }, { config }) => [
+  findings: async ({ records }, { config }) => [
     ...(await import('./doctor.js')).accessFindings(withStoredChains(config, records), records),
     ...(await (await import('./typos.js')).typoFindings(records)),
-    ...(hasRulesForAllTenants(records) ? await allTenants.findings('the rules for all tenants') : []),
     ...(isAdminExposed(config) ? [UNENCRYPTED] : []),
   ],
 });

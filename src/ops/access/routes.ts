@@ -6,7 +6,6 @@ import { RULES_MAX, readRules } from '../../auth/chain/topic-rules.js';
 import type { Data } from '../../base/data.js';
 import { model, version, warnings } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
-import { OLDEST_PEER_RELEASE } from '../../contract/host-ports.js';
 import type { Finding } from '../../control/finding.js';
 import { pageOf, paging, readPage } from '../../control/paging.js';
 import { ok, type Refusal, refusal } from '../../control/response.js';
@@ -53,10 +52,6 @@ export interface RuleSources extends AccessSources {
   readonly forecastLockOuts: (scope: string, lists: readonly RuleList[]) => Promise<LockOutForecast>;
   /** Returns whether a listener of this node has no source of rights, so that the stored rules decide. */
   readonly usesRulesByDefault: () => boolean;
-  /** Returns whether all nodes apply the stored rules without a chain. */
-  readonly isUpgraded: () => boolean;
-  /** Rejects with a RecordsError if a node would ignore rules for all tenants. */
-  readonly requireAllTenantsSupport: () => Promise<void>;
 }
 
 const LOCK_OUT_REMEDY = `To add the rules of all clients first, begin with the rule "allow all #" for all clients, and delete it last. Or store the rules anyway with --force ("force": true).`;
@@ -64,7 +59,6 @@ const LOCK_OUT_REMEDY = `To add the rules of all clients first, begin with the r
 const ALL_TENANTS_REMEDY = `First give the tenants of these clients the rules that they need. Or store the rules anyway with --force ("force": true).`;
 const HAS_COMMON_RULES =
   'Rules for all tenants apply too. The list without a tenant shows them to an operator of the whole cluster.';
-const NOT_UPGRADED = `Nodes of release ${OLDEST_PEER_RELEASE} ignore the stored rules. Finish the upgrade of the cluster, or run "shoalmq chains set rights rules".`;
 
 /** A key that is bound to a tenant can store this many users, and as many lists, so that it cannot use up the records. */
 const TENANT_RECORDS_MAX = 10_000;
@@ -359,7 +353,6 @@ async function replaceRules(sources: RuleSources, subject: Subject, request: Rep
   if (isAdded && stated !== (request.caller?.tenant ?? stated))
     return refusal(403, 'wholeNameTenant names another tenant than the one to which the key is bound');
   const isForAllTenants = subject.tenant === ALL_TENANTS;
-  if (isForAllTenants) await sources.requireAllTenantsSupport();
   const wholeNameTenant =
     rules.length === 0 ? undefined : (stated ?? wholeNameTenantOf(sources.records, subject, request));
   const stored = {
@@ -420,10 +413,7 @@ function effectWarnings(sources: RuleSources, lists: readonly RuleList[]): strin
     tenant => !deniesUnmatched(sources.records, tenant),
   );
   const { what, remedy } = unrestrictedTenants(tenants);
-  return [
-    ...(tenants.length > 0 ? [`${what} ${remedy}`] : []),
-    ...(sources.isUpgraded() ? [] : [NOT_UPGRADED]),
-  ];
+  return tenants.length > 0 ? [`${what} ${remedy}`] : [];
 }
 
 /**

@@ -64,7 +64,6 @@ export function unmatchedRoutes(sources: RuleSources) {
           if (typeof rules === 'string') return refusal(400, rules);
           lists.push({ ...one, rules, changedAtMs: 0 });
         }
-        if (body.scope === ALL_TENANTS) await sources.requireAllTenantsSupport();
         return ok({ lockOut: await lockOutOf(body.scope, lists) });
       },
     }),
@@ -75,7 +74,6 @@ export function unmatchedRoutes(sources: RuleSources) {
       summary: 'Let a tenant deny the topics that no rule allows, from now on',
       body: z.strictObject({ scope, force: z.boolean().optional().describe('Accept a lock-out.') }),
       async handle({ body }) {
-        if (body.scope === ALL_TENANTS) await sources.requireAllTenantsSupport();
         const lockOut = body.force ? undefined : await lockOutOf(body.scope, []);
         if (lockOut !== undefined)
           return refusal(409, `${lockOut} Add rules for them, or accept that with --force ("force": true).`);

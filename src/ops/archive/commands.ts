@@ -9,19 +9,16 @@ import {
   needsConsent,
   uncountedText,
 } from '../../archive/changes.js';
-import { EVENTS_FILTER } from '../../base/event-names.js';
 import { bytesText } from '../../base/units.js';
 import { quote } from '../../clients/words.js';
 import type { FeatureContext } from '../../control/control.js';
 import { clean, type Finding, list, note, wrong } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
 import { ok, type Response, refusal } from '../../control/response.js';
-import { DELIVERIES_VERSION } from '../../kv/replicated/records.js';
 import type { Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import { requireVersion, versionOf } from '../../records/versions.js';
 import { tenantIn } from '../clients/request-context.js';
-import { hasFormat } from '../records/format.js';
 import { ARCHIVE, type ArchiveRecord, settingsInFile } from './record.js';
 import type { ArchiveService, NodeStatus } from './service.js';
 
@@ -157,9 +154,6 @@ export async function changeSettings(
     );
   if (records.get(TENANT, tenant)?.state === 'deleting')
     return refusal(409, `tenant ${quote(tenant)} is being deleted`);
-  // A node of an earlier release could not read such settings, and would stop recording the tenant.
-  if (change.filters?.includes(EVENTS_FILTER) && hasFormat(context, DELIVERIES_VERSION) !== true)
-    return refusal(409, 'events can be recorded once the cluster has upgraded its format (docs/upgrade.md)');
   const allowedBytes = Math.max(context.config.archive.bytesMax, stored.get(tenant)?.settings?.bytesMax ?? 0);
   if (isBound && (change.bytesMax ?? 0) > allowedBytes)
     return refusal(403, `only a key for all tenants can raise bytesMax above ${bytesText(allowedBytes)}`);

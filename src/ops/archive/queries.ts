@@ -66,12 +66,9 @@ export async function chartTopic(
   signal: AbortSignal,
 ): Promise<Chart & Completeness> {
   const sampler = new Downsampler(query);
-  const completeness = await readParts(service.series, context, query, signal, part => {
-    // A node of the previous release ignores the client id, and would add the messages of other clients.
-    if (query.clientId !== undefined && part.paths === undefined) return false;
-    sampler.addChart(part);
-    return true;
-  });
+  const completeness = await readParts(service.series, context, query, signal, part =>
+    sampler.addChart(part),
+  );
   return { ...sampler.chart, ...completeness };
 }
 
@@ -84,19 +81,18 @@ export async function countMessages(
   let messages = 0;
   const { gaps, missing } = await readParts(service.count, context, query, signal, part => {
     messages += part.messages;
-    return true;
   });
   const uncounted = gaps.filter(({ reason }) => UNCOUNTED.includes(reason));
   return { messages, isComplete: uncounted.length === 0, gaps: uncounted, missing };
 }
 
-/** Lets each node read its files part by part. A node counts as missing once `take` has refused one of its parts. */
+/** Lets each node read its files part by part. */
 async function readParts<Query extends TimeRange & Known, Result extends Part>(
   ask: NodeRequest<PartRequest<Query>, NodeAnswer<Result>>,
   context: QueryContext,
   query: Query,
   signal: AbortSignal,
-  take: (part: Result) => boolean,
+  take: (part: Result) => void,
 ): Promise<Completeness> {
   const { nodes, env } = context;
   const deadlineMs = env.clock.monotonicMs() + READING_MS_MAX;
@@ -108,7 +104,7 @@ async function readParts<Query extends TimeRange & Known, Result extends Part>(
       const outcome = await ask.request(id, { ...query, serialMax });
       if (outcome.kind !== 'ok') return missing.push(name);
       const { result, gaps } = outcome.value;
-      if (result !== undefined && !take(result)) return missing.push(name);
+      if (result !== undefined) take(result);
       answers.set(name, outcome.value);
       // Only the part that has met them knows these gaps.
       const met = gaps.filter(({ reason }) => reason === 'damaged' || reason === 'overload');

@@ -169,7 +169,7 @@ const chart = model('ArchiveSeries', {
     z.object({
       path: z.string(),
       points: z.array(z.tuple([time, z.number()])).describe('The last point is the last value.'),
-      messages: z.number().optional().describe('The number of messages that have this number.'),
+      messages: z.number().describe('The number of messages that have this number.'),
     }),
   ),
   paths: texts.describe('The paths of the numbers in these messages, also of those without a series.'),

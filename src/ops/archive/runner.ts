@@ -15,8 +15,6 @@ import { hasDataFiles } from '../../config/cluster.js';
 import type { ClientEvent } from '../../contract/events.js';
 import { MODULE } from '../../contract/hosts.js';
 import type { FeatureContext } from '../../control/control.js';
-import { HIDDEN_NAMES_VERSION } from '../../kv/replicated/records.js';
-import { hasFormat } from '../records/format.js';
 import type { RecorderLink } from './recorder-link.js';
 import {
   RECLAIMABLE_BYTES,
@@ -254,8 +252,7 @@ export class ArchiveRunner {
     if (run.tickingSinceMs !== undefined) return;
     run.tickingSinceMs = context.env.clock.monotonicMs();
     try {
-      const hidesNames = hasFormat(context, HIDDEN_NAMES_VERSION) === true;
-      const { warnings, ...status } = await this.call('tick', { ...this.otherNodes(), hidesNames });
+      const { warnings, ...status } = await this.call('tick', this.otherNodes());
       for (const [fields, message] of warnings) context.env.log.warn(fields, message);
       if (run !== this.run) return;
       run.tickingSinceMs = this.failure = undefined;

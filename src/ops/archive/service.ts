@@ -1,11 +1,11 @@
 /** The answers of one node about its archive. */
 import { z } from 'zod';
-import type { ArchivedMessage, FolderStatus, Gap, Selection } from '../../archive/archive.js';
+import type { FolderStatus, Gap, Selection } from '../../archive/archive.js';
 import { gapsOf, type NodeGaps } from '../../archive/gaps.js';
 import type { CountPart, SeriesPart } from '../../archive/io/search.js';
 import type { CountQuery, Found } from '../../archive/io/tasks.js';
 import type { SeriesQuery } from '../../archive/series.js';
-import { entriesOf, messagesIn, type PageQuery, type Slice } from '../../archive/slices.js';
+import type { PageQuery, Slice } from '../../archive/slices.js';
 import { bufferOf } from '../../base/bytes.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
 import { loadCollector } from '../../base/io/collector.js';
@@ -45,27 +45,23 @@ export interface Known {
 /** Asks for the files up to a serial. */
 export type PartRequest<Query> = Query & Known & { readonly serialMax: number };
 
-/** A node that does not know `takesEntries` sends and expects `messages`. Only a request between nodes has `host`. */
+/** A node of the previous release sends entries only if `takesEntries` is set. Only a request between nodes has `host`. */
 type PageRequest = PageQuery & Known & { readonly takesEntries?: true; readonly host?: number };
 
 interface SentSlice extends Omit<Slice, 'entries'> {
   /** Only the answer to this node itself has them as bytes. */
   readonly entries?: Buffer;
   readonly entriesBase64?: string;
-  readonly messages?: readonly ArchivedMessage[];
 }
 
-function sentSliceOf({ entries, reached }: Slice, { takesEntries, host }: PageRequest): SentSlice {
+function sentSliceOf({ entries, reached }: Slice, { host }: PageRequest): SentSlice {
   // A buffer from another thread arrives as a Uint8Array.
   const bytes = bufferOf(entries);
   if (host === undefined) return { entries: bytes, reached };
-  return takesEntries
-    ? { entriesBase64: bytes.toString('base64'), reached }
-    : { messages: messagesIn(bytes), reached };
+  return { entriesBase64: bytes.toString('base64'), reached };
 }
 
-export function receivedSliceOf({ entries, entriesBase64, messages, reached }: SentSlice): Slice {
-  if (messages !== undefined) return { entries: entriesOf(messages), reached };
+export function receivedSliceOf({ entries, entriesBase64, reached }: SentSlice): Slice {
   return { entries: entries ?? Buffer.from(entriesBase64!, 'base64'), reached };
 }
 

@@ -15,7 +15,7 @@ export interface ClientIdOptions {
   readonly random: Pick<Random, 'u32'>;
   /** The name of the cluster, or of a standalone node. */
   readonly origin: string;
-  /** Returns false if a random id could be forgotten or ignored, and undefined if that is not known yet. */
+  /** Returns false if a random id could be forgotten, and undefined while the stored data is not served. */
   keepsRandomId(): boolean | undefined;
   /** @throws ClientsError. */
   hasSession(name: string, tenant: string): Promise<boolean>;

@@ -20,11 +20,10 @@ import {
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
 import { NOTHING, nodeRequest, objectOf } from '../../control/nodes.js';
-import { BRIDGE_RECORDS_VERSION } from '../../kv/replicated/records.js';
+import { RANGE_VERSION_MIN } from '../../kv/replicated/records.js';
 import { BRIDGE, type BridgeRecord, RESTORE_PAUSE, RESTORE_PAUSE_ID } from '../../records/definitions.js';
 import { prefixOf } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
-import { accessFeature } from '../access/feature.js';
 import { clientsFeature } from '../clients/feature.js';
 import { checkBridge } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
@@ -63,16 +62,12 @@ export const bridgesFeature = feature({
   metrics: async bridges => (await import('./metrics.js')).bridgeMetrics(bridges),
   async findings(bridges, { env, nodes, use }, isThorough) {
     const { items, leftovers, missing } = await bridges.report(undefined, isThorough);
-    // A member that does not answer, such as one of an older release, may well run the bridge.
+    // A member that does not answer may well run the bridge.
     const isComplete = missing.length === nodes.lost().length;
     const known = items
       .filter(({ state }) => isComplete || state !== 'unassigned')
       .filter(({ tenant }) => use(recordsFeature).records.get(TENANT, tenant)?.state !== 'suspended');
-    const common = Object.keys(bridges.all).filter(name => bridges.all[name]!.allTenants);
-    return [
-      ...bridgeFindings({ items: known, leftovers, missing }, env.clock.wallMs()),
-      ...(common.length > 0 ? await use(accessFeature).allTenants.findings('the sinks for all tenants') : []),
-    ];
+    return bridgeFindings({ items: known, leftovers, missing }, env.clock.wallMs());
   },
 });
 
@@ -132,7 +127,8 @@ export class BridgeControl implements Hooks {
       records: context.use(recordsFeature).records,
       random: context.env.random,
       origin: originOf(config),
-      keepsRandomId: () => config.storage.kind === 'disk' && hasFormat(context, BRIDGE_RECORDS_VERSION),
+      keepsRandomId: () =>
+        config.storage.kind === 'disk' && (hasFormat(context, RANGE_VERSION_MIN) || undefined),
       async hasSession(name, tenant) {
         const query = { tenant, clientIds: [BRIDGE_ID_PREFIX + name], limit: 1, mustBeComplete: true };
         return (await context.use(clientsFeature).clients.list(query)).items.length > 0;

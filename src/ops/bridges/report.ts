@@ -14,7 +14,6 @@ import {
   type BridgeStatus,
   type BridgesReport,
   type Leftover,
-  shownUrl,
 } from '../../contract/bridges.js';
 import { clean, type Finding, note, since, wrong } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
@@ -107,8 +106,6 @@ export async function reportBridges(
   );
   const items = (await withBacklogs(clients, rows, tenant)).map(({ losses, ...row }) => ({
     ...row,
-    // A node of the previous release reports the path too.
-    url: shownUrl(row.url),
     lastLossMs: withLosses(losses, row, nowMs)?.atMs,
   }));
   return { items, missing };

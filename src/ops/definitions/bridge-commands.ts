@@ -19,7 +19,6 @@ import { BRIDGE, type Settings, SINK_PERIODS } from '../../records/definitions.j
 import { prefixOf, RecordsError, readRecord } from '../../records/records.js';
 import { nextChangeMs, requireVersion } from '../../records/versions.js';
 import { covers } from '../../topic/topic.js';
-import { accessFeature } from '../access/feature.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { allBridgeSessions, endBridgeSessions } from '../bridges/sessions.js';
 import { clientsFeature } from '../clients/feature.js';
@@ -77,7 +76,6 @@ async function requirePossible(
   stored: Settings | undefined,
   settings: BridgeSettings,
 ): Promise<void> {
-  if (settings.allTenants) await definitions.context.use(accessFeature).allTenants.require();
   const before = checkBridge(name, stored);
   if (typeof before !== 'string') await requireKeptBacklog(definitions, name, before, settings);
 }
@@ -146,7 +144,7 @@ export async function pauseBridge(definitions: Definitions, name: string, isPaus
   if (!isPaused) {
     const before = await requests.state.requestAll({});
     const { source, isStored, isPausedByRestore } = describeBridge(records, before, name);
-    const isPausedInFile = nodesWith(before, ({ pausedBridges = [] }) => pausedBridges.includes(name)) !== '';
+    const isPausedInFile = nodesWith(before, ({ pausedBridges }) => pausedBridges.includes(name)) !== '';
     if (isPausedByRestore && (source === 'file' || isStored)) await exceptFromRestorePause(records, name);
     if (isPausedByRestore && source === 'file' && !isPausedInFile) {
       const { states, warnings } = await settle(definitions);

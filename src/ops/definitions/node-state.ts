@@ -25,8 +25,8 @@ export interface NodeState extends ChainStatus {
   /** The digest of the definitions that the node has saved and applied. */
   readonly digest: string;
   readonly configuredBridges: readonly string[];
-  /** The configured bridges that have `paused: true`. Nodes of the previous release leave this out. */
-  readonly pausedBridges?: readonly string[];
+  /** The configured bridges that have `paused: true`. */
+  readonly pausedBridges: readonly string[];
   /** The bridges that the node runs, and whether each collects its messages already. */
   readonly running: Readonly<Record<string, boolean>>;
   /** The listeners that have sources of their own. */

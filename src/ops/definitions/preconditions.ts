@@ -18,25 +18,12 @@ export function nodesWith({ responses }: States, holds: (state: NodeState) => bo
   return list(responses.filter(({ value }) => holds(value)).map(({ name }) => clean(name)));
 }
 
-/** Names the members that do not offer this feature's service. A node without a store shows its age in no other way. */
-export function earlierNodes({ silent }: States): string {
-  return list(
-    silent.filter(({ failure }) => failure.kind === 'server-not-found').map(({ name }) => clean(name)),
-  );
-}
-
-/** Requires that no node could ignore the records with these keys. */
+/** Requires that no node could miss the records with these keys. */
 export async function requireSupport(
   { context, records, requests }: Definitions,
   keys: readonly string[],
 ): Promise<States> {
   const states = await requests.state.requestAll({});
-  const earlier = earlierNodes(states);
-  if (earlier !== '')
-    throw new RecordsError(
-      'conflict',
-      `a node of an earlier release would ignore stored definitions; upgrade ${earlier}, or wait until it has started`,
-    );
   const isFirstChain = keys.some(key => key.startsWith(prefixOf(CHAIN)) && !records.stored.has(key));
   const view = context.cluster && context.groups.all[0]!.statuses.view();
   // A node that was stopped in order is not lost, but its store is still known.

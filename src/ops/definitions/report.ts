@@ -16,7 +16,7 @@ import { versionOf } from '../../records/versions.js';
 import type { SourceFailure } from '../servers/words.js';
 import type { Definitions } from './feature.js';
 import type { NodeState } from './node-state.js';
-import { earlierNodes, nodesWith, type States } from './preconditions.js';
+import { nodesWith, type States } from './preconditions.js';
 import { withoutSecrets } from './secrets.js';
 import { checkBridge, checkChain, storedBridgeNames, storedChainNames } from './stored.js';
 
@@ -181,15 +181,11 @@ function notesOn(name: ChainName, nodes: readonly NodeState[], isStored: boolean
 
 export async function definitionFindings({ records, requests }: Definitions): Promise<Finding[]> {
   const states = await requests.state.requestAll({});
-  const findings = states.responses.flatMap(({ name, value }) =>
+  return states.responses.flatMap(({ name, value }) =>
     value.servesClients
       ? findingsOf(records, clean(name), value).map(finding => ({ ...finding, node: name }))
       : [],
   );
-  const earlier = earlierNodes(states);
-  if (earlier === '') return findings;
-  const what = `The stored bridges, logins and rights are not in force on ${earlier}, which is starting or runs an earlier release.`;
-  return [wrong(what, 'Upgrade or stop a node of an earlier release.'), ...findings];
 }
 
 function findingsOf(records: Records, node: string, state: NodeState): Finding[] {

@@ -183,7 +183,7 @@ function checkRoutes(definitions: Definitions) {
 }
 
 function restorePauseRoutes(definitions: Definitions) {
-  const { context, records } = definitions;
+  const { records } = definitions;
   const common = {
     ...ACCESS,
     path: '/api/v1/definitions/restore-pause',
@@ -201,7 +201,7 @@ function restorePauseRoutes(definitions: Definitions) {
           .max(EXCEPTIONS_MAX)
           .default([]),
       }),
-      handle: ({ body }) => beginRestorePause(context, records, body.except).then(settled),
+      handle: ({ body }) => beginRestorePause(records, body.except).then(settled),
     }),
     route({
       ...common,

@@ -23,8 +23,6 @@ export interface RowScan {
 export interface RowSlice {
   /** The rows in the order of their keys, as Base64. */
   readonly rows: string;
-  /** Always true. A node of the previous release would otherwise expect rows without their newest connections. */
-  readonly withConnections?: boolean | undefined;
   /** The key of the next row, if there is one. */
   readonly next?: string | undefined;
 }
@@ -47,10 +45,10 @@ export function sliceOfRows<Item>(
     const key = keyOfItem(item);
     if (!key.startsWith(prefix)) break;
     if (count++ === SLICE_ROWS_MAX || writer.length >= SLICE_BYTES)
-      return { rows: writer.view().toString('base64'), withConnections: true, next: key };
+      return { rows: writer.view().toString('base64'), next: key };
     write(writer, key, item);
   }
-  return { rows: writer.view().toString('base64'), withConnections: true };
+  return { rows: writer.view().toString('base64') };
 }
 
 /** A position in the rows of one source. It asks for the next slice while the current one is read. */

@@ -32,9 +32,6 @@ const nodeState = z.object({
   outages: z.array(outage).readonly().optional(),
 });
 
-/** A node of the previous release sends and reads whole rows only with this flag. */
-const withConnections = z.boolean().optional();
-
 export type NodeState = Data<typeof nodeState>;
 export type DeviceService = ReturnType<typeof serveDevices>;
 
@@ -62,9 +59,8 @@ export function serveDevices(nodes: Nodes, threads: Threads, records: NodeRecord
         thread: z.int().optional(),
         prefix: z.string(),
         from: z.string(),
-        withConnections,
       }),
-      response: z.object({ rows: z.string(), withConnections, next: z.string().optional() }),
+      response: z.object({ rows: z.string(), next: z.string().optional() }),
       handle: ({ thread, ...scan }) =>
         thread === undefined
           ? records.scan(scan)

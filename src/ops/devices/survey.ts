@@ -200,9 +200,7 @@ export class Survey {
     return this.states.flatMap(node =>
       [undefined, ...Array(node.value.mqttThreads).keys()].map(
         thread => (from: string) =>
-          this.ask(node, () =>
-            this.service.scan.request(node.id, { thread, prefix, from, withConnections: true }),
-          ),
+          this.ask(node, () => this.service.scan.request(node.id, { thread, prefix, from })),
       ),
     );
   }

@@ -4,7 +4,6 @@ import { type Client, InboxKeys, nameOf } from '../../inbox/format/keys.js';
 import { expireMessagesCommand } from '../../inbox/format/queue-commands.js';
 import type { InboxService } from '../../inbox/service/service.js';
 import type { KvReader } from '../../kv/engine/engine.js';
-import { DELIVERIES_VERSION } from '../../kv/replicated/records.js';
 
 /** A tick reads about this many entries. A session counts like several. */
 const TICK_ENTRIES = 4096;
@@ -110,7 +109,7 @@ export class Expiries {
     });
     // The next round sees whether the command has had its effect, or whether a connected client has left.
     this.visitAt(client, Math.max(dueMs, nowMs + ROUND_MS));
-    if (expired.length > 0 && !session.isAttached && replica!.descriptor!.version >= DELIVERIES_VERSION)
+    if (expired.length > 0 && !session.isAttached)
       proposer.submitTo(this.keys.client(tenant, clientId), expireMessagesCommand(client, nowMs, expired));
     return entries;
   }

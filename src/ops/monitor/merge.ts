@@ -83,28 +83,29 @@ export function fullDiskFindings({ responses }: Reports<NodeState>): Finding[] {
   });
 }
 
-/** The mild alarms, by the field of `NodeState` that carries them. */
-const MILD = {
-  alarms: ['full-queues', 'backlogs', 'connections'],
-  newerAlarms: ['limits', 'limit-drops', 'files'],
-  mildAlarms: [
-    'drops',
-    'auth-warnings',
-    'webhook',
-    'fleet',
-    'disk-load',
-    'client-ids',
-    'log',
-    'offline-sessions',
-  ],
-};
+const MILD = [
+  'full-queues',
+  'backlogs',
+  'connections',
+  'limits',
+  'limit-drops',
+  'files',
+  'drops',
+  'auth-warnings',
+  'webhook',
+  'fleet',
+  'disk-load',
+  'client-ids',
+  'log',
+  'offline-sessions',
+];
 
 /** Divides a node's alarms among the fields of its state. */
-export function alarmFields(all: readonly Alarm[]): Pick<NodeState, keyof typeof MILD> {
-  const among = (names: readonly string[]) => all.filter(({ name }) => names.includes(name));
-  const [newerAlarms, mildAlarms] = [among(MILD.newerAlarms), among(MILD.mildAlarms)];
-  const alarms = all.filter(alarm => !newerAlarms.includes(alarm) && !mildAlarms.includes(alarm));
-  return { alarms, newerAlarms, mildAlarms };
+export function alarmFields(all: readonly Alarm[]): Required<Pick<NodeState, 'alarms' | 'mildAlarms'>> {
+  return {
+    alarms: all.filter(({ name }) => !isMildAlarm(name)),
+    mildAlarms: all.filter(({ name }) => isMildAlarm(name)),
+  };
 }
 
 /**
@@ -112,7 +113,7 @@ export function alarmFields(all: readonly Alarm[]): Pick<NodeState, keyof typeof
  * clients, and a node with an unusable file serves as before.
  */
 export function isMildAlarm(name: string): boolean {
-  return Object.values(MILD).some(names => names.includes(name));
+  return MILD.includes(name);
 }
 
 /** Returns the alarms of all nodes. */

@@ -33,7 +33,7 @@ export interface NodeState {
   /** Says why a full disk would kill the node, if it would. */
   readonly fullDiskHazard?: Pick<Alarm, 'what' | 'remedy'> | undefined;
   readonly alarms: readonly Alarm[];
-  /** The previous release expects the alarms in three lists, and takes an unknown one in the first two for a failure. */
+  /** Only a node of the previous release has this second list of mild alarms. */
   readonly newerAlarms?: readonly Alarm[];
   /** These alarms are no failure, whatever their names. */
   readonly mildAlarms?: readonly Alarm[];

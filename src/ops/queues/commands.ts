@@ -9,7 +9,7 @@ import { ok, type Refusal, type Response, refusal } from '../../control/response
 import type { Records } from '../../records/records.js';
 import type { Timers } from '../storage/ranges-commands.js';
 import { QUEUE, QUEUES_MAX, queueOf, TENANT_QUEUES_MAX } from './record.js';
-import { type NodeQueue, type QueueRow, queueIn, type ReportSources, reportQueues } from './report.js';
+import { type NodeQueue, type QueueRow, type ReportSources, reportQueues } from './report.js';
 import { declarationOf } from './settings.js';
 
 export interface QueueSources extends ReportSources {
@@ -55,7 +55,7 @@ export async function declareQueue(
   if ('status' in result) return result;
   const declared = declarationOf(result);
   const isCurrent = (copies: readonly NodeQueue[]) =>
-    copies.some(copy => isDeepStrictEqual(declarationOf(queueIn(copy)), declared));
+    copies.some(copy => isDeepStrictEqual(declarationOf(copy.queue), declared));
   const isRunning = ({ status }: NodeQueue) => status?.state === 'running';
   await settle(sources, name, nodes => nodes.every(isCurrent) && nodes.flat().some(isRunning));
   return getQueue(sources, name);

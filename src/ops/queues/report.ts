@@ -19,8 +19,6 @@ import { matches } from '../../topic/topic.js';
 /** A queue as one node knows it. Only the node that runs it has its status. */
 export interface NodeQueue {
   readonly queue: Queue;
-  /** A node of the previous release sets it for a queue without limits, and reports numbers for them nevertheless. */
-  readonly mayGrow?: boolean;
   readonly source: 'file' | 'api';
   readonly status?: QueueStatus | undefined;
 }
@@ -64,13 +62,9 @@ export async function reportQueues(
   return { items, leftovers, missing };
 }
 
-export function queueIn({ queue, mayGrow }: NodeQueue): Queue {
-  return mayGrow ? { ...queue, messagesMax: undefined, bytesMax: undefined } : queue;
-}
-
 export function rowOf(copy: NodeQueue, node: string): QueueRow {
   const { source, status } = copy;
-  const settings = { ...queueIn(copy), source };
+  const settings = { ...copy.queue, source };
   if (status !== undefined) return { ...settings, ...status, node };
   return { ...settings, state: 'unassigned', members: 0, inflight: 0, counts: noQueueCounts() };
 }

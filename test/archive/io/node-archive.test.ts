@@ -436,15 +436,11 @@ describe('the directory', () => {
     expect([await node.check(), node.warnings]).toEqual([COMPLETE, [expect.stringContaining('cannot lock')]]);
   });
 
-  it('keeps the names that the previous release reads until the format upgrade', async () => {
-    const node = new TestNode(undefined, { mayRollBack: true });
+  it('hides the names of all files but the Parquet files', async () => {
+    const node = new TestNode();
     const others = () => readdirSync(node.folderOf()).filter(name => !name.endsWith('.parquet'));
     const texts = [await node.addFile()];
     await node.restart();
-    texts.push(node.publish());
-    await node.pass();
-    expect(others().sort()).toEqual([expect.stringMatching(/^\d.*log$/), 'state.json']);
-    node.archive.hideNames();
     texts.push(node.publish());
     await node.pass();
     expect(others().sort()).toEqual([expect.stringMatching(/^_\d.*log$/), '_state.json']);
@@ -454,9 +450,12 @@ describe('the directory', () => {
 
   it('records on if a folder cannot be renamed', async () => {
     const plans = [TENANT, 'other'].map(tenant => ({ tenant, settings: SETTINGS }));
-    const node = new TestNode(plans, { mayRollBack: true });
-    mkdirSync(join(node.folderOf(), '_state.json'));
-    node.archive.hideNames();
+    const node = new TestNode(plans);
+    await node.stop();
+    for (const folder of [node.folderOf(), join(node.dir, 'other')])
+      renameSync(join(folder, '_state.json'), join(folder, 'state.json'));
+    mkdirSync(join(node.folderOf(), 'state.json.new'));
+    node.start();
     const text = node.publish();
     await node.pass();
     expect([await textsOf(node), node.warnings]).toEqual([

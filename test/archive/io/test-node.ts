@@ -114,8 +114,6 @@ export interface TestNodeOptions {
   readonly dir?: string;
   /** True if the stores use the same disk. */
   readonly isShared?: boolean;
-  /** True while the cluster has not upgraded its format. */
-  readonly mayRollBack?: boolean;
   readonly threads?: number;
   readonly guard?: GuardState;
   readonly unconfirmedBytesMax?: number;
@@ -169,7 +167,6 @@ export class TestNode {
       dateMs: () => this.dateMs,
       warn: (_, message) => this.warnings.push(message),
     });
-    if (!this.options.mayRollBack) this.archive.hideNames();
     this.isRunning = true;
     this.threads = Array.from(
       { length: threads },

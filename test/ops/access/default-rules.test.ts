@@ -8,7 +8,7 @@ import { accessFindings } from '../../../src/ops/access/doctor.js';
 import { type RuleSources, ruleRoutes } from '../../../src/ops/access/routes.js';
 import { type Identity, permitAll } from '../../../src/plugin/plugin.js';
 import { applyAccess } from '../../../src/records/access.js';
-import { Records, RecordsError } from '../../../src/records/records.js';
+import { Records } from '../../../src/records/records.js';
 import { call, SILENT } from '../../api/calls.js';
 import { fileWith } from '../../auth/chain/rig.js';
 import { ruleSources } from './sources.js';
@@ -110,13 +110,6 @@ describe('without a source of rights', () => {
     await node.set(['allow all public'], true);
     expect((await node.set(['allow all other'])).status).toBe(200);
   });
-
-  it('a cluster with earlier nodes says that they ignore the rules', async () => {
-    const node = await start({}, { isUpgraded: () => false });
-    expect((await node.set(['deny all private'])).body).toMatchObject({
-      warnings: [expect.stringContaining('0.12.0')],
-    });
-  });
 });
 
 it('beside an ACL file, the stored rules deny but do not allow', async () => {
@@ -186,15 +179,10 @@ describe('rules for all tenants', () => {
     });
   });
 
-  it('are not stored if the request names a tenant, or if a node would ignore them', async () => {
+  it('are not stored if the request names a tenant', async () => {
     const node = await start();
     expect((await node.setFor(ALL, ['deny all #'], { query: ACME })).status).toBe(400);
     expect((await node.setFor('all', ['deny all #'], { query: { tenant: '*' } })).status).toBe(400);
-    const mixed = await start(
-      {},
-      { requireAllTenantsSupport: () => Promise.reject(new RecordsError('conflict', 'old')) },
-    );
-    expect((await mixed.setFor(ALL, ['deny all #'])).status).toBe(409);
-    expect([await node.allowed(), await mixed.allowed()]).toEqual([TOPICS, TOPICS]);
+    expect(await node.allowed()).toEqual(TOPICS);
   });
 });

@@ -9,8 +9,6 @@ export function ruleSources(records: Records, changes: Partial<RuleSources> = {}
     unusedSource: () => undefined,
     forecastLockOuts: async () => ({ isAffected: false }),
     usesRulesByDefault: () => false,
-    isUpgraded: () => true,
-    requireAllTenantsSupport: async () => {},
     ...changes,
   };
 }

@@ -48,7 +48,7 @@ describe('the client id of a bridge', () => {
 
   it.each([
     ['has a session of an earlier release', { hasSession: async () => true }],
-    ['may move to a node of an earlier release', { keepsRandomId: () => false }],
+    ['runs on a node that could forget a random one', { keepsRandomId: () => false }],
   ])('is stored without a random part if the bridge %s', async (_, changed) => {
     const records = new Records(undefined, LOG);
     expect(await idOf(idsOf(records, changed))).toBe('default.cloud');

@@ -191,7 +191,6 @@ it('the alarm for drops is hidden from older nodes, which would take it for a fa
   alarms.update({ ...WELL, drops: { slow_consumer: 1 } });
   expect(alarmFields(alarms.list)).toMatchObject({
     alarms: [],
-    newerAlarms: [],
     mildAlarms: [{ name: 'drops' }],
   });
 });
@@ -243,7 +242,7 @@ it('the alarm for a fleet is a note, and is hidden from older nodes', () => {
   const { alarms, at } = fleetNode();
   at(1, 80_000, 4_000);
   const value = alarmFields(alarms.list);
-  expect(value).toMatchObject({ alarms: [], newerAlarms: [] });
+  expect(value).toMatchObject({ alarms: [] });
   expect(alarmFindings({ responses: [{ value }], missing: [] } as never)).toMatchObject([
     { name: 'fleet', severity: 'note' },
   ]);

@@ -33,9 +33,3 @@ it('the reported settings of a queue declare the same queue', () => {
   expect(QUEUE.read(row)).toEqual(queue);
   expect(hasOtherDeadLetterTopic(declarationOf(row))).toBe(true);
 });
-
-it('a queue that a node of release 0.11.0 reports gains no limits', () => {
-  const queue = QUEUE.read(CREW)!;
-  const reported = { ...queue, messagesMax: 1_000_000, bytesMax: 2 ** 30 };
-  expect(QUEUE.read(rowOf({ queue: reported, source: 'api', mayGrow: true }, 'a'))).toEqual(queue);
-});

@@ -409,7 +409,13 @@ const INGEST_ROWS: readonly Row[] = [
   toBackend('gateways', '50 gateways with 20,000 topics → 1 clean session', `fan-in ${GATEWAYS}`, 1.25),
   toBackend('properties', '50 publishers with properties → 1 clean session', `fan-in ${PROPERTIES}`, 1.25),
   toBackend('group', '50 publishers → a shared group of eight', 'shared -S 8', 1.25),
-  toBackend('stored', '50 gateways → 1 persistent session', `persistent ${GATEWAYS}`, 0.9),
+  toBackend('stored', '50 gateways → 1 persistent session', `persistent ${GATEWAYS}`, 1.1),
+  toBackend(
+    'stored-persistent',
+    '50 persistent gateways → 1 persistent session',
+    `persistent ${GATEWAYS} --persistent-publishers`,
+    1.1,
+  ),
   toBackend(
     'stored-group',
     '50 gateways, 300 bytes and properties → eight persistent members',
@@ -460,6 +466,48 @@ const INGEST_ROWS: readonly Row[] = [
   })),
 ];
 
+const DEVICES = `shared -S 4 --persistent-subscribers -P 5000 ${PROPERTIES} --payload 300`;
+
+/** Returns a row on one node, over TLS and on three nodes, each with clean and with persistent publishers. */
+function variantsOfDevices(row: Row): Row[] {
+  const persistent = {
+    ...row,
+    name: `${row.name}-persistent`,
+    title: `${row.title}, persistent devices`,
+    load: [...row.load, '--persistent-publishers'],
+  };
+  return [row, persistent].flatMap(({ name, title, ...rest }): Row[] => [
+    { ...rest, name: `${name}-tcp`, title },
+    { ...rest, name: `${name}-tls`, title: `${title}, TLS`, transport: 'tls' },
+    {
+      ...rest,
+      ...THREE_NODES,
+      name: `${name}-nodes`,
+      title: `${title}, three nodes`,
+      goals: [cpuOfRow(`${name}-tcp`, 4)],
+      figures: [{ ...DELIVERIES, bound: 'at-least' }],
+    },
+  ]);
+}
+
+const DEVICE_ROWS: readonly Row[] = [
+  ...variantsOfDevices({
+    ...toBackend('', '5,000 devices with one in flight → four persistent members', `${DEVICES} --window 1`, 0.8),
+    name: 'devices-single',
+    warmupMin: 6,
+  }),
+  ...variantsOfDevices({
+    name: 'devices-rate',
+    title: '5,000 devices, 10,000 messages/s in all → four persistent members',
+    load: `${DEVICES} --qos 1 --rate 2`.split(' '),
+    warmupMin: 8,
+    transport: 'tcp',
+    targets: BROKERS,
+    goals: [cpuOfTarget('flashmq', 1.2)],
+    figures: [{ metric: 'latencyUs.p50', label: 'median µs', bound: 'at-most' }],
+  }),
+];
+
 const FAN_OUT_LOAD = ['fan-out', '-S', '1000', '--window', '64'];
 
 function fanOutOverTls(subscribers: number): Row {
@@ -502,6 +550,7 @@ export const ROWS: readonly Row[] = [
   fanIn(100),
   fanIn(200),
   ...INGEST_ROWS,
+  ...DEVICE_ROWS,
   ...TOPIC_ROWS,
   ...PAYLOAD_ROWS,
   ...BROADCAST_ROWS,

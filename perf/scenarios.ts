@@ -492,7 +492,12 @@ function variantsOfDevices(row: Row): Row[] {
 
 const DEVICE_ROWS: readonly Row[] = [
   ...variantsOfDevices({
-    ...toBackend('', '5,000 devices with one in flight → four persistent members', `${DEVICES} --window 1`, 0.8),
+    ...toBackend(
+      '',
+      '5,000 devices with one in flight → four persistent members',
+      `${DEVICES} --window 1`,
+      0.8,
+    ),
     name: 'devices-single',
     warmupMin: 6,
   }),

@@ -25,7 +25,7 @@ import { PublishView } from './publish-view.js';
  * - PUBLISH, the acknowledgements and PINGREQ are read in place, without an object, closure or copy per packet. The
  *   other packets are rare and become typed data (control.ts).
  * - Bytes given to `receive` lie in memory that is reused unless it is kept (transport/receive-memory.ts). The sink
- *   must keep it for the bytes that it holds on to, and also while the decoder's `holds` is true.
+ *   must keep it for the bytes that it holds on to, and also while the decoder's `holdsIn` is true.
  * - Only a packet that does not end in its chunk is copied. Its buffer grows with the bytes that have arrived, not with
  *   the length that the header claims, and each byte is copied a bounded number of times. The sink never sees a buffer
  *   that the decoder reuses: the whole packet is put into the sink's memory or, if it is very large, keeps its buffer.
@@ -126,12 +126,17 @@ export class Decoder {
     return this.partial === null ? 0 : Math.max(0, this.partialTotal - this.partialBytes);
   }
 
-  /** True if some input waits for `resume` in the memory in which it arrived. */
+  /** True if some input waits for `resume`. */
   get holds(): boolean {
     return this.held !== null;
   }
 
-  /** Decodes what arrived in [start, end). While `holds`, those bytes must stay as they are. */
+  /** Returns true if waiting input lies in the memory of `chunk`. Input that is a small part of that has been copied. */
+  holdsIn({ buffer }: Buffer): boolean {
+    return this.held?.some(one => one.buffer === buffer) === true;
+  }
+
+  /** Decodes what arrived in [start, end). While `holdsIn(chunk)`, those bytes must stay as they are. */
   receive(chunk: Buffer, sink: PacketSink, start = 0, end = chunk.length): void {
     if (this.ended || start === end) return;
     if (this.running || this.held !== null || sink.stopped) {

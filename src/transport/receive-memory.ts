@@ -89,11 +89,11 @@ export class ReceiveMemory {
   }
 
   /**
-   * Protects this turn's input until the borrower decrements `open`. If this returns null, the input is kept for good.
+   * Protects this turn's input until the borrower decrements `open`. If this returns null, `slab` is never overwritten.
    */
   lend(slab: Buffer): Loans | null {
     if (slab !== this.bytes) {
-      this.keep();
+      if (this.contains(slab)) this.keep();
       return null;
     }
     this.isLent = true;

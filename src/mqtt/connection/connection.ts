@@ -221,7 +221,7 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
         end - start,
         counters.values[BYTES_RECEIVED + PUBLISH]! - publishedBefore,
       );
-      if (this.decoder.holds) this.memory.keep();
+      if (this.decoder.holds && this.decoder.holdsIn(bytes)) this.memory.keep();
     } else this.readAhead.receive(bytes, start, end);
     this.afterInput();
   }

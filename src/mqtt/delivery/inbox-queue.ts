@@ -4,7 +4,7 @@ import { PUBREL } from '../../codec/codec.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { type AttachReply, writeDetach } from '../../contract/inbox.js';
 import { writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
-import { CREDIT_BYTES, recipientOf, writePull } from '../../contract/inbox-push.js';
+import { creditFor, recipientOf, writePull } from '../../contract/inbox-push.js';
 import { MessageHead } from '../../contract/message.js';
 import { QOS0_MODE } from '../../contract/qos0.js';
 import { EntryHead, isReferenceAt } from '../../contract/queue-entry.js';
@@ -273,9 +273,9 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     if (this.isEmpty) {
       if (!this.sendPushed(seq, reader)) return false;
     } else {
-      if (this.extraCredit === 0 || reader.remaining > CREDIT_BYTES || isReferenceAt(reader)) return false;
+      if (this.extraCredit === 0 || isReferenceAt(reader)) return false;
       if (!(this.prefetched ??= new Prefetched(this.all)).push(seq, reader)) return false;
-      this.waitingCredit++;
+      this.waitingCredit += creditFor(reader.remaining);
     }
     this.onArrived(seq);
     return true;
@@ -303,7 +303,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private sendPrefetched(): boolean {
     const { prefetched } = this;
     if (prefetched === null) return false;
-    for (; !prefetched.isEmpty; prefetched.shift(), this.waitingCredit--)
+    for (; !prefetched.isEmpty; this.waitingCredit -= prefetched.shift())
       if (!this.sendPushed(prefetched.seq, prefetched.entry)) return this.unpackOne(prefetched);
     this.prefetched = null;
     return false;
@@ -313,8 +313,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     const entry = this.all.readEntry(prefetched.entry);
     this.addWaiting(prefetched.seq, entry);
     this.all.cache.settle(entry.message);
-    prefetched.shift();
-    this.waitingCredit--;
+    this.waitingCredit -= prefetched.shift();
     return true;
   }
 

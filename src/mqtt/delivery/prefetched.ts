@@ -2,7 +2,7 @@ import { BUFFERS } from '../../base/buffer-pool.js';
 import { ByteReader } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
 import { viewOf, WordCopy } from '../../base/word-copy.js';
-import { CREDIT_BYTES } from '../../contract/inbox-push.js';
+import { CREDIT_BYTES, creditFor } from '../../contract/inbox-push.js';
 
 const PAGE_BYTES = 16 * CREDIT_BYTES;
 /** The pages of all clients of a thread take at most this much. Further entries go to the `MessageCache`, which can evict them. */
@@ -20,8 +20,7 @@ interface Page {
 }
 
 /**
- * Keeps the entries that the inbox has pushed ahead for a fast client, in their stored form and in buffers of the pool. Each
- * takes one unit of credit.
+ * Keeps the entries that the inbox has pushed ahead for a fast client, in their stored form and in buffers of the pool.
  */
 export class Prefetched {
   private readonly pages = new Fifo<Page>();
@@ -38,9 +37,10 @@ export class Prefetched {
     return this.last === undefined;
   }
 
-  /** Copies the entry that `reader` spans, which has at most `CREDIT_BYTES`. Returns false if the thread has no room. */
+  /** Copies the entry that `reader` spans. Returns false if it is larger than a page, or if the thread has no room. */
   push(seq: number, { bytes, position, end }: ByteReader): boolean {
     const length = end - position;
+    if (HEAD_BYTES + length > PAGE_BYTES) return false;
     let page = this.last;
     if (page === undefined || page.end + HEAD_BYTES + length > PAGE_BYTES) {
       if (this.thread.prefetchedBytes + PAGE_BYTES > THREAD_BYTES_MAX) return false;
@@ -66,14 +66,17 @@ export class Prefetched {
     return READER.over(page.bytes, this.start + HEAD_BYTES, this.endIn(page));
   }
 
-  shift(): void {
+  /** Removes the oldest entry, and returns its credit. */
+  shift(): number {
     const page = this.pages.at(0)!;
+    const credit = creditFor(this.endIn(page) - this.start - HEAD_BYTES);
     this.start = this.endIn(page);
-    if (this.start < page.end) return;
+    if (this.start < page.end) return credit;
     BUFFERS.give(this.pages.shift()!.bytes);
     this.thread.prefetchedBytes -= PAGE_BYTES;
     this.start = 0;
     if (page === this.last) this.last = undefined;
+    return credit;
   }
 
   /** Stops counting the pages. They are left to the garbage collector, because an entry may just be being sent. */

@@ -179,5 +179,6 @@ export class Inserts implements InsertSender {
 /** Sends a call for the first time, so that the message awaits its reply. */
 function begin(publication: Publication, call: DeferredInsert): void {
   publication.waits++;
+  publication.inserts++;
   call.send();
 }

@@ -72,6 +72,8 @@ export class Publication extends MessageContent {
   reply: RemoteReply | null = null;
   /** The number of replies that must arrive before the message is acknowledged. */
   waits = 0;
+  /** The number of inserts into stores that have been sent for the message. */
+  inserts = 0;
   withheld: Withheld | null = null;
   /** The insert that is sent once the message's other replies have arrived and no earlier insert is deferred. */
   deferredInsert: DeferredInsert | null = null;
@@ -129,10 +131,10 @@ export class Publication extends MessageContent {
 
   /**
    * Protects the message's bytes beyond this turn. A loan suffices for a dispatched batch, and for a message that no shared
-   * group can take later, because then nothing refers to the bytes after it is finished.
+   * group can take later, such as one that awaits only its inserts. Nothing then refers to the bytes after it is finished.
    */
   holdIn(memory: ReceiveMemory): void {
-    const hasReceivers = this.count > 1 || this.topic?.mayHaveGroups === false;
+    const hasReceivers = this.count > 1 || this.waits === this.inserts || this.topic?.mayHaveGroups === false;
     if (this.waits > 0 && hasReceivers) this.loan = memory.lend(this.buffer);
     else memory.keep();
   }
@@ -198,7 +200,7 @@ export class Publication extends MessageContent {
     this.group = this.origin = null;
     this.isRemote = false;
     this.markAttachment = 0;
-    this.waits = 0;
+    this.waits = this.inserts = 0;
     this.deferredInsert = null;
     this.receivers = 0;
     this.failure = this.partFailures = this.slices = this.withheld = null;

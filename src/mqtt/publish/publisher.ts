@@ -15,6 +15,9 @@ import { Step } from './step.js';
 /** Takes the place of a finished message in a queue, so that its bytes are freed before the queue is shifted. */
 const FINISHED = new Publication();
 
+/** A younger message is about to be finished, so a copy of it would free nothing. */
+const COMPACTED_AFTER_MS = 500;
+
 /** A step that only reports that its turn has come. */
 class Marker extends Step {
   readonly begin: () => void;
@@ -184,9 +187,11 @@ export abstract class Publisher extends Source {
     for (const entry of this.entries.slice(this.next)) if (entry instanceof Step) this.begin(entry);
   }
 
-  /** Makes the pending messages hold no more memory than `pendingBytes` counts. Call it about once a second. */
+  /** Makes messages that wait for long hold no more memory than `pendingBytes` counts. Call it about once a second. */
   compactPending(): void {
     if (this.heldCount === 0) return;
+    const ageMs = this.dispatcher.clusterMs() - (this.oldestPending?.publishedAtMs ?? 0);
+    if (ageMs >= 0 && ageMs < COMPACTED_AFTER_MS) return;
     for (let at = this.head; at < this.entries.length; at++) this.messageAt(at)?.leaveSharedBuffer();
   }
 

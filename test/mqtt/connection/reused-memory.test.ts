@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto';
 import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { permitAll } from '../../../src/plugin/plugin.js';
 import { cases } from '../../seed.js';
 import { Broker } from '../harness.js';
@@ -114,6 +114,45 @@ describe('messages that arrive in parts', () => {
     client.socket.drain();
     watcher.publish('t/0', 'next');
     expect(digests(watcher.payloads())).toEqual([digest(payload)]);
+    broker.close();
+  });
+});
+
+describe('the receive memory is used again', () => {
+  it('after messages for a persistent member, which stay intact while the store is slow', () => {
+    const broker = new Broker();
+    const member = subscriber(broker, '$share/g/t/+', { expiry: 60 });
+    const publisher = broker.connect();
+    publisher.publish('t/0', 'routed', { qos: 1 });
+    member.receive();
+    const keep = vi.spyOn(broker.shards[0]!.io.outbox.received, 'keep');
+    const payloads = Array.from({ length: 20 }, (_, number) => payloadOf(number, 30_000));
+    broker.hold(broker.storePeer);
+    for (const payload of payloads) {
+      publisher.sendPublish('t/0', payload, { qos: 1 });
+      broker.pump();
+    }
+    broker.release(broker.storePeer);
+    expect(receiveAll(member)).toEqual(digests(payloads));
+    expect(keep).not.toHaveBeenCalled();
+    broker.close();
+  });
+
+  it('after a pause in the middle of a read', () => {
+    const broker = new Broker({ limits: { pendingPublishMax: 2 } });
+    const backend = subscriber(broker, 't/+', { expiry: 60 });
+    const publisher = broker.connect();
+    publisher.publish('t/0', 'routed', { qos: 1 });
+    backend.receive();
+    const keep = vi.spyOn(broker.shards[0]!.io.outbox.received, 'keep');
+    const payloads = Array.from({ length: 20 }, (_, number) => payloadOf(number, 100));
+    const packets = payloads.map((payload, at) =>
+      generate({ cmd: 'publish', topic: 't/0', payload, qos: 1, messageId: at + 1 }, { protocolVersion: 5 }),
+    );
+    publisher.socket.send(Buffer.concat(packets));
+    expect(publisher.socket.paused).toBe(true);
+    expect(receiveAll(backend)).toEqual(digests(payloads));
+    expect(keep).not.toHaveBeenCalled();
     broker.close();
   });
 });

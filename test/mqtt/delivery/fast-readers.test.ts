@@ -13,8 +13,8 @@ afterEach(() => broker.close());
 function publish(publisher, from, count, qos = 1) {
   const packets = Array.from({ length: count }, (_, at) => {
     const number = from + at;
-    // Some messages are too large to be prefetched.
-    const payload = String(number).padEnd(number % 701 === 700 ? 5000 : 0);
+    // Some messages take several units of credit, and some are too large to be prefetched.
+    const payload = String(number).padEnd(number % 701 === 700 ? 66_000 : number % 97 === 96 ? 20_000 : 0);
     return generate({ cmd: 'publish', topic: `t/${number % 7}`, qos, messageId: number + 1, payload });
   });
   publisher.socket.send(Buffer.concat(packets));

@@ -330,7 +330,7 @@ export class SharedRouter {
     if (take === TAKE.FOR_SOURCE) return group.pickForSource(sourceKey);
     if (take === TAKE.IDLE) return group.pickIdle(publication.qos, publication.costBytes, this.clusterMs());
     if (take === TAKE.PROBE_CAPACITY) return group.findWithCapacity();
-    return take === TAKE.PROBE_IDLE ? group.findIdle() : group.pickRoundRobin();
+    return take === TAKE.PROBE_IDLE ? group.findIdle() : group.pickBusy();
   }
 
   /** Delivers a message to a member on this shard. */

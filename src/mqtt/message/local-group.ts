@@ -30,6 +30,9 @@ export class LocalGroup {
   /** The number of messages that a member gets in a row. `streakLeft` is the remainder for the current member. */
   private streak = 1;
   private streakLeft = 0;
+  /** The member that queues messages while none has capacity, and the remainder of its streak. */
+  private busyTurn = 0;
+  private busyLeft = 0;
   private counted = 0;
   private countedMs = 0;
   /** The members that `pickIdle` has found with capacity, in the order of their turns. */
@@ -70,7 +73,7 @@ export class LocalGroup {
     if (--this.streakLeft >= 0 && last !== undefined && hasCapacity(last, qos)) return last;
     const tries = Math.min(members.length, MEMBERS_TRIED_MAX);
     for (let i = 0; i < tries; i++) {
-      const member = this.pickRoundRobin()!;
+      const member = this.pickRoundRobin();
       if (!hasCapacity(member, qos)) continue;
       this.streakLeft = this.streak - 1;
       return member;
@@ -78,16 +81,23 @@ export class LocalGroup {
     return undefined;
   }
 
-  /** Returns the next member although none has capacity, and begins its turn. */
+  /** Returns a member although none has capacity. These turns are separate, because each search for capacity moves `turn`. */
   pickBusy(): Subscription | undefined {
-    this.streakLeft = this.streak - 1;
-    return this.pickRoundRobin();
+    const { members } = this;
+    if (members.length === 0) return undefined;
+    if (--this.busyLeft < 0 || this.busyTurn >= members.length) {
+      this.busyLeft = this.streak - 1;
+      this.busyTurn = (this.busyTurn + 1) % members.length;
+    }
+    this.streakLeft = this.busyLeft;
+    return members[this.busyTurn];
   }
 
   /** Returns how many of `count` messages the member gets that has just been picked for the first of them. */
   extendTurn(count: number): number {
     const more = Math.max(0, Math.min(count - 1, this.streakLeft));
     this.streakLeft -= more;
+    this.busyLeft -= more;
     this.counted += more;
     return 1 + more;
   }
@@ -135,11 +145,9 @@ export class LocalGroup {
   }
 
   /** Returns the next member, round robin, whether or not it has capacity. */
-  pickRoundRobin(): Subscription | undefined {
-    const { members } = this;
-    if (members.length === 0) return undefined;
-    this.turn = (this.turn + 1) % members.length;
-    return members[this.turn];
+  private pickRoundRobin(): Subscription {
+    this.turn = (this.turn + 1) % this.members.length;
+    return this.members[this.turn]!;
   }
 
   /** Returns the member for a source by rendezvous hashing, so that the choice is stable while the membership is. */

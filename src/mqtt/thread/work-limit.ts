@@ -7,7 +7,7 @@ const TICK_WEIGHT = 1 / 4;
 const GROWTH_MAX = 16;
 /** Work has stalled if neither it nor any older work has ended for this many ticks of 100 ms. */
 const STALL_TICKS = 5;
-/** A turn serves at most this many waiters. */
+/** A turn serves at most this many waiters more than have joined in it, so that a line ends when slots are free. */
 const TURN_WAITERS_MAX = 256; // @tiny 1 2
 /** Waiters get this share of the work that ends, even if work that cannot wait keeps the limit reached. */
 const WAITERS_SHARE = 1 / 2;
@@ -62,6 +62,8 @@ export class WorkLimit {
   private rate = 0;
   /** The work that waiters may begin above the limit. */
   private credit = 0;
+  /** The number of waiters that have joined since the last `serve`. */
+  private joined = 0;
   private readonly waiters = new FairQueue<WorkWaiter>();
 
   /** `schedule` asks for the end of the turn, which must call `serve`. */
@@ -118,12 +120,15 @@ export class WorkLimit {
   wait(key: unknown, waiter: WorkWaiter): void {
     // @full
     this.waiters.push(key, waiter);
+    this.joined++;
     this.isReached = true;
   }
 
   /** Gives waiters their slots as far as the limit allows. */
   serve(): void {
-    for (let left = TURN_WAITERS_MAX; this.hasWaiters && (this.freeCount > 0 || this.credit >= 1); left--) {
+    let left = TURN_WAITERS_MAX + this.joined;
+    this.joined = 0;
+    for (; this.hasWaiters && (this.freeCount > 0 || this.credit >= 1); left--) {
       if (left === 0) return this.schedule();
       const isFree = this.freeCount > 0;
       this.served = this.waiters.shift()!;

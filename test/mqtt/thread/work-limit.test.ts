@@ -41,6 +41,15 @@ describe('a limit of work in progress', () => {
     expect(begun).toEqual(['storm', 'storm', 'storm', 'quiet', 'storm', 'quiet']);
   });
 
+  it('ends its line when slots are free, however many join it in a turn', () => {
+    const { limit, offer, finish } = open(2000);
+    offer('a', 2001);
+    finish(0);
+    offer('a', 1000);
+    finish();
+    expect(limit.hasWaiters).toBe(false);
+  });
+
   it('grows while work ends quickly, and returns to its minimum when that takes long', () => {
     const { tickets, offer, finish, tick } = open(4);
     offer('a', 100_000);

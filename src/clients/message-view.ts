@@ -97,6 +97,20 @@ function decodeUpTo(
   return { properties: userProperties.length === 0 ? found : { ...found, userProperties }, omitted };
 }
 
+/** Returns the Correlation Data of a property block, unless it follows more than `userPropertiesMax` user properties. */
+export function findCorrelationData(block: Buffer, userPropertiesMax: number): Buffer | undefined {
+  const endOfField = (start: number) => start + 2 + block.readUInt16BE(start);
+  for (let at = 0, skipped = 0; at < block.length && skipped <= userPropertiesMax;) {
+    const identifier = block[at++];
+    if (identifier === PROPERTY.CORRELATION) return block.subarray(at + 2, endOfField(at));
+    at = identifier === PROPERTY.FORMAT ? at + 1 : endOfField(at);
+    if (identifier !== PROPERTY.USER) continue;
+    at = endOfField(at);
+    skipped++;
+  }
+  return undefined;
+}
+
 /** A view passes through an mqtt thread and the main thread, which 200,000 user properties would stall. */
 export function viewOf(message: Message, payloadBytesMax: number, nowMs: number): MessageView {
   const { topic, payload, qos, retain, publishedAtMs } = message;

@@ -392,6 +392,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   /** The unsent messages stay in the inbox. */
   close(): void {
     this.all.remove(this);
+    this.followed?.abandon();
     this.prefetched?.abandon();
     this.prefetched = null;
     while (this.head < this.waiting.length) this.forget(this.waiting[this.head++]!);

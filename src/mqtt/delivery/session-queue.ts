@@ -148,7 +148,7 @@ export abstract class SessionQueue extends InflightOut {
 
   /** True if the next QoS 1 or 2 message must wait for an acknowledgement. */
   get isWindowFull(): boolean {
-    return this.inflightCount >= this.inflightMax;
+    return this.inflightCount >= this.inflightMax || this.followed?.isFull === true;
   }
 
   /** Returns whether a message of this QoS could be sent to the client without waiting. */

@@ -4,9 +4,11 @@ import type { Subscription } from './subscription.js';
 
 /** The followed messages that are in flight to one client. */
 export interface FollowedPackets {
+  /** True if the thread can remember no further message for this client until it acknowledges one. */
+  readonly isFull: boolean;
   /** Must see each PUBACK and PUBREC that the queue has awaited. */
   acknowledged(packetId: number, reasonCode: number): void;
-  /** Reports that the messages end with their transient session. */
+  /** Forgets the messages when the connection ends, and reports those that end with it. */
   abandon(): void;
 }
 

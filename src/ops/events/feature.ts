@@ -5,7 +5,7 @@
  *
  * | file | reports of a followed message (contract/deliveries.ts) |
  * | --- | --- |
- * | sent-messages.ts | in an mqtt thread: its acknowledgement, which is the only source of `delivered`, and its drops there |
+ * | sent-messages.ts, in-flight.ts | in an mqtt thread: its acknowledgement, which is the only source of `delivered`, and its drops there |
  * | stored-messages.ts, expiries.ts | in a store: that a queue has taken it, or has lost it |
  * | store-reports.ts | the way from the stores to an mqtt thread, which publishes and records their events |
  */

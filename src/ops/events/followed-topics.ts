@@ -1,7 +1,11 @@
 /** The parts that mqtt threads and stores share to report followed messages (contract/deliveries.ts). */
-import { decodeProperties } from '../../clients/message-view.js';
+import { findCorrelationData } from '../../clients/message-view.js';
 import type { FollowedMessage } from '../../contract/deliveries.js';
 import { matchesBytes } from '../../topic/topic.js';
+
+/** Each receiver's events repeat the Correlation Data, so they leave out one that is longer, or that takes long to find. */
+const CORRELATION_BYTES_MAX = 512;
+const USER_PROPERTIES_MAX = 100;
 
 export function isFollowed(
   filters: readonly string[],
@@ -13,17 +17,30 @@ export function isFollowed(
   return false;
 }
 
-export function followedMessageOf(
-  id: string,
-  topic: Buffer,
-  properties: Buffer,
-  publishedDateMs: number,
-): FollowedMessage {
-  const correlation = decodeProperties(properties).correlationDataBase64;
-  return {
-    id,
-    topic: topic.toString(),
-    published_at: Math.floor(publishedDateMs),
-    ...(correlation !== undefined && { correlation_data: correlation }),
-  };
+/** Describes followed messages. The descriptions of a message for its receivers share their texts. */
+export class FollowedMessages {
+  private last: FollowedMessage | undefined;
+
+  describe(id: string, topic: Buffer, properties: Buffer, publishedDateMs: number): FollowedMessage {
+    const { last } = this;
+    const correlation = findCorrelationData(properties, USER_PROPERTIES_MAX);
+    return (this.last = {
+      id,
+      topic: shared(topic.toString(), last?.topic),
+      published_at: Math.floor(publishedDateMs),
+      ...(correlation !== undefined &&
+        correlation.length <= CORRELATION_BYTES_MAX && {
+          correlation_data: shared(correlation.toString('base64'), last?.correlation_data),
+        }),
+    });
+  }
+}
+
+/** Equal strings are still separate copies, so this returns the one that exists already. */
+function shared(text: string, existing: string | undefined): string {
+  return text === existing ? existing : text;
+}
+
+export function textLengthOf({ topic, correlation_data = '' }: FollowedMessage): number {
+  return topic.length + correlation_data.length;
 }

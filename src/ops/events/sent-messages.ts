@@ -1,6 +1,5 @@
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import {
-  type DeliveryEvent,
   type FollowedMessage,
   storedIdOf,
   transientIdPrefixOf,
@@ -11,15 +10,17 @@ import type { DropReason } from '../../contract/drops.js';
 import { AWAITING } from '../../mqtt/delivery/inflight-out.js';
 import type { SessionQueue } from '../../mqtt/delivery/session-queue.js';
 import { BatchParts, forEachPacket } from '../../mqtt/message/batch.js';
-import type { DeliveryWatcher, FollowedPackets } from '../../mqtt/message/delivery-watcher.js';
+import type { DeliveryWatcher } from '../../mqtt/message/delivery-watcher.js';
 import type { Publication } from '../../mqtt/message/publication.js';
 import type { Subscription } from '../../mqtt/message/subscription.js';
 import type { ClientEvents } from '../../mqtt/monitor/client-events.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { overlaps } from '../../topic/topic.js';
-import { followedMessageOf, isFollowed } from './followed-topics.js';
+import { FollowedMessages, isFollowed } from './followed-topics.js';
+import { InFlight, InFlightBudget, type Report } from './in-flight.js';
 
-type Report = (event: DeliveryEvent['event'], message: FollowedMessage, reason?: UndeliveredReason) => void;
+/** A thread keeps its budget when a reload changes the filters. */
+const budgets = new WeakMap<Shard, InFlightBudget>();
 
 /** Makes a thread report what becomes of the messages that match these filters. Without a filter, that costs nothing. */
 export function followTopics(shard: Shard, events: ClientEvents, filters: readonly string[]): void {
@@ -32,6 +33,8 @@ class SentMessages implements DeliveryWatcher<SessionQueue> {
   private readonly shard: Shard;
   private readonly events: ClientEvents;
   private readonly filters: readonly string[];
+  private readonly budget: InFlightBudget;
+  private readonly followed = new FollowedMessages();
   private readonly parts = new BatchParts();
   /** Says whether a subscription can get followed messages. */
   private readonly subscriptions = new WeakMap<Subscription, boolean>();
@@ -41,6 +44,8 @@ class SentMessages implements DeliveryWatcher<SessionQueue> {
     this.shard = shard;
     this.events = events;
     this.filters = filters;
+    this.budget = budgets.get(shard) ?? new InFlightBudget(shard.io.limits);
+    budgets.set(shard, this.budget);
   }
 
   follows(bytes: Uint8Array, topicStart: number, topicEnd: number): boolean {
@@ -82,11 +87,9 @@ class SentMessages implements DeliveryWatcher<SessionQueue> {
     const report = this.reporterOf(queue);
     // A store reports its own queues, and a shared group may still give its message to another member.
     if (seq === 0 && !isShared) report('queued', message);
-    const inFlight = (queue.followed ??= new InFlight(report)) as InFlight;
-    inFlight.messages.set(packetId, {
-      message,
-      movesOn: isShared && queue.stateOf(packetId) === AWAITING.PUBACK,
-    });
+    const inFlight = (queue.followed ??= new InFlight(this.budget, report)) as InFlight;
+    const outlastsConnection = queue.isStored || (isShared && queue.stateOf(packetId) === AWAITING.PUBACK);
+    inFlight.add(packetId, { message, outlastsConnection });
   }
 
   unsent(queue: SessionQueue, publication: Publication, seq: number, given?: UndeliveredReason): void {
@@ -126,7 +129,7 @@ class SentMessages implements DeliveryWatcher<SessionQueue> {
   private describe(id: string, publication: Publication): FollowedMessage {
     const { topicBytes, properties, propertiesStart, propertiesEnd, publishedAtMs } = publication;
     const block = properties.subarray(propertiesStart, propertiesEnd);
-    return followedMessageOf(id, topicBytes, block, this.shard.turns.dateMs(publishedAtMs));
+    return this.followed.describe(id, topicBytes, block, this.shard.turns.dateMs(publishedAtMs));
   }
 
   private reporterOf({ session: { tenant, clientId } }: SessionQueue): Report {
@@ -143,29 +146,4 @@ class SentMessages implements DeliveryWatcher<SessionQueue> {
 /** A sink or a bridge that copies a command is not its receiver. */
 function isInternal({ session }: SessionQueue): boolean {
   return session.clientId.startsWith(BRIDGE_ID_PREFIX);
-}
-
-/** The window of the client bounds the number of these messages. */
-class InFlight implements FollowedPackets {
-  /** By packet id. A message `movesOn` if another member of its shared group gets it when this one leaves. */
-  readonly messages = new Map<number, { readonly message: FollowedMessage; readonly movesOn: boolean }>();
-  private readonly report: Report;
-
-  constructor(report: Report) {
-    this.report = report;
-  }
-
-  acknowledged(packetId: number, reasonCode: number): void {
-    const message = this.messages.get(packetId)?.message;
-    if (message === undefined) return;
-    this.messages.delete(packetId);
-    if (reasonCode < 0x80) this.report('delivered', message);
-    else this.report('undelivered', message, 'refused');
-  }
-
-  abandon(): void {
-    for (const { message, movesOn } of this.messages.values())
-      if (!movesOn) this.report('undelivered', message, 'session_gone');
-    this.messages.clear();
-  }
 }

@@ -14,7 +14,7 @@ import type { SessionRecord } from '../../inbox/state/session-record.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import { Expiries } from './expiries.js';
-import { followedMessageOf, isFollowed } from './followed-topics.js';
+import { FollowedMessages, isFollowed, textLengthOf } from './followed-topics.js';
 import type { Following, StoreDrop, StoreReport } from './thread-messages.js';
 
 /** Nothing slows a store down for the threads that read its reports, so it has a rate, and a burst beyond that. */
@@ -50,6 +50,7 @@ export class StoredMessages implements QueueWatcher {
   private readonly keys = new InboxKeys();
   private readonly reader = new ByteReader();
   private readonly message = new Message();
+  private readonly followed = new FollowedMessages();
   private filters: readonly string[] = [];
   private expiries: Expiries | undefined;
   /** A leader may apply its last entries just after it has stepped down. A repeated event is better than a lost one. */
@@ -137,12 +138,12 @@ export class StoredMessages implements QueueWatcher {
   ): void {
     if (clientid.startsWith(BRIDGE_ID_PREFIX)) return;
     const { events, losses } = this.open();
-    if (!this.admits(clientid.length + topic.length + 2 * properties.length))
-      return void losses.set(tenant, (losses.get(tenant) ?? 0) + 1);
     const { node, nowMs, dateMs } = this.options;
-    const ts = Math.floor(dateMs());
     const publishedDateMs = publishedAtMs + Math.round(dateMs() - nowMs());
-    const message = followedMessageOf(id, bufferOf(topic), bufferOf(properties), publishedDateMs);
+    const message = this.followed.describe(id, bufferOf(topic), bufferOf(properties), publishedDateMs);
+    if (!this.admits(clientid.length + textLengthOf(message)))
+      return void losses.set(tenant, (losses.get(tenant) ?? 0) + 1);
+    const ts = Math.floor(dateMs());
     events.push({ event, node, tenant, clientid, ts, ...message, ...(reason && { reason }) });
   }
 

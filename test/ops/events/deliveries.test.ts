@@ -10,6 +10,7 @@ import { Broker, type BrokerOptions } from '../../mqtt/harness.js';
 import type { TestClient } from '../../mqtt/test-client.js';
 
 const SLEEPER = { clientId: 'tracker', clean: false, expiry: 3600 };
+const LONG_TOPIC = `down${`/${'x'.repeat(1000)}`.repeat(4)}`;
 let broker: Broker;
 let stored: StoredMessages;
 let events: ClientEvent[];
@@ -97,6 +98,46 @@ describe.each([
         correlation_data: Buffer.from('job 7').toString('base64'),
       });
     }
+  });
+
+  it('repeats only short Correlation Data, and passes few user properties to find it', () => {
+    const backend = open();
+    const device = subscribed(session);
+    const lengthsFor = (bytes: number, users: number) => {
+      const userProperties = { name: Array(users).fill('value') };
+      const correlationData = Buffer.alloc(bytes);
+      const properties = { payloadFormatIndicator: true, contentType: 'a', userProperties, correlationData };
+      backend.publish('down/a', 'x', { qos: 1, properties });
+      expect(device.receive()).toEqual(['x']);
+      return takeEvents().map(({ correlation_data: text }) => text && Buffer.from(text, 'base64').length);
+    };
+    expect(lengthsFor(512, 100)).toEqual([512, 512]);
+    expect(lengthsFor(513, 1)).toEqual([undefined, undefined]);
+    expect(lengthsFor(8, 101)).toEqual([undefined, undefined]);
+  });
+
+  it('lets messages wait for devices that fill the budget, and serves the others', () => {
+    const backend = open({ limits: { connectedQueuesBytesMax: 16 * 2 ** 20 } });
+    const fill = (round: string) => {
+      const devices = [1, 2, 3, 4].map(at => subscribed({ ...session, clientId: round + at }, 'down/+/+/#'));
+      for (let at = 0; at < 100; at++) backend.publish(LONG_TOPIC, 'x', { qos: 1 });
+      return devices.map(device => ({ device, sent: device.messages() }));
+    };
+    const first = fill('a');
+    const sentCount = first.flatMap(({ sent }) => sent).length;
+    expect(sentCount * LONG_TOPIC.length).toBeLessThan(2 ** 20);
+
+    const other = subscribed({ ...session, clientId: 'other' }, 'down/other');
+    for (let at = 0; at < 20; at++) backend.publish('down/other', 'x', { qos: 1 });
+    expect(other.messages()).toHaveLength(20);
+    other.disconnect();
+
+    const { device, sent } = first[0]!;
+    for (const { messageId } of sent) device.send({ cmd: 'puback', messageId });
+    expect(sent.length + device.receive().length).toBe(100);
+    expect(takeEvents().filter(({ event }) => event === 'delivered')).toHaveLength(100);
+    for (const { device } of first) device.cut();
+    expect(fill('b').flatMap(({ sent }) => sent)).toHaveLength(sentCount);
   });
 
   it('reports each followed message of a burst, and no other', () => {
@@ -256,10 +297,9 @@ it("counts the events beyond a store's bound as lost, and reports again when the
 }, () => {
   const backend = open();
   for (let at = 0; at < 20; at++) subscribed({ ...SLEEPER, clientId: `t${at}` }).disconnect();
-  const properties = { correlationData: Buffer.alloc(50_000) };
-  for (let at = 0; at < 20; at++) backend.publish('down/large', 'x', { qos: 1, properties });
+  for (let at = 0; at < 500; at++) backend.publish(LONG_TOPIC, 'x', { qos: 1 });
   const { length } = takeEvents();
-  expect([length + lost, lost > 0, length * 2 * 50_000 < 33 * 2 ** 20]).toEqual([400, true, true]);
+  expect([length + lost, lost > 0, length * LONG_TOPIC.length < 33 * 2 ** 20]).toEqual([10_000, true, true]);
   stored.tick();
   backend.publish('down/small', 'x', { qos: 1 });
   expect(take()).toEqual(Array(20).fill('queued down/small'));

@@ -9,7 +9,6 @@
  * | calls.ts | the types of all calls, which the commands and the dashboard take from the table |
  * | openapi.ts | generates the OpenAPI document |
  * | body-shape.ts | bounds the values and the nesting of a body before it is parsed |
- * | common-denials.ts | applies the denials for all tenants to the callers that are bound to a tenant |
  * | audit.ts | the log line for each change and each forbidden request |
  * | io/sign-on.ts, sign-on-rules.ts | single sign-on by OpenID Connect; the rules from claims to rights |
  * | io/ | the fastify application; login links and sessions (io/gate.ts); the token and the client of the commands |
@@ -23,6 +22,7 @@
  * - A handler that changes something runs for a stored key only after the key was read from the cluster's map, unless
  *   `auth.staleRecords` waives that.
  * - A handler with the scope `tenant` shows and changes nothing outside `request.tenant` if that is defined.
+ * - A handler reads and publishes within the denials for all tenants, unless it passes `scopeOf(request)` of an operator.
  * - A handler refuses bad input with a status and a sentence that says what it expected. Status 500 is always a bug.
  * - Building the table calls none of the interfaces, so the table can be listed without a node.
  * - A node loads fastify and the table at the port's first request, so an unused API costs one listening socket.

@@ -26,6 +26,7 @@
  * Invariants
  * - A request with a `tenant` sees and changes nothing of other tenants. Without one, a filter of clients or
  *   subscriptions and a ranking cover all tenants, and every other request means the default tenant.
+ * - A request neither reads nor changes the messages of a topic that is denied to all tenants, unless it `ignoresDenials`.
  * - A thread works on one question for a few milliseconds at most. Longer work is a series of questions.
  * - A node that does not answer delays a request once, by less than two seconds, and the result names it in `missing`.
  *   Nodes of releases without this component are named there too, and so are nodes that were declared dead.
@@ -105,7 +106,7 @@ export interface Clients {
 /** The failure of a request. Its message is a sentence for the operator. */
 export class ClientsError extends Error {
   override readonly name = 'ClientsError';
-  readonly kind: 'invalid' | 'not-found' | 'conflict' | 'unavailable';
+  readonly kind: 'invalid' | 'forbidden' | 'not-found' | 'conflict' | 'unavailable';
 
   constructor(kind: ClientsError['kind'], message: string) {
     super(message);
@@ -117,6 +118,8 @@ export class ClientsError extends Error {
 
 export interface Scope {
   readonly tenant?: string | undefined;
+  /** True if the denials for all tenants do not apply, as for an operator of the whole cluster. */
+  readonly ignoresDenials?: boolean | undefined;
 }
 
 export interface ClientName extends Scope {

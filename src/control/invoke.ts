@@ -37,7 +37,14 @@ export const TENANT_QUERY = z.object({
 
 type Fields = Readonly<Record<string, unknown>>;
 
-const STATUS_OF = { invalid: 400, 'not-found': 404, conflict: 409, full: 409, unavailable: 503 } as const;
+const STATUS_OF = {
+  invalid: 400,
+  forbidden: 403,
+  'not-found': 404,
+  conflict: 409,
+  full: 409,
+  unavailable: 503,
+} as const;
 const ISSUES_SHOWN_MAX = 3;
 const ISSUE_LENGTH_MAX = 200;
 /** An issue takes about a kilobyte, so the check of a large body stops at its first element of a wrong type. */

@@ -128,6 +128,14 @@ export interface EmptyReply {
 
 export const NO_CONTENT: EmptyReply = { status: 204 };
 
+/** Returns the tenant of a request. The denials for all tenants bind only the callers that are bound to a tenant. */
+export function scopeOf<Tenant extends string | undefined>({
+  tenant,
+  caller,
+}: Pick<ApiRequest, 'caller'> & { readonly tenant: Tenant }) {
+  return { tenant, ignoresDenials: caller !== undefined && caller.tenant === undefined };
+}
+
 export function isChange({ method, isReadOnly }: Route): boolean {
   return method !== 'GET' && !isReadOnly;
 }

@@ -1,5 +1,4 @@
 /** Connects the API's routes to this node. admin-port.ts loads this file at the port's first request. */
-import { withCommonDenials } from '../api/common-denials.js';
 import { dashboardFiles } from '../api/io/dashboard-files.js';
 import type { Gate } from '../api/io/gate.js';
 import { createApiServer, type RequestListener } from '../api/io/server.js';
@@ -8,7 +7,6 @@ import { type ApiSources, routeTable } from '../api/table.js';
 import { packageVersion } from '../base/io/version.js';
 import type { Config } from '../config/config.js';
 import { listenersOf, urlPathOf } from '../config/listeners.js';
-import { recordsFeature } from '../ops/records/feature.js';
 
 /** The parts of a node that the API uses. */
 export type ApiNode = Pick<ApiSources, 'context' | 'reload'>;
@@ -17,8 +15,7 @@ export async function serveApi(node: ApiNode, gate: Gate): Promise<RequestListen
   const { config, env } = node.context;
   const dashboard = { files: dashboardFiles, webSocketListeners: () => webSocketListeners(config) };
   const signOn = new SignOn(env, () => config.admin.oidc);
-  const table = await routeTable({ ...node, version: packageVersion(), gate, signOn, dashboard });
-  const routes = withCommonDenials(table, node.context.use(recordsFeature).records);
+  const routes = await routeTable({ ...node, version: packageVersion(), gate, signOn, dashboard });
   const { host, allowedHosts } = config.admin;
   return createApiServer({ host, allowedHosts, gate, routes, log: env.log });
 }

@@ -9,7 +9,13 @@ import { connect } from './client/client.js';
 import { eventually } from './deadline.js';
 
 const broker = useBroker({
-  set: { 'threads.mqtt': 1, 'admin.port': 0, 'archive.filters': '#', 'features.sparkplugAware': true },
+  set: {
+    'threads.mqtt': 1,
+    'admin.port': 0,
+    'archive.filters': '#',
+    'events.deliveryTopics': 'data/#',
+    'features.sparkplugAware': true,
+  },
 });
 const DENIED = { status: 403, body: { error: expect.stringContaining('for all tenants forbids this key') } };
 let operator: ApiClient;
@@ -26,6 +32,10 @@ beforeAll(async () => {
   const queues = { early: { filter: 'jobs/#', deadLetterTopic: 'firmware/x' }, all: { filter: 'data/#' } };
   for (const [name, queue] of Object.entries(queues))
     expect(await tenant.status(`PUT /api/v1/queues/${name}`, { ...queue, attemptsMax: 1 })).toBe(200);
+  // The queue of this session keeps taking the topics that the rules will deny.
+  const sleeper = await connect(broker, { version: 4, clientId: 'sleeper', clean: false });
+  await sleeper.subscribe('data/#', { qos: 1 });
+  await sleeper.disconnect();
   const lines = [
     'deny publish firmware/#',
     'deny subscribe data/secret/#',
@@ -34,7 +44,8 @@ beforeAll(async () => {
     'allow all $queue/#',
   ];
   expect(
-    (await operator.run('acl', 'set', '--all-tenants', ...lines, 'allow all $dead-letters/#')).code,
+    (await operator.run('acl', 'set', '--force', '--all-tenants', ...lines, 'allow all $dead-letters/#'))
+      .code,
   ).toBe(0);
 });
 
@@ -42,6 +53,7 @@ afterAll(async () => {
   for (const name of ['early', 'all', 'spy', 'plain', 'births'])
     await operator.send(`DELETE /api/v1/queues/${name}`);
   await operator.send('DELETE /api/v1/delayed?filter=%23');
+  await operator.send('DELETE /api/v1/clients/sleeper/session');
 });
 
 it('refuses a bound key every way to publish to a denied topic', async () => {
@@ -77,17 +89,13 @@ it('shows a bound key no message of a denied topic', async () => {
     url: operator.url,
     token: `viewer:${(await operator.send('POST /api/v1/keys', key)).body.secret}`,
   };
-  const lines = streamAdmin<{ topic?: string }>(
-    port,
-    'GET',
-    '/api/v1/trace?topic=data/%23&packets=published',
-  );
+  const lines = streamAdmin<{ topic?: string }>(port, 'GET', '/api/v1/trace?clientId=meter');
   const trace = lines[Symbol.asyncIterator]();
   await trace.next();
-  const device = await connect(broker, { version: 5 });
+  const device = await connect(broker, { version: 5, clientId: 'meter' });
   for (const topic of ['data/secret', 'data/open']) {
     await device.publish(topic, '7', { qos: 1, retain: true });
-    await publish(`$delayed/3600/${topic}`);
+    await device.publish(`$delayed/3600/${topic}`, '7', { qos: 1 });
   }
   let event: { topic?: string };
   do event = (await trace.next()).value;
@@ -122,6 +130,41 @@ it('shows a bound key no message of a denied topic', async () => {
       .map(({ topic }) => topic)
       .filter(topic => topic.startsWith('data')),
   ).toEqual(['data/open']);
+});
+
+it('names no denied topic to a bound key, in any list or cursor', async () => {
+  await publish('data/secret/a/b', { retain: true });
+  await publish('data/visible', { retain: true });
+  const textOf = async (api: ApiClient, path: string) => {
+    const { status, body } = await api.send(`GET /api/${path}`);
+    expect([path, status]).toEqual([path, 200]);
+    return JSON.stringify(body) + Buffer.from(body.cursor ?? '', 'base64url');
+  };
+  for (const path of [
+    'v5/mqtt/retainer/messages',
+    'v5/mqtt/delayed/messages',
+    'v1/retained?filter=data/%23&limit=1',
+    'v1/retained/children?parent=data',
+    'v1/retained/children?parent=data&limit=1',
+    'v1/retained/children?parent=data/secret',
+    'v1/queues',
+    'v1/queues/all',
+    'v1/archive/timeline?clientId=sleeper',
+  ]) {
+    await eventually(async () => expect(await textOf(operator, path), path).toContain('secret'));
+    expect.soft(await textOf(tenant, path), path).not.toContain('secret');
+  }
+  for (const list of ['retained?filter=data/%23', 'retained/children?parent=data']) {
+    const { cursor } = (await tenant.send(`GET /api/v1/${list}&limit=1`)).body;
+    const { items } = (await tenant.send(`GET /api/v1/${list}&cursor=${cursor}`)).body;
+    expect(items).toMatchObject([{ topic: 'data/visible' }]);
+  }
+  expect(
+    (await tenant.send('GET /api/v5/mqtt/retainer/messages?topic=data/%23&limit=1&page=2')).body,
+  ).toMatchObject({
+    data: [{ topic: 'data/visible' }],
+    meta: { count: 2, hasnext: false },
+  });
 });
 
 it('lets no job queue carry a message past a denial', async () => {

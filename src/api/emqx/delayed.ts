@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { type Clients, ClientsError, type DelayedView } from '../../clients/clients.js';
 import type { FeatureContext } from '../../control/control.js';
 import { ok } from '../../control/response.js';
-import { NO_CONTENT, route } from '../../control/route.js';
+import { NO_CONTENT, route, scopeOf } from '../../control/route.js';
 import { timeText } from '../io/rfc3339.js';
 import { CHANGING, pageOf, paging, readPage, VIEWING } from './conventions.js';
 
@@ -45,17 +45,17 @@ export function emqxDelayedRoutes(clients: Clients, { env, nodes }: Pick<Feature
       summary: 'List delayed messages, as EMQX does',
       query: z.object(paging),
       response: pageOf(delayed),
-      handle: ({ query, tenant }) =>
-        readPage(query, page => clients.delayed({ ...page, tenant, payloadBytesMax: 0 }), rowOf),
+      handle: ({ query, ...request }) =>
+        readPage(query, page => clients.delayed({ ...page, ...scopeOf(request), payloadBytesMax: 0 }), rowOf),
     }),
     route({
       ...VIEWING,
       ...one,
       summary: 'Read a delayed message, as EMQX does',
       response: delayed.extend({ payload: z.string().describe('In Base64.') }),
-      handle: ({ params, tenant }) =>
+      handle: ({ params, ...request }) =>
         clients
-          .getDelayed({ tenant, id: params.msgid })
+          .getDelayed({ ...scopeOf(request), id: params.msgid })
           .then(message => ok({ ...rowOf(message), payload: message.payloadBase64 })),
     }),
     route({

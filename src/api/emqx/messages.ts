@@ -9,8 +9,9 @@ import {
   type PublishResult,
   REQUEST_ITEMS_MAX,
 } from '../../clients/clients.js';
-import { ok } from '../../control/response.js';
-import { NO_CONTENT, route } from '../../control/route.js';
+import { ok, refusal } from '../../control/response.js';
+import { NO_CONTENT, route, scopeOf } from '../../control/route.js';
+import { demand } from '../../ops/clients/checks.js';
 import { refuseNodeTopic } from '../../ops/clients/node-topics.js';
 import { timeText } from '../io/rfc3339.js';
 import { CHANGING, flag, pageOf, paging, readPage, VIEWING } from './conventions.js';
@@ -72,8 +73,10 @@ export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>) {
       summary: 'Publish a message, as EMQX does',
       body: newMessage,
       response: outcome,
-      handle: ({ body, tenant }) =>
-        clients.publish({ tenant, messages: [messageOf(body)] }).then(([result]) => responseOf(result!)),
+      handle: ({ body, ...request }) =>
+        clients
+          .publish({ ...scopeOf(request), messages: [messageOf(body)] })
+          .then(([result]) => responseOf(result!)),
     }),
     route({
       ...publishing,
@@ -81,8 +84,8 @@ export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>) {
       summary: 'Publish several messages, as EMQX does',
       body: z.array(newMessage).max(REQUEST_ITEMS_MAX),
       response: z.array(outcome),
-      handle: ({ body, tenant }) =>
-        clients.publish({ tenant, messages: body.map(messageOf) }).then(results => {
+      handle: ({ body, ...request }) =>
+        clients.publish({ ...scopeOf(request), messages: body.map(messageOf) }).then(results => {
           const responses = results.map(responseOf);
           return {
             status: Math.max(200, ...responses.map(one => one.status)),
@@ -139,11 +142,11 @@ export function emqxRetainerRoutes(clients: Clients) {
       summary: 'List retained messages, as EMQX does',
       query: z.object({ ...paging, topic: z.string().optional().describe('A topic filter.') }),
       response: pageOf(retained),
-      handle: ({ query, tenant, caller }) =>
-        refuseNodeTopic(caller, query.topic) ??
+      handle: ({ query, ...request }) =>
+        refuseNodeTopic(request.caller, query.topic) ??
         readPage(
           query,
-          page => clients.retained({ ...page, tenant, filter: query.topic, payloadBytesMax: 0 }),
+          page => clients.retained({ ...page, ...scopeOf(request), filter: query.topic, payloadBytesMax: 0 }),
           rowOf,
         ),
     }),
@@ -152,7 +155,7 @@ export function emqxRetainerRoutes(clients: Clients) {
       method: 'DELETE',
       path: '/api/v5/mqtt/retainer/messages',
       summary: 'Delete all retained messages, as EMQX does',
-      handle: ({ tenant }) => clients.deleteRetained({ tenant, filter: '#' }).then(() => NO_CONTENT),
+      handle: request => clients.deleteRetained({ ...scopeOf(request), filter: '#' }).then(() => NO_CONTENT),
     }),
     route({
       ...VIEWING,
@@ -161,9 +164,9 @@ export function emqxRetainerRoutes(clients: Clients) {
       response: retained.extend({
         payload: z.string().optional().describe('In Base64, and absent above 1 MiB.'),
       }),
-      handle: ({ params, tenant, caller }) =>
-        refuseNodeTopic(caller, params.topic) ??
-        clients.getRetained({ ...params, tenant }).then(message => {
+      handle: ({ params, ...request }) =>
+        refuseNodeTopic(request.caller, params.topic) ??
+        clients.getRetained({ ...params, ...scopeOf(request) }).then(message => {
           const payload = message.payloadBytes > PAYLOAD_BYTES_MAX ? undefined : message.payloadBase64;
           return ok({ ...rowOf(message), payload });
         }),
@@ -173,12 +176,11 @@ export function emqxRetainerRoutes(clients: Clients) {
       ...one,
       method: 'DELETE',
       summary: 'Delete a retained message, as EMQX does',
-      // Reading the message first refuses a filter, and a topic that has no message.
-      handle: ({ params, tenant }) =>
-        clients
-          .getRetained({ ...params, tenant })
-          .then(() => clients.deleteRetained({ tenant, filter: params.topic }))
-          .then(() => NO_CONTENT),
+      async handle({ params: { topic }, ...request }) {
+        demand(!/[+#]/.test(topic), 'the topic must not contain a wildcard');
+        const deleted = await clients.deleteRetained({ ...scopeOf(request), filter: topic });
+        return deleted > 0 ? NO_CONTENT : refusal(404, 'this topic has no retained message');
+      },
     }),
   ];
 }

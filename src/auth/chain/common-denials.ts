@@ -24,14 +24,29 @@ export function commonDenialOf(
   tenant: string,
   { action, topic: given, qos, retain = false }: TopicUse,
 ): TopicRule | undefined {
-  const topic =
-    given.startsWith(DELAYED_PREFIX) && action === 'publish' ? given.split('/').slice(2).join('/') : given;
-  const chosen = rules.flatMap(rule => withChosenNames(rule, tenant, topic.split('/')));
-  const list = new ClientRules(chosen, { tenant, user: '', clientId: '', attributes: {} });
+  const topic = given.startsWith(DELAYED_PREFIX) ? given.split('/').slice(2).join('/') : given;
+  const list = listFor(rules, tenant, topic);
   const found = (qos === undefined ? QOS_LEVELS : [qos]).map(level =>
     list.find({ action, topic, qos: level, retain, isForAll: /[+#]/.test(topic) }),
   );
   return found.every(rule => rule?.permission === 'deny') ? found[0] : undefined;
+}
+
+/** Returns true if one rule denies every possible client of a tenant to read any topic below `parent`. */
+export function deniesReadingBelow(rules: readonly TopicRule[], tenant: string, parent: string): boolean {
+  // A placeholder in an earlier `allow` may stand for any level below the parent.
+  const widened = rules.map(rule =>
+    rule.permission === 'allow' && rule.topic !== undefined
+      ? { ...rule, topic: rule.topic.replace(/[^/]*\$\{.*/s, '#') }
+      : rule,
+  );
+  const list = listFor(widened, tenant, parent);
+  return QOS_LEVELS.every(qos => list.deniesAll('subscribe', `${parent}/+/#`, qos));
+}
+
+function listFor(rules: readonly TopicRule[], tenant: string, topic: string): ClientRules {
+  const chosen = rules.flatMap(rule => withChosenNames(rule, tenant, topic.split('/')));
+  return new ClientRules(chosen, { tenant, user: '', clientId: '', attributes: {} });
 }
 
 /** Returns a rule as it applies to a client whose names are chosen to reach the `wanted` levels. */

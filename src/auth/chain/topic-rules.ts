@@ -96,10 +96,15 @@ export function ruleText({ permission, action, topic = 'everything else' }: Topi
   return JSON.stringify(`${permission} ${action} ${topic}`);
 }
 
+interface Entry {
+  readonly rule: TopicRule;
+  /** Undefined for a literal rule, and for one that matches everything. */
+  readonly levels: readonly string[] | undefined;
+}
+
 /** The rules of one client, with its names in place of the placeholders. */
 export class ClientRules {
-  private readonly entries: { readonly rule: TopicRule; readonly levels: readonly string[] | undefined }[] =
-    [];
+  private readonly entries: Entry[] = [];
 
   constructor(rules: readonly TopicRule[], identity: Identity) {
     const values = identityValues(identity);
@@ -133,10 +138,25 @@ export class ClientRules {
   /** Returns whether an allowing rule overlaps a filter. */
   allowsPart({ action, topic, qos }: RightsRequest): boolean {
     const wanted = topic.split('/');
-    return this.entries.some(({ rule, levels = rule.topic?.slice(LITERAL.length).split('/') ?? wanted }) => {
-      return rule.permission === 'allow' && appliesTo(rule, action, qos) && intersects(levels, wanted);
-    });
+    return this.entries.some(entry => allowsPartOf(entry, action, wanted, qos));
   }
+
+  /** Returns whether a denying rule covers a filter, and no earlier rule makes an exception. */
+  deniesAll(action: Action, filter: string, qos: number): boolean {
+    const wanted = filter.split('/');
+    for (const entry of this.entries) {
+      if (allowsPartOf(entry, action, wanted, qos)) return false;
+      const { rule, levels } = entry;
+      if (rule.permission === 'deny' && appliesTo(rule, action, qos) && levels && covers(levels, wanted))
+        return true;
+    }
+    return false;
+  }
+}
+
+function allowsPartOf(entry: Entry, action: Action, wanted: readonly string[], qos: number): boolean {
+  const { rule, levels = rule.topic?.slice(LITERAL.length).split('/') ?? wanted } = entry;
+  return rule.permission === 'allow' && appliesTo(rule, action, qos) && intersects(levels, wanted);
 }
 
 function appliesTo(rule: TopicRule, action: Action, qos: number): boolean {

@@ -7,14 +7,18 @@ import type { CountQuery } from '../../archive/io/tasks.js';
 import { joinGaps } from '../../archive/joined-gaps.js';
 import type { Completeness, MessagePage } from '../../archive/pages.js';
 import { recordedFromMs } from '../../archive/ranges.js';
+import { RecordView } from '../../archive/record.js';
 import { type Chart, Downsampler, type SeriesQuery } from '../../archive/series.js';
-import { mergeSlices, messagesIn, type PageQuery, timestampOf } from '../../archive/slices.js';
+import { mergeSlices, messagesIn, type PageQuery, startsIn, timestampOf } from '../../archive/slices.js';
 import { doubtAbout, isLoss } from '../../archive/words.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
+import type { Scope } from '../../clients/clients.js';
 import { MODULE } from '../../contract/hosts.js';
 import type { FeatureContext } from '../../control/control.js';
 import type { NodeName, NodeRequest } from '../../control/nodes.js';
 import { overlaps } from '../../topic/topic.js';
+import { TopicRights } from '../clients/topic-rights.js';
+import { recordsFeature } from '../records/feature.js';
 import {
   type ArchiveService,
   type Known,
@@ -32,12 +36,16 @@ const PAGE_MESSAGES_MAX = 4000;
 /** A page of an export has room for the slices of several nodes, which would otherwise be sent again. */
 const EXPORT_BYTES_MAX = 4 * 2 ** 20;
 
-type QueryContext = Pick<FeatureContext, 'nodes' | 'hosts' | 'time' | 'env'>;
+type QueryContext = Pick<FeatureContext, 'nodes' | 'hosts' | 'time' | 'env' | 'use'>;
+
+function rightsOf({ use }: QueryContext, scope: Scope): TopicRights {
+  return new TopicRights(use(recordsFeature).records, scope);
+}
 
 export async function findMessages(
   service: ArchiveService,
   context: QueryContext,
-  query: PageQuery & Known,
+  query: PageQuery & Known & Scope,
 ): Promise<MessagePage> {
   const limit = Math.min(query.limit, PAGE_MESSAGES_MAX);
   const { entries, ...page } = await findEntries(service, context, { ...query, limit });
@@ -48,7 +56,7 @@ export async function findMessages(
 export async function findEntries(
   service: ArchiveService,
   context: QueryContext,
-  query: PageQuery & Known,
+  query: PageQuery & Known & Scope,
   isExport = false,
 ): Promise<Omit<MessagePage, 'items'> & { readonly entries: Buffer }> {
   const { responses, missing } = await service.page.requestAll({ ...query, takesEntries: true });
@@ -56,15 +64,33 @@ export async function findEntries(
   const { entries, reached } = mergeSlices(slices, query, isExport ? EXPORT_BYTES_MAX : undefined);
   const answers = new Map(responses.map(({ name, value }) => [name, value]));
   const reachedMs = reached === undefined ? undefined : timestampOf(reached);
-  return { entries, cursor: reached, reachedMs, ...completenessOf(context, answers, missing, query) };
+  const completeness = completenessOf(context, answers, missing, query);
+  return {
+    entries: readablePart(entries, rightsOf(context, query)),
+    cursor: reached,
+    reachedMs,
+    ...completeness,
+  };
+}
+
+function readablePart(entries: Buffer, rights: TopicRights): Buffer {
+  if (!rights.isLimited) return entries;
+  const view = new RecordView(entries);
+  const starts = startsIn(view);
+  const readable = starts.flatMap((start, at) => {
+    const topic = entries.toString('utf8', view.read(start).topicStart, view.clientStart);
+    return rights.mayRead(topic) ? [entries.subarray(start, starts[at + 1])] : [];
+  });
+  return Buffer.concat(readable);
 }
 
 export async function chartTopic(
   service: ArchiveService,
   context: QueryContext,
-  query: SeriesQuery & Known,
+  query: SeriesQuery & Known & Scope,
   signal: AbortSignal,
 ): Promise<Chart & Completeness> {
+  rightsOf(context, query).require({ action: 'subscribe', topic: query.topic });
   const sampler = new Downsampler(query);
   const completeness = await readParts(service.series, context, query, signal, part =>
     sampler.addChart(part),

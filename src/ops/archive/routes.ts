@@ -7,7 +7,7 @@ import { whole } from '../../clients/schemas.js';
 import { archiveKeys } from '../../config/archive.js';
 import { joinRaw, RAW_TYPE } from '../../control/raw-body.js';
 import { ok } from '../../control/response.js';
-import { route } from '../../control/route.js';
+import { type ApiRequest, route, scopeOf } from '../../control/route.js';
 import { checkTopicName, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import { checkText, demand } from '../clients/checks.js';
 import { tenantIn } from '../clients/request-context.js';
@@ -181,11 +181,7 @@ const chart = model('ArchiveSeries', {
 function pageRoutes(sources: ArchiveSources, turns: QueryTurns) {
   const { service, context } = sources;
   function readPage<Page extends Completeness>(
-    {
-      query,
-      tenant,
-      signal,
-    }: { query: z.output<typeof messagesQuery>; tenant: string | undefined; signal: AbortSignal },
+    { query, signal, ...request }: ApiRequest<unknown, z.output<typeof messagesQuery>>,
     find: (query: PageQuery & Known) => Promise<Page>,
   ) {
     const parsed = parseFilter(query.filter ?? '#', PROTOCOL_TOPIC_LIMITS);
@@ -195,7 +191,7 @@ function pageRoutes(sources: ArchiveSources, turns: QueryTurns) {
     );
     demand(query.fromMs < query.toMs, 'fromMs must be earlier than toMs');
     checkText('the client id', query.clientId);
-    const full = { ...query, ...known(sources, tenant) };
+    const full = { ...query, ...scopeOf(request), ...known(sources, request.tenant) };
     return turns.run(full.tenant, signal, async () => {
       const page = await find(full);
       const past = { ...query, toMs: Math.min(query.toMs, dateNow(context)) };
@@ -236,7 +232,7 @@ function seriesRoute(sources: ArchiveSources, turns: QueryTurns) {
     summary: 'Get the numbers in the archived messages of a topic, downsampled for a chart',
     query: seriesQuery,
     response: chart,
-    handle({ query, tenant, signal }) {
+    handle({ query, signal, ...request }) {
       const check = checkTopicName(query.topic, PROTOCOL_TOPIC_LIMITS);
       if (check.kind === 'invalid') demand(false, `the topic ${check.why}`);
       checkText('the client id', query.clientId);
@@ -244,7 +240,7 @@ function seriesRoute(sources: ArchiveSources, turns: QueryTurns) {
       const { toMs = dateNow(context) + 1 } = query;
       const { fromMs = Math.max(0, toMs - DAY_MS) } = query;
       demand(fromMs < toMs, 'fromMs must be earlier than toMs');
-      const full = { ...query, fromMs, toMs, ...known(sources, tenant) };
+      const full = { ...query, fromMs, toMs, ...scopeOf(request), ...known(sources, request.tenant) };
       return turns.run(full.tenant, signal, async () => ({
         fromMs,
         toMs,

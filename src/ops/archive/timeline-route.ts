@@ -5,10 +5,11 @@ import { COMMAND_STATES } from '../../archive/timeline.js';
 import { model, texts, time } from '../../base/data.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
 import { UNDELIVERED_TEXTS, type UndeliveredReason } from '../../contract/deliveries.js';
-import { route } from '../../control/route.js';
+import { route, scopeOf } from '../../control/route.js';
 import { checkText, demand } from '../clients/checks.js';
 import { clientsFeature } from '../clients/feature.js';
 import { RequestContext } from '../clients/request-context.js';
+import { TopicRights } from '../clients/topic-rights.js';
 import { type ArchiveSources, dateNow, known } from './commands.js';
 import { findMessages } from './queries.js';
 import { gaps, messagePage, messagesQuery } from './schemas.js';
@@ -58,11 +59,18 @@ export function timelineRoute(sources: ArchiveSources, turns: QueryTurns) {
       items: z.array(entry),
       deliveryTopics: texts.describe('The messages on these topics count as commands.'),
     }),
-    handle({ query: { clientId, ...query }, tenant: given, signal }) {
+    handle({ query: { clientId, ...query }, tenant: given, caller, signal }) {
       demand(query.fromMs < query.toMs, 'fromMs must be earlier than toMs');
       checkText('the client id', clientId);
       const { tenant } = known(sources, given);
-      return turns.run(tenant, signal, () => findTimeline(sourcesOf(sources, tenant, clientId), query));
+      const rights = new TopicRights(sources.records, scopeOf({ tenant, caller }));
+      return turns.run(tenant, signal, async () => {
+        const page = await findTimeline(sourcesOf(sources, tenant, clientId), query);
+        return {
+          ...page,
+          items: page.items.filter(one => one.kind !== 'command' || rights.mayRead(one.topic)),
+        };
+      });
     },
   });
 }
@@ -70,7 +78,13 @@ export function timelineRoute(sources: ArchiveSources, turns: QueryTurns) {
 function sourcesOf(sources: ArchiveSources, tenant: string, clientId: string): TimelineSources {
   const { context, service } = sources;
   const { deliveryTopics } = context.config.events;
-  const events = { filter: EVENTS_FILTER, clientId, payloadBytesMax: MESSAGE_BYTES_MAX };
+  // The denials apply to the topics of the commands, and not to those under which their events are recorded.
+  const events = {
+    filter: EVENTS_FILTER,
+    clientId,
+    payloadBytesMax: MESSAGE_BYTES_MAX,
+    ignoresDenials: true,
+  };
   const requests = new RequestContext(context.use(clientsFeature).access);
   return {
     deliveryTopics,

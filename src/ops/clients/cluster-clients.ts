@@ -1,4 +1,10 @@
-import { type Clients, ClientsError, type NewMessage, type Ranking } from '../../clients/clients.js';
+import {
+  type Clients,
+  ClientsError,
+  type NewMessage,
+  type Ranking,
+  type Scope,
+} from '../../clients/clients.js';
 import { EVERY_TOPIC } from '../../contract/retain.js';
 import {
   checkClientFilter,
@@ -30,6 +36,7 @@ import {
 } from './messages.js';
 import { type ClusterAccess, RequestContext, tenantIn } from './request-context.js';
 import { changeSession, kickClients } from './steering.js';
+import { TopicRights } from './topic-rights.js';
 
 const RANKED_MAX = 100;
 /** The largest Remaining Length of a packet (MQTT 5, 2.1.4). */
@@ -135,9 +142,11 @@ function messaging(access: ClusterAccess): Omit<Clients, Reading | Steering> {
       throw new ClientsError('invalid', `message ${at + 1}: ${error.message}`);
     }
   };
-  const checkDeletion = (filter: string) => {
+  const checkDeletion = ({ filter, ...scope }: Scope & { readonly filter: string }) => {
     checkRetainedFilter(filter, limits);
     demand(!filter.startsWith('$SYS/'), 'only the broker changes the topics below $SYS/');
+    // A client deletes a retained message by publishing an empty one.
+    new TopicRights(access.records, scope).require({ action: 'publish', topic: filter, retain: true });
   };
   return {
     async publish(request) {
@@ -154,7 +163,7 @@ function messaging(access: ClusterAccess): Omit<Clients, Reading | Steering> {
       return getRetained(begin(access, name), name);
     },
     async deleteRetained(request) {
-      checkDeletion(request.filter);
+      checkDeletion(request);
       return deleteRetained(begin(access, request), request);
     },
     async staleRetained(query) {
@@ -162,12 +171,12 @@ function messaging(access: ClusterAccess): Omit<Clients, Reading | Steering> {
       return listStaleRetained(begin(access, query), query);
     },
     async deleteStaleRetained(query) {
-      checkDeletion(query.filter);
+      checkDeletion(query);
       return deleteStaleRetained(begin(access, query), query);
     },
     async deleteStep(query) {
       if (query.kind === 'delayed') checkRetainedFilter(query.filter, limits);
-      else checkDeletion(query.filter);
+      else checkDeletion(query);
       return deleteStep(begin(access, query), query);
     },
     clearRetained: async scope => deleteRetained(begin(access, scope), { ...scope, filter: EVERY_TOPIC }),

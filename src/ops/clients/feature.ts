@@ -16,6 +16,7 @@ import { type FeatureContext, feature } from '../../control/control.js';
 import { nodeRequest, objectOf } from '../../control/nodes.js';
 import type { Threads, WorkerThread } from '../../control/threads.js';
 import { devicesFeature } from '../devices/feature.js';
+import { recordsFeature } from '../records/feature.js';
 import { absentHolders } from '../storage/holes.js';
 import type { ClientLimits } from './checks.js';
 import { clusterClients } from './cluster-clients.js';
@@ -72,6 +73,7 @@ function connect({ config, env, time, nodes, threads, groups, use }: FeatureCont
   return {
     clock: { clusterMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() },
     limits: limitsOf(config),
+    records: use(recordsFeature).records,
     nodes: () => nodes.members(),
     lost: () => nodes.lost(),
     absentHolders: () =>

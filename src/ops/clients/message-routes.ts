@@ -16,7 +16,7 @@ import {
 } from '../../clients/schemas.js';
 import { clusterPageOf, paging } from '../../control/paging.js';
 import { ok, refusal } from '../../control/response.js';
-import { route } from '../../control/route.js';
+import { route, scopeOf } from '../../control/route.js';
 import { DELAYED_PREFIX } from '../../topic/delay.js';
 import { refuseNodeTopic } from './node-topics.js';
 
@@ -79,8 +79,8 @@ function publishRoutes(clients: Clients) {
       summary: 'Publish a message',
       body: newMessage,
       response: z.object({ result: publishResult }),
-      handle: ({ body, tenant }) =>
-        clients.publish({ tenant, messages: [messageOf(body)] }).then(([result = 'failed']) => {
+      handle: ({ body, ...request }) =>
+        clients.publish({ ...scopeOf(request), messages: [messageOf(body)] }).then(([result = 'failed']) => {
           if (result !== 'refused' && result !== 'failed') return ok({ result });
           if (result === 'refused' && body.topic.startsWith(DELAYED_PREFIX)) return refusal(503, NOT_DELAYED);
           return refusal(
@@ -95,9 +95,9 @@ function publishRoutes(clients: Clients) {
       summary: 'Publish several messages in order',
       body: z.strictObject({ messages: z.array(newMessage).max(REQUEST_ITEMS_MAX) }),
       response: z.object({ results: z.array(publishResult) }),
-      handle: ({ body, tenant }) =>
+      handle: ({ body, ...request }) =>
         clients
-          .publish({ tenant, messages: body.messages.map(messageOf) })
+          .publish({ ...scopeOf(request), messages: body.messages.map(messageOf) })
           .then(results => ({ results }))
           .then(ok),
     }),
@@ -125,8 +125,9 @@ function retainedRoutes(clients: Clients) {
         topicContains: z.string().optional().describe('A part of the topic, in upper or lower case.'),
       }),
       response: clusterPageOf(message),
-      handle: ({ query, tenant, caller }) =>
-        refuseNodeTopic(caller, query.filter) ?? clients.retained({ ...query, tenant }).then(ok),
+      handle: ({ query, ...request }) =>
+        refuseNodeTopic(request.caller, query.filter) ??
+        clients.retained({ ...query, ...scopeOf(request) }).then(ok),
     }),
     route({
       ...VIEWING,
@@ -134,8 +135,9 @@ function retainedRoutes(clients: Clients) {
       summary: 'Read the retained message of a topic',
       query: z.object({ topic: z.string() }),
       response: message,
-      handle: ({ query, tenant, caller }) =>
-        refuseNodeTopic(caller, query.topic) ?? clients.getRetained({ ...query, tenant }).then(ok),
+      handle: ({ query, ...request }) =>
+        refuseNodeTopic(request.caller, query.topic) ??
+        clients.getRetained({ ...query, ...scopeOf(request) }).then(ok),
     }),
     route({
       ...VIEWING,
@@ -147,13 +149,13 @@ function retainedRoutes(clients: Clients) {
         parent: z.string().optional().describe('Absent for the first level.'),
       }),
       response: clusterPageOf(topicLevel),
-      handle: ({ query, tenant, caller }) =>
-        refuseNodeTopic(caller, query.parent) ??
+      handle: ({ query, ...request }) =>
+        refuseNodeTopic(request.caller, query.parent) ??
         clients
-          .retainedChildren({ ...query, tenant })
+          .retainedChildren({ ...query, ...scopeOf(request) })
           .then(page => ({
             ...page,
-            items: page.items.filter(({ topic }) => refuseNodeTopic(caller, topic) === undefined),
+            items: page.items.filter(({ topic }) => refuseNodeTopic(request.caller, topic) === undefined),
           }))
           .then(ok),
     }),
@@ -165,10 +167,10 @@ function retainedRoutes(clients: Clients) {
       scope: 'tenant',
       query: z.object({ filter: z.string().describe('A topic, or a topic filter.'), cursor }),
       response: deletion,
-      handle: ({ query: { cursor, ...query }, tenant }) =>
+      handle: ({ query: { cursor, ...query }, ...request }) =>
         cursor === undefined
-          ? clients.deleteRetained({ ...query, tenant }).then(deleted => ok({ deleted }))
-          : clients.deleteStep({ ...query, tenant, cursor, kind: 'retained' }).then(ok),
+          ? clients.deleteRetained({ ...query, ...scopeOf(request) }).then(deleted => ok({ deleted }))
+          : clients.deleteStep({ ...query, ...scopeOf(request), cursor, kind: 'retained' }).then(ok),
     }),
   ];
 }
@@ -196,8 +198,9 @@ function staleRoutes(clients: Clients) {
           .number()
           .describe('Pass it to later pages and to the deletion, so that all mean the same messages.'),
       }),
-      handle: ({ query, tenant, caller }) =>
-        refuseNodeTopic(caller, query.filter) ?? clients.staleRetained({ ...query, tenant }).then(ok),
+      handle: ({ query, ...request }) =>
+        refuseNodeTopic(request.caller, query.filter) ??
+        clients.staleRetained({ ...query, ...scopeOf(request) }).then(ok),
     }),
     route({
       method: 'DELETE',
@@ -207,10 +210,10 @@ function staleRoutes(clients: Clients) {
       scope: 'tenant',
       query: z.object({ ...age, filter: z.string().describe('A topic, or a topic filter.'), cursor }),
       response: deletion,
-      handle: ({ query: { cursor, ...query }, tenant }) =>
+      handle: ({ query: { cursor, ...query }, ...request }) =>
         cursor === undefined
-          ? clients.deleteStaleRetained({ ...query, tenant }).then(deleted => ok({ deleted }))
-          : clients.deleteStep({ ...query, tenant, cursor, kind: 'stale' }).then(ok),
+          ? clients.deleteStaleRetained({ ...query, ...scopeOf(request) }).then(deleted => ok({ deleted }))
+          : clients.deleteStep({ ...query, ...scopeOf(request), cursor, kind: 'stale' }).then(ok),
     }),
   ];
 }
@@ -235,7 +238,7 @@ function delayedRoutes(clients: Clients) {
         filter: z.string().optional().describe('A filter for the topics, without $delayed/SECONDS/.'),
       }),
       response: clusterPageOf(delayedMessage),
-      handle: ({ query, tenant }) => clients.delayed({ ...query, tenant }).then(ok),
+      handle: ({ query, ...request }) => clients.delayed({ ...query, ...scopeOf(request) }).then(ok),
     }),
     route({
       ...deleting,
@@ -246,23 +249,24 @@ function delayedRoutes(clients: Clients) {
         cursor,
       }),
       response: deletion,
-      handle: ({ query: { cursor, ...query }, tenant }) =>
+      handle: ({ query: { cursor, ...query }, ...request }) =>
         cursor === undefined
-          ? clients.deleteDelayed({ ...query, tenant }).then(response)
-          : clients.deleteStep({ ...query, tenant, cursor, kind: 'delayed' }).then(ok),
+          ? clients.deleteDelayed({ ...query, ...scopeOf(request) }).then(response)
+          : clients.deleteStep({ ...query, ...scopeOf(request), cursor, kind: 'delayed' }).then(ok),
     }),
     route({
       ...VIEWING,
       ...one,
       summary: 'Read a delayed message',
       response: delayedMessage,
-      handle: ({ params, tenant }) => clients.getDelayed({ ...params, tenant }).then(ok),
+      handle: ({ params, ...request }) => clients.getDelayed({ ...params, ...scopeOf(request) }).then(ok),
     }),
     route({
       ...deleting,
       ...one,
       summary: 'Delete a delayed message',
-      handle: ({ params, tenant }) => clients.deleteDelayed({ ...params, tenant }).then(response),
+      handle: ({ params, ...request }) =>
+        clients.deleteDelayed({ ...params, ...scopeOf(request) }).then(response),
     }),
   ];
 }

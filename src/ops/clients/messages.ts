@@ -9,6 +9,7 @@ import {
   type Paging,
   type Preview,
   type PublishResult,
+  type Scope,
   type StaleQuery,
   type TopicLevel,
   type TopicName,
@@ -17,6 +18,7 @@ import { type DelayedScan, type RetainedSearch, SLICE_BYTES_MAX } from '../../cl
 import { type Scan, SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
 import { quote } from '../../clients/words.js';
 import { idOfText } from '../../contract/delayed.js';
+import { cursorAt } from '../../contract/retain.js';
 import { demand } from './checks.js';
 import { describeOne, noSuchClient } from './listing.js';
 import { type RequestContext, tenantIn, unwrap } from './request-context.js';
@@ -28,6 +30,9 @@ export const PREVIEW_BYTES_DEFAULT = 256;
 /** Publishes in batches, one after the other. Messages after a batch that got no response are not attempted. */
 export async function publish(context: RequestContext, request: Query<'publish'>): Promise<PublishResult[]> {
   const tenant = tenantIn(request);
+  const rights = context.rightsOf(request);
+  for (const { topic, qos = 0, retain } of request.messages)
+    rights.require({ action: 'publish', topic, qos, retain });
   const results: PublishResult[] = [];
   try {
     for (const messages of batchesOf(request.messages))
@@ -64,7 +69,7 @@ export async function listQueue(
     throw await noSuchClient(context, described, query);
   const { tenant, clientId } = described;
   const { payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
-  return context.page(query, async scan => {
+  return context.messagePage({ ...query, tenant }, async scan => {
     const slices = await context.requestAll('queue', { ...scan, tenant, clientId, payloadBytesMax });
     return slices.find(slice => slice !== null) ?? { items: [] };
   });
@@ -73,7 +78,7 @@ export async function listQueue(
 export function listRetained(context: RequestContext, query: Query<'retained'>): Promise<Page<MessageView>> {
   const { filter = '#', topicContains, payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
   const request = { tenant: tenantIn(query), filter, payloadBytesMax };
-  return context.page(query, async scan =>
+  return retainedPage(context, query, async scan =>
     unwrap(
       topicContains === undefined
         ? await context.requestAny('retained', { ...scan, ...request })
@@ -85,10 +90,28 @@ export function listRetained(context: RequestContext, query: Query<'retained'>):
 export async function listStaleRetained(context: RequestContext, query: Query<'staleRetained'>) {
   const { payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
   const search = await staleSearchOf(context, query);
-  const page = await context.page(query, async scan =>
+  const page = await retainedPage(context, query, async scan =>
     unwrap(await context.requestAny('searchRetained', { ...scan, ...search, payloadBytesMax })),
   );
   return { ...page, publishedBeforeMs: search.publishedBeforeMs };
+}
+
+/** The cursor of a slice names the next topic, which may be denied. It is then moved back to the end of the last item. */
+function retainedPage(
+  context: RequestContext,
+  query: Scope & Paging,
+  read: (scan: Scan) => Promise<Slice<MessageView>>,
+): Promise<Page<MessageView>> {
+  const { isLimited } = context.rightsOf(query);
+  return context.messagePage(query, async scan => {
+    const slice = await read(scan);
+    return isLimited ? endingAt(slice, ({ topic }) => `${topic}/`) : slice;
+  });
+}
+
+function endingAt<Item>({ items, next }: Slice<Item>, successorOf: (last: Item) => string): Slice<Item> {
+  const last = items.at(-1);
+  return { items, next: next === undefined || last === undefined ? next : cursorAt(successorOf(last)) };
 }
 
 /** An age counts on the clock that has stamped the messages, from which this machine's clock may differ by any amount. */
@@ -106,8 +129,9 @@ async function staleSearchOf(context: RequestContext, query: StaleQuery) {
 }
 
 export async function getRetained(context: RequestContext, name: TopicName): Promise<MessageView> {
+  context.rightsOf(name).require({ action: 'subscribe', topic: name.topic });
   const whole = { filter: name.topic, payloadBytesMax: Number.MAX_SAFE_INTEGER, limit: 1 };
-  const [message] = (await listRetained(context, { tenant: name.tenant, ...whole })).items;
+  const [message] = (await listRetained(context, { ...name, ...whole })).items;
   if (message !== undefined) return message;
   throw new ClientsError(
     'not-found',
@@ -121,9 +145,22 @@ export function listChildren(
 ): Promise<Page<TopicLevel>> {
   const { parent, payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
   const request = { tenant: tenantIn(query), parent, payloadBytesMax };
-  return context.page(query, async scan =>
-    unwrap(await context.requestAny('retainedChildren', { ...scan, ...request })),
-  );
+  const rights = context.rightsOf(query);
+  const readablePart = (level: TopicLevel): TopicLevel[] => {
+    const message = level.message && rights.mayRead(level.topic) ? level.message : undefined;
+    const hasChildren = level.hasChildren && rights.mayReadBelow(level.topic);
+    return message || hasChildren ? [{ ...level, message, hasChildren }] : [];
+  };
+  return context.page(query, async scan => {
+    const slice = unwrap(await context.requestAny('retainedChildren', { ...scan, ...request }));
+    if (!rights.isLimited) return slice;
+    const items = slice.items.flatMap(readablePart);
+    // As in `retainedPage`. The broker's own levels are listed first, out of order.
+    const { next } = slice.items.at(-1)?.topic.startsWith('$')
+      ? slice
+      : endingAt(slice, ({ topic }) => `${topic}\x01`);
+    return { items, next };
+  });
 }
 
 /** Deletes one slice, and returns an item for each deleted message. */
@@ -171,7 +208,7 @@ async function deleteAll(deleter: Deleter): Promise<number> {
 export function listDelayed(context: RequestContext, query: Query<'delayed'>): Promise<Page<DelayedView>> {
   const { filter, payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
   const request = { tenant: tenantIn(query), filter, payloadBytesMax };
-  return context.page(
+  return context.messagePage(
     query,
     async scan => (await readDelayed(context, { ...scan, ...request })) ?? { items: [] },
   );
@@ -189,6 +226,10 @@ async function readDelayed(
 }
 
 export async function getDelayed(context: RequestContext, name: Query<'getDelayed'>): Promise<DelayedView> {
+  return context.rightsOf(name).readable(await findDelayed(context, name));
+}
+
+async function findDelayed(context: RequestContext, name: Query<'getDelayed'>): Promise<DelayedView> {
   const tenant = tenantIn(name);
   const id = name.id.toUpperCase();
   const scan = { tenant, from: id, limit: 1, payloadBytesMax: Number.MAX_SAFE_INTEGER };
@@ -200,7 +241,7 @@ export async function getDelayed(context: RequestContext, name: Query<'getDelaye
 export async function deleteDelayed(context: RequestContext, query: Query<'deleteDelayed'>): Promise<number> {
   const { id, filter } = query;
   const tenant = tenantIn(query);
-  if (id !== undefined) return removeDelayed(context, tenant, [await getDelayed(context, { tenant, id })]);
+  if (id !== undefined) return removeDelayed(context, tenant, [await findDelayed(context, { tenant, id })]);
   return deleteAll(delayedDeleter(context, { tenant, filter }));
 }
 

@@ -19,11 +19,13 @@ import { silenceOf } from '../../clients/words.js';
 import type { NodeName, Responses } from '../../control/nodes.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import type { ClientLimits } from './checks.js';
+import { type RuleRecords, TopicRights } from './topic-rights.js';
 
 /** The cluster as the asking node sees it. A standalone node is a cluster of one. */
 export interface ClusterAccess {
   readonly clock: ClusterClock;
   readonly limits: ClientLimits;
+  readonly records: RuleRecords;
   /** Asks the threads of the selected nodes. A node is silent if one of its threads did not answer in time. */
   requestAll(
     request: ThreadRequest,
@@ -102,6 +104,22 @@ export class RequestContext {
       throw new ClientsError('unavailable', silenceOf(this.silent));
     const next = from === undefined ? undefined : Buffer.from(from).toString('base64url');
     return { items, cursor: next, missing: this.missing };
+  }
+
+  rightsOf(scope: Scope): TopicRights {
+    return new TopicRights(this.access.records, scope);
+  }
+
+  /** Like `page`, but leaves out the messages that the request may not read. */
+  messagePage<Item extends { readonly topic: string }>(
+    query: Scope & Paging,
+    read: (scan: Scan) => Promise<Slice<Item>>,
+  ): Promise<Page<Item>> {
+    const rights = this.rightsOf(query);
+    return this.page(query, async scan => {
+      const { items, next } = await read(scan);
+      return { items: items.filter(({ topic }) => rights.mayRead(topic)), next };
+    });
   }
 
   /** Returns the error for something that no node has reported. It may exist on a node that did not answer. */

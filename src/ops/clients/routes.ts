@@ -16,7 +16,7 @@ import {
 import { quote, silenceOf } from '../../clients/words.js';
 import { clusterPageOf, paging } from '../../control/paging.js';
 import { ok, refusal } from '../../control/response.js';
-import { type Caller, NO_CONTENT, route } from '../../control/route.js';
+import { type Caller, NO_CONTENT, route, scopeOf } from '../../control/route.js';
 import { refuseBridge } from './node-topics.js';
 import { tenantIn } from './request-context.js';
 
@@ -106,7 +106,7 @@ function listRoutes(clients: Clients) {
 }
 
 function nameOf({ id }: { id: string }, tenant: string | undefined, caller: Caller | undefined): ClientName {
-  return { clientId: id, tenant, seesAllTenants: caller?.tenant === undefined };
+  return { clientId: id, ...scopeOf({ tenant, caller }), seesAllTenants: caller?.tenant === undefined };
 }
 
 function detailRoutes(clients: Clients) {

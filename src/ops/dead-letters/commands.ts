@@ -9,6 +9,7 @@ import {
   type Page,
   type Paging,
   type Preview,
+  type Scope,
 } from '../../clients/clients.js';
 import { viewOf } from '../../clients/message-view.js';
 import { messageIn, newEntry, type RawEntry } from '../../clients/raw-entries.js';
@@ -69,11 +70,11 @@ export interface Progress {
 
 export function listLetters(
   sources: LetterSources,
-  query: SourceName & Paging & Preview,
+  query: SourceName & Scope & Paging & Preview,
 ): Promise<Page<LetterView>> {
   const context = new RequestContext(sources.access);
   const { payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
-  return context.page(query, async scan => {
+  return context.messagePage(query, async scan => {
     const { entries, next } = await readEntries(context, sessionOf(sources, query), {
       ...scan,
       payloadBytesMax,
@@ -84,13 +85,13 @@ export function listLetters(
 
 export async function getLetter(
   sources: LetterSources,
-  name: SourceName & { readonly number: number },
+  name: SourceName & Scope & { readonly number: number },
 ): Promise<LetterView> {
   const scan = { from: String(name.number), limit: 1, payloadBytesMax: Number.MAX_SAFE_INTEGER };
-  const [entry] = (await readEntries(new RequestContext(sources.access), sessionOf(sources, name), scan))
-    .entries;
+  const context = new RequestContext(sources.access);
+  const [entry] = (await readEntries(context, sessionOf(sources, name), scan)).entries;
   if (entry?.seq !== name.number) throw noSuchLetter(name);
-  return sources.dates.within(letterOf(entry));
+  return context.rightsOf(name).readable(sources.dates.within(letterOf(entry)));
 }
 
 /** Moves letters to the end of the queue of `to`. No other subscriber of their topics gets them again. */

@@ -5,7 +5,7 @@ import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { QUEUE_SOURCE_PREFIX } from '../../contract/dead-letters.js';
 import { clusterPageOf, paging } from '../../control/paging.js';
 import { ok, type Refusal } from '../../control/response.js';
-import { type Caller, route } from '../../control/route.js';
+import { type Caller, route, scopeOf } from '../../control/route.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { refuseBridge } from '../clients/node-topics.js';
 import { getLetter, type LetterSources, listLetters, removeLetters, resendLetters } from './commands.js';
@@ -77,7 +77,8 @@ export function deadLetterRoutes(sources: LetterSources) {
       summary: 'List the dead letters of a bridge, a sink or a queue, oldest first',
       query: z.object({ ...paging, ...preview, source }),
       response: clusterPageOf(letter),
-      handle: ({ query, tenant = DEFAULT_TENANT }) => listLetters(sources, { ...query, tenant }).then(ok),
+      handle: ({ query, caller, tenant = DEFAULT_TENANT }) =>
+        listLetters(sources, { ...query, ...scopeOf({ tenant, caller }) }).then(ok),
     }),
     route({
       ...VIEWING,
@@ -85,7 +86,8 @@ export function deadLetterRoutes(sources: LetterSources) {
       summary: 'Read a dead letter',
       query: z.object({ source, number }),
       response: letter,
-      handle: ({ query, tenant = DEFAULT_TENANT }) => getLetter(sources, { ...query, tenant }).then(ok),
+      handle: ({ query, caller, tenant = DEFAULT_TENANT }) =>
+        getLetter(sources, { ...query, ...scopeOf({ tenant, caller }) }).then(ok),
     }),
     route({
       ...CHANGING,

@@ -251,10 +251,12 @@ export async function deleteBridge(
       if (!(error instanceof ClientsError)) throw error;
     });
   if (!isInFile)
-    await clients.deleteRetained({ tenant, filter: recordTopicOf(name) }).catch(error => {
-      if (!(error instanceof ClientsError)) throw error;
-      warnings.push(`The retained message ${recordTopicOf(name)} remains, because ${error.message}.`);
-    });
+    await clients
+      .deleteRetained({ tenant, filter: recordTopicOf(name), ignoresDenials: true })
+      .catch(error => {
+        if (!(error instanceof ClientsError)) throw error;
+        warnings.push(`The retained message ${recordTopicOf(name)} remains, because ${error.message}.`);
+      });
   const { items: sources } = await reportLetters(context.use(clientsFeature).access, tenant);
   const letters = sources.reduce((sum, one) => sum + (one.source === name ? one.messages : 0), 0);
   if (!isInFile && letters > 0)

@@ -1,12 +1,13 @@
 import { z } from 'zod';
 import { model, version } from '../../base/data.js';
 import { WHEN_FULL } from '../../base/queue-limits.js';
-import { queueKeys } from '../../config/queues.js';
+import { DEAD_LETTER_TOPIC_PREFIX, queueKeys } from '../../config/queues.js';
 import { QUEUE_COUNTS, QUEUE_STATES, WORKER_PROBLEMS } from '../../contract/queues.js';
 import { ok, type Response } from '../../control/response.js';
-import { NO_CONTENT, route } from '../../control/route.js';
+import { type ApiRequest, NO_CONTENT, route, scopeOf } from '../../control/route.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { versionOf } from '../../records/versions.js';
+import { TopicRights } from '../clients/topic-rights.js';
 import { declareQueue, deleteQueue, getQueue, type QueueSources } from './commands.js';
 import { QUEUE, queueName } from './record.js';
 import { type QueueRow, reportQueues } from './report.js';
@@ -55,18 +56,15 @@ const queue = model('Queue', {
     .describe('The events since the queue started on its present node.'),
 });
 
-const withVersion = (row: QueueRow) => ({
-  ...row,
-  version: versionOf(QUEUE, row.source === 'api' ? row : undefined),
-});
-
-function shown(response: Response<QueueRow>): Response<ReturnType<typeof withVersion>> {
-  return 'error' in response.body
-    ? { status: response.status, body: response.body }
-    : ok(withVersion(response.body));
-}
-
 export function queueRoutes(sources: QueueSources) {
+  const rightsOf = (request: ApiRequest) => new TopicRights(sources.records, scopeOf(request));
+  const viewOf = (row: QueueRow, request: ApiRequest) => ({
+    ...row,
+    oldest: row.oldest && rightsOf(request).mayRead(row.oldest.topic) ? row.oldest : undefined,
+    version: versionOf(QUEUE, row.source === 'api' ? row : undefined),
+  });
+  const shown = ({ status, body }: Response<QueueRow>, request: ApiRequest) =>
+    'error' in body ? { status, body } : ok(viewOf(body, request));
   const one = {
     path: '/api/v1/queues/:name',
     scope: 'tenant',
@@ -86,9 +84,9 @@ export function queueRoutes(sources: QueueSources) {
           .describe('The jobs of queues that were removed from the configuration.'),
         missing: z.array(z.string()).describe('The names of the nodes that did not answer.'),
       }),
-      handle: async ({ tenant }) => {
-        const report = await reportQueues(sources, tenant);
-        return ok({ ...report, items: report.items.map(withVersion) });
+      handle: async request => {
+        const report = await reportQueues(sources, request.tenant);
+        return ok({ ...report, items: report.items.map(row => viewOf(row, request)) });
       },
     }),
     route({
@@ -97,8 +95,10 @@ export function queueRoutes(sources: QueueSources) {
       summary: 'Show a queue',
       role: 'viewer',
       response: queue,
-      handle: ({ params: { name }, tenant = DEFAULT_TENANT }) =>
-        getQueue(sources, { tenant, name }).then(shown),
+      async handle(request) {
+        const { params, tenant = DEFAULT_TENANT } = request;
+        return shown(await getQueue(sources, { tenant, ...params }), request);
+      },
     }),
     route({
       ...one,
@@ -108,8 +108,13 @@ export function queueRoutes(sources: QueueSources) {
       body: z.strictObject(queueKeys),
       response: queue,
       isVersioned: true,
-      handle: ({ params: { name }, body, tenant = DEFAULT_TENANT, ifMatch }) =>
-        declareQueue(sources, { tenant, name }, () => body, ifMatch).then(shown),
+      async handle(request) {
+        const { params, body, tenant = DEFAULT_TENANT, ifMatch } = request;
+        const { deadLetterTopic: topic } = body;
+        if (topic !== undefined && topic !== DEAD_LETTER_TOPIC_PREFIX + params.name)
+          rightsOf(request).require({ action: 'publish', topic });
+        return shown(await declareQueue(sources, { tenant, ...params }, () => body, ifMatch), request);
+      },
     }),
     route({
       ...one,

@@ -26,6 +26,6 @@ export const requestsFeature = feature({
   name: 'requests',
   start: context => new WaitingCalls(context),
   routes: async (calls, { use }) =>
-    (await import('./routes.js')).requestRoutes(calls, () => use(clientsFeature).access.limits),
+    (await import('./routes.js')).requestRoutes(calls, () => use(clientsFeature).access),
   metrics: async calls => (await import('./metrics.js')).requestMetrics(calls),
 });

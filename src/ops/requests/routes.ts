@@ -3,10 +3,11 @@ import { z } from 'zod';
 import { PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
 import { message, properties } from '../../clients/schemas.js';
 import { ok, refusal } from '../../control/response.js';
-import { route } from '../../control/route.js';
+import { route, scopeOf } from '../../control/route.js';
 import { DELAYED_PREFIX } from '../../topic/delay.js';
 import { type ClientLimits, checkMessage, demand } from '../clients/checks.js';
-import { tenantIn } from '../clients/request-context.js';
+import { type ClusterAccess, tenantIn } from '../clients/request-context.js';
+import { TopicRights } from '../clients/topic-rights.js';
 import { fieldsOf, idOf, withField } from './json-fields.js';
 import { type DeviceRequest, publishedMessageOf, type RequestFailure } from './thread-messages.js';
 import type { WaitingCalls } from './waiting-calls.js';
@@ -66,7 +67,10 @@ const newRequest = z
 
 type NewRequest = z.infer<typeof newRequest>;
 
-export function requestRoutes(calls: Pick<WaitingCalls, 'ask'>, limits: () => ClientLimits) {
+export function requestRoutes(
+  calls: Pick<WaitingCalls, 'ask'>,
+  access: () => Pick<ClusterAccess, 'limits' | 'records'>,
+) {
   // Calls share this topic, so that the other nodes need not learn of a new subscription for each.
   const ownTopic = `shoalmq/responses/${newId()}`;
   return [
@@ -81,9 +85,14 @@ export function requestRoutes(calls: Pick<WaitingCalls, 'ask'>, limits: () => Cl
       bodyBytesMax: PUBLISH_BODY_BYTES_MAX,
       response: message,
       waits: true,
-      handle: async ({ body, tenant, signal }) => {
+      handle: async ({ body, tenant, caller, signal }) => {
         checkFields(body);
-        const outcome = await calls.ask(requestOf(body, tenantIn({ tenant }), ownTopic, limits()), signal);
+        const { limits, records } = access();
+        const rights = new TopicRights(records, scopeOf({ tenant, caller }));
+        rights.require({ action: 'publish', topic: body.topic, qos: body.qos });
+        if (body.responseTopic !== undefined)
+          rights.require({ action: 'subscribe', topic: body.responseTopic });
+        const outcome = await calls.ask(requestOf(body, tenantIn({ tenant }), ownTopic, limits), signal);
         return outcome.kind === 'answered'
           ? ok(outcome.response)
           : refusal(STATUS_OF[outcome.kind], outcome.message);

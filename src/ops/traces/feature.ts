@@ -6,6 +6,8 @@
  */
 import { everyTick } from '../../base/io/every-tick.js';
 import { feature } from '../../control/control.js';
+import { TopicRights } from '../clients/topic-rights.js';
+import { recordsFeature } from '../records/feature.js';
 import { RUNNING_TRACES, TRACE_BATCH } from './thread-messages.js';
 import { TraceHub, traceMessage } from './trace-hub.js';
 
@@ -13,7 +15,7 @@ const TICK_MS = 250;
 
 export const tracesFeature = feature({
   name: 'traces',
-  start({ env, time, nodes, threads }) {
+  start({ env, time, nodes, threads, use }) {
     const channel = nodes.channel({
       agent: 'traces',
       member: 'hub',
@@ -25,6 +27,10 @@ export const tracesFeature = feature({
       self: nodes.self,
       hosts: () => nodes.members(),
       send: (host, message) => channel.tell(host, message),
+      mayRead: ({ tenant, seesAllTenants }, topic) =>
+        new TopicRights(use(recordsFeature).records, { tenant, ignoresDenials: seesAllTenants }).mayRead(
+          topic,
+        ),
       threadCount: () => threads.mqtt.length,
       setThreadTraces: traces => threads.publish(RUNNING_TRACES, traces),
     });

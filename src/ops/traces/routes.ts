@@ -10,7 +10,7 @@ import { sparkplugViewSchema, traceEventSchema } from '../../contract/trace-even
 import type { FeatureContext } from '../../control/control.js';
 import { checkedText } from '../../control/invoke.js';
 import { ok, refusal } from '../../control/response.js';
-import { route } from '../../control/route.js';
+import { route, scopeOf } from '../../control/route.js';
 import { TENANT } from '../../records/tenants.js';
 import { parseTopicOrCertificate } from '../../sparkplug/topics.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
@@ -64,7 +64,10 @@ export function traceRoutes(traces: Traces, context: FeatureContext) {
           packets,
         };
         const decoder =
-          decode && new (await import('./sparkplug-trace.js')).SparkplugTrace(optionsOf(context));
+          decode &&
+          new (await import('./sparkplug-trace.js')).SparkplugTrace(
+            optionsOf(context, filter.seesAllTenants),
+          );
         const events = traces.open(
           { ...filter, ...(decoder && { isSparkplug: true }) },
           seconds,
@@ -89,8 +92,10 @@ export function traceRoutes(traces: Traces, context: FeatureContext) {
         ),
       }),
       response: sparkplugViewSchema,
-      handle: async ({ query, tenant }) => {
-        const { payloadBase64 } = await context.use(clientsFeature).clients.getRetained({ ...query, tenant });
+      handle: async ({ query, ...request }) => {
+        const { payloadBase64 } = await context
+          .use(clientsFeature)
+          .clients.getRetained({ ...query, ...scopeOf(request) });
         return ok((await import('./sparkplug-view.js')).viewOf(payloadBase64));
       },
     }),
@@ -105,14 +110,16 @@ async function* withDates(
 }
 
 /** Certificates count only while the broker keeps them. Otherwise they may be stale, and any client may write them. */
-function optionsOf({ env, config, use }: FeatureContext): SparkplugTraceOptions {
+function optionsOf({ env, config, use }: FeatureContext, ignoresDenials: boolean): SparkplugTraceOptions {
   return {
     clock: env.clock,
     async readCertificate(tenant, topic) {
       const own = use(recordsFeature).records.get(TENANT, tenant)?.features.sparkplugAware;
       const isAware = own ?? config.features.sparkplugAware;
       // The decoder compares cluster times, not dates.
-      return isAware ? clusterClients(use(clientsFeature).access).getRetained({ tenant, topic }) : undefined;
+      return isAware
+        ? clusterClients(use(clientsFeature).access).getRetained({ tenant, topic, ignoresDenials })
+        : undefined;
     },
   };
 }

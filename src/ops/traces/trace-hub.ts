@@ -32,6 +32,8 @@ export interface TraceHubOptions {
   readonly hosts: () => readonly { readonly id: HostId; readonly name: string }[];
   /** Sends a message to another node, reliably and in order. Returns false if that is impossible now. */
   readonly send: (host: HostId, message: TraceMessage) => boolean;
+  /** Returns false if the denials for all tenants hide a topic from a trace. */
+  readonly mayRead: (filter: TraceFilter, topic: string) => boolean;
   readonly threadCount: () => number;
   /** Replaces the traces of all mqtt threads of this node. */
   readonly setThreadTraces: (traces: readonly ThreadTrace[]) => void;
@@ -103,7 +105,7 @@ export class TraceHub implements Traces {
   ): AsyncIterable<NodeEvent> | string {
     const refusal = this.refusalOf(filter);
     if (refusal !== undefined) return refusal;
-    const { clock, self } = this.options;
+    const { clock, self, mayRead } = this.options;
     const id = `${self.id}-${++this.lastNumber}`;
     const stream = new TraceStream(detail => ({ ...this.notice(detail), node: self.name }));
     const beganMs = clock.monotonicMs();
@@ -111,7 +113,10 @@ export class TraceHub implements Traces {
     const trace = {
       filter,
       stream,
-      admit,
+      // The filter of a SUBSCRIBE is the client's own text, and reveals no message.
+      admit: (event: NodeEvent) =>
+        (event.topic === undefined || event.packet === 'SUBSCRIBE' || mayRead(filter, event.topic)) &&
+        admit(event),
       beganMs,
       endMs,
       asked: new Map(),

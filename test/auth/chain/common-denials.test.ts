@@ -1,6 +1,7 @@
 // biome-ignore-all lint/suspicious/noTemplateCurlyInString: the placeholders of access rules
 import { expect, it } from 'vitest';
-import { commonDenialOf, type TopicUse } from '../../../src/auth/chain/common-denials.js';
+import { commonDenialOf, deniesReadingBelow, type TopicUse } from '../../../src/auth/chain/common-denials.js';
+import { parseRule } from '../../../src/auth/chain/rule-lines.js';
 import type { TopicRule } from '../../../src/plugin/plugin.js';
 
 const allow = (topic: string): TopicRule => ({ permission: 'allow', action: 'all', topic });
@@ -27,4 +28,18 @@ it.each<[TopicRule[], string, boolean, Partial<TopicUse>?]>([
   [[deny('a', { action: 'subscribe' })], 'a', false],
 ])('denies a tenant only what none of its clients could do: case %#', (rules, topic, isDenied, more) => {
   expect(commonDenialOf(rules, 'acme', { action: 'publish', topic, ...more }) !== undefined).toBe(isDenied);
+});
+
+it.each([
+  [['deny subscribe secret/#'], 'secret', true],
+  [['deny subscribe secret/#'], 'secret/a', true],
+  [['deny subscribe secret/+'], 'secret', false],
+  [['deny subscribe qos=1 secret/#'], 'secret', false],
+  [['deny publish secret/#'], 'secret', false],
+  [['allow subscribe secret/a/b', 'deny subscribe secret/#'], 'secret', false],
+  [['allow subscribe secret/a/b', 'deny subscribe secret/#'], 'secret/c', true],
+  [[`allow subscribe secret/\${username}`, 'deny subscribe secret/#'], 'secret', false],
+])('%j denies everything below %s: %s', (lines, parent, isDenied) => {
+  const rules = lines.map(line => parseRule(line)!);
+  expect(deniesReadingBelow(rules, 'acme', parent)).toBe(isDenied);
 });

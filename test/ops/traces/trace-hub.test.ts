@@ -13,6 +13,7 @@ class Nodes {
   readonly hubs = this.hosts.map(
     self =>
       new TraceHub({
+        mayRead: () => true,
         clock: { clusterMs: () => this.nowMs, monotonicMs: () => this.nowMs },
         self,
         hosts: () => this.hosts,

@@ -56,15 +56,23 @@ const queue = model('Queue', {
     .describe('The events since the queue started on its present node.'),
 });
 
-export function queueRoutes(sources: QueueSources) {
-  const rightsOf = (request: ApiRequest) => new TopicRights(sources.records, scopeOf(request));
-  const viewOf = (row: QueueRow, request: ApiRequest) => ({
+function rightsOf({ records }: QueueSources, request: ApiRequest): TopicRights {
+  return new TopicRights(records, scopeOf(request));
+}
+
+function viewOf(row: QueueRow, rights: TopicRights) {
+  return {
     ...row,
-    oldest: row.oldest && rightsOf(request).mayRead(row.oldest.topic) ? row.oldest : undefined,
+    oldest: row.oldest && rights.mayRead(row.oldest.topic) ? row.oldest : undefined,
     version: versionOf(QUEUE, row.source === 'api' ? row : undefined),
-  });
-  const shown = ({ status, body }: Response<QueueRow>, request: ApiRequest) =>
-    'error' in body ? { status, body } : ok(viewOf(body, request));
+  };
+}
+
+function shown({ status, body }: Response<QueueRow>, rights: TopicRights) {
+  return 'error' in body ? { status, body } : ok(viewOf(body, rights));
+}
+
+export function queueRoutes(sources: QueueSources) {
   const one = {
     path: '/api/v1/queues/:name',
     scope: 'tenant',
@@ -86,7 +94,7 @@ export function queueRoutes(sources: QueueSources) {
       }),
       handle: async request => {
         const report = await reportQueues(sources, request.tenant);
-        return ok({ ...report, items: report.items.map(row => viewOf(row, request)) });
+        return ok({ ...report, items: report.items.map(row => viewOf(row, rightsOf(sources, request))) });
       },
     }),
     route({
@@ -97,7 +105,7 @@ export function queueRoutes(sources: QueueSources) {
       response: queue,
       async handle(request) {
         const { params, tenant = DEFAULT_TENANT } = request;
-        return shown(await getQueue(sources, { tenant, ...params }), request);
+        return shown(await getQueue(sources, { tenant, ...params }), rightsOf(sources, request));
       },
     }),
     route({
@@ -110,10 +118,10 @@ export function queueRoutes(sources: QueueSources) {
       isVersioned: true,
       async handle(request) {
         const { params, body, tenant = DEFAULT_TENANT, ifMatch } = request;
-        const { deadLetterTopic: topic } = body;
+        const [rights, topic] = [rightsOf(sources, request), body.deadLetterTopic];
         if (topic !== undefined && topic !== DEAD_LETTER_TOPIC_PREFIX + params.name)
-          rightsOf(request).require({ action: 'publish', topic });
-        return shown(await declareQueue(sources, { tenant, ...params }, () => body, ifMatch), request);
+          rights.require({ action: 'publish', topic });
+        return shown(await declareQueue(sources, { tenant, ...params }, () => body, ifMatch), rights);
       },
     }),
     route({

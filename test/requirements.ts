@@ -13,6 +13,7 @@
  * | load generator, slow disks, power cuts | a C compiler, `make`, `openssl` and OpenSSL's headers (`libssl-dev`) |
  * | devices with small TLS buffers | a C compiler, `libmbedtls-dev` and `libbearssl-dev` |
  * | a program written for EMQX, a generated client | Python 3.11 with `venv`; the tests install `emqx-client-monitor` and `openapi-python-client` from PyPI |
+ * | other programs at each port | `curl`; `java` and `javac` 25 |
  * | commands at a terminal | `script` and `bash` |
  * | full disk, PID 1 | root on Linux |
  * | full btrfs | root on Linux, and `btrfs-progs` |

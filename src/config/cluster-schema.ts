@@ -39,7 +39,7 @@ export const cluster = z.strictObject({
       'nodes to contact in order to join the cluster; each entry is "host:port", a DNS name (all its addresses are used), or an SRV name (beginning with "_")',
     ),
   bootstrapExpect: countOrAuto(
-    'number of nodes that must find each other before they create a new cluster, so that an isolated node cannot create a second one. Only nodes that store data count. auto is a majority of the entries in cluster.seeds; if the only entry is a DNS name, the node then joins a cluster but creates none. A node that already has data ignores this key',
+    'number of nodes that must find each other before they create a new cluster, so that an isolated node cannot create a second one. Only nodes that store data count. auto is a majority of the entries in cluster.seeds, and never lets a node create a cluster alone; if the only entry is a DNS name, the node then joins a cluster but creates none. A node that already has data ignores this key',
   ),
   keyFile: file(
     'file with the cluster secret, which all nodes share. The nodes use the secret to encrypt and authenticate their gossip (membership) packets. For a key rotation, put another secret on the second line, and the node accepts both. The node reads the file again when it changes',

@@ -72,6 +72,26 @@ describe('an empty node', () => {
     await reader.receive({ payload: 'eco', retain: true });
   });
 
+  it('by default founds no second cluster if it is the only seed, and starts first with a new disk', async () => {
+    const seed = await start('seed', undefined, { 'cluster.bootstrapExpect': 'auto' });
+    expect(await expectWaiting(seed)).toContain('founds no cluster alone');
+    const others = await Promise.all(['d', 'e'].map(name => start(name, seed)));
+    const all = [seed, ...others];
+    await expectReplicated(all);
+    await expectReady(seed);
+    await (await connect(seed.broker)).publish('mode', 'eco', { qos: 1, retain: true });
+    await Promise.all(all.map(({ broker }) => broker.kill9()));
+
+    rmSync(seed.dataDir, { recursive: true });
+    await seed.broker.launch();
+    expect(await expectWaiting(seed)).toContain('founds no cluster alone');
+    await Promise.all(others.map(({ broker }) => broker.launch()));
+    await expectReady(seed);
+    const reader = await connect(seed.broker);
+    await reader.subscribe('mode');
+    await reader.receive({ payload: 'eco', retain: true });
+  });
+
   it('by default founds a cluster with two of three seeds, and admits no client before its queue has started', {
     tags: 'long',
   }, async () => {

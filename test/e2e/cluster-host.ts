@@ -66,7 +66,7 @@ export class ClusterHost implements AdminTarget {
     });
   }
 
-  /** Returns a node that is not started yet. Without `seed` it is its own seed. Seeds are given by host name. */
+  /** Returns a node that is not started yet. Without `seed` it is its own seed, and may found a cluster alone. Seeds are given by host name. */
   static async make(
     name: string,
     seed: ClusterHost | undefined,
@@ -76,7 +76,10 @@ export class ClusterHost implements AdminTarget {
   ): Promise<ClusterHost> {
     const port = await freePort();
     const seedPort = seed === undefined ? port : seed.clusterPort;
-    return new ClusterHost(name, port, `localhost:${seedPort}`, set, env, transports);
+    const isFounder =
+      seed === undefined && !('cluster.seeds' in set) && set['services.inbox.enabled'] !== false;
+    const settings = isFounder ? { 'cluster.bootstrapExpect': 1, ...set } : set;
+    return new ClusterHost(name, port, `localhost:${seedPort}`, settings, env, transports);
   }
 
   get dataDir(): string {

@@ -223,6 +223,7 @@ const SCENARIOS = [
         'threads.apply': 1,
         'cluster.port': port,
         'cluster.seeds': `127.0.0.1:${port}`,
+        'cluster.bootstrapExpect': 1,
         'rpc.port': await freePort(),
       };
     },

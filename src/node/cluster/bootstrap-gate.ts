@@ -22,11 +22,11 @@ const LONE_MS = 2_000;
  * tell of data whose stores it has not seen yet, or while it is empty and sees too few nodes to found a cluster
  * (join-watch.ts). It stays settled until it leaves or is evicted.
  *
- * An empty node that may found a cluster alone, because it is its own only seed or `cluster.bootstrapExpect` is 1, can
- * bootstrap a second key space behind a partition. If nothing was written to that key space, it is discarded when the
- * nodes meet (kv/balance/redundant.ts); otherwise the node is refused (underlay/admission/conflicts.ts). A node that has
- * ever seen a key space never bootstraps another, alone or with new nodes (bootstrap-marker.ts), because after a power
- * failure the nodes that hold the data may be the last to return.
+ * An empty node that may found a cluster alone, because `cluster.bootstrapExpect` is 1, can bootstrap a second key
+ * space behind a partition. If nothing was written to that key space, it is discarded when the nodes meet
+ * (kv/balance/redundant.ts); otherwise the node is refused (underlay/admission/conflicts.ts). A node that has ever seen
+ * a key space never bootstraps another, alone or with new nodes (bootstrap-marker.ts), because after a power failure
+ * the nodes that hold the data may be the last to return.
  */
 export class BootstrapGate implements Closable {
   isSettled = false;

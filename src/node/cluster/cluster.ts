@@ -203,16 +203,9 @@ export class ClusterMembership implements ClusterState, Closable {
         hasOtherHosts: this.machine.hosts().length > 1,
         isSettled: this.bootstrapGate.isSettled,
         seeds: this.driver.seeds(),
-        isSeed: this.isSeed,
         silentSeeds: this.machine.seedStates().flatMap(seed => (seed.answeredMs === 0 ? seed.address : [])),
       }),
     });
-  }
-
-  /** The underlay contacts every address of the seeds except this node's own. */
-  private get isSeed(): boolean {
-    const contacted = new Set(this.machine.seedStates().map(({ address }) => address));
-    return this.driver.seeds().some(({ addresses }) => addresses.some(address => !contacted.has(address)));
   }
 
   addJoinStep(step: JoinStep): void {

@@ -23,8 +23,6 @@ export interface JoinState {
   /** True once the node has stopped waiting for its seeds (bootstrap-gate.ts). */
   readonly isSettled: boolean;
   readonly seeds: readonly SeedResolution[];
-  /** True if an address of a seed is this node's own. */
-  readonly isSeed: boolean;
   /** The addresses of the seeds, other than this node, that have never answered. */
   readonly silentSeeds: readonly Address[];
 }
@@ -134,11 +132,10 @@ function obstacleOf(state: JoinState, config: JoinWatchOptions['config']): Obsta
       cause: `a new cluster needs ${needed} nodes that store data (${isDefault ? 'a majority of cluster.seeds' : 'cluster.bootstrapExpect'}), and this node sees ${state.founders}`,
       remedy: 'start more of its nodes, or set cluster.bootstrapExpect to a lower number',
     };
-  // The majority of one seed is that seed.
-  if (isDefault && config.seeds.length > 0 && !state.isSeed && !state.hasOtherHosts)
+  if (isDefault && !state.hasOtherHosts)
     return {
-      cause: 'it founds no cluster without its seed',
-      remedy: 'start the seed, or set cluster.bootstrapExpect to 1 on the first node',
+      cause: 'it founds no cluster alone, because a first start looks like the loss of its disk',
+      remedy: 'start a second node, or start the first one once with --set cluster.bootstrapExpect=1',
     };
   return undefined;
 }

@@ -371,7 +371,7 @@ function missing({ view, rules, bootstrapped }: KvDoctorInput): Finding[] {
     .map(service =>
       note(
         `No store has any range of ${serviceWords(service)} yet, so it cannot be used.`,
-        `The first range is created automatically, at most ${duration(2 * rules.bootstrapAfterMs)} after the nodes have found each other. If that does not happen, check the seeds: a node whose seeds do not answer waits a minute longer.`,
+        `The first range is created automatically, at most ${duration(2 * rules.bootstrapAfterMs)} after the nodes have found each other. If that does not happen, check cluster.seeds, and start as many nodes as cluster.bootstrapExpect demands.`,
       ),
     );
 }

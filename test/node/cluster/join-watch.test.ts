@@ -8,7 +8,6 @@ const ALONE: JoinState = {
   hasOtherHosts: false,
   isSettled: false,
   seeds: [],
-  isSeed: false,
   silentSeeds: [],
 };
 const THREE = ['10.0.0.1', '10.0.0.2', '10.0.0.3'];
@@ -29,9 +28,9 @@ describe('an empty node', () => {
   const WITH_ONE = { founders: 2, hasOtherHosts: true };
 
   it.each<[string, string[], number | 'auto', Partial<JoinState>]>([
-    ['no seeds', [], 'auto', {}],
-    ['itself as its seed', ['127.0.0.1:4800'], 'auto', { isSeed: true }],
-    ['itself as localhost', ['localhost:4800'], 'auto', { isSeed: true }],
+    ['no seeds and the key set to 1', [], 1, {}],
+    ['one seed and a second node', ['127.0.0.1:4800'], 'auto', WITH_ONE],
+    ['localhost and a second node', ['localhost:4800'], 'auto', WITH_ONE],
     ['a seed that answers and stores nothing', ['10.0.0.1'], 'auto', { hasOtherHosts: true }],
     ['two of three seeds', THREE, 'auto', WITH_ONE],
     ['one of its two peers', THREE.slice(1), 'auto', WITH_ONE],
@@ -42,20 +41,11 @@ describe('an empty node', () => {
   });
 
   it.each<[string, string[], Partial<JoinState>, RegExp]>([
-    [
-      'one of three seeds',
-      THREE,
-      { isSeed: true },
-      /needs 2 nodes .*a majority of cluster.seeds.*start more/,
-    ],
-    ['one of two seeds', THREE.slice(1), { isSeed: true }, /needs 2 nodes/],
-    ['a seed that is silent', ['10.0.0.1'], {}, /without its seed.*start the seed/],
-    [
-      'a DNS name of only itself',
-      ['nodes.example'],
-      { isSeed: true },
-      /DNS name.*set cluster.bootstrapExpect/,
-    ],
+    ['one of three seeds', THREE, {}, /needs 2 nodes .*a majority of cluster.seeds.*start more/],
+    ['one of two seeds', THREE.slice(1), {}, /needs 2 nodes/],
+    ['one seed, which may be itself', ['10.0.0.1'], {}, /no cluster alone.*cluster.bootstrapExpect=1/],
+    ['no seeds', [], {}, /no cluster alone.*start a second node/],
+    ['a DNS name of only itself', ['nodes.example'], {}, /DNS name.*set cluster.bootstrapExpect/],
     ['an SRV name of many nodes', ['_shoalmq._udp.example'], { ...WITH_ONE, founders: 9 }, /DNS name/],
   ])('by default founds none with %s, and says why', async (_, seeds, state, reason) => {
     const { watch, refusals } = start(seeds, 'auto', state);
@@ -96,7 +86,7 @@ describe('an empty node', () => {
   });
 
   it('that stores nothing waits for a node with storage, unless it is told that there may be none', async () => {
-    const frontend = { canFound: false, founders: 0, isSettled: true, isSeed: true };
+    const frontend = { canFound: false, founders: 0, isSettled: true, hasOtherHosts: true };
     const [waiting, serving] = [start(['10.0.0.1'], 'auto', frontend), start(['10.0.0.1'], 1, frontend)];
     serving.watch.addStep({ until: 'it has read the users', remedy: '', run: () => new Promise(() => {}) });
     await vi.advanceTimersByTimeAsync(1_000);

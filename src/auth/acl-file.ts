@@ -94,9 +94,9 @@ function deniesDelay({ access, filter }: Rule): boolean {
 const SHARED_NOTE =
   'the rule has no effect, because a shared subscription is checked by the filter behind its group; write that filter';
 
-/** Returns true for a rule that could only match a shared subscription's prefix. mosquitto accepts and ignores it too. */
-function isShared({ levels }: Rule): boolean {
-  return levels[0] === '$share' && levels.length > 1;
+/** Returns true for a permission that could only match a shared subscription's prefix. mosquitto ignores it too. */
+function isShared({ access, levels }: Rule): boolean {
+  return access !== DENY && levels[0] === '$share' && levels.length > 1;
 }
 
 /**

@@ -101,6 +101,10 @@ export class AclAuthorizer implements Authorizer {
     );
   }
 
+  denialOfGroup(identity: Identity, filter: string): string | undefined {
+    return this.denyingRule(identity, filter) && this.explain(identity, filter);
+  }
+
   explain(identity: Identity, filter: string, action: Action = 'subscribe'): string {
     const denying = this.denyingRule(identity, filter);
     if (denying !== undefined)

@@ -45,3 +45,14 @@ export function silenceOf(missing: readonly string[]): string {
   const isOne = missing.length === 1;
   return `${isOne ? 'node' : 'nodes'} ${missing.join(', ')} did not answer or ${isOne ? 'runs' : 'run'} an older release`;
 }
+
+/** Names the permission to take the jobs of a queue. */
+export function workerRightsText({
+  name,
+  filter,
+}: {
+  readonly name: string;
+  readonly filter: string;
+}): string {
+  return `a worker needs the rule "allow subscribe $queue/${name}", or the right to publish to ${filter}`;
+}

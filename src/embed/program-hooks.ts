@@ -186,6 +186,8 @@ export class ProgramHooks implements Embedder {
           'subscribe',
           filter,
         ),
+      denialOfGroup: (identity, ...filter) =>
+        isProgram(identity) ? undefined : configured.denialOfGroup?.(identity, ...filter),
       ...(configured.mayReceive && { mayReceive: configured.mayReceive.bind(configured) }),
       ...(configured.prune && { prune: configured.prune.bind(configured) }),
       ...(configured.explain && authorize === undefined && { explain: configured.explain.bind(configured) }),

@@ -216,6 +216,8 @@ export interface Authorizer {
   confirm?(identity: Identity, filter: string, qos: number): boolean | Promise<boolean>;
   /** Lets a built-in authorizer say that `mayPublish` allows every topic of a filter. False leaves that open. */
   mayPublishAll?(identity: Identity, filter: string, qos: number, retain: boolean): boolean;
+  /** Lets a built-in authorizer name a `deny` rule that matches a filter with its prefix `$share/` or `$queue/`. */
+  denialOfGroup?(identity: Identity, filter: string, qos: number): string | undefined;
   /** Lets a built-in authorizer replace `maySubscribe` for one topic of a subscription that is too wide. */
   mayReceive?(identity: Identity, topic: string, filter: string, qos: number): boolean;
   /**

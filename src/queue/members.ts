@@ -18,10 +18,15 @@ import type { QueueMembers } from '../mqtt/session/queue-members.js';
 import { type Session, sessionOf } from '../mqtt/session/session.js';
 import type { Shard } from '../mqtt/shard.js';
 import { drop } from '../mqtt/subscriptions/attach.js';
-import { isForQueue, queueFilterOf } from '../mqtt/subscriptions/queue-subscriptions.js';
+import {
+  isForQueue,
+  queueFilterOf,
+  queueOfGroup,
+  type SharedFilter,
+} from '../mqtt/subscriptions/queue-subscriptions.js';
 import { recheckRights } from '../mqtt/subscriptions/recheck.js';
+import { restrictJobs } from '../mqtt/subscriptions/restrict.js';
 import { subscribeFor } from '../mqtt/subscriptions/subscribe.js';
-import { overlaps } from '../topic/topic.js';
 import { randomStart, STATUS_EACH_MS } from './queue.js';
 
 /** A connected session's subscription to the shared group of a queue. */
@@ -32,6 +37,8 @@ interface Member {
   /** The filter as it was subscribed, and without its prefix. */
   readonly text: string;
   readonly filter: string;
+  /** The filter that the queue had when the member's rights were checked. */
+  queueFilter?: string | undefined;
   unacknowledged: number;
   /** True from a BUSY outcome until the connection has capacity again. */
   isBusy: boolean;
@@ -87,7 +94,14 @@ export class Members implements QueueMembers {
 
   private findMembers(tenant: Tenant): void {
     const { name, groups } = tenant;
-    for (const { members } of groups.values()) for (const one of members) this.onSubscribed(one);
+    for (const one of [...groups.values()].flatMap(({ members }) => [...members])) {
+      const session = sessionOf(one);
+      const member = this.workers.get(session)?.members.get(one.filter);
+      // A change of another queue must not ask the sources of rights about every worker again.
+      if (member !== undefined && member.queueFilter === queueFilterOf(session, member.queue.name))
+        this.reportStatus(member);
+      else this.onSubscribed(one);
+    }
     if (!stateOfTenant(tenant).hadQueueFilter) return;
     for (const session of [...this.shard.sessions.from({ tenant: name, clientId: '' })])
       if (session.tenant.name === name) this.renewEarlySubscriptions(session);
@@ -122,12 +136,20 @@ export class Members implements QueueMembers {
     session.whenDispatched(() => this.joining.get(session) === clientIds && this.joining.delete(session));
   }
 
+  /** A subscription may be older than its queue, or come from a stored session, so its rights are checked here too. */
   onSubscribed(subscription: Subscription): void {
-    const { group, filter: text } = subscription;
     const session = sessionOf(subscription);
-    if (group === null || group.ordered) return;
-    const whole = queueFilterOf(session, group.group);
-    if (whole === undefined || !overlaps(whole, group.filter)) return;
+    const { group } = subscription;
+    const isOfQueue = () => group !== null && queueOfGroup(session, group) !== undefined;
+    if (isOfQueue())
+      restrictJobs(
+        session,
+        subscription,
+        () => isOfQueue() && this.join(session, subscription.filter, group!),
+      );
+  }
+
+  private join(session: Session, text: string, group: SharedFilter): void {
     const worker = this.workers.get(session) ?? this.addWorker(session);
     let member = worker.members.get(text);
     if (member === undefined) {
@@ -137,6 +159,7 @@ export class Members implements QueueMembers {
       worker.members.set(text, member);
       this.byId.set(id, member);
     }
+    member.queueFilter = queueFilterOf(session, group.group);
     this.reportStatus(member);
     session.dispatcher.gates.onJoined(session);
   }

@@ -8,7 +8,8 @@ import { at, FileBroker, passwordsOf } from './config-file.js';
 import { eventually } from './deadline.js';
 
 const ACL =
-  'user all\ntopic #\ntopic $queue/#\ntopic $dead-letters/#\nuser some\ntopic read jobs/open/#\ntopic read $queue/crew\n';
+  'user all\ntopic #\ntopic $queue/#\ntopic $dead-letters/#\nuser some\ntopic read jobs/open/#\ntopic read $queue/crew\n' +
+  'user viewer\ntopic read jobs/#\n';
 
 const CREW = { filter: 'jobs/#', attemptsMax: 2 };
 
@@ -25,7 +26,7 @@ class Site {
   async start(): Promise<void> {
     const { broker } = this;
     this.port = await freePort();
-    const passwordFile = broker.file('passwords', passwordsOf('all', 'some', 'none'));
+    const passwordFile = broker.file('passwords', passwordsOf('all', 'some', 'none', 'viewer'));
     this.base = {
       listeners: { tcp: { host: '127.0.0.1', port: this.port }, ws: { enabled: false } },
       auth: { passwordFile, aclFile: broker.file('acl', ACL) },
@@ -58,11 +59,20 @@ class Site {
 /** Without queues, `$queue/…` is an ordinary topic. Such a subscription joins the queue when that is declared. */
 async function declareForEarlyWorker(site: Site): Promise<void> {
   const early = await site.worker('$queue/crew');
+  const viewer = await site.worker('$share/crew/jobs/#', { username: 'viewer' });
   await site.writer.publish('$queue/crew', 'ordinary', { qos: 1 });
   await early.receive({ payload: 'ordinary' });
   expect(site.broker.log()).toContain('names a queue that does not exist');
   await site.declare({ crew: CREW });
   await site.sees('crew', { state: 'running', members: 1 });
+  expect(await viewer.subscribe('$share/crew/jobs/#')).toEqual([0x87]);
+  expect((await site.broker.api.send('GET /api/v1/refusals')).body.items).toMatchObject([
+    {
+      remedy: expect.stringContaining('allow subscribe $queue/NAME'),
+      clients: [{ detail: expect.stringContaining('"allow subscribe $queue/crew"') }],
+    },
+  ]);
+  await viewer.disconnect();
   // The worker and the writer are clients, and the queue's own session is none.
   await eventually(async () =>
     expect((await site.broker.api.send('GET /api/v1/stats')).body.total.connections).toBe(2),
@@ -181,6 +191,8 @@ async function changeByCommands(site: Site): Promise<void> {
   await queues('update', 'scan', '--age', '1h');
   await site.sees('scan', { attemptsMax: 5, inflightMax: 3, ageSecondsMax: 3_600 });
   await queues('delete', 'scan');
+  expect(await queues('set', 'scan', 'scan/#')).toContain('"allow subscribe $queue/scan"');
+  await queues('delete', 'scan');
 }
 
 async function leaveChangedQueue(site: Site): Promise<void> {
@@ -232,6 +244,21 @@ it('a queue keeps jobs for members of every kind, within their rights and its li
   await leaveChangedQueue(site);
   await suspendTenant(site);
   await boundAndDelete(site);
+});
+
+it('a full queue refuses nobody while no node declares it', async () => {
+  const site = new Site(1);
+  const queues = { mail: { filter: 'mail/#', messagesMax: 1, whenFull: 'refuse' } };
+  const publish = () => site.writer.publish('mail/1', 'job', { qos: 1 });
+  await site.start();
+  await site.declare(queues);
+  await site.sees('mail', { state: 'running' });
+  expect([await publish(), await publish()]).toEqual([0, 0x97]);
+  await site.declare({});
+  await eventually(async () => expect(await publish()).toBe(0x10));
+  await site.declare(queues);
+  await site.sees('mail', { state: 'running', depth: { messages: 1 } });
+  expect(await publish()).toBe(0x97);
 });
 
 it('an earlier subscription joins its queue on a node with one mqtt thread too', {

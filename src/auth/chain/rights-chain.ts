@@ -13,6 +13,8 @@ export interface RightsRequest {
   readonly filter?: string;
   /** True if the action is a PUBLISH to any topic of the filter `topic`. */
   readonly isForAll?: boolean;
+  /** True if `topic` has the prefix of a shared group or a queue. Only a rule that names a topic matches it. */
+  readonly isGroup?: boolean;
 }
 
 export type Verdict = 'allow' | 'deny' | 'pass';
@@ -153,6 +155,16 @@ export class RightsChain implements Authorizer {
     return (
       this.check({ identity, action: 'subscribe', topic, qos, retain: false, filter })?.verdict === 'allow'
     );
+  }
+
+  /** A server or a plugin denies whatever it does not know, so only the sources that have rules are asked. */
+  denialOfGroup(identity: Identity, topic: string, qos: number): string | undefined {
+    const request = { identity, action: 'subscribe', topic, qos, retain: false, isGroup: true } as const;
+    for (const source of this.sources) {
+      const verdict = source.rights.explain === undefined ? 'pass' : source.rights.check(request);
+      if (verdict !== 'pass') return verdict === 'deny' ? denialBy(source, request) : undefined;
+    }
+    return undefined;
   }
 
   explain(identity: Identity, topic: string, action: Action = 'subscribe', qos = 0, retain = false): string {

@@ -123,13 +123,14 @@ export class ClientRules {
     retain,
     filter = topic,
     isForAll,
+    isGroup,
   }: Omit<RightsRequest, 'identity'>): TopicRule | undefined {
     const wanted = topic.split('/');
     return this.entries.find(({ rule, levels }) => {
       if (!appliesTo(rule, action, qos) || (action === 'publish' && rule.retain === !retain)) return false;
       if (levels !== undefined)
         return rule.permission === 'allow' ? covers(levels, wanted) : intersects(levels, wanted);
-      if (rule.topic === undefined) return true;
+      if (rule.topic === undefined) return !isGroup;
       if (!isForAll) return rule.topic === LITERAL + topic || rule.topic === LITERAL + filter;
       return rule.permission === 'deny' && intersects(rule.topic.slice(LITERAL.length).split('/'), wanted);
     })?.rule;

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { call } from '../../api/io/client.js';
 import { duration } from '../../base/duration.js';
 import { ShoalError } from '../../base/errors.js';
-import { counted } from '../../clients/words.js';
+import { counted, workerRightsText } from '../../clients/words.js';
 import { QUEUE_SOURCE_PREFIX } from '../../contract/dead-letters.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { clean } from '../../control/finding.js';
@@ -172,7 +172,7 @@ async function setQueue(name: string, filter: string, options: Options): Promise
   const { items } = await call(portOf(options), 'GET /api/v1/queues', { tenant: options.tenant });
   const row = await putQueue(name, filter, options);
   const before = items.find(one => one.name === name && one.tenant === row.tenant);
-  if (before === undefined) return;
+  if (before === undefined) return complain(clean(`where access rules apply, ${workerRightsText(row)}`));
   const resets = SETTINGS.filter(
     ([key, option]) => options[option] === undefined && before[key] !== row[key],
   ).map(([key, , flag]) => `${flag} ${valueText(before, key)}`);

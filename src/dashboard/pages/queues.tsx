@@ -2,6 +2,7 @@ import type { VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
 import { NO_VERSION } from '../../base/no-version.js';
+import { workerRightsText } from '../../clients/words.js';
 import { declarationOf } from '../../ops/queues/settings.js';
 import { useLoad } from '../loading.js';
 import { ConflictError, call, read } from '../requests.js';
@@ -194,7 +195,7 @@ function NewQueue(props: { readonly tenant: string | undefined; readonly onAdded
         : error;
     });
     props.onAdded();
-    return `Workers can now subscribe to $share/${name}/${filter}.`;
+    return `Workers can now subscribe to $share/${name}/${filter}. Where access rules apply, ${workerRightsText({ name, filter })}.`;
   };
   return (
     <Dialog action="Add queue" title="New queue" onSubmit={add} isPrimary>

@@ -80,6 +80,13 @@ export function decideFilters(
       ? confirm(connection, identity, parsed.filter, qos)
       : decide(connection, identity, 'subscribe', parsed.filter, Math.min(qos, policy.limits.qosMax));
   });
+  return allDecided(responses);
+}
+
+/** Returns the decisions at once, unless one of them is still open. */
+export function allDecided(
+  responses: readonly (Decision | Promise<Decision>)[],
+): readonly Decision[] | Promise<readonly Decision[]> {
   const isOpen = responses.some(response => response instanceof Promise);
   return isOpen ? Promise.all(responses) : (responses as Decision[]);
 }

@@ -14,7 +14,7 @@ export function withCertificateRights(inner: Authorizer, isAware: (tenant: strin
     const births = action === 'subscribe' ? birthFilterOf(filter) : undefined;
     return births !== undefined && isAware(tenant) ? births : undefined;
   };
-  const { decide, confirm, explain, prune, changedFor, decidedUntilMs } = inner;
+  const { decide, confirm, explain, prune, changedFor, decidedUntilMs, denialOfGroup } = inner;
   return {
     get version() {
       return inner.version;
@@ -69,6 +69,7 @@ export function withCertificateRights(inner: Authorizer, isAware: (tenant: strin
           [...filters()].flatMap(filter => [filter, birthsOf(identity, filter) ?? filter]),
         ),
     }),
+    ...(denialOfGroup && { denialOfGroup: denialOfGroup.bind(inner) }),
     ...(changedFor && { changedFor: changedFor.bind(inner) }),
     ...(decidedUntilMs && { decidedUntilMs: decidedUntilMs.bind(inner) }),
   };

@@ -139,6 +139,7 @@ export class ClientLog {
     action: Action,
     topic: string,
     because: () => string | undefined,
+    cause = action === 'publish' ? DROP_TEXTS.not_authorized : FILTER_DENIED,
   ): void {
     const fieldsOf = () => ({
       tenant,
@@ -147,9 +148,8 @@ export class ClientLog {
       ...nameOf(connection),
     });
     this.denials.write(fieldsOf, DENIED[action]);
-    if (action === 'publish')
-      this.count(connection, 'message', REASON.notAuthorized, DROP_TEXTS.not_authorized, topic, because);
-    else this.count(connection, 'subscription', REASON.notAuthorized, FILTER_DENIED, topic, because);
+    const kind = action === 'publish' ? 'message' : 'subscription';
+    this.count(connection, kind, REASON.notAuthorized, cause, topic, because);
   }
 
   /** Counts a refusal without writing a line. */

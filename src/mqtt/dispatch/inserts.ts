@@ -10,6 +10,7 @@ import {
   writeTargets,
 } from '../../contract/inbox-messages.js';
 import { Message, writeMessageHead, writeMessageIn } from '../../contract/message.js';
+import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { type EncodedSpans, hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
 import { forEachPacket } from '../message/batch.js';
 import type { Drops } from '../message/drops.js';
@@ -31,6 +32,8 @@ export class Inserts implements InsertSender {
   gathering: Publication | null = null;
   /** The sessions of removed bridges, as tenant, U+0000 and client id. Their full queues refuse no publisher. */
   leftovers: ReadonlySet<string> | null = null;
+  /** The same for removed job queues. */
+  leftoverQueues: ReadonlySet<string> | null = null;
   /** The messages whose inserts are deferred, each with the flush that waits for it to be sent (publish/flusher.ts). */
   readonly deferred = new Map<Publication, (() => void) | null>();
   readonly drops: Drops;
@@ -123,7 +126,8 @@ export class Inserts implements InsertSender {
       this.dropLog.queueFull(tenant, clientId, result === INSERT_RESULT.DROPPED_QOS0 ? 'qos0' : 'abandoned');
       return false;
     }
-    const isLeftover = this.leftovers?.has(`${tenant}\0${clientId}`) === true;
+    const leftovers = clientId.startsWith(QUEUE_ID_PREFIX) ? this.leftoverQueues : this.leftovers;
+    const isLeftover = leftovers?.has(`${tenant}\0${clientId}`) === true;
     const refuses = result !== INSERT_RESULT.DROPPED_OLDEST && !isLeftover;
     this.dropLog.queueFull(
       tenant,

@@ -4,12 +4,15 @@ import type { Features } from '../../config/limits.js';
 import { OPTION } from '../../contract/subscription.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { type ParsedFilter, parseFilter } from '../../topic/topic.js';
-import type { Decision } from '../auth/async-acl.js';
+import { type Decision, UNDECIDED } from '../auth/async-acl.js';
 import type { Filter } from '../routing/local-routes.js';
 import type { Session } from '../session/session.js';
-import { mayJoin, readsWholeQueue } from './queue-subscriptions.js';
+import { groupDenialOf, missingJobRule } from './group-rights.js';
+import { mayJoin, readsWholeQueue, type SharedFilter } from './queue-subscriptions.js';
 
 /** Decides whether a session may have a filter, and with which options. */
+
+const JOBS_DENIED = 'the client may not take the jobs of the queue';
 
 /** Returns the options of a granted subscription, apart from its QoS. */
 export function flagsOf(
@@ -41,10 +44,10 @@ export function refusal(
   filter: ParsedFilter,
   id: number,
   isDecided: Decision = true,
+  takesJobs: Decision = true,
 ): number {
   const { counters } = session.io;
   const { features, limits, rules } = session.connection.policy;
-  const { authorizer } = session.connection.access;
   if (filter.kind === 'invalid') return REASON.topicFilterInvalid;
   if (rules.hasFilterLimits) {
     const code = unsupported(features, filter);
@@ -54,17 +57,50 @@ export function refusal(
     if (isNew && session.subscriptions.size >= limits.subscriptionsPerSessionMax) return REASON.quotaExceeded;
   }
   const qos = Math.min(request.qos, limits.qosMax);
-  if (isDecided && isAllowed(session, filter, qos)) return 0;
+  const mayRead = isDecided && isAllowed(session, filter, qos);
+  if (mayRead && takesJobs) return 0;
   counters.values[ACL_DENIALS + ACL_DENIAL.SUBSCRIBE]! += 1;
-  session.io.clientLog.denied(session.connection, session.tenant.name, 'subscribe', request.filter, () =>
-    authorizer.explain?.(session.identity, filter.filter, 'subscribe', qos),
-  );
+  if (mayRead) reportJobsDenied(session, request.filter, takesJobs);
+  else reportDenied(session, request.filter, filter, qos);
   return REASON.notAuthorized;
+}
+
+/** Logs a subscription that the rules do not allow, with the rule that applies. */
+export function reportDenied(
+  session: Session,
+  text: string,
+  filter: Filter | SharedFilter,
+  qos: number,
+): void {
+  const { io, connection, tenant, identity } = session;
+  io.clientLog.denied(
+    connection,
+    tenant.name,
+    'subscribe',
+    text,
+    () =>
+      ('group' in filter ? groupDenialOf(session, filter, qos) : undefined) ??
+      connection.access.authorizer.explain?.(identity, filter.filter, 'subscribe', qos),
+  );
+}
+
+export function reportJobsDenied(session: Session, text: string, decision: Decision): void {
+  const { io, connection, tenant } = session;
+  const because = () => (decision === null ? UNDECIDED : missingJobRule(session, text));
+  io.clientLog.denied(
+    connection,
+    tenant.name,
+    'subscribe',
+    text,
+    because,
+    decision === null ? undefined : JOBS_DENIED,
+  );
 }
 
 /** Returns whether the rules let a session have a filter. */
 export function isAllowed(session: Session, filter: Filter, qos: number): boolean {
   const { authorizer } = session.connection.access;
+  if (filter.kind === 'shared' && groupDenialOf(session, filter, qos) !== undefined) return false;
   const takesWider =
     filter.kind === 'shared'
       ? readsWholeQueue(session, filter) && mayJoin(session, filter.group, qos)

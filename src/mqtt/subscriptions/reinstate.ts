@@ -27,9 +27,10 @@ export class Reinstating extends Subscribing {
   protected override handlePart(start: number, end: number): void {
     const { session, subscription } = this;
     const [isDecided = true] = this.decided;
+    const [takesJobs = true] = this.takesJobs;
     const filter = parseFilter(subscription.filter, session.io.topicLimits) as Filter;
     const isSuspended = session.readAcl!.suspended!.get(subscription.filter) === subscription;
-    if (isSuspended && isDecided && isAllowed(session, filter, subscription.qos))
+    if (isSuspended && isDecided && takesJobs && isAllowed(session, filter, subscription.qos))
       return super.handlePart(start, end);
     this.codes.push(REASON.notAuthorized);
     this.proceed();

@@ -3,6 +3,8 @@ import { ReadAcl } from '../delivery/read-acl.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Session } from '../session/session.js';
 import { drop } from './attach.js';
+import { reportDenied, reportJobsDenied } from './grant.js';
+import { decideJobs, groupDenialOf } from './group-rights.js';
 import { readsWholeQueue } from './queue-subscriptions.js';
 
 /**
@@ -24,6 +26,7 @@ export function restrictAll(session: Session, policy?: 'suspend-refused'): void 
       if (decision === null) failUndecided(connection);
       else if (!decision && policy === 'suspend-refused') suspend(session, subscription);
       else restrict(session, subscription, decision);
+      if (subscription.group !== null) restrictJobs(session, subscription);
     });
     if (session.ended) return;
   }
@@ -36,21 +39,36 @@ export function restrictAll(session: Session, policy?: 'suspend-refused'): void 
  */
 export function restrict(session: Session, subscription: Subscription, isDecided: boolean): void {
   const { filter, group, qos } = subscription;
-  const { io, connection, identity, tenant } = session;
+  const { connection, identity, tenant } = session;
   const { authorizer } = connection.access;
-  const isWhole = isDecided && authorizer.maySubscribe(identity, group?.filter ?? filter, qos);
+  const isPossible = isDecided && (group === null || groupDenialOf(session, group, qos) === undefined);
+  const isWhole = isPossible && authorizer.maySubscribe(identity, group?.filter ?? filter, qos);
   if (isWhole && (session.readAcl?.extentOf(filter) ?? 'all') === 'all') return;
   const readAcl = (session.readAcl ??= new ReadAcl(session));
   if (group === null) {
     readAcl.setExtent(filter, isWhole ? 'all' : isDecided ? 'some' : 'none');
     return session.router.subscribers.recheck(tenant, filter);
   }
-  if (isWhole || (isDecided && readsWholeQueue(session, group)))
+  if (isWhole || (isPossible && readsWholeQueue(session, group)))
     return readAcl.setExtent(filter, isWhole ? 'all' : 'some');
-  io.clientLog.denied(connection, tenant.name, 'subscribe', filter, () =>
-    authorizer.explain?.(identity, group.filter, 'subscribe', qos),
-  );
+  reportDenied(session, filter, group, qos);
   suspend(session, subscription);
+}
+
+/** Suspends a subscription that may not take the jobs of its queue. Otherwise it calls `onAllowed`, possibly later. */
+export function restrictJobs(session: Session, subscription: Subscription, onAllowed?: () => void): void {
+  const { filter, qos } = subscription;
+  const { rightsChanges } = session;
+  const isGone = () => session.ended || session.subscriptions.get(filter) !== subscription;
+  if (isGone()) return;
+  whenDecided(session.turns, decideJobs(session, filter, qos), decision => {
+    if (isGone()) return;
+    if (session.rightsChanges !== rightsChanges) return restrictJobs(session, subscription, onAllowed);
+    if (decision === null) return failUndecided(session.connection);
+    if (decision) return onAllowed?.();
+    reportJobsDenied(session, filter, decision);
+    suspend(session, subscription);
+  });
 }
 
 /** Takes a denied subscription out of effect. Its connection remembers it, because its client is not told. */

@@ -4,7 +4,7 @@ import { REASON, SUBACK, type SubscribePacket, type SubscriptionRequest } from '
 import { encodeSuback } from '../../codec/encoder.js';
 import { awaitsRetained, OPTION } from '../../contract/subscription.js';
 import { groupKey, parseFilter } from '../../topic/topic.js';
-import { type Decision, decideFilters, whenDecided } from '../auth/async-acl.js';
+import { allDecided, type Decision, decideFilters, whenDecided } from '../auth/async-acl.js';
 import { explainRefusals } from '../connection/reason-string.js';
 import type { Effect } from '../delivery/handover.js';
 import { storeSubscriptions } from '../delivery/inbox-requests.js';
@@ -18,6 +18,7 @@ import type { Session } from '../session/session.js';
 import { attach, drop, endRetained, mayFindRetained } from './attach.js';
 import { Control, explanation, respond } from './control.js';
 import { flagsOf, isWithinQuota, pruneDecisions, refusal } from './grant.js';
+import { decideJobs } from './group-rights.js';
 import { isForQueue, NO_QUEUES, readsWholeQueue, resolveRequest } from './queue-subscriptions.js';
 import { restrictAll } from './restrict.js';
 import { addShardRoute, type Store, SubscriptionChange } from './subscription-change.js';
@@ -46,6 +47,8 @@ export class Subscribing extends Control {
   private readonly granted: Granted[] = [];
   /** The results of `Authorizer.decide`, by index of the filter. Empty if the authorizer has no such hook. */
   protected decided: readonly Decision[] = [];
+  /** The results of `decideJobs`, by index of the filter. Empty if the tenant has no queues. */
+  protected takesJobs: readonly Decision[] = [];
   /** The session's `rightsChanges` when the authorizer was asked. */
   private rightsChanges = 0;
   /** The reasons that a reason code alone does not tell, by index of the filter. */
@@ -60,7 +63,8 @@ export class Subscribing extends Control {
 
   override begin(): void {
     this.session.pendingSubscribes++;
-    if (this.session.sessions.queues?.has(this.session.tenant.name)) this.resolveQueues();
+    const hasQueues = this.session.sessions.queues?.has(this.session.tenant.name);
+    if (hasQueues) this.resolveQueues();
     const { session, packet } = this;
     this.retained = (session.retainedFeed ??= new RetainedFeed(session)).begin(this);
     pruneDecisions(session);
@@ -68,7 +72,12 @@ export class Subscribing extends Control {
     const responses = decideFilters(session.connection, session.identity, packet.subscriptions, 'requested');
     whenDecided(session.turns, responses, decided => {
       this.decided = decided;
-      super.begin();
+      if (!hasQueues) return super.begin();
+      const all = packet.subscriptions.map(({ filter, qos }) => decideJobs(session, filter, qos));
+      whenDecided(session.turns, allDecided(all), takesJobs => {
+        this.takesJobs = takesJobs;
+        super.begin();
+      });
     });
   }
 
@@ -101,7 +110,7 @@ export class Subscribing extends Control {
       const filter = parseFilter(request.filter, topicLimits);
       let code = this.reasons?.has(index)
         ? REASON.topicFilterInvalid
-        : refusal(session, request, filter, subscriptionId, this.decided[index]);
+        : refusal(session, request, filter, subscriptionId, this.decided[index], this.takesJobs[index]);
       if (code === 0 && !isWithinQuota(session, request.filter)) {
         code = REASON.quotaExceeded;
         (this.reasons ??= new Map()).set(index, quotaReached('subscriptions'));

@@ -10,6 +10,7 @@ import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
 import { TIMERS } from '../storage/timers.js';
 import type { QueueSources } from './commands.js';
+import { Leftovers } from './leftovers.js';
 import { QUEUE, queueOf } from './record.js';
 import type { NodeQueue } from './report.js';
 import { ASSIGNED_QUEUES, QUEUE_STATUSES } from './thread.js';
@@ -49,6 +50,7 @@ export class QueueControl implements Hooks, QueueSources {
   private readonly context: FeatureContext;
   private readonly requests;
   private readonly election: Election;
+  private readonly leftovers: Leftovers;
   private readonly stored = new Map<string, Queue>();
   /** The queues by key. One of the file hides a stored one. */
   private declared = new Map<string, Declared>();
@@ -72,6 +74,7 @@ export class QueueControl implements Hooks, QueueSources {
         handle: ({ tenant }) => this.own().filter(({ queue }) => (tenant ?? queue.tenant) === queue.tenant),
       }),
     });
+    this.leftovers = new Leftovers(context, this);
     this.records.watch(QUEUE, (key, queue) => {
       if (queue === undefined) this.stored.delete(key);
       else this.stored.set(key, queue);
@@ -127,6 +130,7 @@ export class QueueControl implements Hooks, QueueSources {
     );
     const stored = Array.from(this.stored.values(), (queue): Declared => ({ queue, source: 'api' }));
     this.declared = new Map([...stored, ...inFile].map(one => [queueKey(one.queue), one]));
+    this.leftovers.onDeclared(new Set(this.declared.keys()));
     if (this.declared.size > 0) this.ticking ??= everyTick(TICK_MS, () => this.update(false));
     if (this.ticking !== undefined) this.update(true);
   }
@@ -151,11 +155,13 @@ export class QueueControl implements Hooks, QueueSources {
   /** Stops the runners. The node is no longer ready, so another one takes over while it shuts down. */
   stop(): void {
     this.phase = 'stopped';
+    this.leftovers.close();
     if (this.ticking !== undefined) this.update(false);
   }
 
   close(): void {
     this.phase = 'stopped';
+    this.leftovers.close();
     void this.ticking?.close();
   }
 }

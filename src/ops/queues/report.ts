@@ -142,7 +142,7 @@ function findingsOf(row: QueueRow, all: readonly QueueRow[]): Finding[] {
       !keepsDeadLetters(row, all) &&
       wrong(
         `Jobs have waited in the ${title} for more than five minutes without a worker.`,
-        `Start a worker that subscribes to ${clean(`$share/${row.name}/${row.filter}`)} at QoS 1.`,
+        `Start a worker that subscribes to ${clean(`$share/${row.name}/${row.filter}`)} at QoS 1. "shoalmq refusals" shows the workers that lack a permission.`,
       ),
     workerProblem === 'failing' &&
       wrong(

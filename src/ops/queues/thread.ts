@@ -1,4 +1,10 @@
-import { type AssignedQueue, QUEUE_ID_PREFIX, type Queue, type QueueStatus } from '../../contract/queues.js';
+import {
+  type AssignedQueue,
+  QUEUE_ID_PREFIX,
+  type Queue,
+  type QueueName,
+  type QueueStatus,
+} from '../../contract/queues.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 import type { Tap } from '../../mqtt/dispatch/taps.js';
 import type { QueueFilters } from '../../mqtt/session/queue-members.js';
@@ -6,6 +12,8 @@ import type { ThreadQueues } from '../../queue/io/thread-queues.js';
 
 /** All queues that the node knows, each with its runner. */
 export const ASSIGNED_QUEUES = threadMessage<readonly AssignedQueue[]>('assigned-queues');
+/** The queues that have a session, and that no node declares. */
+export const LEFTOVER_QUEUES = threadMessage<readonly QueueName[]>('leftover-queues');
 export const QUEUE_STATUSES = threadMessage<readonly QueueStatus[]>('queue-statuses');
 
 /** The code of queues is loaded with the first one. Their filters are in effect at once. */
@@ -20,6 +28,10 @@ export const queuesInThread: ThreadFeature = ({ main, shard, env }) => {
       loaded => new loaded.ThreadQueues(shard, env, report),
     );
     (await loading).assign(assigned);
+  });
+  main.on(LEFTOVER_QUEUES, names => {
+    const sessions = names.map(({ tenant, name }) => `${tenant}\0${QUEUE_ID_PREFIX}${name}`);
+    shard.dispatcher.inserts.leftoverQueues = sessions.length === 0 ? null : new Set(sessions);
   });
   return { close: async () => (await loading)?.assign([]) };
 };

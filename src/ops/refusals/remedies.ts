@@ -35,6 +35,10 @@ const BY_CAUSE: readonly (readonly [RegExp, string])[] = [
     'Give the client an id of its own, or free the id with "shoalmq clients kick ID --end-session", which discards its session. If your user names change regularly, set features.takeoverByOtherUsers.',
   ],
   [/^another user is opening/, 'Let the client try again. If this lasts, give it an id of its own.'],
+  [
+    /may not take the jobs/,
+    'If the client is a worker, give its user the rule "allow subscribe $queue/NAME". In an ACL file, that is "topic read $queue/NAME".',
+  ],
   [/is banned$/, 'If the ban is a mistake, end it in the dashboard or with "shoalmq ban remove".'],
   [
     /tenant is (suspended|being deleted)/,

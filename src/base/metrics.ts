@@ -325,10 +325,10 @@ export const LED_QUEUED_BYTES = gauge(
 );
 export const SESSIONS_EVICTED = counter(
   'sessions_evicted_total',
-  'Sessions that had been offline for over seven days and were ended to make room, by what was short.',
+  'Sessions that had been offline for over seven days and were ended in a shortage, by what was short.',
   {
     name: 'shortage',
-    values: ['disk', 'memory', 'sessions_quota', 'subscriptions_quota', 'queued_bytes_quota'],
+    values: ['disk', 'memory', 'sessions_quota', 'subscriptions_quota', 'queued_bytes_quota', 'time'],
   },
 );
 export const UNDELETED_ENTRIES = gauge(

@@ -7,13 +7,20 @@ export const LONG_OFFLINE_MS = 3_600_000;
 /** A session that has been offline for this long is abandoned, and may be evicted to relieve a shortage. */
 export const ABANDONED_MS = 7 * 86_400_000;
 
-/** The last three are quotas of a tenant. Commands and the metric name a shortage by its position. */
-export const SHORTAGES = ['disk', 'memory', 'persistentSessions', 'subscriptions', 'queuedBytes'] as const;
+/** Commands and the metric name a shortage by its position. */
+export const SHORTAGES = [
+  'disk',
+  'memory',
+  'persistentSessions',
+  'subscriptions',
+  'queuedBytes',
+  'time',
+] as const;
 export type ShortageKind = (typeof SHORTAGES)[number];
 
 export interface Shortage {
-  readonly kind: ShortageKind;
-  /** The tenant whose quota is short. Without one, the node's disk or memory is. */
+  readonly kind: Exclude<ShortageKind, 'time'>;
+  /** The tenant whose quota is short. Without one, the shortage is the node's. */
   readonly tenant?: string | undefined;
   /** The bytes, sessions or subscriptions that should be freed. */
   readonly amount: number;
@@ -21,9 +28,14 @@ export interface Shortage {
   readonly amountMin: number;
 }
 
+export function isQuota(kind: ShortageKind): boolean {
+  return kind !== 'disk' && kind !== 'memory' && kind !== 'time';
+}
+
 /** Returns the words for what is short, such as "the disk". */
 export function shortageText(kind: ShortageKind): string {
-  return kind === 'disk' || kind === 'memory' ? `the ${kind}` : `the tenant's quotas.${kind}Max`;
+  if (isQuota(kind)) return `the tenant's quotas.${kind}Max`;
+  return kind === 'time' ? 'the time of a store' : `the ${kind}`;
 }
 
 /** A store sends this for the alarm `offline-sessions`, in each second in which it has something to report. */

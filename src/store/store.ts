@@ -131,6 +131,7 @@ export interface StoreRangesOptions {
   readonly clusterView?: () => ClusterView | undefined;
   readonly isDiskFull?: () => boolean;
   readonly freeDiskBytes?: InboxServiceOptions['freeDiskBytes'];
+  readonly busyShare?: InboxServiceOptions['busyShare'];
   readonly sharedUsage?: InboxServiceOptions['sharedUsage'];
   /** It is omitted for a node's only store. */
   readonly sharedSlack?: SlackSlot | undefined;

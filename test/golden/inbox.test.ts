@@ -1142,3 +1142,14 @@ for (const version of [15, 16])
     holder.call(OP.INBOX_ATTACH, attachRequest('tablet', later));
     if (version === 16) attach('tablet', { ...later, endsAbandoned: true });
   });
+
+world.step("an abandoned session ends because it takes a store's time", () => {
+  startAnew(0xf1, 16);
+  attach('page');
+  detach('page', 0xffff_ffff, WILL.DISCARD);
+  world.forget();
+  const clients = [{ tenant: TENANT, clientId: 'page' }];
+  const command = evictCommand({ nowMs: world.nowMs + 2 * ABANDONED_MS, kind: 'time', clients });
+  holder.ranges.inbox.proposer.submitIn(wholeService(SERVICE.SESSIONS), command);
+  world.settle();
+});

@@ -33,10 +33,15 @@ describe('on one node', () => {
     return diskBytesOf(tally.total.messages, tally.total.bytes - journal.bodies.savedBytes);
   }
   /** The free space of the disk follows the queues. */
-  function open(): void {
+  function open(limits = {}): void {
     let isOpen = false;
     broker = new Broker({
-      limits: { queueMessagesMax: 1, backlogAwaySecondsMax: 0xffff_ffff, backlogWhileConnected: true },
+      limits: {
+        queueMessagesMax: 1,
+        backlogAwaySecondsMax: 0xffff_ffff,
+        backlogWhileConnected: true,
+        ...limits,
+      },
       freeDiskBytes: () => DISK_BYTES - (isOpen ? queuedBytes() : 0),
     });
     broker.advance(200);
@@ -159,7 +164,7 @@ describe('on one node', () => {
       leave('backend', 'readings');
       wait(2 * HOUR_MS);
       const count = days < 7 ? Math.floor(held * 0.45) : Math.floor(held * 0.9);
-      // Each of the ten shares its messages with the others, so all must end, and one search ends one of them.
+      // Each of the ten shares its messages with the others, so all must end, which takes several searches.
       for (let sent = 0; sent < count; sent += 3) {
         publish('readings', 3);
         if (days > 7) broker.advance(8000);
@@ -170,33 +175,150 @@ describe('on one node', () => {
     },
   );
 
-  it('a short disk ends the longest offline of the sessions that hold much of it, and only as many as it needs', () => {
+  /** Publishes at a rate at which the store has time to act. Returns the number of messages that no queue has dropped. */
+  function trickle(topic: string, count: number): number {
+    let accepted = 0;
+    for (let n = 0; n < count; n++) {
+      accepted += publish(topic, 1);
+      broker.advance(2000);
+    }
+    return accepted;
+  }
+  const evictions = () => broker.offlineReports.flatMap(({ evicted }) => evicted ?? []);
+  /** Leaves sessions whose commands take 5 MB together. */
+  function leaveSleepers(): string[] {
+    const sleepers = Array.from({ length: 50 }, (_, n) => `sleeper-${n}`);
+    for (const clientId of sleepers) {
+      leave(clientId, clientId);
+      publish(clientId, 1);
+    }
+    return sleepers;
+  }
+
+  it('a short disk ends the largest abandoned session, and only as many as it needs', () => {
     open();
-    leave('empty', 'empty');
-    leave('tiny', 'tiny');
-    broker.connect().publish('tiny', 'command', { qos: 1 });
-    for (const clientId of ['older', 'old']) {
+    const counts = { empty: 0, tiny: 1, older: 40, largest: 50 };
+    for (const [clientId, count] of Object.entries(counts)) {
       wait(DAY_MS);
       leave(clientId, clientId);
-      expect(publish(clientId, 50)).toBe(50);
+      expect(publish(clientId, count)).toBe(count);
     }
     wait(ABANDONED_MS);
     leave('backend', 'backend');
     wait(2 * HOUR_MS);
-    for (let sent = 0; sent < 16; sent += 4) {
-      expect(publish('backend', 4)).toBe(4);
-      broker.advance(2000);
-    }
-    expect(remaining(['empty', 'tiny', 'older', 'old', 'backend'])).toEqual([
-      'empty',
-      'tiny',
-      'old',
-      'backend',
-    ]);
-    expect(broker.offlineReports.flatMap(({ evicted }) => evicted ?? [])).toEqual([
-      { count: 1, kind: 'disk', tenant: 'default', clientId: 'older' },
-    ]);
+    expect(trickle('backend', 15)).toBe(15);
+    expect(evictions()).toEqual([]);
+    expect(trickle('backend', 25)).toBe(25);
+    expect(evictions()).toEqual([{ count: 1, kind: 'disk', tenant: 'default', clientId: 'largest' }]);
+    expect(remaining(Object.keys(counts))).toEqual(['empty', 'tiny', 'older']);
     expect(broker.drops(DROP.SESSION_GONE)).toBe(50);
+  });
+
+  it('sleeping devices keep their sessions until the queue of a backend is about to drop messages', () => {
+    open();
+    const sleepers = leaveSleepers();
+    wait(8 * DAY_MS);
+    leave('backend', 'backend');
+    wait(2 * HOUR_MS);
+    // That is a tenth of the disk.
+    expect(trickle('backend', 38)).toBe(38);
+    expect(remaining(sleepers)).toEqual(sleepers);
+    expect(trickle('backend', 20)).toBe(20);
+    expect(remaining(sleepers).length).toBeLessThan(sleepers.length);
+  });
+
+  it('sleeping devices that share their messages free too little, and stay although a queue drops messages', () => {
+    open();
+    const sleepers = Array.from({ length: 50 }, (_, n) => `sleeper-${n}`);
+    for (const clientId of sleepers) leave(clientId, 'firmware');
+    publish('firmware', 4);
+    wait(8 * DAY_MS);
+    leave('backend', 'backend');
+    wait(2 * HOUR_MS);
+    expect(trickle('backend', 80)).toBeLessThan(80);
+    expect(remaining(sleepers)).toEqual(sleepers);
+  });
+
+  it('abandoned sessions that have filled their part of the disk stay while no other queue needs it', () => {
+    open();
+    const clientIds = Array.from({ length: 8 }, (_, n) => `old-${n}`);
+    for (const clientId of clientIds) leave(clientId, clientId);
+    wait(8 * DAY_MS);
+    for (const [n, clientId] of clientIds.entries()) publish(clientId, n < 2 ? 80 : 20);
+    broker.advance(10_000);
+    expect(queuedBytes()).toBeGreaterThan(0.9 * OFFLINE_BYTES_MAX);
+    expect(remaining(clientIds)).toEqual(clientIds);
+  });
+
+  it('abandoned sessions end before their guaranteed sizes have filled the disk', () => {
+    open({ queueMessagesMax: 1000 });
+    const clientIds = Array.from({ length: 6 }, (_, n) => `old-${n}`);
+    for (const clientId of clientIds) leave(clientId, clientId);
+    wait(8 * DAY_MS);
+    for (const clientId of clientIds) publish(clientId, 70);
+    expect(queuedBytes()).toBeLessThan(DISK_BYTES / 2);
+    expect(evictions().at(-1)?.kind).toBe('disk');
+  });
+
+  it('a backend gets the room of an abandoned session before its first hour is over', () => {
+    open();
+    leave('old', 'old');
+    publish('old', 70);
+    wait(8 * DAY_MS);
+    leave('backend', 'backend');
+    expect(publish('backend', 50)).toBe(50);
+    wait(HOUR_MS - 90_000);
+    expect(remaining(['old'])).toEqual(['old']);
+    for (let n = 0; n < 12; n++) {
+      expect(publish('backend', 1)).toBe(1);
+      wait(9000);
+    }
+    expect(remaining(['old'])).toEqual([]);
+  });
+
+  describe("when writing takes a store's time", () => {
+    const pages = Array.from({ length: 250 }, (_, n) => `page-${n}`);
+    function leaveAll(awayMs: number): void {
+      broker = new Broker({ limits: { queueMessagesMax: 100 } });
+      for (const clientId of pages) {
+        const client = resume(clientId);
+        client.subscribe('news', { qos: 1 });
+        client.cut();
+      }
+      for (let visit = 0; visit < 2; visit++) leave('resumed', 'news');
+      leave('sleeper', 'commands');
+      wait(awayMs);
+      broker.busyShare = 1;
+    }
+    /** Each of the seconds brings over 10,000 writes. */
+    function flood(seconds: number): void {
+      const publisher = broker.connect({ keepalive: 0 });
+      for (let second = 0; second < seconds; second++) {
+        for (let n = 0; n < 45; n++) publisher.publish('news', 'x', { qos: 1 });
+        publisher.publish('commands', 'x', { qos: 1 });
+        broker.advance(1000);
+      }
+    }
+
+    it('the receivers that were never resumed end, and sessions with a few commands stay', () => {
+      leaveAll(ABANDONED_MS);
+      flood(1);
+      broker.advance(2000);
+      expect(remaining(pages)).toEqual(pages);
+      flood(4);
+      expect(remaining([...pages, 'resumed', 'sleeper'])).toEqual(['resumed', 'sleeper']);
+      expect(evictions().at(-1)?.kind).toBe('time');
+    });
+
+    it.each([
+      ['the sessions are younger', ABANDONED_MS - HOUR_MS, 1],
+      ['the store has time to spare', ABANDONED_MS, 0.45],
+    ])('none ends if %s', (_, awayMs, busyShare) => {
+      leaveAll(awayMs);
+      broker.busyShare = busyShare;
+      flood(4);
+      expect(remaining(pages)).toEqual(pages);
+    });
   });
 
   it('a disk that a younger session has filled ends no abandoned session with a few commands', () => {
@@ -238,6 +360,7 @@ describe('on one node', () => {
     [{ kind: 'persistentSessions', amount: 4, amountMin: 4 }, ['b', 'a', 'c']],
     [{ kind: 'persistentSessions', amount: 2, amountMin: 1, tenant: 'other' }, ['b', 'a', 'c']],
     [{ kind: 'subscriptions', amount: 1, amountMin: 1 }, ['b', 'c']],
+    [{ kind: 'memory', amount: 1, amountMin: 1, tenant: undefined }, ['b', 'c']],
     [{ kind: 'queuedBytes', amount: 1, amountMin: 1 }, ['b', 'a']],
   ] as const)('the shortage %j of a quota leaves %j', (shortage, left) => {
     open();

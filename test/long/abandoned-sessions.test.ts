@@ -80,7 +80,10 @@ it.skipIf(lacksSmallDisk()).each([
     for (let n = 0; n < 10; n++) await leave(broker, `abandoned-${n}`, ['#']);
     await restartAhead([broker], days * DAY_MS);
     let device = await connect(broker, { version: 5, keepalive: 0 });
-    while ((await publish(device, 'noise', bytes, 500)) === 0);
+    let refused = 0;
+    while ((await broker.metric('shoalmq_drops_total', /queue_full/)) === 0)
+      refused += await publish(device, 'noise', bytes, 500);
+    expect(refused > 0, 'the publisher is refused').toBe(days < 7);
     const { queuedMessages: held } = await get(broker, '/clients/abandoned-9');
     await eventually(async () =>
       expect(await alarmsOf(broker)).toMatch(/offline for over an hour hold|has ended/),
@@ -89,7 +92,7 @@ it.skipIf(lacksSmallDisk()).each([
     await leave(broker, 'backend', ['readings']);
     await restartAhead([broker], days * DAY_MS + 2 * HOUR_MS);
     device = await connect(broker, { version: 5, keepalive: 0 });
-    const count = 50 * Math.floor((held * 0.4) / 50);
+    const count = 50 * Math.floor((held * (days < 7 ? 0.4 : 0.7)) / 50);
     expect(count).toBeGreaterThan(2000);
     await publish(device, 'readings', bytes, count);
     expect(await get(broker, '/clients/backend')).toMatchObject({ queuedMessages: count });

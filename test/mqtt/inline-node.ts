@@ -157,6 +157,8 @@ export class InlineNode {
   store: StoreRanges;
   /** False: the store refuses new messages, as it does when its disk is nearly full. */
   hasDiskSpace = true;
+  /** The load that the store's thread claims to have. */
+  busyShare = 0;
   wallMs = 1_700_000_000_000;
   monotonicMs = 1000;
   timers: { readonly dueMs: number; readonly run: () => void }[] = [];
@@ -351,6 +353,7 @@ export class InlineNode {
       flush: () => undefined,
       isGone: () => false,
       freeDiskBytes: this.options.freeDiskBytes,
+      busyShare: () => this.busyShare,
       onOfflineReport: report => void this.offlineReports.push(report),
       onFillingQueues: queues => void (this.filling = queues),
       isLone: this.options.isWithoutRanges !== true,

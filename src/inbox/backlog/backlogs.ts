@@ -6,7 +6,6 @@ import { STATUS } from '../../contract/contract.js';
 import type { FillingQueue } from '../../contract/events.js';
 import { QOS0_MODE } from '../../contract/qos0.js';
 import { remedyFor } from '../../contract/queue-remedies.js';
-import { ABANDONED_MS } from '../../contract/shortages.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import { onlyKey } from '../../kv/kv.js';
@@ -16,18 +15,20 @@ import { type Client, nameOf } from '../format/keys.js';
 import { WHOLE_BUDGET } from '../format/queue-commands.js';
 import { READ } from '../format/read-kinds.js';
 import {
+  diskBytesOf,
   growthBytesOf,
   offlineGrowthBytesOf,
   QOS0_SIZE_PER_CAPACITY,
   SIZE_PER_CAPACITY,
 } from '../state/backlog-capacity.js';
-import { awayMsOf, budgetPartOf, isLongOffline, offlineMsOf, policyOf } from '../state/growth.js';
+import { awayMsOf, budgetPartOf, isAbandoned, isLongOffline, policyOf } from '../state/growth.js';
 import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 import { type CapacityGrants, capacityOf } from './capacity-grants.js';
 import type { DiskRoom } from './disk-room.js';
 import { FillForecast, type FillSample } from './fill-forecast.js';
 import type { ProposalLimits } from './proposal-limits.js';
+import { RoomNeeds } from './room-needs.js';
 
 export interface BacklogsContext {
   readonly engine: KvReader;
@@ -42,25 +43,29 @@ export interface BacklogsContext {
   monotonicMs(): number;
 }
 
-/** The store follows this many queues, and prefers the broker's own and the largest. */
+/** The store follows this many queues, and prefers the broker's own and the largest. Abandoned ones get half. */
 const WATCHED_MAX = 1024;
 const REPORTED_MAX = 3;
-/** A queue wants room before it reaches its bound: as much as it would need if it were this many times as large. */
-const WANTED_SIZES = 4;
+/** A queue needs room for this part of its size, and for so many seconds at its present rate. */
+const NEEDED_SHARE = 1 / 4;
+const NEEDED_SECONDS = 10;
+/** It needs the room of the sessions that have been offline for long this much earlier than it counts as one. */
+const LEAD_MS = 60_000;
 
 /** Tells how far queues are from their bounds: for Explain, for publishers that wait, and for the alarm `backlogs`. */
 export class Backlogs {
-  /** The most further disk space that a growing queue wanted in the last second, unless its session is abandoned. */
-  wantedBytes = 0;
-  /** The same for the room in each tenant's quota that sessions have once they have been offline for long. */
-  readonly wantedQuotaBytes = new Map<string, number>();
-  /** True if, in that second, the disk had no room for a queue whose session has been offline for long. */
+  readonly needs = new RoomNeeds();
+  /** True if, in the last second, the disk had no room for a queue whose session has been offline for long. */
   hasStoppedOffline = false;
   private readonly context: BacklogsContext;
   /** The filling queues that have got a message in this second. */
   private readonly noted = new Set<SessionRecord>();
   private largestBytes = 0;
-  private watched = new Map<string, { readonly client: Client; readonly forecast: FillForecast }>();
+  private secondMs = 0;
+  private watched = new Map<
+    string,
+    { readonly client: Client; readonly forecast: FillForecast; readonly queueBytes: number }
+  >();
 
   constructor(context: BacklogsContext) {
     this.context = context;
@@ -134,26 +139,26 @@ export class Backlogs {
   note(session: SessionRecord): void {
     const isLargest = session.queueBytes > this.largestBytes;
     if (isLargest) this.largestBytes = session.queueBytes;
-    if (this.noted.size < WATCHED_MAX || isLargest || (session.queueLimits !== undefined && session.isOwn))
+    const notedMax = isAbandoned(session, this.secondMs) ? WATCHED_MAX / 2 : WATCHED_MAX;
+    if (this.noted.size < notedMax || isLargest || (session.queueLimits !== undefined && session.isOwn))
       this.noted.add(session);
   }
 
   /** Samples the queues. Every replica does that, so that a new leader knows their rates, but only the leader reports. */
   second(): void {
     const { watched: before, context } = this;
-    this.wantedBytes = 0;
-    this.wantedQuotaBytes.clear();
+    this.secondMs = context.nowMs();
     this.hasStoppedOffline = false;
     if (before.size + this.noted.size === 0) return;
+    for (const session of this.noted) this.noteNeed(session);
     const filling: FillingQueue[] = [];
     const sessions = this.takeCandidates();
     this.watched = new Map();
     for (const session of sessions) {
-      const { tenant, clientId, queueMessages: messages } = session;
+      const { tenant, clientId, queueMessages: messages, queueBytes } = session;
       const replica = context.replicaOf(session);
       if (replica === undefined) continue;
       const { bound } = this.describe(session);
-      if (bound === 'disk' || bound === 'quota') this.noteWanted(session, replica);
       // An own session without a connection is a leftover or holds dead letters, and has findings of its own.
       if (session.isOwn && !session.isAttached) continue;
       const sample = this.sampleOf(session, replica);
@@ -176,36 +181,35 @@ export class Backlogs {
           remedy: this.remedyFor(session, warning.bound),
         });
       if (isReported || !forecast.isIdle)
-        this.watched.set(nameOf(tenant, clientId), { client: { tenant, clientId }, forecast });
+        this.watched.set(nameOf(tenant, clientId), { client: { tenant, clientId }, forecast, queueBytes });
     }
     filling.sort((one, other) => one.leftMs - other.leftMs);
     if (filling.length > 0) context.onFillingQueues?.(filling.slice(0, REPORTED_MAX));
   }
 
-  private noteWanted(session: SessionRecord, replica: Replica): void {
-    const { grants, nowMs } = this.context;
-    if (offlineMsOf(session, nowMs()) >= ABANDONED_MS) return;
-    const leftBytes = this.growthBytesIn(grants.ownRoom, session, replica, SIZE_PER_CAPACITY / WANTED_SIZES);
-    this.wantedBytes = Math.max(this.wantedBytes, -leftBytes);
-    if (!this.isLongOffline(session, replica)) return;
-    const { tenant, queueBytes } = session;
-    const quotaBytes = WANTED_SIZES * queueBytes - grants.offlineQuotas.leftBytesOf(tenant);
-    if (quotaBytes > (this.wantedQuotaBytes.get(tenant) ?? 0)) this.wantedQuotaBytes.set(tenant, quotaBytes);
+  /** Takes note of the room that a queue which has just got a message will soon need. */
+  private noteNeed(session: SessionRecord): void {
+    const { grants, replicaOf } = this.context;
+    const { tenant, clientId, queueBytes, queueMessages } = session;
+    const replica = replicaOf(session);
+    if (replica === undefined || isAbandoned(session, this.secondMs)) return;
+    const { bound } = this.describe(session);
+    if (bound !== 'disk' && bound !== 'quota') return;
+    const grownBytes = Math.max(
+      0,
+      queueBytes - (this.watched.get(nameOf(tenant, clientId))?.queueBytes ?? queueBytes),
+    );
+    const bytes = queueBytes * NEEDED_SHARE + grownBytes * NEEDED_SECONDS;
+    const isLong = isLongOffline(session, this.secondMs + LEAD_MS, replica.descriptor!.version);
+    const { ownRoom, offlineQuotas: quotas } = grants;
+    const diskBytes = diskBytesOf((queueMessages * bytes) / Math.max(1, queueBytes), bytes);
+    this.needs.note(undefined, diskBytes, growthBytesIn(ownRoom, session, isLong), ownRoom.offlineBytesMax);
+    if (isLong)
+      this.needs.note(tenant, bytes, quotas.leftBytesOf(tenant) - queueBytes, quotas.bytesMaxOf(tenant));
   }
 
   private isLongOffline(session: SessionRecord, { descriptor }: Replica): boolean {
     return isLongOffline(session, this.context.nowMs(), descriptor!.version);
-  }
-
-  private growthBytesIn(
-    room: DiskRoom,
-    session: SessionRecord,
-    replica: Replica,
-    sizePerCapacity?: number,
-  ): number {
-    return this.isLongOffline(session, replica)
-      ? offlineGrowthBytesOf(session, room.offlineLeftBytes, sizePerCapacity)
-      : growthBytesOf(session, room.capacityBytes, sizePerCapacity);
   }
 
   /** Without a strict limit, a queue that stops at its limits has a part of the budget, or is past its time of growth. */
@@ -244,8 +248,14 @@ export class Backlogs {
       leftBudgetBytes: budgetPartOf(session, budgetBytes, capacityOf(replica).grant.shares) - queueBytes,
       leftDiskBytes: this.holdsPublishers(session)
         ? 0
-        : this.growthBytesIn(grants.roomFor(replica), session, replica),
+        : growthBytesIn(grants.roomFor(replica), session, this.isLongOffline(session, replica)),
       leftGrowthMs: growthSeconds * 1000 - awayMsOf(session, nowMs()),
     };
   }
+}
+
+function growthBytesIn(room: DiskRoom, session: SessionRecord, isLong: boolean): number {
+  return isLong
+    ? offlineGrowthBytesOf(session, room.offlineLeftBytes)
+    : growthBytesOf(session, room.capacityBytes);
 }

@@ -1,11 +1,7 @@
-import type { Shortage } from '../../contract/shortages.js';
-
 /** The sessions that have been offline for long may together take this part of the queues' share of the disk. */
 export const OFFLINE_SHARE = 3 / 4;
-/** Their room is short when less than this part of it is left. */
-export const SHORT_SHARE = 1 / 8;
-/** Less than this does not relieve any disk. */
-const FREED_BYTES_MIN = 1024 * 1024;
+/** Their room counts as full when less than this part of it is left. */
+const SHORT_SHARE = 1 / 8;
 
 /** The queues' share of one disk, and its use. */
 export class DiskRoom {
@@ -30,13 +26,5 @@ export class DiskRoom {
   /** True if those sessions have used up nearly all that they may take. */
   get isOfflinePartFull(): boolean {
     return this.offlineBytes > this.offlineBytesMax * (1 - SHORT_SHARE);
-  }
-
-  /** `wantedBytes` is the further space that a queue will soon need, whose session is not abandoned. */
-  shortage(wantedBytes: number): Shortage | undefined {
-    const shortBytes = this.offlineBytesMax * SHORT_SHARE;
-    const amount = Math.max(wantedBytes, shortBytes - this.offlineLeftBytes);
-    if (amount <= 0) return undefined;
-    return { kind: 'disk', amount, amountMin: Math.max(FREED_BYTES_MIN, Math.min(amount, shortBytes / 2)) };
   }
 }

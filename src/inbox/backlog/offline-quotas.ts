@@ -1,5 +1,4 @@
-import type { Shortage } from '../../contract/shortages.js';
-import { OFFLINE_SHARE, SHORT_SHARE } from './disk-room.js';
+import { OFFLINE_SHARE } from './disk-room.js';
 
 /** A tenant's `quotas.queuedBytesMax`, which is undefined once it has been removed. */
 export type QueueQuota = readonly [tenant: string, bytes: number | undefined];
@@ -34,10 +33,13 @@ export class OfflineQuotas {
       this.offlineBytes.set(tenant, (this.offlineBytes.get(tenant) ?? 0) + bytes);
   }
 
-  /** Returns the bytes that a tenant's sessions which have been offline for long may still take. */
+  /** Returns the bytes that a tenant's sessions which have been offline for long may take together. */
+  bytesMaxOf(tenant: string): number {
+    return Math.floor((this.quotas.get(tenant) ?? Number.POSITIVE_INFINITY) * OFFLINE_SHARE);
+  }
+
   leftBytesOf(tenant: string): number {
-    const quota = this.quotas.get(tenant) ?? Number.POSITIVE_INFINITY;
-    return Math.max(0, Math.floor(quota * OFFLINE_SHARE) - (this.offlineBytes.get(tenant) ?? 0));
+    return Math.max(0, this.bytesMaxOf(tenant) - (this.offlineBytes.get(tenant) ?? 0));
   }
 
   /** Returns the room of those of the tenants in which it may soon stop a queue. */
@@ -47,16 +49,5 @@ export class OfflineQuotas {
       if (tenants.has(tenant) && this.leftBytesOf(tenant) < 4 * bytes)
         tight.push([tenant, this.leftBytesOf(tenant)]);
     return new Map(tight.sort(([, one], [, other]) => one - other).slice(0, TENANTS_MAX));
-  }
-
-  /** `wantedBytes` has, by tenant, the further room that a queue will soon need, whose session is not abandoned. */
-  shortages(wantedBytes: ReadonlyMap<string, number>): Shortage[] {
-    return [...this.offlineBytes.keys()].flatMap(tenant => {
-      const shortBytes = this.quotas.get(tenant)! * OFFLINE_SHARE * SHORT_SHARE;
-      const amount = Math.max(wantedBytes.get(tenant) ?? 0, shortBytes - this.leftBytesOf(tenant));
-      return amount > 0
-        ? { kind: 'queuedBytes', tenant, amount, amountMin: Math.min(amount, shortBytes / 2) }
-        : [];
-    });
   }
 }

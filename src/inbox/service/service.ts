@@ -68,7 +68,7 @@ import { ShortageWatch, type ShortageWatchContext } from './shortage-watch.js';
 export interface InboxServiceOptions
   extends RangeFiltersOptions,
     Pick<CapacityGrantsContext, 'freeDiskBytes' | 'sharedUsage'>,
-    Pick<ShortageWatchContext, 'hasDisk' | 'onOfflineReport'>,
+    Pick<ShortageWatchContext, 'hasDisk' | 'busyShare' | 'onOfflineReport'>,
     Pick<BacklogsContext, 'onFillingQueues'> {
   /** True for the only store of a node without a cluster. */
   readonly isOnlyStore: boolean;
@@ -201,7 +201,7 @@ export class InboxService implements ApplyListener {
     this.backlogs = new Backlogs({ ...options, reads, limits, grants, sessions, replicaOf });
 
     const { attachments, backlogs, rangeFilters } = this;
-    this.shortageWatch = new ShortageWatch({ ...options, proposer, grants, backlogs, sessions });
+    this.shortageWatch = new ShortageWatch({ ...options, proposer, grants, backlogs, sessions, replicaOf });
     const parts = { store, proposer, reads, attachments, sweeper, backlogs, rangeFilters, memory, sessions };
     this.requests = new InboxRequests(options, this.out, parts);
     this.listen();
@@ -323,6 +323,10 @@ export class InboxService implements ApplyListener {
 
   filling(session: SessionRecord): void {
     this.backlogs.note(session);
+  }
+
+  offeredToAbandoned(session: SessionRecord): void {
+    this.shortageWatch.writeLoad.note(session);
   }
 
   /** A range that is being counted makes the share too low, which only postpones a split. */

@@ -8,7 +8,9 @@ import {
   type ShortageKind,
   shortageText,
 } from '../../contract/shortages.js';
+import { YIELD_VERSION } from '../../kv/replicated/records.js';
 import { Evictions, type EvictionsContext } from '../background/evictions.js';
+import { WriteLoad } from '../background/write-load.js';
 import type { Backlogs } from '../backlog/backlogs.js';
 import type { CapacityGrants } from '../backlog/capacity-grants.js';
 import { diskBytesOf } from '../state/backlog-capacity.js';
@@ -18,14 +20,17 @@ export interface ShortageWatchContext extends EvictionsContext {
   readonly grants: CapacityGrants;
   readonly backlogs: Backlogs;
   readonly log: Log;
+  /** Returns the share of the last second in which the store's thread was busy. */
+  readonly busyShare?: (() => number) | undefined;
   readonly onOfflineReport?: ((report: OfflineReport) => void) | undefined;
 }
 
 const LINES_PER_SECOND_MAX = 20;
 
-/** Starts evictions when the room of offline sessions runs short, and reports all evictions: in the log, the metrics and the alarm. */
+/** Starts evictions when room or time runs short, and reports all evictions: in the log, the metrics and the alarm. */
 export class ShortageWatch {
   readonly evictions: Evictions;
+  readonly writeLoad = new WriteLoad();
   private readonly context: ShortageWatchContext;
   private readonly log: LimitedLog;
   /** The evictions since the last `measure`, by the positions in SHORTAGES, and those since the last `second`. */
@@ -67,17 +72,27 @@ export class ShortageWatch {
     const { grants, backlogs, sessions, engine, hasDisk, onOfflineReport } = this.context;
     const room = grants.ownRoom;
     const { undeleted, tallies } = sessions();
-    this.evictions.second();
-    // The totals are old while a range is being counted.
-    const isMeasured = hasDisk && !tallies.hasWork;
-    const shortage = isMeasured && room.offlineBytes > 0 ? room.shortage(backlogs.wantedBytes) : undefined;
-    // The disk does not yet show the space that ended sessions will free.
-    if (shortage !== undefined && diskBytesOf(undeleted.total(engine), undeleted.bytes) < shortage.amountMin)
-      this.evictions.relieve(shortage);
-    for (const one of grants.offlineQuotas.shortages(backlogs.wantedQuotaBytes)) this.evictions.relieve(one);
+    // The totals are old while a range is being counted, and the disk does not yet show what ended sessions will free.
+    const isMeasured = hasDisk && room.offlineBytes > 0 && !tallies.hasWork;
+    const freeingBytes = diskBytesOf(undeleted.total(engine), undeleted.bytes);
+    for (const one of backlogs.needs.take(room))
+      if (one.kind !== 'disk' || (isMeasured && freeingBytes < one.amountMin)) this.evictions.relieve(one);
+    this.relieveTime();
     const isFull = hasDisk && (room.isOfflinePartFull || backlogs.hasStoppedOffline);
     const full = isFull ? { usedBytes: room.offlineBytes, bytesMax: room.offlineBytesMax } : undefined;
     if (isFull || this.unreported !== undefined) onOfflineReport?.({ full, evicted: this.unreported });
     this.unreported = undefined;
+  }
+
+  /** Only a leader acts, because a follower that catches up is busy at any rate of messages. */
+  private relieveTime(): void {
+    const { replicaOf, busyShare } = this.context;
+    const sessions = this.context.sessions();
+    const clients = this.writeLoad.second(sessions.offered, busyShare?.() ?? 0).filter(client => {
+      const replica = replicaOf(client);
+      return replica?.isLeader && replica.descriptor!.version >= YIELD_VERSION;
+    });
+    sessions.offered = 0;
+    if (clients.length > 0) this.evictions.relieveTime(clients);
   }
 }

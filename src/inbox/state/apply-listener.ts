@@ -5,7 +5,7 @@ import type { SessionRecord } from './session-record.js';
 
 /**
  * A session is `discarded` by a clean start or an operator, and `disconnected` if its expiry interval was 0. An abandoned
- * one is `evicted` for room, or `replaced` by another user's.
+ * one is `evicted` in a shortage, or `replaced` by another user's.
  */
 export type SessionEnd = 'expired' | 'discarded' | 'disconnected' | 'evicted' | 'replaced';
 
@@ -17,6 +17,8 @@ export interface ApplyListener {
   dropped(client: Client, reason: Drop, messages: number, first?: Uint8Array): void;
   /** Reports each message for a queue that has reached half of its limits. */
   filling(session: SessionRecord): void;
+  /** Reports each message for an abandoned session. */
+  offeredToAbandoned(session: SessionRecord): void;
   /** Reports that a connection has lost its session through a command that the connection did not send. */
   sessionLost(attachment: number): void;
   /** Reports that a session ends. Its queue has not been deleted yet. */

@@ -131,6 +131,11 @@ export function messageOf(entry: Uint8Array, reader: KvReader): Uint8Array {
   return message;
 }
 
+/** Returns the number of entries that share the Message of a stored entry. */
+export function holdersOf(entry: Uint8Array, reader: KvReader): number {
+  return (isReference(entry) && numberIn(reader.get(keyOf(PART.COUNT, entry)))) || 1;
+}
+
 /** Returns a stored entry in the form that holds its Message. */
 export function expanded(entry: Uint8Array, reader: KvReader): Uint8Array {
   return isReference(entry) ? withMessage(copyOf(entry), messageOf(entry, reader)) : entry;

@@ -10,7 +10,6 @@ import { PHASE } from '../../contract/placement.js';
 import { QOS0_MODE } from '../../contract/qos0.js';
 import { lifetimeOf } from '../../contract/queue-entry.js';
 import { STOP_GRACE_MS } from '../../contract/session-dict.js';
-import { ABANDONED_MS } from '../../contract/shortages.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, readOrdered53 } from '../../kv/keys.js';
 import { EXPIRY_LIMIT_VERSION, FENCE_VERSION } from '../../kv/migrate/old-rules.js';
@@ -42,7 +41,7 @@ import {
 import { deadlineValue, deduplicationIdOfWill, readDeadlineValue, willValue } from '../format/values.js';
 import type { SessionEnd } from './apply-listener.js';
 import { Garbage } from './garbage.js';
-import { offlineMsOf } from './growth.js';
+import { isAbandoned } from './growth.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
 import { NEVER_EXPIRES, type SessionRecord } from './session-record.js';
@@ -112,10 +111,9 @@ export class SessionLifecycle {
 
   /** Writes the refusal of another user's request and returns true, unless that request ends an abandoned session. */
   private refusesOther(session: SessionRecord, request: AttachRequest, output: ByteWriter): boolean {
-    const isAbandoned =
-      this.meta.version >= OWNER_CHANGE_VERSION && offlineMsOf(session, request.nowMs) >= ABANDONED_MS;
-    if (isAbandoned && request.endsAbandoned) return false;
-    writeAttachOwned(output, { owner: session.owner, isAbandoned });
+    const mayEnd = this.meta.version >= OWNER_CHANGE_VERSION && isAbandoned(session, request.nowMs);
+    if (mayEnd && request.endsAbandoned) return false;
+    writeAttachOwned(output, { owner: session.owner, isAbandoned: mayEnd });
     return true;
   }
 
@@ -444,7 +442,7 @@ export class SessionLifecycle {
     for (const client of clients) {
       if (!this.meta.holds(client) || this.meta.placements.isMovedOut(client.tenant)) continue;
       const session = this.sessions.load(client.tenant, client.clientId, writer);
-      if (session === undefined || offlineMsOf(session, nowMs) < ABANDONED_MS) continue;
+      if (session === undefined || !isAbandoned(session, nowMs)) continue;
       this.sessions.listener?.sessionEvicted(session, kind);
       this.end(session, writer);
     }

@@ -116,7 +116,9 @@ export class Queue {
   enqueue(session: SessionRecord, entry: Uint8Array, writer: KvWriter): InsertResult {
     const result = this.admit(session, entry, writer);
     if (this.isFollowed) this.sessions.watcher!.offered(session, entry, result, writer);
+    this.sessions.offered++;
     if (!isAbandoned(session, this.request?.message.publishedAtMs ?? 0)) return result;
+    this.sessions.listener?.offeredToAbandoned(session);
     return result === INSERT_RESULT.DROPPED_NEWEST ? INSERT_RESULT.DROPPED_ABANDONED : result;
   }
 

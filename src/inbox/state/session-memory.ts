@@ -1,3 +1,4 @@
+import type { StoredSubscription } from '../../contract/subscription.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { SERVICE, tenantOf } from '../../kv/keys.js';
 import { entriesIn, wholeService } from '../../kv/kv.js';
@@ -7,6 +8,16 @@ import { walkClients } from './client-walk.js';
 /** The approximate memory that a loaded session and each of its subscriptions take. */
 export const SESSION_BYTES = 1700;
 export const SUBSCRIPTION_BYTES = 200;
+/** The store, the match thread and at least one mqtt thread each hold the text of a filter. */
+const FILTER_COPIES = 3;
+
+/** Estimates the memory that a session with these subscriptions takes in the whole node. */
+export function memoryBytesOf(subscriptions: readonly StoredSubscription[]): number {
+  return subscriptions.reduce(
+    (sum, { filter }) => sum + SUBSCRIPTION_BYTES + FILTER_COPIES * filter.length,
+    SESSION_BYTES,
+  );
+}
 
 /** Estimates the memory that loading the stored sessions takes, without loading them. It leaves out the old layout. */
 export function estimateSessionMemory(reader: KvReader): number {

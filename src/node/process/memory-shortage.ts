@@ -7,57 +7,60 @@ import type { MemoryWatch } from './memory-watch.js';
 
 /** The memory is short from this share of a limit on, which is before the node refuses clients. */
 const SHORT_SHARE = 0.83;
-/** It is also short while the node slows down its publishers, which begins at this share. */
+/** It is also short while the node slows down its publishers, which begins at this share. Below it, no growth matters. */
 const SLOWING_SHARE = 0.7;
 /** Evictions aim this far below the share that was exceeded. */
 const MARGIN_SHARE = 0.05;
 /** Sessions that hold less than this share of the limit are not what fills the memory. */
 const HELD_SHARE_MIN = 1 / 64;
-/** A shorter peak may be a burst of messages, or garbage that has not been collected yet. */
-const SECONDS_MIN = 5;
+/** A shorter peak may be a burst of messages, or garbage. A use that has risen for this long is expected to do so again. */
+const SECONDS = 5;
 
-/** Tells a store when the node's memory, or the store's own heap, stays nearly full. */
+/** Tells a store when the node's memory, or the store's own heap, stays nearly full or is about to be. */
 export class MemoryShortage {
-  private readonly watch: Pick<MemoryWatch, 'verdict'> | undefined;
-  private seconds = 0;
-  /** The amount of the last shortage, and the amount that it had when sessions were last evicted for it. */
-  private amount = 0;
-  private relievedAmount = 0;
+  private readonly watch: Pick<MemoryWatch, 'verdict' | 'container'> | undefined;
+  /** The used share in the last seconds, the latest first, and the share at the last eviction. */
+  private shares: number[] = Array(SECONDS).fill(0);
+  private relievedShare = 0;
 
   /** A node without a memory limit has no `watch`, and may use the whole machine. */
-  constructor(watch: Pick<MemoryWatch, 'verdict'> | undefined) {
+  constructor(watch: Pick<MemoryWatch, 'verdict' | 'container'> | undefined) {
     this.watch = watch;
   }
 
   /** Call it once a second. */
   second(): Shortage | undefined {
-    const heap = getHeapStatistics();
-    const shortage = this.ofNode() ?? shortageOf(heap.used_heap_size, heap.heap_size_limit, SHORT_SHARE);
-    this.seconds = shortage === undefined ? 0 : this.seconds + 1;
-    this.amount = shortage?.amount ?? 0;
-    if (shortage === undefined) this.relievedAmount = 0;
-    if (shortage === undefined || this.seconds < SECONDS_MIN) return undefined;
+    const { usedBytes, limitBytes } = this.fullest();
+    const pressure = this.watch?.verdict?.pressure ?? PRESSURE.NONE;
+    const share = usedBytes / limitBytes;
+    const shares = (this.shares = [share, ...this.shares.slice(0, -1)]);
+    if (share < SLOWING_SHARE) this.relievedShare = 0;
+    const lasting = Math.min(...shares);
+    const expected =
+      lasting >= SLOWING_SHARE && share > shares.at(-1)!
+        ? 2 * Math.min(share, shares[1]!) - lasting
+        : lasting;
+    const isRefusing = pressure === PRESSURE.NO_CONNECTIONS;
+    const shortShare = pressure >= PRESSURE.SLOW_PUBLISHERS && !isRefusing ? SLOWING_SHARE : SHORT_SHARE;
     // The tables of filters keep freed memory for reuse, so the use may stay as high although there is room now.
-    const isRefusing = this.watch?.verdict?.pressure === PRESSURE.NO_CONNECTIONS;
-    return isRefusing || shortage.amount > this.relievedAmount + shortage.amountMin ? shortage : undefined;
+    if (!isRefusing && (expected < shortShare || share <= this.relievedShare + HELD_SHARE_MIN))
+      return undefined;
+    const amount = (Math.max(0, share - shortShare) + MARGIN_SHARE) * limitBytes;
+    return { kind: 'memory', amount, amountMin: limitBytes * HELD_SHARE_MIN };
   }
 
   /** Takes note of an eviction. */
   relieved(): void {
-    this.relievedAmount = this.amount;
+    this.relievedShare = this.shares[0]!;
   }
 
-  private ofNode(): Shortage | undefined {
-    const verdict = this.watch?.verdict;
-    if (verdict === undefined) return shortageOf(anonymousBytes(), totalmem(), SHORT_SHARE);
-    const isSlowing =
-      verdict.pressure >= PRESSURE.SLOW_PUBLISHERS && verdict.pressure < PRESSURE.NO_CONNECTIONS;
-    return shortageOf(verdict.usedBytes, verdict.limitBytes, isSlowing ? SLOWING_SHARE : SHORT_SHARE);
+  /** A container that is mostly in use refuses clients by all that is charged to it, also by what malloc keeps. */
+  private fullest(): { readonly usedBytes: number; readonly limitBytes: number } {
+    const { used_heap_size: usedBytes, heap_size_limit: limitBytes } = getHeapStatistics();
+    const node = this.watch?.verdict ?? { usedBytes: anonymousBytes(), limitBytes: totalmem() };
+    const container = node.usedBytes >= node.limitBytes * (2 / 3) ? this.watch?.container : undefined;
+    return [container ?? node, node, { usedBytes, limitBytes }].reduce((one, other) =>
+      one.usedBytes / one.limitBytes >= other.usedBytes / other.limitBytes ? one : other,
+    );
   }
-}
-
-function shortageOf(usedBytes: number, limitBytes: number, share: number): Shortage | undefined {
-  if (usedBytes < limitBytes * share) return undefined;
-  const amount = usedBytes - limitBytes * (share - MARGIN_SHARE);
-  return { kind: 'memory', amount, amountMin: limitBytes * HELD_SHARE_MIN };
 }

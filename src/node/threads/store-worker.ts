@@ -4,7 +4,13 @@ import type { Env } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import { SteadyClock } from '../../base/io/steady-clock.js';
-import { COMMIT_OPERATIONS, CounterBlock, KV_FRAMES_DROPPED, RETAIN_SCANS } from '../../base/metrics.js';
+import {
+  COMMIT_OPERATIONS,
+  CounterBlock,
+  KV_FRAMES_DROPPED,
+  LOOP_UTILIZATION,
+  RETAIN_SCANS,
+} from '../../base/metrics.js';
 import { progressEvery } from '../../base/progress.js';
 import { Scope } from '../../base/scope.js';
 import type { StoreKind, ThreadRequest } from '../../clients/requests.js';
@@ -368,10 +374,8 @@ class StoreWorker {
       previousStop: input.previousStop,
       clusterView: () => (this.network?.awaitsHosts ? undefined : this.statuses?.view()),
       isDiskFull: () => this.diskGuard?.isFull === true,
-      freeDiskBytes:
-        storage.kind === 'disk'
-          ? () => (this.diskGuard?.spareBytes() ?? 0) + this.reclaimableBytes
-          : undefined,
+      freeDiskBytes: storage.kind === 'disk' ? () => this.freeDiskBytes : undefined,
+      busyShare: () => this.counters.values[LOOP_UTILIZATION]!,
       sharedUsage: input.sharedUsage,
       sharedSlack: input.sharedSlack,
       onFillingQueues: queues => this.main.report(FILLING_QUEUES, queues),
@@ -438,6 +442,10 @@ class StoreWorker {
       { folder: this.dataDir },
       'a store that threads.apply no longer asks for has handed over its ranges; the next start deletes its folder',
     );
+  }
+
+  private get freeDiskBytes(): number {
+    return (this.diskGuard?.spareBytes() ?? 0) + this.reclaimableBytes;
   }
 
   private readonly onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {

@@ -32,7 +32,9 @@ export class OfflineSessions {
       const short = shortageText(evicted.kind);
       parts.push([
         `The node has ended ${counted(evicted.count, 'session')} that had been offline for over seven days, because ${short} ran short. The latest: ${quote(evicted.clientId)} of the tenant ${evicted.tenant}.`,
-        `If such clients may return, increase ${short}.`,
+        evicted.kind === 'time'
+          ? 'Let clients that never return use clean sessions. If such clients may return, send them fewer messages.'
+          : `If such clients may return, increase ${short}.`,
       ]);
     }
     if (parts.length === 0) return undefined;

@@ -25,7 +25,12 @@ export const nodeReport = z.object({
   wantsAll: z.boolean(),
   shortages: z
     .array(
-      z.object({ kind: z.enum(SHORTAGES), tenant: z.string(), amount: z.number(), amountMin: z.number() }),
+      z.object({
+        kind: z.enum(SHORTAGES).exclude(['time']),
+        tenant: z.string(),
+        amount: z.number(),
+        amountMin: z.number(),
+      }),
     )
     .readonly()
     .optional(),

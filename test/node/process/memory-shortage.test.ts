@@ -21,6 +21,33 @@ it.each([
   expect(last && Math.round(last.amount)).toBe(amount);
 });
 
+it('a container is short by all that is charged to it, because it refuses clients by that', () => {
+  const container = { limitBytes: 6400, usedBytes: 5500, socketBytes: 0 };
+  const isShortAt = (usedBytes: number) => {
+    const shortage = new MemoryShortage({ verdict: verdictAt(usedBytes, PRESSURE.NONE), container });
+    return Array.from({ length: 5 }, () => shortage.second()).at(-1) !== undefined;
+  };
+  expect([isShortAt(4800), isShortAt(3000)]).toEqual([true, false]);
+});
+
+it('a node that refuses clients is short at once', () => {
+  const shortage = new MemoryShortage({ verdict: verdictAt(4800, PRESSURE.NO_CONNECTIONS) });
+  expect(shortage.second()).toMatchObject({ kind: 'memory', amount: 320 });
+});
+
+it.each([
+  [150, 5100],
+  [10, 5300],
+])(
+  'a use that rises by %i in each second is short at %i, before it has reached the level',
+  (step, shortAt) => {
+    const watch = { verdict: verdictAt(4500, PRESSURE.NONE) };
+    const shortage = new MemoryShortage(watch);
+    while (shortage.second() === undefined) watch.verdict.usedBytes += step;
+    expect(watch.verdict.usedBytes).toBe(shortAt);
+  },
+);
+
 it('peaks that pass are no shortage', () => {
   const watch = { verdict: verdictAt(0, PRESSURE.NONE) };
   const shortage = new MemoryShortage(watch);

@@ -65,6 +65,7 @@ const BRIDGE_RULES: Rules = {
 /** A sink or a queue publishes nothing through its session, and sends nothing to a client. */
 const RECEIVER_RULES: Rules = { ...BRIDGE_RULES, dependsOnConnack: false, hasRates: false };
 
+/** The SUBSCRIBE of a sink may be larger than its tenant's packets. */
 const ANY_PACKET: DecoderLimits = {
   packetBytesMax: Number.POSITIVE_INFINITY,
   connectBytesMax: Number.POSITIVE_INFINITY,
@@ -97,9 +98,10 @@ export function internalPolicyOf(
   ofTenant: Policy,
   own: QueueLimits & { readonly receiver?: object },
 ): Policy {
-  const rules = own.receiver === undefined ? BRIDGE_RULES : RECEIVER_RULES;
-  // A SUBSCRIBE may exceed the tenant's limit. A bridge keeps its messages within the limit that the CONNACK names.
-  return { ...ofTenant, decoderLimits: ANY_PACKET, queueLimits: own, rules, ofTenant };
+  const policy = { ...ofTenant, queueLimits: own, rules: BRIDGE_RULES, ofTenant };
+  return own.receiver === undefined
+    ? policy
+    : { ...policy, decoderLimits: ANY_PACKET, rules: RECEIVER_RULES };
 }
 
 export function tenantPolicyOf(policy: Policy): Policy {

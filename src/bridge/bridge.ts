@@ -11,6 +11,7 @@
  * | stored-qos0.ts | lets messages at QoS 0 wait in the queue |
  * | letters.ts | the dead letters of a bridge, and their return to its queue |
  * | suspects.ts | finds a message on which a broker closes the connection |
+ * | bad-topics.ts | remembers the topics that a broker does not take |
  * | retained-sync.ts, replay.ts, crossings.ts, retained-scan.ts, sync-record.ts | the retained messages after an outage |
  * | io/retained-reader.ts | reads this broker's retained messages |
  * | io/broker-test.ts | tests settings before they are stored |
@@ -26,7 +27,7 @@
  * Invariants
  * - A message is acknowledged to its source only after its target has acknowledged it, or its dead letter is stored. The
  *   exceptions are counted as drops: see `Flow.drop` and `Flow.onRefused`.
- * - No message stops a flow while dead letters have room, and neither flow waits for the other or for a SUBACK of the other broker.
+ * - No message stops a flow while its target accepts others, and neither flow waits for the other or for a SUBACK of the other broker.
  * - The local session is opened first and stays open while the other broker is away, so it does not expire.
  * - The local client id is unique in the cluster and its session needs a majority. A node that was replaced, or is cut
  *   off, therefore cannot keep taking the remote session from its successor.
@@ -51,6 +52,7 @@ import {
   type StreamHandler,
 } from '../connector/client.js';
 import type { Direction } from '../connector/connector.js';
+import type { OnNoRoom } from '../connector/letter-writer.js';
 import {
   type ConnectRequest,
   encodePublish,
@@ -69,6 +71,7 @@ import {
 } from '../contract/bridges.js';
 import type { Message as StoredMessage } from '../contract/message.js';
 import { isReserved } from '../topic/topic.js';
+import { BadTopics } from './bad-topics.js';
 import { Flow, type FlowContext, type Target } from './flow.js';
 import { forecastOf } from './forecast.js';
 import { letterOf, withResentDirection } from './letters.js';
@@ -94,8 +97,8 @@ export interface BridgeOptions {
   readonly readRetained: ReadRetained;
   /** Returns whether the node is still reading the records, which may pause the bridge. */
   isReadingRecords(): boolean;
-  /** Calls `done`, possibly at once, when the dead letter is stored. */
-  keepLetter(letter: StoredMessage, reason: string, done: () => void): void;
+  /** Calls `done`, possibly at once, when the dead letter is stored or dropped. */
+  keepLetter(letter: StoredMessage, reason: string, done: () => void, onNoRoom: OnNoRoom): void;
   /** Abandons the dead letters that are not stored yet, because the brokers will send their messages again. */
   forgetLetters(): void;
   onStateChanged(): void;
@@ -540,21 +543,22 @@ export class Bridge {
       counts.dropped[reason]++;
       this.reporter.logDrop(direction, reason, topic, detail);
     };
-    const keep = (message: Message, reason: string, done: () => void) => {
+    const keep: FlowContext['keep'] = (message, reason, done, onNoRoom) => {
       const hasLocalTopic = direction === 'out' || message.origin === 'letter';
       const topic = hasLocalTopic ? message.topic : topics.map(message.topic)!.topic;
       const retain = message.wasRetained ? 1 : message.retain;
       const letter = letterOf(this.options.name, direction, { ...message, topic, retain }, clock.clusterMs());
-      onDropped('dead_letter', message.topic, reason);
-      this.options.keepLetter(letter, reason, done);
+      this.options.keepLetter(letter, reason, done, onNoRoom);
     };
     const retained = this.retained[direction];
-    const suspects = new Suspects(clock);
+    const badTopics = new BadTopics(clock);
+    const suspects = new Suspects(clock, badTopics);
     return {
       direction,
       clock,
       topics,
       counts,
+      badTopics,
       suspects,
       retained,
       unreleased: new Set(),

@@ -3,8 +3,10 @@ import { Fifo } from '../base/fifo.js';
 import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../codec/codec.js';
 import type { Client, Loss } from '../connector/client.js';
 import type { Direction } from '../connector/connector.js';
+import type { OnNoRoom } from '../connector/letter-writer.js';
 import { type Connack, encodeAck, encodePublish, type Message, reasonText } from '../connector/packets.js';
 import type { BridgeDrop, FlowCounts } from '../contract/bridges.js';
+import type { BadTopics } from './bad-topics.js';
 import type { Suspects } from './suspects.js';
 import { type Mapping, OWN_TOPIC, type TopicMap } from './topic-map.js';
 
@@ -27,6 +29,7 @@ export interface FlowContext {
   readonly clock: ClusterClock;
   readonly topics: TopicMap;
   readonly counts: FlowCounts;
+  readonly badTopics: BadTopics;
   readonly suspects: Suspects;
   readonly retained: RetainedWatcher;
   /** The packet ids of the QoS 2 messages that were passed on and are not completed. */
@@ -34,8 +37,8 @@ export interface FlowContext {
   /** The ids that the target may hold and the source will not release. The target would take a new message with one for a repetition. */
   readonly orphans: Set<number>;
   onDropped(reason: BridgeDrop, topic: Buffer, detail?: string): void;
-  /** Makes a dead letter. Calls `done`, possibly at once, when it is stored, unless the connections end first. */
-  keep(message: Message, reason: string, done: () => void): void;
+  /** Makes a dead letter. Calls `done`, possibly at once, when it is stored or dropped, unless the connections end first. */
+  keep(message: Message, reason: string, done: () => void, onNoRoom: OnNoRoom): void;
   /** Gives an incoming dead letter, which has come through the outgoing queue, to the incoming flow. */
   turnBack(letter: Message): void;
 }
@@ -95,10 +98,10 @@ export class Flow {
   private readonly inflight = new Map<number, Sent | null>();
   /** The bytes of those messages, and of the ones in `keeping`. */
   private inflightBytes = 0;
-  /** The messages whose dead letters are being stored. Each takes the place of a message in flight. */
+  /** The messages whose dead letters are being stored. */
   private readonly keeping = new Set<Message>();
-  /** True while one of them is poison. The next message may end the connection too, and the source would repeat both. */
-  private isKeepingPoison = false;
+  /** The kept message that has failed its trials. The next one waits, because it may end the connection too. */
+  private keptPoison: Message | undefined;
   /** The QoS 0 messages whose arrival matters, because they are retained or on trial. */
   private readonly unconfirmed = new Fifo<Sent>();
   private unconfirmedBytes = 0;
@@ -131,8 +134,10 @@ export class Flow {
     return this.waiting.length > 0 || (qos > 0 && this.isWindowFull);
   }
 
+  /** The local session bounds the messages that are being kept, but the other broker may not. */
   private get isWindowFull(): boolean {
-    return this.inflight.size + this.keeping.size >= this.target!.receiveMax;
+    const keptCount = this.context.direction === 'in' ? this.keeping.size : 0;
+    return this.inflight.size + keptCount >= this.target!.receiveMax;
   }
 
   onSourceConnected({ sessionPresent }: Connack): void {
@@ -201,6 +206,7 @@ export class Flow {
       // A refused message must not be sent again [MQTT-4.4.0-2].
       const isRefused = reasonCode >= 0x80;
       if (!isRefused) this.count(message);
+      if (!isRefused && message.origin !== 'state') context.badTopics.onAccepted(message);
       if (type === PUBREC && !isRefused) {
         inflight.set(packetId, null);
         source.send(encodeAck(PUBREC, packetId));
@@ -265,7 +271,7 @@ export class Flow {
     const { target, waiting, inflight, context } = this;
     if (target === undefined) return;
     for (let message = waiting.at(0); message !== undefined; message = waiting.at(0)) {
-      if (context.orphans.size > 0 || context.suspects.isInTrial || this.isKeepingPoison) return;
+      if (context.orphans.size > 0 || context.suspects.isInTrial || this.keptPoison !== undefined) return;
       if (target.client.stream.pendingBytes > PENDING_BYTES_MAX) return;
       if (this.unconfirmedBytes > WAITING_BYTES_MAX) return this.pingUnlessPinged();
       if (message.qos > 0 && this.isWindowFull) return;
@@ -282,7 +288,7 @@ export class Flow {
   drop(reason: BridgeDrop, message: Message, detail?: string): void {
     const { context, target } = this;
     if (this.needsLetter(reason, message)) {
-      this.isKeepingPoison = reason === 'poison';
+      if (context.suspects.hasFailedTrials(message)) this.keptPoison = message;
       this.keep(message, LETTER_REASONS[reason]!);
     } else {
       context.onDropped(reason, message.topic, detail);
@@ -306,19 +312,36 @@ export class Flow {
     return direction === 'out' && (message.resent !== undefined || !topics.selects(message.topic));
   }
 
-  /** Acknowledges a message to the source when its dead letter is stored. */
+  /**
+   * Acknowledges a message to the source when its dead letter is stored. If that has no room, the message is dropped once
+   * the target has shown that it accepts others.
+   */
   private keep(message: Message, reason: string): void {
-    const { keeping } = this;
+    const { keeping, context } = this;
+    const acceptsOthers = context.badTopics.onGivenUp(message);
     keeping.add(message);
     this.inflightBytes += costOf(message);
+    let drop: BridgeDrop = 'dead_letter';
     let isLater = false;
-    this.context.keep(message, reason, () => {
+    const release = () => {
+      if (this.keptPoison === message) this.keptPoison = undefined;
+      if (isLater) this.pump();
+    };
+    const done = () => {
       if (!keeping.delete(message)) return;
       this.inflightBytes -= costOf(message);
-      if (keeping.size === 0) this.isKeepingPoison = false;
-      if (message.resent !== undefined) this.context.suspects.forget(message);
+      context.onDropped(drop, message.topic, reason);
+      if (message.resent !== undefined) context.suspects.forget(message);
       this.finish(message);
-      if (isLater) this.pump();
+      release();
+    };
+    context.keep(message, reason, done, () => {
+      if (acceptsOthers()) {
+        drop = 'refused';
+        return 'drop';
+      }
+      if (keeping.has(message)) release();
+      return 'wait';
     });
     isLater = true;
   }

@@ -1,6 +1,7 @@
 import type { MonotonicClock } from '../base/env.js';
 import { type KeepAlive, transferMs } from '../connector/keep-alive.js';
 import { hashOfPayload, type Message } from '../connector/packets.js';
+import type { BadTopics } from './bad-topics.js';
 
 /** A message is sent alone once it was unconfirmed at the end of this many connections. */
 const LOSSES_BEFORE_TRIAL = 2;
@@ -28,6 +29,8 @@ interface Suspect {
   failedTrials: number;
   /** The time between the message and the close in the last failed trial. */
   delayMs: number;
+  /** True if the message tests whether its blocked topic has been repaired. */
+  readonly isRetry?: true;
 }
 
 /**
@@ -38,10 +41,12 @@ interface Suspect {
  * idle time doubles, and is at least twice the delay of the last close, so that a link which breaks by itself also
  * breaks while it is idle. That, or a close after a different delay, starts the trials anew.
  *
- * Messages are known by their content, because a retained message comes back with another packet id.
+ * Messages are known by their content, because a retained message comes back with another packet id. The messages of a
+ * topic that is known to be poison get no trials, apart from an occasional one (bad-topics.ts).
  */
 export class Suspects {
   private readonly clock: MonotonicClock;
+  private readonly badTopics: BadTopics;
   private readonly suspects = new Map<string, Suspect>();
   private keepAlive: KeepAlive | undefined;
   private connectedAtMs = 0;
@@ -51,8 +56,9 @@ export class Suspects {
   private pause: { readonly ping: number; readonly atMs: number } | undefined;
   private trial: { readonly message: Message; readonly suspect: Suspect; readonly atMs: number } | undefined;
 
-  constructor(clock: MonotonicClock) {
+  constructor(clock: MonotonicClock, badTopics: BadTopics) {
     this.clock = clock;
+    this.badTopics = badTopics;
   }
 
   /** No other message may be sent while this is true. */
@@ -66,14 +72,19 @@ export class Suspects {
     this.pause = this.trial = undefined;
   }
 
+  hasFailedTrials(message: Message): boolean {
+    return this.find(message)?.failedTrials === TRIALS;
+  }
+
   isPoison(message: Message): boolean {
-    const isPoison = this.find(message)?.failedTrials === TRIALS;
+    const isPoison = this.hasFailedTrials(message) || this.isBlocked(message);
     if (isPoison && message.retain === 1) this.retainedSkippedAtMs = this.clock.monotonicMs();
     return isPoison;
   }
 
   /** Returns whether a message needs a trial for which the connection has not been idle long enough. */
   mustWait(message: Message, hasUnacknowledged: () => boolean): boolean {
+    if (this.isBlocked(message) && !this.hasFailedTrials(message) && !this.beginRetry(message)) return false;
     const suspect = this.dueForTrial(message);
     if (suspect === undefined) return false;
     const keepAlive = this.keepAlive!;
@@ -95,6 +106,7 @@ export class Suspects {
 
   onConfirmed(message: Message): void {
     this.forget(message);
+    this.badTopics.onConfirmed(message);
     if (this.trial?.message === message) this.trial = undefined;
   }
 
@@ -126,6 +138,7 @@ export class Suspects {
       ) {
         suspect.failedTrials++;
         suspect.delayMs = delayMs;
+        if (suspect.failedTrials === TRIALS) this.badTopics.onPoison(message, delayMs);
         return message;
       }
     }
@@ -138,6 +151,24 @@ export class Suspects {
       else if (suspects.size < SUSPECTS_MAX) suspects.set(key, { losses: 1, failedTrials: 0, delayMs: 0 });
     }
     return undefined;
+  }
+
+  private isBlocked(message: Message): boolean {
+    return this.badTopics.blocks(message) && !this.find(message)?.isRetry;
+  }
+
+  /** One more failed trial confirms that the topic is still poison. Returns false if none is due. */
+  private beginRetry(message: Message): boolean {
+    const delayMs = this.badTopics.beginRetry(message);
+    if (delayMs === undefined) return false;
+    const suspect = {
+      losses: LOSSES_BEFORE_TRIAL,
+      failedTrials: TRIALS - 1,
+      delayMs,
+      isRetry: true,
+    } as const;
+    this.suspects.set(keyOf(message), suspect);
+    return true;
   }
 
   private dueForTrial(message: Message): Suspect | undefined {

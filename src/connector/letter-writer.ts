@@ -7,11 +7,16 @@ import { RENEW_SECONDS } from '../contract/dead-letters.js';
 import type { Message } from '../contract/message.js';
 import { queueEntryBytes } from '../contract/queue-entry.js';
 
+/** Called each time that a letter has found no room. A dropped letter is done too. */
+export type OnNoRoom = () => 'drop' | 'wait';
+
 export interface Letter {
   readonly message: Message;
   readonly id: readonly number[];
   /** True if the source's queue has the message until `done` is called. */
   readonly isStored: boolean;
+  /** Without it, the letter waits. */
+  readonly onNoRoom?: OnNoRoom | undefined;
   done(): void;
 }
 
@@ -24,6 +29,8 @@ export interface LetterWriterOptions {
   append(letter: Letter): Promise<Appended>;
   /** Called for each letter that only memory has, and that the store has failed to take. */
   onDropped(): void;
+  /** Called for each letter that its source gives up for lack of room. */
+  onDroppedForRoom(): void;
   /** Called when letters begin to wait for room. */
   onFull(): void;
   /** Resolves when a failed attempt is to be repeated. */
@@ -34,19 +41,21 @@ export interface LetterWriterOptions {
 const GUARANTEED_BYTES = 256 * 1024 * 1024;
 const BATCH_LETTERS_MAX = 256;
 const BATCH_BYTES_MAX = 1024 * 1024;
+/** A session can lose its limits in a move, so it counts as full only this long after they were set. */
+const LIMITS_TRUSTED_MS = 1_000;
 /** A sink without a stored queue must work without a store, so its letters are dropped after this many failures in a row. */
 const UNSTORED_FAILURES_MAX = 5;
 
 /**
- * A letter waits for room, and never replaces another. The waiting letters are bounded by their source, which counts each as
- * held until it is done.
+ * A letter never replaces another. Without room, it waits until its source gives it up. The waiting letters are bounded by
+ * their source, which counts each as held until it is done.
  */
 export class LetterWriter {
   private readonly options: LetterWriterOptions;
   private readonly waiting = new Fifo<Letter>();
   /** The letters that are being stored and are still wanted. */
   private readonly batch = new Set<Letter>();
-  private renewed: { readonly bytesMax: number; readonly untilMs: number } | undefined;
+  private renewed: { readonly bytesMax: number; readonly atMs: number } | undefined;
   private failures = 0;
   private isFull = false;
   private isRunning = false;
@@ -83,10 +92,11 @@ export class LetterWriter {
     this.isRunning = false;
   }
 
-  /** Returns the result of a letter that must be repeated, if there is one. */
+  /** Returns the result of a letter that must be repeated after a pause, if there is one. */
   private async storeBatch(): Promise<Appended | undefined> {
     const { options, batch, renewed } = this;
-    const isDue = renewed?.bytesMax !== options.bytesMax() || options.clock.monotonicMs() >= renewed.untilMs;
+    const ageMs = options.clock.monotonicMs() - (renewed?.atMs ?? 0);
+    const isDue = renewed?.bytesMax !== options.bytesMax() || ageMs >= RENEW_SECONDS * 1_000;
     if (isDue && !(await this.renew())) return 'failed';
     // After a problem, one letter shows whether it has ended.
     const letters = this.takeBatch(isDue ? 1 : BATCH_LETTERS_MAX);
@@ -94,18 +104,30 @@ export class LetterWriter {
     let problem: Appended | undefined;
     for (const [at, letter] of letters.entries()) {
       const result = results[at]!;
-      if (!isQueued(result)) problem = result;
-      else if (batch.delete(letter)) letter.done();
+      if (!batch.has(letter)) continue;
+      if (isQueued(result)) this.finish(letter);
+      else if (result !== 'full') problem = result;
+      else if (!isDue && ageMs >= LIMITS_TRUSTED_MS) this.renewed = undefined;
+      else if (letter.onNoRoom?.() !== 'drop') problem ??= result;
+      else {
+        options.onDroppedForRoom();
+        this.finish(letter);
+      }
     }
     this.waiting.prepend([...batch]);
     batch.clear();
     return problem;
   }
 
+  private finish(letter: Letter): void {
+    this.batch.delete(letter);
+    letter.done();
+  }
+
   private async renew(): Promise<boolean> {
     const { options } = this;
     const bytesMax = options.bytesMax();
-    this.renewed = { bytesMax, untilMs: options.clock.monotonicMs() + RENEW_SECONDS * 1_000 };
+    this.renewed = { bytesMax, atMs: options.clock.monotonicMs() };
     const mayGrow = bytesMax === Number.POSITIVE_INFINITY;
     // A letter that is larger than the whole space would wait for ever.
     const queueBytesMax = Math.max(mayGrow ? GUARANTEED_BYTES : bytesMax, bytesOf(this.waiting.at(0)!));

@@ -3,9 +3,10 @@
  *
  * | file | contents |
  * | --- | --- |
- * | sink.ts, batch-limits.ts | form the batches, and repeat those that fail |
+ * | sink.ts, batch-limits.ts | form the batches |
+ * | outcome.ts, failures.ts | the responses of a target, and what follows a batch that it has not stored |
  * | holdings.ts | counts the messages in memory, in all and for each tenant |
- * | triage.ts, rejection-time.ts | decide whether a rejected record is given up |
+ * | triage.ts, rejection-time.ts | decide whether a failing record is given up |
  * | sink-dates.ts | gives a repeated record the same timestamp, also after a step of the clock |
  * | io/sink-bridge.ts | connects a sink to its session, its target and its dead letters |
  * | io/tenant-sessions.ts | the sessions of a sink for all tenants |
@@ -20,7 +21,8 @@
  *
  * Invariants
  * - A message is acknowledged only after the target has stored it, or its dead letter is kept. A reconnect, a restart
- *   and a move to another node therefore repeat messages, and lose none.
+ *   and a move to another node therefore repeat messages, and lose none. The exception is a bad message whose dead letter
+ *   has no room, which is dropped and counted.
  * - The target gets one batch at a time, and a failed one is repeated before any later message, so the order holds. The
  *   next batch is encoded meanwhile.
  * - A target that rejects a batch gets smaller ones, until it rejects a single record. triage.ts then decides whether the
@@ -37,8 +39,8 @@ import type { Forecast } from '../clients/clients.js';
 import { later, refused } from '../clients/forecast.js';
 import { tenantOfBridge } from '../config/bridge-tenants.js';
 import type { BridgeSettings } from '../config/bridges.js';
-import { Backoff } from '../connector/backoff.js';
 import { NOT_STORED, SEE_BRIDGES } from '../connector/connector.js';
+import type { OnNoRoom } from '../connector/letter-writer.js';
 import { Reporter } from '../connector/reporter.js';
 import { encodeBatch, type Numbered, type RecordId } from '../connector/sink-record.js';
 import {
@@ -49,36 +51,10 @@ import {
   shownUrl,
 } from '../contract/bridges.js';
 import type { Publication } from '../mqtt/message/publication.js';
-import { BatchLimits } from './batch-limits.js';
+import { type Attempted, Failures } from './failures.js';
 import { type Holding, Holdings } from './holdings.js';
-import { RejectionTime } from './rejection-time.js';
+import type { Outcome } from './outcome.js';
 import { type SavedDates, SinkDates } from './sink-dates.js';
-import { type Candidate, LONE_MS, Triage } from './triage.js';
-
-interface Problem {
-  readonly reason: string;
-  readonly remedy?: string | undefined;
-  /** The positions of the records that the target has stored nevertheless. */
-  readonly stored?: ReadonlySet<number>;
-}
-
-/** A record of the batch may be at fault, or the batch is too large as a whole. */
-interface Rejection extends Problem {
-  readonly kind: 'rejected';
-  readonly isTooLarge?: boolean;
-  /** True if the error does not say that the data is wrong, as with the HTTP status 500. */
-  readonly isAmbiguous?: boolean;
-}
-
-/** The target or the settings are at fault, so the same records may succeed later. */
-interface Failure extends Problem {
-  readonly kind: 'failed';
-  readonly isTimeout?: boolean;
-  readonly retryAfterMs?: number | undefined;
-}
-
-/** A target's response to a batch. */
-export type Outcome = { readonly kind: 'stored' } | Rejection | Failure;
 
 export interface Write {
   readonly url: string;
@@ -120,21 +96,20 @@ export interface SinkOptions {
     reason: string,
     done: () => void,
     numbered: Numbered & Pick<SinkMessage, 'tenant'>,
+    onNoRoom: OnNoRoom,
   ): void;
   /** Asks for a call of `flush` at the end of the turn. */
   flushSoon(): void;
   onStateChanged(): void;
 }
 
-interface Item extends Numbered, Candidate {
+interface Item extends Numbered, Attempted {
   readonly message: SinkMessage;
   readonly bytes: number;
   /** The tenant's part of the sink's holdings, if the message has a tenant. */
   readonly part: Holding | undefined;
   /** The connection of the local session through which a stored message came. */
   readonly connection: number;
-  /** The number of times that the target has rejected the message alone. */
-  attempts: number;
   /** Undefined until the message is first written. */
   timestamp: number | undefined;
 }
@@ -154,7 +129,6 @@ export class Sink {
   private readonly options: SinkOptions;
   private readonly settings: BridgeSettings;
   private readonly reporter: Reporter;
-  private readonly backoff: Backoff;
   private readonly counts = noFlowCounts();
   private readonly waiting = new Fifo<Item>();
   private readonly holdings = new Holdings();
@@ -162,26 +136,19 @@ export class Sink {
   private readonly unstored = this.holdings.unstored;
   /** The batches that were passed to `write` and have no outcome, at most two. */
   private readonly underWay: Item[][] = [];
-  private readonly limits: BatchLimits;
-  private readonly triage: Triage<Item>;
-  private readonly rejectionTime: RejectionTime;
+  private readonly failures: Failures<Item>;
   /** Undefined unless the sink is durable. */
   private readonly dates: SinkDates | undefined;
   /** True while the sink that this one replaces may still write. */
   private isHeld = false;
   private subscribedAtMs: number | undefined;
-  /** The reason for the last pause, until the sink makes progress again. */
-  private problem: Problem | undefined;
-  private hasProgressed = false;
-  private reconnects = false;
+  /** True while a dead letter has no room, and the target has stored nothing since its message failed. */
+  private isLetterWaiting = false;
   /** The time at which the target began with the oldest batch under way. */
   private startedMs = 0;
   private lingerMs: number;
   private lingerDueMs = 0;
-  /** The end of the triage's wait for a further message, or 0. */
-  private loneDueMs = 0;
   private checkDueMs = 0;
-  private urlIndex = 0;
   private lastNumber: number;
   /** Undefined until the local session has first connected or failed. A sink that is not durable needs none. */
   private local: { readonly isReady: boolean; readonly problem?: string | undefined } | undefined;
@@ -191,10 +158,19 @@ export class Sink {
     this.options = options;
     this.settings = settings;
     this.reporter = new Reporter(name, env, () => this.url, onStateChanged);
-    this.backoff = new Backoff(settings, env);
-    this.limits = new BatchLimits(settings, env.clock);
-    this.triage = new Triage(this.waiting, env.clock);
-    this.rejectionTime = new RejectionTime(env.clock);
+    this.failures = new Failures({
+      name,
+      settings,
+      env,
+      waiting: this.waiting,
+      storedCount: () => this.counts.forwarded,
+      isCurrent: item => this.isCurrent(item),
+      giveUp: (item, reason) => {
+        this.remove(item);
+        this.keepLetter(item, reason, () => this.failures.hasStoredSince(item));
+      },
+      onChanged: () => this.report(),
+    });
     this.dates = settings.durable ? new SinkDates(env.clock, options.savedDates) : undefined;
     this.lingerMs = settings.lingerMs;
     this.local = settings.durable ? undefined : { isReady: true };
@@ -218,7 +194,7 @@ export class Sink {
 
   private get rejectionLagMs(): number | undefined {
     const oldest = this.waiting.at(0) ?? this.underWay[0]?.[0];
-    if (oldest === undefined || this.isFailing || !this.rejectionTime.isHigh) return undefined;
+    if (oldest === undefined || this.isFailing || !this.failures.rejectionTime.isHigh) return undefined;
     const lagMs = this.options.env.clock.clusterMs() - oldest.publication.publishedAtMs;
     return lagMs >= this.lingerMs + BEHIND_MS ? lagMs : undefined;
   }
@@ -245,7 +221,7 @@ export class Sink {
 
   /** True while the sink reads further ahead than usual, to find a message that its target takes. */
   get isSearching(): boolean {
-    return this.triage.needsMessage || (this.triage.hasSuspects && this.isFailing);
+    return this.failures.needsMessages || this.isLetterWaiting;
   }
 
   /** The session must leave at most this many stored messages with the sink. */
@@ -259,11 +235,11 @@ export class Sink {
   }
 
   private get isFailing(): boolean {
-    return this.problem !== undefined;
+    return this.failures.isFailing;
   }
 
   private get url(): string {
-    return shownUrl(this.settings.url[this.urlIndex]!);
+    return shownUrl(this.failures.url);
   }
 
   private get nowMs(): number {
@@ -292,15 +268,14 @@ export class Sink {
       return message.acknowledge();
     }
     this.waiting.push(this.take(message, bytes));
-    if (this.waiting.length > 1 && this.loneDueMs === 0) return;
-    this.loneDueMs = 0;
+    if (!this.failures.endLoneWait() && this.waiting.length > 1) return;
     if (this.lingerMs > 0) this.lingerDueMs = this.nowMs + this.lingerMs;
     this.options.flushSoon();
   }
 
   /** Makes a dead letter of a message that the target is not to get. */
   reject(message: SinkMessage, reason: string): void {
-    this.keepLetter(this.take(message, bytesOf(message.publication)), reason);
+    this.keepLetter(this.take(message, bytesOf(message.publication)), reason, () => true);
   }
 
   private take(message: SinkMessage, bytes: number): Item {
@@ -316,6 +291,7 @@ export class Sink {
       part,
       connection: this.connectionOf(part),
       attempts: 0,
+      storedBefore: undefined,
       timestamp: undefined,
       stream: undefined,
     };
@@ -327,7 +303,8 @@ export class Sink {
     tenant: string | undefined,
   ): 'offline' | 'congested' | undefined {
     const { settings, unstored } = this;
-    if (this.isFailing && !settings.queueWhileDisconnected && !this.triage.needsMessage) return 'offline';
+    if (this.isFailing && !settings.queueWhileDisconnected && !this.failures.triage.needsMessage)
+      return 'offline';
     if (isStored || unstored.messages === 0) return undefined;
     const own = tenant === undefined ? unstored : (this.holdings.of(tenant)?.unstored ?? NOTHING);
     const reservedBytes = tenant === undefined ? 0 : own.bytes;
@@ -342,7 +319,8 @@ export class Sink {
   /** Says what the sink would do with a message that it got now. A `tenant` learns nothing of the target that it shares. */
   forecast(qos: number, payloadBytes: number, tenant?: string): Forecast {
     const { settings } = this;
-    const [url, problem] = tenant === undefined ? [this.url, this.problem] : ['its target', undefined];
+    const [url, problem] =
+      tenant === undefined ? [this.url, this.failures.problem] : ['its target', undefined];
     const down = `the bridge cannot write to ${url}${problem === undefined ? '' : ` (${problem.reason})`}`;
     const drop = this.dropOf(settings.durable && (qos > 0 || settings.storeQos0), payloadBytes, tenant);
     if (drop === 'offline')
@@ -378,7 +356,8 @@ export class Sink {
   }
 
   private dropForgotten(): void {
-    this.triage.reset();
+    this.isLetterWaiting = false;
+    this.failures.triage.reset();
     this.putBack(this.waiting.takeAll());
   }
 
@@ -402,38 +381,38 @@ export class Sink {
 
   /** Ends all waits for a fuller batch, because the sink is about to close. */
   stopLingering(): void {
-    this.lingerMs = this.loneDueMs = 0;
+    this.lingerMs = 0;
+    this.failures.endLoneWait();
     if (this.waiting.length > 0) this.flush();
   }
 
   /** A second batch must not be smaller than the first, because it takes a round trip too. */
   private get isWriteDue(): boolean {
-    const { underWay, waiting, nowMs } = this;
-    if (this.isHeld || this.settings.paused || nowMs < this.loneDueMs) return false;
+    const { underWay, waiting, failures } = this;
+    const { hasProgressed, isRecovering } = failures;
+    if (this.isHeld || this.settings.paused || !failures.mayWrite) return false;
     // The records that a starting node has yet to read may pause the sink.
-    if (!this.hasProgressed && this.options.savedDates.isReading()) return false;
-    const isRecovering = this.isFailing || this.limits.isBisecting || this.triage.hasSuspects;
+    if (!hasProgressed && this.options.savedDates.isReading()) return false;
     if (!isRecovering && this.isLingering) return false;
-    if (underWay.length === 0) return this.backoff.isDue && (waiting.length > 0 || nowMs >= this.checkDueMs);
-    return (
-      underWay.length === 1 && this.hasProgressed && !isRecovering && waiting.length > underWay[0]!.length
-    );
+    if (underWay.length === 0) return waiting.length > 0 || this.isFailing || this.nowMs >= this.checkDueMs;
+    return underWay.length === 1 && hasProgressed && !isRecovering && waiting.length > underWay[0]!.length;
   }
 
   private get isLingering(): boolean {
-    const { waiting, limits, stored, unstored } = this;
+    const { waiting, stored, unstored } = this;
+    const { limits } = this.failures;
     if (this.lingerMs === 0 || waiting.length === 0 || this.nowMs >= this.lingerDueMs) return false;
     if (this.underWay.length > 0) return true;
     return waiting.length < limits.messages && stored.bytes + unstored.bytes < limits.bytes;
   }
 
   private write(): void {
-    const { underWay, reconnects } = this;
-    const { probe } = this.triage;
+    const { underWay, failures } = this;
+    const { url, reconnects } = failures;
+    const { probe } = failures.triage;
     const { batch, bytes } = probe === undefined ? this.takeBatch() : { batch: [probe], bytes: probe.bytes };
     const isPipelined = underWay.push(batch) > 1;
-    const url = this.settings.url[this.urlIndex]!;
-    this.reconnects = false;
+    failures.reconnects = false;
     if (!isPipelined) this.startedMs = this.nowMs;
     const json = this.settings.sparkplug && batch.map(({ message }) => message.json);
     const timestamps = batch.map(item => (item.timestamp ??= this.timestampOf(item)));
@@ -450,17 +429,18 @@ export class Sink {
     this.options.write(write, outcome => {
       if (underWay[0] !== batch) return;
       underWay.shift();
+      const tookMs = this.nowMs - this.startedMs;
       if (outcome.kind === 'stored') {
         if (probe !== undefined) this.remove(probe);
-        this.limits.onStored(batch.length, this.nowMs - this.startedMs);
-        this.onStored(batch);
+        this.checkDueMs = this.nowMs + this.settings.keepAliveSeconds * 1_000;
+        failures.onStored(batch, tookMs);
+        this.forward(batch);
       } else {
-        if (outcome.kind === 'rejected') this.rejectionTime.add(this.nowMs - this.startedMs);
         const rest = batch.filter((_, at) => !outcome.stored?.has(at));
         this.putBack(underWay.pop() ?? []);
         if (probe === undefined) this.putBack(rest);
         this.forward(batch.filter((_, at) => outcome.stored?.has(at)));
-        this.onProblem(rest, bytes, outcome);
+        failures.onProblem(rest, bytes, tookMs, outcome);
       }
       this.startedMs = this.nowMs;
       this.flush();
@@ -485,6 +465,7 @@ export class Sink {
       predecessor.count(item, -1);
       this.count(item, 1);
       item.attempts = 0;
+      item.storedBefore = undefined;
     }
     this.waiting.prepend(items);
     this.isHeld = false;
@@ -500,8 +481,9 @@ export class Sink {
   }
 
   private takeBatch(): { readonly batch: Item[]; readonly bytes: number } {
-    const { waiting, triage } = this;
-    const { messages: messagesMax, bytes: bytesMax } = this.limits;
+    const { waiting } = this;
+    const { triage, limits } = this.failures;
+    const { messages: messagesMax, bytes: bytesMax } = limits;
     const batch: Item[] = [];
     let bytes = 0;
     while (waiting.length > 0 && batch.length < messagesMax) {
@@ -513,69 +495,29 @@ export class Sink {
     return { batch, bytes };
   }
 
-  private onStored(batch: readonly Item[]): void {
-    this.triage.onStored(batch);
-    this.onProgress();
-    this.forward(batch);
-  }
-
   private forward(items: readonly Item[]): void {
     this.counts.forwarded += items.length;
     for (const item of items) this.finish(item);
   }
 
-  private onProgress(): void {
-    if (this.isFailing || !this.hasProgressed) this.backoff.onConnected();
-    this.problem = undefined;
-    this.hasProgressed = true;
-    this.checkDueMs = this.nowMs + this.settings.keepAliveSeconds * 1_000;
-    this.report();
-  }
-
-  /** The items are waiting again. */
-  private onProblem(items: readonly Item[], bytes: number, outcome: Rejection | Failure): void {
-    const { limits } = this;
-    if (outcome.kind === 'failed') {
-      if (outcome.isTimeout && items.length > 1) limits.onTimeout(bytes, this.nowMs - this.startedMs);
-      this.pause(outcome, outcome.retryAfterMs);
-    } else if (items.length === 0) this.pause(outcome);
-    else if (outcome.isTooLarge && items.length > 1) limits.onTooLarge(bytes);
-    else {
-      if (items.length > 1 || limits.isBisecting) limits.onRejected(items.length);
-      if (items.length === 1 && this.isCurrent(items[0]!)) this.onRejectedAlone(items[0]!, outcome);
-    }
-  }
-
-  private onRejectedAlone(item: Item, { reason, remedy, isAmbiguous = false }: Rejection): void {
-    const isLast = ++item.attempts === this.settings.attemptsMax;
-    const verdict = isLast ? 'give-up' : this.triage.onRejected(item, isAmbiguous);
-    if (verdict === 'give-up') this.giveUp(item, reason);
-    else if (verdict === 'wait') this.loneDueMs = this.nowMs + LONE_MS;
-    else if (verdict === 'pause')
-      this.pause({ reason, remedy: remedy ?? rejectionRemedy(this.options.name) });
-  }
-
-  private pause(problem: Problem, waitMsMin?: number): void {
-    this.problem = problem;
-    this.checkDueMs = 0;
-    this.reconnects = true;
-    this.report();
-    this.triage.onPause();
-    this.backoff.onFailed(waitMsMin);
-    this.urlIndex = (this.urlIndex + 1) % this.settings.url.length;
-  }
-
-  private giveUp(item: Item, reason: string): void {
-    this.remove(item);
-    this.triage.onGivenUp(item);
-    this.backoff.reset();
-    this.onProgress();
-    this.keepLetter(item, reason);
-  }
-
-  private keepLetter(item: Item, reason: string): void {
-    this.countDrop('dead_letter', item.publication, reason);
-    this.options.deadLetter(item.publication, reason, () => this.finish(item), item);
+  /**
+   * Without room for its dead letter, a message is dropped once `isBad` shows that the target is not at fault. Until then the
+   * sink looks for a message that the target takes.
+   */
+  private keepLetter(item: Item, reason: string, isBad: () => boolean): void {
+    let drop: BridgeDrop = 'dead_letter';
+    const done = () => {
+      this.isLetterWaiting = false;
+      this.countDrop(drop, item.publication, reason);
+      this.finish(item);
+    };
+    this.options.deadLetter(item.publication, reason, done, item, () => {
+      if (this.settings.whenFull === 'wait') return 'wait';
+      this.isLetterWaiting = !isBad();
+      if (this.isLetterWaiting) return 'wait';
+      drop = 'refused';
+      return 'drop';
+    });
   }
 
   private remove(item: Item): void {
@@ -613,12 +555,13 @@ export class Sink {
   }
 
   private report(): void {
-    const { local, problem, reporter } = this;
+    const { local, reporter } = this;
+    const { problem, hasProgressed } = this.failures;
     if (local === undefined) return;
     if (!local.isReady) reporter.setState('disconnected', local.problem);
     else if (this.settings.paused) reporter.setState('paused', undefined);
     else if (problem !== undefined) reporter.setState('disconnected', problem.reason, problem.remedy);
-    else if (!this.hasProgressed) reporter.setState('connecting', undefined);
+    else if (!hasProgressed) reporter.setState('connecting', undefined);
     else {
       if (reporter.state !== 'connected') reporter.connects++;
       reporter.setState('connected', local.problem);
@@ -629,8 +572,4 @@ export class Sink {
 /** The topic counts twice, because Kafka gets it as the key and as a header. */
 function bytesOf({ costBytes, topicBytes, origin }: Publication): number {
   return costBytes + topicBytes.length + (origin?.length ?? 0);
-}
-
-function rejectionRemedy(name: string): string {
-  return `Repair the target, which takes no message. The messages are kept meanwhile. If they are at fault, set bridges.${name}.attemptsMax to give them up.`;
 }

@@ -124,3 +124,70 @@ describe('the dead letters of a bridge', () => {
     expect(withResentDirection(message)).toMatchObject({ resent: 'in', properties: other });
   });
 });
+
+describe('a bridge whose dead letters have no room', () => {
+  it.each(['refuses', 'closes on'])('drops the messages of a topic that the other broker %s', how => {
+    const world = Object.assign(worldOf({ inflightMax: 5 }), { lettersMax: 0 });
+    const { near, far } = world;
+    if (how === 'refuses') far.refuses = ({ topic }) => (topic === 'out/denied' ? NOT_AUTHORIZED : 0);
+    else far.closesOn = ({ topic }) => topic === 'out/denied';
+    near.publish('out/denied', 'first', 1);
+    near.publish('out/a', 'before', 1);
+    for (let at = 0; at < 20; at++) near.publish('out/denied', `${at}`, 1);
+    near.publish('out/a', 'after', 1);
+    expect([...new Set(payloads(world.run(90_000).far))]).toEqual(['before', 'after']);
+    expect(world.bridge!.status.out.dropped).toMatchObject({ refused: 21, dead_letter: 0 });
+  });
+
+  it('drops nothing while the other broker takes nothing', () => {
+    const world = Object.assign(worldOf({ inflightMax: 5 }), { lettersMax: 2 });
+    world.near.publish('out/a', 'earlier', 1);
+    world.run(1_000).far.refuses = () => NOT_AUTHORIZED;
+    for (let at = 0; at < 20; at++) world.near.publish(`out/${at % 2 ? 'a' : 'b'}`, `${at}`, 1);
+    world.run(10_000).lettersMax = 20;
+    expect(world.run(10_000).letters).toHaveLength(20);
+  });
+});
+
+describe('a topic on which the other broker closes the connection', () => {
+  /** Publishes ten good messages a second, and one on `out/odd` every five seconds. Returns how many good ones are missing. */
+  function play(world: World, seconds: number, oddPayload = (text: string) => text): number {
+    const sent = Array.from({ length: 10 * seconds }, (_, at) => {
+      if (at % 50 === 10) world.near.publish('out/odd', oddPayload(`odd ${world.nowMs}`), 1);
+      world.near.publish('out/good', `${world.nowMs}`, 1);
+      return `${world.run(100).nowMs - 100}`;
+    });
+    return new Set(sent).difference(new Set(payloads(world.far))).size;
+  }
+  const oddCount = ({ far }: World) => far.heard.filter(({ topic }) => topic === 'out/odd').length;
+
+  it('does not hold up the others, costs few connections, and works again after a repair', () => {
+    const world = worldOf();
+    world.far.closesOn = ({ topic }) => topic === 'out/odd';
+    expect(play(world, 70)).toBeLessThan(50);
+    const { connects } = world.bridge!.status;
+    play(world, 300);
+    expect(world.bridge!.status.connects - connects).toBeLessThanOrEqual(4);
+    world.far.closesOn = () => false;
+    play(world, 310);
+    expect(oddCount(world)).toBeGreaterThan(0);
+    expect(oddCount(world) + world.letters.length).toBe(136);
+  });
+
+  it('is tried at once when its dead letters are sent again', () => {
+    const world = worldOf();
+    world.far.closesOn = ({ topic }) => topic === 'out/odd';
+    play(world, 200);
+    expect(world.run(30_000).resend().run(30_000).letters).toHaveLength(40);
+    world.far.closesOn = () => false;
+    expect([oddCount(world.run(10_000).resend().run(10_000)), world.letters]).toEqual([40, []]);
+  });
+
+  it('still passes its smaller messages', () => {
+    const world = worldOf();
+    world.far.closesOn = ({ payload }) => payload.length > 2_000;
+    play(world, 60, text => text.padEnd(2_100));
+    world.near.publish('out/odd', 'small'.padEnd(2_000), 1);
+    expect([oddCount(world.run(5_000)), world.letters.length]).toEqual([1, 12]);
+  });
+});

@@ -244,6 +244,7 @@ export class World {
   readonly letters: { readonly message: Message; readonly reason: string }[] = [];
   /** The time that it takes to store a dead letter. */
   letterMs = 3 * STEP_MS;
+  lettersMax = Number.POSITIVE_INFINITY;
   bridge: Bridge | undefined;
   private readonly random: SeededRandom;
   private readonly settings: object;
@@ -325,11 +326,15 @@ export class World {
       localFilters: () => [...near.subscriptions.keys()],
       isBacklogged: () => near.isBacklogged,
       readRetained: this.readRetained,
-      keepLetter: (message, reason, done) =>
-        this.at(this.nowMs + this.letterMs, () => {
-          this.letters.push({ message, reason });
+      keepLetter: (message, reason, done, onNoRoom) => {
+        const attempt = () => {
+          const hasRoom = this.letters.length < this.lettersMax;
+          if (!hasRoom && onNoRoom() === 'wait') return this.at(this.nowMs + 1_000, attempt);
+          if (hasRoom) this.letters.push({ message, reason });
           done();
-        }),
+        };
+        this.at(this.nowMs + this.letterMs, attempt);
+      },
       forgetLetters: () => undefined,
       onStateChanged: () => undefined,
     });

@@ -2,7 +2,7 @@ import { setImmediate as settled } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import type { QueueLimits } from '../../src/base/queue-limits.js';
 import type { Appended } from '../../src/clients/raw-entries.js';
-import { LetterWriter } from '../../src/connector/letter-writer.js';
+import { LetterWriter, type OnNoRoom } from '../../src/connector/letter-writer.js';
 import { Message } from '../../src/contract/message.js';
 
 /** A writer before a store that gives every letter the same answer. */
@@ -14,6 +14,7 @@ function rigOf(answer: Appended, bytesMax = 1_000) {
     renew: async limits => rig.renewals.push(limits) > 0,
     append: async () => rig.answer,
     onDropped: () => rig.reports.push('dropped'),
+    onDroppedForRoom: () => rig.reports.push('no room'),
     onFull: () => rig.reports.push('full'),
     pause: () => new Promise(done => (resume = done)),
   });
@@ -24,8 +25,8 @@ function rigOf(answer: Appended, bytesMax = 1_000) {
     done: [] as string[],
     reports: [] as string[],
     renewals: [] as QueueLimits[],
-    keep(name: string, isStored = true): Promise<void> {
-      writer.keep({ message: new Message(), id: [], isStored, done: () => rig.done.push(name) });
+    keep(name: string, isStored = true, onNoRoom?: OnNoRoom): Promise<void> {
+      writer.keep({ message: new Message(), id: [], isStored, onNoRoom, done: () => rig.done.push(name) });
       return settled();
     },
     async retry(times: number, next: Appended): Promise<void> {
@@ -55,6 +56,20 @@ it.each([
   const rig = rigOf('queued', bytesMax);
   await rig.keep('a');
   expect(rig.renewals).toMatchObject([{ ...limits, queueDropPolicy: 'newest' }]);
+});
+
+it('drops a letter without room as soon as its source allows it, and only under fresh limits', async () => {
+  const rig = rigOf('full');
+  let verdict: ReturnType<OnNoRoom> = 'wait';
+  await rig.keep('a', true, () => verdict);
+  expect(rig.done).toEqual([]);
+  verdict = 'drop';
+  await rig.retry(1, 'full');
+  await Promise.all(['b', 'c'].map(name => rig.keep(name, true, () => verdict)));
+  expect([rig.done, rig.renewals.length]).toEqual([['a', 'b', 'c'], 2]);
+  rig.nowMs = 5_000;
+  await rig.keep('d', true, () => verdict);
+  expect([rig.reports, rig.renewals.length]).toEqual([['full', ...Array(4).fill('no room')], 3]);
 });
 
 it('renews the session once a minute, so that it outlives its letters', async () => {

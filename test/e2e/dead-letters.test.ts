@@ -257,6 +257,19 @@ it('keeps the messages in memory through reloads', LONG, async () => {
   for (const name of ['direct', 'hook']) expect(await site.payloadsAt(name, 5)).toEqual(numbered(5));
 });
 
+it('drops bad messages whose dead letters have no room, once the target has stored another', async () => {
+  const site = await new Site().start({ hook: {} }, { limits: { deadLetterBytesMax: 4_000 } });
+  await site.publish(numbered(5, 1_000));
+  await site.sees('bridges', { items: [{ backlog: { messages: 2 }, out: { dropped: { dead_letter: 3 } } }] });
+  site.server.statusOf = records => (records.some(({ payload }) => payload.length > 100) ? 422 : 200);
+  await site.publish(['good']);
+  await site.sees('bridges', {
+    items: [{ backlog: { messages: 0 }, out: { forwarded: 1, dropped: { dead_letter: 3, refused: 2 } } }],
+  });
+  await site.measures(/^shoalmq_drops_total\{reason="queue_full".* 2$/m);
+  await site.finds('wrong', /bridge hook .* are dropped/);
+});
+
 it(
   'keeps failed messages in their queue while the dead letters have no room, and deletes old letters if a limit is set',
   LONG,
@@ -267,7 +280,7 @@ it(
     await site.publish(numbered(5, 1_000));
     await site.sees('dead-letters/messages?source=hook', { items: [1, 2, 3].map(number => ({ number })) });
     await site.sees('bridges', {
-      items: [{ backlog: { messages: 2 }, out: { dropped: { dead_letter: 5 } } }],
+      items: [{ backlog: { messages: 2 }, out: { dropped: { dead_letter: 3 } } }],
     });
     await site.finds('wrong', /bridge hook .* hold up its backlog/);
     await site.sees(session, { expirySeconds: 0xffff_ffff });

@@ -5,7 +5,8 @@ import { bridgeErrors, bridges } from '../../src/config/bridges.js';
 import { decodeBatch, type SinkRecord } from '../../src/connector/sink-record.js';
 import { Message } from '../../src/contract/message.js';
 import { Publication } from '../../src/mqtt/message/publication.js';
-import { type Outcome, Sink } from '../../src/sink/sink.js';
+import type { Outcome } from '../../src/sink/outcome.js';
+import { Sink } from '../../src/sink/sink.js';
 import { SILENT } from '../api/calls.js';
 
 const SETTINGS = { url: 'http://far', topics: [{ filter: '#' }], allTenants: true };

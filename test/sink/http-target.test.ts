@@ -8,6 +8,7 @@ import { describe, expect, it } from 'vitest';
 import { bridges } from '../../src/config/bridges.js';
 import type { SinkRecord } from '../../src/connector/sink-record.js';
 import { BODY_FORMATS } from '../../src/sink/io/http-body.js';
+import { failureOf } from '../../src/sink/io/target.js';
 import { openTarget } from '../../src/sink/io/targets.js';
 import { cases } from '../seed.js';
 
@@ -61,6 +62,25 @@ describe('the HTTP target', () => {
     target.close();
     await once(server.close(), 'close');
     expect(outcome).toMatchObject({ reason: `the server answered with ${status}: ${detail}` });
+  });
+
+  it('says that a batch may be the cause of a dropped connection, but not of a refused one', async () => {
+    const server = createServer(request => request.socket.destroy());
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const settings = bridges.parse({ sink: { url, topics: [{ filter: '#' }] } }).sink!;
+    const target = await openTarget({ name: 'sink', settings, url });
+    const write = () =>
+      target
+        .prepare(RECORDS)()
+        .catch(error => failureOf(error, 'sink'));
+    expect(await write()).toMatchObject({ kind: 'failed', isAborted: true });
+    await once(server.close(), 'close');
+    expect(await write()).toMatchObject({ kind: 'failed', isAborted: false });
+    expect([(await post({}, 502)).outcome, (await post({}, 503)).outcome]).toMatchObject([
+      { isAborted: true },
+      { isAborted: false },
+    ]);
   });
 
   it('sends NDJSON', async () => {

@@ -7,7 +7,8 @@ import { isCollecting } from '../../src/contract/bridges.js';
 import { Message } from '../../src/contract/message.js';
 import { encodeOrigin } from '../../src/contract/origin.js';
 import { Publication } from '../../src/mqtt/message/publication.js';
-import { type Outcome, Sink } from '../../src/sink/sink.js';
+import type { Outcome } from '../../src/sink/outcome.js';
+import { Sink } from '../../src/sink/sink.js';
 import { cases, randomFor } from '../seed.js';
 import type { SeededRandom } from '../sim/random.js';
 
@@ -26,6 +27,9 @@ class World {
   readonly queue = new Map<number, string>();
   readonly written: SinkRecord[] = [];
   readonly letters: string[] = [];
+  /** The messages whose dead letters had no room. */
+  readonly dropped: string[] = [];
+  lettersMax = Number.POSITIVE_INFINITY;
   answer: (records: readonly SinkRecord[]) => Outcome = () => ({ kind: 'stored' });
   stepMs = 500;
   requests = 0;
@@ -38,7 +42,7 @@ class World {
   private last: Outcome = { kind: 'stored' };
   private readonly safe = new Set<string>();
   private held = 0;
-  private nowMs = 0;
+  nowMs = 0;
   private lastSeq = 0;
   private sentSeq = 0;
 
@@ -74,11 +78,15 @@ class World {
           this.last = isPipelined && this.last.kind !== 'stored' ? DOWN : this.write(records);
           done(this.last);
         }),
-      deadLetter: (publication, _, done) =>
-        this.events.push(() => {
-          this.letters.push(payloadOf(publication));
+      deadLetter: (publication, _, done, __, onNoRoom) => {
+        const attempt = () => {
+          const hasRoom = this.letters.length < this.lettersMax;
+          if (!hasRoom && onNoRoom() === 'wait') return void this.events.push(attempt);
+          (hasRoom ? this.letters : this.dropped).push(payloadOf(publication));
           done();
-        }),
+        };
+        this.events.push(attempt);
+      },
       flushSoon: ignore,
       onStateChanged: ignore,
     });
@@ -138,7 +146,7 @@ class World {
   }
 
   private onAcknowledged(seq: number, payload: string): void {
-    const isSafe = this.letters.includes(payload) || this.safe.has(payload);
+    const isSafe = this.letters.includes(payload) || this.dropped.includes(payload) || this.safe.has(payload);
     if (!isSafe && this.sink.status.out.dropped.offline === 0)
       throw new Error(`${payload} is acknowledged, but is nowhere`);
     this.queue.delete(seq);
@@ -463,6 +471,104 @@ describe('a sink with bad messages or a bad target', () => {
     world.run(40);
     expect(world.requests).toBe(2);
   });
+});
+
+describe('a sink whose dead letters have no room', () => {
+  const fullWorld = (answer: World['answer'], more: object = {}) =>
+    Object.assign(worldWith(answer, { batchMessagesMax: 1, ...more }), { lettersMax: 2 });
+
+  it('drops and counts the bad messages, and writes the good ones', () => {
+    const world = fullWorld(rejectingBad(INVALID));
+    for (const at of series(20)) world.store(`a:bad ${at}`, `b:${at}`);
+    world.run(1_000);
+    expect([world.payloads, world.queue.size]).toEqual([series(20, 'b:'), 0]);
+    expect(world.sink.status.out.dropped).toMatchObject({ dead_letter: 2, refused: 18 });
+  });
+
+  it('keeps them with whenFull: wait', () => {
+    const world = fullWorld(rejectingBad(INVALID), { whenFull: 'wait' });
+    for (const at of series(20)) world.store(`a:bad ${at}`, `b:${at}`);
+    world.run(1_000);
+    world.lettersMax = 20;
+    world.run(1_000);
+    expect([world.dropped, world.letters.length, world.written.length]).toEqual([[], 20, 20]);
+  });
+
+  it('drops nothing while the target takes nothing, and looks past the waiting letters for a good message', () => {
+    const world = fullWorld(rejectingBad(INVALID), { attemptsMax: 1 });
+    world.store(...series(30, 'bad'));
+    world.run(1_000);
+    expect([world.dropped, world.queue.size]).toEqual([[], 28]);
+    world.store('good');
+    world.run(100);
+    expect([world.dropped.length, world.payloads, world.queue.size]).toEqual([28, ['good'], 0]);
+  });
+});
+
+describe('a sink whose target breaks off or hangs', () => {
+  const ABORTED: Outcome = { kind: 'failed', reason: 'socket hang up', isAborted: true };
+
+  it.each([
+    ['breaks off', ABORTED, 'a'],
+    ['breaks off', ABORTED, 'b'],
+    ['hangs', TIMEOUT, 'b'],
+  ])('gives up the message at which it %s (%j), before others of the topic %s', (_, outcome, topic) => {
+    const world = worldWith(rejectingBad(outcome));
+    const good = series(100, `${topic}:`);
+    world.store(...good.slice(0, 30), 'a:bad', ...good.slice(30));
+    world.run(2_000);
+    expect([world.letters, world.payloads.toSorted()]).toEqual([['a:bad'], good.toSorted()]);
+  });
+
+  it.each([
+    ['refuses connections', DOWN, 'a'],
+    ['is behind a proxy', ABORTED, 'b'],
+  ])('gives up a message that makes it restart, if it %s meanwhile', (_, meanwhile, topic) => {
+    let upAtMs = 0;
+    const world: World = worldWith(records => {
+      if (world.nowMs < upAtMs) return meanwhile;
+      if (rejectingBad(ABORTED)(records) === STORED) return STORED;
+      upAtMs = world.nowMs + 950;
+      return ABORTED;
+    });
+    world.store('a:bad', ...series(20, `${topic}:`));
+    world.run(2_000);
+    expect([world.letters, world.payloads]).toEqual([['a:bad'], series(20, `${topic}:`)]);
+  });
+
+  it('drains a backlog in which a topic at which it breaks off outnumbers a good one', () => {
+    const world = worldWith(rejectingBad(ABORTED));
+    for (const at of series(20)) world.store(...series(5, `a:bad ${at} `), `b:${at}`);
+    world.run(2_000);
+    expect([world.letters.length, world.payloads]).toEqual([100, series(20, 'b:')]);
+  });
+
+  it('keeps up with a topic at which it always breaks off', () => {
+    const world = worldWith(rejectingBad(ABORTED));
+    for (const at of series(40)) {
+      world.store(`a:bad ${at}`, ...series(10, `b:${at} `));
+      world.run(100);
+    }
+    expect(world.letters.length).toBeGreaterThanOrEqual(38);
+    expect(world.written.length).toBeGreaterThanOrEqual(380);
+  });
+
+  it.each([ABORTED, TIMEOUT])(
+    'gives up nothing in an outage, and reads no further ahead: $reason',
+    outcome => {
+      for (let steps = 200; steps < 260; steps += 3) {
+        const world = worldWith(() => outcome, { batchMessagesMax: 10 });
+        for (const at of series(50)) world.store(`a:${at}`, `b:${at}`);
+        world.run(steps);
+        expect(world.heldMax).toBe(40);
+        world.answer = () => STORED;
+        world.run(300);
+        expect([world.letters, world.written.length]).toEqual([[], 100]);
+        if (outcome === TIMEOUT)
+          expect(world.payloads.filter(one => one[0] === 'a')).toEqual(series(50, 'a:'));
+      }
+    },
+  );
 });
 
 describe('a sink with lingerMs', () => {

@@ -5,11 +5,11 @@ import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX, expirySecondsFor, wrapLetter } from '../../contract/dead-letters.js';
 import { Message, NO_CAPACITY } from '../../contract/message.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
-import { append, editQueue } from '../../mqtt/operator/stored-queues.js';
+import { append, countFull, editQueue } from '../../mqtt/operator/stored-queues.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { birthFilterOf } from '../../sparkplug/topics.js';
 import { letterBytesMaxOf } from '../../tenants/queue-quota.js';
-import { LetterWriter } from '../letter-writer.js';
+import { LetterWriter, type OnNoRoom } from '../letter-writer.js';
 import { isStoredNumber, type Numbered, recordIdOf } from '../sink-record.js';
 import { LetterPublisher } from './letter-publisher.js';
 
@@ -46,6 +46,7 @@ export class DeadLetters {
       },
       append: ({ message, id }) => append(shard, session, message, id),
       onDropped: () => shard.drops.count('store_unavailable'),
+      onDroppedForRoom: () => countFull(shard, session),
       onFull: () => shard.dispatcher.dropLog.lettersWait(tenant, session.clientId),
       pause: () => sleep(RETRY_MS, undefined, { ref: false }),
     });
@@ -59,8 +60,13 @@ export class DeadLetters {
     return noCapacity & NO_CAPACITY.LETTERS ? Math.min(1, bytesMax) : bytesMax;
   }
 
-  /** Calls `done`, possibly at once, when the letter is both kept and published. */
-  send({ publication, number, id: earlierId }: Numbered, detail: string, done: () => void): void {
+  /** Calls `done`, possibly at once, when the letter is published, and is kept or dropped. */
+  send(
+    { publication, number, id: earlierId }: Numbered,
+    detail: string,
+    done: () => void,
+    onNoRoom?: OnNoRoom,
+  ): void {
     const { shard, tenant } = this.options;
     // MQTT forbids U+0000 in a string, and a target may quote it.
     const reason = detail.slice(0, REASON_LENGTH_MAX).replaceAll('\0', ' ');
@@ -71,6 +77,7 @@ export class DeadLetters {
         message: wrapLetter({ message, reason, givenUpAtMs: shard.turns.clusterMs() }),
         id: earlierId ?? recordIdOf(message, number, this.source, tenant, crc32),
         isStored: isStoredNumber(number),
+        onNoRoom,
         done: parts.add(),
       });
     }

@@ -3,6 +3,7 @@ import { type QueueLimits, STRICT } from '../../base/queue-limits.js';
 import { boundOf, type QueueBound, type QueueSettings, queuePolicyOf } from '../../base/queue-policy.js';
 import { type Features, FOREVER_SECONDS } from '../../config/limits.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { DEAD_LETTERS_ID_PREFIX } from '../../contract/dead-letters.js';
 import type { FullQueue } from '../../contract/events.js';
 import { NO_CAPACITY } from '../../contract/message.js';
 import { remedyFor } from '../../contract/queue-remedies.js';
@@ -99,9 +100,11 @@ export class DropLog {
 }
 
 /** This thread does not know whether the queue of a bridge or of jobs may grow. */
-function ownRemedyFor(clientId: string, { policy: { limits }, noCapacity }: Account): string {
+function ownRemedyFor(clientId: string, account: Account): string {
+  if (clientId.startsWith(DEAD_LETTERS_ID_PREFIX)) return letterRemedyFor(clientId, account);
+  const { limits } = account.policy;
   const lift = (bound: QueueBound) => remedyFor(bound, { clientId, hasOwnLimits: true, node: limits });
-  return `${lift('limits')}, or ${lift(noCapacity & NO_CAPACITY.OTHERS ? 'quota' : 'disk')} if the queue is below those limits`;
+  return `${lift('limits')}, or ${lift(account.noCapacity & NO_CAPACITY.OTHERS ? 'quota' : 'disk')} if the queue is below those limits`;
 }
 
 function letterRemedyFor(clientId: string, { policy: { limits, quotas }, noCapacity }: Account): string {

@@ -201,8 +201,8 @@ export class BridgeRunner {
       localFilters: () => [...(session()?.subscriptions.filters() ?? [])],
       isBacklogged: () => session()?.storedQueue?.nextToSend !== undefined,
       readRetained: retainedReader(shard, tenant),
-      keepLetter: (letter, reason, done) =>
-        letters.send({ publication: Publication.of(letter), number: ++lastNumber }, reason, done),
+      keepLetter: (letter, reason, done, onNoRoom) =>
+        letters.send({ publication: Publication.of(letter), number: ++lastNumber }, reason, done, onNoRoom),
       forgetLetters: () => letters.forgetStored(),
       onStateChanged: this.report,
     });

@@ -48,15 +48,19 @@ function rowOf(session: OwnSession): SourceRow {
 export function letterFindings(rows: readonly SourceRow[]): Finding[] {
   return rows.map(({ tenant, source, messages, isFull }) => {
     const isDefault = tenant === DEFAULT_TENANT;
-    const title = source.startsWith(QUEUE_SOURCE_PREFIX) ? source.replace('/', ' ') : `bridge ${source}`;
+    const isQueue = source.startsWith(QUEUE_SOURCE_PREFIX);
+    const title = isQueue ? source.replace('/', ' ') : `bridge ${source}`;
     const has = clean(
       `The ${title}${isDefault ? '' : ` of the tenant ${tenant}`} has ${counted(messages, 'dead letter')}.`,
     );
     const command = clean(`shoalmq dead-letters list ${source}${isDefault ? '' : ` --tenant ${tenant}`}`);
     const remedy = `Read the reasons in the dashboard or with "${command}". Repair the cause and send them again, or delete them.`;
     if (!isFull) return note(has, remedy);
+    const effect = isQueue
+      ? 'hold up its backlog'
+      : 'are dropped, or hold up its backlog if it must keep them';
     return wrong(
-      `${has} Their space is nearly or wholly used, and further failed messages hold up its backlog.`,
+      `${has} Their space is nearly or wholly used, and further failed messages ${effect}.`,
       `${remedy} The disk limits their space, and so do limits.deadLetterBytesMax and the tenant's quotas.queuedBytesMax if they are set.`,
     );
   });

@@ -13,7 +13,7 @@ import { gzipSync } from 'node:zlib';
 import { hostOf, tlsOptionsOf } from '../../base/io/remote-host.js';
 import { HIDDEN } from '../../config/redaction.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
-import type { Outcome } from '../sink.js';
+import type { Outcome } from '../outcome.js';
 import { BODY_FORMATS } from './http-body.js';
 import { isOpen } from './open-lines.js';
 import { MESSAGES_KEPT, STORED, type Target, type TargetOptions } from './target.js';
@@ -21,8 +21,10 @@ import { MESSAGES_KEPT, STORED, type Target, type TargetOptions } from './target
 const TOO_LARGE = 413;
 const DATA_ERRORS = [400, TOO_LARGE, 422];
 const TIMEOUTS = [408, 504];
-/** These statuses never blame a record, and neither does a redirection. */
-const FAILURES = [...TIMEOUTS, 401, 407, 429, 502, 503];
+/** A proxy answers with this status if the server behind it drops the connection. */
+const BAD_GATEWAY = 502;
+/** These statuses are no response to the records, and neither is a redirection. */
+const FAILURES = [...TIMEOUTS, 401, 407, 429, BAD_GATEWAY, 503];
 /** A wrong header or clock must not stop a sink for days. */
 const RETRY_AFTER_MS_MAX = 3_600_000;
 const QUOTED_LENGTH_MAX = 200;
@@ -138,8 +140,9 @@ export class HttpTarget implements Target {
     if (DATA_ERRORS.includes(status)) return { kind: 'rejected', reason, isTooLarge: status === TOO_LARGE };
     const remedy = remedyOf(status, this.options.name);
     const retryAfterMs = waitMsOf(retryAfter);
+    const [isTimeout, isAborted] = [TIMEOUTS.includes(status), status === BAD_GATEWAY];
     if (status < 400 || FAILURES.includes(status) || retryAfterMs !== undefined)
-      return { kind: 'failed', reason, remedy, retryAfterMs, isTimeout: TIMEOUTS.includes(status) };
+      return { kind: 'failed', reason, remedy, retryAfterMs, isTimeout, isAborted };
     return { kind: 'rejected', reason, remedy, isAmbiguous: true };
   }
 

@@ -12,15 +12,15 @@ import {
 import { hostOf, textOf } from '../../base/io/remote-host.js';
 import { certificateRemedy } from '../../connector/io/secrets.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
-import type { Outcome } from '../sink.js';
+import type { Outcome } from '../outcome.js';
 import { encodeRecordBatch, type KafkaRecord } from './kafka-batch.js';
 import { connectionOptionsOf } from './kafka-connection.js';
-import { loginRemedy, STORED, type Target, type TargetOptions } from './target.js';
+import { isConnectionLoss, loginRemedy, STORED, type Target, type TargetOptions } from './target.js';
 
 const TOO_LARGE = ['MESSAGE_TOO_LARGE', 'RECORD_LIST_TOO_LARGE'];
 const REJECTIONS = [...TOO_LARGE, 'INVALID_TIMESTAMP', 'INVALID_RECORD'];
-/** These errors are not retriable, and may concern one record or all. */
-const AMBIGUOUS = ['UNKNOWN_SERVER_ERROR', 'POLICY_VIOLATION'];
+/** These errors may concern one record or all. */
+const AMBIGUOUS = ['UNKNOWN_SERVER_ERROR', 'POLICY_VIOLATION', 'CORRUPT_MESSAGE'];
 const HEADER_FIELDS = [
   'id',
   'tenant',
@@ -109,10 +109,19 @@ export class KafkaTarget implements Target {
         if (unstored?.has(partitionOf(this.keyOf(record), this.partitions)) === false) stored.add(at);
       if (ids.every(id => REJECTIONS.includes(id)))
         return { kind: 'rejected', reason, stored, isTooLarge: ids.some(id => TOO_LARGE.includes(id)) };
-      if (ids.every(id => AMBIGUOUS.includes(id)))
+      if (ids.every(id => AMBIGUOUS.includes(id) || REJECTIONS.includes(id)))
         return { kind: 'rejected', reason, stored, isAmbiguous: true };
       const remedy = certificateRemedy(causes[0], this.options.name) ?? this.remedyOf(ids.join(), reason);
-      return { kind: 'failed', reason, stored, remedy, isTimeout: ids.includes('REQUEST_TIMED_OUT') };
+      // Kafka closes the connection if a request exceeds its socket.request.max.bytes.
+      const isAborted = unstored !== undefined && causes.every(isConnectionLoss);
+      return {
+        kind: 'failed',
+        reason,
+        stored,
+        remedy,
+        isAborted,
+        isTimeout: ids.includes('REQUEST_TIMED_OUT'),
+      };
     }
   }
 

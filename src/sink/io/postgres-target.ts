@@ -2,14 +2,16 @@ import { isUtf8 } from 'node:buffer';
 import pg from 'pg';
 import { PostgresConnection } from '../../base/io/postgres-connection.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
-import type { Outcome } from '../sink.js';
+import type { Outcome } from '../outcome.js';
 import { byteaArray, textArray } from './postgres-arrays.js';
 import { METRICS_TABLE, METRICS_WITHOUT_EVENTS, REFUSES_EVENTS } from './postgres-metrics.js';
 import { createTable, insertInto, MESSAGES_TABLE, type Table, withBatch } from './postgres-statement.js';
 import { loginRemedy, MESSAGES_KEPT, STORED, type Target, type TargetOptions } from './target.js';
 
-/** The SQLSTATE classes of connections, transactions, logins, resources, locks, shutdowns and I/O never blame a row. */
+/** The SQLSTATE classes of connections, transactions, logins, resources, locks, shutdowns and I/O do not judge a row. */
 const FAILURE = /^(08|25|28|40|53|55|57|58)/;
+/** Within these classes, one row can cause a protocol error, a deadlock, a lack of memory, a locked object, and a crash. */
+const ABORT = /^(08P01|40|53200|55|57P02)/;
 const QUERY_CANCELED = '57014';
 /** The SQLSTATEs of a bad value, a violated constraint, an exceeded limit, and an exception that a trigger raises. */
 const DATA_ERROR = /^(22|23|54|P0001)/;
@@ -159,6 +161,7 @@ export class PostgresTarget implements Target {
       reason: describe(error),
       remedy: this.remedyOf(error),
       isTimeout: error.code === QUERY_CANCELED,
+      isAborted: ABORT.test(error.code ?? ''),
     };
   }
 
@@ -172,6 +175,7 @@ export class PostgresTarget implements Target {
     if (!this.connection.isOpen && /^(22|42)/.test(code))
       return `Correct the options in bridges.${name}.url, or let its user connect to the database. ${MESSAGES_KEPT}`;
     if (code === SEQUENCE_EXHAUSTED) return `Change the sequence and its column to bigint. ${MESSAGES_KEPT}`;
+    if (code === CHECK_VIOLATION) return `Create the missing partition, or a default one. ${MESSAGES_KEPT}`;
     if (code === NOT_NULL_VIOLATION)
       return `Give the column a default, or allow null in it. ${MESSAGES_KEPT}`;
     if (!/^(42|23|3F)/.test(code)) return hint && `${hint.replaceAll('\n', ' ')} ${MESSAGES_KEPT}`;
@@ -199,16 +203,16 @@ function parametersOf(records: readonly SinkRecord[], hasJson: (payload: Buffer)
   ];
 }
 
-/** A missing partition, an exhausted sequence and a limit of the server look like data errors, but the rows are good. */
+/** An exhausted sequence and a limit of the server look like data errors, but the rows are good. */
 function mayBlameRow(error: unknown): error is pg.DatabaseError {
   if (!(error instanceof pg.DatabaseError) || FAILURE.test(error.code ?? '')) return false;
-  if (error.code === CHECK_VIOLATION) return error.constraint !== undefined;
   if (error.code === LIMIT_EXCEEDED) return !SERVER_LIMIT_FILES.includes(error.file ?? '');
   return error.code !== SEQUENCE_EXHAUSTED;
 }
 
-/** A null in a column that the bridge does not fill may be a fault of the table. */
-function isDataError({ code = '', column = '' }: pg.DatabaseError): boolean {
+/** A missing partition, and a null in a column that the bridge does not fill, may be faults of the table. */
+function isDataError({ code = '', column = '', constraint }: pg.DatabaseError): boolean {
+  if (code === CHECK_VIOLATION) return constraint !== undefined;
   return code === NOT_NULL_VIOLATION
     ? ['clientid', 'username', 'payload_json'].includes(column)
     : DATA_ERROR.test(code);

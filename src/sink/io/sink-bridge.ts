@@ -113,11 +113,12 @@ export class SinkBridge {
           done(outcome);
           this.sparkplug?.flush();
         }),
-      deadLetter: (_, reason, done, numbered) =>
+      deadLetter: (_, reason, done, numbered, onNoRoom) =>
         lettersOf(numbered.tenant ?? tenant).send(
           numbered,
           settings.allTenants ? HIDDEN_REASON : reason,
           done,
+          onNoRoom,
         ),
       flushSoon: () => setImmediate(() => this.isClosed || this.sink.flush()),
       onStateChanged,

@@ -2,7 +2,8 @@ import type { Log } from '../../base/env.js';
 import type { Pool } from '../../base/io/pool.js';
 import type { BridgeSettings } from '../../config/bridges.js';
 import { shownUrl, type TestResult } from '../../contract/bridges.js';
-import type { Outcome, Write } from '../sink.js';
+import type { Outcome } from '../outcome.js';
+import type { Write } from '../sink.js';
 import type { Decoded, DecodeRequest } from '../sparkplug-stage.js';
 import { MESSAGES_KEPT } from './target.js';
 
@@ -58,6 +59,7 @@ export class SinkThread {
           (error: Error): TaskOutcome => ({
             kind: 'failed',
             reason: `its thread has failed: ${error.message}`,
+            isAborted: true,
           }),
         );
     let last = Promise.resolve<Outcome>({ kind: 'stored' });

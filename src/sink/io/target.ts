@@ -2,7 +2,7 @@ import { SetupError, textOf } from '../../base/io/remote-host.js';
 import type { BridgeSettings } from '../../config/bridges.js';
 import { certificateRemedy, type Secrets } from '../../connector/io/secrets.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
-import type { Outcome } from '../sink.js';
+import type { Outcome } from '../outcome.js';
 
 /** The connection of a sink. It is closed after a failure, and the next batch gets a new one. */
 export interface Target {
@@ -33,5 +33,11 @@ export function loginRemedy(name: string): string {
 
 export function failureOf(error: unknown, name: string): Outcome {
   const remedy = error instanceof SetupError ? error.remedy : certificateRemedy(error, name);
-  return { kind: 'failed', reason: textOf(error), remedy };
+  return { kind: 'failed', reason: textOf(error), remedy, isAborted: isConnectionLoss(error) };
+}
+
+/** Returns whether an error says that an open connection has ended. The libraries give their own errors no such code. */
+export function isConnectionLoss(error: unknown): boolean {
+  const { code = '', message = '' } = error as NodeJS.ErrnoException;
+  return /^(ECONNRESET|EPIPE|HPE_)/.test(code) || /^Connection (terminated|closed)/.test(message);
 }

@@ -6,7 +6,7 @@ import { readSecrets } from '../../connector/io/secrets.js';
 import { decodeBatch, type SinkRecord } from '../../connector/sink-record.js';
 import { TEST_MS_MAX } from '../../contract/bridges.js';
 import { COUNTS_PROPERTY } from '../../sparkplug/message-counts.js';
-import type { Outcome } from '../sink.js';
+import type { Outcome } from '../outcome.js';
 import type { SinkTask, TaskOutcome } from './sink-thread.js';
 import type { SparkplugDecoder } from './sparkplug-decoder.js';
 import { failureOf, STORED, type Target, type TargetOptions } from './target.js';

@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { sectionOf } from '../../markdown.js';
 import { ALLOWANCES } from './allowances.js';
 import { judge } from './oracle.js';
+import { Scene } from './scene.js';
 
 it('gives each allowance its own name', () => {
   expect(new Set(ALLOWANCES.map(({ name }) => name)).size).toBe(ALLOWANCES.length);
@@ -31,3 +32,18 @@ describe.each(ALLOWANCES)('the allowance $name', allowance => {
     expect(judge(scene.history, scene).violations).not.toEqual([]);
   });
 });
+
+it.each([
+  ['its registrar', 0, true],
+  ['another node', 1, false],
+])(
+  'a client that moves while %s (%i) stalls may miss a counted QoS 0 message: %s',
+  (_, stalled, isExcused) => {
+    const scene = new Scene({ qos: 0 }, { node: 2 }).withQueueQos0().leave();
+    scene.send();
+    scene.returnTo(1).count(0, 'store_unavailable');
+    const registrars = new Map([[scene.receiver.profile.id, 0]]);
+    scene.with({ hasTimeouts: true, stalledNodes: [stalled], registrars });
+    expect(judge(scene.history, scene).violations.length === 0).toBe(isExcused);
+  },
+);

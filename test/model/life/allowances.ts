@@ -1147,7 +1147,9 @@ function isRefusedByQueueStore(it: Case<'loss'>): boolean {
   if (!isQueued(it)) return false;
   const { round, message, receiver } = it;
   const [left, present] = receiver.connections.slice(-2);
-  const hasMovedInStall = round.hasTimeouts && round.stalledNodes?.length && left!.node !== present!.node;
+  const registrar = round.registrars?.get(receiver.profile.id);
+  const hasRegistrarStalled = round.stalledNodes?.some(node => node === (registrar ?? node));
+  const hasMovedInStall = round.hasTimeouts && hasRegistrarStalled && left!.node !== present!.node;
   if (!round.hasOutage && !hasMovedInStall) return false;
   return [message.connection, receiver.connections.at(-2)!].some(one =>
     takeDrop(it, one, receiver.profile.id, 'store_unavailable'),

@@ -94,6 +94,8 @@ export interface Effects {
   lostNodes?: readonly number[];
   /** The node that had the backup of a clean session's will when the fault began, by the will's payload. Only the simulator knows it. */
   willBackups?: ReadonlyMap<string, number>;
+  /** The registrar of each subscriber when the fault began, by its client id. Only the simulator knows it. */
+  registrars?: ReadonlyMap<string, number>;
   /** The nodes that were asked to publish each stored will, by its payload. Only the simulator knows them. */
   willPublishers?: ReadonlyMap<string, readonly number[]>;
   /** A stop has run out of time, and has left the ends of some sessions to these readers of its record. */

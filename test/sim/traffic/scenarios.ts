@@ -162,6 +162,7 @@ export async function playTraffic(
   });
   const site = new SimSite(world);
   const rounds = new Rounds(plan, random.fork('clients'), site);
+  const namedIds = [...plan.subscribers, ...plan.panels].flatMap(one => (one.hasAssignedId ? [] : one.id));
   const play = async () => {
     const first = await connect(site.route(TENANT, 0)!.target, { clientId: END_TOPIC });
     await first.publish(END_TOPIC, '.', { qos: 1, retain: true });
@@ -170,10 +171,11 @@ export async function playTraffic(
       site.note(describeFields({ ...step, action: undefined }));
       await rounds.play(step, async () => {
         const willBackups = site.willBackups();
+        const registrars = site.registrars(namedIds);
         const willPublishers = site.watchWills();
         const effects = await random.pick(disturbances)(site, step);
         await site.whole();
-        return { ...effects, willBackups, willPublishers };
+        return { ...effects, willBackups, willPublishers, registrars };
       });
     }
   };

@@ -1,4 +1,5 @@
 import { DROP, DROPS, LINK_DROPS, WAIT, WAIT_TIMEOUTS } from '../../../src/base/metrics.js';
+import { rendezvousPick } from '../../../src/base/rendezvous.js';
 import { OP } from '../../../src/contract/contract.js';
 import { until } from '../../e2e/deadline.js';
 import { strictlyRising } from '../../model/life/client.js';
@@ -7,6 +8,7 @@ import { type Nodes, WATCHED_MS } from '../../model/life/rounds.js';
 import type { WholeNode } from '../devices/node.js';
 import { targetOf } from '../devices/wire.js';
 import type { DeviceWorld } from '../devices/world.js';
+import { TENANT } from '../sessions/front.js';
 
 const WILL_PAYLOAD = /offline \d{7}/;
 
@@ -96,6 +98,12 @@ export class SimSite implements Nodes {
       }
     }
     return this.#willPublishers;
+  }
+
+  /** Returns the node that registers each of these client ids. */
+  registrars(clientIds: readonly string[]): Map<string, number> {
+    const ids = this.world.nodes.map(({ id }) => id);
+    return new Map(clientIds.map(one => [one, ids.indexOf(rendezvousPick(`${TENANT}\0${one}`, ids)!)]));
   }
 
   /** Returns the node that has the backup of each clean session's will, by the will's payload. */

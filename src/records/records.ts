@@ -11,7 +11,7 @@
  * | budgets.ts | the limits on the number and size of records |
  * | lease.ts | decides whether the copy is current |
  * | announcements.ts | detects announcements of changes that have not arrived |
- * | bans.ts, address.ts | the kind `ban`, and the matching of clients against bans |
+ * | bans.ts | the kind `ban`, and the matching of clients against bans |
  * | access.ts | the kinds `user`, `rules` and `unmatched`, for logins and rights |
  * | tenants.ts | the kind `tenant`: a tenant's state and settings |
  * | definitions.ts | the kinds `bridge` and `chain`: settings that need no configuration file; the kinds `dates`, `clientid` and `pause` of bridges |

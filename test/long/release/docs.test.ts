@@ -56,7 +56,11 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
 
   it('cluster, maintenance, storage: three nodes are one broker, one is drained, and all are inspected', async () => {
     const [nodes, steer, stop, , , drain, rebalance] = blocks('docs/cluster.md');
-    const stored = blocks('docs/internals/storage.md', 'console')[0]!.match(/(?<=^\$ ).*/gm)!;
+    const examples = [
+      blocks('docs/internals/storage.md', 'console')[0],
+      blocks('docs/cluster.md', 'console').at(-1),
+    ];
+    const stored = examples.join('\n').match(/(?<=^\$ ).*/gm)!;
     const replicated = `until ${stored[0]} | grep -q 'apply-0@a apply-0@b apply-0@c'; do sleep 0.1; done`;
     const output = await paste(
       [

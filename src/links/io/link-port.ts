@@ -148,13 +148,18 @@ export class LinkPort implements Dialer, Closable {
   }
 }
 
-/** Moves an accepted handle to a new socket, because a server has no `onread` option. Both sockets close together. */
-function reopen(accepted: Socket, onread: OnReadOpts): Socket {
-  const inner = accepted as Socket & { _handle?: object | null };
-  const handle = inner._handle;
+type WithHandle = Socket & { _handle?: object | null };
+
+/**
+ * Moves an accepted handle to a new socket, because a server has no `onread` option. Both sockets close together. The handle
+ * is undocumented, so the accepted socket is used as it is unless the new one has taken the handle.
+ */
+function reopen(accepted: WithHandle, onread: OnReadOpts): Socket {
+  const handle = accepted._handle;
   if (!handle) return accepted.resume();
-  inner._handle = null;
-  const socket = new Socket({ handle, onread } as SocketConstructorOpts);
+  const socket: WithHandle = new Socket({ handle, onread } as SocketConstructorOpts);
+  if (socket._handle !== handle) return accepted.resume();
+  accepted._handle = null;
   socket.once('close', () => accepted.destroy());
   accepted.once('close', () => socket.destroy());
   return socket;

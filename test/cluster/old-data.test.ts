@@ -11,9 +11,10 @@ import { Broker, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectWhole, startAll } from '../e2e/cluster-host.js';
 import { offline, resume } from '../e2e/protocol/sessions.js';
-import { ARCHIVE_SET, expectArchive } from './stored/archive.js';
+import { ARCHIVE_SET, EVENTS_SET, expectArchive, expectEvents } from './stored/archive.js';
 import { COPIES, expectEntries, expectStored } from './stored/contents.js';
 import { settings, unpack } from './stored/data.js';
+import { expectFleet, hasFleet } from './stored/fleet.js';
 import { expectAfterStop, STOPPED_SET } from './stored/stopped-node.js';
 import { expectLastStates, isWithinWriteBack, WRITE_BACK_SET } from './stored/write-back.js';
 
@@ -21,9 +22,9 @@ const SET = await settings();
 
 const brokers = useBrokers();
 
-for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0', '0.11.0'])
+for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0', '0.11.0', '0.12.0'])
   it(`a single node serves the directory ${name}, also after a stop and a kill`, async () => {
-    const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
+    const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1, 'admin.port': 0 } });
     broker.prepare = dataDir => unpack(name, dataDir);
     brokers.push(broker);
     await broker.start();
@@ -33,6 +34,7 @@ for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0',
     await broker.kill9();
     await broker.launch();
     await expectStored(broker, name, 2);
+    if (hasFleet(name)) await expectFleet(broker);
   });
 
 for (const stores of [1, 3])
@@ -54,7 +56,7 @@ for (const stores of [1, 3])
     await expectStored(broker, '0.7.0', 0);
   });
 
-for (const release of ['0.8.0', '0.9.0', '0.10.0', '0.11.0'])
+for (const release of ['0.8.0', '0.9.0', '0.10.0', '0.11.0', '0.12.0'])
   it(`a single node finishes a stop of ${release}, and has its logins and its queue at QoS 0`, async () => {
     const broker = new Broker({ set: STOPPED_SET });
     broker.prepare = dataDir => unpack(`${release}-stopped`, dataDir);
@@ -72,12 +74,21 @@ it('a single node has the records of devices that 0.10.0 has saved', async () =>
   expect(body).toMatchObject({ connections: [{ user: 'ann', by: 'server' }] });
 });
 
-it('a single node has the archive of 0.11.0, with its open log and its gaps', async () => {
-  const broker = new Broker({ set: ARCHIVE_SET });
-  broker.prepare = dataDir => unpack('0.11.0-archive', dataDir);
+for (const release of ['0.11.0', '0.12.0'])
+  it(`a single node has the archive of ${release}, with its open log and its gaps`, async () => {
+    const broker = new Broker({ set: ARCHIVE_SET });
+    broker.prepare = dataDir => unpack(`${release}-archive`, dataDir);
+    brokers.push(broker);
+    await broker.start();
+    await expectArchive(broker);
+  });
+
+it('a single node has the events that 0.12.0 has recorded', async () => {
+  const broker = new Broker({ set: EVENTS_SET });
+  broker.prepare = dataDir => unpack('0.12.0-events', dataDir);
   brokers.push(broker);
   await broker.start();
-  await expectArchive(broker);
+  await expectEvents(broker);
 });
 
 it('a single node serves a directory of 0.10.0 that was killed during a write-back', async () => {

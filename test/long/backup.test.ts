@@ -22,6 +22,7 @@ import {
   store,
 } from '../cluster/stored/contents.js';
 import { settings, unpack, unpackBackup } from '../cluster/stored/data.js';
+import { expectFleet, hasFleet } from '../cluster/stored/fleet.js';
 import { addMany } from '../cluster/stored/many.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { type Broker, runCli, useBrokers } from '../e2e/broker.js';
@@ -104,13 +105,14 @@ describe("a cluster's sessions with every optional field", () => {
 });
 
 describe('a backup', () => {
-  for (const release of ['0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0', '0.11.0'])
+  for (const release of ['0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0', '0.11.0', '0.12.0'])
     it(`that a cluster of ${release} has written is restored`, { tags: 'smoke' }, async () => {
       const file = join(folder, 'old');
       unpackBackup(release, file);
       const broker = await openAlone();
       await run(broker, 'restore', file);
       await expectRestored(broker, release, 0);
+      if (hasFleet(release)) await expectFleet(broker);
     });
 
   it('carries a backlog of many pieces, each message whole and in order', async () => {

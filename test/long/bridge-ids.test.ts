@@ -5,7 +5,7 @@ import { Broker, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, startAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
-import { bridgesOf, expectConnected } from './bridge-rig.js';
+import { bridgesOf } from './bridge-rig.js';
 import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
 
 const brokers = useBrokers();
@@ -73,24 +73,13 @@ describe.skipIf(lacksCommit(PREVIOUS_RELEASE))('a bridge of the previous release
     const present = site.cli;
     site.cli = commandOf(PREVIOUS_RELEASE);
     await site.start();
-    await expectConnected(site, 1);
+    const { clientId } = await connectedRow(site);
     site.cli = present;
     for (const name of ['first', 'second']) {
       await site.stop();
       set['node.name'] = name;
       await site.launch();
-      expect(await connectedRow(site)).toMatchObject({ node: name, clientId: 'first.cloud' });
+      expect(await connectedRow(site)).toMatchObject({ node: name, clientId });
     }
-  });
-
-  it('shares its client id with a new node that runs the bridge first', async () => {
-    const centre = await startCentre();
-    const hosts = await makeCluster(['a', 'b'], {});
-    for (const { broker } of hosts) broker.cli = commandOf(PREVIOUS_RELEASE);
-    await startAll(hosts);
-    const joined = await ClusterHost.make('c', hosts[0], bridgeTo(centre, '0'));
-    brokers.push(joined.broker);
-    await startAll([joined]);
-    expect((await connectedRow(joined.broker)).clientId).toMatch(/^[^.]+\.cloud$/);
   });
 });

@@ -16,7 +16,7 @@ const put = (broker: Broker, subject: string, permission: string, topic: string)
   });
 
 it.skipIf(lacksCommit(PREVIOUS_RELEASE))(
-  'apply on all new nodes, guard the clients of every node, and need a quorum',
+  'apply on all nodes, guard the clients of every node, and need a quorum',
   async () => {
     const hosts: ClusterHost[] = [];
     for (const name of ['a', 'b', 'old'])
@@ -28,24 +28,16 @@ it.skipIf(lacksCommit(PREVIOUS_RELEASE))(
     await expectReplicated(hosts);
 
     const device = await connect(b, { version: 5, clientId: 'device' });
-    expect((await put(a, 'all', 'deny', 'private')).body.warnings).toEqual([
-      expect.stringContaining('0.11.0'),
-    ]);
+    expect((await put(a, 'all', 'deny', 'private')).status).toBe(200);
     await eventually(async () =>
       expect(await device.subscribe(['private', 'other'], { qos: 1 })).toEqual([0x87, 1]),
     );
     const { status, body } = await put(a, 'users/ann', 'allow', 'public');
-    expect([status, body.error]).toEqual([
-      409,
-      expect.stringMatching(/such as device\..*clients of old could not/),
-    ]);
+    expect([status, body.error]).toEqual([409, expect.stringContaining('such as device.')]);
 
-    const refusal = { status: 409, body: { error: expect.stringContaining('upgrade old') } };
-    expect(await put(a, 'all-tenants/all', 'deny', 'private')).toMatchObject(refusal);
-    const settings = { url: 'http://127.0.0.1:1', topics: [{ filter: '#' }], allTenants: true };
-    expect(await new ApiClient(a).send('PUT /api/v1/definitions/bridges/all', { settings })).toMatchObject(
-      refusal,
-    );
+    // The old node first asks whether the others obey settings for all tenants.
+    expect((await put(old, 'all-tenants/all', 'deny', 'secret')).status).toBe(200);
+    await eventually(async () => expect(await device.subscribe('secret', { qos: 1 })).toEqual([0x87]));
 
     await Promise.all([a.kill9(), old.kill9()]);
     await eventually(async () => expect(await loginCode(b)).toBe(0x88));

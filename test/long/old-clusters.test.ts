@@ -7,6 +7,7 @@ import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../src/kv/replicated/record
 import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { expectEntries, expectStored } from '../cluster/stored/contents.js';
 import { settings } from '../cluster/stored/data.js';
+import { expectFleet, hasFleet } from '../cluster/stored/fleet.js';
 import { expectFlow, makeHosts, unpackCluster } from '../cluster/stored/killed-cluster.js';
 import { useBrokers } from '../e2e/broker.js';
 import { type ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
@@ -41,6 +42,7 @@ for (const release of Object.keys(RELEASES).filter(release => release !== '0.1.0
     await expectFormat(a, RANGE_VERSION);
     await expectReplicated(hosts);
     await expectStored(a.broker, name, 1);
+    if (hasFleet(name)) await expectFleet(a.broker);
     // The node that was behind is now needed for a majority, and serves from its own replicas.
     await b.broker.kill9();
     await expectFlow(c.broker, acknowledged);

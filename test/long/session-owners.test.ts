@@ -72,7 +72,7 @@ describe.skipIf(lacksCommit(PREVIOUS_RELEASE)).each([
   const hosts: ClusterHost[] = [];
   stopAfterAll(() => hosts);
 
-  it('a user takes over its own sessions from any node', async () => {
+  it('a user takes over its own sessions from any node, and another user from none', async () => {
     for (const name of ['a', 'b', 'c'])
       hosts.push(await ClusterHost.make(name, hosts[0], name === 'a' ? SETTINGS : { ...SETTINGS, ...own }));
     hosts[0]!.broker.cli = commandOf(PREVIOUS_RELEASE);
@@ -87,6 +87,7 @@ describe.skipIf(lacksCommit(PREVIOUS_RELEASE)).each([
         expect(next.connack.sessionPresent).toBe(true);
         await previous.expectClosed();
         previous = next;
+        expect(connackCode(await attempt(broker, as('bob', clientId, false)))).toBe(ID_REFUSED);
       }
     }
   });

@@ -2,8 +2,8 @@
  * Writes a data directory with everything in cluster/stored/contents.ts, and reads it back after a restart.
  *
  * With E2E_STORE=NAME it instead saves the directory as test/data/storage/NAME.tar.gz, and a backup as NAME.backup.gz.
- * Further files get the contents that the other modules of cluster/stored list: NAME-stopped, NAME-write-back, NAME-archive and
- * NAME-cluster.
+ * Further files get the contents that the other modules of cluster/stored list: NAME-stopped, NAME-write-back, NAME-archive,
+ * NAME-events and NAME-cluster.
  * Use the build of the release whose format is to be kept:
  *
  *   SHOALMQ_CLI=../release/dist/cli.js E2E_STORE=NAME npx vitest run --config test/vitest.config.ts write-data
@@ -15,7 +15,14 @@
 import { cpSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { ARCHIVE_SET, expectArchive, storeArchive } from '../cluster/stored/archive.js';
+import {
+  ARCHIVE_SET,
+  EVENTS_SET,
+  expectArchive,
+  expectEvents,
+  storeArchive,
+  storeEvents,
+} from '../cluster/stored/archive.js';
 import {
   expectEntries,
   expectStored,
@@ -24,6 +31,7 @@ import {
   storeEntries,
 } from '../cluster/stored/contents.js';
 import { pack, packBackup, settings } from '../cluster/stored/data.js';
+import { expectFleet, storeFleet } from '../cluster/stored/fleet.js';
 import { expectFlow, killUnderLoad, makeHosts, packCluster } from '../cluster/stored/killed-cluster.js';
 import { addMany } from '../cluster/stored/many.js';
 import { expectAfterStop, STOPPED_SET, storeBeforeStop } from '../cluster/stored/stopped-node.js';
@@ -53,6 +61,7 @@ it('writes a data directory', async () => {
   brokers.push(broker);
   await broker.start();
   await store(broker, name);
+  await storeFleet(broker);
   if ((await runCli(['kv', '--help'])).stdout.includes('kv put')) await storeEntries(host.dataDir, name);
   await sleep(SHORT_EXPIRY_MS);
   if (NAME !== undefined && MANY === 0) await packBackup(host.dataDir, NAME);
@@ -60,6 +69,7 @@ it('writes a data directory', async () => {
   if (NAME === undefined) {
     await broker.launch();
     await expectStored(broker, name, 0);
+    await expectFleet(broker);
     await expectEntries(host.dataDir, name);
   } else if (MANY === 0) pack(host.dataDir, NAME);
   else {
@@ -119,6 +129,16 @@ if (MANY === 0)
   });
 
 if (MANY === 0)
+  it('writes the recorded events of a standalone node', async () => {
+    const broker = new Broker({ set: EVENTS_SET });
+    brokers.push(broker);
+    await storeEvents(broker);
+    if (NAME !== undefined) pack(join(broker.dataDir, 'data'), `${NAME}-events`);
+    await broker.launch();
+    await expectEvents(broker);
+  });
+
+if (MANY === 0)
   it('writes the directories of a cluster that was killed under load', async () => {
     const name = `${NAME ?? 'current'}-cluster`;
     const hosts = await makeHosts(SET);
@@ -127,6 +147,7 @@ if (MANY === 0)
     await expectWhole(hosts);
     await expectReplicated(hosts);
     await store(brokers[0], name);
+    await storeFleet(brokers[0]);
     await storeEntries(hosts[0].dataDir, name);
     await sleep(SHORT_EXPIRY_MS);
     const acknowledged = await killUnderLoad(brokers);

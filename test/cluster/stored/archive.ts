@@ -1,10 +1,11 @@
 /**
  * Lists what a standalone node has in its message archive when it is killed: a Parquet file, an open log, and the gaps of
- * an earlier crash and of a run that recorded other topics.
+ * an earlier crash and of a run that recorded other topics. Another archive has the events of a device.
  */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'vitest';
+import type { EventPage } from '../../../src/archive/timeline.js';
 import { type Found, findAll, recordingSince } from '../../archive/traffic.js';
 import { ApiClient } from '../../e2e/api-client.js';
 import type { Broker } from '../../e2e/broker.js';
@@ -72,4 +73,39 @@ export async function expectArchive(broker: Broker): Promise<void> {
       gaps.some(gap => gap.reason === reason && gap.fromMs <= fromMs && gap.toMs >= toMs),
       `the gap "${reason}" is among ${JSON.stringify(gaps)}`,
     ).toBe(true);
+}
+
+export const EVENTS_SET = {
+  ...ARCHIVE_SET,
+  'archive.filters': '$SYS/brokers/#',
+  'events.sys': true,
+  'events.deliveryTopics': 'down/#',
+} as const;
+
+async function timelineOf(broker: Broker): Promise<EventPage['items']> {
+  const { status, body } = await new ApiClient(broker).send('GET /api/v1/archive/timeline?clientId=tracker');
+  expect(status, JSON.stringify(body)).toBe(200);
+  return body.items;
+}
+
+/** Records the events of a device that gets a command, and leaves the node stopped. */
+export async function storeEvents(broker: Broker): Promise<void> {
+  await broker.start();
+  await recordingSince(new ApiClient(broker));
+  const tracker = await connect(broker, { version: 5, clientId: 'tracker' });
+  await tracker.subscribe('down/#', { qos: 1 });
+  await (await connect(broker, { version: 5 })).publish('down/reboot', 'now', { qos: 1 });
+  await tracker.receive();
+  await tracker.disconnect();
+  await eventually(async () => {
+    const items = await timelineOf(broker);
+    expect(JSON.stringify(items)).toMatch(/^(?=.*"connected")(?=.*"delivered")(?=.*"disconnected")/);
+    writeFileSync(answerFileOf(broker), JSON.stringify(items));
+  });
+  await broker.stop();
+}
+
+export async function expectEvents(broker: Broker): Promise<void> {
+  const saved = JSON.parse(readFileSync(answerFileOf(broker), 'utf8'));
+  await eventually(async () => expect(await timelineOf(broker)).toMatchObject(saved));
 }

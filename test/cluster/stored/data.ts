@@ -1,12 +1,14 @@
 /** Packs and unpacks the data directories and backups that released builds have written, in test/data/storage. */
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { appendFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { afterAll, expect } from 'vitest';
 import { runCli, type Settings } from '../../e2e/broker.js';
+import { passwordsOf } from '../../e2e/config-file.js';
 import { SET, TENANT_USER } from './contents.js';
+import { OWNER } from './fleet.js';
 
 const FOLDER = resolve('test/data/storage');
 
@@ -44,5 +46,6 @@ export async function settings(): Promise<Settings> {
     TENANT_USER.password,
   );
   expect(code, stderr).toBe(0);
+  appendFileSync(file, passwordsOf(OWNER.username));
   return { ...SET, 'auth.passwordFile': file };
 }

@@ -68,7 +68,7 @@ const COMMANDS = ['test/{cli,embed}/*.test.ts'];
 /** `npm test` runs only these suites of test/e2e, which need one broker and one cluster of three. */
 const ON_SHARED_BROKERS = ['test/e2e/{protocol,three-nodes}.test.ts'];
 
-/** CI runs this suite with a Node.js that loads uWebSockets.js. */
+/** This suite has a broker with the threads of eight cores. */
 const WITH_MANY_THREADS = ['test/e2e/protocol-threads.test.ts'];
 
 /** These suites saturate their nodes or their clients. Beside other files they would exceed the product's own time limits. */

@@ -10,10 +10,22 @@ COPY workers workers
 RUN npm run build
 # The packages bring binaries for other systems, C libraries and versions of Node.js. Only debuggers read source maps.
 RUN npm prune --omit=dev --ignore-scripts \
- && rm -rf node_modules/uWebSockets.js \
  && abi=$(node -p process.versions.modules) \
  && find node_modules -type f -name 'node.abi*.node' ! -name "node.abi$abi.*" -delete \
  && find node_modules dist -type f \( -name '*musl.node' -o -name '*.map' -o -name .tsbuildinfo \) -delete
+# uWebSockets.js is published only on GitHub. This commit is its release 20.69.0. `--build-arg UWEBSOCKETS=no` leaves it out.
+ARG UWEBSOCKETS=yes
+ARG UWEBSOCKETS_URL=https://github.com/uNetworking/uWebSockets.js.git
+ARG UWEBSOCKETS_COMMIT=dddd8ffd1b2c28a66022160923ca92f064cdacb4
+RUN if [ "$UWEBSOCKETS" = no ]; then exit; fi \
+ && if ! command -v git; then apt-get update && apt-get install --yes --no-install-recommends git ca-certificates; fi \
+ && git init --quiet node_modules/uWebSockets.js \
+ && cd node_modules/uWebSockets.js \
+ && git fetch --quiet --depth 1 "$UWEBSOCKETS_URL" "$UWEBSOCKETS_COMMIT" \
+ && git checkout --quiet FETCH_HEAD \
+ && rm -rf .git \
+ && find . -name '*.node' ! -name "uws_linux_$(node -p "process.arch + '_' + process.versions.modules").node" -delete \
+ && node --eval "require('./uws.js')"
 
 FROM node:26-trixie-slim
 COPY --from=build /build/package.json /opt/shoalmq/

@@ -14,6 +14,9 @@ export async function setup(): Promise<void> {
   );
   console.log(`Testing the image ${IMAGE} with Docker ${engine}.`);
   if (process.env.SHOALMQ_IMAGE !== undefined) await docker('image', 'inspect', IMAGE);
-  else
-    execFileSync('docker', ['build', '-f', 'docs/deploy/Dockerfile', '-t', IMAGE, '.'], { stdio: 'inherit' });
+  else {
+    // Docker takes the argument from the environment. A machine without access to GitHub sets UWEBSOCKETS=no.
+    const args = ['build', '-f', 'docs/deploy/Dockerfile', '--build-arg', 'UWEBSOCKETS', '-t', IMAGE, '.'];
+    execFileSync('docker', args, { stdio: 'inherit' });
+  }
 }

@@ -19,7 +19,9 @@ it('the image has no source maps, no build tools and no binaries for other syste
   expect(files.filter(path => /\.map$|\/typescript\/bin\/|(musl|darwin|win32).*\.node$/.test(path))).toEqual(
     [],
   );
-  expect(files.filter(path => /uws_\w+\.node$/.test(path))).toEqual([]);
+  expect(files.filter(path => /uws_\w+\.node$/.test(path))).toHaveLength(
+    process.env.UWEBSOCKETS === 'no' ? 0 : 1,
+  );
 });
 
 it('the lines of the manual serve a client outside, and only with its login', async () => {

@@ -118,8 +118,10 @@ interface Container {
 }
 
 it('the image is built by its commands, with the licences and without the secrets of a checkout', () => {
+  // uwebsockets.test.ts has the step that downloads from GitHub.
+  const env = { ...process.env, UWEBSOCKETS: 'no' };
   const run = (cwd: string, script: string) =>
-    execFileSync('sh', ['-c', script], { cwd, encoding: 'utf8', stdio: 'pipe' });
+    execFileSync('sh', ['-c', script], { cwd, env, encoding: 'utf8', stdio: 'pipe' });
   run(directory, `git clone --quiet --depth 1 "file://${resolve('.')}" checkout && mkdir build image`);
   writeFileSync(join(directory, 'checkout/cluster.key'), 'secret');
   const [building, image] = deployed('Dockerfile')

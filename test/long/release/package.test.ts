@@ -88,7 +88,7 @@ async function startAndStop(folder: string): Promise<void> {
 
 async function install(spec: string): Promise<string> {
   const folder = emptyFolder();
-  await run(folder, 'npm', 'install', '--prefer-offline', '--no-audit', spec);
+  await run(folder, 'npm', 'install', '--prefer-offline', '--no-audit', '--allow-git=root', spec);
   return folder;
 }
 

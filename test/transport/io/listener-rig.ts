@@ -2,15 +2,13 @@
 import { afterAll, onTestFinished } from 'vitest';
 import { listenTcp } from '../../../src/transport/io/tcp/tcp.js';
 import { listenTls } from '../../../src/transport/io/tls/tls.js';
-import { chooseWebSockets, listenWs, type WsListenOptions } from '../../../src/transport/io/ws/ws.js';
+import { listenWs, type WsListenOptions } from '../../../src/transport/io/ws/ws.js';
 import type { Accept, ClientSocket, Listener } from '../../../src/transport/transport.js';
 import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
 import { Recorder, until } from '../transport.contract.js';
 import { type ConnectOptions, connectBytes } from './byte-client.js';
+import { HAS_UWS } from './libraries.js';
 import { wsOptions } from './options.js';
-
-const HAS_UWS = chooseWebSockets({ ...wsOptions(), pemFiles: [] }).library !== 'ws';
-export const WEB_SOCKET_LIBRARIES = HAS_UWS ? (['uWebSockets.js', 'ws'] as const) : (['ws'] as const);
 
 /** Each name is a transport and its implementation. */
 export const IMPLEMENTATIONS = [

@@ -1,13 +1,5 @@
 /** WebSockets on uWebSockets.js; `ws.ts` says what is special about it. */
 
-import uWS, {
-  type HttpRequest,
-  type HttpResponse,
-  type TemplatedApp,
-  type us_listen_socket,
-  type us_socket_context_t,
-  type WebSocket,
-} from 'uWebSockets.js';
 import { containErrors } from '../../../base/connection-error.js';
 import { ShoalError } from '../../../base/errors.js';
 import { plainAddress } from '../../../base/ip.js';
@@ -26,6 +18,15 @@ import { freePort, isPortInUse, listenFailure, newCounters, resolveHost } from '
 import { ipv6Text } from '../proxy-protocol.js';
 import { checkTlsFiles, type TlsFiles } from '../tls/tls-files.js';
 import { TlsSlices } from '../tls/tls-slices.js';
+import {
+  type HttpRequest,
+  type HttpResponse,
+  type ListenSocket,
+  loadUws,
+  type SocketContext,
+  type TemplatedApp,
+  type WebSocket,
+} from './uws.js';
 import type { WsListenOptions } from './ws.js';
 import { GATHERED_MESSAGE_BYTES_MAX, type Gathered, Gathering } from './ws-gathering.js';
 import {
@@ -43,6 +44,8 @@ import {
 } from './ws-handshake.js';
 import type { PacketBatch } from './ws-single-packets.js';
 import { type WsClient, WsSocket, type WsSocketOwner } from './ws-socket.js';
+
+const uWS = loadUws();
 
 const SEND_DONE = 1;
 /** The code that uWS reports if no close frame arrived. If uWS itself closed the socket, its message says why. */
@@ -217,7 +220,7 @@ class NativeApp {
   readonly routes: TemplatedApp;
   /** The number of open sockets, upgraded or not. */
   sockets = 0;
-  #listening: us_listen_socket | undefined = undefined;
+  #listening: ListenSocket | undefined = undefined;
 
   constructor(tls: TlsFiles | undefined) {
     if (tls === undefined) this.routes = uWS.App();
@@ -425,7 +428,7 @@ class NativeListener implements Listener, WsSocketOwner {
     const options = this.options;
     const app = new NativeApp(tls);
     const { routes } = app;
-    routes.filter((response, change) => this.#onSocket(app, response, Number(change)));
+    routes.filter((response, change) => this.#onSocket(app, response, change));
     const paths = servedPaths(options.path);
     for (const path of paths ?? ['/*']) {
       routes.ws<UserData>(path, {
@@ -469,7 +472,7 @@ class NativeListener implements Listener, WsSocketOwner {
     return new TlsSlices(undefined, recordBytes, SMALL_SLICE_BYTES);
   }
 
-  #upgrade(response: HttpResponse, request: HttpRequest, context: us_socket_context_t): void {
+  #upgrade(response: HttpResponse, request: HttpRequest, context: SocketContext): void {
     const header = headersOf(request);
     const peerAddress = addressOf(response);
     const fail = (refusal: HttpRefusal): void => {

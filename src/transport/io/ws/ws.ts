@@ -56,11 +56,11 @@
  * The table in `tcp.ts` gives the costs.
  */
 import { readFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import type { Accept, Listener } from '../../transport.js';
 import type { TcpListenOptions } from '../tcp/tcp.js';
 import type { TlsOptions } from '../tls/tls-context.js';
 import type { TlsFiles } from '../tls/tls-files.js';
+import { isUwsInstalled, loadUws } from './uws.js';
 import { type HandshakeRules, HEADER_BYTES_MAX, type ProxyTrust } from './ws-handshake.js';
 
 export interface WsListenOptions
@@ -90,7 +90,7 @@ export type WebSocketLibrary = 'uWebSockets.js' | 'ws';
 
 export interface WebSocketChoice {
   readonly library: WebSocketLibrary;
-  /** The reason why uWebSockets.js, the faster library, is not used. */
+  /** The reason why uWebSockets.js, the faster library, is not used although it is installed. */
   readonly reason: string | undefined;
 }
 
@@ -103,6 +103,7 @@ export interface WebSocketWants extends Pick<WsListenOptions, 'proxyProtocol' | 
 
 /** Chooses the library for a listener with these settings on this machine. */
 export function chooseWebSockets(wants: WebSocketWants): WebSocketChoice {
+  if (!isUwsInstalled()) return { library: 'ws', reason: undefined };
   const reason = reasonAgainstNative(wants);
   return { library: reason === undefined ? 'uWebSockets.js' : 'ws', reason };
 }
@@ -146,9 +147,7 @@ function loadFailure(): string | undefined {
   failure = undefined;
   process.env.UWS_HTTP_MAX_HEADERS_SIZE ??= String(HEADER_BYTES_MAX);
   try {
-    // `require` is used because a CommonJS package that throws during `import` also raises an uncaught error in a
-    // worker thread.
-    createRequire(import.meta.url)('uWebSockets.js');
+    loadUws();
   } catch (error) {
     const lines = (error instanceof Error ? error.message : String(error)).trim().split('\n');
     const line = lines.find(text => /GLIBC|Cannot find module/.test(text)) ?? lines.at(-1);

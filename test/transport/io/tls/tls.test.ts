@@ -13,7 +13,7 @@ import type { ClientSocket, Listener } from '../../../../src/transport/transport
 import { makeCertificates, removeCertificates } from '../../../e2e/certificates.js';
 import { pattern, Recorder, transportContract, until } from '../../transport.contract.js';
 import { type ByteClient, connectBytes } from '../byte-client.js';
-import { WEB_SOCKET_LIBRARIES } from '../listener-rig.js';
+import { WEB_SOCKET_LIBRARIES } from '../libraries.js';
 import { tcpOptions, wsOptions } from '../options.js';
 
 const certificates = makeCertificates();

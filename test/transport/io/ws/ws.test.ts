@@ -2,16 +2,12 @@ import { once } from 'node:events';
 import { connect as dial } from 'node:net';
 import { Worker } from 'node:worker_threads';
 import { afterAll, afterEach, describe, expect, it } from 'vitest';
-import {
-  chooseWebSockets,
-  listenWs,
-  type WebSocketLibrary,
-  type WsListenOptions,
-} from '../../../../src/transport/io/ws/ws.js';
+import { listenWs, type WsListenOptions } from '../../../../src/transport/io/ws/ws.js';
 import type { ClientSocket, Listener } from '../../../../src/transport/transport.js';
 import { makeCertificates, removeCertificates } from '../../../e2e/certificates.js';
 import { pattern, pause, Recorder, transportContract, until } from '../../transport.contract.js';
 import { type ByteClient, type ConnectOptions, connectBytes } from '../byte-client.js';
+import { WEB_SOCKET_LIBRARIES } from '../libraries.js';
 import { wsOptions } from '../options.js';
 
 const certificates = makeCertificates();
@@ -27,11 +23,8 @@ const LIBRARIES = {
   },
   ws: { halfClose: false, sharesDescriptor: true, resetCode: 'ECONNRESET', heldBytesMax: 512 * 1024 },
 } as const;
-const available = (Object.keys(LIBRARIES) as WebSocketLibrary[]).filter(
-  library => library === 'ws' || chooseWebSockets({ ...wsOptions(), pemFiles: [] }).library === library,
-);
 
-for (const library of available) {
+for (const library of WEB_SOCKET_LIBRARIES) {
   transportContract(`ws by ${library}`, {
     ...LIBRARIES[library],
     transport: 'ws',
@@ -83,7 +76,7 @@ async function ask(port: number, pieces: readonly string[]): Promise<string> {
   }
 }
 
-describe.each(available)('ws by %s', library => {
+describe.each(WEB_SOCKET_LIBRARIES)('ws by %s', library => {
   /** True if the listener buffers a paused peer's input. Otherwise the kernel does. */
   const holds = library === 'uWebSockets.js';
   let listener: Listener;

@@ -12,6 +12,7 @@
  * | io/jwt.ts | sources that verify tokens |
  * | io/http-sources.ts, io/postgres-sources.ts | sources that ask a server; they share io/server-sources.ts and io/request-queue.ts |
  * | chain/common-denials.ts | the topics that the rules for all tenants deny to a tenant altogether |
+ * | rule-changes.ts | the tenants whose rules have changed recently, so that denied messages raise an alarm |
  * | saved-login.ts, permits.ts | the identity that is stored with a will, so that its rights can be checked when it is due |
  * | io/open-auth.ts, io/chains.ts, io/sources.ts | open the configured sources, and load the plugins |
  *

@@ -71,6 +71,10 @@ export const LOSS_REMEDIES: Readonly<Record<DropReason, string | null>> = {
   plugin_refused: null,
 };
 
+/** In the day after a change of a tenant's rules, `not_authorized` is a loss too. MQTT 3 cannot tell the publisher. */
+export const NEW_RULES_REMEDY =
+  'The access rules have changed within the last day. If these clients are meant to publish, allow the topics that "shoalmq refusals" lists, or run "shoalmq acl unmatched allow" for their tenant.';
+
 /** A client that has missed a message, or that has published one which no single receiver has missed. */
 export interface Loss {
   readonly reason: DropReason;

@@ -3,12 +3,14 @@ import { readRules } from '../auth/chain/topic-rules.js';
 import { type Credentials, parseScram, storedLoginError } from '../auth/credentials.js';
 import { isUserHash } from '../auth/foreign-hashes.js';
 import type { StoredAccess } from '../auth/io/sources.js';
+import type { RuleChanges } from '../auth/rule-changes.js';
 import { mapKeyError } from '../kv/map/map-codec.js';
 import { ALL_TENANTS, joinLogin } from '../plugin/login-name.js';
 import { DEFAULT_TENANT, type TopicRule } from '../plugin/plugin.js';
+import { CHAIN } from './definitions.js';
 import { prefixOf, type RecordChange, type RecordKind, type Records, readRecord } from './records.js';
 
-/** The kinds `user`, `rules` and `unmatched`, which the sources of logins and rights use. */
+/** The kinds `user`, `rules`, `unmatched` and `open`, which the sources of logins and rights use. */
 
 /** The API takes no longer name of a user or client. */
 export const NAME_LENGTH_MAX = 400;
@@ -54,19 +56,19 @@ export const RULE_LIST: RecordKind<RuleList> = {
   },
 };
 
+export interface Mark {
+  readonly changedAtMs: number;
+}
+
 /**
  * Marks a tenant, whose name is the id, that denies the topics which no rule allows even if no chain names the stored
- * rules. Only the deletion of the tenant removes it, and the mark of `ALL_TENANTS` stays for good. The kind sorts after
- * `rules`, so a listing or a restore brings the rules first.
+ * rules. The deletion of rules does not remove it. The kind sorts after `rules`, so a listing or a restore brings the
+ * rules first.
  */
-export const UNMATCHED_DENIAL: RecordKind<{ readonly changedAtMs: number }> = {
-  name: 'unmatched',
-  read: json => json as { changedAtMs: number },
-};
+export const UNMATCHED_DENIAL: RecordKind<Mark> = { name: 'unmatched', read: json => json as Mark };
 
-export function hasStoredRules(records: Pick<Records, 'keys'>): boolean {
-  return [prefixOf(RULE_LIST), prefixOf(UNMATCHED_DENIAL)].some(prefix => !records.keys(prefix).next().done);
-}
+/** Marks a tenant that has been told to allow such topics, so that a new `allow` rule does not make it deny them. */
+export const UNMATCHED_PERMISSION: RecordKind<Mark> = { name: 'open', read: json => json as Mark };
 
 export function hasRulesForAllTenants(records: Pick<Records, 'usageByPrefix'>): boolean {
   return records.usageByPrefix.has(`${prefixOf(RULE_LIST)}${ALL_TENANTS}/`);
@@ -116,6 +118,18 @@ export function applyAccess({ users, rules }: StoredAccess, changes: readonly Re
       const list = readRecord(RULE_LIST, text);
       rules.set(subject, list?.rules, list?.wholeNameTenant);
     }
+  }
+}
+
+/** Notes the changes that may deny more than before. A record has its date, so only a deletion is forgotten in a restart. */
+export function noteRuleChanges(recent: RuleChanges, changes: readonly RecordChange[]): void {
+  for (const [key, text] of changes) {
+    const isChain = key === `${prefixOf(CHAIN)}rights`;
+    const isMark = text !== undefined && key.startsWith(prefixOf(UNMATCHED_DENIAL));
+    if (!isChain && !isMark && !key.startsWith(prefixOf(RULE_LIST))) continue;
+    // Each of these records has the date field of a mark.
+    const dateMs = text === undefined ? undefined : (readRecord(UNMATCHED_DENIAL, text)?.changedAtMs ?? 0);
+    recent.note(isChain ? ALL_TENANTS : key.split('/')[2]!, dateMs);
   }
 }
 

@@ -12,7 +12,7 @@
  * | lease.ts | decides whether the copy is current |
  * | announcements.ts | detects announcements of changes that have not arrived |
  * | bans.ts | the kind `ban`, and the matching of clients against bans |
- * | access.ts | the kinds `user`, `rules` and `unmatched`, for logins and rights |
+ * | access.ts | the kinds `user`, `rules`, `unmatched` and `open`, for logins and rights |
  * | tenants.ts | the kind `tenant`: a tenant's state and settings |
  * | definitions.ts | the kinds `bridge` and `chain`: settings that need no configuration file; the kinds `dates`, `clientid` and `pause` of bridges |
  * | io/journal.ts | the file in the data directory that holds the copy |

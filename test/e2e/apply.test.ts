@@ -76,6 +76,10 @@ describe('rules that a file has together', () => {
     await lamp!.expect('publish', { topic: 'lamp/set' });
     await applied('{}', '--prune');
     expect(await exported()).toBe('unmatchedTopics:\n  - deny: true\n');
+    expect((await apply('unmatchedTopics: [{ deny: false }]')).code).toBe(1);
+    await applied('unmatchedTopics: [{ deny: false }]', '--yes');
+    expect(await exported()).toBe('{}\n');
+    await applied('unmatchedTopics: [{ deny: true }]', '--force');
   });
 });
 

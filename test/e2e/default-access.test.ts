@@ -60,6 +60,52 @@ it('applies stored rules without a chain, guards the first allow, and refuses pa
   await page('https://site.example', { username: 'ann', password: 'pw' });
 });
 
+it('guards sleeping publishers, raises an alarm for their denied messages, and opens again', async () => {
+  const tcp = await freePort();
+  const broker = new FileBroker({ 'threads.mqtt': 1 });
+  await broker.write({ listeners: { tcp: { port: tcp }, ws: { enabled: false } } }).start();
+  await broker.api.send('PUT /api/v1/users/meter', { password: 'pw' });
+  const report = async (clientId: string, login = {}) => {
+    const sensor = await connect(at(tcp), { version: 5, clientId, ...login });
+    const code = await sensor.publish('sensors/1', '21.5', { qos: 1 });
+    await sensor.disconnect();
+    return code;
+  };
+  const lockOut = async (subject: string, topic: string) =>
+    (
+      await broker.api.send(`PUT /api/v1/access-rules/${subject}?dryRun=true`, {
+        rules: [rule('allow', topic)],
+      })
+    ).body.lockOut;
+  const acl = async (...words: string[]) => (await broker.api.run('acl', ...words)).code;
+
+  await report('');
+  await eventually(async () => expect(await lockOut('clients/backend', 'sensors/#')).toBeUndefined());
+  await define(broker, 'PUT /chains/login', USERS);
+  const login = { username: 'meter', password: 'pw' };
+  await report('sensor', login);
+  await eventually(async () =>
+    expect(await lockOut('clients/backend', 'sensors/#')).toContain('Absent publishers such as sensor '),
+  );
+  expect(await lockOut('all', 'home/#')).toContain('Absent publishers');
+  expect([await lockOut('users/meter', 'sensors/#'), await lockOut('all', '#')]).toEqual([
+    undefined,
+    undefined,
+  ]);
+
+  expect(await acl('set', '--client', 'backend', 'allow subscribe sensors/#')).toBe(1);
+  expect(await acl('unmatched', 'allow')).toBe(0);
+  expect(await acl('set', '--client', 'backend', 'allow subscribe sensors/#')).toBe(0);
+  expect(await acl('unmatched', 'deny')).toBe(1);
+  expect(await acl('unmatched', 'deny', '--force')).toBe(0);
+  await eventually(async () => expect(await report('sensor', login)).toBe(DENIED));
+  await eventually(() =>
+    expect(broker.log()).toMatch(/"alarm":"drops".*not_authorized.*sensor.*acl unmatched allow/),
+  );
+  expect(await acl('unmatched', 'allow')).toBe(0);
+  await eventually(async () => expect(await report('sensor', login)).toBe(0x10));
+});
+
 it('disconnects the clients of a changed password and of a revoked certificate, and no others', async () => {
   const certificates = makeCertificates();
   onTestFinished(() => removeCertificates(certificates));

@@ -36,7 +36,14 @@ import { hashOf } from '../../src/ops/access/secrets.js';
 import { ARCHIVE } from '../../src/ops/archive/record.js';
 import { readState } from '../../src/ops/backups/commands.js';
 import { QUEUE } from '../../src/ops/queues/record.js';
-import { RULE_LIST, ruleListId, UNMATCHED_DENIAL, USER, userId } from '../../src/records/access.js';
+import {
+  RULE_LIST,
+  ruleListId,
+  UNMATCHED_DENIAL,
+  UNMATCHED_PERMISSION,
+  USER,
+  userId,
+} from '../../src/records/access.js';
 import { BAN, banId } from '../../src/records/bans.js';
 import { FileJournal } from '../../src/records/io/journal.js';
 import {
@@ -359,6 +366,7 @@ record('a list of rules', RULE_LIST, ruleListId(subject), {
 });
 
 record('the denial of unmatched topics', UNMATCHED_DENIAL, TENANT, { changedAtMs: 3 });
+record('the permission of unmatched topics', UNMATCHED_PERMISSION, TENANT, { changedAtMs: 4 });
 
 record('a tenant', TENANT_KIND, TENANT, {
   name: TENANT,

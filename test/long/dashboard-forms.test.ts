@@ -359,6 +359,24 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
     expect((await get('access-rules')).items[0]).toMatchObject({ tenant: '', rules: [{ topic: 'private' }] });
   });
 
+  it('that returns a tenant to allowing unmatched topics, and the one that ends it', async () => {
+    const rules = [{ permission: 'allow', action: 'all', topic: 'home/#' }];
+    await api.send('PUT /api/v1/access-rules/all?tenant=acme', { rules });
+    await page.reload();
+    await visit('users', 'Cancel');
+    await sees('Topics that no rule allows are denied in the tenant acme.');
+    await picture();
+    await openDialog('users', 'Allow unmatched topics');
+    await picture();
+    await save('Allow unmatched topics');
+    await sees('Topics that no rule matches are allowed in the tenant acme.');
+    expect(await get('access-rules/unmatched')).toMatchObject({ tenants: [], allowing: ['acme'] });
+    await openDialog('users', 'Deny unmatched topics');
+    await picture();
+    await save('Deny unmatched topics');
+    expect(await get('access-rules/unmatched')).toMatchObject({ tenants: ['acme'], allowing: [] });
+  });
+
   // This case comes last, because it leaves the page logged in with a key that can only read.
   it('of a key and of its login', async () => {
     await openDialog('keys', 'Create key');

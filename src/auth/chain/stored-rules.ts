@@ -69,6 +69,10 @@ export class StoredRules implements RightsSource {
     return this.tenants.size === 0;
   }
 
+  appliesIn(tenant: string): boolean {
+    return this.tenants.has(tenant) || this.tenants.has(ALL_TENANTS);
+  }
+
   setDeniesUnmatched(tenant: string, denies: boolean): void {
     this.setList(tenant, UNMATCHED, denies ? [] : undefined);
   }
@@ -136,7 +140,7 @@ export class StoredRules implements RightsSource {
 
   private compile(identity: Identity): Compiled | undefined {
     const { version, tenants } = this;
-    if (!tenants.has(identity.tenant) && !tenants.has(ALL_TENANTS)) return undefined;
+    if (!this.appliesIn(identity.tenant)) return undefined;
     const found = this.compiled.get(identity);
     if (found !== undefined && (found.version === version || !this.changedFor(identity, found.version))) {
       found.version = version;

@@ -12,6 +12,7 @@ import type { OutsideServer } from '../../base/outside-server.js';
 import { type Closable, Scope } from '../../base/scope.js';
 import { CUT_SHORT_ERROR, isCutShort } from '../../base/written-text.js';
 import { closeHooks, guardHooks, OBSERVER_EVENTS } from '../../plugin/guard.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import type { Hooks } from '../../plugin/plugin.js';
 import { AclAuthorizer } from '../acl.js';
 import { parseAcl } from '../acl-file.js';
@@ -19,6 +20,7 @@ import type { UserList } from '../auth.js';
 import { StoredRules } from '../chain/stored-rules.js';
 import { parsePasswords } from '../credentials.js';
 import { type PluginHooks, withPermits } from '../permits.js';
+import { RuleChanges } from '../rule-changes.js';
 import type { PasswordAuthenticator, PasswordOptions } from './password.js';
 import type { PasswordCheck } from './password-hash.js';
 
@@ -29,6 +31,7 @@ const DIGEST_BYTES = 6;
 export interface StoredAccess {
   users?: PasswordAuthenticator;
   readonly rules: StoredRules;
+  readonly changes: RuleChanges;
 }
 
 export interface AuthLimits {
@@ -76,7 +79,7 @@ export class Sources implements Closable {
     this.limits = limits;
     this.env = env;
     this.all = previous?.all ?? new Map();
-    this.stored = previous?.stored ?? { rules: new StoredRules() };
+    this.stored = previous?.stored ?? { rules: new StoredRules(), changes: new RuleChanges(env.clock) };
   }
 
   /** Returns the source that `settings` identify, and calls `open` if it is not open yet. */
@@ -165,6 +168,7 @@ export class Sources implements Closable {
       await watch(file, text => {
         const acl = parseAcl(text, file);
         for (const note of acl.notes) this.env.log.warn({ file }, note);
+        if (rules.version > 0) this.stored.changes.note(ALL_TENANTS);
         rules.replace(acl);
       });
       return rules;

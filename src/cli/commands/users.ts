@@ -1,6 +1,7 @@
-import { type Command, InvalidArgumentError, Option } from 'commander';
+import { Argument, type Command, InvalidArgumentError, Option } from 'commander';
 import { call, callPages } from '../../api/io/client.js';
 import { parseRule, ruleLine, type TypedRule } from '../../auth/chain/rule-lines.js';
+import { clean } from '../../control/finding.js';
 import { rulePathOf } from '../../ops/access/rule-paths.js';
 import { type UserName, userNamed } from '../../ops/access/user-names.js';
 import { ALL_TENANTS, DEFAULT_TENANT } from '../../plugin/login-name.js';
@@ -11,6 +12,7 @@ import {
   print,
   printReport,
   tenantOf,
+  warnOfNewTenant,
   withNodeOptions,
 } from '../node-requests.js';
 import { askTwice, readLine } from '../prompt.js';
@@ -38,12 +40,14 @@ const ACL_HELP = `
   $ shoalmq acl set --client panel 'deny publish retain=true cmd/#' 'allow publish qos=0,1 cmd/#'
   $ shoalmq acl list
   $ shoalmq acl delete --user alice
+  $ shoalmq acl unmatched allow --tenant acme
 
 A rule is allow or deny, then publish, subscribe or all, then optionally qos=0,1 and retain=true, then one filter. The
 filter may have +, #, \${clientid} and \${username}; *, %c and %u are literal.
 
 The first rule that matches decides: those of the client id, then those of the user, then those for all. Rules apply
 at once. From its first allow rule on, a tenant denies every topic that no rule allows, also after its rules are deleted.
+"acl unmatched allow" ends that until "acl unmatched deny", whatever rules you add meanwhile.
 A deny for all tenants is final, and an allow for all tenants applies where the tenant's own rules do not match.`;
 
 type Options = NodeRequestOptions & {
@@ -129,6 +133,26 @@ function addAclCommands(program: Command): void {
       await call(portOf(options), `DELETE ${path}`, subject);
       print('the rules are deleted');
     });
+  define('unmatched', 'allow or deny the topics that no stored rule matches')
+    .addArgument(new Argument('<permission>', 'what becomes of these topics').choices(['allow', 'deny']))
+    .addOption(
+      new Option('--all-tenants', 'the setting that applies within every tenant').conflicts('tenant'),
+    )
+    .option('--force', 'deny them although that may lock clients out')
+    .action(setUnmatched);
+}
+
+async function setUnmatched(permission: 'allow' | 'deny', options: Options): Promise<void> {
+  const [port, path] = [portOf(options), '/api/v1/access-rules/unmatched'] as const;
+  const scope = options.allTenants ? ALL_TENANTS : ((await tenantOf(options)) ?? DEFAULT_TENANT);
+  const where = options.allTenants ? 'for all tenants' : `in the tenant ${clean(scope)}`;
+  await warnOfNewTenant(options);
+  if (permission === 'deny') {
+    await call(port, `PUT ${path}`, { body: { scope, force: options.force } });
+    return print(`the topics that no rule allows are denied ${where}`);
+  }
+  const response = await call(port, `DELETE ${path}`, { scope });
+  printReport(options, response, () => `the topics that no rule matches are allowed ${where}`);
 }
 
 async function countUsers(name: string, options: Options): Promise<number> {

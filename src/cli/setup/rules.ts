@@ -252,12 +252,15 @@ export const UNMATCHED_TOPICS: Kind<boolean, File> = {
     return {
       entries: Array.from(denying, tenant => ({ ...denialOf(tenant, true), version: NO_VERSION })),
       async compare({ tenant: scope, value: denies }, stored, file) {
-        if (!denies && stored !== undefined)
-          throw new EntryError('it has begun, and cannot end; add the rule "allow all #" instead');
-        if (!denies && allDeny(file))
+        if (!denies && scope !== ALL_TENANTS && allDeny(file))
           throw new EntryError(
-            'all tenants deny them, so none can be an exception; give this tenant the rule "allow all #" instead',
+            'all tenants deny them, so none can be an exception; first end that with "allTenants: true" and "deny: false"',
           );
+        if (!denies && stored !== undefined)
+          return {
+            loss: 'its protection; every client may use the topics that no rule matches',
+            make: () => call(port, 'DELETE /api/v1/access-rules/unmatched', { scope }),
+          };
         if (!denies || stored !== undefined || denying.has(ALL_TENANTS)) return undefined;
         isHarmless ??= locksNobodyOut(port, listsOf(file));
         const lockOut = (await isHarmless) ? undefined : await lockOutOf(port, scope, listsOf(file));

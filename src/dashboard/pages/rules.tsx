@@ -4,7 +4,7 @@ import type { ItemOf } from '../../api/calls.js';
 import { ruleLine, typoWarning } from '../../auth/chain/rule-lines.js';
 import { rulePathOf } from '../../ops/access/rule-paths.js';
 import { ALL_TENANTS } from '../../plugin/login-name.js';
-import { usePages } from '../loading.js';
+import { useLoad, usePages } from '../loading.js';
 import { call, readList } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
 import { FieldError } from '../values/field-errors.js';
@@ -14,6 +14,7 @@ import { Dialog, Input, Select, TextArea, type Values } from '../widgets/forms.j
 import { Badge, Card, Empty, Name } from '../widgets/layout.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
+import { UnmatchedTopics } from './unmatched-topics.js';
 
 type RuleList = ItemOf<'GET /api/v1/access-rules'>;
 type Subject = Pick<RuleList, 'tenant' | 'kind' | 'name'>;
@@ -133,11 +134,34 @@ function useSaving(onChanged: () => void) {
   return { set, warningFor };
 }
 
+function Addition({ set, warningFor }: ReturnType<typeof useSaving>): VNode {
+  const firstTenant = useOneTenant();
+  return (
+    <Dialog
+      action="Add rules"
+      title="New rules"
+      mainField="rules"
+      onSubmit={(values, ifMatch) => set(subjectOf(values), values, ifMatch)}
+      warningFor={async values => warningFor(subjectOf(values), values, true)}
+      warnedAction="Save anyway"
+      isPrimary
+    >
+      <TenantSelect value={firstTenant} allowsAll />
+      <Select label="For" name="kind" options={SUBJECTS} />
+      <Input label="Name" name="name" blanks="ask" />
+      <RulesField />
+    </Dialog>
+  );
+}
+
 export function Rules({ nameContains }: { readonly nameContains: string | undefined }): VNode {
   const { tenant, mayChange } = useSession();
-  const firstTenant = useOneTenant();
   const paged = usePages('GET /api/v1/access-rules', { tenant, nameContains }, PER_PAGE);
-  const { set, warningFor } = useSaving(paged.reload);
+  const unmatched = useLoad('GET /api/v1/access-rules/unmatched', { tenant });
+  const { set, warningFor } = useSaving(() => {
+    paged.reload();
+    unmatched.reload();
+  });
   const actions = (list: RuleList) => (
     <>
       <Dialog
@@ -167,24 +191,10 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
       </Dialog>
     </>
   );
-  const addition = mayChange && (
-    <Dialog
-      action="Add rules"
-      title="New rules"
-      mainField="rules"
-      onSubmit={(values, ifMatch) => set(subjectOf(values), values, ifMatch)}
-      warningFor={async values => warningFor(subjectOf(values), values, true)}
-      warnedAction="Save anyway"
-      isPrimary
-    >
-      <TenantSelect value={firstTenant} allowsAll />
-      <Select label="For" name="kind" options={SUBJECTS} />
-      <Input label="Name" name="name" blanks="ask" />
-      <RulesField />
-    </Dialog>
-  );
+  const addition = mayChange && <Addition set={set} warningFor={warningFor} />;
   return (
     <Card title="Access rules" aside={addition}>
+      <UnmatchedTopics loaded={unmatched} />
       <PagedTable<RuleList>
         paged={paged}
         keyOf={list => `${list.tenant}/${list.kind}/${list.name}`}

@@ -4,7 +4,11 @@ import type { CopyState, CopyStatus } from '../../records/lease.js';
 export interface RecordsStatus extends CopyStatus {
   /** The names of the listeners that refuse clients while the copy is stale. */
   readonly strictListeners: readonly string[];
+  /** The names of the listeners that then refuse only the clients of tenants with stored rules. */
+  readonly ruleListeners?: readonly string[];
 }
+
+export const STALE_RECORDS = 'this node cannot read the stored users, rules and bans now';
 
 /** A handshake that needs the records. */
 export interface GatedHandshake {
@@ -19,6 +23,8 @@ export interface GatedHandshake {
  * the number of waiting handshakes, and `limits.connectTimeoutMs` their time.
  */
 export class RecordsGate {
+  /** Returns whether any stored rule applies in a tenant. */
+  hasRules: (tenant: string) => boolean = () => true;
   private readonly nowMs: () => number;
   private status: RecordsStatus = { state: 'reading', untilMs: 0, strictListeners: [] };
   private readonly waiting = new Set<GatedHandshake>();
@@ -57,6 +63,12 @@ export class RecordsGate {
     if (state === 'stale') return this.status.strictListeners.includes(listener) ? 'refuse' : 'admit';
     this.waiting.add(handshake);
     return 'wait';
+  }
+
+  /** Returns whether a client that has logged in would be subject to rules that may be outdated. */
+  refusesTenant(listener: string, tenant: string): boolean {
+    const { state, ruleListeners } = this.status;
+    return state === 'stale' && ruleListeners?.includes(listener) === true && this.hasRules(tenant);
   }
 
   forget(handshake: GatedHandshake): void {

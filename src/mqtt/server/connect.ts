@@ -14,7 +14,7 @@ import { NOBODY, type Owner, ownerOf, UNCHECKED } from '../../contract/owner.js'
 import type { Identity } from '../../plugin/plugin.js';
 import type { BanCandidate } from '../../records/bans.js';
 import { type Accepted, type AuthHandshake, authenticate } from '../auth/authentication.js';
-import type { GatedHandshake } from '../auth/records-gate.js';
+import { type GatedHandshake, STALE_RECORDS } from '../auth/records-gate.js';
 import type { ClientName } from '../connection/client-log.js';
 import type { Connection } from '../connection/connection.js';
 import { SILENCE_MS_PER_SECOND } from '../connection/keep-alive.js';
@@ -166,11 +166,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     const packet = this.packet!;
     const passage = server.records.gate?.decide(this, connection.access.name);
     if (passage === 'wait') return;
-    if (passage === 'refuse')
-      return this.refuse(
-        REASON.serverUnavailable,
-        'this node cannot read the stored users, rules and bans now',
-      );
+    if (passage === 'refuse') return this.refuse(REASON.serverUnavailable, STALE_RECORDS);
     const refusal = this.refusalBy(connection.policy);
     if (refusal !== null && !sessions.tenants.mayOverride) return this.refuse(refusal[0], refusal[1]);
     this.clientId = packet.clientId === '' ? server.assignClientId() : packet.clientId;
@@ -183,6 +179,8 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     if (this.clientId.startsWith(BRIDGE_ID_PREFIX) && this.isScreened)
       return this.refuse(REASON.clientIdentifierNotValid, 'the client identifier is reserved for a bridge');
     const { tenant, user, attributes, grant } = accepted;
+    if (this.connection.server.records.gate?.refusesTenant(this.connection.access.name, tenant))
+      return this.refuse(REASON.serverUnavailable, STALE_RECORDS);
     if (this.connection.server.preparation.isDue(tenant) && this.awaitsPreparation(accepted)) return;
     const plain = { tenant, user, clientId: this.clientId, attributes: attributes ?? NO_ATTRIBUTES };
     const identity = grant ? { ...plain, grant } : plain;

@@ -9,7 +9,7 @@ import type { Session } from '../session/session.js';
 import { QUEUE_PREFIX, queueOfGroup, type SharedFilter } from './queue-subscriptions.js';
 
 /** The right to publish jobs is checked for this QoS. */
-const JOB_QOS = 1;
+export const JOB_QOS = 1;
 
 /** Names the `deny` rule that matches one of the ways to write a shared subscription, if there is one. */
 export function groupDenialOf(session: Session, shared: SharedFilter, qos: number): string | undefined {

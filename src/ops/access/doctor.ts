@@ -2,6 +2,8 @@ import type { Config } from '../../config/config.js';
 import { authSettingsOf, listenersUsing } from '../../config/listeners.js';
 import { configuredSources } from '../../config/stored-chains.js';
 import { clean, type Finding, list, note } from '../../control/finding.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { deniesUnmatched, RULE_LIST, USER } from '../../records/access.js';
 import { prefixOf, type Records } from '../../records/records.js';
 
@@ -36,25 +38,35 @@ export function unusedSource(config: Config, source: StoredSource): Finding | un
   );
 }
 
-/** Describes tenants whose allow rules come from a release in which they had no effect without a chain. */
+/** Returns the command, in quotes, that decides on the unmatched topics of a tenant or of `ALL_TENANTS`. */
+export function unmatchedCommand(permission: 'allow' | 'deny', scope: string): string {
+  const option =
+    scope === ALL_TENANTS ? ' --all-tenants' : scope === DEFAULT_TENANT ? '' : ` --tenant ${clean(scope)}`;
+  return `"shoalmq acl unmatched ${permission}${option}"`;
+}
+
+/** Describes tenants that have allow rules, and allow the other topics too. */
 export function unrestrictedTenants(tenants: readonly string[]): Finding {
+  const names = tenants.map(name => (name === ALL_TENANTS ? 'all tenants' : name));
   return note(
-    `The allow rules of these tenants restrict nobody, because they were stored without taking effect: ${clean(list(tenants))}.`,
-    'Check the rules with "shoalmq acl list". To deny all other topics, set one of these lists again with "shoalmq acl set --force".',
+    `The allow rules of these tenants restrict nobody, because the topics that no rule matches are allowed too: ${clean(list(names))}.`,
+    `Check the rules with "shoalmq acl list". To deny all other topics, run ${unmatchedCommand('deny', tenants[0] ?? DEFAULT_TENANT)}.`,
   );
 }
 
 export function accessFindings(config: Config, records: Records): Finding[] {
-  const tenants = usesRulesByDefault(config) ? tenantsWithIdleRules(records) : [];
+  const tenants = usesRulesByDefault(config)
+    ? tenantsWithAllowRules(records, one => !deniesUnmatched(records, one))
+    : [];
   return [...unusedRecords(config, records), ...(tenants.length > 0 ? [unrestrictedTenants(tenants)] : [])];
 }
 
 /** It searches the texts, because parsing all lists for each status would keep the main thread busy. */
-function tenantsWithIdleRules(records: Records): string[] {
+export function tenantsWithAllowRules(records: Records, isWanted: (tenant: string) => boolean): string[] {
   const hasAllow = (key: string) => records.stored.get(key)!.text.includes('"permission":"allow"');
   return [...records.usageByPrefix.keys()].flatMap(prefix => {
     const tenant = prefix.slice(prefixOf(RULE_LIST).length, -1);
-    if (!prefix.startsWith(prefixOf(RULE_LIST)) || deniesUnmatched(records, tenant)) return [];
+    if (!prefix.startsWith(prefixOf(RULE_LIST)) || !isWanted(tenant)) return [];
     for (const key of records.keys(prefix)) if (hasAllow(key)) return tenant;
     return [];
   });

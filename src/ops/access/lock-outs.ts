@@ -10,6 +10,8 @@ import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { deniesUnmatched, RULE_LIST, type RuleList } from '../../records/access.js';
 import { prefixOf, type Records } from '../../records/records.js';
 import { clientsFeature } from '../clients/feature.js';
+import { devicesFeature } from '../devices/feature.js';
+import { findSleeper } from './sleepers.js';
 import { FIND_LOCK_OUTS, type LockOuts, nameIn } from './thread.js';
 
 const DEADLINE_MS = 10_000;
@@ -47,16 +49,24 @@ export function serveLockOuts(
     const count = ofThreads.reduce((sum, thread) => sum + thread.count, 0);
     const examples = list(ofThreads.find(thread => thread.count > 0)?.clientIds ?? []);
     const absent = await absentClient(use(clientsFeature).clients, records, scope);
+    const added = Map.groupBy(lists, ({ tenant }) => tenant);
+    const sleeper = await findSleeper(await use(devicesFeature).survey(), {
+      scope,
+      listsOf: tenant => [...records.list(RULE_LIST, `${tenant}/`), ...(added.get(tenant) ?? [])],
+      isConcerned: tenant => !deniesUnmatched(records, tenant),
+    });
     const sentences = [
       count > 0 && `That would lock out ${counted(count, 'connected client')}, such as ${examples}.`,
       absent !== undefined &&
         `Absent clients such as ${absent} cannot be checked, and lose the queued messages that no rule allows them.`,
+      sleeper !== undefined &&
+        `Absent publishers such as ${nameIn(scope, sleeper)} have no rule of their own, and would lose the messages that no rule allows.`,
       missing.length > 0 && `The clients of ${list(missing)} could not be checked.`,
     ].filter(Boolean);
     const intro =
       scope === ALL_TENANTS
-        ? 'With the first allow rule for all tenants, each of them denies every topic that no rule allows.'
-        : `With its first new allow rule, the tenant ${scope} denies every topic that no rule allows.`;
+        ? 'Each tenant would begin to deny every topic that no rule allows.'
+        : `The tenant ${scope} would begin to deny every topic that no rule allows.`;
     return {
       isAffected: true,
       lockOut: sentences.length === 0 ? undefined : clean([intro, ...sentences].join(' ')),

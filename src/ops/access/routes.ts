@@ -21,6 +21,7 @@ import {
   ruleListId,
   tenantError,
   UNMATCHED_DENIAL,
+  UNMATCHED_PERMISSION,
   USER,
   type User,
   userError,
@@ -31,7 +32,7 @@ import { prefixOf, type RecordKind, type Records } from '../../records/records.j
 import { TENANT } from '../../records/tenants.js';
 import { nextChangeMs, requireVersion, versionOf } from '../../records/versions.js';
 import { DELAYED_PREFIX } from '../../topic/delay.js';
-import { type StoredSource, unrestrictedTenants } from './doctor.js';
+import { type StoredSource, unmatchedCommand, unrestrictedTenants } from './doctor.js';
 import type { LockOutForecast } from './lock-outs.js';
 import { typoWarnings } from './typos.js';
 import { type UserName, userNamed, wholeNameError } from './user-names.js';
@@ -54,9 +55,6 @@ export interface RuleSources extends AccessSources {
   readonly usesRulesByDefault: () => boolean;
 }
 
-const LOCK_OUT_REMEDY = `To add the rules of all clients first, begin with the rule "allow all #" for all clients, and delete it last. Or store the rules anyway with --force ("force": true).`;
-/** The rule "allow all #" for all tenants would open those that are restricted. */
-const ALL_TENANTS_REMEDY = `First give the tenants of these clients the rules that they need. Or store the rules anyway with --force ("force": true).`;
 const HAS_COMMON_RULES =
   'Rules for all tenants apply too. The list without a tenant shows them to an operator of the whole cluster.';
 
@@ -371,8 +369,7 @@ async function replaceRules(sources: RuleSources, subject: Subject, request: Rep
   const lockOut = forecast?.lockOut;
   if (request.query.dryRun)
     return ok({ ...stored, version: versionOf(RULE_LIST, present), replaced: present?.rules, lockOut });
-  if (lockOut !== undefined)
-    return refusal(409, `${lockOut} ${isForAllTenants ? ALL_TENANTS_REMEDY : LOCK_OUT_REMEDY}`);
+  if (lockOut !== undefined) return refusal(409, `${lockOut} ${lockOutRemedy(stored.tenant)}`);
   await sources.records.update(RULE_LIST, id, () => stored, request.ifMatch);
   // The list comes first, so that the clients which it allows are never denied.
   const { tenant, changedAtMs } = stored;
@@ -389,6 +386,11 @@ async function replaceRules(sources: RuleSources, subject: Subject, request: Rep
   return ok({ ...withVersion(stored), warnings: warningsOf(sources, 'rules', ...others) });
 }
 
+function lockOutRemedy(scope: string): string {
+  const [first, last] = [unmatchedCommand('allow', scope), unmatchedCommand('deny', scope)];
+  return `To add the rules of all clients first, begin with ${first}, and end with ${last}. Or store the rules anyway with --force ("force": true)`;
+}
+
 /**
  * A tenant begins to deny unmatched topics with its first new `allow`. One that the list already has may come from a
  * release in which it had no effect, so neither a repeated script nor an added `deny` locks anybody out.
@@ -399,7 +401,7 @@ async function beginsDenyingUnmatched(
   present: RuleList | undefined,
 ): Promise<boolean> {
   const allowing = list.rules.filter(({ permission }) => permission === 'allow');
-  if (allowing.length === 0) return false;
+  if (allowing.length === 0 || (await records.getLatest(UNMATCHED_PERMISSION, list.tenant))) return false;
   for (const id of new Set([list.tenant, ALL_TENANTS]))
     if (await records.getLatest(UNMATCHED_DENIAL, id)) return false;
   return allowing.some(rule => !present?.rules.some(other => isDeepStrictEqual(rule, other)));

@@ -6,7 +6,10 @@ import { identityAfterReload } from '../../auth/auth.js';
 import { StoredRules } from '../../auth/chain/stored-rules.js';
 import { NAMES_MAX } from '../../control/finding.js';
 import { type ThreadContext, type ThreadFeature, threadMessage } from '../../control/worker.js';
+import type { Subscription } from '../../mqtt/message/subscription.js';
 import type { Session } from '../../mqtt/session/session.js';
+import { JOB_QOS } from '../../mqtt/subscriptions/group-rights.js';
+import { QUEUE_PREFIX, queueOfGroup } from '../../mqtt/subscriptions/queue-subscriptions.js';
 import { ALL_TENANTS } from '../../plugin/login-name.js';
 import type { Action, Identity } from '../../plugin/plugin.js';
 import { RULE_LIST } from '../../records/access.js';
@@ -86,13 +89,20 @@ function isLockedOut(session: Session, identity: Identity, rules: StoredRules): 
     retain,
   });
   const isUnmatched = (...use: Parameters<typeof requestOf>) => rules.check(requestOf(...use)) === 'pass';
+  const isRefused = ({ filter, group, qos }: Subscription) => {
+    const jobs = group && queueOfGroup(session, group);
+    if (!jobs) return isUnmatched('subscribe', group?.filter ?? filter, qos);
+    const lacksRule = isUnmatched('subscribe', QUEUE_PREFIX + group.group, qos);
+    return (
+      isUnmatched('subscribe', group.filter, qos) || (lacksRule && isUnmatched('publish', jobs, JOB_QOS))
+    );
+  };
   const { will, subscriptions } = session;
   const published = session.published?.last?.topicBytes.toString();
   return (
     !ACTIONS.some(action => QOS_LEVELS.some(qos => rules.allowsPart(requestOf(action, '#', qos)))) ||
     (will !== null && isUnmatched('publish', will.topic, will.qos, will.retain)) ||
     (published !== undefined && QOS_LEVELS.every(qos => isUnmatched('publish', published, qos))) ||
-    subscriptions.where(({ filter, group, qos }) => isUnmatched('subscribe', group?.filter ?? filter, qos))
-      .length > 0
+    subscriptions.where(isRefused).length > 0
   );
 }

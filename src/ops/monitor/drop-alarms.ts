@@ -1,6 +1,12 @@
 /** Phrases the alarm `drops`, and names the clients for it and for `limit-drops`. */
 import { quote } from '../../clients/words.js';
-import { DROP_TEXTS, type DropReason, LOSS_REMEDIES, type Loss } from '../../contract/drops.js';
+import {
+  DROP_TEXTS,
+  type DropReason,
+  LOSS_REMEDIES,
+  type Loss,
+  NEW_RULES_REMEDY,
+} from '../../contract/drops.js';
 import { clean } from '../../control/finding.js';
 import { CUMULATIVE_DROPS, limitDropsProblem } from './limit-alarms.js';
 import type { Alarm } from './reports.js';
@@ -74,5 +80,9 @@ export class RecentLosses {
 }
 
 function wordsFor(reason: DropReason): typeof EXPIRY {
-  return reason === 'session_gone' ? EXPIRY : { text: DROP_TEXTS[reason], remedy: LOSS_REMEDIES[reason]! };
+  if (reason === 'session_gone') return EXPIRY;
+  return {
+    text: DROP_TEXTS[reason],
+    remedy: reason === 'not_authorized' ? NEW_RULES_REMEDY : LOSS_REMEDIES[reason]!,
+  };
 }

@@ -3,7 +3,6 @@ import { SteadyClock } from '../../base/io/steady-clock.js';
 import { hasDataFiles } from '../../config/cluster.js';
 import { listenersUsing, strictListenersOf } from '../../config/listeners.js';
 import { type FeatureContext, feature } from '../../control/control.js';
-import { hasStoredRules } from '../../records/access.js';
 import { CHAIN } from '../../records/definitions.js';
 import { FileJournal } from '../../records/io/journal.js';
 import { type RecordChange, Records } from '../../records/records.js';
@@ -86,12 +85,13 @@ async function replicate(records: Records, context: FeatureContext) {
     const chains = config.admin.definitions ? storedChainNames(records) : [];
     const hasMoreUnknown = unknown.update(status.state === 'current', chains, announced);
     const closed = listenersUsing(config, unknown.names);
+    const isStale = status.state === 'stale';
+    const strictListeners = isStale ? [...strictListenersOf(config, chains), ...closed] : [];
     // Stored rules apply without a chain, and their copy may be as outdated as that of one.
-    const inUse = hasStoredRules(records) ? ([...chains, 'rights'] as const) : chains;
-    const strictListeners = status.state === 'stale' ? [...strictListenersOf(config, inUse), ...closed] : [];
+    const ruleListeners = isStale ? strictListenersOf(config, ['rights']) : [];
     // A client that is admitted before the links open would miss the messages of other nodes.
     const state = ending !== undefined && status.state === 'current' ? 'reading' : status.state;
-    threads.publish(RECORDS_STATUS, { ...status, state, strictListeners });
+    threads.publish(RECORDS_STATUS, { ...status, state, strictListeners, ruleListeners });
     if (hasMoreUnknown && closed.length > 0) endClients(closed);
   };
   const nowMs = () => clock.elapsedMs();

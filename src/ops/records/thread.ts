@@ -2,7 +2,7 @@ import { SteadyClock } from '../../base/io/steady-clock.js';
 import { isClustered } from '../../config/cluster.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 import { RecordsGate, type RecordsStatus } from '../../mqtt/auth/records-gate.js';
-import { applyAccess } from '../../records/access.js';
+import { applyAccess, noteRuleChanges } from '../../records/access.js';
 import type { RecordChange } from '../../records/records.js';
 import { renewAuthBehindGate } from './renew-auth.js';
 import { END_UNCHECKED_CLIENTS } from './thread-messages.js';
@@ -15,7 +15,11 @@ export const RECORDS_STATUS = threadMessage<RecordsStatus>('records-status');
 export const recordsInThread: ThreadFeature = context => {
   const { main, shard } = context;
   const clock = new SteadyClock(context.origin);
-  if (isClustered(context.config)) shard.server.records.gate = new RecordsGate(() => clock.elapsedMs());
+  if (isClustered(context.config)) {
+    shard.server.records.gate = new RecordsGate(() => clock.elapsedMs());
+    shard.server.records.gate.hasRules = tenant => context.auth.stored.rules.appliesIn(tenant);
+  }
+  shard.drops.losses.hasNewRules = tenant => context.auth.stored.changes.isRecent(tenant);
   shard.sessions.willRights.hooksOf = listener => context.auth.byListener.get(listener);
   shard.sessions.willRights.permitIssuer = () => context.auth.issuePermit;
   shard.sessions.owners.lists = () => context.auth.userLists;
@@ -28,6 +32,7 @@ export const recordsInThread: ThreadFeature = context => {
     const { stored } = context.auth;
     const wasEmpty = stored.rules.isEmpty;
     applyAccess(stored, changes);
+    noteRuleChanges(stored.changes, changes);
     return stored.rules.isEmpty === wasEmpty ? undefined : renewAuthBehindGate(context);
   });
   main.on(RECORDS_STATUS, status => shard.server.records.gate?.setStatus(status));

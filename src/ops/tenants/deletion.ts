@@ -1,7 +1,13 @@
 import { type Clients, ClientsError } from '../../clients/clients.js';
 import { queueKey } from '../../contract/queues.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { RULE_LIST, tenantError, UNMATCHED_DENIAL, USER } from '../../records/access.js';
+import {
+  RULE_LIST,
+  tenantError,
+  UNMATCHED_DENIAL,
+  UNMATCHED_PERMISSION,
+  USER,
+} from '../../records/access.js';
 import { BAN, banIdPrefix } from '../../records/bans.js';
 import { BRIDGE, type BridgeRecord } from '../../records/definitions.js';
 import { prefixOf, type Records } from '../../records/records.js';
@@ -65,7 +71,8 @@ async function deleteAccess({ records, keys }: DeletionSources, tenant: string):
   const found = prefixes.flatMap(prefix => [...records.keys(prefix)]);
   for (let at = 0; at < found.length; at += BATCH)
     await Promise.all(found.slice(at, at + BATCH).map(key => records.updateText(key, () => undefined)));
-  await records.update(UNMATCHED_DENIAL, tenant, () => undefined);
+  for (const kind of [UNMATCHED_PERMISSION, UNMATCHED_DENIAL])
+    await records.update(kind, tenant, () => undefined);
 }
 
 /** Deletes the tenant's sessions, delayed messages and retained messages, and returns how many it found. */

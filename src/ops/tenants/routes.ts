@@ -8,7 +8,13 @@ import { pageOf, paging, readPage } from '../../control/paging.js';
 import { ok, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { ALL_TENANTS } from '../../plugin/login-name.js';
-import { RULE_LIST, tenantError, UNMATCHED_DENIAL, USER } from '../../records/access.js';
+import {
+  RULE_LIST,
+  tenantError,
+  UNMATCHED_DENIAL,
+  UNMATCHED_PERMISSION,
+  USER,
+} from '../../records/access.js';
 import { prefixOf, RecordsError } from '../../records/records.js';
 import { TENANT, TENANT_STATES, type TenantRecord } from '../../records/tenants.js';
 import { versionOf } from '../../records/versions.js';
@@ -179,7 +185,7 @@ function deletionRoute(sources: TenantSources) {
 /** Returns the tenants that have a record, stored users or rules, a connection or stored data. */
 function knownTenants({ records, usage }: TenantSources): Set<string> {
   const names = new Set([...usage.tenants].filter(name => holdsAnything(usage.ofCluster(name))));
-  for (const prefix of [prefixOf(TENANT), prefixOf(UNMATCHED_DENIAL)])
+  for (const prefix of [prefixOf(TENANT), prefixOf(UNMATCHED_DENIAL), prefixOf(UNMATCHED_PERMISSION)])
     for (const key of records.keys(prefix)) names.add(key.slice(prefix.length));
   const [users, rules] = [prefixOf(USER), prefixOf(RULE_LIST)];
   for (const prefix of records.usageByPrefix.keys())

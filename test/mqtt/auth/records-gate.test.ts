@@ -14,3 +14,18 @@ it('a login waits until all chains that have arrived are open, even if the recor
   gate.release();
   expect(decisions).toEqual(['wait', 'admit']);
 });
+
+it('a stale copy of the rules refuses only the tenants that have rules', () => {
+  const gate = new RecordsGate(() => 0);
+  gate.hasRules = tenant => tenant === 'trial';
+  const refusals = () => [
+    gate.refusesTenant('tcp', 'trial'),
+    gate.refusesTenant('tcp', 'default'),
+    gate.refusesTenant('exempt', 'trial'),
+  ];
+  const status = { untilMs: 1, strictListeners: [], ruleListeners: ['tcp'] };
+  gate.setStatus({ ...status, state: 'stale' });
+  expect(refusals()).toEqual([true, false, false]);
+  gate.setStatus({ ...status, state: 'current' });
+  expect(refusals()).toEqual([false, false, false]);
+});

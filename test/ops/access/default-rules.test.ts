@@ -6,6 +6,7 @@ import { loadConfig } from '../../../src/config/config.js';
 import { authSettingsOf } from '../../../src/config/listeners.js';
 import { accessFindings } from '../../../src/ops/access/doctor.js';
 import { type RuleSources, ruleRoutes } from '../../../src/ops/access/routes.js';
+import { unmatchedRoutes } from '../../../src/ops/access/unmatched-routes.js';
 import { type Identity, permitAll } from '../../../src/plugin/plugin.js';
 import { applyAccess } from '../../../src/records/access.js';
 import { Records } from '../../../src/records/records.js';
@@ -26,7 +27,7 @@ async function start(values: Record<string, unknown> = {}, changes: Partial<Rule
   });
   onTestFinished(() => first.close());
   records.onChange = change => applyAccess(first.stored, [change]);
-  const routes = ruleRoutes(sources);
+  const routes = [...ruleRoutes(sources), ...unmatchedRoutes(sources)];
   const authorizer = async () => {
     const auth = await first.reopen(authSettingsOf(config));
     onTestFinished(() => auth.close());
@@ -86,7 +87,9 @@ describe('without a source of rights', () => {
       [expect.stringContaining('restrict nobody')],
     ]);
     const lines = ['deny all private', 'allow all public'];
-    expect((await node.set(lines)).body).toMatchObject({ warnings: [expect.stringContaining('--force')] });
+    expect((await node.set(lines)).body).toMatchObject({
+      warnings: [expect.stringContaining('acl unmatched deny')],
+    });
     expect(await node.allowed()).toEqual(['public', 'other']);
     await node.set(lines, true);
     expect([await node.allowed(), node.findings()]).toEqual([['public'], []]);
@@ -184,5 +187,56 @@ describe('rules for all tenants', () => {
     expect((await node.setFor(ALL, ['deny all #'], { query: ACME })).status).toBe(400);
     expect((await node.setFor('all', ['deny all #'], { query: { tenant: '*' } })).status).toBe(400);
     expect(await node.allowed()).toEqual(TOPICS);
+  });
+});
+
+describe('a return to allowing unmatched topics', () => {
+  const ALLOW = 'DELETE /api/v1/access-rules/unmatched';
+  const DENY = 'PUT /api/v1/access-rules/unmatched';
+  const ACME = { tenant: 'acme' };
+
+  it('opens the topics that begin with $ too, and leaves no cost behind', async () => {
+    const node = await start();
+    await node.set(['allow all public']);
+    await node.remove();
+    expect((await node.send(ALLOW)).status).toBe(200);
+    expect(await node.authorizer()).toBe(permitAll);
+  });
+
+  it('keeps the denials, and lasts through further rules until it is ended', async () => {
+    const node = await start();
+    await node.send(ALLOW);
+    await node.set(['deny all private', 'allow all public'], true);
+    expect([await node.allowed(), node.findings()]).toEqual([
+      ['public', 'other'],
+      [expect.stringContaining('restrict nobody')],
+    ]);
+    await node.send(DENY);
+    expect([await node.allowed(), node.findings()]).toEqual([['public'], []]);
+  });
+
+  it("by a tenant's key reaches no other tenant, and does not lift the denial for all", async () => {
+    const node = await start();
+    const caller = { name: 'key', role: 'administrator', ...ACME };
+    const statusOf = async (query = {}) => (await node.send(ALLOW, { caller, query })).status;
+    await node.set(['allow all public']);
+    await node.setFor('all', ['allow all public'], { caller });
+    expect([await statusOf({ scope: 'default' }), await statusOf({ scope: '' })]).toEqual([403, 403]);
+    expect((await node.send(DENY, { caller, body: { scope: '' } })).status).toBe(403);
+    expect(await statusOf()).toBe(200);
+    expect([await node.allowed(ACME), await node.allowed()]).toEqual([TOPICS, ['public']]);
+    const { body } = await node.send('GET /api/v1/access-rules/unmatched', { caller });
+    expect(body).toMatchObject({ tenants: [], allowing: ['acme'] });
+    await node.setFor('all-tenants/all', ['allow all other']);
+    expect([await statusOf(), await node.allowed(ACME)]).toEqual([409, ['public', 'other']]);
+  });
+
+  it('for all tenants does not open one that has relied on their denial', async () => {
+    const node = await start();
+    await node.setFor('all-tenants/all', ['allow all other']);
+    await node.set(['allow all public']);
+    const { body } = await node.send(ALLOW, { query: { scope: '' } });
+    expect(body).toEqual({ warnings: [expect.stringMatching(/still deny .*: default/)] });
+    expect([await node.allowed(ACME), await node.allowed()]).toEqual([TOPICS, ['public', 'other']]);
   });
 });

@@ -175,12 +175,12 @@ export class Outbox {
     this.writesMax = this.writes + BUDGET_WRITES;
     if (this.dirtyCount > 0) this.writeAll();
     if (this.queued.length > 0) this.writeQueued();
+    this.received.endTurn();
     const { writable } = this;
     if (writable.length > 0) {
       this.writable = [];
       for (const writer of writable) if (writer.starved && writer.backlog === null) writer.onWritable();
     }
-    this.received.endTurn();
   }
 
   /** Writes or keeps all gathered output. It resumes no sender, so it may run in the middle of a delivery. */

@@ -213,7 +213,7 @@ export class PublishView {
     let to = end;
     // Each round trims a property that lies at either end. Two rounds are needed, since trimming one may expose the
     // other.
-    for (let round = 0; round < 2; round++) {
+    for (let round = 0; round < 2 && from < to; round++) {
       if (alias === from) from += ALIAS_BYTES;
       if (expiry === from) from += EXPIRY_BYTES;
       if (alias >= from && alias + ALIAS_BYTES === to) to = alias;

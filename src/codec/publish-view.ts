@@ -239,7 +239,7 @@ export class PublishView {
 /**
  * Returns true if the received bytes of `view` can be forwarded to a receiver of `outVersion` that gets the message at
  * `outQos`, with this RETAIN flag and no subscription identifier. At QoS 1 and 2 the caller must replace the first byte and
- * the packet id.
+ * the packet id. An expiry is right only in the first second.
  */
 export function canPassThrough(
   view: PublishView,
@@ -251,10 +251,19 @@ export function canPassThrough(
     (view.qos === 0) === (outQos === 0) &&
     (outQos !== 0 || view.retain === retain) &&
     (view.version === 5) === (outVersion === 5) &&
-    view.topicAlias === 0 &&
-    view.messageExpiryAt < 0 &&
+    hasPassableProperties(view) &&
+    view.messageExpirySeconds !== 0 &&
     isMinimalHeader(view)
   );
+}
+
+/** Returns whether a packet has no topic alias, and no expiry behind another property. */
+export function hasPassableProperties({
+  topicAlias,
+  messageExpiryAt,
+  propertiesStart,
+}: PublishView): boolean {
+  return topicAlias === 0 && messageExpiryAt <= propertiesStart + 1;
 }
 
 /** Returns whether a payload is valid UTF-8. U+0000 is legal in a payload. */
@@ -273,7 +282,7 @@ function isMinimalHeader(view: PublishView): boolean {
 }
 
 const ALIAS_BYTES = 3;
-const EXPIRY_BYTES = 5;
+export const EXPIRY_BYTES = 5;
 const OUT_OF_BOUNDS = -1;
 const BAD_UTF8 = -2;
 

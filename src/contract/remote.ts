@@ -200,7 +200,8 @@ export function writeHostPublish(
 
 /** Returns true if a message is sent as the raw bytes of its PUBLISH packet. */
 export function isPacket(message: OutgoingMessage): boolean {
-  return message.passEnd > 0 && message.propertiesStart === message.propertiesEnd && message.origin === null;
+  const hasProperties = message.propertiesStart < message.propertiesEnd || message.expirySeconds >= 0;
+  return message.passEnd > 0 && !hasProperties && message.origin === null;
 }
 
 /** Locates the fields of a HOST_PUBLISH within its frame. One object is reused for frame after frame. */

@@ -182,8 +182,11 @@ export class RetainCoprocessor implements Coprocessor {
   /** A message at QoS 0 gets no acknowledgement. An operator waits for a deletion, and a store for its will. */
   needsFlush(command: ByteReader): boolean {
     const kind = command.u8();
-    if (kind !== RETAIN_COMMAND.SET) return kind !== RETAIN_COMMAND.WILL;
+    const isBatch = kind === RETAIN_COMMAND.SET_BATCH;
+    if (kind !== RETAIN_COMMAND.SET && !isBatch) return kind !== RETAIN_COMMAND.WILL;
     command.skip(SET_HEAD_BYTES - 1);
+    // The messages of a batch have one QoS, and none is a deletion, so the first one decides.
+    if (isBatch) command.over(command.bytes, command.skip(command.u32()), command.position);
     const { message, deduplicationId } = this.request.over(command);
     return message.qos > 0 || message.payload.length === 0 || deduplicationId !== 0;
   }

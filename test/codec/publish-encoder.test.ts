@@ -160,6 +160,7 @@ describe('canPassThrough', () => {
             properties: view.forwardedBuffer,
             propertiesStart: view.forwardedStart,
             propertiesEnd: view.forwardedEnd,
+            expirySeconds: view.messageExpirySeconds,
             payload: view.buffer,
             payloadStart: view.payloadStart,
             payloadEnd: view.payloadEnd,

@@ -259,7 +259,8 @@ export class ProgramClient {
       const { will } = this.connection!;
       sent.isStatus = sent.retain && will?.retain === true && will.topic === topic;
       if (qos === 0) this.connection!.unconfirmed.push(sent);
-      this.post(this.onWire(topic), payload, qos, sent.retain, sent);
+      const form = pace === 'burst' ? formInBurst(count, left === count) : undefined;
+      this.post(this.onWire(topic), payload, qos, sent.retain, sent, form);
       if (pace === undefined) await this.untilAcknowledged();
       else if (pace === 'stream' && left > 1) await this.run.clock.sleep(1);
     }
@@ -267,13 +268,20 @@ export class ProgramClient {
 
   // Packets outside the program, which the history does not list
 
-  post(topic: string, payload: string, qos: QoS, retain: boolean, sent?: Sent): void {
+  post(
+    topic: string,
+    payload: string,
+    qos: QoS,
+    retain: boolean,
+    sent?: Sent,
+    form?: Partial<IPublishPacket>,
+  ): void {
     const packet: IPublishPacket = { cmd: 'publish', topic, payload, qos, retain, dup: false };
     if (qos > 0) {
       packet.messageId = ++this.lastId;
       this.outgoing.set(packet.messageId, { packet, sent, isReleased: false });
     }
-    this.connection!.send(packet);
+    this.connection!.send(this.connection!.socket.version === 5 ? { ...packet, ...form } : packet);
   }
 
   untilAcknowledged(): Promise<void> {
@@ -414,4 +422,14 @@ export class ProgramClient {
     this.acknowledged.set(key, connection);
     return dup && first !== undefined && first !== connection;
   }
+}
+
+/** Gives a burst of MQTT 5 an alias, an expiry, both or neither, depending on its length. No message lives to expire. */
+function formInBurst(count: number, isFirst: boolean): Partial<IPublishPacket> {
+  const hasAlias = (count & 1) !== 0;
+  const properties = {
+    ...(hasAlias && { topicAlias: 1 }),
+    ...((count & 2) !== 0 && { messageExpiryInterval: 2 ** 30 }),
+  };
+  return hasAlias && !isFirst ? { topic: '', properties } : { properties };
 }

@@ -1,4 +1,5 @@
 import { expect, it, vi } from 'vitest';
+import { ByteWriter } from '../../src/base/bytes.js';
 import { OP } from '../../src/contract/contract.js';
 import { writeSeqs } from '../../src/contract/inbox-messages.js';
 import { writeRetain } from '../../src/contract/retain.js';
@@ -11,8 +12,20 @@ function retain(store: StoreHarness, qos: 0 | 1, payload = 'on', deduplicationId
   store.ask(1, OP.RETAIN_SET, writer => writeRetain(writer, TENANT, retained, deduplicationId));
 }
 
+function retainBatch(store: StoreHarness, qos: 0 | 1): void {
+  store.ask(1, OP.RETAIN_BATCH, writer => {
+    for (const topic of ['state', 'other']) {
+      const set = new ByteWriter(64);
+      writeRetain(set, TENANT, message(topic, 'on', { qos, retain: true }), 0);
+      writer.blob(set.view());
+    }
+  });
+}
+
 const CASES: [string, string, (store: StoreHarness, attachment: number) => unknown][] = [
   ['a retained message at QoS 0', 'later', store => retain(store, 0)],
+  ['a batch of retained messages at QoS 0', 'later', store => retainBatch(store, 0)],
+  ['a batch of retained messages at QoS 1', 'at once', store => retainBatch(store, 1)],
   ["a subscriber's acknowledgement", 'later', (store, attachment) => acked(store, attachment, 1)],
   [
     'a retained message at QoS 1, among others',

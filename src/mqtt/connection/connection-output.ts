@@ -7,6 +7,7 @@ import type { NodeLimits } from '../../config/limits.js';
 import type { TopicLimits } from '../../topic/topic.js';
 import type { ClientSocket } from '../../transport/transport.js';
 import type { Drops } from '../message/drops.js';
+import type { Lifetime } from '../message/message-content.js';
 import type { Publication } from '../message/publication.js';
 import type { Backlog } from '../output/backlog.js';
 import type { Extent } from '../output/extent.js';
@@ -147,7 +148,10 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
    */
   sendBatch(batch: Publication, ids: readonly number[] | null): boolean {
     if (this.overflow !== null && !this.catchUp()) {
-      const staysWhole = this.throttle === null && takesUnchanged(this, this.version === 5, batch, ids);
+      const staysWhole =
+        this.throttle === null &&
+        batch.expirySeconds < 0 &&
+        takesUnchanged(this, this.version === 5, batch, ids);
       return staysWhole && this.keepQos0(batch, 0, ids);
     }
     const { sender } = this.io;
@@ -161,18 +165,23 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
       this.throttle.outputCapacity(batch.passEnd - batch.passStart) < batch.count
     )
       return false;
-    return hasCapacity && sender.passThrough(batch, this, this.version === 5, 0, ids);
+    return (
+      hasCapacity &&
+      sender.hasFullLifetime(batch) &&
+      sender.passThrough(batch, this, this.version === 5, 0, ids)
+    );
   }
 
   /** Returns whether `sendBatch` would accept `bytes` bytes of packets like the given one. */
-  acceptsBatch({ passIsV5 }: Pick<Publication, 'passIsV5'>, bytes: number): boolean {
+  acceptsBatch(batch: Pick<Publication, 'passIsV5'> & Lifetime, bytes: number): boolean {
     const capacity = Math.min(this.packetBytesMax, this.bufferBytesMax - this.waitingBytes);
     return (
       this.openSocket !== null &&
       this.overflow === null &&
       bytes <= capacity &&
-      passIsV5 === (this.version === 5) &&
-      this.aliases === null
+      batch.passIsV5 === (this.version === 5) &&
+      this.aliases === null &&
+      this.io.sender.hasFullLifetime(batch)
     );
   }
 

@@ -7,6 +7,7 @@ import {
   PACKETS_SENT,
   REDELIVERIES,
 } from '../../base/metrics.js';
+import { readUtf8 } from '../../base/short-text.js';
 import { type ProtocolVersion, PUBLISH } from '../../codec/codec.js';
 import {
   OutgoingPublish,
@@ -21,6 +22,7 @@ import type { MessageHead } from '../../contract/message.js';
 import { SLAB_BYTES } from '../../transport/receive-memory.js';
 import type { Drops } from '../message/drops.js';
 import { Encoding } from '../message/encoding.js';
+import { type Lifetime, remainingSeconds } from '../message/message-content.js';
 import type { Publication } from '../message/publication.js';
 import { Slab } from '../message/slab.js';
 import type { Outbox, Writer } from '../output/outbox.js';
@@ -116,7 +118,10 @@ export class Sender {
       this.dropIfExpired(publication, receiver)
     )
       return false;
-    const passes = publication.passEnd > 0 && (qos === 0) === (publication.passIdAt === 0);
+    const passes =
+      publication.passEnd > 0 &&
+      this.hasFullLifetime(publication) &&
+      (qos === 0) === (publication.passIdAt === 0);
     if (passes && qos === 0 && this.passThrough(publication, receiver, isV5, retain, ids)) return true;
     const alias =
       isV5 && receiver.aliases !== null && !isApproved ? aliasOf(receiver, publicationTopic(publication)) : 0;
@@ -134,7 +139,8 @@ export class Sender {
       !sameIds(encoding.subscriptionIds, subscriptions)
     ) {
       const isPlain = publication.passIsV5 === isV5 && subscriptions === null && alias === 0;
-      if (passes && qos > 0 && isPlain) rewrite(publication, qos, packetId, dup, retain);
+      if (passes && qos > 0 && isPlain && !publication.isInOutput)
+        rewrite(publication, qos, packetId, dup, retain);
       else this.encode(publication, isV5, qos, packetId, dup, retain, subscriptions, alias, expiry);
       encoding.key = key;
       encoding.packetId = packetId;
@@ -170,8 +176,13 @@ export class Sender {
     receiver: Receiver,
     packetId: number,
   ): boolean {
-    if (message.expirySeconds >= 0 || receiver.aliases !== null || this.monitor !== null) return false;
+    const expiry = remainingSeconds(message, this.turns.clusterMs());
+    if (expiry === 0 || this.monitor !== null) return false;
     const { stored, outbox } = this;
+    const topic = receiver.aliases === null ? '' : readUtf8(bytes, message.topicStart, message.topicEnd);
+    const alias = receiver.aliases === null ? 0 : aliasOf(receiver, topic);
+    stored.expirySeconds = expiry;
+    stored.topicAlias = Math.abs(alias);
     stored.version = receiver.version;
     stored.qos = qos;
     stored.retain = retain;
@@ -179,7 +190,7 @@ export class Sender {
     stored.subscriptionIds = ids ?? NO_IDS;
     stored.topic = stored.properties = stored.payload = bytes;
     stored.topicStart = message.topicStart;
-    stored.topicEnd = message.topicEnd;
+    stored.topicEnd = alias > 0 ? message.topicStart : message.topicEnd;
     stored.propertiesStart = message.propertiesStart;
     stored.propertiesEnd = message.propertiesEnd;
     stored.payloadStart = message.payloadStart;
@@ -187,6 +198,7 @@ export class Sender {
     const length = publishLength(stored);
     const fits = length <= receiver.packetBytesMax && length <= SLAB_BYTES;
     if (fits) {
+      if (alias < 0) receiver.aliases!.set(topic, -alias);
       const at = this.reserve(length);
       const buffer = this.reservedFor(length);
       outbox.append(receiver, buffer, at, writePublish(stored, buffer, at));
@@ -196,7 +208,7 @@ export class Sender {
     return fits;
   }
 
-  /** Sends a copy of `count` finished packets of QoS 1, which take at most `SLAB_BYTES`. */
+  /** Sends a copy of `count` finished packets of one QoS, which take at most `SLAB_BYTES`. */
   sendCopy(
     packets: Buffer,
     start: number,
@@ -208,7 +220,7 @@ export class Sender {
     const at = this.reserve(end - start);
     const buffer = this.reservedFor(end - start);
     this.outbox.append(receiver, buffer, at, at + packets.copy(buffer, at, start, end));
-    this.count(receiver, 1, end - start, count, payloadBytes);
+    this.count(receiver, (packets[start]! >> 1) & 3, end - start, count, payloadBytes);
   }
 
   /** Transports may write from the turn's input memory, which spares large output a second copy. */
@@ -269,6 +281,15 @@ export class Sender {
     this.counters.values[REDELIVERIES]! += dup;
     this.monitor?.publishSent(receiver, publication, qos, packetId, dup, Number(publication.retain));
     return true;
+  }
+
+  /** Returns whether a message's packet still has the expiry interval with which it must be sent [MQTT-3.3.2-6]. */
+  hasFullLifetime(message: Lifetime): boolean {
+    const { expirySeconds } = message;
+    return (
+      expirySeconds < 0 ||
+      (expirySeconds > 0 && remainingSeconds(message, this.turns.clusterMs()) === expirySeconds)
+    );
   }
 
   private dropIfExpired(publication: Publication, receiver: Receiver): boolean {

@@ -1,5 +1,4 @@
 import { assert } from '../../base/assert.js';
-import type { Publication } from '../message/publication.js';
 
 /**
  * The acknowledgement that a packet id awaits. NOTHING marks a free id, and STORED_PUBREC a PUBREC that is being
@@ -99,23 +98,4 @@ export class InflightOut {
     const mask = this.slots.length - 1;
     for (const slot of slots) if (slot !== 0) this.slots[(slot >> STATE_BITS) & mask] = slot;
   }
-}
-
-/** Writes the next free packet ids after `lastId` into the packets of a QoS 1 batch. Returns the last id used. */
-export function renumber(
-  { buffer, passStart, passEnd }: Publication,
-  inflightOut: InflightOut,
-  lastId: number,
-): number {
-  let id = lastId;
-  for (let at = passStart + 1; at < passEnd;) {
-    let length = buffer[at]! & 0x7f;
-    for (let shift = 7; buffer[at++]! >= 0x80; shift += 7) length |= (buffer[at]! & 0x7f) << shift;
-    id = inflightOut.takeNext(id, AWAITING.PUBACK);
-    const idAt = at + 2 + ((buffer[at]! << 8) | buffer[at + 1]!);
-    buffer[idAt] = id >> 8;
-    buffer[idAt + 1] = id;
-    at += length + 1;
-  }
-  return id;
 }

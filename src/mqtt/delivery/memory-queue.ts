@@ -1,13 +1,18 @@
 import { assert } from '../../base/assert.js';
 import { admissionOf, exceedsStrictLimit } from '../../base/queue-limits.js';
 import { PUBLISH } from '../../codec/codec.js';
-import { SLAB_BYTES } from '../../transport/receive-memory.js';
+import type { MessageHead } from '../../contract/message.js';
+import { takesUnchanged } from '../connection/sender.js';
+import { BATCH_BYTES_MAX } from '../message/batch.js';
+import { packetMemoryMax } from '../message/copy-memory.js';
 import type { LocalGroup } from '../message/local-group.js';
+import { costOf } from '../message/message-content.js';
 import type { Publication } from '../message/publication.js';
 import { StoreRoute } from '../message/source.js';
 import type { Subscription } from '../message/subscription.js';
+import { SHARED_BYTES_MIN } from '../output/output-memory.js';
 import type { GroupMoves } from './group-moves.js';
-import { AWAITING, renumber } from './inflight-out.js';
+import { AWAITING } from './inflight-out.js';
 import type { QueueBudget } from './queue-budget.js';
 import { countQueueDrop } from './queue-drop.js';
 import { QueuedBatch } from './queued-batch.js';
@@ -15,13 +20,21 @@ import { countDenied } from './read-acl.js';
 import { QueuedMessage, SendQueue, SharedInFlight, takeShared } from './send-queue.js';
 import { type QueueOwner, SessionQueue } from './session-queue.js';
 
+/** Up to this many receivers may each get their own copy of a payload, or their own encoding of a message. */
+const FEW_RECEIVERS = 8; // @tiny 1 2
+
 /** The parts that the queues in memory of one thread share. */
 export interface MemoryQueues {
   readonly budget: QueueBudget;
   readonly moves: GroupMoves;
 }
 
-/** The queue of a transient session. It ends with the connection. */
+/**
+ * The queue of a transient session. It ends with the connection.
+ *
+ * Messages that must wait, or that a shared group may need again, are kept as packets (`QueuedBatch`). They are kept as
+ * objects (`QueuedMessage`) if they may be dropped or must be checked, and if many receivers gain from sharing an object.
+ */
 export class MemoryQueue extends SessionQueue {
   /** Null until a message has had to wait. */
   waiting: SendQueue | null = null;
@@ -82,7 +95,10 @@ export class MemoryQueue extends SessionQueue {
 
   offer(publication: Publication, subscription: Subscription, qos: number): boolean {
     const retain = subscription.retainAsPublished && publication.retain ? 1 : 0;
-    if (this.mustWait)
+    const { mustWait } = this;
+    if ((mustWait || subscription.group !== null) && this.enqueuePackets(publication, subscription))
+      return true;
+    if (mustWait)
       return this.enqueue(new QueuedMessage(publication.compactCopy(), subscription, qos, retain));
     this.transmit(publication, subscription, qos, retain);
     return true;
@@ -95,43 +111,89 @@ export class MemoryQueue extends SessionQueue {
   }
 
   offerBatch(batch: Publication, subscription: Subscription): boolean {
-    const { connection, hooks } = this.session;
-    if (connection.aliases !== null || hooks.deliveries?.followsAnyOf(batch, subscription)) return false;
-    const isUnchanged = subscription.ids === null && subscription.group === null && !batch.retain;
-    if (!isUnchanged || !this.canSendWhole(batch)) return this.enqueueBatch(batch, subscription);
-    this.lastPacketId = renumber(batch, this, this.lastPacketId);
-    connection.sendBatch(batch, null);
+    if (!this.canSendWhole(batch, subscription)) return this.enqueuePackets(batch, subscription);
+    this.session.connection.sendBatch(batch, null);
+    this.renumber(batch);
     return true;
   }
 
-  private canSendWhole(batch: Publication): boolean {
+  private canSendWhole(batch: Publication, subscription: Subscription): boolean {
     const { connection } = this.session;
     const bytes = batch.passEnd - batch.passStart;
-    if (!this.isEmpty || !connection.acceptsBatch(batch, bytes)) return false;
-    if (this.inflightMax - this.inflightCount < batch.count) return false;
-    return connection.throttle === null || connection.throttle.outputCapacity(bytes) >= batch.count;
+    if (subscription.ids !== null || subscription.group !== null || batch.retain || !this.isEmpty)
+      return false;
+    if (this.inflightMax - this.inflightCount < batch.count || !connection.acceptsBatch(batch, bytes))
+      return false;
+    if (connection.throttle !== null && connection.throttle.outputCapacity(bytes) < batch.count) return false;
+    return !this.isWatched(batch, subscription);
   }
 
-  /** Queues a batch, and sends as much of it as fits. Returns false if some of its messages might be dropped or checked. */
-  private enqueueBatch(batch: Publication, subscription: Subscription): boolean {
-    const { session } = this;
-    if (this.checksQueued || session.io.sender.monitor !== null) return false;
-    const { limits } = session.connection.policy;
+  /** Gives this session's packet ids to the batch at the end of its output. Only the first receiver may change the bytes. */
+  private renumber(batch: Publication): void {
+    const { buffer, passEnd, isInOutput } = batch;
+    const { connection, io } = this.session;
+    for (let at = batch.passStart + 1; at < passEnd;) {
+      let length = buffer[at]! & 0x7f;
+      for (let shift = 7; buffer[at++]! >= 0x80; shift += 7) length |= (buffer[at]! & 0x7f) << shift;
+      const id = this.takeId(AWAITING.PUBACK);
+      const idAt = at + 2 + ((buffer[at]! << 8) | buffer[at + 1]!);
+      if (!isInOutput) {
+        buffer[idAt] = id >> 8;
+        buffer[idAt + 1] = id;
+      } else if (id !== ((buffer[idAt]! << 8) | buffer[idAt + 1]!))
+        io.outbox.patchId(connection, passEnd - idAt, id);
+      at += length + 1;
+    }
+    batch.isInOutput = true;
+  }
+
+  /** Returns whether a trace or a client event may need a message of the batch as an object. */
+  private isWatched(batch: Publication, subscription: Subscription): boolean {
+    const { io, hooks } = this.session;
+    return io.sender.monitor !== null || hooks.deliveries?.followsAnyOf(batch, subscription) === true;
+  }
+
+  /** Queues a message or a batch as packets, and sends as many as fit. Returns false if objects are needed instead. */
+  private enqueuePackets(batch: Publication, subscription: Subscription): boolean {
+    if (
+      this.checksQueued ||
+      !this.gainsFromPackets(batch, subscription) ||
+      this.isWatched(batch, subscription)
+    )
+      return false;
+    const { connection } = this.session;
+    const { limits } = connection.policy;
     const waiting = this.openWaiting();
-    const costBytes = QueuedBatch.costOf(batch);
     const { budget } = this;
+    const bytesMax = batch.costBytes + (batch.count - 1) * costOf(0);
     const beforeLast = waiting.count + batch.count - 1;
     const fits =
       budget === null
-        ? admissionOf(limits, beforeLast, waiting.bytes, costBytes) === 'fits'
-        : budget.isFarFromFull(QueuedBatch.memoryOf(batch)) &&
-          !exceedsStrictLimit(limits, beforeLast, waiting.bytes, costBytes);
+        ? admissionOf(limits, beforeLast, waiting.bytes, bytesMax) === 'fits'
+        : budget.isFarFromFull(packetMemoryMax(batch)) &&
+          !exceedsStrictLimit(limits, beforeLast, waiting.bytes, bytesMax);
     if (!fits) return false;
     const wasEmpty = this.isEmpty;
-    waiting.pushBatch(new QueuedBatch(batch, subscription), costBytes);
+    waiting.push(new QueuedBatch(batch, subscription, connection.version === 5));
     if (wasEmpty) this.pump();
     if (!this.isEmpty) this.hurryIfFilling();
     return true;
+  }
+
+  /**
+   * Packets are copied or encoded for each receiver, while all receivers of an object share its encoding and its payload.
+   * The buffer of a single packet also takes more memory than an object, which matters in a long backlog.
+   */
+  private gainsFromPackets(batch: Publication, { ids }: Subscription): boolean {
+    const { count, payloadBytes } = batch;
+    const isForFew = batch.receivers <= FEW_RECEIVERS;
+    if (count === 1) return isForFew && batch.costBytes <= BATCH_BYTES_MAX && this.budget?.isFilling !== true;
+    const { connection } = this.session;
+    return (
+      isForFew ||
+      (payloadBytes < count * SHARED_BYTES_MIN &&
+        takesUnchanged(connection, connection.version === 5, batch, ids))
+    );
   }
 
   /** True if the session's rights or its retained messages decide whether a queued message is sent. */
@@ -141,48 +203,59 @@ export class MemoryQueue extends SessionQueue {
 
   /** Sends as many packets of a batch as fit into the window, with new ids and flags. Returns false if it may not. */
   private transmitSlice(batch: QueuedBatch): boolean {
-    const { connection, io } = this.session;
-    const { buffer, start, end } = batch;
-    if (batch.ids !== null || connection.throttle !== null || io.sender.monitor !== null) return false;
-    if (end - start > SLAB_BYTES || !connection.acceptsBatch(batch, end - start)) return false;
+    const { session } = this;
+    const { connection, io } = session;
+    const { packets, start, qos } = batch;
+    const { buffer } = packets;
+    if (
+      batch.ids !== null ||
+      connection.throttle !== null ||
+      !connection.acceptsBatch(packets, packets.end - start)
+    )
+      return false;
     const countMax = Math.min(batch.count, this.inflightMax - this.inflightCount);
-    const shared = batch.subscription.group && (this.sharedInFlight ??= new SharedInFlight());
+    const flags = (PUBLISH << 4) | (qos << 1) | batch.retain;
     let [count, payloadBytes] = [0, 0];
-    batch.hold();
+    packets.hold();
     for (; count < countMax; count++) {
       const packet = batch.locate(batch.start);
-      if (batch.isRetained && !this.session.ignoresRetained(buffer, packet.topicStart, packet.topicEnd))
-        break;
-      const id = this.takeId(AWAITING.PUBACK);
-      buffer[batch.start] = (PUBLISH << 4) | (batch.qos << 1) | batch.retain;
+      if (!session.takesBytes(buffer, packet)) break;
+      const id = this.takeId(firstAckOf(qos));
+      buffer[batch.start] = flags;
       buffer[packet.topicEnd] = id >> 8;
       buffer[packet.topicEnd + 1] = id;
       payloadBytes += packet.payloadEnd - packet.payloadStart;
-      shared?.add(id, batch);
-      this.waiting!.shiftFrom(batch, packet);
+      this.onSentFrom(batch, packet, id);
     }
     if (count > 0) io.sender.sendCopy(buffer, start, batch.start, connection, count, payloadBytes);
-    batch.release();
+    packets.release();
     return count > 0;
   }
 
-  /** Sends the next message of a batch from its bytes. Returns false if the message needs an object. */
+  /** Encodes the next message of a batch from its packet. Returns false if the message needs an object. */
   private transmitNext(batch: QueuedBatch): boolean {
-    const { lastPacketId } = this;
+    const { session, lastPacketId } = this;
+    const { buffer } = batch.packets;
     const packet = batch.locate(batch.start);
-    const id = this.takeId(AWAITING.PUBACK);
-    if (!this.session.writeStored(batch.buffer, packet, batch, id)) {
+    if (!session.takesBytes(buffer, packet)) return false;
+    const id = this.takeId(firstAckOf(batch.qos));
+    if (!session.io.sender.sendStored(buffer, packet, batch, session.connection, id)) {
       this.release(id);
       this.lastPacketId = lastPacketId;
       return false;
     }
-    if (batch.subscription.group !== null) (this.sharedInFlight ??= new SharedInFlight()).add(id, batch);
-    this.waiting!.shiftFrom(batch, packet);
+    this.onSentFrom(batch, packet, id);
     return true;
   }
 
+  private onSentFrom(batch: QueuedBatch, packet: MessageHead, packetId: number): void {
+    if (batch.subscription.group !== null)
+      (this.sharedInFlight ??= new SharedInFlight()).add(packetId, batch);
+    this.waiting!.shiftFrom(batch, packet);
+  }
+
   private transmit(publication: Publication, subscription: Subscription, qos: number, retain: number): void {
-    const id = this.takeId(qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC);
+    const id = this.takeId(firstAckOf(qos));
     const { deliveries } = this.session.hooks;
     if (!this.session.write(publication, qos, id, 0, retain, subscription.ids)) {
       deliveries?.unsent(this, publication, 0);
@@ -243,9 +316,10 @@ export class MemoryQueue extends SessionQueue {
     const { session, waiting } = this;
     while (waiting !== null && waiting.count > 0 && !this.isWindowFull && session.canWrite()) {
       const { oldest } = waiting;
-      const isPlain = oldest instanceof QueuedBatch && !this.checksQueued;
+      const isPlain =
+        oldest instanceof QueuedBatch && !this.checksQueued && session.io.sender.monitor === null;
       if (isPlain && (this.transmitSlice(oldest) || this.transmitNext(oldest))) continue;
-      const mayRead = session.readAcl === null || session.readAcl.allowsQueued(waiting.at(0)!.copy);
+      const mayRead = session.readAcl === null || session.readAcl.allowsQueued(waiting.first.copy);
       if (mayRead === undefined) break;
       const { publication, subscription, qos, retain } = waiting.shift();
       if (session.retainedFeed?.shouldSendQueued(publication, retain, subscription) === false) continue;
@@ -300,4 +374,8 @@ export class MemoryQueue extends SessionQueue {
     for (const packetId of sharedInFlight.movableIds()) this.release(packetId);
     this.all.moves.move(this.session, takeShared(sharedInFlight, null));
   }
+}
+
+function firstAckOf(qos: number): number {
+  return qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC;
 }

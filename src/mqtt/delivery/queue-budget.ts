@@ -11,10 +11,11 @@
 import { type CounterBlock, QUEUE_BUDGET_BYTES } from '../../base/metrics.js';
 import type { NodeLimits } from '../../config/limits.js';
 import { type SharedUsage, SINGLE_THREAD } from '../connection/admission.js';
-import { COPY_BYTES, CopyMemory, ENTRY_BYTES } from '../message/copy-memory.js';
+import { COPY_BYTES, CopyMemory, ENTRY_BYTES, memoryOfPackets } from '../message/copy-memory.js';
 import type { Publication } from '../message/publication.js';
 import { countQueueDrop } from './queue-drop.js';
-import type { QueuedMessage, SendQueue } from './send-queue.js';
+import { QueuedBatch } from './queued-batch.js';
+import type { Entry, SendQueue } from './send-queue.js';
 
 /** A client that has taken none of its waiting messages for this many ticks of 100 ms has stopped reading. */
 export const STALLED_TICKS = 20;
@@ -59,25 +60,29 @@ export class QueueBudget {
     return bytesMax === 0 ? 1 : Math.max(0, 1 - nodeBytes / bytesMax);
   }
 
-  /** Counts a message that has entered a queue. A copy that several queues hold is counted once. */
-  add(queue: SendQueue, { publication }: QueuedMessage): void {
-    this.usedBytes += ENTRY_BYTES;
-    if (publication.queueCount++ === 0) this.usedBytes += this.copies.count(publication, 1);
-    if (queue.count === 1) this.queues.add(queue);
+  /** Counts an entry that has entered a queue. A copy that several queues hold is counted once. */
+  add(queue: SendQueue, entry: Entry): void {
+    this.usedBytes += entry.count * ENTRY_BYTES;
+    if (entry instanceof QueuedBatch) {
+      if (entry.packets.queueCount++ === 0) this.usedBytes += memoryOfPackets(entry.packets);
+    } else if (entry.publication.queueCount++ === 0)
+      this.usedBytes += this.copies.count(entry.publication, 1);
+    if (queue.count === entry.count) this.queues.add(queue);
   }
 
-  /** Counts a message that has left a queue. */
-  remove(queue: SendQueue, { publication }: QueuedMessage): void {
+  /** Counts an entry that has left a queue. */
+  remove(queue: SendQueue, entry: Entry): void {
+    this.usedBytes -= entry.count * ENTRY_BYTES;
+    if (entry instanceof QueuedBatch) {
+      if (--entry.packets.queueCount === 0) this.usedBytes -= memoryOfPackets(entry.packets);
+    } else if (--entry.publication.queueCount === 0)
+      this.usedBytes += this.copies.count(entry.publication, -1);
+    if (queue.count === 0) this.queues.delete(queue);
+  }
+
+  /** Counts a message that has left a batch in a queue. */
+  removePart(): void {
     this.usedBytes -= ENTRY_BYTES;
-    if (--publication.queueCount === 0) this.usedBytes += this.copies.count(publication, -1);
-    if (queue.count === 0) this.queues.delete(queue);
-  }
-
-  /** Counts a change in the memory of a queue's batches. */
-  resize(queue: SendQueue, bytes: number): void {
-    this.usedBytes += bytes;
-    if (queue.count === 0) this.queues.delete(queue);
-    else if (bytes > 0) this.queues.add(queue);
   }
 
   /** Returns whether any queue may take so much memory, without a look at the other queues and threads. */

@@ -1,102 +1,86 @@
-import { BUFFERS } from '../../base/buffer-pool.js';
 import { MessageHead } from '../../contract/message.js';
 import { forEachPacket, locatePacket } from '../message/batch.js';
-import { COPY_BYTES, ENTRY_BYTES } from '../message/copy-memory.js';
 import { costOf } from '../message/message-content.js';
+import type { PacketCopy } from '../message/packet-copy.js';
 import { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 
-/** The memory of a message's objects, which it gets if it has to leave its batch. */
-const MESSAGE_BYTES = ENTRY_BYTES + COPY_BYTES + costOf(0);
 const HEAD = new MessageHead();
-HEAD.qos = 1;
 
 /**
- * A batch of QoS 1 messages in the queue of a transient session. It has one copy of the packets, in a buffer of the pool, and
- * a cursor that passes each message as it leaves the queue.
+ * A batch, or a single message, that waits as packets in the queue of a transient session. It is a cursor in the copy that
+ * the queues share, and passes each message as that leaves the queue.
  */
 export class QueuedBatch {
+  readonly packets: PacketCopy;
   readonly subscription: Subscription;
-  readonly qos = 1;
-  /** The flag with which the messages are sent, and whether they were published with RETAIN. */
-  readonly retain: number;
-  readonly isRetained: boolean;
-  readonly ids: readonly number[] | null;
-  readonly publishedAtMs: number;
-  readonly buffer: Buffer;
-  readonly passIsV5: boolean;
   /** The offset of the next message. */
   start = 0;
-  readonly end: number;
-  /** The number of messages that are still queued. */
+  /** The number of messages that are still queued, and the sum of the `costBytes` that they have by themselves. */
   count: number;
+  costBytes: number;
   /** The tick of the `QueueBudget` in which the batch entered its queue. */
   queuedAtTick = 0;
-  /** The queue is one user of the buffer, and each message that a shared group may need again is another. */
-  private users = 1;
-  private readonly origin: Buffer | null;
 
-  constructor(batch: Publication, subscription: Subscription) {
+  constructor(batch: Publication, subscription: Subscription, prefersV5: boolean) {
+    this.packets = batch.packetCopy(prefersV5);
+    this.packets.hold();
     this.subscription = subscription;
-    this.ids = subscription.ids;
-    this.isRetained = batch.retain;
-    this.retain = batch.retain && subscription.retainAsPublished ? 1 : 0;
-    this.publishedAtMs = batch.publishedAtMs;
     this.count = batch.count;
-    this.passIsV5 = batch.passIsV5;
-    this.origin = batch.origin;
-    this.end = batch.passEnd - batch.passStart;
-    this.buffer = BUFFERS.take(this.end);
-    batch.buffer.copy(this.buffer, 0, batch.passStart, batch.passEnd);
+    this.costBytes = batch.count === 1 ? batch.costBytes : costOfBatch(batch);
   }
 
-  /** Returns the sum of the `costBytes` that the messages of a batch have by themselves. */
-  static costOf(batch: Publication): number {
-    let bytes = 0;
-    forEachPacket(batch, packet => {
-      bytes += costOfPacket(packet);
-    });
-    return bytes;
+  /** The QoS with which the messages are sent. */
+  get qos(): number {
+    return Math.min(this.packets.qos, this.subscription.qos);
   }
 
-  /** Returns the most memory that a queued copy of a batch takes. */
-  static memoryOf({ passStart, passEnd, count }: Publication): number {
-    return 2 * (passEnd - passStart) + count * MESSAGE_BYTES;
+  /** The RETAIN flag with which the messages are sent. */
+  get retain(): number {
+    return this.packets.retain && this.subscription.retainAsPublished ? 1 : 0;
   }
 
-  get memoryBytes(): number {
-    return this.count === 0 ? 0 : this.buffer.length + this.count * MESSAGE_BYTES;
+  get ids(): readonly number[] | null {
+    return this.subscription.ids;
+  }
+
+  get publishedAtMs(): number {
+    return this.packets.publishedAtMs;
   }
 
   /** Returns the offsets of the message at `start`. They are valid until the next call on any batch. */
   locate(start: number): MessageHead {
-    locatePacket(this.buffer, start, this.passIsV5, HEAD);
-    HEAD.publishedAtMs = this.publishedAtMs;
-    HEAD.retain = this.isRetained;
+    const { packets } = this;
+    HEAD.qos = packets.qos;
+    HEAD.publishedAtMs = packets.publishedAtMs;
+    HEAD.retain = packets.retain;
+    locatePacket(packets.buffer, start, packets.passIsV5, HEAD);
     return HEAD;
   }
 
   /** Returns a copy of the message at `start`. */
   publicationAt(start: number): Publication {
-    const copy = Publication.within(this.buffer, this.locate(start)).compactCopy();
-    copy.origin = this.origin;
+    const copy = Publication.within(this.packets.buffer, this.locate(start)).compactCopy();
+    copy.origin = this.packets.origin;
     return copy;
   }
 
   /** Moves the cursor behind the next message, which has these offsets, and returns its `costBytes`. */
   pass(packet: MessageHead): number {
+    const costBytes = costOfPacket(packet);
     this.start = packet.payloadEnd;
-    if (--this.count === 0) this.release();
-    return costOfPacket(packet);
+    this.costBytes -= costBytes;
+    this.count--;
+    return costBytes;
   }
+}
 
-  hold(): void {
-    this.users++;
-  }
-
-  release(): void {
-    if (--this.users === 0) BUFFERS.give(this.buffer);
-  }
+function costOfBatch(batch: Publication): number {
+  let bytes = 0;
+  forEachPacket(batch, packet => {
+    bytes += costOfPacket(packet);
+  });
+  return bytes;
 }
 
 function costOfPacket({ topicStart, topicEnd, propertiesStart, payloadEnd }: MessageHead): number {

@@ -24,9 +24,17 @@ export class QueuedMessage {
 
   /** Returns a copy of the message at `start` of a batch. */
   static of(batch: QueuedBatch, start = batch.start): QueuedMessage {
-    const queued = new QueuedMessage(batch.publicationAt(start), batch.subscription, 1, batch.retain);
+    const queued = new QueuedMessage(batch.publicationAt(start), batch.subscription, batch.qos, batch.retain);
     queued.queuedAtTick = batch.queuedAtTick;
     return queued;
+  }
+
+  get count(): number {
+    return 1;
+  }
+
+  get costBytes(): number {
+    return this.publication.costBytes;
   }
 
   get publishedAtMs(): number {
@@ -39,11 +47,11 @@ export class QueuedMessage {
   }
 }
 
-type Entry = QueuedMessage | QueuedBatch;
+export type Entry = QueuedMessage | QueuedBatch;
 
 /**
- * The messages that wait, in order, until a transient session's in-flight window or socket has capacity. An entry may be a
- * batch. A message of a batch becomes an object only if somebody takes it out or looks at it.
+ * The messages that wait, in order, until a transient session's in-flight window or socket has capacity. Most entries are
+ * packets, whose messages become objects only if somebody takes them out or looks at them.
  */
 export class SendQueue {
   readonly session: QueueOwner;
@@ -64,10 +72,10 @@ export class SendQueue {
   /** Counts the messages in this budget from now on, or in none. */
   useBudget(budget: QueueBudget | null): void {
     if (budget === this.budget) return;
-    const messages: QueuedMessage[] = [];
-    while (this.count > 0) messages.push(this.shift());
+    const entries: Entry[] = [];
+    while (this.count > 0) entries.push(this.shiftEntry());
     this.budget = budget;
-    for (const queued of messages) this.push(queued);
+    for (const entry of entries) this.push(entry);
   }
 
   get oldest(): Entry | undefined {
@@ -79,93 +87,86 @@ export class SendQueue {
     return this.queue.filter(entry => entry instanceof QueuedMessage);
   }
 
-  /** Returns the message behind `index` older ones. */
-  at(index: number): QueuedMessage | undefined {
-    if (index > 0 && this.count > this.queue.length - this.head) {
-      this.queue = this.queue.slice(this.head).flatMap(one => this.messagesOf(one!));
-      this.head = 0;
-    }
-    const entry = this.queue[this.head + index];
+  /** The oldest message. The queue must not be empty. */
+  get first(): QueuedMessage {
+    const entry = this.oldest!;
     return entry instanceof QueuedBatch ? QueuedMessage.of(entry) : entry;
   }
 
-  /** Returns the entries that take the place of one, which are all single messages. */
-  private messagesOf(entry: Entry): QueuedMessage[] {
-    if (entry instanceof QueuedMessage) return [entry];
-    const messages: QueuedMessage[] = [];
-    while (entry.count > 0) {
-      messages.push(this.added(QueuedMessage.of(entry)));
-      this.pass(entry, entry.locate(entry.start));
+  /** Yields the messages behind the oldest `skipped` ones. The queue must not change meanwhile. */
+  *messagesAfter(skipped: number): Generator<QueuedMessage> {
+    for (let at = this.head, left = skipped; at < this.queue.length; at++) {
+      const entry = this.queue[at]!;
+      if (left < entry.count) yield* messagesOf(entry).slice(Math.max(0, left));
+      left -= entry.count;
     }
-    return messages;
   }
 
-  push(queued: QueuedMessage): void {
-    if (this.budget !== null) queued.queuedAtTick = this.budget.ticks;
-    this.queue.push(this.added(queued));
+  push(entry: Entry): void {
+    if (this.budget !== null) entry.queuedAtTick = this.budget.ticks;
+    this.queue.push(this.added(entry));
   }
 
-  /** `costBytes` is that of all messages of the batch. */
-  pushBatch(batch: QueuedBatch, costBytes: number): void {
-    batch.queuedAtTick = this.budget?.ticks ?? 0;
-    this.queue.push(batch);
-    this.count += batch.count;
-    this.bytes += costBytes;
-    this.budget?.resize(this, batch.memoryBytes);
+  private added(entry: Entry): Entry {
+    this.count += entry.count;
+    this.bytes += entry.costBytes;
+    this.budget?.add(this, entry);
+    return entry;
   }
 
-  private added(queued: QueuedMessage): QueuedMessage {
-    this.count++;
-    this.bytes += queued.publication.costBytes;
-    this.budget?.add(this, queued);
-    return queued;
+  private removed<Kind extends Entry>(entry: Kind): Kind {
+    this.count -= entry.count;
+    this.bytes -= entry.costBytes;
+    this.budget?.remove(this, entry);
+    return entry;
   }
 
   /** Removes and returns the oldest message. The queue must not be empty. */
   shift(): QueuedMessage {
-    const entry = this.oldest!;
-    const queued = this.at(0)!;
-    if (entry instanceof QueuedBatch) this.shiftFrom(entry, entry.locate(entry.start));
-    else {
-      this.onTaken(true);
-      this.removed(queued);
-    }
-    return queued;
+    const { oldest, first } = this;
+    if (oldest instanceof QueuedBatch) this.shiftFrom(oldest, oldest.locate(oldest.start));
+    else this.shiftEntry();
+    return first;
   }
 
   /** Removes the next message of the oldest entry, a batch. The message has these offsets. */
   shiftFrom(batch: QueuedBatch, packet: MessageHead): void {
-    this.pass(batch, packet);
-    this.onTaken(batch.count === 0);
-  }
-
-  private pass(batch: QueuedBatch, packet: MessageHead): void {
-    const { memoryBytes } = batch;
     this.count--;
     this.bytes -= batch.pass(packet);
-    this.budget?.resize(this, batch.memoryBytes - memoryBytes);
+    this.budget?.removePart();
+    if (batch.count === 0) this.dropOldest();
+    else if (this.budget !== null) this.takenAtTick = this.budget.ticks;
   }
 
-  private onTaken(isEntryDone: boolean): void {
+  /** Discards the oldest entry with all its messages. */
+  dropOldest(): void {
+    const entry = this.shiftEntry();
+    if (entry instanceof QueuedBatch) entry.packets.release();
+  }
+
+  private shiftEntry(): Entry {
     const { queue } = this;
+    const entry = this.removed(this.oldest!);
     if (this.budget !== null) this.takenAtTick = this.budget.ticks;
-    if (!isEntryDone) return;
     queue[this.head++] = undefined;
     if (this.head === queue.length) queue.length = this.head = 0;
     else if (this.head > 512 && this.head * 2 > queue.length) {
       queue.splice(0, this.head);
       this.head = 0;
     }
+    return entry;
   }
 
   /** Removes and returns the newest message. The queue must not be empty. */
   pop(): QueuedMessage {
     const { queue } = this;
-    const messages = this.messagesOf(queue.pop()!);
+    const entry = this.removed(queue.pop()!);
+    const messages = messagesOf(entry);
     const newest = messages.pop()!;
-    queue.push(...messages);
+    if (entry instanceof QueuedBatch) entry.packets.release();
+    for (const queued of messages) queue.push(this.added(queued));
     if (this.head === queue.length) queue.length = this.head = 0;
-    return this.removed(newest);
+    return newest;
   }
 
   /**
@@ -175,33 +176,40 @@ export class SendQueue {
   takeOfGroup(key: string, countMax = this.count, bytesMax = this.bytes): QueuedMessage[] {
     const { takenAtTick } = this;
     const taken: QueuedMessage[] = [];
-    const kept: QueuedMessage[] = [];
-    for (let left = Math.min(countMax, this.count), bytes = 0; left > 0 && bytes <= bytesMax; left--) {
-      const queued = this.shift();
-      const isOfGroup = queued.subscription.group?.key === key;
-      (isOfGroup ? taken : kept).push(queued);
-      if (isOfGroup) bytes += queued.publication.costBytes;
+    const kept: Entry[] = [];
+    for (let left = Math.min(countMax, this.count), bytes = 0; left > 0 && bytes <= bytesMax;) {
+      if (this.oldest!.subscription.group?.key === key) {
+        const queued = this.shift();
+        taken.push(queued);
+        bytes += queued.costBytes;
+        left--;
+      } else {
+        left -= this.oldest!.count;
+        kept.push(this.shiftEntry());
+      }
     }
     this.putBack(kept);
     this.takenAtTick = takenAtTick;
     return taken;
   }
 
-  /** Makes messages that were taken out the oldest ones again. No limit refuses them. */
-  putBack(messages: readonly QueuedMessage[]): void {
-    if (this.head < messages.length) {
-      this.queue = [...messages, ...this.queue.slice(this.head)];
-      this.head = messages.length;
+  /** Makes entries that were taken out the oldest ones again. No limit refuses them. */
+  putBack(entries: readonly Entry[]): void {
+    if (this.head < entries.length) {
+      this.queue = [...entries, ...this.queue.slice(this.head)];
+      this.head = entries.length;
     }
-    for (const queued of messages.toReversed()) this.queue[--this.head] = this.added(queued);
+    for (const entry of entries.toReversed()) this.queue[--this.head] = this.added(entry);
   }
+}
 
-  private removed(queued: QueuedMessage): QueuedMessage {
-    this.count--;
-    this.bytes -= queued.publication.costBytes;
-    this.budget?.remove(this, queued);
-    return queued;
-  }
+/** Returns the messages that are left in an entry, and does not change it. */
+function messagesOf(entry: Entry): QueuedMessage[] {
+  if (entry instanceof QueuedMessage) return [entry];
+  const messages: QueuedMessage[] = [];
+  for (let start = entry.start; start < entry.packets.end; start = entry.locate(start).payloadEnd)
+    messages.push(QueuedMessage.of(entry, start));
+  return messages;
 }
 
 /**
@@ -218,7 +226,7 @@ export class SharedInFlight {
 
   /** Adds a message, or the next message of a batch. */
   add(packetId: number, message: Entry): void {
-    if (message instanceof QueuedBatch) message.hold();
+    if (message instanceof QueuedBatch) message.packets.hold();
     this.ids[this.end] = packetId;
     this.starts[this.end] = message instanceof QueuedBatch ? message.start : 0;
     this.messages[this.end++] = message;
@@ -230,7 +238,7 @@ export class SharedInFlight {
     while (at < this.end && ids[at] !== packetId) at++;
     if (at === this.end) return;
     const message = messages[at];
-    if (message instanceof QueuedBatch) message.release();
+    if (message instanceof QueuedBatch) message.packets.release();
     for (; at > this.head; at--) {
       ids[at] = ids[at - 1]!;
       starts[at] = starts[at - 1]!;
@@ -270,9 +278,8 @@ export class SharedInFlight {
  */
 export function takeShared(inFlight: SharedInFlight | null, backlog: SendQueue | null): QueuedMessage[] {
   const taken = inFlight?.values().filter(({ qos }) => qos < 2) ?? [];
-  while (backlog !== null && backlog.count > 0) {
-    const queued = backlog.shift();
-    if (queued.subscription.group !== null) taken.push(queued);
-  }
+  while (backlog !== null && backlog.count > 0)
+    if (backlog.oldest!.subscription.group === null) backlog.dropOldest();
+    else taken.push(backlog.shift());
   return taken;
 }

@@ -49,8 +49,8 @@ export interface QueueOwner extends Subscriber {
   resumeRetained(filters: readonly string[]): void;
   /** Must be called for a message with RETAIN that joins the output without `write`. */
   onRetainedSent(publication: Publication, ids: readonly number[] | null): void;
-  /** Returns whether a message with RETAIN on the topic at [start, end) needs neither `write` nor `onRetainedSent`. */
-  ignoresRetained(bytes: Buffer, start: number, end: number): boolean;
+  /** Returns whether a queued message may be sent from its bytes instead of by `write`. The caller must then send it. */
+  takesBytes(bytes: Uint8Array, message: MessageHead): boolean;
   write(
     publication: Publication,
     qos: number,

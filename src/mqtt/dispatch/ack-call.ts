@@ -22,9 +22,9 @@ function namesFullDisk(body: ByteReader): boolean {
   return body.remaining > 0 && body.u8() === DISK_FULL;
 }
 
-/** Counts a message that a store has refused, and whose source does not await the reply. */
-export function countRefusal(drops: Drops, status: Status, publisher: Source): void {
-  drops.count(status === STATUS.GONE ? 'superseded' : reasonOf(status), 1, publisher.origin);
+/** Counts messages that a store has refused, and whose source does not await the reply. */
+export function countRefusal(drops: Drops, status: Status, publisher: Source, count = 1): void {
+  drops.count(status === STATUS.GONE ? 'superseded' : reasonOf(status), count, publisher.origin);
 }
 
 function reasonOf(status: Status): DropReason {

@@ -36,27 +36,22 @@ export function deliverBatch(
   publisher: Source | null,
   parts: BatchParts,
 ): void {
-  const { qos, topic } = batch;
   const last = localSubscribers.length - 1;
   let others: Subscription[] | null = null;
   for (let i = 0; i <= last; i++) {
     const subscription = localSubscribers[i]!;
     const { subscriber } = subscription;
-    assertSameTenant(topic!.tenant, subscriber.tenant);
+    assertSameTenant(batch.topic!.tenant, subscriber.tenant);
     // A session with several copies gets all copies of one message before the next message.
     const hasCopies =
       (i > 0 && localSubscribers[i - 1]!.subscriber === subscriber) ||
       (i < last && localSubscribers[i + 1]!.subscriber === subscriber);
-    const mayTake = !hasCopies && (qos === 0 || last === 0 || subscriber.storedQueue !== null);
-    if (!mayTake || !subscriber.deliverBatch(batch, subscription, isSame(subscriber, publisher)))
+    if (hasCopies || !subscriber.deliverBatch(batch, subscription, isSame(subscriber, publisher)))
       (others ??= []).push(subscription);
   }
   if (others === null) return;
-  // A QoS 1 batch gets the packet ids of its receiver, so only the one subscriber that is left can take it in one piece.
-  const { subscriber } = others[0]!;
-  const isLeft = qos > 0 && last > 0 && others.length === 1;
-  if (isLeft && subscriber.deliverBatch(batch, others[0]!, isSame(subscriber, publisher))) return;
   for (let part = parts.first(batch), index = 0; part !== null; part = parts.next(), index++) {
+    part.receivers = others.length;
     deliver(part, others, publisher);
     if (part.failure !== null) batch.refuseForFullQueue(index);
   }

@@ -42,12 +42,17 @@ export class OvertakenWrites {
   watch(publication: Publication, call: Call, isKept: boolean): Call {
     const { kind, deduplicationId, topic } = publication;
     const mayRepeat = isKept && this.compareTime !== null && !kind.isWill && deduplicationId === 0;
-    if (!mayRepeat && this.newest.size === 0) return new Write(this, call, null, '');
+    if (!mayRepeat && this.newest.size === 0) return this.counting(call);
     const key = `${topic!.tenant.name}\0${topic!.name}`;
     const write = new Write(this, call, mayRepeat ? publication : null, key);
     if (mayRepeat) this.newest.set(key, write);
     else this.newest.delete(key);
     return write;
+  }
+
+  /** Like `watch`, for a message that is never sent again and that overtakes no watched one. */
+  counting(call: Call): Call {
+    return new Write(this, call, null, '');
   }
 
   /** Returns true if the write waits for a comparison. Otherwise it has ended. */

@@ -73,6 +73,7 @@ export class Retains {
   private setBatch(batch: Publication, source: Source): void {
     if (this.overtaken.compareTime !== null || hasDeletion(batch))
       return new Slices(batch).singly(one => this.set(one, source));
+    if (batch.qos === 0) return this.sendBatch(batch, this.qos0BatchCallOf(batch.count, source));
     batch.waits++;
     new BatchCall(this, batch, source).send();
   }
@@ -107,6 +108,17 @@ export class Retains {
       if (status !== STATUS.OK) countRefusal(this.drops, status, source);
     };
     return callback(onReply, () => onReply(STATUS.UNAVAILABLE));
+  }
+
+  private qos0BatchCallOf(count: number, source: Source): Call {
+    const onReply = (status: Status, body: ByteReader): void => {
+      if (status !== STATUS.OK) return countRefusal(this.drops, status, source, count);
+      for (const { reply } of readPartReplies(body))
+        this.overtaken
+          .counting(this.qos0CallOf(source))
+          .onReply(reply[0] as Status, new ByteReader(reply, 1));
+    };
+    return callback(onReply, () => countRefusal(this.drops, STATUS.UNAVAILABLE, source, count));
   }
 
   /** The publication must stay unchanged until the reply. */

@@ -1,15 +1,19 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { viewOf } from '../../base/word-copy.js';
-import { PublishView } from '../../codec/publish-view.js';
+import { PROPERTY } from '../../codec/properties.js';
+import { EXPIRY_BYTES, hasPassableProperties, PublishView } from '../../codec/publish-view.js';
 import { MessageHead } from '../../contract/message.js';
 import { sameWords } from '../../transport/receive-memory.js';
 import { Publication } from './publication.js';
 import { copyOfName, type Topic } from './topic.js';
 
 /**
- * A batch is a sequence of adjacent PUBLISH packets that have the same receivers, the same QoS, which is 0 or 1, and the same
- * RETAIN flag, which only QoS 1 may have. Their topics, properties and payloads may differ, but none has DUP, a topic alias or
- * an expiry. A busy publisher's input consists mostly of batches.
+ * A batch is a sequence of adjacent PUBLISH packets that have the same receivers, the same QoS, which is 0 or 1, the same
+ * RETAIN flag and the same expiry interval. Their topics, other properties and payloads may differ, but none has DUP. A busy
+ * publisher's input consists mostly of batches.
+ *
+ * No packet of a batch has a topic alias, and an expiry is the first property, so that the forwarded properties are one range.
+ * Other packets are rewritten into that form (rewritten-batch.ts).
  *
  * A batch is one `Publication` with a `count`, whose other fields describe the first packet. It is routed once, and passed
  * on in one piece to a subscriber, a thread, a node or a store. {@link BatchParts} splits it for the receivers that cannot
@@ -21,7 +25,6 @@ import { copyOfName, type Topic } from './topic.js';
 /** The largest batch. It must fit into one SHARD_PACKETS. A ring or a link may be filled this far beyond its limit. */
 export const BATCH_BYTES_MAX = 16 * 1024; // @tiny 128 1024
 const PLAIN_PUBLISH = 0x30;
-const RETAINED_PUBLISH = 0x33;
 
 /** Decides which packets may join a batch, apart from those that have its first topic and no properties. */
 export interface BatchRule {
@@ -49,8 +52,9 @@ export function extendBatch(
   countMax: number,
   rule: BatchRule | null,
 ): void {
-  const { buffer, passStart, passIsV5, qos } = batch;
-  const isRetained = rule !== null && batch.passEnd > 0 && buffer[passStart] === RETAINED_PUBLISH;
+  const { buffer, passStart, passIsV5, qos, expirySeconds } = batch;
+  const isRetained =
+    rule !== null && batch.passEnd > 0 && buffer[passStart] === (PLAIN_PUBLISH | (qos << 1) | 1);
   if (!(isRetained || isPlain(batch)) || (rule === null && batch.propertiesStart < batch.propertiesEnd))
     return;
   if (viewed !== buffer) words = viewOf((viewed = buffer));
@@ -77,8 +81,8 @@ export function extendBatch(
     let payloadStart = topicEnd + fieldBytes;
     if (payloadStart > end || end > last) break;
     if (packetIds !== null && (packetIds[count - 1] = words.getUint16(topicEnd)) === 0) break;
-    if (passIsV5 && buffer[payloadStart - 1] !== 0) {
-      payloadStart = rule !== null ? behindPlainProperties(buffer, at, body, end) : 0;
+    if (passIsV5 && (buffer[payloadStart - 1] !== 0 || expirySeconds >= 0)) {
+      payloadStart = rule !== null ? behindPlainProperties(buffer, at, body, end, expirySeconds) : 0;
       if (payloadStart === 0) break;
     }
     if (topicEnd - body !== nameBytes || !sameWords(words, nameAt, body, nameBytes)) {
@@ -93,16 +97,26 @@ export function extendBatch(
   batch.passEnd = batch.payloadEnd = at;
 }
 
-/** Returns the offset of a packet's payload, or 0 unless its properties are valid and go to receivers as they are. */
-function behindPlainProperties(buffer: Buffer, start: number, body: number, end: number): number {
+/** Returns the offset of a packet's payload, or 0 unless its properties are valid, have this expiry, and can be passed on. */
+function behindPlainProperties(
+  buffer: Buffer,
+  start: number,
+  body: number,
+  end: number,
+  expirySeconds: number,
+): number {
   const isValid = VIEW.read(5, buffer, start, body, end) === null;
-  const isKept = isValid && VIEW.topicAlias === 0 && VIEW.messageExpiryAt < 0 && VIEW.hasDeclaredFormat;
+  const isKept =
+    isValid &&
+    hasPassableProperties(VIEW) &&
+    VIEW.messageExpirySeconds === expirySeconds &&
+    VIEW.hasDeclaredFormat;
   VIEW.release();
   return isKept ? VIEW.payloadStart : 0;
 }
 
 /** Sets the offsets in `into` to those of the valid packet at `start`, and returns the packet's end. `into.qos` must be set. */
-export function locatePacket(bytes: Uint8Array, start: number, isV5: boolean, into: MessageHead): number {
+export function locatePacket(bytes: Buffer, start: number, isV5: boolean, into: MessageHead): number {
   let at = start + 1;
   let length = bytes[at]! & 0x7f;
   for (let shift = 7; bytes[at++]! >= 0x80; shift += 7) length |= (bytes[at]! & 0x7f) << shift;
@@ -115,7 +129,9 @@ export function locatePacket(bytes: Uint8Array, start: number, isV5: boolean, in
     length = bytes[at]! & 0x7f;
     for (let shift = 7; bytes[at++]! >= 0x80; shift += 7) length |= (bytes[at]! & 0x7f) << shift;
   }
-  into.originStart = into.propertiesStart = at;
+  const expires = length > 0 && bytes[at] === PROPERTY.messageExpiry;
+  into.expirySeconds = expires ? bytes.readUInt32BE(at + 1) : -1;
+  into.originStart = into.propertiesStart = expires ? at + EXPIRY_BYTES : at;
   into.payloadStart = into.propertiesEnd = at + length;
   return (into.payloadEnd = end);
 }
@@ -142,6 +158,7 @@ export function fillWithPacket(into: Publication, batch: Publication, start: num
   into.passIsV5 = batch.passIsV5;
   into.passStart = start;
   into.passEnd = into.payloadEnd = locatePacket(buffer, start, batch.passIsV5, HEAD);
+  into.expirySeconds = HEAD.expirySeconds;
   into.passIdAt = qos === 0 ? 0 : HEAD.topicEnd;
   into.propertiesStart = HEAD.propertiesStart;
   into.propertiesEnd = into.payloadStart = HEAD.payloadStart;
@@ -154,6 +171,7 @@ function fillPart(part: Publication, batch: Publication, start: number): Publica
   const isFirstTopic = !batch.isMixed || topic?.isNamed(buffer, topicStart, topicEnd) === true;
   part.topicBytes = isFirstTopic ? batch.topicBytes : copyOfName(buffer, topicStart, topicEnd, false);
   part.topic = isFirstTopic ? topic : (topic?.withName(part.topicBytes) ?? null);
+  part.isInOutput = batch.isInOutput;
   // A receiver of the packet would change its RETAIN flag, which the batch's other receivers still need.
   if (batch.retain) part.passEnd = 0;
   return part;

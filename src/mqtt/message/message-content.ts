@@ -19,6 +19,15 @@ export function costOf(bytes: number): number {
   return bytes + OBJECT_BYTES;
 }
 
+export type Lifetime = Pick<Message, 'publishedAtMs' | 'expirySeconds'>;
+
+/** Returns the remaining lifetime in seconds at `nowMs`: -1 if the message never expires, and 0 if it has expired. */
+export function remainingSeconds({ publishedAtMs, expirySeconds }: Lifetime, nowMs: number): number {
+  if (expirySeconds < 0) return -1;
+  const elapsed = Math.floor(Math.max(0, nowMs - publishedAtMs) / 1000);
+  return Math.max(0, expirySeconds - elapsed);
+}
+
 /**
  * The attributes and the bytes of a message. The bytes are ranges of buffers that are not written again. `Publication`
  * adds where the message goes and how far it has come.
@@ -70,11 +79,8 @@ export class MessageContent {
     );
   }
 
-  /** Returns the remaining lifetime in seconds at `nowMs`: -1 if the message never expires, and 0 if it has expired. */
   remainingSeconds(nowMs: number): number {
-    if (this.expirySeconds < 0) return -1;
-    const elapsed = Math.floor(Math.max(0, nowMs - this.publishedAtMs) / 1000);
-    return Math.max(0, this.expirySeconds - elapsed);
+    return remainingSeconds(this, nowMs);
   }
 
   /** Moves the bytes out of the input buffer, of which a message that waits for long would keep all alive. */

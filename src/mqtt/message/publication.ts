@@ -9,6 +9,7 @@ import { FAILURE, type Failure } from './failure.js';
 import type { GroupRequest } from './group-request.js';
 import { KIND, type Kind, TARGET, type Target } from './kind.js';
 import { MessageContent } from './message-content.js';
+import { PacketCopy } from './packet-copy.js';
 import type { InboxTarget } from './subscriber.js';
 import type { Topic } from './topic.js';
 
@@ -102,6 +103,9 @@ export class Publication extends MessageContent {
   mayBeStatus: boolean | null = null;
   /** A compact copy for queues, made once. */
   private cachedCopy: Publication | null = null;
+  private cachedPackets: PacketCopy | null = null;
+  /** True if a connection's output refers to the packets of this batch, so that they must not be changed again. */
+  isInOutput = false;
 
   /** The reply to a thread or a node that has sent the message. */
   get status(): Status {
@@ -194,7 +198,7 @@ export class Publication extends MessageContent {
   /** Clears the derived fields before the object is refilled with another message of the same kind. */
   reset(): void {
     this.count = 1;
-    this.isMixed = false;
+    this.isMixed = this.isInOutput = false;
     this.innerHeadBytes = 0;
     this.target = TARGET.SUBSCRIBERS;
     this.group = this.origin = null;
@@ -205,7 +209,7 @@ export class Publication extends MessageContent {
     this.receivers = 0;
     this.failure = this.partFailures = this.slices = this.withheld = null;
     this.encoding?.clear();
-    this.cachedCopy = this.payloadHash = this.mayBeStatus = null;
+    this.cachedCopy = this.cachedPackets = this.payloadHash = this.mayBeStatus = null;
   }
 
   /** Returns a copy for queues, so that a queued message never keeps a whole receive buffer alive. */
@@ -214,6 +218,12 @@ export class Publication extends MessageContent {
     const copy = new Publication();
     copy.copyCompactly(this, this.topic?.topicBytes);
     return (this.cachedCopy = copy.cachedCopy = copy);
+  }
+
+  /** Returns the copy of the packets that queues share. The caller must hold it. */
+  packetCopy(prefersV5: boolean): PacketCopy {
+    if (this.cachedPackets?.isReleased !== false) this.cachedPackets = new PacketCopy(this, prefersV5);
+    return this.cachedPackets;
   }
 
   /** Returns a copy of a message or a batch that keeps its topic, and outlasts the refilling of this object. */

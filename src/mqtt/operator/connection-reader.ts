@@ -148,9 +148,10 @@ export class ConnectionReader {
     if (!(session?.queue instanceof MemoryQueue)) return null;
     const views = new MessageViews(request, this.shard.turns.clusterMs());
     const message = new Message();
-    for (let at = Number(request.from) >>> 0; at < session.queue.queuedCount; at++) {
+    let at = Number(request.from) >>> 0;
+    for (const { publication, qos, retain } of session.queue.waiting?.messagesAfter(at) ?? []) {
       if (views.isFull) return { items: views.items, next: String(at) };
-      const { publication, qos, retain } = session.queue.waiting!.at(at)!;
+      at++;
       views.add(Object.assign(publication.toMessage(message), { qos, retain: retain === 1 }));
     }
     return { items: views.items };

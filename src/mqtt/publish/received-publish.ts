@@ -7,10 +7,12 @@ import {
   PUBLISHES,
 } from '../../base/metrics.js';
 import { PUBLISH } from '../../codec/codec.js';
-import type { PublishView } from '../../codec/publish-view.js';
-import { type BatchRule, extendBatch } from '../message/batch.js';
+import { hasPassableProperties, type PublishView } from '../../codec/publish-view.js';
+import type { ReceiveMemory } from '../../transport/receive-memory.js';
+import { extendBatch } from '../message/batch.js';
 import { refusalWith } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
+import { type RewritingRule, rewriteBatch } from '../message/rewritten-batch.js';
 import type { Topic } from '../message/topic.js';
 import { passThroughEnd } from './publish-checks.js';
 
@@ -45,18 +47,21 @@ export function takeBatch(
   publication: Publication,
   view: PublishView,
   capacity: number,
-  rule: BatchRule,
+  rule: RewritingRule,
+  memory: ReceiveMemory,
   { values }: CounterBlock,
 ): void {
-  extendBatch(publication, view.batchLimit, 1 + capacity, rule);
+  const { packetEnd, payloadStart } = view;
+  if (hasPassableProperties(view)) {
+    extendBatch(publication, view.batchLimit, 1 + capacity, rule);
+    view.packetEnd = publication.payloadEnd;
+  } else view.packetEnd = rewriteBatch(publication, view, 1 + capacity, rule, memory);
   const more = publication.count - 1;
   if (more === 0) return;
-  const bytes = publication.passEnd - view.packetEnd;
-  view.packetEnd = publication.passEnd;
   values[PACKETS_RECEIVED + PUBLISH]! += more;
-  values[BYTES_RECEIVED + PUBLISH]! += bytes;
+  values[BYTES_RECEIVED + PUBLISH]! += view.packetEnd - packetEnd;
   values[PUBLISHES + view.qos]! += more;
-  values[PUBLISH_BYTES]! += bytes - publication.innerHeadBytes;
+  values[PUBLISH_BYTES]! += publication.payloadBytes - (packetEnd - payloadStart);
 }
 
 /** Fills `publication` with only the acknowledgement for a refused PUBLISH. */

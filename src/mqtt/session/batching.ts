@@ -4,9 +4,9 @@ import { BATCH_MESSAGES_MAX } from '../../contract/inbox-messages.js';
 import { WANTS } from '../../contract/interest.js';
 import { TOPIC_ERROR, topicNameError } from '../../topic/topic.js';
 import { PublishAcl } from '../auth/publish-acl.js';
-import type { BatchRule } from '../message/batch.js';
 import type { Publication } from '../message/publication.js';
-import { mayBeSpecial } from '../message/topic.js';
+import type { RewritingRule } from '../message/rewritten-batch.js';
+import { mayBeSpecial, type Topic } from '../message/topic.js';
 import { takeBatch } from '../publish/received-publish.js';
 import type { Session } from './session.js';
 
@@ -14,7 +14,7 @@ import type { Session } from './session.js';
 const UNMIXED_PACKETS = 16; // @tiny 0 1
 
 /** Decides which of a client's packets join a batch (message/batch.ts). One object serves one batch after the other. */
-class ClientBatchRule implements BatchRule {
+class ClientBatchRule implements RewritingRule {
   mayMix = false;
   /** The length of the `$delayed/SECONDS/` with which all topics of the batch begin, or 0. */
   delayBytes = 0;
@@ -43,6 +43,10 @@ class ClientBatchRule implements BatchRule {
       qos,
       retain,
     );
+  }
+
+  topicOfAlias(alias: number): Topic | undefined {
+    return this.session!.topics.ofAlias(alias);
   }
 
   private hasSameReceivers(bytes: Buffer, start: number, end: number): boolean {
@@ -83,7 +87,8 @@ export function beginBatch(
   const topic = publication.topic!;
   const isDelayed = delayBytes > 0;
   if (qos === 2 || hooks.observer !== null || !session.dispatchesAtOnce(topic)) return;
-  if (!(isDelayed ? qos === 1 : receiversTakeBatches(session, publication))) return;
+  if (!(isDelayed ? qos === 1 && publication.expirySeconds < 0 : receiversTakeBatches(session, publication)))
+    return;
   const inbound = qos > 0 ? session.inflightIn : null;
   let capacity = Math.min(
     io.limits.pendingPublishMax - session.pendingCount,
@@ -97,7 +102,7 @@ export function beginBatch(
   RULE.delayBytes = delayBytes;
   RULE.mayMix = mayMix(session);
   router.sameReceivers.begin(topic, false);
-  takeBatch(publication, view, capacity, RULE, io.counters);
+  takeBatch(publication, view, capacity, RULE, connection.memory, io.counters);
   router.sameReceivers.end();
   RULE.session = RULE.batch = null;
   const more = publication.count - 1;
@@ -114,19 +119,26 @@ function mayMix({ topics, hooks, connection }: Session): boolean {
   return false;
 }
 
+/** Returns whether a live message may go to another node. Such a node would take an expiry in a batch for any property. */
+function mayLeaveNode({ dispatcher }: Session, { receivers, mayHaveGroups }: Topic, qos: number): boolean {
+  if (dispatcher.cluster === null) return false;
+  return mayHaveGroups || receivers.hosts.some(({ wants }) => qos === 0 || (wants & WANTS.LIVE) !== 0);
+}
+
 /**
  * Returns false if a message could wait for a gate or for its groups, or if a group could not take the batch apart. A group
  * must be the only receiver that a member could be, because that member would get its two copies out of order. A sink is no
  * member. At QoS 0 the group's messages share one object, which an offer to another thread would keep.
  */
 function receiversTakeBatches(session: Session, publication: Publication): boolean {
-  const { qos, retain, topicBytes } = publication;
+  const { qos, retain, expirySeconds, topicBytes } = publication;
   const topic = publication.topic!;
-  if (retain && (qos === 0 || topic.mayHaveGroups || session.isStatusTopic(topicBytes, 0, topicBytes.length)))
+  if (retain && (topic.mayHaveGroups || session.isStatusTopic(topicBytes, 0, topicBytes.length)))
     return false;
   const { router, dispatcher } = session;
   const { taps, gates, unknownGroups } = dispatcher;
   const { shards, liveShards, hosts, spans } = topic.receivers;
+  if (expirySeconds === 0 || (expirySeconds > 0 && mayLeaveNode(session, topic, qos))) return false;
   if (qos > 0 && (unknownGroups.wouldHold(topic) || (gates.isAnyClosed && gates.closedFor(topic, session))))
     return false;
   const groups = taps.isEmpty ? topic.receivers.groups : taps.servedGroups(topic, session);

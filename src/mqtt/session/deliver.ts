@@ -52,7 +52,7 @@ export function deliverBatchTo(
   isOwn: boolean,
 ): boolean {
   if (isOwn || session.outputOrder !== null || session.queue.qos0Paths?.isMoving) return false;
-  if (batch.retain && session.retainedFeed !== null) return false;
+  if (batch.retain && (batch.qos === 0 || session.retainedFeed !== null)) return false;
   if (batch.qos > 0) return subscription.qos > 0 && session.queue.offerBatch(batch, subscription);
   // A tap may have stored the messages for a bridge.
   if (batch.origin !== null && session.connection.socket.bridge !== undefined) return false;

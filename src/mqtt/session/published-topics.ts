@@ -42,7 +42,7 @@ export class PublishedTopics {
     this.beyondLimits = false;
     const { buffer, topicStart, topicEnd, topicAlias } = view;
     if (topicStart === topicEnd) {
-      const known = this.incomingAliases?.[topicAlias];
+      const known = this.ofAlias(topicAlias);
       if (known !== undefined) return known;
       this.session.connection.fail(REASON.protocolError, 'MQTT-3.3.2-7', 'the topic alias is not set');
       return null;
@@ -64,6 +64,10 @@ export class PublishedTopics {
       this.incomingAliases[topicAlias] = topic;
     }
     return topic;
+  }
+
+  ofAlias(alias: number): Topic | undefined {
+    return this.incomingAliases?.[alias];
   }
 
   /** Frees the last topic, so that the next one is checked against the limits even if it is the same. */

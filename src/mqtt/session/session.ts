@@ -472,25 +472,26 @@ export class Session extends Publisher implements WatchedSession {
   /** Like `write`, for a message that is still in the frame of its push. Returns false if it needs a `Publication`. */
   writeStored(bytes: Uint8Array, message: MessageHead, entry: SendOptions, packetId: number): boolean {
     const { connection } = this;
-    if (connection.overflow !== null || message.retain || entry.retain === 1) return false;
+    if (message.retain || entry.retain === 1) return false;
     if (this.hooks.deliveries?.follows(bytes, message.topicStart, message.topicEnd)) return false;
-    this.sessions.statuses.topics.onUnretained(
-      this.tenant,
-      bytes,
-      message.topicStart,
-      message.topicEnd,
-      message.publishedAtMs,
+    return (
+      this.takesBytes(bytes, message) &&
+      connection.io.sender.sendStored(bytes, message, entry, connection, packetId)
     );
-    return connection.io.sender.sendStored(bytes, message, entry, connection, packetId);
+  }
+
+  takesBytes(bytes: Uint8Array, { retain, topicStart, topicEnd, publishedAtMs }: MessageHead): boolean {
+    const { statuses } = this.sessions;
+    if (this.connection.overflow !== null) return false;
+    if (retain) return statuses.ignores(this, bytes, topicStart, topicEnd);
+    if (!statuses.topics.isEmpty)
+      statuses.topics.onUnretained(this.tenant, bytes, topicStart, topicEnd, publishedAtMs);
+    return true;
   }
 
   onRetainedSent(publication: Publication, ids: readonly number[] | null, mayBeDiscarded = false): void {
     if (publication.mayBeStatus !== false)
       this.sessions.statuses.onSent(this, publication, ids, mayBeDiscarded);
-  }
-
-  ignoresRetained(bytes: Buffer, start: number, end: number): boolean {
-    return this.sessions.statuses.ignores(this, bytes, start, end);
   }
 
   onPartialLookup(filters: readonly string[]): void {

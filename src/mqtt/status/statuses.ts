@@ -144,7 +144,7 @@ export class Statuses implements StatusListener {
   }
 
   /** Returns true if `admits` and `onSent` would do nothing for a message on the ordinary topic at [start, end). */
-  ignores(session: WatchedSession, bytes: Buffer, start: number, end: number): boolean {
+  ignores(session: WatchedSession, bytes: Uint8Array, start: number, end: number): boolean {
     if (this.checks.repeats.notes.hasAny(session) || this.scans.has(session)) return false;
     return this.prefixes?.mayHaveStatus(session.tenant.name, bytes, start, end) === false;
   }

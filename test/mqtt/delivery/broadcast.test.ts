@@ -6,6 +6,7 @@ import type { ClientConnection } from '../../../src/mqtt/server/client-connectio
 import { heldBytes } from '../../base/held-bytes.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
+import { queueAsObjects } from './object-queues.js';
 
 const FIRMWARE = 'firmware'.repeat(40_000);
 
@@ -79,6 +80,7 @@ describe('a fleet', () => {
   it('is charged for the slabs that a few queued messages keep alive', () => {
     broker = new Broker({ limits: { connectedQueuesBytesMax: 1_000_000 } });
     const [stalled, busy, publisher] = fleet(3, { properties: { receiveMaximum: 1 } });
+    for (const client of [stalled!, busy!]) queueAsObjects(client);
     const topic = 'quiet'.repeat(20);
     stalled!.subscribe(topic, { qos: 1 });
     busy!.subscribe('busy', { qos: 1 });
@@ -89,7 +91,8 @@ describe('a fleet', () => {
     }
     broker.advance(100);
     const queue = (stalled!.socket.handler as ClientConnection).session!.queue.waiting!;
-    const held = heldBytes(Array.from({ length: 9 }, (_, at) => queue.at(at)!.publication));
+    const held = heldBytes(queue.singleMessages.map(({ publication }) => publication));
+    expect(queue.singleMessages).toHaveLength(9);
     expect(broker.counter(QUEUE_BUDGET_BYTES)).toBeGreaterThan(held);
   });
 });

@@ -86,7 +86,16 @@ const batch = fc.record({
   topic: fc.constantFrom(...TOPICS),
   qos: fc.constantFrom<0 | 1>(0, 1),
   sizes: fc.array(fc.constantFrom(0, 3, 3, 120, 200, 9_000), { minLength: 1, maxLength: 6 }),
-  more: fc.constantFrom({}, {}, {}, { retain: true }, { properties: { contentType: 'a' } }),
+  more: fc.constantFrom(
+    {},
+    {},
+    {},
+    { retain: true },
+    { properties: { contentType: 'a' } },
+    { properties: { messageExpiryInterval: 500 } },
+    { properties: { contentType: 'a', messageExpiryInterval: 500 } },
+    { properties: { topicAlias: 1 } },
+  ),
 });
 const tight = fc.constantFrom(
   {},

@@ -1,6 +1,7 @@
 /**
  * Sends the same generated traffic once packet by packet and once in large writes. Each subscriber must get the same messages
- * in the same order, each publisher the same answers, and each drop must be counted alike.
+ * in the same order, each publisher the same answers, and each drop must be counted alike. In the first pass, clean sessions
+ * also queue objects instead of packets.
  */
 
 import * as fc from 'fast-check';
@@ -9,6 +10,7 @@ import { expect, it, vi } from 'vitest';
 import { DROP } from '../../../src/base/metrics.js';
 import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
 import { cases } from '../../seed.js';
+import { queueAsObjects } from '../delivery/object-queues.js';
 import { Broker } from '../harness.js';
 
 const KEEP = { expiry: 1000, clean: false };
@@ -31,13 +33,15 @@ const PROPERTIES = [
   { userProperties: { unit: 'x'.repeat(130) }, responseTopic: 'answer' },
   { payloadFormatIndicator: true },
 ];
-/** A batch cannot hold these. */
+/** These end a batch. */
 const BREAKS = [
   { retain: true },
   { retain: false },
   { qos: 2 },
-  { expiry: true },
-  { alias: true },
+  { expiry: 0 },
+  { expiry: 600 },
+  { expiry: undefined },
+  { alias: 'named' },
   { invalidText: true },
 ];
 
@@ -64,8 +68,11 @@ const message = topics =>
     more: fc.oneof({ weight: 30, arbitrary: fc.constant({}) }, fc.constantFrom(...BREAKS)),
   });
 const run = fc.record({
-  qos: fc.constantFrom(0, 1, 1, 1),
+  qos: fc.constantFrom(0, 0, 1, 1, 1, 1, 2),
   retain: fc.constantFrom(false, false, true),
+  expiry: fc.constantFrom(undefined, undefined, undefined, 1, 500),
+  isExpiryFirst: fc.boolean(),
+  alias: fc.constantFrom(undefined, undefined, undefined, 'alone', 'alone', 'named'),
   messages: fc
     .constantFrom(PLANT.slice(0, 3), PLANT.slice(0, 2), PLANT, JOBS.slice(0, 3), JOBS, [
       ...PLANT,
@@ -92,6 +99,9 @@ const world = fc.record({
     own: fc.constantFrom(null, null, true, false),
   }),
   subscribers: fc.array(subscriber, { maxLength: 3 }),
+  // So many further subscribers are like the first.
+  crowd: fc.constantFrom(0, 0, 0, 0, 0, 1, 1, 9),
+  waitMs: fc.constantFrom(0, 0, 1100),
   members: fc.array(fc.record({ ...client, qos: fc.constant(1) }), { maxLength: 3 }),
   runs: fc.array(run, { minLength: 1, maxLength: 3 }),
 });
@@ -116,18 +126,35 @@ function packetsOf({ publisher: { version }, runs }) {
   const messages = runs.flatMap(({ messages, ...flags }) =>
     messages.map(one => ({ ...flags, ...one, ...one.more })),
   );
-  return messages.map(({ topic, qos, size, properties, retain = false, expiry, alias, invalidText }, at) => {
-    const payload = Buffer.from(`${at} `.padEnd(size, '.'));
-    const all = {
-      ...properties,
-      ...(expiry && { messageExpiryInterval: 500 }),
-      ...(alias && { topicAlias: 1 }),
-      ...(invalidText && { payloadFormatIndicator: true }),
-    };
-    const packet = { cmd: 'publish', topic, qos, retain, dup: false, messageId: at + 1, properties: all };
-    const bytes = invalidText ? Buffer.concat([payload, Buffer.of(0xff)]) : payload;
-    return generate({ ...packet, payload: bytes }, { protocolVersion: version });
-  });
+  const topicsByAlias = new Map();
+  return messages.map(
+    ({ topic, qos, size, properties, retain, expiry, isExpiryFirst, alias, invalidText }, at) => {
+      const payload = Buffer.from(`${at} `.padEnd(size, '.'));
+      const expiring = expiry !== undefined && { messageExpiryInterval: expiry };
+      // Some topics share an alias, and take it from each other.
+      const topicAlias = version === 5 && alias && 1 + (topic.length % 4);
+      const name = alias === 'alone' && topicsByAlias.get(topicAlias) === topic && version === 5 ? '' : topic;
+      topicsByAlias.set(topicAlias, topic);
+      const all = {
+        ...(isExpiryFirst && expiring),
+        ...properties,
+        ...expiring,
+        ...(topicAlias && { topicAlias }),
+        ...(invalidText && { payloadFormatIndicator: true }),
+      };
+      const packet = {
+        cmd: 'publish',
+        topic: name,
+        qos,
+        retain,
+        dup: false,
+        messageId: at + 1,
+        properties: all,
+      };
+      const bytes = invalidText ? Buffer.concat([payload, Buffer.of(0xff)]) : payload;
+      return generate({ ...packet, payload: bytes }, { protocolVersion: version });
+    },
+  );
 }
 
 /** Acknowledges all that a client gets, and returns its messages with their aliases resolved, and its other packets. */
@@ -150,17 +177,28 @@ function drain(client) {
   return { messages, others };
 }
 
-function effectsOf({ limits, hasAcl, publisher: { version, isKept, own }, subscribers, members }, chunks) {
+function effectsOf(drawn, chunks, queuesObjects) {
+  const {
+    limits,
+    hasAcl,
+    publisher: { version, isKept, own },
+    subscribers,
+    crowd,
+    members,
+    waitMs,
+  } = drawn;
   const broker = new Broker({ shards: 2, limits, authenticator, ...(hasAcl && { authorizer }) });
   const open = ({ session, filters = [GROUP], qos, id, rap, ...rest }, clientId) => {
     const options = { ...rest, ...(session !== 'clean' && KEEP), clientId };
     const client = broker.connect(options);
     client.subscribe(filters, rest.version === 5 ? { qos, id, rap } : { qos });
+    if (session === 'clean' && queuesObjects) queueAsObjects(client);
     if (session !== 'offline') return () => client;
     client.cut();
     return () => broker.connect(options);
   };
-  const readers = subscribers.map((one, at) => open(one, `subscriber-${at}`));
+  const alike = subscribers.slice(0, 1).flatMap(one => new Array(crowd).fill(one));
+  const readers = [...subscribers, ...alike].map((one, at) => open(one, `subscriber-${at}`));
   const workers = members.map((one, at) => open(one, `member-${at}`));
   // The reply to a first insert tells the thread that the store takes batches.
   open({ version: 4, session: 'offline', filters: ['first'], qos: 1 }, 'first');
@@ -180,6 +218,7 @@ function effectsOf({ limits, hasAcl, publisher: { version, isKept, own }, subscr
   });
   for (const chunk of chunks) publisher.socket.send(chunk);
   broker.pump();
+  if (waitMs > 0) broker.advance(waitMs);
   const answers = drain(publisher);
   const got = readers.map(reader => drain(reader()).messages);
   const shares = workers.map(worker => worker()).map(worker => drain(worker).messages);
@@ -203,12 +242,14 @@ it('clients cannot tell batches of mixed topics and properties from single packe
     // A member with a full queue drops what another member might have taken, so groups get room for all messages.
     const isTight = 'queueMessagesMax' in drawn.limits || 'queueBytesMax' in drawn.limits;
     if (isTight) drawn.members = drawn.members.slice(0, 1);
+    // Which messages of a group expire depends on the members that they wait for.
+    if (drawn.members.length > 1) drawn.waitMs = 0;
     const packets = packetsOf(drawn);
     const all = Buffer.concat(packets);
     const ends = [...cuts.map(cut => cut % all.length).toSorted((one, other) => one - other), all.length];
     const [single, together] = [packets, ends.map((end, at) => all.subarray(ends[at - 1] ?? 0, end))].map(
       chunks => {
-        const { answers, got, shares, drops, batches } = effectsOf(drawn, chunks);
+        const { answers, got, shares, drops, batches } = effectsOf(drawn, chunks, chunks === packets);
         // An offer that another thread has refused comes back behind later messages.
         for (const share of drawn.members.every(({ shard }) => shard === 0) ? shares : []) {
           const numbers = share.map(({ number }) => number).filter(number => qosOf(packets[number]) === 1);

@@ -45,9 +45,18 @@ describe('retained messages', () => {
     device.publish('state', 'off');
     flooder.publish('flood', 'x');
     // The fifth message does not fit into the ring, so the last one waits in the paused connection.
+    // Their expiries differ, so that they form no batch.
     const flood = ['1', '2', '3', '4', '5', '6'].map(digit =>
       generate(
-        { cmd: 'publish', topic: 'flood', payload: digit.repeat(850), qos: 0, retain: true, dup: false },
+        {
+          cmd: 'publish',
+          topic: 'flood',
+          payload: digit.repeat(845),
+          qos: 0,
+          retain: true,
+          dup: false,
+          properties: { messageExpiryInterval: 100 * Number(digit) },
+        },
         { protocolVersion: 5 },
       ),
     );

@@ -37,9 +37,9 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'traffic-node',
     edits: [
       edit(
-        'src/mqtt/delivery/memory-queue',
-        'waiting.push(queued);',
-        'waiting.push(queued); if (!waiting.at(0)!.publication.retain) waiting.push(waiting.shift());',
+        'src/mqtt/delivery/send-queue',
+        'this.queue.push(this.added(entry));',
+        'this.queue.push(this.added(entry)); if (!this.first.publication.retain) this.queue.push(this.added(this.shift()));',
       ),
     ],
   },

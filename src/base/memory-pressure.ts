@@ -50,6 +50,8 @@ export interface MemoryUsage {
   readonly bufferBytes: number;
   /** The part of the buffers that the last seconds have added. */
   readonly grownBytes: number;
+  /** The part of `stateBytes` that secure connections take only once they carry long records. */
+  readonly promisedBytes?: number;
   /** The kernel's buffers of sockets, which are part of `residentBytes` and `stateBytes`. Only a container counts them. */
   readonly socketBytes?: number;
 }
@@ -64,7 +66,10 @@ export interface MemoryVerdict {
   readonly freeBytes: number;
   /** True if the container has reached its reserve, so that connections must be refused at once. */
   readonly isFull: boolean;
-  /** True if half of the reserve is gone too, so that not even a handshake or a refusal can be afforded. */
+  /**
+   * True if half of the reserve is gone too, or a configured limit is reached, so that not even a handshake or a refusal can
+   * be afforded.
+   */
   readonly isExhausted: boolean;
 }
 
@@ -72,10 +77,17 @@ export interface MemoryVerdict {
  * Compares the process's memory with the node's limit, and the node's share of its container (memory-share.ts) with the
  * container's limit.
  */
-export function verdictOf(usage: MemoryUsage, limit: MemoryLimit, container?: ContainerUsage): MemoryVerdict {
+export function verdictOf(
+  measured: MemoryUsage,
+  limit: MemoryLimit,
+  container?: ContainerUsage,
+): MemoryVerdict {
+  const reservedBytes = reservedBytesOf(measured);
+  const usage = { ...measured, residentBytes: measured.residentBytes + reservedBytes };
   const own = verdictAgainst(usage, limit);
   if (container === undefined) return own;
-  const { limitBytes, usedBytes, socketBytes } = container;
+  const { limitBytes, socketBytes } = container;
+  const usedBytes = container.usedBytes + reservedBytes;
   const stateBytes = usage.stateBytes + Math.max(socketBytes, usedBytes - usage.residentBytes);
   const whole = verdictAgainst(
     { ...usage, residentBytes: usedBytes, stateBytes, socketBytes },
@@ -88,8 +100,16 @@ export function verdictOf(usage: MemoryUsage, limit: MemoryLimit, container?: Co
     pressure: isFull ? PRESSURE.NO_CONNECTIONS : Math.max(own.pressure, whole.pressure),
     freeBytes: Math.min(own.freeBytes, isFull ? limitBytes * FILLED_SHARE_MAX - usedBytes : whole.freeBytes),
     isFull,
-    isExhausted: isFull && limitBytes - usedBytes < reserveBytes / 2,
+    isExhausted: own.isExhausted || (isFull && limitBytes - usedBytes < reserveBytes / 2),
   };
+}
+
+/**
+ * Returns the promised memory that is not resident yet. It counts as used, so that the node admits only the clients that it
+ * can serve. Nothing counts twice, although malloc gives the pages of a closed connection to the next one.
+ */
+function reservedBytesOf({ residentBytes, stateBytes, bufferBytes, promisedBytes = 0 }: MemoryUsage): number {
+  return Math.max(0, Math.min(promisedBytes, stateBytes + bufferBytes - residentBytes));
 }
 
 function verdictAgainst(usage: MemoryUsage, limit: MemoryLimit): MemoryVerdict {
@@ -97,7 +117,8 @@ function verdictAgainst(usage: MemoryUsage, limit: MemoryLimit): MemoryVerdict {
   const pressure = pressureOf(usage, limit);
   const filledBytes = pressure >= PRESSURE.SLOW_PUBLISHERS ? usage.residentBytes : usedBytes;
   const freeBytes = limit.bytes * FILLED_SHARE_MAX - filledBytes;
-  return { limitBytes: limit.bytes, usedBytes, pressure, freeBytes, isFull: false, isExhausted: false };
+  const isExhausted = limit.isConfigured && usedBytes >= limit.bytes;
+  return { limitBytes: limit.bytes, usedBytes, pressure, freeBytes, isFull: false, isExhausted };
 }
 
 /** Returns the container that has the least memory left. */

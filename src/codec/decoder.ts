@@ -126,6 +126,11 @@ export class Decoder {
     return this.partial === null ? 0 : Math.max(0, this.partialTotal - this.partialBytes);
   }
 
+  /** Returns the bytes of an unfinished packet's buffer that are not filled yet. */
+  get spareBytes(): number {
+    return this.partial === null ? 0 : this.partial.length - this.partialBytes;
+  }
+
   /** True if some input waits for `resume`. */
   get holds(): boolean {
     return this.held !== null;
@@ -191,6 +196,8 @@ export class Decoder {
 
   /** Stops decoding and releases the buffered input, because the connection is closing. */
   close(): void {
+    // The last buffer of a very large packet does not come from the pool.
+    if (this.partial !== null && this.partial.length <= RESERVED_BYTES_MAX) BUFFERS.give(this.partial);
     this.ended = true;
     this.partial = null;
     this.partialBytes = 0;

@@ -4,6 +4,7 @@ import type { Features, Limits } from '../config/limits.js';
 import type { ClientPresence } from '../contract/client-presence.js';
 import type { Observer } from '../plugin/plugin.js';
 import type { HashKeys } from '../topic/hash.js';
+import { ConnectBudget } from '../transport/connect-budget.js';
 import type { Accept, SocketTable } from '../transport/transport.js';
 import { BanCheck } from './auth/ban-check.js';
 import { WillRights } from './auth/will-rights.js';
@@ -368,7 +369,14 @@ export class Shard {
 }
 
 function ioOf(
-  { env: { log }, limits, counters, remote, sharedUsage }: ShardOptions,
+  {
+    env: { log },
+    limits,
+    counters,
+    remote,
+    sharedUsage,
+    memoryBytes = Number.POSITIVE_INFINITY,
+  }: ShardOptions,
   parts: Pick<Io, 'turns' | 'outbox' | 'drops' | 'pressure' | 'workLimits'>,
 ): Io {
   const { turns, outbox, drops, pressure, workLimits } = parts;
@@ -381,6 +389,7 @@ function ioOf(
     outbox,
     sender,
     overflows: new OverflowBudget({ limits, pressure, remote, sharedUsage }),
+    connectBudget: new ConnectBudget(memoryBytes, limits),
     pressure,
     workLimits,
     limits,

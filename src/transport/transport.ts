@@ -19,6 +19,7 @@
  * - **Bounds.** A socket never drops bytes and does not limit `pendingBytes`; the caller stops writing above its own
  *   limit. An ended or half-closed socket is closed after `endTimeoutMs`, even if output is pending.
  */
+import type { ConnectBudget } from './connect-budget.js';
 import type { TlsFiles } from './io/tls/tls-files.js';
 import type { ReceiveMemory } from './receive-memory.js';
 
@@ -70,6 +71,8 @@ export interface ClientSocket {
    * complete. uWebSockets.js holds input back too, but does not tell.
    */
   readonly arrivedBytes?: number | undefined;
+  /** The most input that the transport can hold without telling, which is an unfinished message in uWebSockets.js. */
+  readonly hiddenBytesMax?: number;
   /**
    * Makes the transport check, after each `seconds` of silence, that the client is still there, and close if it is not.
    * It is called several times in each such period while a client that is to be probed has been silent for that long.
@@ -152,6 +155,8 @@ export interface SocketHandler {
    * within this call, and the client is disconnected otherwise.
    */
   onInputFull?(): void;
+  /** Called where `onData` could be, if a paused socket has buffered more input, and now holds `bytes`. */
+  onHeld?(bytes: number): void;
   /** Called exactly once, as the last call, when the socket is closed. */
   onClose(cause: CloseCause | undefined): void;
 }
@@ -219,6 +224,8 @@ export interface ConnectionSlots {
   readonly isAboveShare?: boolean;
   /** True while so many CONNECTs wait in this thread that further connections should stay in the kernel. */
   readonly isBusy?: boolean;
+  /** True while the node cannot afford a TLS handshake, even for a connection that has a slot. */
+  readonly isExhausted?: boolean;
   /**
    * Returns whether the other threads can accept the listener's connections without this one. `utilization` is the
    * fraction of the `elapsedMs` since the last call in which this thread was busy.
@@ -235,6 +242,8 @@ export interface ListenerOptions {
   /** 0 asks the kernel for a free one. */
   readonly port: number;
   readonly slots: ConnectionSlots;
+  /** Bounds the input that is held during handshakes. */
+  readonly budget?: ConnectBudget;
   /** Longest queue of connections waiting in the kernel for accept(); the kernel caps it at somaxconn. */
   readonly backlog: number;
   /** How long `end` may take to flush. */

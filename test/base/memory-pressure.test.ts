@@ -74,6 +74,25 @@ it.each([
   expect(inContainer(resident, state, used, sockets)).toMatchObject({ pressure, isExhausted });
 });
 
+it.each([
+  ['are idle', 180],
+  ['have taken half of it', 205],
+  ['have taken all of it', 230],
+])('counts the memory that is promised to secure connections once, if they %s', (_, resident) => {
+  const usage = {
+    residentBytes: resident * MIB,
+    stateBytes: 230 * MIB,
+    promisedBytes: 50 * MIB,
+    bufferBytes: 0,
+    grownBytes: 0,
+  };
+  const container = { limitBytes: 256 * MIB, usedBytes: resident * MIB, socketBytes: 0 };
+  const full = { usedBytes: 230 * MIB, pressure: NO_CONNECTIONS, isExhausted: false };
+  expect(verdictOf(usage, { bytes: 256 * MIB, isConfigured: false }, container)).toMatchObject(full);
+  expect(verdictOf(usage, { bytes: 250 * MIB, isConfigured: true })).toMatchObject(full);
+  expect(verdictOf(usage, { bytes: 230 * MIB, isConfigured: true }).isExhausted).toBe(true);
+});
+
 it('counts only the process against a setting below the limit of its container, and reports the nearer limit', () => {
   const figuresAt = (used: number) => {
     const { limitBytes, usedBytes, pressure } = inContainer(90, 80, used, 0, 128);

@@ -32,6 +32,8 @@ export interface BrokerOptions {
   readonly transports?: readonly Transport[];
   /** Limit of open files for the process. */
   readonly openFilesMax?: number;
+  /** The words that precede the command, such as those that enter a control group. */
+  readonly launcher?: readonly string[];
   /** Environment variables in addition to those of the test process. `SHOALMQ_TINY` selects a tiny build. */
   readonly env?: Readonly<Record<string, string>>;
   /** The tests provoke errors, so `useBroker` accepts them in the log. */
@@ -237,8 +239,8 @@ export class Broker implements Target {
       writeFileSync(file, mosquittoConfig(settings));
       return ['/usr/sbin/mosquitto', ['-c', file]];
     }
-    const started = [process.execPath, ...NODE_FLAGS, this.cli, ...this.startArguments()];
-    const { openFilesMax } = this.options;
+    const { openFilesMax, launcher = [] } = this.options;
+    const started = [...launcher, process.execPath, ...NODE_FLAGS, this.cli, ...this.startArguments()];
     if (openFilesMax === undefined) return [started[0]!, started.slice(1)];
     return ['/bin/sh', ['-c', `ulimit -n ${openFilesMax} && exec "$@"`, 'sh', ...started]];
   }

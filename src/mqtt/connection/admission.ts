@@ -118,8 +118,12 @@ export class Admission implements ConnectionSlots, SharedUsage {
     this.intervalNs = BigInt(Math.floor(NANOSECONDS / limits.connectRatePerSecondMax));
   }
 
+  get isExhausted(): boolean {
+    return this.memoryWatch.isExhausted;
+  }
+
   take(): Slot {
-    if (this.memoryWatch.isExhausted) return SLOT.NONE;
+    if (this.isExhausted) return SLOT.NONE;
     Atomics.add(this.words, this.own, 1);
     if (this.taken <= this.limits.connectionsMax) return SLOT.ADMITTED;
     Atomics.sub(this.words, this.own, 1);

@@ -5,6 +5,7 @@ import { PINGRESP, type ProtocolVersion, PUBACK, REASON } from '../../codec/code
 import { ACK_BYTES_MAX, ACK_BYTES_MIN, encodeAck, PINGRESP_BYTES } from '../../codec/encoder.js';
 import type { NodeLimits } from '../../config/limits.js';
 import type { TopicLimits } from '../../topic/topic.js';
+import type { ConnectBudget } from '../../transport/connect-budget.js';
 import type { ClientSocket } from '../../transport/transport.js';
 import type { Drops } from '../message/drops.js';
 import type { Lifetime } from '../message/message-content.js';
@@ -33,6 +34,7 @@ export interface Io {
   readonly outbox: Outbox;
   readonly sender: Sender;
   readonly overflows: OverflowBudget;
+  readonly connectBudget: ConnectBudget;
   readonly pressure: Backpressure;
   readonly workLimits: WorkLimits;
   readonly limits: NodeLimits;

@@ -6,6 +6,7 @@ import { Decoder, type PacketSink } from '../../codec/decoder.js';
 import { type Auth, encodeAuth } from '../../codec/encoder.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import type { DisconnectReason, Identity } from '../../plugin/plugin.js';
+import { MARGIN_BYTES, type Newcomer } from '../../transport/connect-budget.js';
 import type { ReceiveMemory } from '../../transport/receive-memory.js';
 import type { CloseCause, Gatherer, SocketHandler } from '../../transport/transport.js';
 import type { TenantAccount } from '../policy/account.js';
@@ -43,6 +44,8 @@ const BUFFERS_MAX = 2;
 /** A longer read probably holds a batch, which gains more from sharing a turn than from ending its own at once. */
 const BATCH_BYTES_MIN = 256;
 
+const TOO_EARLY = 'the client has sent far more than limits.connectBytesMax without waiting for the CONNACK';
+
 const UNEXPLAINED: DisconnectReason = Object.freeze({
   by: 'server',
   reasonCode: undefined,
@@ -79,7 +82,10 @@ export interface KeptInput {
  * and records activity for the time-outs. Its one subclass interprets the packets (server/client-connection.ts). The
  * jobs share one object, because each further one would cost memory for every idle client.
  */
-export abstract class Connection extends ConnectionOutput implements SocketHandler, PacketSink, Resumed {
+export abstract class Connection
+  extends ConnectionOutput
+  implements SocketHandler, PacketSink, Resumed, Newcomer
+{
   readonly access: ListenerAccess;
   /** Identifies this connection to other threads. It is unique within the shard. */
   readonly id: number;
@@ -112,6 +118,7 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     this.id = id;
     this.decoder = new Decoder(policy.decoderLimits);
     this.lastReceivedMs = io.turns.monotonicMs();
+    if (socket.hiddenBytesMax !== undefined) io.connectBudget.holdHidden(this, socket.hiddenBytesMax);
   }
 
   /** Puts the policy of the node or of a tenant in force, with the exemptions of an internal session. */
@@ -148,6 +155,8 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     by?: number,
     otherServer?: string,
   ): void;
+  /** Closes a connection that has no session yet, for the memory that it holds. */
+  abstract evict(reason: string): void;
   /** Like `disconnect`, but first handles the input that has arrived. A DISCONNECT in it ends the connection instead. */
   abstract dismiss(...ending: Parameters<Connection['disconnect']>): void;
   /** Returns for how long the client of a connection that ends now may have been gone unnoticed. */
@@ -193,7 +202,8 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     if (isShort) reads?.begin();
     const nowMs = this.turns.beginTurn();
     // Before CONNACK the time-out counts from the acceptance, however much the client sends.
-    if (this.identity !== null) this.lastReceivedMs = nowMs;
+    const isNewcomer = this.identity === null;
+    if (!isNewcomer) this.lastReceivedMs = nowMs;
     else if (this.stopped) this.openSocket.pause(); // `watchForClose` has resumed the socket.
     this.receivedBytes += end - start;
     this.beforeInput(nowMs);
@@ -206,9 +216,19 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     } finally {
       input.end();
     }
+    if (isNewcomer) this.onHeld(0);
     input.handleResumed();
     if (isShort) reads?.end(nowMs);
     else if (this.io.outbox.isDue) reads?.flush();
+  }
+
+  /** Counts all input before CONNACK in the budget, because the handshake keeps the fields of its packets. */
+  onHeld(socketBytes: number): void {
+    if (this.identity !== null || this.openSocket === null || this.isInternal) return;
+    const { connectBudget, limits } = this.io;
+    const bytes = this.receivedBytes + socketBytes;
+    if (bytes > limits.connectBytesMax + MARGIN_BYTES) this.evict(TOO_EARLY);
+    else connectBudget.hold(this, bytes + this.decoder.spareBytes, this.stopped);
   }
 
   private receive(bytes: Buffer, start: number, end: number): void {
@@ -375,6 +395,7 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
 
   /** Resumes reading after CONNACK or an AUTH challenge was sent. */
   resumeAfterConnect(): void {
+    if (this.identity !== null) this.io.connectBudget.release(this);
     this.resume(PAUSE.CONNECTING);
   }
 

@@ -66,6 +66,10 @@ export class ListenerSlots implements ConnectionSlots {
     return this.workLimits?.hasManyConnects === true;
   }
 
+  get isExhausted(): boolean {
+    return this.node.isExhausted;
+  }
+
   isSpare(utilization: number, elapsedMs: number): boolean {
     const { earlier, earlierAdmitted } = this;
     const earlierCount = earlier.length / WORDS;

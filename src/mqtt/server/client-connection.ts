@@ -355,6 +355,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
 
   private onClosed(willPolicy: WillPolicy, isHealthCheck = false): void {
     this.overflow?.close();
+    this.io.connectBudget.release(this);
     this.openSocket = null;
     this.stopped = true;
     const discardsWill = this.discardInput();
@@ -393,6 +394,18 @@ export class ClientConnection extends Connection implements WorkWaiter {
     const { readAhead } = this;
     readAhead?.discard();
     return readAhead?.discardsWill === true;
+  }
+
+  evict(reason: string): void {
+    const { connect, openSocket } = this;
+    if (connect !== null) connect.refuse(REASON.quotaExceeded, reason);
+    else {
+      this.io.clientLog.rejected(this, { reasonCode: REASON.quotaExceeded }, reason);
+      this.disconnect(REASON.quotaExceeded, reason, 'keep-will');
+    }
+    // An orderly close would keep the memory for as long as the client likes.
+    if (connect === null || this.socket.hiddenBytesMax !== undefined) openSocket?.destroy();
+    this.turns.endTurn();
   }
 
   /** Closes a connection that has not opened a session within `limits.connectTimeoutMs`. */

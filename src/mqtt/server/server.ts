@@ -1,5 +1,6 @@
 import type { Access } from '../../auth/auth.js';
 import type { ClusterEnv } from '../../base/env.js';
+import { PRESSURE } from '../../base/memory-pressure.js';
 import { REASON } from '../../codec/codec.js';
 import type { Limits } from '../../config/limits.js';
 import type { StopPlan } from '../../contract/stop.js';
@@ -24,6 +25,8 @@ import { ThreadStop } from './thread-stop.js';
 
 /** A faster CONNECT is answered even if its client has closed its half of the socket, as a probe with netcat does. */
 const SLOW_CONNECT_MS = 500;
+/** A node that is short of memory waits only this long for a CONNECT, which it would refuse. */
+const SHORT_CONNECT_TIMEOUT_MS = 2000;
 /** A session frees its reusable memory after this silence. */
 const SHRINK_AFTER_MS = 5000;
 /** A quiet connection is checked at least this often, so that a login expires even if the wall clock has jumped. */
@@ -206,10 +209,16 @@ export class Server implements Sweeper<ClientConnection> {
       // A wait that the broker imposes does not count against the client.
       if (isQueued) connection.lastReceivedMs = nowMs;
       else if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
+      else if (connection.connect === null && silentMs > SHORT_CONNECT_TIMEOUT_MS && this.isShortOfMemory)
+        connection.evict('this node is short of memory, and the client has not finished its CONNECT');
     } else if (connection.needsReadAhead(session, silentMs))
       this.turns.input.handle(connection, () => connection.readWhilePaused(nowMs));
     else if (this.keepAlive.hasExpired(connection, nowMs, limits.idleProbeSeconds))
       connection.onKeepAliveTimeout();
+  }
+
+  private get isShortOfMemory(): boolean {
+    return this.io.pressure.memoryPressure === PRESSURE.NO_CONNECTIONS;
   }
 
   /** Refuses or disconnects a client if it is banned, and returns whether it was. A banned client's will is dropped. */

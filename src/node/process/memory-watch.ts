@@ -36,6 +36,8 @@ import {
   TRANSPORT_INDEX,
 } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
+import type { ConnectBudget } from '../../transport/connect-budget.js';
+import { TLS_MEMORY } from '../../transport/io/tls/tls-memory.js';
 import { collectGarbage } from './garbage.js';
 
 const KIB = 1024;
@@ -45,9 +47,9 @@ const BUSY_MS = 10;
 const BUSY_BYTES = 256 * KIB;
 /** It does so too while a container that is half full changes by this share of its limit. */
 const BUSY_SHARE = 1 / 256;
-/** The native memory of a thread and of a TLS connection, which V8 does not report. */
+/** The native memory of a thread and of a secure connection on uWebSockets.js, which V8 does not report. */
 const THREAD_BYTES = 8 * KIB * KIB;
-const TLS_BYTES = 24 * KIB;
+const UWS_TLS_BYTES = 24 * KIB;
 /** A thread keeps about this many buffers for reuse. They count as state, because no measure would free them. */
 const POOLED_BYTES = 8 * KIB * KIB;
 /** Once the first share of the limit is resident, the threads collect whenever they have grown by the second, in equal parts. */
@@ -68,13 +70,14 @@ const SETTLING_SHARE = 1 / 100;
 /** Connections are refused only after this long, so that the threads have collected their garbage. */
 const REFUSE_AFTER_MS = 1000;
 
-/** The shared words hold the highest pressure since the last report, and then each thread's three sizes in KiB and its connections. */
+/** The shared words hold the highest pressure since the last report, and then each thread's four sizes in KiB and its connections. */
 const PEAK = 0;
 const STATE = 1;
 const BUFFERS = 2;
 const QUEUES = 3;
-const SOCKETS = 4;
-const THREAD_WORDS = 4;
+const PROMISED = 4;
+const SOCKETS = 5;
+const THREAD_WORDS = 5;
 
 /** The state that the threads of a node share. It survives structured cloning. */
 export interface MemoryWatchInput {
@@ -105,6 +108,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
   /** The results of the last measurement. */
   verdict: MemoryVerdict | undefined;
   onMeasured: (() => void) | undefined;
+  /** The budget of an mqtt thread, whose hidden input only a measurement can notice. */
+  connectBudget: ConnectBudget | undefined;
   private readonly input: MemoryWatchInput;
   private readonly peer: number;
   private readonly counters: CounterBlock;
@@ -148,12 +153,19 @@ export class MemoryWatch implements MemoryGauge, Closable {
   private readonly tick = (): void => {
     const { bufferBytes, container } = this;
     this.measure();
+    if (this.isExhausted) this.connectBudget?.evictHidden();
     const isBusy =
-      Math.abs(this.bufferBytes - bufferBytes) >= BUSY_BYTES || isChanging(container, this.container);
+      this.hiddenBytesMax > Math.max(0, this.freeBytes) ||
+      Math.abs(this.bufferBytes - bufferBytes) >= BUSY_BYTES ||
+      isChanging(container, this.container);
     if (!isBusy) return;
     clearTimeout(this.timer);
     this.timer = setTimeout(this.tick, BUSY_MS).unref();
   };
+
+  private get hiddenBytesMax(): number {
+    return this.connectBudget?.hiddenBytesMax ?? 0;
+  }
 
   measure(): void {
     const { words } = this.input;
@@ -217,7 +229,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
     this.measuredMs = nowMs;
     const grownBytes = bufferBytes - this.settledBytes;
     const stateBytes = this.sum(STATE) * KIB + this.input.meshBytes;
-    return { residentBytes: anonymousBytes(), stateBytes, bufferBytes, grownBytes };
+    const promisedBytes = this.sum(PROMISED) * KIB;
+    return { residentBytes: anonymousBytes(), stateBytes, bufferBytes, grownBytes, promisedBytes };
   }
 
   private publishUsage(): void {
@@ -226,10 +239,12 @@ export class MemoryWatch implements MemoryGauge, Closable {
     const plain = values[CONNECTIONS + TRANSPORT_INDEX.tcp]! + values[CONNECTIONS + TRANSPORT_INDEX.ws]!;
     Atomics.store(this.input.words, THREAD_WORDS * this.peer + SOCKETS, secure + plain);
     Atomics.store(this.input.words, THREAD_WORDS * this.peer + QUEUES, this.queuedBytes / KIB);
-    let stateBytes = secure * TLS_BYTES + this.helpers.memoryBytes;
+    let stateBytes = Math.max(0, secure - TLS_MEMORY.connections) * UWS_TLS_BYTES + this.helpers.memoryBytes;
+    stateBytes += Math.min(this.hiddenBytesMax, this.limit.bytes);
     if (this.ownsHeap) {
       const heap = getHeapStatistics();
-      stateBytes += THREAD_BYTES + heap.total_physical_size;
+      stateBytes += THREAD_BYTES + heap.total_physical_size + TLS_MEMORY.bytes;
+      Atomics.store(this.input.words, THREAD_WORDS * this.peer + PROMISED, TLS_MEMORY.growthBytes / KIB);
       this.initialBytes = Math.min(this.initialBytes, heap.external_memory);
       this.bufferBytes = heap.external_memory - this.initialBytes;
       this.ownBytes = this.bufferBytes + heap.total_physical_size;

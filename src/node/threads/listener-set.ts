@@ -57,6 +57,7 @@ export class ListenerSet {
     const areSecretsExposed = isClustered(config) && config.rpc.tls.caFile === undefined;
     const about = {
       slots,
+      budget: shard.io.connectBudget,
       onRejected: shard.server.notAdmitted,
       handshakeTimeoutMs: () => handshakeTimeoutMsFor(shard.io.limits),
       resumption: { secrets: this.ticketSecrets, listener: name, areSecretsExposed },

@@ -96,7 +96,7 @@ export async function openListener(
   { host, port, fd, batchFds, isBound, library, implementation, reusePort }: SharedListener,
   accept: Accept,
   admitsAnybody: () => boolean,
-  about: Pick<TcpListenOptions, 'slots' | 'onRejected' | 'handshakeTimeoutMs'> &
+  about: Pick<TcpListenOptions, 'slots' | 'budget' | 'onRejected' | 'handshakeTimeoutMs'> &
     Pick<TlsOptions, 'resumption' | 'onWarning'>,
 ): Promise<Listener> {
   const common = {

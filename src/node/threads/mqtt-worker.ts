@@ -38,6 +38,7 @@ import { Mesh } from '../../rings/mesh.js';
 import type { LinkMemory, MeshPart, PeerFrameHandler } from '../../rings/rings.js';
 import { hashKeys } from '../../topic/hash.js';
 import { readSocketTable } from '../../transport/io/socket-table.js';
+import { fitSlicesInto } from '../../transport/io/tls/tls-slices.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { limitGrowthFor, YoungBuffers } from '../process/garbage.js';
@@ -314,13 +315,15 @@ class MqttWorker implements ThreadContext {
   }
 
   private watchMemory(
-    { memoryWatch, part }: MqttWorkerInput,
+    { memoryWatch, part, config, links }: MqttWorkerInput,
     helpers: HelperThreads,
   ): MemoryWatch | undefined {
     if (memoryWatch === undefined) return undefined;
     const watch = new MemoryWatch(memoryWatch, part.self, this.counters, helpers);
     this.shard.limitMemory(watch);
     this.admission.memoryWatch = watch;
+    watch.connectBudget = this.shard.io.connectBudget;
+    fitSlicesInto(usableMemoryBytesOf(config.node.memoryBytesMax) / links.shards.length);
     const { cgroups } = memoryWatch;
     if (cgroups.length > 0) this.shard.guardSockets(watch, lowestLimitOf(cgroups), readSocketTable);
     return watch;

@@ -53,6 +53,14 @@ const BY_CAUSE: readonly (readonly [RegExp, string])[] = [
     /connectTimeoutMs/,
     'Check that the client sends CONNECT at once, and that the sources of logins answer in time.',
   ],
+  [
+    /have not logged in hold/,
+    'Look for clients that leave their handshakes unfinished, or give the node more memory.',
+  ],
+  [
+    /without waiting for the CONNACK/,
+    'Let the client wait for the CONNACK, or raise limits.connectBytesMax.',
+  ],
   [/memory/, 'Give the node more memory, or add a node.'],
   [
     /queue is full/,

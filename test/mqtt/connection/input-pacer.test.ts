@@ -2,6 +2,7 @@ import { generate } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import { type MemoryGauge, PRESSURE } from '../../../src/base/memory-pressure.js';
 import { DROP } from '../../../src/base/metrics.js';
+import type { Connection } from '../../../src/mqtt/connection/connection.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
@@ -45,6 +46,19 @@ describe('a node that is short of memory', () => {
     expect([broker.shards[0]!.io.pressure.mayReadAhead, reader.payloads().length]).toEqual([false, 1]);
     press(PRESSURE.NONE);
     expect(broker.shards[0]!.io.pressure.mayReadAhead).toBe(true);
+  });
+
+  it('soon closes the connections without a CONNECT once it refuses clients', () => {
+    const { broker, press, reader } = shortOfMemory();
+    const { socket } = broker.socket();
+    const isOpen = () =>
+      [socket, reader.socket].map(({ handler }) => (handler as Connection).openSocket !== null);
+    press(PRESSURE.NO_BUFFERING);
+    broker.advance(5000);
+    expect(isOpen()).toEqual([true, true]);
+    press(PRESSURE.NO_CONNECTIONS);
+    broker.advance(1000);
+    expect(isOpen()).toEqual([false, true]);
   });
 
   it('reads large messages in turns, each to its end', () => {

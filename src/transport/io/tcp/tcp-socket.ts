@@ -194,6 +194,7 @@ export class HandleSocket implements ClientSocket {
     if (this.#state !== OPEN) return;
     if (hasLeft && this.#writesPending === 0) return this.#closeAtOnce();
     this.#state = ENDING;
+    this.#held = undefined;
     this.setTimer(this.listener.endTimeoutMs);
     // Input is still read and discarded, because the client's FIN confirms that it has the last output.
     this.#updateReading();
@@ -267,6 +268,7 @@ export class HandleSocket implements ClientSocket {
   #hold(bytes: Buffer): void {
     this.#held = bytes;
     this.#updateReading();
+    this.handler!.onHeld?.(bytes.length);
   }
 
   deliverHeld(): void {

@@ -12,6 +12,7 @@ import type { TcpListenOptions } from '../tcp/tcp.js';
 import type { TlsHandle } from './tls-binding.js';
 import { certificateRefusal, TlsContext, type TlsOptions, verdictOf } from './tls-context.js';
 import type { TlsFiles } from './tls-files.js';
+import { NO_MEMORY, STREAM_COST, TLS_MEMORY } from './tls-memory.js';
 import { type Step, TlsPacer, TOO_MANY_WAITING, WAITING_BYTES_MAX } from './tls-pacer.js';
 
 /** Takes a connection after the handshake. Its origin then has the client's certificate. */
@@ -28,22 +29,20 @@ interface Handshake {
 const HAS_LEFT = 'the client has closed the connection';
 const TIMED_OUT = 'it has timed out';
 
-type GateOptions = Pick<TcpListenOptions, 'handshakeTimeoutMs' | 'proxyProtocol'>;
+type GateOptions = Pick<TcpListenOptions, 'handshakeTimeoutMs' | 'proxyProtocol' | 'slots' | 'budget'>;
 
 export class TlsGate {
   readonly #context: TlsContext;
-  readonly #timeoutMs: () => number;
-  readonly #hasProxyHeaders: boolean;
+  readonly #options: GateOptions;
   readonly #pacer = new TlsPacer();
   /** The handshakes in progress by their addresses, which a TLSSocket shares with its raw socket. */
   readonly #handshakes = new Map<string, Handshake>();
   /** The same by their raw sockets, for the log, because a closed TLSSocket has no address. */
   readonly #byRawSocket = new WeakMap<Socket, Handshake>();
 
-  private constructor(context: TlsContext, { handshakeTimeoutMs, proxyProtocol }: GateOptions) {
+  private constructor(context: TlsContext, options: GateOptions) {
     this.#context = context;
-    this.#timeoutMs = handshakeTimeoutMs;
-    this.#hasProxyHeaders = proxyProtocol;
+    this.#options = options;
   }
 
   /** Throws SHOAL_TLS_CERTIFICATE. */
@@ -114,26 +113,33 @@ export class TlsGate {
     failed: (reason: string) => void,
   ): void {
     const key = socketKey(socket);
+    const { handshakeTimeoutMs, proxyProtocol, slots, budget } = this.#options;
     const chunks: Buffer[] = [];
     let bytes = 0;
     const stop = (): void => {
       clearTimeout(timer);
       this.#pacer.cancel(start);
+      budget?.release(newcomer);
       socket.off('data', received).off('close', closed).pause();
     };
     const fail = (reason: string): void => {
       stop();
       failed(reason);
     };
+    const newcomer = { evict: fail };
     // A proxy's health check has a header without a client, and may leave without a handshake.
-    const isHealthCheck = this.#hasProxyHeaders && origin.source === undefined;
+    const isHealthCheck = proxyProtocol && origin.source === undefined;
     const closed = (): void => (isHealthCheck && bytes === 0 ? stop() : fail(HAS_LEFT));
-    const timer = setTimeout(fail, this.#timeoutMs(), TIMED_OUT);
+    const timer = setTimeout(fail, handshakeTimeoutMs(), TIMED_OUT);
     const start: Step = number => {
       // The client has left, and 'close' follows.
       if (socket.destroyed || socket.readableEnded) return this.#pacer.failed(number);
+      if (slots.isExhausted) {
+        this.#pacer.failed(number);
+        return fail(NO_MEMORY);
+      }
       stop();
-      socket.unshift(Buffer.concat(chunks));
+      socket.unshift(Buffer.concat(chunks.splice(0)));
       containErrors(
         () => this.#startHandshake(socket, key, origin, number),
         reason => listener.reject(socket, reason, origin),
@@ -142,9 +148,9 @@ export class TlsGate {
     const received = (chunk: Buffer): void => {
       bytes += chunk.length;
       if (bytes >= WAITING_BYTES_MAX) socket.pause();
-      if (chunks.push(chunk) > 1) return;
       clearTimeout(timer);
-      if (!this.#pacer.enqueue(start)) fail(TOO_MANY_WAITING);
+      if (chunks.push(chunk) === 1 && !this.#pacer.enqueue(start)) fail(TOO_MANY_WAITING);
+      else budget?.hold(newcomer, bytes);
     };
     this.#pacer.accepted();
     socket.on('data', received).on('close', closed).resume();
@@ -154,11 +160,13 @@ export class TlsGate {
     const timer = setTimeout(() => {
       handshake.hasTimedOut = true;
       socket.destroy();
-    }, this.#timeoutMs());
+    }, this.#options.handshakeTimeoutMs());
     const handshake: Handshake = { origin, number, timer, hasTimedOut: false };
     this.#handshakes.set(key, handshake);
     this.#byRawSocket.set(socket, handshake);
+    TLS_MEMORY.count(STREAM_COST, 1);
     socket.once('close', () => {
+      TLS_MEMORY.count(STREAM_COST, -1);
       clearTimeout(timer);
       if (this.#handshakes.get(key) !== handshake) return;
       this.#handshakes.delete(key);

@@ -1,5 +1,13 @@
 /** TLS on Node's own handles, without `tls.TLSSocket`; see `tls.ts` for why. */
-import type { Accept, ClientCertificate, Listener, Slot, TransportName } from '../../transport.js';
+import type { ConnectBudget, Newcomer } from '../../connect-budget.js';
+import type {
+  Accept,
+  ClientCertificate,
+  ConnectionSlots,
+  Listener,
+  Slot,
+  TransportName,
+} from '../../transport.js';
 import type { ProxiedTls } from '../proxy-protocol.js';
 import type { TcpListenOptions } from '../tcp/tcp.js';
 import type { TcpHandle } from '../tcp/tcp-binding.js';
@@ -8,10 +16,11 @@ import { HandleSocket } from '../tcp/tcp-socket.js';
 import type { TlsHandle } from './tls-binding.js';
 import { TlsContext, type TlsOptions, verdictOf } from './tls-context.js';
 import type { TlsFiles } from './tls-files.js';
+import { NO_MEMORY } from './tls-memory.js';
 import { type Step, TlsPacer, TOO_MANY_WAITING } from './tls-pacer.js';
 import { TlsStream, type TlsStreamOwner } from './tls-stream.js';
 
-class TlsHandleSocket extends HandleSocket implements TlsStreamOwner {
+class TlsHandleSocket extends HandleSocket implements TlsStreamOwner, Newcomer {
   declare readonly handle: TlsStream;
   declare readonly listener: TlsHandleListener;
   #failure: string | undefined = undefined;
@@ -51,16 +60,26 @@ class TlsHandleSocket extends HandleSocket implements TlsStreamOwner {
   }
 
   onClientHello(): void {
-    const { context, pacer, handshakeTimeoutMs } = this.listener;
+    const { context, pacer, handshakeTimeoutMs, slots, budget } = this.listener;
     this.#mayLeave = false;
     this.clearTimer();
     this.#step = number => {
       this.#step = undefined;
       this.#number = number;
+      budget?.release(this);
+      if (slots.isExhausted) return this.onTlsFailure(NO_MEMORY);
       this.setTimer(handshakeTimeoutMs());
       this.containErrors(() => this.handle.startHandshake(context));
     };
     if (!pacer.enqueue(this.#step)) this.onTlsFailure(TOO_MANY_WAITING);
+  }
+
+  onHelloHeld(bytes: number): void {
+    this.listener.budget?.hold(this, bytes);
+  }
+
+  evict(reason: string): void {
+    this.onTlsFailure(reason);
   }
 
   checkCertificate(tls: TlsHandle): void {
@@ -94,6 +113,7 @@ class TlsHandleSocket extends HandleSocket implements TlsStreamOwner {
 
   override destroy(): void {
     if (this.#step !== undefined) this.listener.pacer.cancel(this.#step);
+    this.listener.budget?.release(this);
     this.listener.pacer.failed(this.#number);
     this.#number = 0;
     super.destroy();
@@ -104,6 +124,8 @@ class TlsHandleListener extends HandleListener {
   readonly context: TlsContext;
   readonly pacer = new TlsPacer();
   readonly accept: Accept;
+  readonly slots: ConnectionSlots;
+  readonly budget: ConnectBudget | undefined;
   readonly handshakeTimeoutMs: () => number;
   readonly #recordBytes: number | undefined;
 
@@ -117,6 +139,8 @@ class TlsHandleListener extends HandleListener {
     super(handle, port, options, accept);
     this.context = context;
     this.accept = accept;
+    this.slots = options.slots;
+    this.budget = options.budget;
     this.handshakeTimeoutMs = options.handshakeTimeoutMs;
     this.#recordBytes = options.recordBytes;
   }

@@ -33,9 +33,17 @@ export const TRIALS_MAX = 128;
 /** A connection is busy once it has written this much. */
 const BUSY_BYTES = 2 * 1024 * 1024;
 const WIDE_CONNECTIONS_MAX = 512;
+/** The buffers of wide slices take at most this share of the memory. */
+const WIDE_SHARE = 1 / 64;
 
+let wideConnectionsMax = WIDE_CONNECTIONS_MAX;
 let wideConnections = 0;
 let period = { number: 0, trials: 0 };
+
+/** Fits the wide slices of this thread into its share of the node's memory. */
+export function fitSlicesInto(memoryBytes: number): void {
+  wideConnectionsMax = Math.min(WIDE_CONNECTIONS_MAX, (memoryBytes * WIDE_SHARE) / WIDE_BYTES);
+}
 
 /** Counts a new trial, and returns its period. */
 function countTrial(): { readonly trials: number } {
@@ -95,7 +103,7 @@ export class TlsSlices {
   note(bytes: Buffer): void {
     if (this.bytes < NARROW_BYTES) this.#noteSmall(bytes);
     else if (this.#bytesUntilBusy > 0) this.#bytesUntilBusy -= bytes.length;
-    else if (this.bytes === NARROW_BYTES && wideConnections < WIDE_CONNECTIONS_MAX) {
+    else if (this.bytes === NARROW_BYTES && wideConnections < wideConnectionsMax) {
       wideConnections++;
       this.bytes = WIDE_BYTES;
     }

@@ -13,6 +13,7 @@ import {
 } from '../tcp/tcp-binding.js';
 import { loadTlsBinding, type TlsHandle } from './tls-binding.js';
 import type { TlsContext } from './tls-context.js';
+import { HANDLE_COST, TLS_MEMORY } from './tls-memory.js';
 import { WAITING_BYTES_MAX } from './tls-pacer.js';
 import { TlsSlices } from './tls-slices.js';
 
@@ -20,6 +21,8 @@ import { TlsSlices } from './tls-slices.js';
 export interface TlsStreamOwner {
   /** The first bytes of the handshake have arrived. The owner may call `startHandshake` from now on. */
   onClientHello(): void;
+  /** The input that waits for `startHandshake` has grown to `bytes`. */
+  onHelloHeld(bytes: number): void;
   /**
    * Is called from inside OpenSSL, before the server's last records are written. If the owner closes now, the client
    * gets no ticket, with which it would resume into the same refusal.
@@ -109,13 +112,16 @@ export class TlsStream implements OwnedHandle {
     const held = this.#held;
     if (bytes.length > 0) this.#held = Buffer.concat([held ?? NO_BYTES, bytes]);
     this.#updateReading();
-    if (held === undefined && this.#held !== undefined) (this.owner as TlsStreamOwner).onClientHello();
+    const owner = this.owner as TlsStreamOwner;
+    if (held === undefined && this.#held !== undefined) owner.onClientHello();
+    if (this.#held !== undefined) owner.onHelloHeld(this.#held.length);
   }
 
   startHandshake(context: TlsContext): void {
     context.prepare();
     const tls = tlsBinding!.wrap(this.#tcp, context.native!, true, false);
     this.#tls = tls;
+    TLS_MEMORY.count(HANDLE_COST, 1);
     this.#state = HANDSHAKE;
     tls.owner = this;
     tls.onread = onRead;
@@ -317,6 +323,7 @@ export class TlsStream implements OwnedHandle {
     this.#held = undefined;
     this.#slices?.release();
     this.#tcp[method](() => {
+      if (this.#tls !== undefined) TLS_MEMORY.count(HANDLE_COST, -1);
       this.#tls?.destroySSL();
       this.#tls = undefined;
       done?.call(this);

@@ -11,6 +11,7 @@
  * | tls-revocations.ts, tls-lifetimes.ts | the certificates that its lists revoke; the contents of certificates and lists |
  * | tls-protocol.ts, tls-ciphers.ts, tls-psk.ts | its versions and ciphers; its pre-shared keys, which imply `node:tls` |
  * | tls-slices.ts | how much a connection encrypts at once, and thus the size of its records |
+ * | tls-memory.ts | the memory for which its connections count against the node's limit |
  * | tls-tickets.ts | the keys with which sessions resume on every thread and node |
  * | tls-pacer.ts | the queue before the handshake, and the limit on handshakes in progress |
  * | tls-handle.ts, tls-stream.ts, tls-binding.ts, tls-probe.ts | the listener and connection on Node's handles, and their probe |

@@ -100,6 +100,10 @@ class NativeWsSocket extends WsSocket implements Gathered {
     this.start(accept);
   }
 
+  get hiddenBytesMax(): number {
+    return this.owner.options.messageBytesMax;
+  }
+
   get sliceBytes(): number {
     if (this.slices !== undefined) return this.slices.bytes;
     return buffering.size < BUFFERING_MAX || buffering.has(this) ? WIDE_SLICE_BYTES : NARROW_SLICE_BYTES;

@@ -16,6 +16,7 @@ import { TLSSocket } from 'node:tls';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { containErrors } from '../../../base/connection-error.js';
 import { plainAddress } from '../../../base/ip.js';
+import type { Newcomer } from '../../connect-budget.js';
 import { SLAB_BYTES } from '../../receive-memory.js';
 import {
   type Accept,
@@ -59,7 +60,7 @@ const PENDING_UPGRADE = Symbol('visit');
 type UpgradeSocket = Socket & { [CLIENT_SOCKET]?: NodeWsSocket; [PENDING_UPGRADE]?: PendingUpgrade };
 
 /** The state of a connection between its acceptance and its upgrade. */
-interface PendingUpgrade {
+interface PendingUpgrade extends Newcomer {
   readonly origin: Origin;
   /** The handshake time-out, which is cleared at the upgrade. */
   readonly timer: NodeJS.Timeout;
@@ -333,17 +334,27 @@ class NodeListener implements Listener, WsSocketOwner {
     });
   }
 
-  /** Passes a new connection to the HTTP server, and starts its handshake time-out. */
-  readonly #beginHandshake: TakeSocket = (socket, origin) => {
-    const timer = setTimeout(
-      () => this.#net.reject(socket, upgradeFailure({ text: 'It has timed out.' }), origin),
-      this.options.handshakeTimeoutMs(),
-    );
-    socket.on('close', () => clearTimeout(timer));
-    (socket as UpgradeSocket)[PENDING_UPGRADE] = { origin, timer };
+  /** Passes a new connection to the HTTP server, starts its handshake time-out, and counts its request in the budget. */
+  readonly #beginHandshake: TakeSocket = (socket: UpgradeSocket, origin) => {
+    const { budget, handshakeTimeoutMs } = this.options;
+    const fail = (text: string): void => this.#net.reject(socket, upgradeFailure({ text }), origin);
+    const timer = setTimeout(fail, handshakeTimeoutMs(), 'It has timed out.');
+    const pending: PendingUpgrade = { origin, timer, evict: reason => fail(reason) };
+    socket[PENDING_UPGRADE] = pending;
+    socket.on('close', () => this.#endHandshake(pending));
     this.#http.emit('connection', socket);
+    // The HTTP server's listener comes first, so a whole request has been upgraded by now.
+    socket.on('data', () => {
+      if (socket[CLIENT_SOCKET] === undefined)
+        budget?.hold(pending, Math.min(socket.bytesRead, HEADER_BYTES_MAX));
+    });
     socket.resume();
   };
+
+  #endHandshake(pending: PendingUpgrade): void {
+    clearTimeout(pending.timer);
+    this.options.budget?.release(pending);
+  }
 
   #containErrors({ socket }: IncomingMessage, work: () => void): void {
     const origin = (socket as UpgradeSocket)[PENDING_UPGRADE]?.origin ?? { raw: socket, source: undefined };
@@ -381,8 +392,9 @@ class NodeListener implements Listener, WsSocketOwner {
   }
 
   #onUpgraded(ws: WebSocket, socket: UpgradeSocket, headers: IncomingHttpHeaders): void {
-    const { origin, timer } = socket[PENDING_UPGRADE]!;
-    clearTimeout(timer);
+    const pending = socket[PENDING_UPGRADE]!;
+    const { origin } = pending;
+    this.#endHandshake(pending);
     const { onePacketPerMessage } = this.options;
     const header = headersOf(headers);
     const peerAddress = () => origin.source?.address ?? origin.raw.remoteAddress ?? '';

@@ -246,8 +246,10 @@ export abstract class WsSocket implements ClientSocket {
     if (this.#held !== undefined && this.acceptsInput) this.#makeRoom(end - start);
     if (!this.acceptsInput) return;
     if (!this.#paused && this.#held === undefined) this.#handler!.onData(bytes, start, end, mayEndTurn);
-    else if (this.owner.mayHold(this.#heldBytes, end - start)) this.#hold(bytes.subarray(start, end));
-    else this.#refuse(CLOSE.TRY_AGAIN_LATER, { kind: 'limit', reason: 'sent too much while paused' });
+    else if (this.owner.mayHold(this.#heldBytes, end - start)) {
+      this.#hold(bytes.subarray(start, end));
+      this.#handler!.onHeld?.(this.#heldBytes);
+    } else this.#refuse(CLOSE.TRY_AGAIN_LATER, { kind: 'limit', reason: 'sent too much while paused' });
   }
 
   /** The handler looks at `isNearlyFull` only once a second, and a fast client fills the rest sooner. */

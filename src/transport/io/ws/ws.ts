@@ -44,7 +44,8 @@
  *   A handshake must end within about ten seconds, and the cause of its failure is not reported. BoringSSL ignores a client's request
  *   for short records, so the small slices of `tls-slices.ts` are shorter here.
  * - uWS cannot reset a socket, so the kernel keeps the output of a closed one until the client sends, or for minutes.
- * - The bytes of an unfinished message are not reported, so only whole messages count as activity.
+ * - The bytes of an unfinished message are not reported, so only whole messages count as activity. They count in no
+ *   budget either. Before a login, only the node's memory limit bounds their sum (`connect-budget.ts`).
  * - The parser refuses HTTP/1.0. No handler sees such a request, so the log can only name that as a possible cause.
  * - Headers that arrive in pieces are read only up to UWS_HTTP_MAX_HEADERS_SIZE, which uWS reads when it is loaded.
  *

@@ -77,7 +77,24 @@ export function viewOf(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
 }
 
-/** Returns `view`, or a copy if the view would keep alive a buffer of more than twice its size. */
+/** Compacted copies share slabs of this size. In Node's pool of 64 KiB, each would also keep short-lived neighbours alive. */
+const SLAB_BYTES = 8 * 1024;
+let slab = Buffer.alloc(0);
+let slabUsed = 0;
+
+/** Returns `view`, or a copy if the view would keep alive a buffer of more than twice its size and a slab. */
 export function compacted<View extends Uint8Array>(view: View): View | Buffer {
-  return view.buffer.byteLength > 2 * view.length + Buffer.poolSize ? duplicate(view) : view;
+  const { length } = view;
+  if (view.buffer.byteLength <= 2 * length + SLAB_BYTES) return view;
+  const copy = length > SLAB_BYTES / 2 ? Buffer.allocUnsafeSlow(length) : takeFromSlab(length);
+  copyAll(view, copy, 0);
+  return copy;
+}
+
+function takeFromSlab(length: number): Buffer {
+  if (slabUsed + length > slab.length) {
+    slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
+    slabUsed = 0;
+  }
+  return slab.subarray(slabUsed, (slabUsed += length));
 }

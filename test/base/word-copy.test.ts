@@ -1,6 +1,7 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { copyAll, duplicate, viewOf, WordCopy } from '../../src/base/word-copy.js';
+import { compacted, copyAll, duplicate, viewOf, WordCopy } from '../../src/base/word-copy.js';
+import { heldBytes } from './held-bytes.js';
 
 it('copies an extent of any length from any place to any other, and nothing beside it', async () => {
   const copier = new WordCopy();
@@ -55,4 +56,14 @@ it('copies short and long extents into and out of shared memory, at any alignmen
       expect(copy.equals(part)).toBe(true);
     }),
   );
+});
+
+it('compacts small views of a read, and of the pool of Node.js, into little more than their bytes', () => {
+  const waiting = Array.from({ length: 1000 }, (_, at) => {
+    Buffer.allocUnsafe(10_000);
+    const source = at % 2 === 0 ? Buffer.allocUnsafeSlow(64 * 1024) : Buffer.allocUnsafe(100);
+    return compacted(source.subarray(0, 100).fill(at));
+  });
+  expect(heldBytes(waiting)).toBeLessThan(120_000);
+  for (const [at, bytes] of waiting.entries()) expect(bytes).toEqual(Buffer.alloc(100, at));
 });

@@ -11,7 +11,7 @@ const COPY_SLAB = new Slab(2048);
 const OBJECT_BYTES = 256;
 /** The copy of a payload of this size includes the header of its packet. */
 const PASSED_BYTES_MIN = 8 * 1024; // @tiny 128 1024
-/** A longer topic name may lie in Node's pool of small buffers, and keep 8 KiB alive. */
+/** A longer topic name may lie in Node's pool of small buffers, and keep all of that alive. */
 const UNPOOLED_BYTES_MAX = 64;
 
 /** Returns the memory that a message holds whose topic, properties and payload have `bytes`. */

@@ -5,8 +5,7 @@ import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
 const LARGE = Buffer.alloc(300_000);
-/** A small copy lies in the pool of Node.js, which has 8 KiB in version 20 and 64 KiB in 24. */
-const FEW_BYTES = 56 * 1024 + Buffer.poolSize;
+const FEW_BYTES = 64 * 1024;
 
 /** Returns the buffers that a client's connection and session hold, apart from those of the whole thread. */
 function heldFor({ broker, socket }: TestClient): number {

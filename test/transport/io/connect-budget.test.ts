@@ -7,7 +7,7 @@ import { ConnectBudget } from '../../../src/transport/connect-budget.js';
 import { TLS_MEMORY } from '../../../src/transport/io/tls/tls-memory.js';
 import { Broker } from '../../mqtt/harness.js';
 import { until } from '../transport.contract.js';
-import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from './listener-rig.js';
+import { IMPLEMENTATIONS, isOnNode, isSecure, useListeners } from './listener-rig.js';
 import { slotsFor } from './options.js';
 
 const { open } = useListeners();
@@ -71,15 +71,17 @@ describe.each(IMPLEMENTATIONS)('the newcomers on %s', name => {
       connections().length,
     ]).toEqual([true, FITTING + 1]);
   });
+});
 
-  it.runIf(!isOnNode(name))('may not fill the buffer of a paused socket', async () => {
+describe.each(IMPLEMENTATIONS.filter(name => !isOnNode(name)))('the newcomers on %s', name => {
+  it('may not fill the buffer of a paused socket', async () => {
     const { connections, send } = await openBroker(name, true);
     const client = await send(generate({ cmd: 'connect', clientId: 'early' }));
     client.send(Buffer.alloc(400_000));
     await until(() => connections().length === 0, 'the close');
   });
 
-  it.runIf(!isOnNode(name))('are evicted for their hidden input, unlike an accepted client', async () => {
+  it('are evicted for their hidden input, unlike an accepted client', async () => {
     const { budget, connections, send } = await openBroker(name);
     await (await send(LARGE)).untilReceived(4);
     await send(LARGE.subarray(0, 1));
@@ -89,13 +91,9 @@ describe.each(IMPLEMENTATIONS)('the newcomers on %s', name => {
   });
 });
 
-it.each(
-  IMPLEMENTATIONS.filter(isWeb)
-    .filter(isOnNode)
-    .filter(name => !isSecure(name)),
-)('unfinished HTTP requests count in the budget (%s)', async name => {
+it('unfinished HTTP requests count in the budget', async () => {
   const budget = new ConnectBudget(0, { connectBytesMax: 0 });
-  const { listener, rejected, pair } = await open(name, { budget });
+  const { listener, rejected, pair } = await open('ws ws', { budget });
   for (let i = 0; i < 20; i++) {
     const socket = connect(listener.port, '127.0.0.1').on('error', () => {});
     onTestFinished(() => void socket.destroy());

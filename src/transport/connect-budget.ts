@@ -30,7 +30,7 @@ export class ConnectBudget {
   private readonly shareBytes: number;
   private readonly limits: { readonly connectBytesMax: number };
   private readonly held = new Map<Newcomer, number>();
-  /** Those of `held` from which the broker awaits more input, oldest first. */
+  /** The newcomers in `held` from which the broker awaits more input, oldest first. */
   private readonly unfinished = new Set<Newcomer>();
   private readonly hidden = new Map<Newcomer, number>();
 

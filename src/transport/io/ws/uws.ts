@@ -32,6 +32,8 @@ export interface HttpResponse {
   getRemoteAddress(): ArrayBuffer;
   /** Older releases lack it. */
   getRemotePort?(): number;
+  /** Older releases lack it. */
+  getRemotePort?(): number;
   upgrade<Data>(data: Data, key: string, protocol: string, extensions: string, context: SocketContext): void;
 }
 
@@ -54,6 +56,7 @@ interface WebSocketBehavior<Data> {
   upgrade(response: HttpResponse, request: HttpRequest, context: SocketContext): void;
   open(ws: WebSocket<Data>): void;
   message(ws: WebSocket<Data>, message: ArrayBuffer, isBinary: boolean): void;
+  ping(ws: WebSocket<Data>): void;
   pong(ws: WebSocket<Data>): void;
   drain(ws: WebSocket<Data>): void;
   close(ws: WebSocket<Data>, code: number, message: ArrayBuffer): void;

@@ -76,6 +76,8 @@ const NARROW_SLICE_BYTES = 16_000;
  * negotiate it with uWS (RFC 6066, 4).
  */
 const SMALL_SLICE_BYTES = 1020;
+/** uWS answers each ping, and would buffer without a limit for a client that reads no pong. */
+const BLOCKED_PINGS_MAX = 2048;
 const buffering = new Set<WsSocket>();
 
 class NativeWsSocket extends WsSocket implements Gathered {
@@ -87,6 +89,8 @@ class NativeWsSocket extends WsSocket implements Gathered {
   #ping: 'none' | 'sent' | 'answered' = 'none';
   /** The output since the client's last message. It is counted only for a client that fails at a ping. */
   #unansweredBytes = 0;
+  /** The client's pings since the kernel last took all output. */
+  #blockedPings = 0;
   /** The other end of the TCP connection. It is read before the upgrade, in which uWS 20.69 forgets it. */
   readonly #peerAddress: string;
 
@@ -134,6 +138,12 @@ class NativeWsSocket extends WsSocket implements Gathered {
     this.#ping = 'sent';
     this.#ws!.ping();
     return ping === 'answered' ? undefined : longest;
+  }
+
+  pinged(): void {
+    if (!this.acceptsInput || this.bufferedBytes() === 0 || ++this.#blockedPings <= BLOCKED_PINGS_MAX) return;
+    this.cause ??= { kind: 'limit', reason: 'sent too many pings without reading' };
+    this.destroy();
   }
 
   ponged(): void {
@@ -207,7 +217,9 @@ class NativeWsSocket extends WsSocket implements Gathered {
 
   /** If a large send blocks within uWS's drain handler, uWS stops polling the socket, and no further drain follows. */
   hasDrained(): void {
-    if (this.pendingBytes === 0) setImmediate(() => this.drained());
+    if (this.pendingBytes > 0) return;
+    this.#blockedPings = 0;
+    setImmediate(() => this.drained());
   }
 
   hasClosed(code: number, message: string): void {
@@ -446,6 +458,7 @@ class NativeListener implements Listener, WsSocketOwner {
         upgrade: (response, request, context) => this.#upgrade(response, request, context),
         open: ws => ws.getUserData().socket.open(ws, this.#accept),
         message: (ws, message, isBinary) => ws.getUserData().socket.received(message, isBinary),
+        ping: ws => ws.getUserData().socket.pinged(),
         pong: ws => ws.getUserData().socket.ponged(),
         drain: ws => ws.getUserData().socket.hasDrained(),
         close: (ws, code, message) => {
@@ -490,7 +503,7 @@ class NativeListener implements Listener, WsSocketOwner {
         const address = forwardedAddress(this.options, () => peerAddress, header);
         const client = {
           address,
-          port: address === undefined ? portOf(response) : 0,
+          port: address === undefined ? (response.getRemotePort?.() ?? 0) : 0,
           slices: this.#slicesFor(header),
           needsSinglePackets: needsSinglePackets(header),
           failsAtPing: failsAtPing(header),
@@ -517,11 +530,6 @@ function addressOf(response: HttpResponse): string {
   const bytes = new Uint8Array(response.getRemoteAddress());
   if (bytes.length === 4) return bytes.join('.');
   return bytes.length === 16 ? plainAddress(ipv6Text(bytes, 0)) : '';
-}
-
-/** Older releases of uWS do not tell the port, and the types of the copy on npm lack the method. */
-function portOf(response: HttpResponse & { getRemotePort?(): number }): number {
-  return response.getRemotePort?.() ?? 0;
 }
 
 /** Reads all headers, because `getHeader` returns only the first line of a name. */

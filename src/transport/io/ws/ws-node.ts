@@ -339,7 +339,7 @@ class NodeListener implements Listener, WsSocketOwner {
     const { budget, handshakeTimeoutMs } = this.options;
     const fail = (text: string): void => this.#net.reject(socket, upgradeFailure({ text }), origin);
     const timer = setTimeout(fail, handshakeTimeoutMs(), 'It has timed out.');
-    const pending: PendingUpgrade = { origin, timer, evict: reason => fail(reason) };
+    const pending: PendingUpgrade = { origin, timer, evict: fail };
     socket[PENDING_UPGRADE] = pending;
     socket.on('close', () => this.#endHandshake(pending));
     this.#http.emit('connection', socket);
@@ -414,6 +414,7 @@ class NodeListener implements Listener, WsSocketOwner {
     // The socket's input must never reach `ws`, which also reads what a closed socket has left.
     socket.removeAllListeners('data').on('data', onData).prependListener('close', onClose);
     socket.on('error', onSocketError);
+    ws.on('error', onSocketError.bind(socket));
     clientSocket.start(this.#accept);
   }
 

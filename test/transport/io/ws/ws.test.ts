@@ -6,7 +6,7 @@ import { listenWs, type WsListenOptions } from '../../../../src/transport/io/ws/
 import type { ClientSocket, Listener } from '../../../../src/transport/transport.js';
 import { makeCertificates, removeCertificates } from '../../../e2e/certificates.js';
 import { pattern, pause, Recorder, transportContract, until } from '../../transport.contract.js';
-import { type ByteClient, type ConnectOptions, connectBytes } from '../byte-client.js';
+import { type ByteClient, type ConnectOptions, connectBytes, frame } from '../byte-client.js';
 import { WEB_SOCKET_LIBRARIES } from '../libraries.js';
 import { wsOptions } from '../options.js';
 
@@ -137,6 +137,16 @@ describe.each(WEB_SOCKET_LIBRARIES)('ws by %s', library => {
     await until(() => server.receivedBytes === 1, 'the byte behind the ping');
     client.socket.resume();
     await until(() => isDrained, 'the drain');
+  });
+
+  it('buffers few pongs for a client that does not read', async () => {
+    const { client, server } = await accepted();
+    client.socket.removeAllListeners('data').pause();
+    const pendingBytes = server.socket.write(Buffer.alloc(16 * 2 ** 20));
+    client.socket.write(Buffer.concat(Array(10_000).fill(frame(9, pattern(125)))));
+    client.send(Buffer.from('x'));
+    await until(() => server.receivedBytes + server.closes > 0, 'the byte behind the pings, or the close');
+    expect(server.socket.pendingBytes - pendingBytes).toBeLessThan(300_000);
   });
 
   it('takes sub-protocols in several lines as one list', async () => {

@@ -46,6 +46,29 @@ export interface StatusStamp extends ConnectionStamp {
    * much longer. It is 0 for all other statuses.
    */
   readonly uncertaintyMs: number;
+  readonly will?: StatusWill | undefined;
+}
+
+/** The will of a cluster's clean session, which is stored with each status of its connection (retain/orphaned-wills.ts). */
+export interface StatusWill {
+  /** The id of the process that has the connection. */
+  readonly host: number;
+  /** A StoredWill (will.ts). */
+  readonly bytes: Uint8Array;
+}
+
+/** A will is the last field wherever it is written. */
+export function writeStatusWill(writer: ByteWriter, { host, bytes }: StatusWill): ByteWriter {
+  return writer.u53(host).raw(bytes);
+}
+
+export function statusWillBytes({ bytes }: StatusWill): number {
+  return 8 + bytes.length;
+}
+
+/** The bytes are a view of the reader's. */
+export function readStatusWill(reader: ByteReader): StatusWill {
+  return { host: reader.u53(), bytes: reader.raw(reader.remaining) };
 }
 
 /** The cluster times of two nodes differ by the delay between them (base/common-time.ts). */

@@ -2,7 +2,15 @@ import { ByteReader, type ByteWriter, NO_BYTES } from '../base/bytes.js';
 import { TIME_MAX_MS } from '../base/common-time.js';
 import { readUtf8 } from '../base/short-text.js';
 import type { Status } from './contract.js';
-import { type ConnectionStamp, readConnectionStamp, SKEW_MS, writeConnectionStamp } from './fence.js';
+import {
+  type ConnectionStamp,
+  readConnectionStamp,
+  readStatusWill,
+  SKEW_MS,
+  type StatusWill,
+  writeConnectionStamp,
+  writeStatusWill,
+} from './fence.js';
 import { Message, readMessage, writeMessage } from './message.js';
 import { readDeduplicationId, writeDeduplicationId } from './will.js';
 
@@ -12,7 +20,7 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  * RETAIN_SET
  *   request: text tenant, Message (contract/message.ts), [u53 deduplication id (contract/will.ts),
  *            [u53 messagesMax, u53 bytesMax: the quotas of the tenant,
- *            [ConnectionStamp, u8 SET_BY, u53 sentMs, [u53 aliveMs, [u53 dueMs, [u53 uncertaintyMs]]]]]]
+ *            [ConnectionStamp, u8 SET_BY, u53 sentMs, [u53 aliveMs, [u53 dueMs, [u53 uncertaintyMs, [StatusWill]]]]]]]
  *   reply:   u8 STATUS, [after LIMIT, u8 the exceeded quota; after OK, u53 the time of an earlier attempt at this will,
  *            or u53 the message's own time and u8 OVERTAKEN]
  * - An empty payload clears the topic [MQTT-3.3.1-6]. A message with a deduplication id is set only once.
@@ -20,6 +28,7 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  *   or a quota. The topic then has no message. A message at QoS 0 may be flushed a second
  *   after its reply.
  * - The reply is GONE if a newer connection with the same client id has set the topic (fence.ts).
+ * - A range below version 16 ignores the StatusWill.
  *
  * RETAIN_BATCH, which only a standalone node sends
  *   request: any number of blobs, each the body of a RETAIN_SET with a payload and without a deduplication id or a stamp
@@ -94,6 +103,7 @@ export interface RetainFence {
   readonly dueMs?: number | undefined;
   /** The will may have become due up to this much later than `dueMs` (fence.ts). */
   readonly uncertaintyMs?: number | undefined;
+  readonly will?: StatusWill | undefined;
 }
 
 /**
@@ -103,6 +113,16 @@ export interface RetainFence {
 export function departureFence({ client, nonce }: ConnectionStamp): RetainFence {
   const stamp = { connectedMs: 0, client, nonce };
   return { stamp, setBy: SET_BY.LATE_WILL, sentMs: TIME_MAX_MS, aliveMs: 0, dueMs: 0 };
+}
+
+/** Writes the RETAIN_SET of a departure. */
+export function writeDeparture(
+  writer: ByteWriter,
+  tenant: string,
+  topic: Uint8Array,
+  stamp: ConnectionStamp,
+): void {
+  writeRetain(writer, tenant, Object.assign(new Message(), { topic }), 0, undefined, departureFence(stamp));
 }
 
 export function isDeparture({ sentMs, dueMs }: RetainFence): boolean {
@@ -151,10 +171,11 @@ export function writeRetainRest(
   writer.u53(deduplicationId).u53(retainedMessagesMax).u53(retainedBytesMax);
   if (fence !== undefined) writeConnectionStamp(writer, fence.stamp).u8(fence.setBy).u53(fence.sentMs);
   if (fence?.aliveMs === undefined) return;
-  const { aliveMs, dueMs, uncertaintyMs, isDeviceTopic } = fence;
+  const { aliveMs, dueMs, uncertaintyMs = 0, isDeviceTopic, will } = fence;
   if (dueMs === undefined) return void writer.u53(aliveMs);
   writer.u53(isDeviceTopic === false ? Math.max(aliveMs, aliveMsWithoutDevice(dueMs)) : aliveMs).u53(dueMs);
-  if (uncertaintyMs) writer.u53(uncertaintyMs);
+  if (uncertaintyMs > 0 || will !== undefined) writer.u53(uncertaintyMs);
+  if (will !== undefined) writeStatusWill(writer, will);
 }
 
 function readFence(reader: ByteReader): RetainFence | undefined {
@@ -165,7 +186,8 @@ function readFence(reader: ByteReader): RetainFence | undefined {
   const dueMs = reader.remaining > 0 ? reader.u53() : undefined;
   const uncertaintyMs = reader.remaining > 0 ? reader.u53() : undefined;
   const isDeviceTopic = dueMs === undefined ? undefined : aliveMs! < aliveMsWithoutDevice(dueMs);
-  return { stamp, setBy, sentMs, aliveMs, dueMs, uncertaintyMs, isDeviceTopic };
+  const will = reader.remaining > 0 ? readStatusWill(reader) : undefined;
+  return { stamp, setBy, sentMs, aliveMs, dueMs, uncertaintyMs, isDeviceTopic, will };
 }
 
 /**

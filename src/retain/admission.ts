@@ -71,6 +71,19 @@ export class Admissions {
     return spareBytes > KEY_BYTES_MAX ? this.fitting.limits : undefined;
   }
 
+  /** Returns whether a request of this size fits, even if it replaces nothing. */
+  hasRoom(
+    { tenant, quotas }: SetRequest,
+    bytes: number,
+    proposer: RangeProposer<RetainCoprocessor>,
+  ): boolean {
+    const storedBytes = STORED_PER_PROPOSED * bytes;
+    if (storedBytes + STORED_PER_PROPOSED * proposer.unappliedBytes > this.leftBytes(proposer)) return false;
+    if (quotas === undefined) return true;
+    const usage = sumOf(proposer.coprocessors.map(({ tenants }) => tenants.byTenant.get(tenant)));
+    return usage.bytes + storedBytes <= quotas.retainedBytesMax;
+  }
+
   private leftBytes(proposer: RangeProposer<RetainCoprocessor>): number {
     let leftBytes = this.limits.bytesMax;
     for (const { bytes } of proposer.coprocessors) leftBytes -= bytes;

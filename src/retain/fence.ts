@@ -35,6 +35,8 @@ export interface Decision {
   readonly verdict: Verdict;
   /** The setter of the message that the topic has afterwards, or undefined if that is no status. */
   readonly setter: Setter | undefined;
+  /** The setter of the message that is replaced. */
+  readonly replaced?: Setter | undefined;
 }
 
 const READER = new ByteReader();
@@ -56,7 +58,8 @@ export function decide(
   const judged = isComparable ? verdictOn(fence, message, setter, stored, clocks.skewMs) : 'replace';
   const verdict = isRepeated && judged === 'replace' ? 'keep' : judged;
   const isConcurrent = isComparable && areConcurrent(fence, setter, stored, verdict);
-  if (verdict === 'replace') return { verdict, setter: nextSetter(fence, setter, isConcurrent, clocks) };
+  if (verdict === 'replace')
+    return { verdict, setter: nextSetter(fence, setter, isConcurrent, clocks), replaced: setter };
   // Subscribers may get the refused message all the same, and wait until the store has decided on it.
   const decidedMs = Math.max(setter?.decidedMs ?? 0, message.publishedAtMs);
   return { verdict, setter: setter && { ...setter, decidedMs, isConcurrent } };
@@ -172,7 +175,7 @@ function nextSetter(
   isConcurrent: boolean,
   { aheadMsMax }: ClockBounds,
 ): Setter {
-  const { stamp, setBy, sentMs, dueMs } = fence;
+  const { stamp, setBy, sentMs, dueMs, will } = fence;
   const later = followsConnections(fence, previous) ? laterOfWills(fence, previous) : undefined;
   const decidedMs = previous?.decidedMs ?? 0;
   return {
@@ -181,6 +184,7 @@ function nextSetter(
     decidedMs: decidedMs > sentMs + CLUSTER_CLOCKS.aheadMsMax ? 0 : decidedMs,
     dueMs: isWill(fence) ? dueMs : undefined,
     isConcurrent,
+    will,
   };
 }
 

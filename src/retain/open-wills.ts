@@ -1,6 +1,6 @@
 /**
  * Keeps the retained wills of a standalone node's clean sessions while their connections are open, so that the start after
- * a crash can publish them (node/stop/previous-stop.ts). In a cluster, another node has a copy instead.
+ * a crash can publish them (node/stop/previous-stop.ts). A cluster stores them with their statuses (orphaned-wills.ts).
  *
  * No client waits for these entries, and they need no flush of their own: a will is proposed before the first status of
  * its connection, and reaches the disk with that status, or within a second.

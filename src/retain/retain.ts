@@ -53,6 +53,7 @@ import {
   SUCCESSOR_VERSION,
   UNCERTAIN_WILL_VERSION,
 } from '../kv/migrate/old-rules.js';
+import { STATUS_WILL_VERSION } from '../kv/replicated/records.js';
 import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
 import { CLUSTER_CLOCKS, type ClockBounds, decide, LONE_CLOCK, precedesStored } from './fence.js';
@@ -63,6 +64,7 @@ import { Scan } from './scan.js';
 import { messageBytesOf, type Setter, setterOf, writeSetter } from './setter.js';
 import { TenantTotals } from './tenant-totals.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
+import { WillHosts } from './will-hosts.js';
 
 /**
  * Component `retain` keeps the last retained message of each topic of a tenant, and finds those that match a new
@@ -74,7 +76,7 @@ import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
  *
  * | key | value |
  * | --- | --- |
- * | `t tenant 0 t topic` | Message (contract/message.ts), [its connection (setter.ts)]; 0x00 separates the levels of the topic in the key |
+ * | `t tenant 0 t topic` | Message (contract/message.ts), [its connection and that one's will (setter.ts)]; 0x00 separates the levels of the topic in the key |
  * | `t tenant 0 x due topic` | empty; marks an expiry time, if the key lies in the message's range (otherwise see expiry.ts) |
  * | `L t range 0x63` | u53 messages, u53 bytes: the range's totals, written once per transaction |
  * | `L t range 0x77 id` | the retained will of a standalone node's open connection (open-wills.ts) |
@@ -126,6 +128,8 @@ export class RetainCoprocessor implements Coprocessor {
   messages = 0;
   bytes = 0;
   readonly tenants: TenantTotals;
+  /** A reset replaces the object, which ends a search of the range. */
+  willHosts = new WillHosts();
   private countsDirty = false;
   private boundary = wholeService(SERVICE.RETAINED);
   private earlyRules: EarlyRules | undefined;
@@ -245,6 +249,7 @@ export class RetainCoprocessor implements Coprocessor {
     const due = dueOf(message);
     this.put(key, this.value.view(), writer);
     if (fence !== undefined) this.tenants.addStatus(tenant, key);
+    if (fence?.will !== undefined) this.willHosts.add(fence.will.host, decision!.replaced?.will?.host);
     if (previousDue >= 0 && previousDue !== due)
       this.remove(this.dueKey(tenant, previousDue, message.topic), writer);
     if (due >= 0 && previousDue !== due) this.put(this.dueKey(tenant, due, message.topic), NO_BYTES, writer);
@@ -282,6 +287,8 @@ export class RetainCoprocessor implements Coprocessor {
   /** Returns the part of a fence that all replicas understand. */
   private supported(fence: RetainFence | undefined): RetainFence | undefined {
     if (fence === undefined || isPlain(fence) || this.version < FENCE_VERSION) return undefined;
+    if (fence.will !== undefined && this.version < STATUS_WILL_VERSION)
+      return this.supported({ ...fence, will: undefined });
     if (this.knows(UNCERTAIN_WILL_VERSION)) return fence;
     if (this.knows(DUE_ORDER_VERSION)) return { ...fence, uncertaintyMs: undefined };
     return { ...fence, aliveMs: this.knows(SUCCESSOR_VERSION) ? fence.aliveMs : undefined, dueMs: undefined };
@@ -293,12 +300,12 @@ export class RetainCoprocessor implements Coprocessor {
     return { ...setter, decidedMs, dueMs: this.version >= DUE_ORDER_VERSION ? setter.dueMs : undefined };
   }
 
-  /** Records that a connection has ended without its will, so that no other will yields to it any longer. */
+  /** Records that a connection has ended without its will, so that no other will yields to it, and its own is not published. */
   private depart(tenant: string, key: Uint8Array, { stamp }: RetainFence, writer: KvWriter): number {
     const stored = writer.get(key);
     const setter = stored && setterOf(stored);
     if (setter?.stamp.client === stamp.client && setter.stamp.nonce === stamp.nonce)
-      this.replaceSetter(tenant, key, stored!, { ...setter, hasLeft: true }, writer);
+      this.replaceSetter(tenant, key, stored!, { ...setter, hasLeft: true, will: undefined }, writer);
     return STATUS.OK;
   }
 
@@ -434,7 +441,8 @@ export class RetainCoprocessor implements Coprocessor {
     this.bytes = bytes;
     this.boundary = boundary;
     this.sample.reset(boundary);
-    this.tenants.reset(boundary);
+    this.willHosts = new WillHosts();
+    this.tenants.reset(boundary, this.willHosts);
     this.importProgress.reset();
     this.seenIds.reset();
     this.placements.reset(reader);

@@ -4,7 +4,7 @@ import type { MonotonicClock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, type Op, STATUS, type Status } from '../contract/contract.js';
-import { isNewer } from '../contract/fence.js';
+import { isNewer, statusWillBytes } from '../contract/fence.js';
 import { writeMessage } from '../contract/message.js';
 import type { Placement } from '../contract/placement.js';
 import {
@@ -305,6 +305,10 @@ export class RetainService implements RangeProposerOwner {
     if (proposer.isFull) return this.reply(peer, callId, STATUS.NO_QUORUM);
 
     const request = { tenant, message, messageBytes: messageEnd - messageAt, deduplicationId, quotas };
+    // A will is no reason to refuse its status, and must not exceed a limit either.
+    const will = set.fence?.will;
+    if (will !== undefined && !this.admissions.hasRoom(request, end - at, proposer))
+      end -= statusWillBytes(will);
     const admission = this.admissions.decide(request, proposer);
     if (typeof admission === 'string') {
       if (callId !== 0)

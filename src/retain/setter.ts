@@ -2,13 +2,21 @@
  * Encodes the connection that has set a status (contract/fence.ts).
  *
  * The stored Message of a status is followed by ConnectionStamp, u8 SET_BY, [u53 decidedMs, [u53 dueMs]].
- * `dueMs` is written only from storage format 13 on.
+ * `dueMs` is written only from storage format 13 on. From format 16 on, a client's status may have a StatusWill in its place.
  */
 import { ByteReader, ByteWriter } from '../base/bytes.js';
-import { type ConnectionStamp, readConnectionStamp, writeConnectionStamp } from '../contract/fence.js';
+import {
+  type ConnectionStamp,
+  readConnectionStamp,
+  readStatusWill,
+  type StatusWill,
+  writeConnectionStamp,
+  writeStatusWill,
+} from '../contract/fence.js';
 import { MessageHead } from '../contract/message.js';
 
 /** These flags share the byte of SET_BY. A lone node that goes back takes such a status for a will. */
+const HAS_WILL = 0x20;
 const HAS_LEFT = 0x40;
 const IS_CONCURRENT = 0x80;
 
@@ -22,19 +30,22 @@ export interface Setter {
   readonly decidedMs: number;
   /** The time at which a will was due, if that is known. */
   readonly dueMs?: number | undefined;
-  /** True once the connection has ended without its will. Only device topics record that. */
+  /** True once the connection has ended without its will. That is recorded on device topics, and to remove `will`. */
   readonly hasLeft?: boolean;
   /** True if subscribers may rightly end with the message of another client, so that none gets a repeat. */
   readonly isConcurrent?: boolean;
+  /** The will of the connection, while that is open. */
+  readonly will?: StatusWill | undefined;
 }
 
 /** Appends the setter to a stored Message. */
 export function writeSetter(value: ByteWriter, setter: Setter): ByteWriter {
-  const { stamp, setBy, decidedMs, dueMs, hasLeft, isConcurrent } = setter;
+  const { stamp, setBy, decidedMs, dueMs, hasLeft, isConcurrent, will } = setter;
   HEAD.read(READER.over(value.bytes));
   writeConnectionStamp(value, stamp).u8(
-    setBy | (hasLeft ? HAS_LEFT : 0) | (isConcurrent ? IS_CONCURRENT : 0),
+    setBy | (hasLeft ? HAS_LEFT : 0) | (isConcurrent ? IS_CONCURRENT : 0) | (will ? HAS_WILL : 0),
   );
+  if (will !== undefined) return writeStatusWill(value.u53(Math.max(decidedMs, HEAD.publishedAtMs)), will);
   if (dueMs !== undefined) return value.u53(Math.max(decidedMs, HEAD.publishedAtMs)).u53(dueMs);
   return decidedMs > HEAD.publishedAtMs ? value.u53(decidedMs) : value;
 }
@@ -52,10 +63,11 @@ export function readSetter(reader: ByteReader, publishedAtMs: number): Setter | 
   const flags = reader.u8();
   return {
     stamp,
-    setBy: flags & ~(HAS_LEFT | IS_CONCURRENT),
+    setBy: flags & ~(HAS_WILL | HAS_LEFT | IS_CONCURRENT),
     hasLeft: (flags & HAS_LEFT) !== 0,
     isConcurrent: (flags & IS_CONCURRENT) !== 0,
     decidedMs: reader.remaining > 0 ? reader.u53() : publishedAtMs,
+    will: (flags & HAS_WILL) === 0 ? undefined : readStatusWill(reader),
     dueMs: reader.remaining > 0 ? reader.u53() : undefined,
   };
 }

@@ -2,8 +2,9 @@ import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
 import type { KvReader } from '../kv/engine/engine.js';
 import { compareKeys, copyOf, KIND_TOPIC, kindAt, tenantOf } from '../kv/keys.js';
 import type { Boundary } from '../kv/kv.js';
-import { messageBytesOf } from './setter.js';
+import { setterOf } from './setter.js';
 import { isBridgeStateKey } from './sys-topics.js';
+import type { WillHosts } from './will-hosts.js';
 
 export interface Totals {
   messages: number;
@@ -26,6 +27,7 @@ export class TenantTotals {
   /** The keys that are not counted yet, or undefined if there are none. */
   private rest: Boundary | undefined;
   private readonly prefixes: RetainedPrefixes | undefined;
+  private willHosts: WillHosts | undefined;
 
   /** `prefixes` gets each topic that is counted. */
   constructor(prefixes?: RetainedPrefixes) {
@@ -43,7 +45,9 @@ export class TenantTotals {
     return count;
   }
 
-  reset(boundary: Boundary): void {
+  /** `willHosts` gets the host of each stored will that is counted. */
+  reset(boundary: Boundary, willHosts?: WillHosts): void {
+    this.willHosts = willHosts;
     this.byTenant.clear();
     this.bridgeStatesByTenant.clear();
     this.rest = boundary;
@@ -65,7 +69,9 @@ export class TenantTotals {
 
   private count(tenant: string, key: Uint8Array, value: Uint8Array): void {
     this.add(tenant, key, 1, key.length + value.length);
-    if (this.prefixes !== undefined && messageBytesOf(value) < value.length) this.addStatus(tenant, key);
+    const setter = (this.prefixes || this.willHosts) && setterOf(value);
+    if (setter !== undefined) this.addStatus(tenant, key);
+    if (setter?.will !== undefined) this.willHosts?.add(setter.will.host);
   }
 
   addStatus(tenant: string, key: Uint8Array): void {

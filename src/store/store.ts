@@ -2,7 +2,9 @@ import { ByteReader } from '../base/bytes.js';
 import type { Env } from '../base/env.js';
 import { ShoalError } from '../base/errors.js';
 import type { QueueSettings } from '../base/queue-policy.js';
+import { DEFAULT_GRACE } from '../base/reconnect-grace.js';
 import { isInboxRequest, OP, type Op, type Status } from '../contract/contract.js';
+import type { HostList } from '../contract/hosts.js';
 import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
 import { BACKEND_STATE } from '../contract/store-proxy.js';
 import type { ClientCounters } from '../contract/stored-clients.js';
@@ -42,6 +44,7 @@ import type { RaftStoreOptions } from '../kv/replicated/store-options.js';
 import type { TimeMark } from '../kv/replicated/time-mark.js';
 import type { RetainLimits } from '../retain/commands.js';
 import { LateWills } from '../retain/late-wills.js';
+import { OrphanedWills } from '../retain/orphaned-wills.js';
 import { OvertakenNotes } from '../retain/overtaken-notes.js';
 import { RetainCoprocessor } from '../retain/retain.js';
 import { RetainService } from '../retain/service.js';
@@ -129,6 +132,8 @@ export interface StoreRangesOptions {
   readonly previousStop?: InboxServiceOptions['previousStop'];
   /** Returns the statuses of all stores, from which this one learns of the ranges that it does not hold. */
   readonly clusterView?: () => ClusterView | undefined;
+  /** Returns the nodes of the cluster. It is omitted on a standalone node. */
+  readonly hosts?: (() => HostList) | undefined;
   readonly isDiskFull?: () => boolean;
   readonly freeDiskBytes?: InboxServiceOptions['freeDiskBytes'];
   readonly busyShare?: InboxServiceOptions['busyShare'];
@@ -160,6 +165,7 @@ export class StoreRanges {
   readonly survey: Survey;
   private readonly wire: GatewayWire;
   private readonly dueWork: DueWork;
+  private readonly orphanedWills: OrphanedWills | undefined;
   private readonly lateWills = new LateWills();
   private readonly overtaken = new OvertakenNotes();
   /** The number of requests received from mqtt threads. */
@@ -219,6 +225,7 @@ export class StoreRanges {
       ...(services.has(SERVICE.RETAINED) ? [retained] : []),
     ];
     this.retain.proposer = retained;
+    this.orphanedWills = this.openOrphanedWills(options);
     this.survey = new Survey(this);
     // A fleet returns within the first second, so the engine must decide at once whether it may write in steps.
     engine.second?.();
@@ -263,6 +270,18 @@ export class StoreRanges {
       isInCluster: options.isInCluster ?? false,
       prefixes: options.retainedPrefixes,
     });
+  }
+
+  private openOrphanedWills({
+    hosts,
+    engine,
+    env,
+    grace = DEFAULT_GRACE,
+  }: StoreRangesOptions): OrphanedWills | undefined {
+    if (hosts === undefined) return undefined;
+    const { dueWork, retain, inbox } = this;
+    const parts = { dueWork, proposer: retain.proposer, threads: inbox.threads };
+    return new OrphanedWills({ ...parts, hosts, engine, grace, clock: env.clock });
   }
 
   /** The replicas of sessions that local readers wait for, or undefined while one that they need is missing. */
@@ -477,6 +496,7 @@ export class StoreRanges {
     this.shareSlack();
     this.inbox.second();
     this.retain.tick();
+    this.orphanedWills?.second();
   }
 
   private shareSlack(): void {

@@ -44,6 +44,7 @@ import {
   plainFence,
   type RetainFence,
   SET_BY,
+  writeDeparture,
   writeLookup,
   writeRetain,
 } from '../../src/contract/retain.js';
@@ -1153,3 +1154,16 @@ world.step("an abandoned session ends because it takes a store's time", () => {
   holder.ranges.inbox.proposer.submitIn(wholeService(SERVICE.SESSIONS), command);
   world.settle();
 });
+
+for (const version of [15, 16])
+  world.step(`a status brings its will to a range of version ${version}, and its client departs`, () => {
+    startAnew(0x70 + version, version);
+    const will = { host: 73, bytes: utf8('stored will') };
+    const times = { sentMs: world.nowMs, aliveMs: world.nowMs - 2, dueMs: world.nowMs - 1 };
+    for (const topic of ['state/open', 'state/left']) {
+      const status = message(topic, 'online', { publishedAtMs: world.nowMs });
+      const fence = { stamp: STAMP, setBy: SET_BY.CLIENT, ...times, will };
+      holder.call(OP.RETAIN_SET, writer => writeRetain(writer, TENANT, status, 0, undefined, fence));
+    }
+    holder.call(OP.RETAIN_SET, writer => writeDeparture(writer, TENANT, utf8('state/left'), STAMP));
+  });

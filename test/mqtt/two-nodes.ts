@@ -33,6 +33,7 @@ export class Way implements Remote {
     return true;
   }
   mqttPeers = () => this.peers;
+  selfId = 1;
   identities = () => [];
   isLate = () => false;
   has = () => !this.isGone;

@@ -51,6 +51,8 @@ export const RECORDS_VERSION = 2;
 export const RANGE_VERSION = 16;
 /** Another user may end an abandoned session (inbox/state/lifecycle.ts). */
 export const OWNER_CHANGE_VERSION = 16;
+/** A status may hold the will of its connection (retain/orphaned-wills.ts). */
+export const STATUS_WILL_VERSION = 16;
 /** Shared groups pass over abandoned members (inbox/state/group-draw.ts), and EVICT may name the shortage of time. */
 export const YIELD_VERSION = 16;
 

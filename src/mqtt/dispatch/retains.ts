@@ -4,11 +4,11 @@ import { DROP_TEXTS } from '../../contract/drops.js';
 import { type ConnectionStamp, isNewer } from '../../contract/fence.js';
 import { Message, writeMessageIn } from '../../contract/message.js';
 import {
-  departureFence,
   type RetainFence,
   readExceededQuota,
   readPartReplies,
   SET_BY,
+  writeDeparture,
   writeRetain,
   writeRetainRest,
 } from '../../contract/retain.js';
@@ -152,8 +152,7 @@ export class Retains {
 
   sendDeparture(tenant: Tenant, topic: string, stamp: ConnectionStamp, call: Call): void {
     const { caller } = this.router;
-    const message = Object.assign(new Message(), { topic: Buffer.from(topic) });
-    writeRetain(caller.begin(OP.RETAIN_SET, call), tenant.name, message, 0, undefined, departureFence(stamp));
+    writeDeparture(caller.begin(OP.RETAIN_SET, call), tenant.name, Buffer.from(topic), stamp);
     caller.sendAhead(tenant.retainStore);
   }
 
@@ -184,6 +183,7 @@ export class Retains {
       dueMs: stamp.dueMs + lagMs,
       uncertaintyMs: stamp.uncertaintyMs,
       isDeviceTopic: this.isDeviceTopic(topic!.name),
+      will: stamp.will,
     };
   }
 }

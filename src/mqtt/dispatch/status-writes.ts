@@ -64,7 +64,7 @@ export class StatusWrites {
       this.retainWithRetries(will, deduplicationId, () => undefined);
   }
 
-  /** Tells the store that a connection has left a device topic without its will. */
+  /** Tells the store that a connection has ended without its will. */
   depart(tenant: Tenant, topic: string, stamp: ConnectionStamp): void {
     const send = (call: Call) => {
       this.retains.sendDeparture(tenant, topic, stamp, call);
@@ -91,7 +91,7 @@ export class StatusWrites {
       return true;
     };
     this.unstored.set(key, status);
-    this.sendWithRetries(status.costBytes, send, result => {
+    this.sendWithRetries(status.costBytes + (status.stamp.will?.bytes.length ?? 0), send, result => {
       if (isLatest()) this.unstored.delete(key);
       if (result === STATUS.OK) this.retains.onStored(status);
       done(result);

@@ -6,6 +6,8 @@ import type { Wire } from './caller.js';
  * interface and states its guarantees. A node outside a cluster has no `Remote`.
  */
 export interface Remote {
+  /** The id of this node's process. */
+  readonly selfId: number;
   /** Sends a frame. Returns false if the node is gone. */
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean;
   /** Returns the id of the last frame sent to this peer, or 0 if there is none. */

@@ -296,11 +296,14 @@ function retainWillAgain(session: Session): void {
   });
 }
 
-/** Tells a device topic that its connection has ended without the will, behind that connection's statuses. */
+/** Reports that a connection has ended without its will, behind its statuses, if the topic depends on that. */
 function reportDeparture(session: Session): void {
   const { will, stamp, tenant, dispatcher } = session;
-  if (will?.retain && stamp !== null && dispatcher.retains.isDeviceTopic(will.topic))
-    session.whenDispatched(() => dispatcher.statusWrites.depart(tenant, will.topic, stamp));
+  if (!will?.retain || stamp === null) return;
+  session.whenDispatched(() => {
+    if (will.isWithStatus || dispatcher.retains.isDeviceTopic(will.topic))
+      dispatcher.statusWrites.depart(tenant, will.topic, stamp);
+  });
 }
 
 /** Appends the will of a clean session as a LeftWill. Only the will of a closed connection has a `dueMs`. */

@@ -1,9 +1,11 @@
 import { assert } from '../../base/assert.js';
+import { ByteWriter } from '../../base/bytes.js';
 import { REASON } from '../../codec/codec.js';
 import { STATUS } from '../../contract/contract.js';
-import type { ConnectionStamp, StatusStamp } from '../../contract/fence.js';
+import type { ConnectionStamp, StatusStamp, StatusWill } from '../../contract/fence.js';
 import type { AttachReply } from '../../contract/inbox.js';
 import type { MessageHead } from '../../contract/message.js';
+import { writeStoredWill } from '../../contract/will.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { matchesBytes } from '../../topic/topic.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
@@ -216,9 +218,26 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   override stampFor({ topicBytes, publishedAtMs }: Publication): StatusStamp | null {
-    return this.isStatusTopic(topicBytes, 0, topicBytes.length)
-      ? this.stampAt(publishedAtMs, publishedAtMs)
-      : null;
+    if (!this.isStatusTopic(topicBytes, 0, topicBytes.length)) return null;
+    const stamp = this.stampAt(publishedAtMs, publishedAtMs);
+    return stamp && { ...stamp, will: this.statusWill() };
+  }
+
+  /** Returns the will to store with a status, unless the session or a standalone node stores it. */
+  private statusWill(): StatusWill | undefined {
+    const { sessions, connection, identity, stamp } = this;
+    const will = this.will!;
+    if (sessions.cluster === null || this.expirySeconds > 0 || !will.fitsStatus) return undefined;
+    const origin = sessions.willRights.originOf(connection, identity, will);
+    const writer = new ByteWriter(256);
+    writeStoredWill(writer, {
+      ...will.toStored(),
+      willId: this.dispatcher.deduplicationIds.next(),
+      origin,
+      stamp,
+    });
+    will.isWithStatus = true;
+    return { host: sessions.cluster.remote.selfId, bytes: writer.view() };
   }
 
   /** Returns whether the name at [start, end) is the topic of the client's retained will. */

@@ -6,6 +6,9 @@ import type { DeduplicationIds } from '../message/deduplication-ids.js';
 import { KIND, type Kind } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
 
+/** A larger will is not stored with the statuses of its connection, because each of them would cost that much more. */
+const STATUS_WILL_BYTES_MAX = 4096;
+
 /**
  * The will of a connected client. It keeps its bytes as Latin-1 text, because a small Buffer takes 100 bytes more, and
  * keeps the whole pool from which it was cut alive.
@@ -19,6 +22,8 @@ export class Will {
   deduplicationId: number;
   /** The store that keeps the retained will of a standalone node's clean session (retain/open-wills.ts). */
   keptBy: number | undefined;
+  /** True once it has been sent with a status of its connection, in a cluster (retain/orphaned-wills.ts). */
+  isWithStatus = false;
   private readonly kind: Kind;
   private readonly expirySeconds: number;
   private readonly payload: string;
@@ -35,6 +40,10 @@ export class Will {
     this.expirySeconds = message.messageExpirySeconds;
     this.payload = textOf(message.payload);
     this.properties = textOf(message.forwardedProperties);
+  }
+
+  get fitsStatus(): boolean {
+    return this.payload.length + this.properties.length <= STATUS_WILL_BYTES_MAX;
   }
 
   /** Gives the will a deduplication id, unless it has one. */

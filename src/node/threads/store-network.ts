@@ -40,7 +40,7 @@ export class StoreNetwork implements Closable {
   private readonly options: StoreNetworkOptions;
   /** The store's number within its node and group. */
   private readonly number: number;
-  private list: HostList;
+  list: HostList;
   private hasJoined = false;
 
   constructor(input: StoreWorkerInput, options: StoreNetworkOptions) {

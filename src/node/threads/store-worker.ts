@@ -373,6 +373,7 @@ class StoreWorker {
       grace: input.config.node,
       previousStop: input.previousStop,
       clusterView: () => (this.network?.awaitsHosts ? undefined : this.statuses?.view()),
+      hosts: network && (() => network.list),
       isDiskFull: () => this.diskGuard?.isFull === true,
       freeDiskBytes: storage.kind === 'disk' ? () => this.freeDiskBytes : undefined,
       busyShare: () => this.counters.values[LOOP_UTILIZATION]!,

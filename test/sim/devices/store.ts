@@ -78,6 +78,7 @@ export class StoreThread {
     });
     if (!at.standalone || at.storePeers.length > 1) thread.every(MANAGER_MS, () => this.#manage());
     thread.every(1000, () => {
+      if (!at.standalone) ranges.retain.countTenants();
       ranges.second();
       this.manager.measured({ flushMs: this.disk.flushMs, stallMs: 0 });
       if (this.wire !== undefined) this.manager.watchLinks(this.wire.linkStates());
@@ -164,6 +165,7 @@ export class StoreThread {
       flush: () => this.#flush(),
       isGone: store => this.manager.statuses.isGone(store),
       clusterView: () => this.manager?.statuses.view(),
+      hosts: standalone ? undefined : () => this.#at.hostList,
     });
   }
 

@@ -55,6 +55,8 @@ export interface Clients {
   kick(filter: ClientFilter, options?: KickOptions): Promise<Kicked>;
   /** Disconnects a client if it is connected, and deletes its session. Fails with `not-found` if there is neither. */
   endSession(client: ClientName): Promise<void>;
+  /** Gives stored sessions another owner. Their queues, subscriptions and connections stay. */
+  passSessions(request: Scope & SessionPass): Promise<Passed>;
   /** Subscribes for a client, connected or not, within its own permissions. Returns a result for each filter. */
   subscribe(client: ClientName, subscriptions: readonly NewSubscription[]): Promise<FilterResult[]>;
   unsubscribe(client: ClientName, filters: readonly string[]): Promise<FilterResult[]>;
@@ -194,6 +196,8 @@ export type Disconnect = Data<typeof schemas.disconnect>;
 export type ClientDetails = Data<typeof schemas.clientDetails>;
 export type InflightMessage = Data<typeof schemas.inflightMessage>;
 export type Kicked = Data<typeof schemas.kicked>;
+export type SessionPass = Data<typeof schemas.sessionPass>;
+export type Passed = Data<typeof schemas.passed>;
 
 export interface KickOptions extends Data<typeof schemas.kickOptions> {
   /** True if the sessions of bridges stay connected although they match. */

@@ -12,6 +12,7 @@ import type {
   NewMessage,
   NewSubscription,
   PublishResult,
+  SessionPass,
   SubscriptionFilter,
   SubscriptionView,
   TopicLevel,
@@ -38,6 +39,9 @@ export interface ThreadRequests {
 
   /** Any one mqtt thread answers these, through the store of the tenant. */
   changeStored(request: SessionChange & StoredTimes): Outcome<FilterResult[]>;
+  passSessions(
+    request: SessionPass & { readonly tenant: string; readonly clientIds: readonly string[] },
+  ): Outcome<number>;
   appendEntries(request: ClientKey & { readonly entries: readonly NewEntry[] }): Appended[];
   editQueue(request: QueueEdit): Outcome<true>;
   publish(request: {
@@ -59,6 +63,7 @@ export type ResponseOf<K extends Kind> = ReturnType<ThreadRequests[K]>;
 export type StoreKind = 'findClients' | 'findSubscriptions' | 'describe' | 'queue' | 'delayed';
 export type AnyThreadKind =
   | 'changeStored'
+  | 'passSessions'
   | 'appendEntries'
   | 'editQueue'
   | 'publish'
@@ -90,6 +95,8 @@ export type Outcome<T> =
 
 export interface ClientScan extends Scan {
   readonly filter: ClientFilter;
+  /** Wants only the stored sessions that belong to this user. */
+  readonly ownedBy?: string | undefined;
   /** Wants only the clients whose measure is at least `min`. A thread may leave out all but its `limit` highest. */
   readonly measure?: { readonly of: 'queuedMessages' | 'delayMs'; readonly min: number } | undefined;
 }

@@ -47,6 +47,6 @@ export function loginWarnings(configured: Config, stored?: CheckedChain<'login'>
 }
 
 /** A listener may admit the anonymous clients of its own machine on purpose. */
-function isLocalException(listener: ListenerSettings): boolean {
+export function isLocalException(listener: ListenerSettings): boolean {
   return listener.auth.anonymous === true && (listener.kind === 'unix' || isLoopback(listener.host));
 }

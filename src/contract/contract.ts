@@ -52,6 +52,8 @@ export const OP = {
   ROUTES_STORED: 16,
   ROUTES_LOAD: 17,
 
+  /** An mqtt thread gives a stored session another owner. */
+  INBOX_PASS: 19,
   INBOX_ATTACH: 20,
   INBOX_DETACH: 21,
   INBOX_SUBSCRIBE: 22,
@@ -172,7 +174,7 @@ export type Op = (typeof OP)[keyof typeof OP];
 /** Returns true for the requests of an mqtt thread to the inbox. */
 export function isInboxRequest(op: Op): boolean {
   return (
-    (op >= OP.INBOX_ATTACH && op <= OP.INBOX_DELAYED_DELETE) ||
+    (op >= OP.INBOX_PASS && op <= OP.INBOX_DELAYED_DELETE) ||
     op === OP.INBOX_READ ||
     op === OP.INBOX_OWNER ||
     op === OP.INBOX_HAS_CAPACITY

@@ -36,6 +36,11 @@
  *   reply:   u8 STATUS, text Owner, which is NOBODY if the client has no stored session
  * - The reply is current, or else NO_QUORUM.
  *
+ * INBOX_PASS
+ *   request: tenant, client id, text the new Owner, [text the Owner whose session it must be]
+ *   reply:   u8 STATUS, which is GONE if there is no such session, and LIMIT while a range is below version 16
+ * - Nothing else of the session changes, and its connection stays.
+ *
  * INBOX_DETACH
  *   request: u53 attachment, u32 expirySeconds, u53 nowMs, u8 WILL, u53 sentSeq (the highest seq ever sent to the client)
  *   reply:   u8 STATUS
@@ -259,6 +264,24 @@ export function writeOwnerRequest(writer: ByteWriter, tenant: string, clientId: 
 
 export function readOwnerRequest(reader: ByteReader): Pick<AttachRequest, 'tenant' | 'clientId'> {
   return { tenant: reader.text(), clientId: reader.text() };
+}
+
+export interface PassRequest {
+  readonly tenant: string;
+  readonly clientId: string;
+  readonly to: Owner;
+  readonly from?: Owner | undefined;
+}
+
+/** Writes the body of INBOX_PASS. */
+export function writePass(writer: ByteWriter, { tenant, clientId, to, from }: PassRequest): void {
+  writer.text(tenant).text(clientId).text(to);
+  if (from !== undefined) writer.text(from);
+}
+
+export function readPass(reader: ByteReader): PassRequest {
+  const [tenant, clientId, to] = [reader.text(), reader.text(), reader.text()];
+  return { tenant, clientId, to, from: reader.remaining > 0 ? reader.text() : undefined };
 }
 
 export function writeWill(writer: ByteWriter, delaySeconds: number, will: StoredWill): void {

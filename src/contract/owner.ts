@@ -12,10 +12,11 @@ import { shortDigestOf } from '../base/digest.js';
  * All three decide by {@link mayTake}, before anything happens to the session. mqtt/server/session-opener.ts joins their
  * answers. A stored session that is abandoned (shortages.ts) protects its id no longer: another verified user ends it.
  *
- * An owner is one short text, because each connection keeps one: `[!]USER[:LIST]`.
+ * An owner is one short text, because each connection keeps one: `[!]USER[:LIST[:PLACE]]`.
  * - USER is {@link NOBODY}, {@link NAMED_AS_ID}, or a digest of the user's name, which may be a secret token.
  * - `!` marks a request that succeeds whoever has the session. It is never stored.
  * - LIST names the list of users that had the user at the login (mqtt/auth/owners.ts). Only stored sessions have it.
+ * - PLACE is a second name of a password file, which it keeps if its path changes.
  */
 export type Owner = string;
 
@@ -26,6 +27,12 @@ export const NAMED_AS_ID: Owner = '=';
 
 const OVERRIDES = '!';
 const LIST_SEPARATOR = ':';
+
+/**
+ * The owner of a session without a verified user on a listener that admits its own machine's clients on purpose. A verified
+ * user would lock those clients out, and so may not take it. Replicas below storage format 16 read it as {@link NOBODY}.
+ */
+export const LOCAL: Owner = `${NOBODY}${LIST_SEPARATOR}local`;
 
 /** The owner of a request that takes any session, and leaves it to any other client. */
 export const UNCHECKED: Owner = OVERRIDES + NOBODY;
@@ -45,11 +52,16 @@ export function isVerified(owner: Owner): boolean {
   return userOf(owner) !== NOBODY;
 }
 
+/** Returns whether the owner of a stored session is `user`, which names no list. */
+export function isOwnedBy(stored: Owner, user: Owner): boolean {
+  return stored === user || userOf(stored) === user;
+}
+
 /** Returns whether a request of `newcomer` may take over, resume or discard a session of `holder`. */
 export function mayTake(newcomer: Owner, holder: Owner): boolean {
   if (newcomer === holder || newcomer.startsWith(OVERRIDES)) return true;
   const [user, holdingUser] = [userOf(newcomer), userOf(holder)];
-  return holdingUser === NOBODY || user === NAMED_AS_ID || user === holdingUser;
+  return (holdingUser === NOBODY && holder !== LOCAL) || user === NAMED_AS_ID || user === holdingUser;
 }
 
 /** Returns which of two connections with one client id stays. The younger one does, unless it may not take the id. */
@@ -65,8 +77,8 @@ export function withoutOverride(owner: Owner): Owner {
   return owner.startsWith(OVERRIDES) ? owner.slice(OVERRIDES.length) : owner;
 }
 
-export function withList(owner: Owner, list: string): Owner {
-  return owner + LIST_SEPARATOR + list;
+export function withList(owner: Owner, ...names: string[]): Owner {
+  return [owner, ...names].join(LIST_SEPARATOR);
 }
 
 export function userOf(owner: Owner): string {
@@ -74,6 +86,7 @@ export function userOf(owner: Owner): string {
   return withoutOverride(end < 0 ? owner : owner.slice(0, end));
 }
 
-export function listOf(owner: Owner): string | undefined {
-  return owner.split(LIST_SEPARATOR)[1];
+/** Returns LIST and PLACE, as far as the owner has them. */
+export function listNamesOf(owner: Owner): string[] {
+  return owner.split(LIST_SEPARATOR).slice(1);
 }

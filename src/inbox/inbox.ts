@@ -1,7 +1,7 @@
 import { assert } from '../base/assert.js';
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
-import { readAttachment, readQueueReport, withQueueFlags } from '../contract/inbox.js';
+import { readAttachment, readPass, readQueueReport, withQueueFlags } from '../contract/inbox.js';
 import { readQos0Change } from '../contract/qos0.js';
 import {
   OPTION,
@@ -172,6 +172,8 @@ export class InboxCoprocessor implements Coprocessor {
         return lifecycle.attach(input, writer, output);
       case INBOX_COMMAND.DETACH:
         return lifecycle.detach(input, writer, output);
+      case INBOX_COMMAND.PASS:
+        return void output.u8(lifecycle.pass(readPass(input), writer));
       case INBOX_COMMAND.SUBSCRIBE:
         return this.subscribe(input, writer, output);
       case INBOX_COMMAND.UNSUBSCRIBE:

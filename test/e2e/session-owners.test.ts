@@ -89,3 +89,45 @@ it('a session stays with its user until the user is deleted or the id is freed',
   broker.file('passwords', passwordsOf('dora'));
   await eventually(async () => expect(await visit(plant, as('dora', 'valve'))).toBe(true));
 });
+
+it('sessions pass between users, stay with a local backend, and are freed in a moved password file', async () => {
+  const broker = new FileBroker();
+  const [port, localPort] = [await freePort(), await freePort()];
+  const [main, local] = [at(port), at(localPort)];
+  const configOf = (file: string, ...users: string[]) => ({
+    listeners: {
+      tcp: { port },
+      ws: { enabled: false },
+      internal: { kind: 'tcp', port: localPort, auth: { anonymous: true, rights: [] } },
+    },
+    auth: { passwordFile: broker.file(file, passwordsOf(...users)) },
+  });
+  await broker.write(configOf('passwords', 'ann', 'bob', 'carl')).start();
+  const { api } = broker;
+
+  // One request passes fewer sessions than these.
+  const fleet = Array.from({ length: 210 }, (_, index) => `meter-${index}`);
+  await Promise.all([...fleet, 'ann'].map(clientId => visit(main, as('ann', clientId))));
+  await visit(main, as('carl', 'valve'));
+  const passed = await api.run('clients', 'pass-sessions', '--from', 'ann', '--to', 'bob');
+  expect(passed).toMatchObject({ code: 0, stdout: '211 sessions passed to the user "bob"\n' });
+  expect(new Set(await Promise.all(fleet.map(id => visit(main, as('bob', id)))))).toEqual(new Set([true]));
+  expect(await visit(main, as('ann', 'meter-0'))).toBe(ID_REFUSED);
+  expect(await visit(main, as('bob', 'valve'))).toBe(ID_REFUSED);
+  const again = await api.run('clients', 'pass-sessions', '--from', 'ann', '--to', 'bob');
+  expect([again.code, again.stderr]).toEqual([1, expect.stringContaining('has no such session')]);
+  const pass = (body: object) => api.send('POST /api/v1/pass-sessions', body);
+  expect((await pass({ to: 'ann' })).status).toBe(400);
+  expect((await pass({ to: 'ann', clientIds: ['meter-0'] })).body).toEqual({ passed: 1, missing: [] });
+  expect(await visit(main, as('ann', 'meter-0'))).toBe(true);
+
+  const backend = { clientId: 'backend', clean: false };
+  await visit(local, backend);
+  expect(await visit(main, as('bob', 'backend'))).toBe(ID_REFUSED);
+  expect(await visit(local, backend)).toBe(true);
+
+  broker.write(configOf('moved', 'ann', 'bob'));
+  expect((await api.send('POST /api/v1/config/reload')).status).toBe(200);
+  expect(await visit(main, as('bob', 'valve'))).toBe(true);
+  expect(await visit(main, as('bob', 'meter-0'))).toBe(ID_REFUSED);
+});

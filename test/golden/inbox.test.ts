@@ -15,6 +15,7 @@ import {
   writeAttachment,
   writeDetach,
   writeOwnerRequest,
+  writePass,
   writeQueueLimits,
   writeSetLimits,
   writeWill,
@@ -35,7 +36,7 @@ import {
 } from '../../src/contract/inbox-messages.js';
 import { writePull } from '../../src/contract/inbox-push.js';
 import { type Message, writeMessage } from '../../src/contract/message.js';
-import { overriding, ownerOf, withList } from '../../src/contract/owner.js';
+import { LOCAL, overriding, ownerOf, withList } from '../../src/contract/owner.js';
 import { PHASE } from '../../src/contract/placement.js';
 import { QOS0_MODE, writeQos0Change } from '../../src/contract/qos0.js';
 import { writeTargetPart } from '../../src/contract/queue-entry.js';
@@ -1166,4 +1167,18 @@ for (const version of [15, 16])
       holder.call(OP.RETAIN_SET, writer => writeRetain(writer, TENANT, status, 0, undefined, fence));
     }
     holder.call(OP.RETAIN_SET, writer => writeDeparture(writer, TENANT, utf8('state/left'), STAMP));
+  });
+
+for (const version of [15, 16])
+  world.step(`a range of version ${version} has a local session, and is asked to pass one`, () => {
+    // A store would keep the higher version that the statuses of the last step name.
+    world.view = undefined;
+    startAnew(0x40 + version, version);
+    attach('backend', { owner: LOCAL });
+    holder.call(OP.INBOX_ATTACH, attachRequest('backend', { owner: ownerOf('tracker', 'backend') }));
+    const to = withList(ownerOf('bob', 'backend'), 'path', 'place');
+    for (const from of [ownerOf('ann', 'backend'), undefined])
+      holder.call(OP.INBOX_PASS, writer =>
+        writePass(writer, { tenant: TENANT, clientId: 'backend', to, from }),
+      );
   });

@@ -83,7 +83,9 @@ async function loginSources(
   const { login = [], certificateLogin = 'fallback', loginSection: section = 'auth' } = auth;
   const { passwordFile, anonymous, tenant } = auth;
   const passwords =
-    passwordFile === undefined ? undefined : await sources.passwordFile(passwordFile, anonymous);
+    passwordFile === undefined
+      ? undefined
+      : await sources.passwordFile(`${section}.passwordFile`, passwordFile, anonymous);
   const builtIn = passwords ?? withoutPasswords(auth);
   const authenticator = plugin ?? withCertificateLogin(builtIn, certificateLogin);
   const key = plugin ? 'plugin' : passwords ? 'passwordFile' : 'anonymous';
@@ -179,7 +181,7 @@ async function openLogin(
     case 'certificate':
       return byCertificate;
     case 'passwordFile':
-      return sources.passwordFile(settings.file);
+      return sources.passwordFile(name, settings.file);
     case 'users': {
       const { PasswordAuthenticator } = await import('./password.js');
       stored.users ??= new PasswordAuthenticator(new Map(), sources.passwordOptions(), env.clock);

@@ -26,7 +26,7 @@ export interface Auth extends Access, Closable {
   /** Says for each chain whether `auth.plugin` or an embedding program has a hook in its place. */
   readonly hasOwnHook: { readonly login: boolean; readonly rights: boolean };
   readonly stored: StoredAccess;
-  /** The lists of users that the listeners' sources use, by their names. */
+  /** The lists of users that the listeners' sources use, by their names. A password file has one for its path, and then one for each key that names it. */
   readonly userLists: ReadonlyMap<string, UserList>;
   /** The servers that the sources ask, by a digest of their settings. */
   readonly servers: ReadonlyMap<string, NamedServer>;

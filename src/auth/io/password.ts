@@ -1,4 +1,5 @@
 import { createHash, createHmac, randomBytes } from 'node:crypto';
+import { bufferOf } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import { acceptLogin, joinLogin } from '../../plugin/login-name.js';
 import {
@@ -13,8 +14,10 @@ import {
 } from '../../plugin/plugin.js';
 import { type Credentials, SCRAM_METHOD, type ScramKeys } from '../credentials.js';
 import { type QueuedRequest, WAITER, type Waiter } from '../semaphore.js';
+import { isPasswordOfSync } from './password-hash.js';
 import { PasswordVerifier, type VerifierOptions } from './password-verifier.js';
 import { prepared } from './prepared.js';
+import { Rehashes } from './rehashes.js';
 import { parseClientFirst, SCRAM_ITERATIONS, ScramExchange } from './scram.js';
 
 /**
@@ -25,10 +28,13 @@ import { parseClientFirst, SCRAM_ITERATIONS, ScramExchange } from './scram.js';
  *   from its name, which is the same in every thread.
  * - A client without user name and password is identified by its verified certificate, if it has one. Otherwise it is
  *   anonymous, and is accepted only if `anonymous` is true.
- * - A login holds until the hash or the SCRAM keys that it has matched are removed or replaced.
+ * - A login holds until the hash or the SCRAM keys that it has matched are removed or replaced. With `keepsPasswords`, it
+ *   also holds if its password matches the new hash (rehashes.ts).
  */
 export interface PasswordOptions extends VerifierOptions {
   readonly anonymous: boolean;
+  /** True if each login keeps its password in memory for as long as its client is connected. */
+  readonly keepsPasswords?: boolean;
 }
 
 const WRONG = refuse(REFUSE.BAD_USER_NAME_OR_PASSWORD, 'bad user name or password');
@@ -37,16 +43,22 @@ const NOT_PROVED = refuse(REFUSE.NOT_AUTHORIZED, 'the exchange does not prove th
 /** The key of a login's {@link Proof} among its attributes. A symbol is copied with them, but is never saved or shown. */
 const PROOF = Symbol('proof');
 
-/** The secret that a login has matched. The field is private, because plugins see the identity. */
+/** The secret that a login has matched. The fields are private, because plugins see the identity. */
 class Proof {
   readonly #secret: string | ScramKeys;
+  /** The bytes of the password as Latin-1 text, if it is kept. */
+  readonly #password: string | undefined;
 
-  constructor(secret: string | ScramKeys) {
+  constructor(secret: string | ScramKeys, password?: string) {
     this.#secret = secret;
+    this.#password = password;
   }
 
-  holdsFor({ hash, scram }: Credentials): boolean {
-    return typeof this.#secret === 'string' ? this.#secret === hash : isSameScram(this.#secret, scram);
+  holdsFor(login: string, { hash, scram }: Credentials, rehashes: Rehashes): boolean {
+    if (typeof this.#secret !== 'string') return isSameScram(this.#secret, scram);
+    if (this.#secret === hash) return true;
+    if (hash === undefined || this.#password === undefined) return false;
+    return rehashes.mayMatch({ login, oldHash: this.#secret, hash }, this.#password);
   }
 }
 
@@ -54,6 +66,7 @@ export class PasswordAuthenticator implements Authenticator {
   version = 0;
   private readonly options: PasswordOptions;
   private readonly verifier: PasswordVerifier;
+  private readonly rehashes: Rehashes;
   private readonly secret = randomBytes(32);
   private users = new Map<string, Credentials>();
   /** The logins that have SCRAM keys, by their SASLprep form. */
@@ -69,6 +82,7 @@ export class PasswordAuthenticator implements Authenticator {
   constructor(users: ReadonlyMap<string, Credentials>, options: PasswordOptions, clock: Clock) {
     this.options = options;
     this.verifier = new PasswordVerifier(options, clock);
+    this.rehashes = new Rehashes(options.check ?? isPasswordOfSync, clock, () => this.version++);
     this.replace(users);
   }
 
@@ -81,6 +95,7 @@ export class PasswordAuthenticator implements Authenticator {
     this.decoyKeys = undefined;
     this.scramLogins = new Map();
     for (const [login, credentials] of users) this.set(login, credentials);
+    if (revokesLogins) this.rehashes.keepOnly(users);
   }
 
   /** Replaces the credentials of one login, or deletes them if `credentials` is undefined. */
@@ -127,10 +142,11 @@ export class PasswordAuthenticator implements Authenticator {
   isKnown({ tenant, user, attributes }: Identity): boolean {
     const needsNoPassword = user === '' || attributes.proof === BY_CERTIFICATE.proof;
     if (needsNoPassword || !this.revokesLogins) return true;
-    const credentials = this.users.get(joinLogin(tenant, user));
+    const login = joinLogin(tenant, user);
+    const credentials = this.users.get(login);
     // A login that was saved with a will has no proof, and holds for as long as its user exists.
     const { [PROOF]: proof }: { readonly [PROOF]?: Proof } = attributes;
-    return credentials !== undefined && (proof?.holdsFor(credentials) ?? true);
+    return credentials !== undefined && (proof?.holdsFor(login, credentials, this.rehashes) ?? true);
   }
 
   continue(exchange: object, data: Uint8Array | undefined): AuthDecision {
@@ -138,7 +154,7 @@ export class PasswordAuthenticator implements Authenticator {
     const final = exchange.finish(data);
     const { login, keys } = exchange;
     if (!final || !isSameScram(keys, this.users.get(login)?.scram)) return NOT_PROVED;
-    return { ...acceptProved(login, keys), data: final };
+    return { ...acceptProved(login, new Proof(keys)), data: final };
   }
 
   private checkPassword(
@@ -149,9 +165,10 @@ export class PasswordAuthenticator implements Authenticator {
     const hash = this.users.get(login)?.hash;
     const against = hash ?? this.decoyHash;
     if (against === undefined) return WRONG;
+    const kept = this.options.keepsPasswords ? bufferOf(password).toString('latin1') : undefined;
     // The user may get another password, or be deleted, while the hash is computed.
     const decide = (isRight: boolean) =>
-      isRight && this.users.get(login)?.hash === hash ? acceptProved(login, against) : WRONG;
+      isRight && this.users.get(login)?.hash === hash ? acceptProved(login, new Proof(against, kept)) : WRONG;
     return this.verifier.verify(
       { login, password, hash: against, isDecoy: hash === undefined, waiter },
       decide,
@@ -190,8 +207,8 @@ export class PasswordAuthenticator implements Authenticator {
   }
 }
 
-function acceptProved(login: string, secret: string | ScramKeys): AuthDecision & { kind: 'accept' } {
-  const attributes: object = { [PROOF]: new Proof(secret) };
+function acceptProved(login: string, proof: Proof): AuthDecision & { kind: 'accept' } {
+  const attributes: object = { [PROOF]: proof };
   return { ...acceptLogin(login), attributes: attributes as Identity['attributes'] };
 }
 

@@ -145,10 +145,12 @@ export class Sources implements Closable {
     };
   }
 
-  async passwordFile(file: string, anonymous = false): Promise<PasswordAuthenticator> {
+  /** `place` names the key of the configuration that has the file. */
+  async passwordFile(place: string, file: string, anonymous = false): Promise<PasswordAuthenticator> {
     const opened = await this.shared(['passwordFile', file, anonymous], async ({ watch }) => {
       const { PasswordAuthenticator } = await import('./password.js');
-      const passwords = new PasswordAuthenticator(new Map(), this.passwordOptions(anonymous), this.env.clock);
+      const options = { ...this.passwordOptions(anonymous), keepsPasswords: true };
+      const passwords = new PasswordAuthenticator(new Map(), options, this.env.clock);
       let inForce = '';
       await watch(file, text => {
         if (isCutShort(text, inForce)) throw new ShoalError('SHOAL_AUTH_FILE', `${file} ${CUT_SHORT_ERROR}`);
@@ -159,6 +161,7 @@ export class Sources implements Closable {
       return passwords;
     });
     this.userLists.set(shortDigestOf('passwordFile', file), opened);
+    this.userLists.set(shortDigestOf('passwordFileAt', place), opened);
     return opened;
   }
 

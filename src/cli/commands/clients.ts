@@ -14,6 +14,7 @@ import { clientsText, detailsText, explanationText, receiversText } from '../tab
 import { historyText, rankingText } from '../tables/devices.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
 import { addOverdueRuleCommands } from './overdue-rules.js';
+import { addPassSessionsCommand } from './pass-sessions.js';
 import { addTimelineCommand } from './timeline.js';
 
 /** Defines the commands `shoalmq clients list`, `show`, `history`, `forget`, `kick` and `receivers`, and `shoalmq explain`. */
@@ -95,6 +96,7 @@ export function addClientCommands(program: Command): void {
     );
   addHistory(clients, requests);
   addOverdueRuleCommands(clients);
+  addPassSessionsCommand(clients);
   requests
     .command(clients, 'kick <id>', 'disconnect a client')
     .addOption(

@@ -14,6 +14,7 @@ export const INBOX_COMMAND = {
   RECEIVED: 7,
   RELEASED: 8,
   DELAYED_DELETE: 32,
+  PASS: 60,
 
   // See session-commands.ts.
   ATTACH: 1,
@@ -57,6 +58,7 @@ export type CommandKind = (typeof INBOX_COMMAND)[keyof typeof INBOX_COMMAND];
 /** Commands that express a request and may be refused or dropped. All others record facts and must be applied. */
 export const CANCELLABLE: ReadonlySet<number> = new Set([
   INBOX_COMMAND.ATTACH,
+  INBOX_COMMAND.PASS,
   INBOX_COMMAND.SUBSCRIBE,
   INBOX_COMMAND.UNSUBSCRIBE,
   INBOX_COMMAND.INSERT,
@@ -73,4 +75,5 @@ export const COMMAND_OF: Readonly<Record<number, CommandKind>> = {
   [OP.INBOX_RECEIVED]: INBOX_COMMAND.RECEIVED,
   [OP.INBOX_RELEASED]: INBOX_COMMAND.RELEASED,
   [OP.INBOX_DELAYED_DELETE]: INBOX_COMMAND.DELAYED_DELETE,
+  [OP.INBOX_PASS]: INBOX_COMMAND.PASS,
 };

@@ -1,7 +1,7 @@
 import { ByteReader, NO_BYTES } from '../../base/bytes.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { DELAYED_ADDRESS, readDelayedDeletion } from '../../contract/delayed.js';
-import { readAttachment } from '../../contract/inbox.js';
+import { readAttachment, readPass } from '../../contract/inbox.js';
 import { InsertReader } from '../../contract/inbox-messages.js';
 import { STEP_END } from '../../kv/coprocessor/import-progress.js';
 import type { KvReader } from '../../kv/engine/engine.js';
@@ -113,6 +113,8 @@ export class RangeRouter {
         return this.routeByAttachment(routed, body);
       case INBOX_COMMAND.WILL_DONE:
         return proposer.forward(routed, this.keyOf(readWillDone(body)));
+      case INBOX_COMMAND.PASS:
+        return proposer.forward(routed, this.keyOf(readPass(body)));
       case INBOX_COMMAND.DELAYED_DELETE:
         return proposer.forward(routed, this.keys.client(readDelayedDeletion(body).tenant, DELAYED_ADDRESS));
       case INBOX_COMMAND.ADD:

@@ -29,6 +29,7 @@ import {
 } from '../../clients/requests.js';
 import { type ClientKey, type ClientSource, lookUpSlice, readSlice, type Slice } from '../../clients/scan.js';
 import { Message, readMessage } from '../../contract/message.js';
+import { isOwnedBy, ownerOf } from '../../contract/owner.js';
 import { EntryHead } from '../../contract/queue-entry.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { compareKeys, copyOf, kindAt, prefixEnd, SERVICE, tenantOf } from '../../kv/keys.js';
@@ -90,7 +91,7 @@ export class SessionReader implements Responder<StoreKind> {
   }
 
   findClients(scan: ClientScan): Slice<Found> {
-    const { filter, measure: wanted } = scan;
+    const { filter, ownedBy, measure: wanted } = scan;
     const { clock, nowMs, memory } = this.options;
     if (filter.persistent === false || needsConnection(filter)) return { items: [] };
     const longestOf = (tenant: string, min: number) => {
@@ -105,6 +106,7 @@ export class SessionReader implements Responder<StoreKind> {
       const { tenant, clientId, queueMessages, isAttached } = session;
       if (this.isExpired(session, startMs) || (isAttached && filter.connected === false)) return [];
       if (!clientId.includes(filter.contains ?? '')) return [];
+      if (ownedBy !== undefined && !isOwnedBy(session.owner, ownerOf(ownedBy, clientId))) return [];
       if (wanted === undefined) return [{ tenant, clientId }];
       return queueMessages < wanted.min ? [] : [{ tenant, clientId, measure: queueMessages }];
     };

@@ -136,6 +136,7 @@ export class InboxRequests implements RangeProposerOwner {
     // proposed.
     if (this.proposer.isFull && CANCELLABLE.has(kind)) return this.refuse(peer, callId, kind, body, true);
     if (kind === INBOX_COMMAND.ATTACH) return this.claims.attach(peer, callId, body);
+    if (kind === INBOX_COMMAND.PASS && this.claims.refusesPass(peer, callId)) return;
     if (this.isOfLost(kind, body)) return this.reply(peer, callId, STATUS.GONE);
     this.propose(peer, callId, kind, body);
   }

@@ -1,11 +1,18 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
-import { STATUS } from '../../contract/contract.js';
+import { STATUS, type Status } from '../../contract/contract.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { isNewer } from '../../contract/fence.js';
-import { type AttachRequest, readAttach, readDetach, readWillDelay, WILL } from '../../contract/inbox.js';
+import {
+  type AttachRequest,
+  type PassRequest,
+  readAttach,
+  readDetach,
+  readWillDelay,
+  WILL,
+} from '../../contract/inbox.js';
 import { remainingSeconds } from '../../contract/message.js';
-import { mayTake, withoutOverride } from '../../contract/owner.js';
+import { isOwnedBy, LOCAL, mayTake, withoutOverride } from '../../contract/owner.js';
 import { PHASE } from '../../contract/placement.js';
 import { QOS0_MODE } from '../../contract/qos0.js';
 import { lifetimeOf } from '../../contract/queue-entry.js';
@@ -80,7 +87,7 @@ export class SessionLifecycle {
       this.respond(output, session, !session.isNew, nowMs, writer);
       return;
     }
-    const isOfOther = session !== undefined && belongsToOther(session, request);
+    const isOfOther = session !== undefined && belongsToOther(session, request, this.meta.version);
     if (isOfOther && this.refusesOther(session!, request, output)) return;
     if (session !== undefined && isSuperseded(session, seen, nowMs))
       return writeSuperseded(output, this.meta.newest, session.connectedMs);
@@ -115,6 +122,17 @@ export class SessionLifecycle {
     if (mayEnd && request.endsAbandoned) return false;
     writeAttachOwned(output, { owner: session.owner, isAbandoned: mayEnd });
     return true;
+  }
+
+  /** Applies PASS. */
+  pass({ tenant, clientId, from, to }: PassRequest, writer: KvWriter): Status {
+    if (this.meta.placements.isMovedOut(tenant)) return STATUS.NO_QUORUM;
+    const session = this.sessions.load(tenant, clientId, writer);
+    if (session === undefined || session.isOwn) return STATUS.GONE;
+    if (from !== undefined && !isOwnedBy(session.owner, from)) return STATUS.GONE;
+    session.owner = to;
+    this.sessions.touch(session);
+    return STATUS.OK;
   }
 
   /** Takes a session from a connection that has not detached. */
@@ -492,7 +510,8 @@ function dueMsOfWill({ isAttached, willDueMs, detachedAtMs }: SessionRecord): nu
   return isAttached ? undefined : willDueMs || detachedAtMs;
 }
 
-function belongsToOther(session: SessionRecord, { owner, nowMs }: AttachRequest): boolean {
+function belongsToOther(session: SessionRecord, { owner, nowMs }: AttachRequest, version: number): boolean {
+  if (session.owner === LOCAL && version < OWNER_CHANGE_VERSION) return false;
   if (owner === undefined || mayTake(owner, session.owner)) return false;
   // Another user's request does not say whether a raised limit extends the expiry, so the sweeper decides that.
   return session.followsLimit || !session.isExpired(nowMs, 0);

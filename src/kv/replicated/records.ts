@@ -49,7 +49,7 @@ export const RECORDS_VERSION = 2;
  * Each change of version 16 has a constant below.
  */
 export const RANGE_VERSION = 16;
-/** Another user may end an abandoned session (inbox/state/lifecycle.ts). */
+/** Another user may end an abandoned session, a range applies PASS, and it protects LOCAL sessions (contract/owner.ts). */
 export const OWNER_CHANGE_VERSION = 16;
 /** A status may hold the will of its connection (retain/orphaned-wills.ts). */
 export const STATUS_WILL_VERSION = 16;

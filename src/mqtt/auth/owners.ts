@@ -1,8 +1,8 @@
 import { STORED_USERS, type UserList } from '../../auth/auth.js';
 import {
-  listOf,
+  isVerified,
+  listNamesOf,
   NAMED_AS_ID,
-  NOBODY,
   type Owner,
   userDigestOf,
   userOf,
@@ -19,7 +19,9 @@ type Client = Pick<Identity, 'tenant' | 'clientId'>;
 /** The digests of a list's user names, in both directions. */
 interface Index {
   readonly version: number;
-  readonly digestsByLogin: ReadonlyMap<string, string>;
+  /** The number of the list's logins. */
+  readonly size: number;
+  readonly digestsByName: ReadonlyMap<string, string>;
   readonly namesByDigest: ReadonlyMap<string, string>;
 }
 
@@ -35,24 +37,34 @@ export class Owners {
   private readonly indexes = new WeakMap<UserList, Index>();
 
   /** Adds the list that has the user to an owner that is to be stored. */
-  withListOf(owner: Owner, { tenant, user, grant }: Identity): Owner {
-    if (userOf(owner) === NOBODY) return owner;
+  withListOf(owner: Owner, { tenant, user, grant }: Pick<Identity, 'tenant' | 'user' | 'grant'>): Owner {
+    if (!isVerified(owner)) return owner;
     const suffix = grant?.hasListenerTenant ? WITHOUT_TENANT : '';
     const login = suffix === '' ? joinLogin(tenant, user) : user;
+    // A token may name a user "a/b", who is not the user "b" of a list's login "a/b".
+    if (splitLogin(login).user !== user) return owner;
+    let found: UserList | undefined;
+    const names: string[] = [];
     for (const [name, list] of this.lists())
-      if (list.logins?.has(login)) return withList(owner, name + suffix);
-    return owner;
+      if (list === (found ??= list.logins?.has(login) ? list : undefined)) names.push(name);
+    return found === undefined ? owner : withList(owner, names[0] + suffix, ...names.slice(1, 2));
   }
 
   /** Returns true only if the list that had a stored session's owner certainly has that user no longer. */
   isDeleted(owner: Owner, client: Client): boolean {
-    const stored = listOf(owner) ?? '';
+    const [stored = '', place = ''] = listNamesOf(owner);
     const hasTenant = !stored.endsWith(WITHOUT_TENANT);
     const name = hasTenant ? stored : stored.slice(0, -WITHOUT_TENANT.length);
-    const list = this.lists().get(name);
-    if (list?.logins === undefined || (name === STORED_USERS && !this.areStoredUsersCurrent())) return false;
-    const user = this.nameIn(list, owner, client);
-    return user === undefined || !list.logins.has(hasTenant ? joinLogin(client.tenant, user) : user);
+    const lists = this.lists();
+    const lacksUser = (list: UserList): boolean => {
+      if (list.logins === undefined) return false;
+      if (list === lists.get(STORED_USERS) && !this.areStoredUsersCurrent()) return false;
+      const user = this.nameIn(list, owner, client);
+      return user === undefined || !list.logins.has(hasTenant ? joinLogin(client.tenant, user) : user);
+    };
+    const list = lists.get(name);
+    // A file that has another path now may also have left its users to another list.
+    return list === undefined ? lists.has(place) && lists.values().every(lacksUser) : lacksUser(list);
   }
 
   /** Returns the owner's name if it is that of a stored user. Any other name may be a secret. */
@@ -71,16 +83,17 @@ export class Owners {
   private indexOf(list: UserList): Index {
     const { version, logins = NO_LISTS } = list;
     const known = this.indexes.get(list);
-    if (known?.version === version && known.digestsByLogin.size === logins.size) return known;
-    const digestsByLogin = new Map<string, string>();
+    if (known?.version === version && known.size === logins.size) return known;
+    const digestsByName = new Map<string, string>();
     const namesByDigest = new Map<string, string>();
-    for (const login of logins.keys()) {
-      const { user } = splitLogin(login);
-      const digest = known?.digestsByLogin.get(login) ?? userDigestOf(user);
-      digestsByLogin.set(login, digest);
-      namesByDigest.set(digest, user);
-    }
-    const index = { version, digestsByLogin, namesByDigest };
+    // A stored owner may be a token's user whose name equals a whole login.
+    for (const login of logins.keys())
+      for (const name of [splitLogin(login).user, login]) {
+        const digest = digestsByName.get(name) ?? known?.digestsByName.get(name) ?? userDigestOf(name);
+        digestsByName.set(name, digest);
+        namesByDigest.set(digest, name);
+      }
+    const index = { version, size: logins.size, digestsByName, namesByDigest };
     this.indexes.set(list, index);
     return index;
   }

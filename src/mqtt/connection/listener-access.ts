@@ -17,6 +17,8 @@ export class ListenerAccess {
   port = 0;
   /** True if the listener has a connection limit of its own. */
   isLimited = false;
+  /** True if the listener admits the anonymous clients of its own machine on purpose. */
+  isLocal = false;
   /** True if clients with a keep-alive are probed too (connection/keep-alive.ts). */
   probesAllClients = false;
   /** Returns whether a tenant has `features.sparkplugAware`. */

@@ -63,7 +63,8 @@ export class ConnectionReader {
 
   findClients(scan: ClientScan): Slice<Found> {
     const { filter, measure: wanted } = scan;
-    if (filter.connected === false || !this.isMeant(filter.node)) return { items: [] };
+    if (filter.connected === false || scan.ownedBy !== undefined || !this.isMeant(filter.node))
+      return { items: [] };
     const range = parseRange(filter.address ?? '');
     return readSlice(
       this.source,

@@ -11,6 +11,7 @@ import {
   searchRetained,
 } from './retained-reader.js';
 import { changeConnected, changeStored, kick } from './session-changes.js';
+import { passSessions } from './session-owners.js';
 import { appendEntries, editQueue } from './stored-queues.js';
 
 /** Returns a shard's handlers for the requests of operators (clients/requests.ts). Each runs as a turn of its own. */
@@ -34,6 +35,7 @@ export function shardResponder(shard: Shard): Responder<Kind> {
     kick: inTurn(request => kick(shard, request)),
     changeConnected: inTurn(request => changeConnected(shard, request)),
     changeStored: inTurn(request => changeStored(shard, request)),
+    passSessions: inTurn(request => passSessions(shard, request)),
     appendEntries: inTurn(request => appendEntries(shard, request)),
     editQueue: inTurn(request => editQueue(shard, request)),
     publish: inTurn(request => publish(shard, request)),

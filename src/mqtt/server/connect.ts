@@ -10,7 +10,7 @@ import {
 } from '../../codec/codec.js';
 import { encodeConnack, encodeUnsupportedVersion } from '../../codec/encoder.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
-import { NOBODY, type Owner, ownerOf, UNCHECKED } from '../../contract/owner.js';
+import { LOCAL, NOBODY, type Owner, ownerOf, UNCHECKED } from '../../contract/owner.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { BanCandidate } from '../../records/bans.js';
 import { type Accepted, type AuthHandshake, authenticate } from '../auth/authentication.js';
@@ -86,7 +86,8 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
   get owner(): Owner {
     if (this.connection.policy.features.takeoverByOtherUsers) return UNCHECKED;
     const { user, isUnverified } = this.accepted!;
-    return isUnverified ? NOBODY : ownerOf(user, this.clientId);
+    if (!isUnverified && user !== '') return ownerOf(user, this.clientId);
+    return this.connection.access.isLocal ? LOCAL : NOBODY;
   }
 
   get authMethod(): string | null {

@@ -16,7 +16,7 @@ import {
   writeOwnerRequest,
   writeWill,
 } from '../../contract/inbox.js';
-import { isVerified, NOBODY, type Owner, overriding, userOf } from '../../contract/owner.js';
+import { isOwnedBy, isVerified, LOCAL, NOBODY, type Owner, overriding } from '../../contract/owner.js';
 import type { Ownership } from '../../contract/session-dict.js';
 import { OPTION, type StoredSubscription } from '../../contract/subscription.js';
 import { type StoredWill, writeStoredWill } from '../../contract/will.js';
@@ -197,7 +197,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
     if (this.owner === NOBODY || sessions.stored?.mayHave(identity.clientId) === false)
       return this.contest(holder, false);
     const call = callback(
-      (status, body) => this.contest(holder, status === STATUS.OK && userOf(body.text()) === this.owner),
+      (status, body) => this.contest(holder, status === STATUS.OK && isOwnedBy(body.text(), this.owner)),
       () => this.contest(holder, false),
     );
     writeOwnerRequest(sessions.router.caller.begin(OP.INBOX_OWNER, call), identity.tenant, identity.clientId);
@@ -323,7 +323,10 @@ export class SessionOpener implements Claimant, WorkWaiter {
   private onOwned({ owner, isAbandoned }: Owned): void {
     const { sessions } = this;
     if (this.state === 'attaching') {
-      if (sessions.owners.isDeleted(owner, this.identity)) return this.requestAttach(overriding(this.owner));
+      // The client of a local listener may have got a login.
+      const isFree =
+        owner === LOCAL ? this.connection.access.isLocal : sessions.owners.isDeleted(owner, this.identity);
+      if (isFree) return this.requestAttach(overriding(this.owner));
       if (isAbandoned && isVerified(this.owner)) return this.requestAttach(this.owner, true);
     }
     this.refuseOtherUser(owner);

@@ -5,6 +5,7 @@ import { REASON } from '../../codec/codec.js';
 import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { isTls, type ListenerSettings, listenersOf } from '../../config/listeners.js';
+import { isLocalException } from '../../config/login-warnings.js';
 import type { Admission } from '../../mqtt/connection/admission.js';
 import type { WillPolicy } from '../../mqtt/connection/connection.js';
 import { ListenerAccess } from '../../mqtt/connection/listener-access.js';
@@ -160,5 +161,6 @@ function applyLiveKeys({ access, slots }: Pick<Entry, 'access' | 'slots'>, setti
   const { connectionsMax } = settings;
   slots.connectionsMax = connectionsMax;
   access.isLimited = connectionsMax !== undefined;
+  access.isLocal = isLocalException(settings);
   access.probesAllClients = settings.kind !== 'unix' && settings.probeAllClients;
 }

@@ -35,7 +35,7 @@ import {
   publish,
 } from './messages.js';
 import { type ClusterAccess, RequestContext, tenantIn } from './request-context.js';
-import { changeSession, kickClients } from './steering.js';
+import { changeSession, kickClients, passSessions } from './steering.js';
 import { TopicRights } from './topic-rights.js';
 
 const RANKED_MAX = 100;
@@ -100,7 +100,7 @@ function reading(access: ClusterAccess): Pick<Clients, Reading> {
   };
 }
 
-type Steering = 'kick' | 'endSession' | 'subscribe' | 'unsubscribe';
+type Steering = 'kick' | 'endSession' | 'passSessions' | 'subscribe' | 'unsubscribe';
 
 function steering(access: ClusterAccess): Pick<Clients, Steering> {
   return {
@@ -116,6 +116,14 @@ function steering(access: ClusterAccess): Pick<Clients, Steering> {
     },
     async endSession(client) {
       await changeSession(begin(access, client), client, { kind: 'end' });
+    },
+    async passSessions(request) {
+      const { tenant, from, to, clientIds } = request;
+      checkClientFilter({ tenant, clientIds });
+      demand(from !== undefined || clientIds !== undefined, 'name the present owner, or the client ids');
+      checkText('the present owner', from);
+      checkText('the new owner', to);
+      return passSessions(new RequestContext(access), request);
     },
     async subscribe(client, subscriptions) {
       checkCount('subscriptions', subscriptions);

@@ -9,7 +9,9 @@ import {
   kickOptions,
   message,
   newSubscription,
+  passed,
   preview,
+  sessionPass,
   subscription,
   whole,
 } from '../../clients/schemas.js';
@@ -206,6 +208,14 @@ function sessionRoutes(clients: Clients) {
       handle: ({ params, tenant, caller }) =>
         refuseBridge(caller, params.id) ??
         clients.endSession(nameOf(params, tenant, caller)).then(() => NO_CONTENT),
+    }),
+    route({
+      ...STEERING,
+      path: '/api/v1/pass-sessions',
+      summary: "Pass a user's persistent sessions to another user, with their queues",
+      body: sessionPass,
+      response: passed,
+      handle: ({ body, tenant }) => clients.passSessions({ ...body, tenant }).then(ok),
     }),
     route({
       ...changing,

@@ -5,18 +5,23 @@ import {
   type FilterResult,
   type Kicked,
   type KickOptions,
+  type Passed,
+  type Scope,
+  type SessionPass,
 } from '../../clients/clients.js';
-import type { Found, SessionChange } from '../../clients/requests.js';
+import type { ClientScan, Found, SessionChange } from '../../clients/requests.js';
 import type { Slice } from '../../clients/scan.js';
 import { silenceOf } from '../../clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX } from '../../contract/dead-letters.js';
 import { describeOne, findClients, noSuchClient } from './listing.js';
-import { type RequestContext, unwrap } from './request-context.js';
+import { type RequestContext, tenantIn, unwrap } from './request-context.js';
 import { searchWarnings } from './search-warnings.js';
 
 /** Closing a connection costs a system call and perhaps a will, so one question closes only this many. */
 const KICKED_AT_ONCE = 50;
+/** These sessions share a commit. */
+const PASSED_AT_ONCE = 200;
 
 /** Kicks in the order of the clients, so that a client that reconnects at once is not kicked again. */
 export async function kickClients(
@@ -38,6 +43,23 @@ export async function kickClients(
     missing: context.missing,
     warnings: kicked === 0 ? searchWarnings(context, wanted) : undefined,
   };
+}
+
+/** Passes sessions in the order of their client ids. After a failure, the same request passes the rest. */
+export async function passSessions(context: RequestContext, request: Scope & SessionPass): Promise<Passed> {
+  const tenant = tenantIn(request);
+  const filter = { tenant, clientIds: request.clientIds, persistent: true };
+  const owners = { from: request.from, to: request.to };
+  let passed = 0;
+  for (let from: string | undefined = ''; from !== undefined;) {
+    const scan: ClientScan = { from, limit: PASSED_AT_ONCE, filter, ownedBy: owners.from };
+    const { items, next } = await findClients(context, scan);
+    const clientIds = items.map(({ clientId }) => clientId);
+    if (clientIds.length > 0)
+      passed += unwrap(await context.requestAny('passSessions', { ...owners, tenant, clientIds }));
+    from = next;
+  }
+  return { passed, missing: context.missing };
 }
 
 /** Changes a session through its connection or, if it has none, in the store. */

@@ -7,7 +7,7 @@ const WINDOW_MS = 600_000;
 const REPEATED: Pick<Alarm, 'what' | 'remedy'> = {
   what: 'Clients were refused repeatedly within the last ten minutes, because their client ids belong to other users.',
   remedy:
-    '"shoalmq refusals" names them. Give each an id of its own, or free its id with "shoalmq clients kick ID --end-session".',
+    '"shoalmq refusals" names them. Give each an id of its own, or give its session to its new user with "shoalmq clients pass-sessions".',
 };
 
 /** Decides on the alarm `client-ids`. */

@@ -3,8 +3,10 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { openAuth } from '../../../src/auth/io/open-auth.js';
 import { deletePassword, setPassword } from '../../../src/auth/io/password-edit.js';
+import { Rehashes } from '../../../src/auth/io/rehashes.js';
 import { WatchedFile } from '../../../src/base/io/watched-file.js';
 import { SILENT } from '../../api/calls.js';
+import { eventually } from '../../e2e/deadline.js';
 import { fileWith } from '../chain/rig.js';
 import { requestOf } from '../request.js';
 
@@ -27,7 +29,7 @@ async function logIn(isChain = false) {
     await auth.reload();
     return identities.filter(identity => auth.authenticator.isKnown!(identity)).map(({ user }) => user);
   };
-  return { file, attempt, connected };
+  return { file, attempt, connected, version: () => auth.authenticator.version };
 }
 
 it.each([false, true])('ends only the login whose password has changed (in a chain: %s)', async isChain => {
@@ -36,7 +38,41 @@ it.each([false, true])('ends only the login whose password has changed (in a cha
   await setPassword(file, 'bob', 'secret', 'scram');
   expect(await connected()).toEqual(['ann', 'bob']);
   await setPassword(file, 'ann', 'fresh', 'argon2');
-  expect(await connected()).toEqual(['bob']);
+  await eventually(async () => expect(await connected()).toEqual(['bob']));
+});
+
+it.each([false, true])(
+  'ends no login whose password is only hashed again (in a chain: %s)',
+  async isChain => {
+    const { file, connected, version } = await logIn(isChain);
+    // Logins are verified in order, so the end of the second shows that the first has passed.
+    for (const password of ['secret', 'fresh']) {
+      const next = fileWith('');
+      await setPassword(next, 'ann', 'secret', 'argon2');
+      await setPassword(next, 'bob', password, 'argon2');
+      writeFileSync(file, readFileSync(next));
+      expect(await connected()).toEqual(['ann', 'bob']);
+    }
+    const before = version();
+    await eventually(async () => expect(await connected()).toEqual(['ann']));
+    expect(version(), 'the thread checks its clients again').not.toBe(before);
+  },
+);
+
+it('verifies a shared password once, and ends the logins that have waited for a minute', async () => {
+  let nowMs = 0;
+  const checked: string[] = [];
+  const check = (hash: string) => checked.push(hash) > 0 && (nowMs += 40_000) > 0;
+  const { promise: failed, resolve } = Promise.withResolvers<void>();
+  const rehashes = new Rehashes(check, { monotonicMs: () => nowMs }, resolve);
+  const ask = (login: string) => rehashes.mayMatch({ login, oldHash: 'old', hash: `${login}'s` }, 'secret');
+  const logins = ['fleet', 'fleet', 'ann', 'bob'];
+  expect(logins.map(ask)).toEqual([true, true, true, true]);
+  await failed;
+  expect([logins.map(ask), checked]).toEqual([
+    [true, true, true, false],
+    ["fleet's", "ann's"],
+  ]);
 });
 
 it('ends no login while the file is empty, cut short or missing', async () => {

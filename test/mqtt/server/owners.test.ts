@@ -2,8 +2,11 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { STORED_USERS } from '../../../src/auth/auth.js';
 import { DROP } from '../../../src/base/metrics.js';
+import { ownerOf, withList } from '../../../src/contract/owner.js';
 import { ABANDONED_MS } from '../../../src/contract/shortages.js';
-import { type Authenticator, acceptAll } from '../../../src/plugin/plugin.js';
+import { ListenerAccess } from '../../../src/mqtt/connection/listener-access.js';
+import { shardResponder } from '../../../src/mqtt/operator/responder.js';
+import { type Authenticator, acceptAll, permitAll } from '../../../src/plugin/plugin.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, TestClient } from '../test-client.js';
 import { Way } from '../two-nodes.js';
@@ -297,6 +300,108 @@ describe.each([
     expect([stored.includes('queued'), stored.includes('secret-token')]).toEqual([true, false]);
   });
 
+  describe('that an operator passes to another user', () => {
+    function pass(from: string | undefined, to: string, ...clientIds: string[]) {
+      const outcome = shardResponder(broker.shards[0]!).passSessions({
+        tenant: 'default',
+        from,
+        to,
+        clientIds,
+      });
+      broker.pump();
+      return outcome;
+    }
+
+    it('keeps its queue, also through a crash and at any age, and is refused to its old user', async () => {
+      open();
+      leaveSession(as('ann', FOR_EVER));
+      broker.connect(as('carl', { ...STORED, clientId: 'valve' })).disconnect();
+      expect(await pass('ann', 'bob', 'pump', 'valve', 'unknown')).toEqual({ kind: 'ok', value: 1 });
+      broker = broker.crashed();
+      expectRefused(as('ann', STORED));
+      expectRefused(as('bob', { clientId: 'valve' }));
+      broker.wallMs += ABANDONED_MS;
+      expectSession(as('bob'));
+    });
+
+    it('keeps its connection until the new user takes over', async () => {
+      open();
+      const old = broker.connect(as('ann', STORED));
+      old.subscribe('readings', { qos: 1 });
+      await pass(undefined, 'bob', 'pump');
+      broker.connect().publish('readings', 'live', { qos: 1 });
+      expect(old.receive()).toEqual(['live']);
+      const next = broker.connect(as('bob', { ...STORED, shard: 1 }));
+      expect([next.connack.sessionPresent, old.closed]).toEqual([true, true]);
+    });
+
+    it('keeps the time at which it expires', async () => {
+      open();
+      leaveSession(as('ann', { expiry: 10 }));
+      broker.wallMs += 8000;
+      await pass('ann', 'bob', 'pump');
+      broker.wallMs += 3000;
+      expect(broker.connect(as('bob', STORED)).connack.sessionPresent).toBe(false);
+    });
+  });
+
+  describe('of an anonymous client of a local listener', () => {
+    const LOCAL = { clientId: 'pump' };
+    /** Only the first thread has the local listener. */
+    const ELSEWHERE = { shard: 1 };
+
+    function openWithLocalListener(): void {
+      open();
+      const shard = broker.shards[0]!;
+      const access = Object.assign(new ListenerAccess('local', { authenticator, authorizer: permitAll }), {
+        isLocal: true,
+      });
+      Object.assign(shard, { accept: shard.server.acceptorOf(access) });
+    }
+
+    it('is refused to the users of other listeners, connected or not', () => {
+      openWithLocalListener();
+      const backend = broker.connect(LOCAL);
+      expectRefused(as('tracker', ELSEWHERE));
+      backend.disconnect();
+      leaveSession(LOCAL);
+      for (const kind of [{}, STORED]) expectRefused(as('tracker', { ...kind, ...ELSEWHERE }));
+      expectSession(LOCAL);
+    });
+
+    it('passes to a user of that listener, to anonymous clients, and to anybody once it is abandoned', () => {
+      openWithLocalListener();
+      leaveSession({ ...LOCAL, ...FOR_EVER });
+      broker.wallMs += ABANDONED_MS;
+      broker.connect(as('tracker', ELSEWHERE)).disconnect();
+      leaveSession(LOCAL);
+      expect(broker.connect({ clientId: 'pump', ...STORED, ...ELSEWHERE }).connack.sessionPresent).toBe(true);
+      broker.connect(LOCAL).disconnect();
+      leaveSession(LOCAL);
+      expectSession(as('backend'));
+    });
+  });
+
+  describe('whose owner is in a password file that gets another path', () => {
+    const listOf = (...names: string[]) => ({ version: 0, logins: new Map(names.map(name => [name, true])) });
+
+    it.each([
+      ['is free if the file lacks that user', { moved: ['bob'], place: ['bob'] }, true],
+      ['stays if the file has that user', { moved: ['ann', 'bob'], place: ['ann', 'bob'] }, false],
+      ['stays if another list has that user', { moved: ['bob'], place: ['bob'], other: ['ann'] }, false],
+      ['stays if the node has no file in that place', { other: ['bob'] }, false],
+    ])('%s', (_name, later, isFree) => {
+      open();
+      const { owners } = broker.shards[0]!.sessions;
+      const file = listOf('ann', 'bob');
+      owners.lists = () => new Map(Object.entries({ path: file, place: file }));
+      leaveSession(as('ann'));
+      const lists = new Map(Object.entries(later).map(([name, users]) => [name, listOf(...users)]));
+      owners.lists = () => lists;
+      (isFree ? expectSession : expectRefused)(as('bob', STORED));
+    });
+  });
+
   describe('whose owner is a stored user', () => {
     function openWithUsers(...names: string[]) {
       open();
@@ -326,6 +431,18 @@ describe.each([
       users.version++;
       broker.wallMs += ABANDONED_MS;
       expectSession(as('bob'));
+    });
+
+    it("is not confused with a token's user whose name equals that user's whole login", () => {
+      const { users, owners } = openWithUsers('acme/ann', 'bob');
+      leaveSession(as('acme/ann'));
+      expectRefused(as('bob', STORED));
+      // Release 0.12.0 has stored such an owner with the list.
+      const stored = withList(ownerOf('acme/ann', 'pump'), STORED_USERS);
+      expect(owners.isDeleted(stored, { tenant: 'default', clientId: 'pump' })).toBe(false);
+      users.logins.delete('acme/ann');
+      users.version++;
+      expectRefused(as('bob', STORED));
     });
 
     it('is refused with the name of that user, but of no other', () => {

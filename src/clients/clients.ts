@@ -196,7 +196,7 @@ export type Disconnect = Data<typeof schemas.disconnect>;
 export type ClientDetails = Data<typeof schemas.clientDetails>;
 export type InflightMessage = Data<typeof schemas.inflightMessage>;
 export type Kicked = Data<typeof schemas.kicked>;
-export type SessionPass = Data<typeof schemas.sessionPass>;
+export type SessionPass = Data<typeof schemas.sessionPass> & Pick<ClientFilter, 'clientIds'>;
 export type Passed = Data<typeof schemas.passed>;
 
 export interface KickOptions extends Data<typeof schemas.kickOptions> {

@@ -137,7 +137,6 @@ export const kicked = model('Kicked', { kicked: z.int(), missing, warnings });
 export const sessionPass = z.strictObject({
   from: z.string().min(1).optional().describe('The present owner. Required unless clientIds is given.'),
   to: z.string().min(1).describe('The new owner. User names have no tenant before them.'),
-  clientIds: z.array(z.string()).min(1).readonly().optional().describe('Only the sessions of these clients.'),
 });
 
 export const passed = model('Passed', { passed: z.int(), missing });

@@ -68,6 +68,8 @@ interface Search {
 
 /** This is added to the grace period. Hosts become known meanwhile, and the copies of wills are published. */
 const MARGIN_MS = TIMINGS.refuseAfterMs;
+/** A range is searched again only after this pause, so that wills which keep failing do not hold up those of other ranges. */
+const PAUSE_MS = TIMINGS.refuseAfterMs;
 /** The names of this many hosts are remembered. */
 const SEEN_HOSTS_MAX = 65_536;
 const STEP_ENTRIES = 2_000; // @tiny 2 16
@@ -93,7 +95,10 @@ export class OrphanedWills {
   second(): void {
     const { led } = this;
     this.observe(led);
-    if (this.search?.rest === undefined && this.search?.unanswered === 0) this.search = undefined;
+    if (this.search?.rest === undefined && this.search?.unanswered === 0) {
+      this.search.willHosts.searchedMs = this.options.clock.monotonicMs();
+      this.search = undefined;
+    }
     for (const replica of led) this.search ??= this.begin(replica);
     this.resume();
   }
@@ -119,6 +124,7 @@ export class OrphanedWills {
   private begin(replica: Replica): Search | undefined {
     const { clock, grace } = this.options;
     const willHosts = willHostsOf(replica);
+    if (clock.monotonicMs() < willHosts.searchedMs + PAUSE_MS) return undefined;
     const isDue = ({ noticedMs, lastReturnMs }: EndedHost) =>
       clock.monotonicMs() >= graceEndMs(grace, noticedMs, lastReturnMs) + MARGIN_MS;
     const due = new Set(

@@ -3,6 +3,8 @@ export class WillHosts {
   readonly ids = new Set<number>();
   /** The hosts of which a status has been replaced by that of another host. The reader removes them. */
   readonly returned = new Set<number>();
+  /** The monotonic time at which the last search ended. */
+  searchedMs = Number.NEGATIVE_INFINITY;
   private readonly addedSinceSearchBegan = new Set<number>();
 
   /** `previousHost` is that of the will which the topic has had before. */

@@ -43,11 +43,11 @@ export class Owners {
     const login = suffix === '' ? joinLogin(tenant, user) : user;
     // A token may name a user "a/b", who is not the user "b" of a list's login "a/b".
     if (splitLogin(login).user !== user) return owner;
-    let found: UserList | undefined;
-    const names: string[] = [];
-    for (const [name, list] of this.lists())
-      if (list === (found ??= list.logins?.has(login) ? list : undefined)) names.push(name);
-    return found === undefined ? owner : withList(owner, names[0] + suffix, ...names.slice(1, 2));
+    const lists = this.lists();
+    const list = lists.values().find(({ logins }) => logins?.has(login));
+    if (list === undefined) return owner;
+    const [name, place] = lists.keys().filter(one => lists.get(one) === list);
+    return place === undefined ? withList(owner, name + suffix) : withList(owner, name + suffix, place);
   }
 
   /** Returns true only if the list that had a stored session's owner certainly has that user no longer. */

@@ -213,7 +213,9 @@ function sessionRoutes(clients: Clients) {
       ...STEERING,
       path: '/api/v1/pass-sessions',
       summary: "Pass a user's persistent sessions to another user, with their queues",
-      body: sessionPass,
+      body: sessionPass.extend({
+        clientIds: names.min(1).optional().describe('Only the sessions of these clients.'),
+      }),
       response: passed,
       handle: ({ body, tenant }) => clients.passSessions({ ...body, tenant }).then(ok),
     }),

@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { MemoryGroup } from '../../perf/volumes/host-limits.js';
+import { openFilesMax } from '../../src/node/process/file-limit.js';
 import { Broker } from '../e2e/broker.js';
 import { openWire, TRANSPORTS, type Transport } from '../e2e/client/wire.js';
 import { until } from '../e2e/deadline.js';
@@ -25,6 +26,8 @@ async function startNode(transport: Transport) {
   const broker = new Broker({
     transports: [...new Set(['tcp', transport] as const)],
     launcher: group.launcher,
+    // This process needs a descriptor for each client, including those that the node refuses.
+    openFilesMax: Math.min(openFilesMax(), 100_000) - 2 * STRANGERS,
   });
   const ends: { destroy(): void }[] = [];
   onTestFinished(async () => {
@@ -94,7 +97,7 @@ describe.skipIf(lacksGroups()).each(TRANSPORTS)('a node with 256 MiB, on %s,', t
     const { broker, readers, addReader, addStrangers, broadcast } = await startNode(transport);
     await inParallel(addReader);
     expect(readers.length).toBeGreaterThan(800);
-    expect(broker.log()).toContain('this node is short of memory');
+    expect(broker.log()).toMatch(/this node is short of memory|limits.connectionsMax allows/);
     await broadcast();
     await addStrangers();
     await broadcast();

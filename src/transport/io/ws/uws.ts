@@ -32,8 +32,6 @@ export interface HttpResponse {
   getRemoteAddress(): ArrayBuffer;
   /** Older releases lack it. */
   getRemotePort?(): number;
-  /** Older releases lack it. */
-  getRemotePort?(): number;
   upgrade<Data>(data: Data, key: string, protocol: string, extensions: string, context: SocketContext): void;
 }
 

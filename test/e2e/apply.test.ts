@@ -196,23 +196,21 @@ describe('a file that cannot be applied as it is written', () => {
     }),
   );
 
-  it.each([
-    'accessRules: [{ allTenants: true, rules: [deny all a] }]',
-    "archive: { filters: ['$SYS/brokers/#'] }",
-  ])('is refused while planning if the cluster is not upgraded: %s', async text => {
+  it('is refused while planning if the node refuses the settings of its archive', async () => {
+    const text = "archive: { filters: ['$SYS/brokers/#'] }";
     const before = await exported();
     expect((await apply(text, '--check')).code).toBe(2);
     expect(await exported()).toBe(before);
-    const older = createServer(async ({ method, url }, response) => {
+    const refusing = createServer(async ({ method, url }, response) => {
       const { status, body } =
-        method === 'GET' ? await api.send(`GET ${url}`) : { status: 409, body: { error: 'upgrade first' } };
+        method === 'GET' ? await api.send(`GET ${url}`) : { status: 409, body: { error: 'not possible' } };
       response.writeHead(status, { 'Content-Type': 'application/json' }).end(JSON.stringify(body));
     });
-    onTestFinished(() => void older.close());
-    await once(older.listen(0, '127.0.0.1'), 'listening');
-    const port = { ...api.port, url: `http://127.0.0.1:${(older.address() as AddressInfo).port}` };
+    onTestFinished(() => void refusing.close());
+    await once(refusing.listen(0, '127.0.0.1'), 'listening');
+    const port = { ...api.port, url: `http://127.0.0.1:${(refusing.address() as AddressInfo).port}` };
     await expect(planChanges(new SetupDocument('file', text, {}), { port })).rejects.toThrow(
-      /line 1: .*upgrade first/,
+      /line 1: .*not possible/,
     );
   });
 });

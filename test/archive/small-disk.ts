@@ -35,6 +35,10 @@ export class SmallDisk {
     });
   }
 
+  resize(megabytes: number): void {
+    execFileSync('mount', ['-o', `remount,size=${megabytes}m`, this.path]);
+  }
+
   /** Writes a file as another program would, so that this much stays free, and returns its path. */
   fill(freeBytes: number): string {
     const { bavail, bsize } = statfsSync(this.path);

@@ -15,11 +15,11 @@ export class Program {
   private client;
   private published = 0;
 
-  constructor(name: string, version: 4 | 5, servers) {
+  constructor(name: string, version: 4 | 5, servers, username = name) {
     this.options = {
       servers: servers.map(({ host, ports }) => ({ host, port: ports.tcp })),
       clientId: name,
-      username: name,
+      username,
       password: PASSWORD,
       protocolVersion: version,
       clean: false,

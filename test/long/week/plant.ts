@@ -2,6 +2,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { expect, onTestFinished } from 'vitest';
+import type { SmallDisk } from '../../archive/small-disk.js';
 import { Broker, freePort, get, runCli, STOPPED } from '../../e2e/broker.js';
 import { eventually, until } from '../../e2e/deadline.js';
 import { HttpServer } from '../../e2e/http-target.js';
@@ -20,7 +21,8 @@ export class Plant {
   readonly database = new HttpServer();
   private containers = 0;
 
-  async start(count: number): Promise<void> {
+  /** With `disks`, each node keeps its data on one of them. */
+  async start(count: number, disks?: readonly SmallDisk[]): Promise<void> {
     onTestFinished(({ task }) => this.remove(task.result?.state === 'fail'));
     const ports = [];
     while (count > 1 && ports.length < count) ports.push(await freePort());
@@ -28,13 +30,17 @@ export class Plant {
     const preload = `--require ${JSON.stringify(resolve('test/long/week/host-name.cjs'))}`;
     for (let at = 0; at < count; at++) {
       const cluster = count > 1 && { 'cluster.seeds': seeds, 'cluster.port': ports[at], 'rpc.port': 0 };
+      const dataDir = disks && { 'node.dataDir': join(disks[at].path, 'data') };
       const env = {
         ...this.clocks.env,
         NODE_OPTIONS: `${this.clocks.env.NODE_OPTIONS} ${preload}`,
         HOST_NAME: this.nextHostName(),
       };
       this.nodes.push(
-        new Broker({ set: { ...AUTH, ...cluster, 'listeners.tcp.host': '127.0.0.1', 'admin.port': 0 }, env }),
+        new Broker({
+          set: { ...AUTH, ...cluster, ...dataDir, 'listeners.tcp.host': '127.0.0.1', 'admin.port': 0 },
+          env,
+        }),
       );
     }
     this.writeCloudAcl('readwrite');
@@ -91,6 +97,12 @@ export class Plant {
         'counted drops',
       ).toEqual([]);
     }
+  }
+
+  /** Returns the sum of a metric over all nodes. */
+  async metric(name: string, labels?: RegExp): Promise<number> {
+    const values = await Promise.all(this.nodes.map(node => node.metric(`shoalmq_${name}`, labels)));
+    return values.reduce((sum, value) => sum + value);
   }
 
   /** Moves the clocks of all nodes. They serve nobody meanwhile, as if the machines were suspended. */

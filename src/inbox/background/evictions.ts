@@ -47,8 +47,8 @@ type Work = Generator<undefined, void, DueStep>;
 /** One search ends at most this many sessions, which bounds its memory. */
 const EVICTED_MAX = 8192; // @tiny 2 8
 const EVICTED_PER_COMMAND = 20; // @tiny 1 2
-/** Reading or ending a session allocates for each of its subscriptions, so a step takes few, unless only time is short. */
-const SESSION_UNITS = 16;
+/** The work of reading or ending a session. That makes garbage for each filter, of which short memory can take little. */
+const unitsOf = (kind: ShortageKind): number => (kind === 'memory' ? 64 : kind === 'time' ? 1 : 8);
 /** Memory cannot wait for a longer search, so that ends as soon as it has found enough. */
 const MEMORY_SEARCH_MS = 1000;
 /** After an eviction, the measurements of all threads and nodes need this long to show what it has freed. */
@@ -112,7 +112,7 @@ export class Evictions {
       total += amount;
       if (amount > 0 && largest.push({ tenant, clientId, detachedAtMs, amount }) > 2 * EVICTED_MAX) trim();
       if (kind === 'memory' && total >= wanted && monotonicMs() >= beganMs + MEMORY_SEARCH_MS) break;
-      (yield).left -= SESSION_UNITS;
+      (yield).left -= unitsOf(kind);
     }
     if (pause.untilMs > beganMs) return;
     pause.untilMs = monotonicMs() + SETTLE_MS + (total < amountMin ? visited * PAUSE_MS_PER_SESSION : 0);
@@ -129,7 +129,7 @@ export class Evictions {
       for (let at = 0; at < ofRange.length && range !== undefined; at += EVICTED_PER_COMMAND) {
         const clients = ofRange.slice(at, at + EVICTED_PER_COMMAND);
         const step = yield;
-        step.left -= clients.length * (kind === 'time' ? 1 : SESSION_UNITS);
+        step.left -= clients.length * unitsOf(kind);
         step.propose(proposer, range, evictCommand({ nowMs: nowMs(), kind, clients }));
       }
   }

@@ -3,6 +3,7 @@
  * directly, with the file in the place of standard input.
  */
 import type { Log } from '../../base/env.js';
+import { withoutWarnings } from '../../base/io/without-warnings.js';
 
 /** WASI's number for the advice that reads are random. */
 const RANDOM = 2;
@@ -41,15 +42,4 @@ function load(): Advise {
     const code = wasi.wasiImport.fd_advise(0, 0n, 0n, RANDOM);
     if (code !== 0) throw new Error(`fd_advise has returned ${code}`);
   };
-}
-
-/** Loading the module warns that it is experimental, which would put a line of plain text into the log. */
-function withoutWarnings<T>(loadModule: () => T): T {
-  const { emitWarning } = process;
-  process.emitWarning = () => undefined;
-  try {
-    return loadModule();
-  } finally {
-    process.emitWarning = emitWarning;
-  }
 }

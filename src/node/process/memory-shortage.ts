@@ -1,5 +1,6 @@
 import { totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
+import { trimMalloc } from '../../base/io/malloc-trim.js';
 import { anonymousBytes } from '../../base/io/resident-memory.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import type { Shortage } from '../../contract/shortages.js';
@@ -22,6 +23,8 @@ export class MemoryShortage {
   /** The used share in the last seconds, the latest first, and the share at the last eviction. */
   private shares: number[] = Array(SECONDS).fill(0);
   private relievedShare = 0;
+  /** A container counts what evictions have freed until malloc returns it, and the threads take a while to collect it. */
+  private trimSeconds = 0;
 
   /** A node without a memory limit has no `watch`, and may use the whole machine. */
   constructor(watch: Pick<MemoryWatch, 'verdict' | 'container'> | undefined) {
@@ -30,6 +33,7 @@ export class MemoryShortage {
 
   /** Call it once a second. */
   second(): Shortage | undefined {
+    if (this.trimSeconds-- > 0) trimMalloc();
     const { usedBytes, limitBytes } = this.fullest();
     const pressure = this.watch?.verdict?.pressure ?? PRESSURE.NONE;
     const share = usedBytes / limitBytes;
@@ -52,6 +56,7 @@ export class MemoryShortage {
   /** Takes note of an eviction. */
   relieved(): void {
     this.relievedShare = this.shares[0]!;
+    this.trimSeconds = 2 * SECONDS;
   }
 
   /** A container that is mostly in use refuses clients by all that is charged to it, also by what malloc keeps. */

@@ -1,7 +1,7 @@
 import type { Log } from '../../base/env.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import { BYTES_SENT, type CounterBlock, PACKETS_SENT } from '../../base/metrics.js';
-import { PINGRESP, type ProtocolVersion, PUBACK, REASON } from '../../codec/codec.js';
+import { PINGRESP, type ProtocolVersion, PUBACK, PUBREC, REASON } from '../../codec/codec.js';
 import { ACK_BYTES_MAX, ACK_BYTES_MIN, encodeAck, PINGRESP_BYTES } from '../../codec/encoder.js';
 import type { NodeLimits } from '../../config/limits.js';
 import type { TopicLimits } from '../../topic/topic.js';
@@ -233,24 +233,19 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
     this.io.sender.monitor?.ack(this, 'out', type, packetId, version === 5 ? reasonCode : 0);
   }
 
-  /** Sends a PUBACK without a reason code for each message of a batch. */
-  acknowledgeBatch({ count, packetId, laterPacketIds }: Publication): void {
+  /** Sends a PUBACK or a PUBREC without a reason code for each message of a batch. */
+  acknowledgeBatch(batch: Publication): void {
     if (this.openSocket === null) return;
     const { acks } = this.io.sender;
+    const { count } = batch;
+    const type = batch.qos === 1 ? PUBACK : PUBREC;
     const start = acks.reserve(count * ACK_BYTES_MIN);
     const { buffer } = acks;
     let end = start;
     for (let at = 0; at < count; at++)
-      end += encodeAck(
-        PUBACK,
-        at === 0 ? packetId : laterPacketIds![at - 1]!,
-        REASON.success,
-        WITHOUT_REASON_CODES,
-        buffer,
-        end,
-      );
+      end += encodeAck(type, batch.packetIdAt(at), REASON.success, WITHOUT_REASON_CODES, buffer, end);
     this.io.outbox.append(this, buffer, start, end);
-    this.countSent(PUBACK, end - start, count);
+    this.countSent(type, end - start, count);
   }
 
   /** Sends an encoded packet. Null, which stands for a packet too large for the client, sends nothing. */

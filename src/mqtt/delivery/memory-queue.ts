@@ -122,6 +122,7 @@ export class MemoryQueue extends SessionQueue {
     const bytes = batch.passEnd - batch.passStart;
     if (subscription.ids !== null || subscription.group !== null || batch.retain || !this.isEmpty)
       return false;
+    if (subscription.qos < batch.qos) return false;
     if (this.inflightMax - this.inflightCount < batch.count || !connection.acceptsBatch(batch, bytes))
       return false;
     if (connection.throttle !== null && connection.throttle.outputCapacity(bytes) < batch.count) return false;
@@ -135,7 +136,7 @@ export class MemoryQueue extends SessionQueue {
     for (let at = batch.passStart + 1; at < passEnd;) {
       let length = buffer[at]! & 0x7f;
       for (let shift = 7; buffer[at++]! >= 0x80; shift += 7) length |= (buffer[at]! & 0x7f) << shift;
-      const id = this.takeId(AWAITING.PUBACK);
+      const id = this.takeId(firstAckOf(batch.qos));
       const idAt = at + 2 + ((buffer[at]! << 8) | buffer[at + 1]!);
       if (!isInOutput) {
         buffer[idAt] = id >> 8;

@@ -167,7 +167,7 @@ export abstract class SessionQueue extends InflightOut {
    * ignores the call, because the store gives it the same message.
    */
   abstract offer(publication: Publication, subscription: Subscription, qos: number): boolean;
-  /** Sends or queues a QoS 1 batch in one piece. Returns false if its messages must be offered one by one. */
+  /** Sends or queues a batch of QoS 1 or 2 in one piece. Returns false if its messages must be offered one by one. */
   abstract offerBatch(batch: Publication, subscription: Subscription): boolean;
   /** Sends waiting messages as far as the window and the socket allow. */
   abstract pump(): void;

@@ -48,7 +48,7 @@ const NO_IDS: readonly number[] = [];
  * goes to other members. A message that must arrive once (QoS 2, or a will) is stored only by the publisher's thread,
  * together with its mark, so other destinations merely name their member.
  *
- * A batch at QoS 1 is shared among the destinations, each of which gives its members slices, and refuses the rest.
+ * A batch at QoS 1 or 2 is shared among the destinations, each of which gives its members slices, and refuses the rest.
  *
  * In an ordered group (`$oshare`), rendezvous hashing of the client id chooses the node by its name, then the thread,
  * then the member, so that all nodes make the same choice.
@@ -103,7 +103,7 @@ export class SharedRouter {
     }
   }
 
-  /** Gives each of this thread's members its turn's share of a QoS 1 batch. It stops when `take` allows no member. */
+  /** Gives each of this thread's members its turn's share of a batch. It stops when `take` allows no member. */
   private deliverSlices(
     slices: Slices,
     local: LocalGroup,
@@ -118,7 +118,7 @@ export class SharedRouter {
       if (member === undefined) return;
       const { subscriber } = member;
       let count = Math.min(slices.left, subscriber.sharedBatchMax(member));
-      if (subscriber.storedQueue !== null) count = Math.min(count, BATCH_MESSAGES_MAX);
+      if (subscriber.storedQueue !== null) count = Math.min(count, slices.qos === 1 ? BATCH_MESSAGES_MAX : 1);
       if (take !== TAKE.FOR_SOURCE) count = local.extendTurn(count);
       slices.nextOrWhole(count, slice => this.deliverToMember(slice, publisher, member));
     }

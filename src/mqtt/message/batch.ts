@@ -8,7 +8,7 @@ import { Publication } from './publication.js';
 import { copyOfName, type Topic } from './topic.js';
 
 /**
- * A batch is a sequence of adjacent PUBLISH packets that have the same receivers, the same QoS, which is 0 or 1, the same
+ * A batch is a sequence of adjacent PUBLISH packets that have the same receivers, the same QoS, the same
  * RETAIN flag and the same expiry interval. Their topics, other properties and payloads may differ, but none has DUP. A busy
  * publisher's input consists mostly of batches.
  *
@@ -30,6 +30,8 @@ const PLAIN_PUBLISH = 0x30;
 export interface BatchRule {
   /** Returns whether the unchecked name at [start, end) is a topic that may join. */
   takesTopic(bytes: Buffer, start: number, end: number): boolean;
+  /** Is asked last about a packet of QoS 2, which joins if the answer is true. A client's resent packet must not. */
+  takesPacketId?(packetId: number): boolean;
 }
 
 /** Returns whether a message has neither RETAIN nor DUP, and can be passed on unchanged. */
@@ -89,10 +91,12 @@ export function extendBatch(
       if (rule === null || !rule.takesTopic(buffer, body + 2, topicEnd)) break;
       batch.isMixed = true;
     }
+    if (qos === 2 && rule?.takesPacketId?.(packetIds![count - 1]!) === false) break;
     heads += payloadStart - at;
     at = end;
   }
   batch.count = count;
+  batch.isMixed &&= count > 1;
   batch.innerHeadBytes = heads;
   batch.passEnd = batch.payloadEnd = at;
 }
@@ -210,6 +214,7 @@ export function lastPartOn(batch: Publication, topic: Topic): Publication | unde
 
 /** Cuts a batch into slices, in order. The batch waits for each slice, and takes over its failures. */
 export class Slices {
+  readonly qos: number;
   /** The number of messages that have been cut off. */
   index = 0;
   private start: number;
@@ -217,6 +222,7 @@ export class Slices {
 
   constructor(batch: Publication) {
     this.batch = batch;
+    this.qos = batch.qos;
     this.start = batch.passStart;
   }
 

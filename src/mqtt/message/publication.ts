@@ -65,7 +65,7 @@ export class Publication extends MessageContent {
 
   /** The packet id to acknowledge for a QoS 1 or 2 PUBLISH, or 0 if there is none. */
   packetId = 0;
-  /** In a QoS 1 batch, the ids of the packets after the first. A subscriber's ids may replace them in `buffer`. */
+  /** In a batch of QoS 1 or 2, the ids of the packets after the first. A subscriber's ids may replace them in `buffer`. */
   laterPacketIds: number[] | null = null;
   /** The attachment of the persistent session in which the QoS 2 packet id must be marked as received, or 0. */
   markAttachment = 0;
@@ -125,6 +125,11 @@ export class Publication extends MessageContent {
   /** True if the source has asked for one kind of group member, and keeps the message if there is none. */
   get isOffered(): boolean {
     return this.group !== null && this.group.take !== null;
+  }
+
+  /** Returns the publisher's packet id for the message at `index` of a batch, or for the only message. */
+  packetIdAt(index: number): number {
+    return index === 0 ? this.packetId : this.laterPacketIds![index - 1]!;
   }
 
   /** Makes one shared group the only receiver. */

@@ -54,6 +54,7 @@ export function rewriteBatch(
       if (!rule.takesTopic(name, topicStart, topicEnd)) break;
       batch.isMixed = true;
     }
+    if (batch.qos === 2 && rule.takesPacketId?.(VIEW.packetId) === false) break;
     if (batch.qos > 0) (batch.laterPacketIds ??= [])[count - 1] = VIEW.packetId;
     payloadBytes += end - VIEW.payloadStart;
     used = next;
@@ -61,8 +62,8 @@ export function rewriteBatch(
   }
   VIEW.release();
   OUTGOING.topic = OUTGOING.properties = OUTGOING.payload = NO_BYTES;
+  const isMixed = (batch.isMixed &&= count > 1);
   if (count === 1) return at;
-  const { isMixed } = batch;
   const start = memory.take(PACKETS, used);
   batch.buffer = memory.bytes;
   fillWithPacket(batch, batch, start);

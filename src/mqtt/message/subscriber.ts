@@ -25,7 +25,7 @@ export interface Subscriber {
   /** Takes a message for which its shared group has chosen it, or a batch of at most `sharedBatchMax` messages. */
   deliverShared(publication: Publication, member: Subscription): SharedDelivery;
 
-  /** Returns how many QoS 1 messages of a shared group fit into the window, or all of it if it is full. */
+  /** Returns how many QoS 1 or 2 messages of a shared group fit into the window, or all of it if it is full. */
   sharedBatchMax(member: Subscription): number;
   /** Returns whether a message of a shared group could be sent at this QoS without waiting. */
   hasCapacity(qos: number): boolean;

@@ -45,6 +45,10 @@ class ClientBatchRule implements RewritingRule {
     );
   }
 
+  takesPacketId(packetId: number): boolean {
+    return this.session!.inflightIn!.join(packetId);
+  }
+
   topicOfAlias(alias: number): Topic | undefined {
     return this.session!.topics.ofAlias(alias);
   }
@@ -86,7 +90,7 @@ export function beginBatch(
   const { qos, packetStart, packetEnd } = view;
   const topic = publication.topic!;
   const isDelayed = delayBytes > 0;
-  if (qos === 2 || hooks.observer !== null || !session.dispatchesAtOnce(topic)) return;
+  if (hooks.observer !== null || !session.dispatchesAtOnce(topic)) return;
   if (!(isDelayed ? qos === 1 && publication.expirySeconds < 0 : receiversTakeBatches(session, publication)))
     return;
   const inbound = qos > 0 ? session.inflightIn : null;
@@ -119,7 +123,12 @@ function mayMix({ topics, hooks, connection }: Session): boolean {
   return false;
 }
 
-/** Returns whether a live message may go to another node. Such a node would take an expiry in a batch for any property. */
+/** Returns whether a QoS 2 message may need a command in a store of sessions, which takes it only by itself. */
+function mayBeStored({ queue }: Session, { receivers }: Topic): boolean {
+  return queue.isStored || receivers.spans !== null || receivers.groups.some(group => group.isStored);
+}
+
+/** Returns whether a live message may go to another node. The batches between nodes have neither QoS 2 nor an expiry. */
 function mayLeaveNode({ dispatcher }: Session, { receivers, mayHaveGroups }: Topic, qos: number): boolean {
   if (dispatcher.cluster === null) return false;
   return mayHaveGroups || receivers.hosts.some(({ wants }) => qos === 0 || (wants & WANTS.LIVE) !== 0);
@@ -139,6 +148,7 @@ function receiversTakeBatches(session: Session, publication: Publication): boole
   const { taps, gates, unknownGroups } = dispatcher;
   const { shards, liveShards, hosts, spans } = topic.receivers;
   if (expirySeconds === 0 || (expirySeconds > 0 && mayLeaveNode(session, topic, qos))) return false;
+  if (qos === 2 && (mayBeStored(session, topic) || mayLeaveNode(session, topic, qos))) return false;
   if (qos > 0 && (unknownGroups.wouldHold(topic) || (gates.isAnyClosed && gates.closedFor(topic, session))))
     return false;
   const groups = taps.isEmpty ? topic.receivers.groups : taps.servedGroups(topic, session);

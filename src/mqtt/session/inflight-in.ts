@@ -1,4 +1,5 @@
 import { assert } from '../../base/assert.js';
+import type { Publication } from '../message/publication.js';
 
 /**
  * Tracks the unfinished QoS 1 and 2 messages from one client. It counts them against the broker's Receive Maximum, and
@@ -50,6 +51,12 @@ export class InflightIn {
     if (qos === 2) (this.received ??= new Set()).add(packetId);
   }
 
+  /** Records the id of a QoS 2 packet that joins a batch, which counts it in `open`. Returns false if the id is in use. */
+  join(packetId: number): boolean {
+    const { size } = this.received!;
+    return this.received!.add(packetId).size > size;
+  }
+
   /** Records that the PUBREC for a QoS 2 message cannot be sent yet. */
   wait(packetId: number): void {
     (this.pending ??= new Set()).add(packetId);
@@ -65,6 +72,14 @@ export class InflightIn {
     else if (reasonCode >= 0x80) this.release(packetId);
   }
 
+  /** Like `respond`, for all messages of a batch that has succeeded. */
+  respondToAll(batch: Publication): void {
+    if (batch.qos === 1) this.close(batch.count);
+    else
+      for (let at = 0; at < batch.count && this.pending?.size; at++)
+        this.pending.delete(batch.packetIdAt(at));
+  }
+
   /** Finishes a QoS 2 message, so that the client may use its packet id again. */
   release(packetId: number): void {
     if (this.received === null || !this.received.delete(packetId)) return;
@@ -72,7 +87,7 @@ export class InflightIn {
   }
 
   /** Finishes messages whose packet ids are not recorded, which is true of all at QoS 1. */
-  close(count = 1): void {
+  private close(count = 1): void {
     this.open -= count;
     assert(this.open >= 0, 'only a message that has begun can finish');
   }

@@ -41,11 +41,11 @@ export function acknowledgePublish(
     (failure ?? partFailures ?? withheld) === null &&
     !session.hooks.monitor?.hasTraces
   ) {
-    session.inflightIn!.close(publication.count);
+    session.inflightIn!.respondToAll(publication);
     return session.connection.acknowledgeBatch(publication);
   }
   for (let at = start; at < end; at++) {
-    const packetId = at === 0 ? publication.packetId : publication.laterPacketIds![at - 1]!;
+    const packetId = publication.packetIdAt(at);
     const own = partFailures?.get(at);
     const temporary = isV5 ? undefined : own?.isTemporary ? own : failure;
     if (temporary?.isTemporary)

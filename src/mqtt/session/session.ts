@@ -350,7 +350,8 @@ export class Session extends Publisher implements WatchedSession {
 
   protected override onKept(publication: Publication): void {
     // The will has no packet id from the client.
-    if (publication.qos === 2 && !publication.kind.isWill) this.inflightIn!.wait(publication.packetId);
+    if (publication.qos !== 2 || publication.kind.isWill) return;
+    for (let at = 0; at < publication.count; at++) this.inflightIn!.wait(publication.packetIdAt(at));
   }
 
   /** A message reserves its slot while its routes are looked up, or a whole fleet would pass the limit in that moment. */

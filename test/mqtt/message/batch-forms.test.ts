@@ -1,4 +1,4 @@
-/** Checks that batches stay in one piece for several subscribers, and with aliases, an expiry or RETAIN. */
+/** Checks that batches stay in one piece for several subscribers, and with QoS 2, aliases, an expiry or RETAIN. */
 
 import { generate } from 'mqtt-packet';
 import { afterEach, expect, it, vi } from 'vitest';
@@ -84,6 +84,31 @@ it.each([
   broker.advance(100);
   expect(broker.counter(QUEUE_BUDGET_BYTES)).toBe(0);
   expect(copy).not.toHaveBeenCalled();
+});
+
+it.each([0, 1])('a QoS 2 batch ends at a packet id that is in use, with a subscriber on thread %i', shard => {
+  const { publisher, readers, sizes } = open([{ shard }, { shard }], {}, 2);
+  send(
+    publisher,
+    [1, 2, 3, 2, 4, 5].map(messageId => ({ qos: 2, messageId })),
+  );
+  expect(sizes).toEqual([3, 2]);
+  // The first PUBREC also answers a packet that is resent before it.
+  const received = shard === 0 ? [1, 2, 3, 2, 4, 5] : [1, 2, 3, 4, 5];
+  expect(publisher.socket.packets.splice(0).map(({ cmd, messageId }) => [cmd, messageId])).toEqual(
+    received.map(id => ['pubrec', id]),
+  );
+  publisher.send({ cmd: 'pubrel', messageId: 3 });
+  send(
+    publisher,
+    [3, 5].map(messageId => ({ qos: 2, messageId })),
+  );
+  expect(publisher.socket.packets.map(({ cmd, messageId }) => `${cmd} ${messageId}`).toSorted()).toEqual([
+    'pubcomp 3',
+    'pubrec 3',
+    'pubrec 5',
+  ]);
+  for (const reader of readers) expect(reader.receive().join('')).toBe('012450');
 });
 
 it('a batch has the topics of its aliases, and ends where an alias changes', () => {

@@ -51,7 +51,13 @@ function open(version: 4 | 5, limits: BrokerOptions['limits'] = {}) {
   return { ...pair, publisher, clients, dispatcher };
 }
 
-function packetsOf(version: 4 | 5, topic: string, qos: 0 | 1, sizes: readonly number[], more = {}): Buffer[] {
+function packetsOf(
+  version: 4 | 5,
+  topic: string,
+  qos: 0 | 1 | 2,
+  sizes: readonly number[],
+  more = {},
+): Buffer[] {
   return sizes.map((size, at) => {
     const packet = {
       topic,
@@ -84,7 +90,7 @@ function effectsOf(version: 4 | 5, chunks: readonly Buffer[], limits: BrokerOpti
 
 const batch = fc.record({
   topic: fc.constantFrom(...TOPICS),
-  qos: fc.constantFrom<0 | 1>(0, 1),
+  qos: fc.constantFrom<0 | 1 | 2>(0, 1, 2),
   sizes: fc.array(fc.constantFrom(0, 3, 3, 120, 200, 9_000), { minLength: 1, maxLength: 6 }),
   more: fc.constantFrom(
     {},

@@ -38,6 +38,7 @@ const BREAKS = [
   { retain: true },
   { retain: false },
   { qos: 2 },
+  { isResent: true },
   { expiry: 0 },
   { expiry: 600 },
   { expiry: undefined },
@@ -68,7 +69,7 @@ const message = topics =>
     more: fc.oneof({ weight: 30, arbitrary: fc.constant({}) }, fc.constantFrom(...BREAKS)),
   });
 const run = fc.record({
-  qos: fc.constantFrom(0, 0, 1, 1, 1, 1, 2),
+  qos: fc.constantFrom(0, 1, 1, 1, 2, 2),
   retain: fc.constantFrom(false, false, true),
   expiry: fc.constantFrom(undefined, undefined, undefined, 1, 500),
   isExpiryFirst: fc.boolean(),
@@ -102,7 +103,7 @@ const world = fc.record({
   // So many further subscribers are like the first.
   crowd: fc.constantFrom(0, 0, 0, 0, 0, 1, 1, 9),
   waitMs: fc.constantFrom(0, 0, 1100),
-  members: fc.array(fc.record({ ...client, qos: fc.constant(1) }), { maxLength: 3 }),
+  members: fc.array(fc.record({ ...client, qos: fc.constant(2) }), { maxLength: 3 }),
   runs: fc.array(run, { minLength: 1, maxLength: 3 }),
 });
 
@@ -128,7 +129,7 @@ function packetsOf({ publisher: { version }, runs }) {
   );
   const topicsByAlias = new Map();
   return messages.map(
-    ({ topic, qos, size, properties, retain, expiry, isExpiryFirst, alias, invalidText }, at) => {
+    ({ topic, qos, size, properties, retain, expiry, isExpiryFirst, alias, invalidText, isResent }, at) => {
       const payload = Buffer.from(`${at} `.padEnd(size, '.'));
       const expiring = expiry !== undefined && { messageExpiryInterval: expiry };
       // Some topics share an alias, and take it from each other.
@@ -148,7 +149,7 @@ function packetsOf({ publisher: { version }, runs }) {
         qos,
         retain,
         dup: false,
-        messageId: at + 1,
+        messageId: isResent && qos === 2 ? at || 1 : at + 1,
         properties: all,
       };
       const bytes = invalidText ? Buffer.concat([payload, Buffer.of(0xff)]) : payload;
@@ -242,6 +243,9 @@ it('clients cannot tell batches of mixed topics and properties from single packe
     // A member with a full queue drops what another member might have taken, so groups get room for all messages.
     const isTight = 'queueMessagesMax' in drawn.limits || 'queueBytesMax' in drawn.limits;
     if (isTight) drawn.members = drawn.members.slice(0, 1);
+    // Another thread returns the rest of a batch only when it has stored the beginning, so a full queue drops other messages.
+    if (isTight && drawn.members[0]?.session !== 'clean')
+      drawn.members = drawn.members.map(one => ({ ...one, shard: 0 }));
     // Which messages of a group expire depends on the members that they wait for.
     if (drawn.members.length > 1) drawn.waitMs = 0;
     const packets = packetsOf(drawn);

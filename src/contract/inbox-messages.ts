@@ -1,9 +1,9 @@
-import { ByteReader, type ByteWriter, u32At } from '../base/bytes.js';
+import { ByteReader, ByteWriter, u32At } from '../base/bytes.js';
 import { readUtf8 } from '../base/short-text.js';
 import { BRIDGE_ID_PREFIX } from './bridges.js';
-import type { Status } from './contract.js';
+import { STATUS, type Status } from './contract.js';
 import { INSERT_RESULT, type InsertResult, WAITS } from './inbox.js';
-import { type Message, MessageHead, writeMessage, writeMessageHead } from './message.js';
+import { Message, MessageHead, readMessage, writeMessage, writeMessageHead } from './message.js';
 import { type Target, writeTargetPart } from './queue-entry.js';
 import { type InsertSpans, NO_SPANS, readInsertSpans } from './spans.js';
 
@@ -74,16 +74,21 @@ export function copyInsert(
 }
 
 /**
- * A batch stands for several QoS 1 messages of one publisher. It is one Message with this QoS and the first message's topic,
+ * A batch stands for several QoS 1 messages with the same RETAIN flag. It is one Message with this QoS and the first message's topic,
  * so gateways store, refuse or repeat it as a whole. A range queues each message by itself. A batch goes either to the
- * ordinary subscribers or to one named target, and has no packet id or deduplication id. Its payload has one of two layouts:
+ * ordinary subscribers or to one named target, and has no packet id or deduplication id. Its payload has one of these layouts:
  *
  *     u8 n + WHOLE_MESSAGES [+ MIXED_TOPICS], n × Message
+ *     u8 n + WHOLE_MESSAGES + MIXED_TOPICS, n × (u53 source, Message)     if the request's source is SEVERAL_SOURCES
  *     u8 n, n × blob payload                                  only in old logs, for messages that differ in nothing else
  */
 export const BATCH_QOS = 3;
 const WHOLE_MESSAGES = 0x80;
 const MIXED_TOPICS = 0x40;
+/** The source of a batch whose messages name their own, from storage format 16 on. It is no session's attachment. */
+export const SEVERAL_SOURCES = Number.MAX_SAFE_INTEGER;
+/** The publisher of a request that any connections may share. No client id contains U+0000. */
+export const SEVERAL_PUBLISHERS = '\0';
 
 /** Writes a batch up to its Messages, which the caller appends. Returns the offset that {@link endBatch} needs. */
 export function beginBatch(writer: ByteWriter, first: Message, count: number, isMixed: boolean): number {
@@ -103,6 +108,8 @@ export function endBatch(writer: ByteWriter, start: number): void {
 export const BATCH_MESSAGES_MAX = 32; // @tiny 2 4
 /** The last byte of a reply to INBOX_INSERT. The mqtt threads of the previous release send no batches without it. */
 export const TAKES_BATCHES = 2;
+/** Takes the place of that byte once all ranges of the store's group know SEVERAL_SOURCES. */
+export const TAKES_SOURCES = 3;
 
 /** A named receiver of a message, in addition to the ordinary subscribers. */
 export interface InsertTarget extends Target {
@@ -160,14 +167,21 @@ export function readTarget(reader: ByteReader) {
 
 /** Reads INBOX_INSERT requests in place. One instance is reused for frame after frame. */
 export class InsertReader {
+  /** It is 0 if `hasSources`. */
   source = 0;
+  hasSources = false;
+  /** If `hasSources`, the source of `part`. */
+  partSource = 0;
+  /** The client id of that source, which a range fills in. It takes the place of the request's `publisher`. */
+  partPublisher: string | undefined;
   packetId = 0;
   isForAll = false;
   readonly message = new MessageHead();
   /** The offsets at which the Message begins and ends. */
   messageAt = 0;
   messageEnd = 0;
-  /** The number of messages, which is above 1 for a batch. */
+  isBatch = false;
+  /** The number of messages. */
   count = 1;
   /** True if the messages of a batch may have different topics. */
   isMixed = false;
@@ -193,7 +207,10 @@ export class InsertReader {
     this.reader = reader;
     this.tenantAt = reader.position;
     skipText(reader);
-    this.source = reader.u53();
+    const source = reader.u53();
+    this.hasSources = source === SEVERAL_SOURCES;
+    this.source = this.hasSources ? 0 : source;
+    this.partPublisher = undefined;
     this.packetId = reader.u16();
     this.publisherAt = reader.position;
     skipText(reader);
@@ -202,11 +219,12 @@ export class InsertReader {
     this.message.read(reader);
     this.messageEnd = reader.position;
     this.part.over(reader.bytes, this.messageAt, this.messageEnd);
-    const layout = this.message.qos === BATCH_QOS ? reader.bytes[this.message.payloadStart]! : 1;
+    this.isBatch = this.message.qos === BATCH_QOS;
+    const layout = this.isBatch ? reader.bytes[this.message.payloadStart]! : 1;
     this.count = layout & ~(WHOLE_MESSAGES | MIXED_TOPICS);
     this.isMixed = (layout & MIXED_TOPICS) !== 0;
-    this.isPartWhole = this.message.qos !== BATCH_QOS || (layout & WHOLE_MESSAGES) !== 0;
-    if (this.message.qos !== BATCH_QOS) return this;
+    this.isPartWhole = !this.isBatch || (layout & WHOLE_MESSAGES) !== 0;
+    if (!this.isBatch) return this;
     this.message.qos = 1;
     this.nextAt = this.message.payloadStart + 1;
     return this;
@@ -214,6 +232,10 @@ export class InsertReader {
 
   /** Moves `part` to the first or next message of a batch. If that is a whole Message, `message` then describes it. */
   nextPart(): void {
+    if (this.hasSources) {
+      this.partSource = this.part.over(this.bytes, this.nextAt, this.messageEnd).u53();
+      this.nextAt = this.part.position;
+    }
     const { bytes, nextAt, part } = this;
     if (this.isPartWhole) {
       this.message.read(part.over(bytes, nextAt, this.messageEnd));
@@ -247,6 +269,29 @@ export class InsertReader {
     });
   }
 
+  /** Returns one request for each series of messages that have the same source, if `hasSources`. */
+  splitBySource(publisherOf: (source: number) => string): { count: number; body: Uint8Array }[] {
+    const { bytes, part, tenant } = this;
+    const series: { source: number; messages: Uint8Array[] }[] = [];
+    for (let left = this.count; left > 0; left--) {
+      this.nextPart();
+      if (series.at(-1)?.source !== this.partSource) series.push({ source: this.partSource, messages: [] });
+      series.at(-1)!.messages.push(part.raw(part.remaining));
+    }
+    return series.map(({ source, messages }) => {
+      const publisher = source === 0 ? SEVERAL_PUBLISHERS : publisherOf(source);
+      const writer = writeInsertHead(SPLIT.reset(), tenant, source, 0, publisher, this.isForAll);
+      if (messages.length === 1) writer.raw(messages[0]!);
+      else {
+        const first = readMessage(new ByteReader(messages[0]), new Message());
+        const start = beginBatch(writer, first, messages.length, true);
+        for (const message of messages) writer.raw(message);
+        endBatch(writer, start);
+      }
+      return { count: messages.length, body: writer.raw(bytes, this.messageEnd, this.reader.end).take() };
+    });
+  }
+
   get bytes(): Uint8Array {
     return this.reader.bytes;
   }
@@ -256,7 +301,7 @@ export class InsertReader {
   }
 
   get publisher(): string {
-    return textAt(this.reader, this.publisherAt);
+    return this.partPublisher ?? textAt(this.reader, this.publisherAt);
   }
 
   /** True if {@link writeInsertForOne} has written the request, so that `publisher` names the receiver. */
@@ -266,7 +311,8 @@ export class InsertReader {
 
   /** True if the message is only for ordinary subscribers, and needs no check of its publisher or of an earlier attempt. */
   get isPlain(): boolean {
-    return this.isForAll && this.source === 0 && this.deduplicationId === 0 && this.targets.length === 0;
+    const isChecked = this.source !== 0 || this.hasSources;
+    return this.isForAll && !isChecked && this.deduplicationId === 0 && this.targets.length === 0;
   }
 
   /** Copies a plain request without its spans. `readRest` must have been called. */
@@ -317,6 +363,7 @@ export class InsertReader {
 
 const EMPTY_COUNTS_BYTES = 8;
 const LENGTH_BYTES = 4;
+const SPLIT = new ByteWriter();
 
 /** A reply names at most this many sessions that dropped a message. */
 const NAMED_MAX = 16;
@@ -382,6 +429,12 @@ export class InsertOutcome {
     this.writer.text(clientId).u8(result);
   }
 
+  /** Fails only the current message, which no session has got. */
+  refuse(status: Status): void {
+    this.dropped = REFUSED;
+    this.named = status;
+  }
+
   end(status: Status): void {
     this.writer.bytes[this.statusAt] = status;
     this.endMessage();
@@ -403,6 +456,22 @@ export function writeInserted(writer: ByteWriter, { receivers, dropped, named }:
   for (const one of named) if (isNamed(one.clientId, one.result, kept.length)) kept.push(one);
   writer.u32(receivers).u32(dropped).u8(kept.length);
   for (const { clientId, result } of kept) writer.text(clientId).u8(result);
+}
+
+/** A refusal has the layout of an `Inserted` without names: u32 0, u32 REFUSED, u8 STATUS. */
+const REFUSED = 0xffff_ffff;
+const REFUSAL_BYTES = 9;
+
+export function writeRefusal(writer: ByteWriter, status: Status): void {
+  writer.u32(0).u32(REFUSED).u8(status);
+}
+
+/** Reads the refusals of the next `count` messages, which have one source. Returns OK, and reads nothing, if they have none. */
+export function readRefusal(reader: ByteReader, count: number): Status {
+  const { bytes, position } = reader;
+  if (!hasInserted(reader) || u32At(bytes, position + 4) !== REFUSED) return STATUS.OK;
+  reader.skip(count * REFUSAL_BYTES);
+  return bytes[position + REFUSAL_BYTES - 1] as Status;
 }
 
 /** Returns true if a reply goes on with an `Inserted`, rather than with its end or TAKES_BATCHES. */

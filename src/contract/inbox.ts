@@ -67,7 +67,7 @@
  *            Message, u32 n, n × Target, u32 g, g × (text key of a shared group, u32 draw),
  *            [u53 deduplication id (contract/will.ts) or 0, n × text key of the Target's shared group,
  *            [spans (contract/spans.ts)]]
- *   reply:   u8 STATUS, then `Inserted` for each message, u8 TAKES_BATCHES
+ *   reply:   u8 STATUS, then `Inserted` for each message, u8 TAKES_BATCHES or TAKES_SOURCES
  * - The message goes to all stored sessions whose ordinary subscriptions match (if isForAll), to the named targets, and
  *   to one stored member of each group.
  * - If isForAll is 2, only the ordinary subscriptions of the client in `publisher` get the message.
@@ -80,6 +80,8 @@
  *   groups may be omitted before it.
  * - The Message may be a batch (inbox-messages.ts). If no session matches any of its messages, the reply may have only one
  *   `Inserted`.
+ * - After a reply with TAKES_SOURCES, the source may be SEVERAL_SOURCES. A refusal then takes the place of the `Inserted` of
+ *   each message that has failed by itself.
  *
  * INBOX_HAS_CAPACITY
  *   request: tenant, client id

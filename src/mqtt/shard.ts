@@ -153,6 +153,7 @@ export class Shard {
       clusterMs: () => turns.clusterMs(),
       monotonicMs: () => turns.monotonicMs(),
       atNextTick: run => turns.atNextTick(run),
+      endTurn: () => turns.endTurn(),
       isDraining: () => this.server.draining,
     });
   }
@@ -234,6 +235,7 @@ export class Shard {
     this.standaloneIds?.turn();
     turns.input.handleResumed();
     this.server.dismissals.turn();
+    this.dispatcher.inserts.sendOpen();
     this.sessions.inboxQueues.flushFinished();
     this.caller.endUnreached();
     this.io.outbox.flush();
@@ -264,6 +266,7 @@ export class Shard {
     this.sessions.tick();
     this.drops.losses.tick(nowMs);
     this.dispatcher.gates.tick();
+    this.dispatcher.inserts.tick(nowMs);
     this.dispatcher.unknownGroups.tick(nowMs);
     this.turns.endTurn();
   }

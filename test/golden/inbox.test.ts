@@ -27,6 +27,8 @@ import {
   endBatch,
   type InsertTarget,
   insertTarget,
+  SEVERAL_PUBLISHERS,
+  SEVERAL_SOURCES,
   writeInsert,
   writeInsertHead,
   writeReleased,
@@ -1182,3 +1184,19 @@ for (const version of [15, 16])
         writePass(writer, { tenant: TENANT, clientId: 'backend', to, from }),
       );
   });
+
+world.step('a batch names the source of each message', () => {
+  startAnew(0x90, 16);
+  join('collector', 'plant/+');
+  attach('meter');
+  world.forget();
+  const sources = [of('meter'), 0, 7];
+  gateway.call(OP.INBOX_INSERT, writer => {
+    writeInsertHead(writer, TENANT, SEVERAL_SOURCES, 0, SEVERAL_PUBLISHERS, true);
+    const start = beginBatch(writer, message('plant/0', ''), sources.length, true);
+    for (const [at, source] of sources.entries())
+      writeMessage(writer.u53(source), message(`plant/${at}`, 'value'));
+    endBatch(writer, start);
+    writeTargets(writer, []);
+  });
+});

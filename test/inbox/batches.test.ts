@@ -8,7 +8,10 @@ import {
   endBatch,
   hasInserted,
   readInserted,
+  SEVERAL_PUBLISHERS,
+  SEVERAL_SOURCES,
   TAKES_BATCHES,
+  TAKES_SOURCES,
   writeInsertHead,
   writeTargets,
 } from '../../src/contract/inbox-messages.js';
@@ -72,8 +75,8 @@ it.each(SHAPES.flatMap(shape => [batch, payloadBatch].map(make => ({ ...shape, m
       [0, CLIENTS.length],
     ];
     expect(calls.map(call => resultOf(store.reply(call)!))).toEqual([
-      { counts: [all, all], invitation: TAKES_BATCHES },
-      { counts: [all, none], invitation: TAKES_BATCHES },
+      { counts: [all, all], invitation: TAKES_SOURCES },
+      { counts: [all, none], invitation: TAKES_SOURCES },
     ]);
     const restarted = store.restarted();
     for (const clientId of CLIENTS) {
@@ -133,3 +136,28 @@ it('a batch is stored once when the leader dies with it', () => {
   cluster.pass(3000);
   expect(payloads(cluster.gateway)).toEqual(['1:one', '2:two']);
 });
+
+it.each([
+  [15, TAKES_BATCHES],
+  [16, TAKES_SOURCES],
+])(
+  'a batch with several sources is stored by ranges of version %i when the leader dies',
+  (version, invitation) => {
+    const cluster = new GatewayCluster(1, version);
+    cluster.connect('ann', 't');
+    const sources = [cluster.connect('bob', 'other'), 0, cluster.connect('cid', 'other')];
+    const leader = cluster.leaderOf('ann');
+    const call = cluster.gateway.ask(1, OP.INBOX_INSERT, writer => {
+      writeInsertHead(writer, TENANT, SEVERAL_SOURCES, 0, SEVERAL_PUBLISHERS, true);
+      const start = beginBatch(writer, message('t', ''), sources.length, true);
+      for (const [at, source] of sources.entries()) writeMessage(writer.u53(source), message('t', `m${at}`));
+      endBatch(writer, start);
+      writeTargets(writer, []);
+    });
+    cluster.gateway.turn();
+    cluster.cutOff.add(leader);
+    expect(resultOf(cluster.reply(call))).toEqual({ counts: sources.map(() => [1, 0]), invitation });
+    cluster.pass(3000);
+    expect(payloads(cluster.gateway)).toEqual(['1:m0', '2:m1', '3:m2']);
+  },
+);

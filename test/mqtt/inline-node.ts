@@ -88,6 +88,8 @@ export interface BrokerOptions {
   /** Frames that a turn handles; 1 makes each delivery a step of its own. */
   readonly pollFramesMax?: number;
   readonly ringBytes?: number;
+  /** A message for more sessions than this is stored in chunks. */
+  readonly chunkSessions?: number | undefined;
   /** The first shard's links to other nodes. */
   readonly remote?: Remote;
   /** Gives the shards no tables in shared memory, so that they ask the directory and the store. `remote` implies it. */
@@ -356,6 +358,7 @@ export class InlineNode {
       busyShare: () => this.busyShare,
       onOfflineReport: report => void this.offlineReports.push(report),
       onFillingQueues: queues => void (this.filling = queues),
+      tuning: { chunkSessions: this.options.chunkSessions },
       isLone: this.options.isWithoutRanges !== true,
     });
     for (let turns = 0; turns < OPENING_TURNS_MAX && store.raft.pending; turns++) store.turn();

@@ -92,6 +92,8 @@ export interface ChunkedFanoutOptions {
    * Proposes the request for the client ids in [from, to), where '' is an open end. `applied` or `timedOut` follows.
    */
   readonly propose: (number: number, from: string, to: string, body: Uint8Array) => void;
+  /** Handles a request with several sources as one request for each (split-inserts.ts). */
+  readonly split: (peer: number, callId: number, body: ByteReader) => void;
   /** Returns true if a request must not time out (waiting-inserts.ts). */
   readonly waits: (body: Uint8Array) => boolean;
   /** Reports the time-out of a request at once, although its reply waits for its other sections. */
@@ -191,6 +193,10 @@ export class ChunkedFanout {
       const all = topics.map(topic => this.localBounds(tenant, topic, chunkSessions));
       if (all.every(bounds => bounds.length === 0)) return false;
       if (!isMixed) shares = [{ ...EVERYBODY, keys: undefined, bounds: all[0] }];
+    }
+    if (insert.hasSources) {
+      options.split(peer, callId, body);
+      return true;
     }
     const result = new Result();
     for (const [index, one] of (isMixed ? readerOf(request).split() : [request]).entries()) {

@@ -25,6 +25,7 @@ import type { Sessions } from '../state/sessions.js';
 import { Delivery, type DeliveryContext } from './delivery.js';
 import { sweepPublishers } from './note-sweep.js';
 import { KeyCommand, PublisherLines } from './publisher-lines.js';
+import { PART_PEER, type SplitInserts } from './split-inserts.js';
 
 const ALL = wholeService(SERVICE.SESSIONS);
 /** The commands of a connection that must not overtake its messages. */
@@ -50,6 +51,7 @@ interface RouterContext {
     body: ByteReader,
     isFull: boolean,
   ) => void;
+  readonly splitInserts: SplitInserts;
 }
 
 /**
@@ -218,6 +220,7 @@ export class RangeRouter {
     const tenantSpan = this.spanOf(tenant);
     const isInOneRange = proposer.countIn(tenantSpan) === 1;
     if (isInOneRange && lines.isEmpty) return proposer.forward(request, tenantSpan.start);
+    if (body.hasSources && !isInOneRange) return this.routeBySource(request, bodyAt);
     const session = source === 0 ? undefined : this.context.attachments.get(source);
     if (source !== 0 && (session === undefined || this.closed.has(session)))
       return this.end(request, STATUS.GONE);
@@ -233,6 +236,16 @@ export class RangeRouter {
     const isAhead = known?.hasWaiting && !isHeld;
     const line = lines.open(isUnordered || isAhead ? `${deduplicationId}` : name);
     new Delivery(this.deliveryContext, line, insert, body, spans).start(body, spans, lines.isFull);
+  }
+
+  /** Each persistent publisher of a tenant that spans several ranges needs its own line and its own `Stamp`. */
+  private routeBySource({ caller, callId, command, isRerouted }: RangeRequest, bodyAt: number): void {
+    const kind = command.subarray(0, bodyAt);
+    this.context.splitInserts.split(caller, callId, new ByteReader(command, bodyAt), (partId, body) => {
+      const part = new RangeRequest(PART_PEER, partId, Buffer.concat([kind, body]));
+      part.isRerouted = isRerouted;
+      this.route(part);
+    });
   }
 
   /** Closes the connection of a refused QoS 2 message, whose repeat the messages that are on their way would overtake. */

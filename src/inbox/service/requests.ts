@@ -3,7 +3,13 @@ import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { DISK_FULL, OP, type Op, STATUS, type Status } from '../../contract/contract.js';
 import { readAttachment, readQueueReport, WILL, writeDetach } from '../../contract/inbox.js';
-import { InsertReader, TAKES_BATCHES, writeInsert, writeTargets } from '../../contract/inbox-messages.js';
+import {
+  InsertReader,
+  TAKES_BATCHES,
+  TAKES_SOURCES,
+  writeInsert,
+  writeTargets,
+} from '../../contract/inbox-messages.js';
 import { PullReader } from '../../contract/inbox-push.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readQos0Change } from '../../contract/qos0.js';
@@ -14,6 +20,7 @@ import { copyOf } from '../../kv/keys.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
+import { SOURCES_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { RangeFilters } from '../announce/range-filters.js';
 import { AttachLines } from '../attach/attach-lines.js';
@@ -28,6 +35,7 @@ import type { InboxCoprocessor } from '../inbox.js';
 import { ChunkedFanout } from '../insert/chunked-fanout.js';
 import { FullRanges } from '../insert/full-ranges.js';
 import { RangeRouter } from '../insert/range-router.js';
+import { PART_PEER, SplitInserts } from '../insert/split-inserts.js';
 import { waitsForRanges } from '../insert/waiting-inserts.js';
 import type { Attachments, GatewayConnection } from '../push/attachments.js';
 import { MessageReads } from '../push/message-reads.js';
@@ -65,6 +73,7 @@ export class InboxRequests implements RangeProposerOwner {
   readonly fullRanges = new FullRanges();
   readonly claims: Claims;
   readonly router: RangeRouter;
+  private readonly splitInserts: SplitInserts;
   private readonly messageReads: MessageReads;
   private readonly numbers: AttachmentNumbers;
   private readonly proposer: RangeProposer<InboxCoprocessor>;
@@ -91,6 +100,7 @@ export class InboxRequests implements RangeProposerOwner {
         writeChunk(this.proposer.begin(SELF, number), from, to).raw(body);
         this.proposer.end();
       },
+      split: (peer, callId, body) => this.handleBySource(peer, callId, body),
       waits: body => this.mayWait && waitsForRanges(new ByteReader(body), this.attachments),
       onTimeOut: body => this.router.onRefused(new ByteReader(body)),
       reads: () => this.parts.reads,
@@ -119,7 +129,16 @@ export class InboxRequests implements RangeProposerOwner {
     });
     const sweeps = (replica: Replica) => sweeper.sweeps(replica);
     const refuse = this.refuse.bind(this);
-    this.router = new RangeRouter(proposer, memory, { ...options, attachments, sweeps, reads, refuse });
+    const splitInserts = new SplitInserts(attachments, this.replyToInsert.bind(this));
+    this.splitInserts = splitInserts;
+    this.router = new RangeRouter(proposer, memory, {
+      ...options,
+      attachments,
+      sweeps,
+      reads,
+      refuse,
+      splitInserts,
+    });
   }
 
   // -- Requests ------------------------------------------------------------------------------------------------
@@ -149,11 +168,22 @@ export class InboxRequests implements RangeProposerOwner {
     if (this.fullRanges.refuses(insert))
       return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));
     if (proposer.isFull || fanout.isFull) return this.refuse(peer, callId, INBOX_COMMAND.INSERT, body, true);
+    if (insert.hasSources && !this.takesSources) return this.handleBySource(peer, callId, body);
     if (insert.isForOne) return this.proposeForOne(peer, callId, insert);
     if (fanout.take(peer, callId, body, insert)) return;
     if (!this.router.forwardPlain(peer, callId, insert))
       this.propose(peer, callId, INBOX_COMMAND.INSERT, body);
     if (count > 1) this.parts.store.pacer.add(0, count - 1);
+  }
+
+  private get takesSources(): boolean {
+    return this.proposer.directory.version >= SOURCES_VERSION;
+  }
+
+  private handleBySource(peer: number, callId: number, body: ByteReader): void {
+    this.splitInserts.split(peer, callId, body, (partId, part) =>
+      this.handleInsert(PART_PEER, partId, new ByteReader(part)),
+    );
   }
 
   /** Proposes a chunk that holds one client. No client id contains U+0000, so none lies between its two bounds. */
@@ -231,8 +261,9 @@ export class InboxRequests implements RangeProposerOwner {
     start = 0,
     end = bytes.length,
   ): void {
+    if (peer === PART_PEER) return this.splitInserts.onReply(callId, bytes, start, end);
     const reply = this.out.begin(peer, OP.REPLY, callId).raw(bytes, start, end);
-    if (bytes[start] === STATUS.OK) reply.u8(TAKES_BATCHES);
+    if (bytes[start] === STATUS.OK) reply.u8(this.takesSources ? TAKES_SOURCES : TAKES_BATCHES);
     this.out.end();
   }
 
@@ -300,7 +331,8 @@ export class InboxRequests implements RangeProposerOwner {
   }
 
   private replyWith(peer: number, callId: number, body: Uint8Array): void {
-    this.out.reply(peer, callId, body);
+    if (peer === PART_PEER) this.splitInserts.onReply(callId, body, 0, body.length);
+    else this.out.reply(peer, callId, body);
   }
 
   /** Sends the delayed refusals that are due. Call it about once a second. */
@@ -313,6 +345,7 @@ export class InboxRequests implements RangeProposerOwner {
     this.proposer.forget(peer);
     this.router.forget(peer);
     this.fanout.peerLost(peer);
+    this.splitInserts.peerLost(peer);
     this.claims.peerLost(peer);
     this.attachLines.forget(peer);
     this.refused.take(one => one.peer === peer);

@@ -12,7 +12,7 @@ import { isReturnedId } from '../../contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
 import { DELAYED_VERSION, RETURNS_VERSION, STORING_MEMBER_VERSION } from '../../kv/migrate/old-rules.js';
-import { YIELD_VERSION } from '../../kv/replicated/records.js';
+import { SOURCES_VERSION, YIELD_VERSION } from '../../kv/replicated/records.js';
 import {
   type DeliveredSet,
   hasServed,
@@ -71,12 +71,13 @@ export class Insertion {
    * neither targets nor chunks.
    */
   insert(input: ByteReader, writer: KvWriter, output: ByteWriter, chunk = EVERYBODY): void {
-    const { source, tenant, packetId, deduplicationId } = this.request
+    const { source, hasSources, tenant, packetId, deduplicationId } = this.request
       .over(input)
       .readTargets(!this.meta.earlyRules?.ignoresDeduplicationIds);
     const outcome = this.outcome.begin(output);
     const session = source === 0 ? undefined : this.sessions.attachedIn(this.meta, source);
     if (source !== 0 && session === undefined) return outcome.end(STATUS.GONE);
+    if (hasSources && this.meta.version < SOURCES_VERSION) return outcome.end(STATUS.GONE);
     if (this.meta.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
     if (session !== undefined && packetId !== 0) this.insertAndMark(session, chunk, writer);
     else if (deduplicationId === 0) this.deliver(tenant, chunk, NO_RECEIVERS, writer);
@@ -230,11 +231,11 @@ export class Insertion {
     const subscribers = this.sessions.subscribersOf(tenant);
     if (subscribers === undefined) return;
     const isWhole = chunk.from === '' && chunk.to === '';
-    let matched: readonly MatchedSession[] = NONE;
+    let matched: readonly MatchedSession[] | undefined;
     for (let at = 0; at < request.count; at++) {
-      this.moveTo(at);
-      const isKnown = at > 0 && (!request.isMixed || (isWhole && subscribers.matchesAsLast(request)));
-      if (!isKnown) matched = subscribers.match(request, chunk, hasCopies, clientFilter);
+      if (!this.moveTo(at)) continue;
+      if (matched === undefined || (request.isMixed && !(isWhole && subscribers.matchesAsLast(request))))
+        matched = subscribers.match(request, chunk, hasCopies, clientFilter);
       if (matched.length === 0) continue;
       // A chunk may be small, but its message has many receivers.
       this.entries.begin(isWhole ? matched.length : Number.POSITIVE_INFINITY);
@@ -242,10 +243,16 @@ export class Insertion {
     }
   }
 
-  /** Moves to the request's message at `index`, which must be the next one. */
-  private moveTo(index: number): void {
-    if (index > 0) this.outcome.next();
-    if (this.request.count > 1) this.request.nextPart();
+  /** Moves to the request's message at `index`, which must be the next one. Returns false if its source is refused. */
+  private moveTo(index: number): boolean {
+    const { request, outcome } = this;
+    if (index > 0) outcome.next();
+    if (request.isBatch) request.nextPart();
+    if (!request.hasSources) return true;
+    request.partPublisher = this.sessions.attachedIn(this.meta, request.partSource)?.clientId;
+    if (request.partSource === 0 || request.partPublisher !== undefined) return true;
+    outcome.refuse(STATUS.GONE);
+    return false;
   }
 
   private toMatched(tenant: string, matched: readonly MatchedSession[], writer: KvWriter): void {
@@ -261,7 +268,7 @@ export class Insertion {
 
   private toTargets(tenant: string, all: readonly InsertTarget[], writer: KvWriter): void {
     for (let at = 0; at < this.request.count && all.length > 0; at++) {
-      this.moveTo(at);
+      if (!this.moveTo(at)) continue;
       this.entries.begin(all.length);
       this.queue.beginMessage(this.request);
       for (const one of all) this.outcome.add(one.clientId, this.toTarget(tenant, one, writer));

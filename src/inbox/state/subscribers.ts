@@ -72,6 +72,9 @@ export class Subscribers {
     sessions: NONE,
   };
 
+  /** True if the last `match` has met No Local in a batch whose messages may have different publishers. */
+  private dependsOnSource = false;
+
   constructor(keys: HashKeys) {
     this.trie = new TopicTrie(keys);
   }
@@ -190,6 +193,7 @@ export class Subscribers {
     let matched = isWhole ? [] : this.matchChunk(insert.topic, chunk);
     const isOneFilter = isWhole && this.trie.matchBytes(insert.bytes, topicStart, topicEnd, matched) === 1;
     if (isMeant !== undefined) matched = matched.filter(text => isMeant(clientOf(text)));
+    this.dependsOnSource = insert.hasSources && matched.some(isNoLocal);
     if (matched.length === 0) return NONE;
     const variant = qos | (isRetained ? 4 : 0) | (hasCopies ? 8 : 0);
     if (matched.length === 1) return this.matchOne(matched[0]!, variant, insert);
@@ -207,7 +211,7 @@ export class Subscribers {
 
   /** Returns true if a later message of a batch certainly has the result of the last `match`, which was for all clients. */
   matchesAsLast({ bytes, message }: InsertReader): boolean {
-    return this.trie.matchesAsLast(bytes, message.topicStart, message.topicEnd);
+    return !this.dependsOnSource && this.trie.matchesAsLast(bytes, message.topicStart, message.topicEnd);
   }
 
   private matchOne(text: string, variant: number, insert: InsertReader): readonly MatchedSession[] {

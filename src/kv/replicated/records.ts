@@ -55,6 +55,8 @@ export const OWNER_CHANGE_VERSION = 16;
 export const STATUS_WILL_VERSION = 16;
 /** Shared groups pass over abandoned members (inbox/state/group-draw.ts), and EVICT may name the shortage of time. */
 export const YIELD_VERSION = 16;
+/** Each message of a batch may name its own source (contract/inbox-messages.ts). */
+export const SOURCES_VERSION = 16;
 
 /** The version of the previous release, and the lowest that is served. An older range is converted first (migrate/conversion.ts). */
 export const RANGE_VERSION_MIN = 15;

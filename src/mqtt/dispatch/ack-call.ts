@@ -34,8 +34,8 @@ function reasonOf(status: Status): DropReason {
 /** A call to a store whose reply a publication awaits. */
 export abstract class AckCall implements Call {
   protected readonly drops: Drops;
-  protected readonly publication: Publication;
-  protected readonly publisher: Source;
+  readonly publication: Publication;
+  readonly publisher: Source;
   private hasChangedStore = false;
 
   constructor(drops: Drops, publication: Publication, publisher: Source) {

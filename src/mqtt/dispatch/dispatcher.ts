@@ -51,6 +51,8 @@ export interface DispatcherOptions extends StatusWritesOptions {
   readonly deduplicationIds: DeduplicationIds;
   readonly clusterMs: () => number;
   readonly deviceTopics: readonly string[];
+  /** Schedules the end of the turn. */
+  readonly endTurn: () => void;
 }
 
 /** Hands a routed message to its target: sessions, shared groups, other threads and nodes, and the stores. */
@@ -92,7 +94,7 @@ export class Dispatcher {
     this.deduplicationIds = deduplicationIds;
     this.clusterMs = clusterMs;
     this.gates = new QueueGates(router, this.taps);
-    this.inserts = new Inserts(router, drops, dropLog, this.gates);
+    this.inserts = new Inserts(router, drops, dropLog, this.gates, thread);
     this.qos0Inserts = new Qos0Inserts(router, drops, dropLog);
     this.retains = new Retains(
       router,

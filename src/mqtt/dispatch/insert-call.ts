@@ -21,7 +21,7 @@ import type { QueueGates } from './queue-gates.js';
 export interface InsertSender {
   readonly drops: Drops;
   readonly gates: QueueGates;
-  send(publication: Publication, call: InsertCall): void;
+  send(call: InsertCall): void;
   /** Logs that a session's queue has dropped a message. Returns true if the publisher is to be told. */
   onQueueFull(tenant: string, clientId: string, result: InsertResult): boolean;
 }
@@ -45,8 +45,8 @@ export class InsertCall extends AckCall implements DeferredInsert {
   spans: EncodedSpans | null;
   targets: readonly InboxTarget[] = NO_TARGETS;
   route: StoreRoute | undefined;
-  /** The store thread to which the request was last sent. */
-  store = 0;
+  /** False if the call was last sent in a request that names no publisher, so that other connections may share it. */
+  isNamed = true;
   protected readonly sender: InsertSender;
 
   constructor(
@@ -86,6 +86,16 @@ export class InsertCall extends AckCall implements DeferredInsert {
     return this.awaitsMajority && this.mark === 0 && !needsId;
   }
 
+  /** True for QoS 1 messages that go either to ordinary subscribers or to one connected member. Only they share requests. */
+  get isPlain(): boolean {
+    const { qos, kind, deduplicationId } = this.publication;
+    const { spans, targets } = this;
+    if (qos !== 1 || kind.isWill || deduplicationId !== 0) return false;
+    return spans === null
+      ? targets.length === 1 && targets[0]!.storedQueue !== undefined
+      : targets.length === 0;
+  }
+
   /** Returns the publisher's client id, which the store needs for No Local. */
   get sourceName(): string {
     return this.publisher.clientId;
@@ -106,7 +116,7 @@ export class InsertCall extends AckCall implements DeferredInsert {
     const hasReceivers = this.spans !== null || this.targets.length > 0;
     if (hasReceivers && !this.isCounted && this.tenant.account?.hasCapacityFor(AMOUNT.QUEUED_BYTES) === false)
       this.dropReceivers();
-    this.sender.send(this.publication, this);
+    this.sender.send(this);
   }
 
   /** Refuses the message as a full queue would. The call is still made, because it may carry a mark and keeps the order. */
@@ -146,7 +156,7 @@ export class InsertCall extends AckCall implements DeferredInsert {
   private onInserted(body: ByteReader): void {
     const { publication } = this;
     const mayDiffer = publication.count > 1 && publication.receivers === 0 && this.targets.length === 0;
-    for (let index = 0; hasInserted(body); index++) {
+    for (let index = 0; index < publication.count && hasInserted(body); index++) {
       const { receivers: queued, dropped, named } = readInserted(body);
       // The topic has a subscriber even if only an abandoned session has dropped the message.
       const receivers = queued || Number(named.some(isAbandoned));
@@ -155,7 +165,11 @@ export class InsertCall extends AckCall implements DeferredInsert {
         publication.refusePart(index, FAILURE.NO_SUBSCRIBERS);
       if (dropped > 0) this.onDropped(dropped, named, index);
     }
-    if (this.route !== undefined) this.route.openInserts--;
+    this.route?.onStored(this.isNamed);
+  }
+
+  skipResults(body: ByteReader): void {
+    for (let left = this.publication.count; left > 0 && hasInserted(body); left--) readInserted(body);
   }
 
   /**
@@ -203,7 +217,7 @@ export class DelayedCall extends InsertCall {
 
   /** The quota of queued bytes applies when the message is due. */
   override send(): void {
-    this.sender.send(this.publication, this);
+    this.sender.send(this);
   }
 
   protected override onDropped(_dropped: number, named: Inserted['named'], index: number): void {

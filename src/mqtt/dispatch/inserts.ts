@@ -1,18 +1,9 @@
-import type { ByteWriter } from '../../base/bytes.js';
+import { TIMINGS } from '../../base/timings.js';
 import { OP } from '../../contract/contract.js';
-import { INSERT_RESULT, type InsertResult, WAITS } from '../../contract/inbox.js';
-import {
-  beginBatch,
-  endBatch,
-  type InsertTarget,
-  insertTarget,
-  writeInsertHead,
-  writeTargets,
-} from '../../contract/inbox-messages.js';
-import { Message, writeMessageHead, writeMessageIn } from '../../contract/message.js';
+import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
+import { type InsertTarget, insertTarget } from '../../contract/inbox-messages.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
-import { type EncodedSpans, hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
-import { forEachPacket } from '../message/batch.js';
+import type { EncodedSpans } from '../../contract/spans.js';
 import type { Drops } from '../message/drops.js';
 import type { DeferredInsert, Publication } from '../message/publication.js';
 import { NO_SOURCE, type Source, type StoreRoute } from '../message/source.js';
@@ -22,11 +13,19 @@ import type { Router } from '../routing/router.js';
 import type { ServingStores } from '../routing/serving-stores.js';
 import type { DropLog } from './drop-log.js';
 import { DelayedCall, InsertCall, type InsertSender } from './insert-call.js';
+import { InsertRequest, type RequestOwner } from './insert-request.js';
 import type { QueueGates } from './queue-gates.js';
 
-/** Sends the INBOX_INSERT requests of a thread. A batch is one request. */
-export class Inserts implements InsertSender {
-  /** The number of requests that were sent. */
+/**
+ * Sends the INBOX_INSERT requests of a thread. The last request stays open until the end of the turn, so that further
+ * messages can join it (insert-request.ts). Every other request to a store sends it first, so a store gets all messages in
+ * the order of their dispatch.
+ *
+ * The requests that several connections share name no publisher. A connection takes part only while none of its named
+ * requests is unanswered, because a gateway orders and times out those by their publisher (inbox/insert/range-router.ts).
+ */
+export class Inserts implements InsertSender, RequestOwner {
+  /** The number of calls that were sent, or are in the open request. */
   sentCount = 0;
   /** The marked message for which shared groups are choosing members. Those join its main insert. */
   gathering: Publication | null = null;
@@ -43,14 +42,21 @@ export class Inserts implements InsertSender {
   private readonly stores: ServingStores;
   /** The persistent members that were chosen for `gathering`. */
   private readonly chosen: InboxTarget[] = [];
-  private readonly message = new Message();
+  private readonly thread: { endTurn(): void };
+  private open: InsertRequest | null = null;
+  /** For each store thread, whether its last reply has ended with TAKES_SOURCES. */
+  private readonly takesSources: (boolean | undefined)[] = [];
+  /** The unanswered requests that have persistent MQTT 3 publishers. No store lets them time out. */
+  private readonly waiting = new Set<InsertRequest>();
 
   constructor(
     { caller, stores }: Pick<Router, 'caller' | 'stores'>,
     drops: Drops,
     dropLog: DropLog,
     gates: QueueGates,
+    thread: Inserts['thread'],
   ) {
+    this.thread = thread;
     this.caller = caller;
     this.stores = stores;
     this.drops = drops;
@@ -138,45 +144,39 @@ export class Inserts implements InsertSender {
     return refuses;
   }
 
-  send(publication: Publication, call: InsertCall): void {
-    const {
-      mark,
-      requiredAttachment: attachment,
-      spans,
-      targets,
-      sourceName,
-      noCapacity,
-      waits,
-      route,
-      tenant,
-    } = call;
-    const store = (call.store = this.stores.forInsert(tenant, route, spans));
-    if (route !== undefined) {
-      route.store = store;
-      route.openInserts++;
-    }
-    const writer = this.caller.begin(OP.INBOX_INSERT, call);
-    const packetId = mark === 0 ? 0 : publication.packetId;
-    writeInsertHead(writer, tenant.name, attachment, packetId, sourceName, spans !== null);
-    this.writeMessage(writer, publication, noCapacity);
-    const hasSpans = hasInsertSpans(spans ?? WHOLE_TENANT, targets);
-    if (!waits || hasSpans || targets.length > 0)
-      writeTargets(writer, targets, publication.deduplicationId, hasSpans);
-    if (hasSpans) writeInsertSpans(writer, spans ?? WHOLE_TENANT, targets);
-    if (waits) writer.u8(WAITS);
-    this.caller.send(store);
+  send(call: InsertCall): void {
+    const { route, isPlain } = call;
+    const store = this.stores.forInsert(call.tenant, route, call.spans);
+    const mayShare = call.requiredAttachment === 0 || this.takesSources[store] === true;
+    call.isNamed = !(isPlain && mayShare && route?.namedInserts === 0);
+    route?.onSent(store, call.isNamed);
     this.sentCount++;
+    if (isPlain && this.open?.takes(call, store)) return this.open.add(call);
+    this.sendOpen();
+    this.open = new InsertRequest(this, call, store);
+    if (!isPlain) return this.sendOpen();
+    this.caller.sendHeld = this.sendOpen;
+    this.thread.endTurn();
   }
 
-  /** Copies the payloads straight from the received packets into the frame. */
-  private writeMessage(writer: ByteWriter, publication: Publication, noCapacity: number): void {
-    const { buffer, payloadStart, payloadEnd, count } = publication;
-    const head = publication.toMessageHead(this.message);
-    if (count === 1)
-      return void writeMessageHead(writer, head, noCapacity).blob(buffer, payloadStart, payloadEnd);
-    const start = beginBatch(writer, head, count, publication.isMixed);
-    forEachPacket(publication, packet => writeMessageIn(writer, head, buffer, packet, noCapacity));
-    endBatch(writer, start);
+  /** Sends the open request, if there is one. Call it at the end of each turn. */
+  readonly sendOpen = (): void => {
+    const { open, caller } = this;
+    if (open === null) return;
+    this.open = caller.sendHeld = null;
+    if (open.hasSources && open.inner.waits) this.waiting.add(open);
+    open.write(caller.begin(OP.INBOX_INSERT, open));
+    caller.send(open.store);
+  };
+
+  onAnswered(request: InsertRequest, takesSources: boolean): void {
+    this.takesSources[request.store] = takesSources;
+    if (request.hasSources) this.waiting.delete(request);
+  }
+
+  tick(nowMs: number): void {
+    for (const request of this.waiting)
+      if (nowMs > (request.dueMs ||= nowMs + TIMINGS.refuseAfterMs)) request.giveUpEnded();
   }
 }
 

@@ -115,10 +115,7 @@ export class Qos0Inserts {
     const { caller, stores } = this.router;
     const { tenant, route, spans, targets } = insert;
     const store = stores.forInsert(tenant, route, spans);
-    if (route !== undefined) {
-      route.store = store;
-      route.openInserts++;
-    }
+    route?.onSent(store, true);
     const call: Call = {
       isUnlimited: true,
       onReply: (status, body) => this.onReply(line, insert, index, status === STATUS.OK ? body : status),
@@ -152,7 +149,7 @@ export class Qos0Inserts {
 
   private onInserted({ copy, tenant, route, publisher }: Qos0Insert, index: number, reply: ByteReader): void {
     const { dropped, named } = readInserted(reply);
-    if (route !== undefined) route.openInserts--;
+    route?.onStored(true);
     this.drops.count('queue_full', dropped - named.length);
     for (const { clientId, result } of named) {
       const message = partOf(copy, index);

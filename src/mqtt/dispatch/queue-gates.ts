@@ -157,11 +157,17 @@ export class QueueGates {
   /** The held publishers take turns with the other clients of the store. */
   private open(gate: Gate): void {
     this.closed = this.closed.filter(other => other !== gate);
-    const { storeRequests } = this.router.caller;
-    for (const publisher of gate.held)
-      if (storeRequests?.isReached)
-        storeRequests.wait(LINE.ofMessages({ name: gate.tenant }), { onSlot: () => publisher.advance() });
-      else publisher.advance();
+    const { caller } = this.router;
+    for (const publisher of gate.held) {
+      // Each takes a slot of its own, so that few pass before the queue can close the gate again.
+      const onSlot = () => {
+        publisher.advance();
+        caller.sendHeld?.();
+      };
+      if (caller.storeRequests?.isReached)
+        caller.storeRequests.wait(LINE.ofMessages({ name: gate.tenant }), { onSlot });
+      else onSlot();
+    }
     for (const publisher of gate.withheld.keys()) gate.settle(publisher);
   }
 }

@@ -10,6 +10,19 @@ import type { Publication } from './publication.js';
 export class StoreRoute {
   store = 0;
   openInserts = 0;
+  /** The open inserts that name the source. A gateway may hold them in its line, where a shared request would overtake them. */
+  namedInserts = 0;
+
+  onSent(store: number, isNamed: boolean): void {
+    this.store = store;
+    this.openInserts++;
+    if (isNamed) this.namedInserts++;
+  }
+
+  onStored(isNamed: boolean): void {
+    this.openInserts--;
+    if (isNamed) this.namedInserts--;
+  }
 
   /** Returns a route that never changes, because only `store` knows the source's attachment. */
   static fixedAt(store: number): StoreRoute {

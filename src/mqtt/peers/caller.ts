@@ -64,8 +64,22 @@ interface Watch {
   readonly done: () => void;
 }
 
+/** The frequent frames whose order relative to an INBOX_INSERT of the same turn does not matter. */
+const MAY_OVERTAKE: ReadonlySet<Op> = new Set([
+  OP.INBOX_PULL,
+  OP.INBOX_ACKED,
+  OP.SHARD_PUBLISH,
+  OP.SHARD_PACKETS,
+  OP.SHARD_SHARED,
+  OP.SHARD_SHARED_PACKETS,
+  OP.HOST_PUBLISH,
+  OP.HOST_BATCH,
+]);
+
 /** Requests to other threads and their replies (the layout is in contract/contract.ts). */
 export class Caller {
+  /** Sends the INBOX_INSERT that its owner still holds open, and resets this field (dispatch/inserts.ts). */
+  sendHeld: (() => void) | null = null;
   /** The number of running calls of `withoutRepeats`. */
   private repeatBlocks = 0;
   private readonly wire: Wire;
@@ -95,7 +109,7 @@ export class Caller {
   }
 
   get waitingCount(): number {
-    return this.waiting.size;
+    return this.waiting.size + (this.sendHeld === null ? 0 : 1);
   }
 
   /** Returns whether many frames wait for one of these threads. */
@@ -107,6 +121,7 @@ export class Caller {
   /** Starts a frame; the caller writes the body and then calls `send`. `call` is null when no reply is wanted. */
   begin(op: Op, call: Call | null): ByteWriter {
     assert(!this.open, 'one frame at a time');
+    if (this.sendHeld !== null && !MAY_OVERTAKE.has(op)) this.sendHeld();
     this.open = true;
     this.call = call;
     this.op = op;
@@ -214,6 +229,7 @@ export class Caller {
 
   /** Calls `done`, possibly at once, when the stores have answered the messages that are pending now. */
   whenStored(done: () => void): void {
+    this.sendHeld?.();
     if (this.openMessages === 0) done();
     else this.watches = [...this.watches, { last: this.sentMessages, count: this.openMessages, done }];
   }
@@ -240,6 +256,7 @@ export class Caller {
 
   /** The calls that await a reply. */
   get pending(): Call[] {
+    this.sendHeld?.();
     return this.waiting.all().map(({ call }) => call);
   }
 
@@ -251,6 +268,7 @@ export class Caller {
 
   /** Fails only the calls that `isLost` selects, such as those that a living peer had passed on to a lost backend. */
   giveUp(peer: number, isLost: (op: Op, call: Call) => boolean, reason: StoreLoss): void {
+    this.sendHeld?.();
     const lost: Waiting[] = [];
     const { watches } = this;
     for (const waiting of this.waiting.all()) {

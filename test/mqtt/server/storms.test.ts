@@ -36,6 +36,14 @@ function connectAll(...args: Parameters<typeof arrive>): TestClient[] {
   return clients;
 }
 
+/** Lets each device publish in a turn of its own, so that no messages share a request. */
+function publishSingly(devices: readonly TestClient[], payloadOf = (_at: number) => 'x'): void {
+  for (const [at, device] of devices.entries()) {
+    device.sendPublish(`data/${at}`, payloadOf(at), { qos: 1 });
+    device.broker.pump();
+  }
+}
+
 /** Runs all threads but the store, and returns the number of requests that then wait for it. */
 function holdStore(broker: Broker, act: () => void): number {
   broker.hold(broker.storePeer);
@@ -66,7 +74,7 @@ describe('a fleet that publishes at once', { tags: 'slow' }, () => {
     const { broker, backend } = open();
     const devices = connectAll(broker, REQUESTS_MAX + 50);
     const pending = holdStore(broker, () => {
-      for (const [at, device] of devices.entries()) device.sendPublish(`data/${at}`, `${at} a`, { qos: 1 });
+      publishSingly(devices, at => `${at} a`);
     });
     expect(pending).toBeLessThanOrEqual(REQUESTS_MAX);
     const last = devices.at(-1)!;
@@ -94,7 +102,7 @@ describe('a fleet that publishes at once', { tags: 'slow' }, () => {
     }
     const devices = connectAll(broker, 3 * REQUESTS_MAX);
     holdStore(broker, () => {
-      for (const [at, device] of devices.entries()) device.sendPublish(`data/${at}`, 'x', { qos: 1 });
+      publishSingly(devices);
       other.sendPublish('own', 'stored', { qos: 1 });
     });
     live.publish('live', 'at once', { qos: 1 });
@@ -116,7 +124,7 @@ describe('a fleet that publishes at once', { tags: 'slow' }, () => {
     const waiting = broker.connect({ keepalive: 2 });
     const crawl = slowDown(broker, 'storeRequests');
     holdStore(broker, () => {
-      for (const [at, device] of devices.entries()) device.sendPublish(`data/${at}`, 'x', { qos: 1 });
+      publishSingly(devices);
       waiting.sendPublish('data/waiting', 'first', { qos: 1 });
     });
     for (let second = 0; second < 4; second++) {
@@ -141,7 +149,7 @@ describe('a fleet that publishes at once', { tags: 'slow' }, () => {
     const { broker } = open();
     const devices = connectAll(broker, 3 * REQUESTS_MAX);
     holdStore(broker, () => {
-      for (const [at, device] of devices.entries()) device.sendPublish(`data/${at}`, 'x', { qos: 1 });
+      publishSingly(devices);
     });
     broker.advance(1500);
     expect(devices.filter(({ socket }) => socket.paused)).toHaveLength(0);

@@ -108,9 +108,6 @@ const BYTE_PROPERTIES = [QOS_MAX, RETAIN_AVAILABLE, 0x28, 0x29, 0x2a];
 const U16_PROPERTIES = [SERVER_KEEP_ALIVE, PROPERTY.receiveMax, PROPERTY.topicAliasMax];
 const U32_PROPERTIES: readonly number[] = [PROPERTY.sessionExpiry, PROPERTY.packetBytesMax];
 
-/** The flags of a CONNECT that announce a user name and a password. */
-const CREDENTIAL_FLAGS = 0xc0;
-
 /** The reason codes for the return codes of MQTT 3.1.1 (its table 3.1). */
 const RETURN_CODES = [
   REASON.success,
@@ -130,7 +127,7 @@ export const PACKET_BYTES_MAX = 268_435_460;
 export function encodeConnect(request: ConnectRequest): Buffer {
   const { version, isBridge, willTopic, username, password } = request;
   const { sessionExpirySeconds, receiveMax, packetBytesMax } = request;
-  const bytes = generate({
+  return generate({
     cmd: 'connect',
     protocolVersion: version,
     ...(isBridge && version === 4 && { bridgeMode: true }),
@@ -138,8 +135,8 @@ export function encodeConnect(request: ConnectRequest): Buffer {
     clean: request.cleanStart,
     keepalive: request.keepAliveSeconds,
     ...(willTopic !== undefined && { will: { topic: willTopic, payload: '0', qos: 1, retain: true } }),
-    ...((username ?? password) !== undefined && { username: (username ?? password)! }),
-    ...(username !== undefined && password !== undefined && { password: Buffer.from(password) }),
+    ...(username !== undefined && { username }),
+    ...(password !== undefined && { password: Buffer.from(password) }),
     properties: {
       ...(sessionExpirySeconds > 0 && { sessionExpiryInterval: sessionExpirySeconds }),
       ...(receiveMax < 0xffff && { receiveMaximum: receiveMax }),
@@ -147,10 +144,6 @@ export function encodeConnect(request: ConnectRequest): Buffer {
       ...(isBridge && { userProperties: { [BRIDGE_PROPERTY]: '1' } }),
     },
   });
-  // MQTT 5 allows a password without a user name, which mqtt-packet refuses. So it was written as the user name, and
-  // the flags, which follow the protocol's name and level, are swapped.
-  if (username === undefined && password !== undefined) bytes[bytes.indexOf('MQTT') + 5]! ^= CREDENTIAL_FLAGS;
-  return bytes;
 }
 
 /** In MQTT 5 the subscriptions have Retain As Published, and No Local unless they are shared [MQTT-3.8.3-4]. */

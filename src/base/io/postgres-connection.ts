@@ -50,7 +50,7 @@ export class PostgresConnection {
       (tls.ca ?? tls.cert ?? settings.serverName) !== undefined ||
       /^(require|verify)/.test(mode) ||
       url.searchParams.get('channel_binding') === 'require';
-    if (!needsTls) return mode === 'prefer' ? this.connectPreferringTls() : this.connect('plain');
+    if (!needsTls) return mode === 'disable' ? this.connect('plain') : this.connectPreferringTls();
     await this.connect('verified').catch((error: Error) => {
       if (error.message !== NO_TLS) throw error;
       throw new SetupError(NO_TLS, `Switch TLS on at the server, or set sslmode=disable in ${key}.url.`);

@@ -205,7 +205,7 @@ export class KafkaTarget implements Target {
     const { name } = this.options;
     const kept = 'The messages are kept meanwhile.';
     if (/UNSUPPORTED_VERSION/.test(ids) || /No usable implementation|Unsupported API/.test(reason))
-      return `Use a server that offers the request versions ApiVersions 3, Metadata 9, Produce 7 and SaslAuthenticate 2, as Kafka does since 2.5. ${kept}`;
+      return `Use a server that offers version 7 of the Produce request, such as Kafka 2.5 or later. ${kept}`;
     if (/UNSUPPORTED_SASL|ILLEGAL_SASL/.test(ids))
       return `Set bridges.${name}.saslMechanism to one that this port offers. ${kept}`;
     if (/SASL/.test(ids)) return loginRemedy(name);

@@ -75,6 +75,12 @@ it.each<[Server['tls'], Login, string[], string?]>([
   },
 );
 
+it('sslmode=allow reaches a server that demands TLS, and one that has none', async () => {
+  const query = '?sslmode=allow';
+  expect(await connectTo({ tls: 'accepts', plain: 'refuses the user' }, query)).toEqual([['tls'], undefined]);
+  expect(await connectTo({ tls: 'is off', plain: 'accepts' }, query)).toEqual([['plain'], undefined]);
+});
+
 it('sslmode=require verifies the certificate and never does without TLS, and disable never uses it', async () => {
   const server = { tls: 'accepts', plain: 'accepts' } as const;
   expect(await connectTo(server, '?sslmode=require')).toEqual([[], expect.stringContaining('certificate')]);

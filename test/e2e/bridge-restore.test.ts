@@ -46,7 +46,7 @@ it('a restore pauses stored and configured bridges, and keeps their client ids u
   await define(original, 'idle', { paused: true });
   await eventually(async () => expect((await rowsOf(original)).cloud!.state).toBe('connected'));
   const { clientId } = (await rowsOf(original)).cloud!;
-  expect(clientId).toMatch(/^old\.cloud\.\w{8}$/);
+  expect(clientId, 'a named node finds its remote session without its data').toBe('old.cloud');
   const device = await connect(at(port));
   await device.publish('alarms', 'fire', { qos: 1 });
   const file = join(original.folder, 'backup');

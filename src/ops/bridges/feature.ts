@@ -1,3 +1,4 @@
+import { hostname } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { everyTick } from '../../base/io/every-tick.js';
@@ -127,8 +128,11 @@ export class BridgeControl implements Hooks {
       records: context.use(recordsFeature).records,
       random: context.env.random,
       origin: originOf(config),
+      // A standalone node that the operator has named may be a container without a volume.
       keepsRandomId: () =>
-        config.storage.kind === 'disk' && (hasFormat(context, RANGE_VERSION_MIN) || undefined),
+        config.storage.kind === 'disk' &&
+        (isClustered(config) || config.node.name === hostname()) &&
+        (hasFormat(context, RANGE_VERSION_MIN) || undefined),
       async hasSession(name, tenant) {
         const query = { tenant, clientIds: [BRIDGE_ID_PREFIX + name], limit: 1, mustBeComplete: true };
         return (await context.use(clientsFeature).clients.list(query)).items.length > 0;

@@ -84,3 +84,28 @@ it('a restore pauses stored and configured bridges, and keeps their client ids u
   await expectStates(copy, { ...resumed, cloud: 'connected', direct: 'connected' });
   expect((await rowsOf(copy)).cloud!.clientId).toBe(clientId);
 });
+
+it('the pause of a restore ends when the last restored sink is resumed', async () => {
+  const server = new HttpServer();
+  await server.start();
+  onTestFinished(() => server.remove());
+  const listeners = { tcp: { port: await freePort() }, ws: { enabled: false } };
+  const broker = new FileBroker();
+  const withSinks = (...names: string[]) => ({
+    listeners,
+    bridges: Object.fromEntries(
+      names.map(name => [name, { ...server.settings(name), topics: [{ filter: 'x' }] }]),
+    ),
+  });
+  await broker.write(withSinks('first', 'second')).start();
+  await expectStates(broker, { first: 'connected', second: 'connected' });
+  await broker.api.send('PUT /api/v1/definitions/restore-pause', {});
+  // The session of the second sink shows that it is still to come.
+  await broker.reload(withSinks('first'));
+  await broker.api.run('bridges', 'resume', 'first');
+  await broker.reload(withSinks('first', 'second'));
+  await expectStates(broker, { first: 'connected', second: 'paused' });
+  await broker.api.run('bridges', 'resume', 'second');
+  await broker.reload(withSinks('first', 'second', 'later'));
+  await expectStates(broker, { first: 'connected', second: 'connected', later: 'connected' });
+});

@@ -33,7 +33,7 @@ import {
   settle,
 } from './preconditions.js';
 import { type BridgeDefinition, describeBridge } from './report.js';
-import { exceptFromRestorePause } from './restore-pause.js';
+import { endUnusedRestorePause, exceptFromRestorePause } from './restore-pause.js';
 import { droppedSecrets, hiddenKeyError, withKeptSecrets } from './secrets.js';
 import { checkBridge, storedBridgeNames } from './stored.js';
 
@@ -145,7 +145,10 @@ export async function pauseBridge(definitions: Definitions, name: string, isPaus
     const before = await requests.state.requestAll({});
     const { source, isStored, isPausedByRestore } = describeBridge(records, before, name);
     const isPausedInFile = nodesWith(before, ({ pausedBridges }) => pausedBridges.includes(name)) !== '';
-    if (isPausedByRestore && (source === 'file' || isStored)) await exceptFromRestorePause(records, name);
+    if (isPausedByRestore && (source === 'file' || isStored)) {
+      await exceptFromRestorePause(records, name);
+      await endUnusedRestorePause(definitions);
+    }
     if (isPausedByRestore && source === 'file' && !isPausedInFile) {
       const { states, warnings } = await settle(definitions);
       return { ...describeBridge(records, states, name), warnings };
@@ -263,5 +266,6 @@ export async function deleteBridge(
     warnings.push(
       `The broker keeps its ${counted(letters, 'dead letter')}, which you can send to another bridge or sink, or delete, in the dashboard or with "shoalmq dead-letters".`,
     );
+  await endUnusedRestorePause(definitions);
   return { dropped, warnings };
 }

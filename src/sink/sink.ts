@@ -28,7 +28,8 @@
  * - A target that rejects a batch gets smaller ones, until it rejects a single record. triage.ts then decides whether the
  *   record or the target is at fault. Its probes are the only exception to the order.
  * - Memory is bounded. Stored messages stay in their queue while the sink is full, and others are dropped and counted.
- * - In a sink for all tenants, a tenant takes no more of that memory than it leaves free, but always gets one stored message in.
+ * - In a sink for all tenants, a tenant takes no more of that memory than it leaves free, and a reserve is kept for
+ *   the tenants that have no message in it.
  */
 
 import type { ClusterEnv } from '../base/env.js';
@@ -121,6 +122,8 @@ const UNSTORED_BYTES_MAX = 64 * 1024 * 1024;
 /** A sink that finds no message that its target takes reads this far ahead, however small its batches are. */
 const SEARCH_MESSAGES = 16_000;
 const SEARCH_BYTES = 64 * 1024 * 1024;
+/** A sink for all tenants has this much more memory for the first message of each tenant. */
+const FIRST_MESSAGES_BYTES = 4 * 1024 * 1024;
 /** A sink is behind if its oldest message has waited this much longer than `lingerMs`. */
 const BEHIND_MS = 10_000;
 const NOTHING = { messages: 0, bytes: 0 };
@@ -204,11 +207,12 @@ export class Sink {
     return this.isFullWith(this.stored.messages, this.stored.bytes);
   }
 
-  /** Like `isFull`, for one tenant's session. Such a session holds a message, whose acknowledgement lets it go on. */
+  /** Like `isFull`, for one tenant's session. */
   isFullFor(tenant: string): boolean {
     const { stored } = this;
     const own = this.holdings.of(tenant)?.stored;
-    if (own === undefined || own.messages === 0) return false;
+    if (own === undefined || own.messages === 0)
+      return this.isFullWith(0, stored.bytes - FIRST_MESSAGES_BYTES);
     return this.isFullWith(stored.messages + own.messages, stored.bytes + own.bytes);
   }
 

@@ -129,6 +129,14 @@ it('a flood at QoS 0 leaves memory for the other tenants while the target is dow
   expect([dropped > 0, world.sink.status.out.dropped.congested]).toEqual([true, dropped]);
 });
 
+it('holds a bounded amount while the target is down, however many tenants have a message', () => {
+  const world = start();
+  const payload = Buffer.alloc(900_000);
+  let held = 0;
+  while (held < 100 && !world.sink.isFullFor(`t${held}`)) world.push(`t${held++}`, 1, payload);
+  expect(held).toBe(9);
+});
+
 it('tells a tenant neither the target nor its errors', () => {
   const world = start();
   world.target.answer = () => DOWN;

@@ -20,13 +20,13 @@ function start(...tenants) {
   const sessions = new TenantSessions({
     tenants: { names, isComplete: true },
     sink,
-    optionsFor: tenant => ({ tenant, shard: { server: { acceptorOf() {} } } }),
+    optionsFor: tenant => ({ tenant, onMessage() {}, shard: { server: { acceptorOf() {} } } }),
     onForgotten() {},
   });
   sessions.tick();
   for (const { onReady } of connections.values()) onReady([]);
   expect(calls.splice(0)).toEqual(['onLocalReady']);
-  return { sessions, names, calls, connections };
+  return { sessions, names, calls, connections, sink };
 }
 
 it("a tenant's failure does not drop the backlog that another is getting before its SUBACK", () => {
@@ -43,4 +43,25 @@ it('a new tenant does not change the time since which the sink has collected all
   sessions.tick();
   connections.get('b').onReady([]);
   expect(calls).toEqual([]);
+});
+
+it('the tenants get free room in the order in which they began to wait, and keep it while their message is read', () => {
+  const { sessions, connections, sink } = start(...'abcdef');
+  const resumed = [];
+  vi.spyOn(OwnSession.prototype, 'isReading', 'get').mockReturnValue(true);
+  vi.spyOn(OwnSession.prototype, 'resume').mockImplementation(function () {
+    resumed.push(this.options.tenant);
+  });
+  const fullFor = (tenants: string) => [...tenants].filter(one => connections.get(one).isFull()).join('');
+  sink.isFullFor = () => true;
+  expect(fullFor('fedcba')).toBe('fedcba');
+  sink.isFullFor = () => false;
+  sessions.resume();
+  sink.isFullFor = () => true;
+  expect([resumed.join(''), fullFor('abcdef')]).toEqual(['fedc', 'ab']);
+  connections.get('f').onMessage({ seq: 1 });
+  expect(fullFor('f')).toBe('f');
+  sink.isFullFor = () => false;
+  sessions.resume();
+  expect(resumed.join('')).toBe('fedcb');
 });

@@ -3,6 +3,7 @@ import { PUBACK, SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
 import type { LocalBridge } from '../../mqtt/connection/connection-socket.js';
 import { ListenerAccess } from '../../mqtt/connection/listener-access.js';
 import type { Publication } from '../../mqtt/message/publication.js';
+import type { Session } from '../../mqtt/session/session.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { acceptAll, permitAll } from '../../plugin/plugin.js';
 import type { Accept } from '../../transport/transport.js';
@@ -84,8 +85,17 @@ export class OwnSession {
 
   /** Continues with the stored messages if `isFull` has turned false without an acknowledgement. */
   resume(): void {
+    this.session?.queue.pump();
+  }
+
+  /** True while the content of the next message is being read from the store. */
+  get isReading(): boolean {
+    return this.session?.storedQueue?.isReading === true;
+  }
+
+  private get session(): Session | undefined {
     const { shard, clientId, local } = this.options;
-    shard.sessions.get({ tenant: local.tenant, clientId })?.queue.pump();
+    return shard.sessions.get({ tenant: local.tenant, clientId });
   }
 
   /** Closes the connection without calling `onLost`. The next `tick` would open another. */
@@ -139,8 +149,8 @@ export class OwnSession {
 
   /** Makes the session's subscriptions those of the options. */
   private subscribe(client: Client): void {
-    const { shard, clientId, local, filters, onReady } = this.options;
-    const present = shard.sessions.get({ tenant: local.tenant, clientId })?.subscriptions.filters() ?? [];
+    const { filters, onReady } = this.options;
+    const present = this.session?.subscriptions.filters() ?? [];
     const obsolete = [...present].filter(filter => !filters.some(one => one.filter === filter));
     const wanted = filters.map(({ filter, qos }) => {
       return { filter, qos: Math.min(qos, 1), retainHandling: SEND_RETAINED.NEVER };

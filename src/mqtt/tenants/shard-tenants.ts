@@ -77,6 +77,8 @@ export class ShardTenants implements AccountOwner {
   /** Rises whenever `sweep` may have something to apply to a connection that has had no traffic. */
   version = 0;
   readonly active = new Set<TenantAccount>();
+  /** The tenants that are suspended, or are being deleted. */
+  readonly inactive = new Set<string>();
   readonly tables: AdmissionTables;
   readonly dispatcher: Dispatcher;
   private readonly router: Router;
@@ -165,7 +167,7 @@ export class ShardTenants implements AccountOwner {
 
   /** Returns false if a tenant is suspended or is being deleted. */
   isActive(name: string): boolean {
-    return (this.records.get(name)?.state ?? 'active') === 'active';
+    return !this.inactive.has(name);
   }
 
   /** Applies the changes of records of any kind. */
@@ -176,6 +178,8 @@ export class ShardTenants implements AccountOwner {
       const record = readRecord(TENANT, text);
       if (record === undefined) this.records.delete(name);
       else this.records.set(name, record);
+      if ((record?.state ?? 'active') === 'active') this.inactive.delete(name);
+      else this.inactive.add(name);
       const account = this.accounts.get(name);
       if (account === undefined) continue;
       if (record === undefined) account.resetTotals();

@@ -151,8 +151,7 @@ export class BridgeRunner {
   }
 
   private readonly tick = (): void => {
-    const { names } = this.tenants;
-    for (const tenant of names) if (!this.options.shard.tenants.isActive(tenant)) names.delete(tenant);
+    for (const tenant of this.options.shard.tenants.inactive) this.tenants.names.delete(tenant);
     for (const { bridge } of this.running.values()) bridge.tick();
     if (++this.ticks % TICKS_PER_REPORT === 0) this.report();
   };

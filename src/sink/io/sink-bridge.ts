@@ -112,6 +112,8 @@ export class SinkBridge {
           if (this.isClosed) return;
           done(outcome);
           this.sparkplug?.flush();
+          // The waiting tenants come before those whose messages have just been acknowledged.
+          if (settings.allTenants) this.session?.resume();
         }),
       deadLetter: (_, reason, done, numbered, onNoRoom) =>
         lettersOf(numbered.tenant ?? tenant).send(
@@ -152,8 +154,8 @@ export class SinkBridge {
   tick(): void {
     this.session?.tick();
     this.sparkplug?.tick();
-    // A sink that looks for a good message makes room without an acknowledgement.
-    if (this.sink.isSearching) this.session?.resume();
+    // A sink that looks for a good message makes room without an acknowledgement, and so does another tenant.
+    if (this.sink.isSearching || this.session instanceof TenantSessions) this.session?.resume();
     this.sink.flush();
   }
 

@@ -29,6 +29,8 @@ import { clientsFeature } from '../clients/feature.js';
 import { checkBridge } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
 import { hasFormat } from '../records/format.js';
+import { tenantsFeature } from '../tenants/feature.js';
+import { BacklogReader } from './backlog-reader.js';
 import { ClientIds } from './client-ids.js';
 import type { HandOver, HandOverStep, Reorderings } from './hand-over.js';
 import { findLeftovers, type Owner } from './leftovers.js';
@@ -41,6 +43,7 @@ import {
   withBacklogs,
   withLosses,
 } from './report.js';
+import { sessionsAt } from './sessions.js';
 import { keepSinkDates } from './sink-dates.js';
 import { SinkTenants } from './sink-tenants.js';
 import { ASSIGNED_BRIDGES, BRIDGE_STATUSES, LEFTOVERS, originOf } from './thread.js';
@@ -88,6 +91,7 @@ export class BridgeControl implements Hooks {
   private readonly election: Election;
   private readonly clientIds: ClientIds;
   private readonly sinkTenants: SinkTenants;
+  private readonly backlogs: BacklogReader;
   /** The bridges that this node has won, and cannot run before their client ids are chosen. */
   private withoutClientId: readonly string[] = [];
   /** The names and client ids of the bridges that each thread was last given, as JSON. */
@@ -124,6 +128,13 @@ export class BridgeControl implements Hooks {
     context.use(recordsFeature).records.watch(RESTORE_PAUSE, () => this.isOpen && this.configure(this.all));
     keepSinkDates(context);
     this.sinkTenants = new SinkTenants(context, () => namesWithTenantSessions(this.all));
+    this.backlogs = new BacklogReader({
+      usage() {
+        const { exchange } = context.use(tenantsFeature);
+        return Array.from(exchange.tenants, tenant => [tenant, exchange.ofCluster(tenant)] as const);
+      },
+      read: keys => sessionsAt(context.use(clientsFeature).access, keys),
+    });
     this.clientIds = new ClientIds({
       records: context.use(recordsFeature).records,
       random: context.env.random,
@@ -237,8 +248,9 @@ export class BridgeControl implements Hooks {
   }
 
   /** Returns the bridges that this node runs, with their backlogs. */
-  readRunning(): Promise<BridgeRow[]> {
-    return withBacklogs(this.context.use(clientsFeature).clients, this.running);
+  async readRunning(): Promise<BridgeRow[]> {
+    const { running } = this;
+    return withBacklogs(await this.backlogs.read(running), running);
   }
 
   private async watchLosses(): Promise<void> {

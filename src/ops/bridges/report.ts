@@ -1,7 +1,7 @@
 /** Joins the nodes' reports on their bridges, and finds what is wrong with them. */
 
 import { duration } from '../../base/duration.js';
-import type { Clients } from '../../clients/clients.js';
+import type { Client, Clients } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import { servesTenant } from '../../config/bridge-tenants.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
@@ -104,7 +104,9 @@ export async function reportBridges(
       )
       .filter(row => tenant === undefined || servesTenant(row, tenant)),
   );
-  const items = (await withBacklogs(clients, rows, tenant)).map(({ losses, ...row }) => ({
+  const names = rows.map(({ name }) => name);
+  const sessions = await bridgeSessions(clients, names, tenant);
+  const items = withBacklogs(sessions, rows, tenant).map(({ losses, ...row }) => ({
     ...row,
     lastLossMs: withLosses(losses, row, nowMs)?.atMs,
   }));
@@ -112,16 +114,11 @@ export async function reportBridges(
 }
 
 /** The backlog of a sink for all tenants is the sum of its queues, or its queue in the given tenant. */
-export async function withBacklogs<Row extends BridgeStatus>(
-  clients: Pick<Clients, 'list'>,
+export function withBacklogs<Row extends BridgeStatus>(
+  sessions: readonly Client[],
   rows: readonly Row[],
   tenant?: string,
-): Promise<(Row & BridgeRow)[]> {
-  const sessions = await bridgeSessions(
-    clients,
-    rows.map(({ name }) => name),
-    tenant,
-  );
+): (Row & BridgeRow)[] {
   return rows.map(row => {
     const own = sessions.filter(
       one => servesTenant(row, one.tenant) && one.clientId === BRIDGE_ID_PREFIX + row.name,

@@ -1,5 +1,8 @@
 import { type Client, type Clients, ClientsError, PAGE_ITEMS_MAX } from '../../clients/clients.js';
+import { type ClientKey, compareClients } from '../../clients/scan.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { clientsOf } from '../clients/listing.js';
+import { type ClusterAccess, RequestContext } from '../clients/request-context.js';
 
 /** Returns the sessions of bridges in one tenant or in all. @throws ClientsError, also if a node does not answer. */
 export async function allBridgeSessions(
@@ -30,6 +33,11 @@ export function bridgeSessions(
     if (error instanceof ClientsError) return [];
     throw error;
   });
+}
+
+/** Like `bridgeSessions` for sessions whose names are known, which saves the search through all tenants. */
+export function sessionsAt(access: ClusterAccess, keys: readonly ClientKey[]): Promise<Client[]> {
+  return clientsOf(new RequestContext(access), keys.toSorted(compareClients));
 }
 
 /** This many sessions are ended at once. */

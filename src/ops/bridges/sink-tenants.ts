@@ -17,7 +17,7 @@ import { holdsAnything, STATISTIC } from '../../tenants/tenants.js';
 import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
 import { tenantsFeature } from '../tenants/feature.js';
-import { bridgeSessions } from './sessions.js';
+import { bridgeSessions, sessionsAt } from './sessions.js';
 import { COLLECT_TENANTS, CONNECTED_TENANTS, PREPARE_TENANT, PREPARED_TENANTS } from './thread.js';
 
 const SEARCH_EACH_MS = 5_000;
@@ -88,22 +88,24 @@ export class SinkTenants {
     // A deletion may finish during the search, which must not bring the tenant back.
     const excluded = new Set(this.inactive);
     const { responses, silent } = await this.requests.connected.requestAll({});
-    const found = [
-      DEFAULT_TENANT,
-      ...responses.flatMap(({ value }) => value),
-      ...(await this.storedSessions()).map(({ tenant }) => tenant),
-      ...(isStarting || silent.length > 0 ? this.tenantsWithUsage() : []),
+    // The sinks' own connections count too, so only the other tenants need a look at the stores.
+    const connected = new Set([DEFAULT_TENANT, ...responses.flatMap(({ value }) => value)]);
+    const others = () => this.tenantsWithUsage(connected.union(excluded));
+    const sessions = await (isStarting ? this.allSessions() : this.sessionsIn(others()));
+    const stored = [
+      ...sessions.map(({ tenant }) => tenant),
+      ...(isStarting || silent.length > 0 ? others() : []),
     ];
-    const tenants = [...new Set(found)].filter(tenant => !excluded.has(tenant));
+    const tenants = [...connected.union(new Set(stored)).difference(excluded)];
     await this.requestThreads(COLLECT_TENANTS, { tenants, isComplete: true });
     this.searchedAtMs = this.nowMs;
     this.isSearching = false;
   }
 
   /** Such a tenant can publish wills and delayed messages without a client. The figures may be two seconds old. */
-  private tenantsWithUsage(): string[] {
+  private tenantsWithUsage(except: ReadonlySet<string>): string[] {
     const { exchange } = this.context.use(tenantsFeature);
-    return [...exchange.tenants].filter(tenant => {
+    return [...exchange.tenants.difference(except)].filter(tenant => {
       const usage = exchange.ofCluster(tenant);
       return holdsAnything(usage) || (usage[STATISTIC.DELAYED_MESSAGES] ?? 0) > 0;
     });
@@ -131,7 +133,9 @@ export class SinkTenants {
   private async readStores(): Promise<void> {
     this.isReadingStores = true;
     const tenants = [...this.awaited.keys()];
-    const sessions = (await this.storedSessions()).filter(({ subscriptionCount }) => subscriptionCount > 0);
+    const sessions = (await this.sessionsIn(tenants)).filter(
+      ({ subscriptionCount }) => subscriptionCount > 0,
+    );
     this.answer(
       this.withAllSinks(
         tenants,
@@ -164,8 +168,14 @@ export class SinkTenants {
     for (const thread of threads.mqtt) threads.send(thread, PREPARED_TENANTS, { tenants, isPrepared });
   }
 
-  private storedSessions(): Promise<Client[]> {
+  private allSessions(): Promise<Client[]> {
     return bridgeSessions(this.context.use(clientsFeature).clients, this.sinks());
+  }
+
+  private sessionsIn(tenants: readonly string[]): Promise<Client[]> {
+    const clientIds = this.sinks().map(sink => BRIDGE_ID_PREFIX + sink);
+    const keys = tenants.flatMap(tenant => clientIds.map(clientId => ({ tenant, clientId })));
+    return sessionsAt(this.context.use(clientsFeature).access, keys);
   }
 
   /** A thread that does not answer is left out. */

@@ -177,7 +177,7 @@ function joinDescribed(one: Described, other: Described): Described {
 }
 
 /** Describes the clients that still exist. The keys must be in order. */
-async function clientsOf(context: RequestContext, keys: readonly ClientKey[]): Promise<Client[]> {
+export async function clientsOf(context: RequestContext, keys: readonly ClientKey[]): Promise<Client[]> {
   const described = await describe(context, keys, false);
   return described.flatMap(one => clientOf(one, context.silent) ?? []);
 }

@@ -9,10 +9,12 @@ import { sinkKindOf } from '../../config/bridge-urls.js';
 import { QUEUE_SOURCE_PREFIX } from '../../contract/dead-letters.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import type { Finding } from '../../control/finding.js';
+import { STATISTIC } from '../../tenants/tenants.js';
 import { overlaps } from '../../topic/topic.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { clientsFeature } from '../clients/feature.js';
 import { queuesFeature } from '../queues/feature.js';
+import { tenantsFeature } from '../tenants/feature.js';
 import type { LetterSources, SourceKind } from './commands.js';
 import type { SourceName, SourceRow } from './report.js';
 
@@ -33,6 +35,8 @@ export class DeadLetterControl implements Hooks, LetterSources {
   private readonly queues;
   private ticking: Closable | undefined;
   private isSweeping = false;
+  /** The first sweep under new limits also sets the expiry of the sessions that are empty. */
+  private hasSwept = false;
   private hadLetters = false;
 
   constructor(context: FeatureContext) {
@@ -53,6 +57,11 @@ export class DeadLetterControl implements Hooks, LetterSources {
   /** A node that runs a bridge, a sink or a queue sweeps and measures all dead letters. */
   get runsSource(): boolean {
     return this.bridges.running.length > 0 || this.queues.own().some(one => one.status);
+  }
+
+  /** False if the cluster had no dead letter a moment ago, which saves a search through all tenants. */
+  get mayHaveLetters(): boolean {
+    return (this.context.use(tenantsFeature).exchange.total[STATISTIC.LETTER_BYTES] ?? 0) > 0;
   }
 
   async kindOf({ tenant, source }: SourceName): Promise<SourceKind | undefined> {
@@ -105,6 +114,7 @@ export class DeadLetterControl implements Hooks, LetterSources {
 
   open(): void {
     this.close();
+    this.hasSwept = false;
     const seconds = Math.min(SWEEP_SECONDS, this.limits.deadLetterSecondsMax ?? SWEEP_SECONDS);
     this.ticking = everyTick(seconds * 1_000, () => void this.sweep());
   }
@@ -119,7 +129,8 @@ export class DeadLetterControl implements Hooks, LetterSources {
   }
 
   private async sweep(): Promise<void> {
-    if (this.isSweeping || !this.runsSource) return;
+    if (this.isSweeping || !this.runsSource || (this.hasSwept && !this.mayHaveLetters)) return;
+    this.hasSwept = true;
     const { threads, env } = this.context;
     this.isSweeping = true;
     const onExpired = (name: SourceName, messages: number) => {

@@ -10,7 +10,7 @@ const LABEL_NAMES = ['tenant', 'source'] as const;
 /** Returns the `shoalmq_dead_letters_*` metrics, with a series for each source that has dead letters. */
 export function deadLetterMetrics(letters: DeadLetterControl): CollectedMetric[] {
   const readRows = async () =>
-    letters.runsSource
+    letters.runsSource && letters.mayHaveLetters
       ? ((await TIMERS.inTime(reportLetters(letters.access), READ_MS_MAX))?.items ?? [])
       : [];
   let reading: Promise<readonly SourceRow[]> | undefined;

@@ -19,6 +19,7 @@ const TICKS_PER_REPORT = 3;
 export class StoredUsage {
   private readonly report: (report: UsageReport) => void;
   private reported: ReadonlyMap<string, Statistics> | undefined;
+  private version: readonly unknown[] | undefined;
   private ticks = 0;
 
   constructor(report: (report: UsageReport) => void) {
@@ -29,6 +30,10 @@ export class StoredUsage {
   tick(ranges: StoreRanges): void {
     ranges.retain.countTenants();
     if (this.ticks++ % TICKS_PER_REPORT !== 0) return;
+    const version = versionOf(ranges);
+    if (this.version?.length === version.length && this.version.every((one, at) => one === version[at]))
+      return;
+    this.version = version;
     const { reported } = this;
     const present = measure(ranges);
     const rows: UsageRow[] = [];
@@ -39,6 +44,17 @@ export class StoredUsage {
     this.reported = present;
     if (rows.length > 0 || reported === undefined) this.report({ rows, isFirst: reported === undefined });
   }
+}
+
+/** Returns values that all stay the same while the figures do, so that an idle store does not go through its tenants. */
+function versionOf({ raft }: StoreRanges): unknown[] {
+  return [...raft.replicas].flatMap(({ isLeader, state, appliedIndex }): unknown[] => {
+    const coprocessor = isLeader ? state?.coprocessor : undefined;
+    if (coprocessor instanceof InboxCoprocessor) return [coprocessor.tally.byTenant, appliedIndex];
+    if (!(coprocessor instanceof RetainCoprocessor)) return [];
+    // A count in progress changes the figures without a command, and NaN equals nothing.
+    return [coprocessor.tenants, coprocessor.tenants.isComplete ? appliedIndex : Number.NaN];
+  });
 }
 
 function measure({ raft, inbox }: StoreRanges): Map<string, number[]> {

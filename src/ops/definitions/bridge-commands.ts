@@ -15,7 +15,14 @@ import { readSecrets } from '../../connector/io/secrets.js';
 import { BIRTHS_ID_PREFIX, shownUrl, type TestResult } from '../../contract/bridges.js';
 import { tenantId } from '../../control/invoke.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { BRIDGE, type Settings, SINK_PERIODS } from '../../records/definitions.js';
+import {
+  BRIDGE,
+  isPausedByRestore,
+  RESTORE_PAUSE,
+  RESTORE_PAUSE_ID,
+  type Settings,
+  SINK_PERIODS,
+} from '../../records/definitions.js';
 import { prefixOf, RecordsError, readRecord } from '../../records/records.js';
 import { nextChangeMs, requireVersion } from '../../records/versions.js';
 import { covers } from '../../topic/topic.js';
@@ -33,7 +40,7 @@ import {
   settle,
 } from './preconditions.js';
 import { type BridgeDefinition, describeBridge } from './report.js';
-import { endUnusedRestorePause, exceptFromRestorePause } from './restore-pause.js';
+import { endRestorePause, exceptFromRestorePause } from './restore-pause.js';
 import { droppedSecrets, hiddenKeyError, withKeptSecrets } from './secrets.js';
 import { checkBridge, storedBridgeNames } from './stored.js';
 
@@ -143,13 +150,13 @@ export async function pauseBridge(definitions: Definitions, name: string, isPaus
   const { records, requests } = definitions;
   if (!isPaused) {
     const before = await requests.state.requestAll({});
-    const { source, isStored, isPausedByRestore } = describeBridge(records, before, name);
+    const { source, isStored, isPausedByRestore: isHeld } = describeBridge(records, before, name);
     const isPausedInFile = nodesWith(before, ({ pausedBridges }) => pausedBridges.includes(name)) !== '';
-    if (isPausedByRestore && (source === 'file' || isStored)) {
+    if (isHeld && (source === 'file' || isStored)) {
       await exceptFromRestorePause(records, name);
       await endUnusedRestorePause(definitions);
     }
-    if (isPausedByRestore && source === 'file' && !isPausedInFile) {
+    if (isHeld && source === 'file' && !isPausedInFile) {
       const { states, warnings } = await settle(definitions);
       return { ...describeBridge(records, states, name), warnings };
     }
@@ -158,6 +165,26 @@ export async function pauseBridge(definitions: Definitions, name: string, isPaus
     if (stored === undefined) throw noSuchBridge(name);
     return { ...stored, paused: isPaused || null };
   });
+}
+
+/**
+ * Ends the pause once it holds no bridge back, so that it cannot surprise an operator who adds one months later. A session
+ * without a bridge may be that of a restored bridge which has yet to be put into the configuration.
+ */
+async function endUnusedRestorePause({ records, requests, context }: Definitions): Promise<void> {
+  const pause = await records.getLatest(RESTORE_PAUSE, RESTORE_PAUSE_ID);
+  if (pause === undefined) return;
+  const states = await requests.state.requestAll({});
+  const unpaused = [
+    ...storedBridgeNames(records).filter(name => records.get(BRIDGE, name)?.settings.paused !== true),
+    ...states.responses.flatMap(({ value }) =>
+      value.configuredBridges.filter(name => !value.pausedBridges.includes(name)),
+    ),
+  ];
+  if (states.missing.length > 0 || unpaused.some(name => isPausedByRestore(pause, name))) return;
+  const { leftovers = [], missing } = await context.use(bridgesFeature).report();
+  const hasUnclaimed = leftovers.some(({ name }) => isPausedByRestore(pause, name));
+  if (missing.length === 0 && !hasUnclaimed) await endRestorePause(records);
 }
 
 /** Refuses the changes after which a bridge would not send the messages that wait for it. */

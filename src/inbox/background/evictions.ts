@@ -134,17 +134,20 @@ export class Evictions {
       }
   }
 
-  /** Reads the sessions of one tenant, or of all, in the local replicas. */
+  /** Reads the sessions of one tenant, or of all, in the local replicas. It skips the tenants that have none offline. */
   private *sessionsOf(only: string | undefined): Generator<SessionRecord> {
     const { proposer, engine, sessions } = this.context;
     const tenants = only === undefined ? [...sessions().tenantStates.keys()] : [only];
     const ranges = proposer.directory.replicas.map(
       ({ heldBoundary, state }) => [heldBoundary!, state!.coprocessor as InboxCoprocessor] as const,
     );
-    for (const [range, { placements }] of ranges)
+    for (const [range, { placements, tally }] of ranges)
       for (const tenant of tenants) {
         const clients = this.keys.ofKind(tenant, KIND.CLIENTS);
         if (placements.isMovedOut(tenant) || !overlap(clients, range)) continue;
+        // The walk copies the oldest messages of each queue, which a node that is short of memory can ill afford.
+        const totals = tally.isExact ? tally.byTenant.get(tenant) : undefined;
+        if (totals !== undefined && totals.attached === totals.sessions) continue;
         for (const [clientId, record] of recordsByClient(engine, intersection(clients, range)))
           yield sessions().journal.readSession(tenant, clientId, true, record);
       }

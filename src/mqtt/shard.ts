@@ -235,7 +235,10 @@ export class Shard {
     this.standaloneIds?.turn();
     turns.input.handleResumed();
     this.server.dismissals.turn();
-    this.dispatcher.inserts.sendOpen();
+    this.io.workLimits.storeRequests.pace(
+      this.sessions.inboxQueues.isFastBehind,
+      this.dispatcher.inserts.endTurn(),
+    );
     this.sessions.inboxQueues.flushFinished();
     this.caller.endUnreached();
     this.io.outbox.flush();

@@ -16,12 +16,17 @@ const FAST_MESSAGES_MIN = 16; // @tiny 1 2
 const EXTRA_CREDIT_SHARE = 1 / 8; // @tiny 1 4
 const EXTRA_CREDIT_MAX = 2048; // @tiny 2 16
 
+/** A client is behind if its next message is this old. */
+const BEHIND_MS = 1000;
+
 /** The stored queues of one shard, by store thread and attachment. Attachments are unique only within one store. */
 export class InboxQueues {
   readonly cache: MessageCache;
   readonly reader: MessageReader;
   /** The memory that the queues of fast clients hold outside the cache (prefetched.ts). */
   prefetchedBytes = 0;
+  /** True if a fast client is behind. It gets one window of messages in a turn, so it needs shorter turns. */
+  isFastBehind = false;
   private readonly batch = new BatchReader();
   /** The queues whose messages wait, each with the oldest of these and the ticks for which it has been the oldest. */
   private readonly watched = new Map<InboxQueue, { oldest: StoredDelivery | undefined; ticks: number }>();
@@ -127,8 +132,11 @@ export class InboxQueues {
     if (count >= FAST_MESSAGES_MIN) this.fast.set(queue, (this.fast.get(queue) ?? 0) + count);
   }
 
-  private setExtraCredits(): void {
+  private reviewFast(): void {
+    const nowMs = this.turns.clusterMs();
+    this.isFastBehind = false;
     for (const [queue, count] of this.fast) {
+      this.isFastBehind ||= nowMs - (queue.nextPublishedAtMs ?? nowMs) > BEHIND_MS;
       queue.extraCredit = Math.min(Math.floor(count * EXTRA_CREDIT_SHARE), EXTRA_CREDIT_MAX);
       if (count === 0) this.fast.delete(queue);
       else this.fast.set(queue, 0);
@@ -154,7 +162,7 @@ export class InboxQueues {
   tick(): void {
     this.cache.trim();
     this.reader.tick();
-    this.setExtraCredits();
+    this.reviewFast();
     if (this.lackingFlags.size > 0 && ++this.ticks % LIMITS_RETRY_TICKS === 0) this.repeatLimits();
     for (const [queue, seen] of this.watched) {
       const { session, nextToSend } = queue;

@@ -43,6 +43,7 @@ export class Inserts implements InsertSender, RequestOwner {
   /** The persistent members that were chosen for `gathering`. */
   private readonly chosen: InboxTarget[] = [];
   private readonly thread: { endTurn(): void };
+  private sentBeforeTurn = 0;
   private open: InsertRequest | null = null;
   /** For each store thread, whether its last reply has ended with TAKES_SOURCES. */
   private readonly takesSources: (boolean | undefined)[] = [];
@@ -159,8 +160,15 @@ export class Inserts implements InsertSender, RequestOwner {
     this.thread.endTurn();
   }
 
-  /** Sends the open request, if there is one. Call it at the end of each turn. */
-  readonly sendOpen = (): void => {
+  /** Sends the open request, and returns the number of this turn's calls. */
+  endTurn(): number {
+    const count = this.sentCount - this.sentBeforeTurn;
+    this.sentBeforeTurn = this.sentCount;
+    this.sendOpen();
+    return count;
+  }
+
+  private readonly sendOpen = (): void => {
     const { open, caller } = this;
     if (open === null) return;
     this.open = caller.sendHeld = null;

@@ -64,6 +64,8 @@ export class WorkLimit {
   private credit = 0;
   /** The number of waiters that have joined since the last `serve`. */
   private joined = 0;
+  /** True while all new work waits in the line, and a turn serves no more than TURN_WAITERS_MAX. */
+  private isPaced = false;
   private readonly waiters = new FairQueue<WorkWaiter>();
 
   /** `schedule` asks for the end of the turn, which must call `serve`. */
@@ -82,7 +84,7 @@ export class WorkLimit {
 
   /** Returns whether the limit is also reached without a client's own work, which has its own limit. */
   isReachedWithout(ownCount: number): boolean {
-    return this.hasWaiters || this.freeCount + ownCount <= 0;
+    return this.hasWaiters || this.isPaced || this.freeCount + ownCount <= 0;
   }
 
   private get freeCount(): number {
@@ -126,7 +128,7 @@ export class WorkLimit {
 
   /** Gives waiters their slots as far as the limit allows. */
   serve(): void {
-    let left = TURN_WAITERS_MAX + this.joined;
+    let left = TURN_WAITERS_MAX + (this.isPaced ? 0 : this.joined);
     this.joined = 0;
     for (; this.hasWaiters && (this.freeCount > 0 || this.credit >= 1); left--) {
       if (left === 0) return this.schedule();
@@ -140,6 +142,15 @@ export class WorkLimit {
       if (isFree || !this.hasWaiters) this.credit = 0;
       this.update();
     }
+  }
+
+  /**
+   * Keeps the turns short while `isWanted`, if more clients begin work in a turn than a paced one serves. Call it after
+   * `serve`, with the number of those clients' messages and batches.
+   */
+  pace(isWanted: boolean, begunCount: number): void {
+    this.isPaced = isWanted && (this.hasWaiters || begunCount > TURN_WAITERS_MAX);
+    this.update();
   }
 
   /** Adapts the limit, and notices a stall. The end of the turn must follow. */

@@ -145,6 +145,30 @@ describe('a fleet that publishes at once', { tags: 'slow' }, () => {
     broker.close();
   });
 
+  it('gets short turns while a fast backend is behind, and only then', () => {
+    const { broker, backend } = open();
+    const devices = connectAll(broker, 600);
+    /** Lets all devices publish in one turn, and returns the number of those that are still unread at its end. */
+    const round = () => {
+      for (const device of devices) device.sendPublish('data/x', 'x', { qos: 1 });
+      broker.shards[0]!.flushTurn();
+      return devices.filter(({ socket }) => socket.paused).length;
+    };
+    devices[0]!.publish('data/x', 'x', { qos: 1 });
+    expect([round(), round()]).toEqual([0, 0]);
+    broker.advance(1500);
+    for (const { messageId } of backend.messages()) backend.send({ cmd: 'puback', messageId });
+    broker.pump();
+    broker.advance(100);
+    expect([round(), round()]).toEqual([0, 600 - 256]);
+    broker.pump();
+    expect(backend.receive()).toHaveLength(1 + 4 * 600 - 256);
+    broker.advance(300);
+    expect([round(), round()]).toEqual([0, 0]);
+    broker.pump();
+    broker.close();
+  });
+
   it('is not held up by a store that does not answer at all', () => {
     const { broker } = open();
     const devices = connectAll(broker, 3 * REQUESTS_MAX);

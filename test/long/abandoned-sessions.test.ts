@@ -92,13 +92,16 @@ it.skipIf(lacksSmallDisk()).each([
     await leave(broker, 'backend', ['readings']);
     await restartAhead([broker], days * DAY_MS + 2 * HOUR_MS);
     device = await connect(broker, { version: 5, keepalive: 0 });
-    const count = 50 * Math.floor((held * (days < 7 ? 0.4 : 0.7)) / 50);
+    let count = 50 * Math.floor((held * 0.4) / 50);
     expect(count).toBeGreaterThan(2000);
     await publish(device, 'readings', bytes, count);
     expect(await get(broker, '/clients/backend')).toMatchObject({ queuedMessages: count });
     const text = days < 7 ? /offline for over an hour hold/ : /has ended.*because the disk ran short/;
     await eventually(async () => {
-      await publish(device, 'noise', bytes, 50);
+      // Abandoned sessions end only when the backend's queue nears its bound.
+      await publish(device, days < 7 ? 'noise' : 'readings', bytes, 50);
+      if (days > 7) count += 50;
+      await sleep(500);
       expect(await alarmsOf(broker)).toMatch(text);
     });
     if (days < 7) expect(await broker.metric(EVICTED)).toBe(0);

@@ -52,6 +52,8 @@ export interface MemoryUsage {
   readonly grownBytes: number;
   /** The part of `stateBytes` that secure connections take only once they carry long records. */
   readonly promisedBytes?: number;
+  /** The memory that a broadcast would add. It limits only the admission of further clients. */
+  readonly broadcastBytes?: number;
   /** The kernel's buffers of sockets, which are part of `residentBytes` and `stateBytes`. Only a container counts them. */
   readonly socketBytes?: number;
 }
@@ -64,7 +66,7 @@ export interface MemoryVerdict {
   readonly pressure: number;
   /** The memory that publishers may still fill. */
   readonly freeBytes: number;
-  /** True if the container has reached its reserve, so that connections must be refused at once. */
+  /** True if the container has reached its reserve or could not afford a broadcast, so that connections must be refused at once. */
   readonly isFull: boolean;
   /**
    * True if half of the reserve is gone too, or a configured limit is reached, so that not even a handshake or a refusal can
@@ -94,7 +96,8 @@ export function verdictOf(
     { bytes: limitBytes, isConfigured: limit.isConfigured && limit.bytes >= limitBytes },
   );
   const reserveBytes = reserveOf(limitBytes);
-  const isFull = limitBytes - usedBytes < reserveBytes && whole.usedBytes >= limitBytes * FULL_USE_SHARE_MIN;
+  const neededBytes = Math.max(reserveBytes, reserveBytes / 2 + (measured.broadcastBytes ?? 0));
+  const isFull = limitBytes - usedBytes < neededBytes && whole.usedBytes >= limitBytes * FULL_USE_SHARE_MIN;
   return {
     ...(whole.usedBytes / limitBytes >= own.usedBytes / limit.bytes ? whole : own),
     pressure: isFull ? PRESSURE.NO_CONNECTIONS : Math.max(own.pressure, whole.pressure),

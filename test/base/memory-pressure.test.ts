@@ -93,6 +93,25 @@ it.each([
   expect(verdictOf(usage, { bytes: 230 * MIB, isConfigured: true }).isExhausted).toBe(true);
 });
 
+it.each([
+  [210, 16, NONE],
+  [210, 35, NO_CONNECTIONS],
+  [245, 35, NO_CONNECTIONS],
+])(
+  'refuses clients at %d MiB if a broadcast of %d MiB would not fit, but lets publishers go on',
+  (used, more, pressure) => {
+    const usage = { residentBytes: used * MIB, stateBytes: used * MIB, bufferBytes: 0, grownBytes: 0 };
+    const limit = { bytes: 256 * MIB, isConfigured: false };
+    const container = { limitBytes: 256 * MIB, usedBytes: used * MIB, socketBytes: 0 };
+    const { freeBytes, isExhausted } = verdictOf(usage, limit, container);
+    expect(verdictOf({ ...usage, broadcastBytes: more * MIB }, limit, container)).toMatchObject({
+      pressure,
+      freeBytes,
+      isExhausted,
+    });
+  },
+);
+
 it('counts only the process against a setting below the limit of its container, and reports the nearer limit', () => {
   const figuresAt = (used: number) => {
     const { limitBytes, usedBytes, pressure } = inContainer(90, 80, used, 0, 128);

@@ -50,6 +50,8 @@ const BUSY_SHARE = 1 / 256;
 /** The native memory of a thread and of a secure connection on uWebSockets.js, which V8 does not report. */
 const THREAD_BYTES = 8 * KIB * KIB;
 const UWS_TLS_BYTES = 24 * KIB;
+/** A broadcast at QoS 1 takes this much for each plain WebSocket. Secure connections have promised more (`TLS_MEMORY`). */
+const BROADCAST_BYTES = 2.5 * KIB;
 /** A thread keeps about this many buffers for reuse. They count as state, because no measure would free them. */
 const POOLED_BYTES = 8 * KIB * KIB;
 /** Once the first share of the limit is resident, the threads collect whenever they have grown by the second, in equal parts. */
@@ -70,14 +72,15 @@ const SETTLING_SHARE = 1 / 100;
 /** Connections are refused only after this long, so that the threads have collected their garbage. */
 const REFUSE_AFTER_MS = 1000;
 
-/** The shared words hold the highest pressure since the last report, and then each thread's four sizes in KiB and its connections. */
+/** The shared words hold the highest pressure since the last report, and then each thread's four sizes in KiB and its two counts of connections. */
 const PEAK = 0;
 const STATE = 1;
 const BUFFERS = 2;
 const QUEUES = 3;
 const PROMISED = 4;
 const SOCKETS = 5;
-const THREAD_WORDS = 5;
+const WEB_SOCKETS = 6;
+const THREAD_WORDS = 6;
 
 /** The state that the threads of a node share. It survives structured cloning. */
 export interface MemoryWatchInput {
@@ -230,13 +233,23 @@ export class MemoryWatch implements MemoryGauge, Closable {
     const grownBytes = bufferBytes - this.settledBytes;
     const stateBytes = this.sum(STATE) * KIB + this.input.meshBytes;
     const promisedBytes = this.sum(PROMISED) * KIB;
-    return { residentBytes: anonymousBytes(), stateBytes, bufferBytes, grownBytes, promisedBytes };
+    const broadcastBytes = this.sum(WEB_SOCKETS) * BROADCAST_BYTES;
+    return {
+      residentBytes: anonymousBytes(),
+      stateBytes,
+      bufferBytes,
+      grownBytes,
+      promisedBytes,
+      broadcastBytes,
+    };
   }
 
   private publishUsage(): void {
     const { values } = this.counters;
     const secure = values[CONNECTIONS + TRANSPORT_INDEX.tls]! + values[CONNECTIONS + TRANSPORT_INDEX.wss]!;
-    const plain = values[CONNECTIONS + TRANSPORT_INDEX.tcp]! + values[CONNECTIONS + TRANSPORT_INDEX.ws]!;
+    const webSockets = values[CONNECTIONS + TRANSPORT_INDEX.ws]!;
+    const plain = values[CONNECTIONS + TRANSPORT_INDEX.tcp]! + webSockets;
+    Atomics.store(this.input.words, THREAD_WORDS * this.peer + WEB_SOCKETS, webSockets);
     Atomics.store(this.input.words, THREAD_WORDS * this.peer + SOCKETS, secure + plain);
     Atomics.store(this.input.words, THREAD_WORDS * this.peer + QUEUES, this.queuedBytes / KIB);
     let stateBytes = Math.max(0, secure - TLS_MEMORY.connections) * UWS_TLS_BYTES + this.helpers.memoryBytes;

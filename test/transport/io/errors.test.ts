@@ -2,6 +2,8 @@
 import { describe, expect, it, vi } from 'vitest';
 import { ProxyHeaderParser } from '../../../src/transport/io/proxy-protocol.js';
 import { TlsContext } from '../../../src/transport/io/tls/tls-context.js';
+import { FrameReader } from '../../../src/transport/io/ws/ws-frames.js';
+import { until } from '../transport.contract.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from './listener-rig.js';
 
 const { certificates, files, open } = useListeners();
@@ -28,6 +30,17 @@ describe.each(IMPLEMENTATIONS)('an exception in %s is logged, and the next clien
       vi.spyOn(TlsContext.prototype, step).mockImplementationOnce(bug);
       expect(await refusal({ tls: certificates.client })).toMatch(REPORTED);
       await pair({ tls: certificates.client });
+    });
+
+  if (isOnNode(name) && isWeb(name))
+    it('in a WebSocket frame', async () => {
+      const { pair, rejected } = await open(name);
+      const { client } = await pair();
+      vi.spyOn(FrameReader.prototype, 'read').mockImplementationOnce(bug);
+      client.send(Buffer.from('x'));
+      await until(() => client.socket.destroyed, 'the close');
+      expect(rejected).toEqual([expect.stringMatching(REPORTED)]);
+      await pair();
     });
 
   if (isWeb(name))

@@ -14,7 +14,7 @@ import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { TLSSocket } from 'node:tls';
 import { type WebSocket, WebSocketServer } from 'ws';
-import { containErrors } from '../../../base/connection-error.js';
+import { CONNECTION_ERROR, containErrors, reasonForError } from '../../../base/connection-error.js';
 import { plainAddress } from '../../../base/ip.js';
 import type { Newcomer } from '../../connect-budget.js';
 import { SLAB_BYTES } from '../../receive-memory.js';
@@ -173,7 +173,14 @@ class NodeWsSocket extends WsSocket implements ControlSink {
   received(chunk: Buffer, mayEndTurn: boolean): void {
     const frames = this.#frames;
     if (frames.end !== undefined) return;
-    const length = frames.read(chunk, this);
+    let length = 0;
+    try {
+      length = frames.read(chunk, this);
+    } catch (error) {
+      const reason = reasonForError(error);
+      this.owner.options.onRejected?.(this.remoteAddress, this.remotePort, reason);
+      frames.end = { code: CLOSE.INTERNAL_ERROR, fault: CONNECTION_ERROR };
+    }
     for (let at = 0; at < length && this.acceptsInput; at += SLAB_BYTES) {
       const { memory } = this;
       const count = Math.min(length - at, SLAB_BYTES);

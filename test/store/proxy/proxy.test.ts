@@ -313,7 +313,7 @@ it('a frontend passes the owner of a session to its backend', () => {
   const [attach, ...lookups] = backendNow().asked;
   const body = new ByteReader(attach!.body);
   expect([readAttach(body), body.text()]).toEqual([
-    { ...request, followsLimit: false, owner: 'ann' },
+    { ...request, followsLimit: false, endsAbandoned: false, owner: 'ann' },
     'the will',
   ]);
   const refusals = received.filter(({ op, callId }) => op === OP.REPLY && callId === 2);

@@ -104,8 +104,9 @@ export interface WebSocketWants extends Pick<WsListenOptions, 'proxyProtocol' | 
 
 /** Chooses the library for a listener with these settings on this machine. */
 export function chooseWebSockets(wants: WebSocketWants): WebSocketChoice {
-  if (!isUwsInstalled()) return { library: 'ws', reason: undefined };
-  const reason = reasonAgainstNative(wants);
+  const excluding = reasonAgainstNative(wants);
+  if (excluding === undefined && !isUwsInstalled()) return { library: 'ws', reason: undefined };
+  const reason = excluding ?? loadFailure();
   return { library: reason === undefined ? 'uWebSockets.js' : 'ws', reason };
 }
 
@@ -119,7 +120,7 @@ function reasonAgainstNative({
   if (requestClientCertificate !== 'off') return 'uWebSockets.js does not support client certificates';
   if (unsupported !== undefined) return `uWebSockets.js is not used with ${unsupported}`;
   const odd = pemFiles.find(path => !isPlainPem(path));
-  return odd === undefined ? loadFailure() : `uWebSockets.js cannot read ${odd} as it was saved`;
+  return odd && `uWebSockets.js cannot read ${odd} as it was saved`;
 }
 
 /**

@@ -61,7 +61,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'clean-keeps-queue',
     about: 'a clean start keeps the existing session',
     scenario: 'session-peace',
-    edits: [edit('src/inbox/state/lifecycle', '(cleanStart || isExpired)', 'isExpired')],
+    edits: [edit('src/inbox/state/lifecycle', "request.cleanStart ? 'discarded' : undefined", 'undefined')],
   },
   {
     name: 'subscriptions-forgotten',

@@ -27,8 +27,10 @@ function problemsOf(row) {
   return named.flatMap(([text, file, title = '']) => {
     const tests = testsOf(file, title);
     if (tests.length === 0) return [`${guarantee}: CI has no test ${text}`];
+    // A run that selects other tests of the file reports this one as skipped.
+    const passed = new Set(tests.filter(({ status }) => status === 'passed').map(({ fullName }) => fullName));
     return tests
-      .filter(({ status }) => status !== 'passed')
+      .filter(({ fullName, status }) => status === 'failed' || !passed.has(fullName))
       .map(({ fullName, status }) => `${guarantee}: ${file} "${fullName}": ${status}`);
   });
 }

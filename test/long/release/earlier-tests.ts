@@ -44,4 +44,10 @@ export const EXCEPTIONS: readonly Exception[] = [
     is: "openapi.json')).body).filter(one => ROUTES.map(nameOf).includes(nameOf(one)));",
     reason: 'This release adds routes.',
   },
+  {
+    file: 'e2e/api-walk.ts',
+    was: "all.filter(one => one.route.role !== 'public')",
+    is: "all.filter(({ route }) => route.role !== 'public' && !/^GET .*unmatched$/.test(nameOf(route)))",
+    reason: 'A viewer, who may read the rules, may now also read whether unmatched topics are denied.',
+  },
 ];

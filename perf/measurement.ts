@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process';
 import { startCluster } from './cluster-node.js';
 import { FullCollections } from './collections.js';
 import { flushedMbPerSecond } from './disk-speed.js';
-import type { Row, TargetName, Transport } from './scenarios.js';
+import { hasTls, hasWebSocket, type Row, type TargetName, type Transport } from './scenarios.js';
 import { metric } from './statistics.js';
 import { LOAD, type Running, startTarget, type Variant } from './targets.js';
 
@@ -43,7 +43,8 @@ function apart([first, ...others]: readonly number[]): string[] {
 export function addressOf(server: Running, transport: Transport, isApart = false): string[] {
   return [
     ...server.loadArguments,
-    ...(transport === 'tcp' ? [] : [`--${transport}`]),
+    ...(hasTls(transport) ? ['--tls'] : []),
+    ...(hasWebSocket(transport) ? ['--ws'] : []),
     ...(isApart ? apart(server.ports) : ['--port', server.ports.join()]),
     '--pid',
     server.pids.join(),

@@ -121,37 +121,42 @@ export function formatNumber(value: number): string {
   return String(Number(value.toPrecision(3)));
 }
 
-const HEAD = [
-  'scenario',
-  'unit',
-  'shoalmq',
-  '±',
-  ...TARGETS.slice(1),
-  '× other',
-  '× mosquitto',
-  '× best flashmq',
-  '× floor',
-  'wanted',
-  'verdict',
+interface Column {
+  readonly head: string;
+  readonly cell: (line: Line) => string;
+  readonly isText?: true;
+}
+
+const figures = (head: string, of: (line: Line) => number): Column => ({
+  head,
+  cell: line => formatNumber(of(line)),
+});
+
+const COLUMNS: readonly Column[] = [
+  { head: 'scenario', cell: line => line.title, isText: true },
+  { head: 'unit', cell: line => line.label, isText: true },
+  figures('shoalmq', line => line.medians.shoalmq),
+  { head: '±', cell: ({ spread }) => (Number.isFinite(spread) ? `${Math.round(spread * 50)}%` : '-') },
+  ...TARGETS.slice(1).map(target => figures(target, line => line.medians[target])),
+  figures('× other', line => line.toOther),
+  figures('× mosquitto', line => line.toMosquitto),
+  figures('× best flashmq', line => line.toFlashMq),
+  figures('× floor', line => line.toFloor),
+  figures('faults', line => line.faults || Number.NaN),
 ];
 
-const TEXT_COLUMNS = [0, 1, HEAD.length - 2, HEAD.length - 1];
+const GOAL_COLUMNS: readonly Column[] = [
+  { head: 'wanted', cell: line => line.wanted, isText: true },
+  { head: 'verdict', cell: line => line.verdict, isText: true },
+];
 
-function cells(line: Line): string[] {
-  const half = line.spread / 2;
-  return [
-    line.title,
-    line.label,
-    formatNumber(line.medians.shoalmq),
-    !Number.isFinite(half) ? '-' : `${Math.round(half * 100)}%`,
-    ...TARGETS.slice(1).map(target => formatNumber(line.medians[target])),
-    formatNumber(line.toOther),
-    formatNumber(line.toMosquitto),
-    formatNumber(line.toFlashMq),
-    formatNumber(line.toFloor),
-    line.wanted,
-    line.faults > 0 ? `${line.verdict} (${line.faults} faults)` : line.verdict,
-  ];
+/** Returns the table's columns and cells. A column without any figure is left out. */
+function tableOf(lines: readonly Line[], showsGoals: boolean): { columns: Column[]; body: string[][] } {
+  const columns = [...COLUMNS, ...(showsGoals ? GOAL_COLUMNS : [])].filter(({ cell }) =>
+    lines.some(line => cell(line) !== '-'),
+  );
+  const shown = showsGoals ? lines : new Map(lines.map(line => [`${line.row} ${line.label}`, line])).values();
+  return { columns, body: Array.from(shown, line => columns.map(({ cell }) => cell(line))) };
 }
 
 /** Columns padded to the widest cell: `textColumns` to the left, figures to the right. */
@@ -192,27 +197,33 @@ function settingLine(setting: Setting): string {
   );
 }
 
-export function textReport(setting: Setting, lines: readonly Line[]): string {
+export function textReport(setting: Setting, lines: readonly Line[], showsGoals: boolean): string {
+  const { columns, body } = tableOf(lines, showsGoals);
+  const textColumns = columns.flatMap(({ isText }, at) => (isText ? [at] : []));
   const failures = [...new Set(lines.flatMap(line => line.failures.map(f => `${line.row}: ${f}`)))];
   return [
     machineLine(setting.machine),
     settingLine(setting),
     '',
-    alignedTable(HEAD, TEXT_COLUMNS, lines.map(cells)),
+    alignedTable(
+      columns.map(({ head }) => head),
+      textColumns,
+      body,
+    ),
     ...failures,
   ].join('\n');
 }
 
-export function markdownReport(setting: Setting, lines: readonly Line[]): string {
-  const rule = HEAD.map((_, column) => (TEXT_COLUMNS.includes(column) ? '---' : '---:'));
+export function markdownReport(setting: Setting, lines: readonly Line[], showsGoals: boolean): string {
+  const { columns, body } = tableOf(lines, showsGoals);
   return [
     `Machine: ${machineLine(setting.machine)}.`,
     '',
     `Run: ${settingLine(setting)}.`,
     '',
-    markdownRow(HEAD),
-    markdownRow(rule),
-    ...lines.map(line => markdownRow(cells(line))),
+    markdownRow(columns.map(({ head }) => head)),
+    markdownRow(columns.map(({ isText }) => (isText ? '---' : '---:'))),
+    ...body.map(markdownRow),
     '',
   ].join('\n');
 }

@@ -54,7 +54,14 @@ import { CHOSEN_SHAPE, environmentOfShape } from './shape.js';
 import { measureSinks } from './sinks.js';
 import { measureStored } from './stored.js';
 import { measureSweep } from './sweep/sweep.js';
-import { buildNative, ROOT, type RunningBroker, targetVersion, type Variant } from './targets.js';
+import {
+  buildNative,
+  bundleBroker,
+  ROOT,
+  type RunningBroker,
+  targetVersion,
+  type Variant,
+} from './targets.js';
 import { measureTenants } from './tenants.js';
 import { measureTls } from './tls.js';
 import { measureVolumes } from './volumes/volumes.js';
@@ -67,6 +74,7 @@ interface Options {
   readonly seconds: number;
   readonly warmup: number;
   readonly secured: boolean;
+  readonly goals: boolean;
   readonly flashmq?: string;
   readonly nats?: string;
   readonly with?: string;
@@ -74,7 +82,7 @@ interface Options {
   readonly pid?: string;
 }
 
-function parse(): Options {
+function parse(args: readonly string[]): Options {
   return new Command('perf')
     .description('Measures ShoalMQ beside mosquitto, FlashMQ, NATS and the floor, and writes perf/results/.')
     .addOption(
@@ -103,13 +111,14 @@ function parse(): Options {
     .option('--seconds <s>', 'measured seconds of a run', positive, 4)
     .option('--warmup <s>', 'seconds before them', positive, 2)
     .option('--secured', 'ShoalMQ checks a JWT, cached HTTP rights and all quotas', false)
-    .addHelpText('after', `\nRows:\n${ROWS.map(row => `  ${row.name.padEnd(31)}${row.title}`).join('\n')}`)
+    .option('--goals', "also prints the project's goal for each row, and whether it is met", false)
+    .addHelpText('after', `\nRows:\n${ROWS.map(row => `  ${row.name.padEnd(31)} ${row.title}`).join('\n')}`)
     .addHelpText(
       'after',
       '\nSHOALMQ_CORES=4, 8 or 16 gives the nodes of every command the threads of such a host.',
     )
     .addHelpText('after', `\nOther commands, each with its own --help:\n  ${Object.keys(topics).join(', ')}`)
-    .parse()
+    .parse(args, { from: 'user' })
     .opts<Options>();
 }
 
@@ -185,8 +194,8 @@ async function measureAll(options: Options, present: ReadonlySet<string>): Promi
   return results;
 }
 
-async function main(): Promise<void> {
-  const options = parse();
+async function main(args: readonly string[]): Promise<void> {
+  const options = parse(args);
   buildNative();
   const versions = await versionsOf(options);
   if (options.secured && versions.shoalmq !== undefined)
@@ -206,9 +215,9 @@ async function main(): Promise<void> {
   const file = path.join(directory, now.toISOString().replace(/:/g, '-').slice(0, 19));
   mkdirSync(directory, { recursive: true });
   writeFileSync(`${file}.json`, `${JSON.stringify({ setting, lines, results }, null, 2)}\n`);
-  writeFileSync(`${file}.md`, markdownReport(setting, lines));
+  writeFileSync(`${file}.md`, markdownReport(setting, lines, options.goals));
   process.stdout.write(
-    `\n${textReport(setting, lines)}\n\n${path.relative(process.cwd(), file)}.{json,md}\n`,
+    `\n${textReport(setting, lines, options.goals)}\n\n${path.relative(process.cwd(), file)}.{json,md}\n`,
   );
 }
 
@@ -219,6 +228,7 @@ const [topic, ...rest] = process.argv.slice(2);
 const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>>> = {
   compare: compareBuilds,
   sweep: measureSweep,
+  viewers: args => main(['--only', 'viewers-', ...args]),
   cores: measureCores,
   fleet: measureFleet,
   'fleet-day': measureFleetDay,
@@ -245,4 +255,5 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   tenants: measureTenants,
   deployments: measureDeployments,
 };
-await (topics[topic ?? '']?.(rest) ?? main());
+if (!process.argv.some(word => word === '--help' || word === '-h')) bundleBroker();
+await (topics[topic ?? '']?.(rest) ?? main(process.argv.slice(2)));

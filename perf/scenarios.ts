@@ -29,7 +29,9 @@ export function serverOf(target: TargetName): TargetName {
 }
 
 export const TRANSPORTS = ['tcp', 'tls', 'ws'] as const;
-export type Transport = (typeof TRANSPORTS)[number];
+export type Transport = (typeof TRANSPORTS)[number] | 'wss';
+export const hasTls = (transport?: Transport): boolean => transport === 'tls' || transport === 'wss';
+export const hasWebSocket = (transport?: Transport): boolean => transport === 'ws' || transport === 'wss';
 export const SESSIONS = ['clean', 'persistent'] as const;
 export type Session = (typeof SESSIONS)[number];
 
@@ -527,6 +529,48 @@ function fanOutOverTls(subscribers: number): Row {
   };
 }
 
+const VIEWER_LOADS = [
+  ['bursts', '1 publisher → 1,000 subscribers, in bursts', FAN_OUT_LOAD.join(' '), 2.5],
+  [
+    'single',
+    '1 publisher → 5,000 subscribers, 300 bytes at a time',
+    'fan-out -S 5000 --window 1 --payload 300',
+    2,
+  ],
+  [
+    'devices',
+    '5,000 publishers with one QoS 1 message in flight',
+    'fan-in -P 5000 --qos 1 --window 1 --window-by both',
+    1,
+  ],
+] as const;
+
+const VIEWER_ROWS: readonly Row[] = (['ws', 'wss'] as const).flatMap(transport => {
+  const overFlashMq = (value: number): Goal => ({
+    ...overMosquitto(value),
+    against: { kind: 'target', target: 'flashmq' },
+  });
+  const row = (name: string, title: string, load: string, goal: Goal, cpu: Figure): Row => ({
+    name: `viewers-${name}-${transport}`,
+    title: `${title}, ${transport.toUpperCase()}`,
+    load: load.split(' '),
+    transport,
+    targets: BROKERS,
+    goals: [goal],
+    figures: [cpu],
+  });
+  return [
+    ...VIEWER_LOADS.map(([name, title, load, factor]) => row(name, title, load, overFlashMq(factor), CPU)),
+    row(
+      'retained',
+      '500 viewers subscribe to the same 3,000 retained topics',
+      'retained --retained 3000 -S 500 --sub-qos 0 --settle 1 --keep',
+      { ...overFlashMq(2), metric: 'readsPerSecond' },
+      { ...CPU, metric: 'cpuUsPerRead' },
+    ),
+  ];
+});
+
 /** The rows that `npm run perf` measures, in the order of its table. */
 export const ROWS: readonly Row[] = [
   {
@@ -604,6 +648,7 @@ export const ROWS: readonly Row[] = [
     targets: BROKERS,
     goals: [ownTcp('pairs-200-q0')],
   },
+  ...VIEWER_ROWS,
   idle('ws', 5 * 1024),
   {
     name: 'persistent-q1',

@@ -1,11 +1,20 @@
 import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process';
-import { closeSync, existsSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  closeSync,
+  existsSync,
+  mkdtempSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
 import { connect, createServer } from 'node:net';
 import os from 'node:os';
 import path from 'node:path';
 import { makeCertificate } from './certificate.js';
 import { configureFlashMq, type FlashMqListener } from './flashmq.js';
-import { serverOf, type TargetName, type Transport } from './scenarios.js';
+import { hasTls, hasWebSocket, serverOf, type TargetName, type Transport } from './scenarios.js';
 import { openSecurity } from './secured.js';
 import { CHOSEN_SHAPE, keysOfShape, type Shape, spreadLoadSessions } from './shape.js';
 
@@ -43,6 +52,7 @@ interface Ports {
   readonly tcp: number;
   readonly tls: number;
   readonly ws: number;
+  readonly wss: number;
   readonly metrics: number;
 }
 
@@ -83,12 +93,12 @@ type Launcher = (directory: string, ports: Ports, variant: Variant) => Launch;
 
 /** Returns the settings that open a listener of ShoalMQ. A certificate is made in `directory` if it needs one. */
 export function listenerSettings(transport: Transport, port: number, directory: string): string[] {
-  const keys = { enabled: true, port, ...(transport === 'tls' ? makeCertificate(directory) : {}) };
+  const keys = { enabled: true, port, ...(hasTls(transport) ? makeCertificate(directory) : {}) };
   return Object.entries(keys).map(([key, value]) => `listeners.${transport}.${key}=${value}`);
 }
 
 function launchShoalMq(directory: string, ports: Ports, variant: Variant): Launch {
-  const { root = ROOT, rules, transport, shape } = variant;
+  const { root = ROOT, rules, transport = 'tcp', shape } = variant;
   const settings = [
     ...Object.entries(shape === undefined ? {} : keysOfShape(shape)).map(entry => entry.join('=')),
     'admin.port=0',
@@ -97,7 +107,7 @@ function launchShoalMq(directory: string, ports: Ports, variant: Variant): Launc
     `metrics.port=${ports.metrics}`,
     `node.dataDir=${path.join(directory, 'data')}`,
   ];
-  if (transport === 'tls') settings.push(...listenerSettings(transport, ports.tls, directory));
+  if (hasTls(transport)) settings.push(...listenerSettings(transport, ports[transport], directory));
   if (rules !== undefined) {
     const file = path.join(directory, 'acl');
     writeFileSync(file, `${rules.join('\n')}\n`);
@@ -110,7 +120,7 @@ function launchShoalMq(directory: string, ports: Ports, variant: Variant): Launc
   };
 }
 
-function launchMosquitto(directory: string, ports: Ports, { transport }: Variant): Launch {
+function launchMosquitto(directory: string, ports: Ports, { transport = 'tcp' }: Variant): Launch {
   const file = path.join(directory, 'mosquitto.conf');
   // All else is Debian's default; a queue of 1,000 would drop messages of the QoS 1 rows.
   const lines = [
@@ -120,12 +130,13 @@ function launchMosquitto(directory: string, ports: Ports, { transport }: Variant
     `listener ${ports.ws} 127.0.0.1`,
     'protocol websockets',
   ];
-  if (transport === 'tls') {
+  if (hasTls(transport)) {
     const { certFile, keyFile } = makeCertificate(directory);
     // Started by root, mosquitto would change to a user who cannot read the key.
     lines.push(
       `user ${os.userInfo().username}`,
-      `listener ${ports.tls} 127.0.0.1`,
+      `listener ${ports[transport]} 127.0.0.1`,
+      `protocol ${hasWebSocket(transport) ? 'websockets' : 'mqtt'}`,
       `certfile ${certFile}`,
       `keyfile ${keyFile}`,
     );
@@ -137,9 +148,9 @@ function launchMosquitto(directory: string, ports: Ports, { transport }: Variant
 function flashMqLauncher(hasOneThread: boolean): Launcher {
   return (directory, ports, { flashmq, transport = 'tcp', shape = CHOSEN_SHAPE }) => {
     const listener: FlashMqListener = {
-      protocol: transport === 'ws' ? 'websockets' : 'mqtt',
+      protocol: hasWebSocket(transport) ? 'websockets' : 'mqtt',
       port: ports[transport],
-      certificate: transport === 'tls' ? makeCertificate(directory) : undefined,
+      certificate: hasTls(transport) ? makeCertificate(directory) : undefined,
     };
     return {
       command: flashmq!,
@@ -185,6 +196,14 @@ const LAUNCHERS: Readonly<Record<StartedTarget, Launcher>> = {
   'nats-fsync': natsLauncher(true),
   floor: launchFloor,
 };
+
+/** Bundles the broker, unless that has been done since it was last compiled. */
+export function bundleBroker(): void {
+  const changedMs = (file: string) =>
+    statSync(path.join(ROOT, 'dist', file), { throwIfNoEntry: false })?.mtimeMs ?? 0;
+  if (changedMs('cli.js') < changedMs('.tsbuildinfo'))
+    execFileSync(process.execPath, ['src/node/bundle.js'], { cwd: ROOT, stdio: 'inherit' });
+}
 
 /** Builds the load generator and the floor; throws with the compiler's words when that fails. */
 export function buildNative(): void {
@@ -301,6 +320,7 @@ export async function startTarget(name: StartedTarget, variant: Variant = {}): P
     tcp: await freePort(),
     tls: await freePort(),
     ws: await freePort(),
+    wss: await freePort(),
     metrics: await freePort(),
   };
   const launch = LAUNCHERS[name](directory, ports, variant);

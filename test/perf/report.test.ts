@@ -124,8 +124,9 @@ describe('tables', () => {
       loadAtStart: 0.1,
     };
     const setting = { machine, versions: { floor: '1' }, rounds: 3, seconds: 4, warmupSeconds: 2, date: 'd' };
-    const text = markdownReport(setting, judgeAll([row('a', ratio)], [measured('a', 'shoalmq', 99)]));
+    const text = markdownReport(setting, judgeAll([row('a', ratio)], [measured('a', 'shoalmq', 99)]), false);
     expect(text).toContain('X, 2 cores, 4 GiB');
+    expect(text).not.toMatch(/mosquitto|wanted/);
     const columns = text
       .split('\n')
       .filter(line => line.startsWith('|'))

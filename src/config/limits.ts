@@ -10,12 +10,16 @@ export const GIB = 1024 * MIB;
 /** As a number of seconds, this means no limit. */
 export const FOREVER_SECONDS = 0xffff_ffff;
 
-/** The values that a setting takes: a range of whole numbers, some words, or true and false. */
+/** The values that a setting takes: a range of whole numbers, some words, true and false, or a list of topic filters. */
 export type Domain =
-  { readonly min: number; readonly max: number } | { readonly choices: readonly (string | boolean)[] };
+  | { readonly min: number; readonly max: number }
+  | { readonly choices: readonly (string | boolean)[] }
+  | { readonly filtersMax: number };
+
+export type SettingValue = number | string | boolean | readonly string[];
 
 export type Setting = Domain & {
-  readonly initial: number | string | boolean;
+  readonly initial: SettingValue;
   readonly meaning: string;
   readonly isFixed?: true;
   readonly isOptional?: true;
@@ -33,6 +37,7 @@ const oneOf = <const T>(choices: readonly T[], initial: T, meaning: string) => (
   meaning,
 });
 const flag = (initial: boolean, meaning: string) => oneOf<boolean>([true, false], initial, meaning);
+const filters = (meaning: string) => ({ initial: [] as readonly string[], filtersMax: 64, meaning });
 /** The limit sizes memory or shapes stored data when a thread starts, so a reload does not change it. */
 const fixed = <Key>(key: Key) => ({ ...key, isFixed: true as const });
 /** The limit concerns one client after its login, so a tenant may have its own value. */
@@ -310,6 +315,9 @@ export const FEATURES = {
     'let any client take over, resume or discard the session of another user by connecting with its client id. Set it only if the user names of your clients change regularly',
   ),
   sparkplugAware: flag(false, 'retain the latest Sparkplug births under $sparkplug/certificates/'),
+  conflatedTopics: filters(
+    'topic filters, such as "vehicles/+/position", on whose topics only the latest message matters. While a clean session is behind, a newer QoS 0 message on such a topic replaces its waiting one',
+  ),
 };
 
 type Declared = typeof LIMITS;
@@ -339,7 +347,7 @@ export type NodeLimits = Omit<Limits, PerTenant>;
 export type TenantLimits = Pick<Limits, PerTenant | OfQueues>;
 /** The limits that a tenant may set. */
 export type OwnLimits = Partial<Pick<Limits, PerTenant>>;
-export type Features = { readonly [Key in keyof typeof FEATURES]: boolean };
+export type Features = { readonly [Key in keyof typeof FEATURES]: (typeof FEATURES)[Key]['initial'] };
 
 /** Fills in the optional limits that are not set. */
 export function limitsInForce(configured: ConfiguredLimits): Limits {

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { DEFAULT_EVENT_NAMES, EVENT_NAMES } from '../base/event-names.js';
 import { DEFAULT_GRACE } from '../base/reconnect-grace.js';
-import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
+import { isPlainFilter } from '../topic/topic.js';
 import { archive } from './archive.js';
 import { loginSources, rightsSources } from './auth-sources.js';
 import { bridges } from './bridges.js';
@@ -35,11 +35,15 @@ import {
  * The schema holds only plain data, so that structured clone can pass a whole `Config` to a worker thread.
  */
 
+const filter = (example: string) => text.refine(isPlainFilter, `must be a topic filter, such as ${example}`);
+
 /** Converts the declarations of limits.ts. */
 function section<Keys extends Readonly<Record<string, Setting>>>(keys: Keys) {
   const schemaOf = (key: Setting): z.ZodType => {
     if ('min' in key && key.isOptional) return optionalWhole(key.min, key.max, key.meaning);
     if ('min' in key) return whole(key.initial as number, key.min, key.max, key.meaning);
+    if ('filtersMax' in key)
+      return z.array(filter('vehicles/+/position')).max(key.filtersMax).default([]).describe(key.meaning);
     if (typeof key.initial === 'boolean') return flag(key.initial, key.meaning);
     return choice(key.choices as readonly string[], key.initial as string, key.meaning);
   };
@@ -57,12 +61,7 @@ function section<Keys extends Readonly<Record<string, Setting>>>(keys: Keys) {
 
 const wills = z.strictObject({
   deviceTopics: z
-    .array(
-      text.refine(
-        filter => parseFilter(filter, PROTOCOL_TOPIC_LIMITS).kind === 'plain',
-        'must be a topic filter, such as devices/+/status',
-      ),
-    )
+    .array(filter('devices/+/status'))
     .default([])
     .describe(
       'topic filters, such as "status/+", for the topics on which devices report whether they are online. Each matching topic must belong to a single device. Set this key if your devices change their client ids when they reconnect',
@@ -78,14 +77,7 @@ const events = z.strictObject({
       'client events to report, both on $SYS and to the webhook. Setting events.deliveryTopics adds the events "delivered" and "undelivered", unless this list already names one of them',
     ),
   deliveryTopics: z
-    .array(
-      text
-        .max(1024)
-        .refine(
-          filter => parseFilter(filter, PROTOCOL_TOPIC_LIMITS).kind === 'plain',
-          'must be a topic filter, such as devices/+/commands/#',
-        ),
-    )
+    .array(filter('devices/+/commands/#').max(1024))
     .max(64)
     .default([])
     .describe(

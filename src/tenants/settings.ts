@@ -1,9 +1,17 @@
 import { isObject } from '../base/json.js';
 import { EXAMPLES, parseAmount, unitOf } from '../base/units.js';
-import { type Domain, FEATURES, type Features, LIMITS, type OwnLimits } from '../config/limits.js';
+import {
+  type Domain,
+  FEATURES,
+  type Features,
+  LIMITS,
+  type OwnLimits,
+  type SettingValue,
+} from '../config/limits.js';
+import { isPlainFilter } from '../topic/topic.js';
 import { AMOUNTS, RATES, type Resource } from './tenants.js';
 
-export type { Domain };
+export type { Domain, SettingValue };
 
 const QUOTA_MAX = 2 ** 50;
 
@@ -50,13 +58,33 @@ export function quotaKey(resource: Resource): string {
 }
 
 /** Converts an operator's text to a setting's value. An empty text gives null, which removes the setting. */
-export function valueOfText(key: string, text: string): number | boolean | string | null {
+export function valueOfText(key: string, text: string): SettingValue | null {
   if (text === '') return null;
+  if ('filtersMax' in (SETTINGS.features[key] ?? {})) return filtersOfText(text);
   if (text === 'true' || text === 'false') return text === 'true';
   return parseAmount(text, unitOf(key)) ?? text;
 }
 
+/** Takes filters between commas, or a list in JSON, which may be empty and whose filters may contain commas. */
+function filtersOfText(text: string): string[] | string {
+  if (!text.startsWith('[')) return text.split(',').map(filter => filter.trim());
+  try {
+    return JSON.parse(text);
+  } catch {
+    return text;
+  }
+}
+
+/** Is the inverse of `valueOfText`. */
+export function textOfValue(value: SettingValue): string {
+  if (typeof value !== 'object') return String(value);
+  const isPlain = value.length > 0 && !value.some(filter => /^[[\s]|,|\s$/.test(filter));
+  return isPlain ? value.join(',') : JSON.stringify(value);
+}
+
 function describeDomain(key: string, domain: Domain): string {
+  if ('filtersMax' in domain)
+    return `a list of at most ${domain.filtersMax} topic filters, such as vehicles/#`;
   if ('choices' in domain) return domain.choices.join(' or ');
   const unit = unitOf(key);
   const units =
@@ -67,6 +95,12 @@ function describeDomain(key: string, domain: Domain): string {
 }
 
 function isIn(domain: Domain, value: unknown): boolean {
+  if ('filtersMax' in domain)
+    return (
+      Array.isArray(value) &&
+      value.length <= domain.filtersMax &&
+      value.every(filter => typeof filter === 'string' && isPlainFilter(filter))
+    );
   if ('choices' in domain) return domain.choices.includes(value as string);
   return Number.isInteger(value) && (value as number) >= domain.min && (value as number) <= domain.max;
 }

@@ -235,6 +235,11 @@ export function parseFilter(text: string, limits: TopicLimits = DEFAULT_TOPIC_LI
   return check.fault === TOPIC_ERROR.empty ? invalid(TOPIC_ERROR.shareFilter) : check;
 }
 
+/** Returns whether a text is a valid filter without a share prefix, whatever the configured limits are. */
+export function isPlainFilter(text: string): boolean {
+  return parseFilter(text, PROTOCOL_TOPIC_LIMITS).kind === 'plain';
+}
+
 /** Names a shared group: `filter` without its prefix. */
 export function groupKey(group: string, ordered: boolean, filter: string): string {
   return `${ordered ? ORDERED_SHARE : SHARE}${group}/${filter}`;

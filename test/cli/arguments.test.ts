@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import { expect, it } from 'vitest';
 import { byteCount, durationSeconds } from '../../src/cli/arguments.js';
 import { commandLine } from '../../src/cli/command-line.js';
-import { changeSettings, NO_SETTINGS, valueOfText } from '../../src/tenants/settings.js';
+import { changeSettings, NO_SETTINGS, textOfValue, valueOfText } from '../../src/tenants/settings.js';
 
 const withChildren = (command: Command): Command[] => [command, ...command.commands.flatMap(withChildren)];
 
@@ -28,4 +28,15 @@ it('an unclear amount is refused, with the forms that are taken', () => {
   for (const text of ['1.000', '0.0001k', '5i', '5min']) expect(() => byteCount(text), text).toThrow('10 MB');
   const quotas = { queuedBytesMax: valueOfText('queuedBytesMax', '1,5GB') };
   expect(changeSettings(NO_SETTINGS, { quotas })).toContain('a size such as 10 MB');
+});
+
+it('a list of filters is read as it is printed, and is checked', () => {
+  const read = (text: string) => valueOfText('conflatedTopics', text);
+  expect(read('a/#, b/+')).toEqual(['a/#', 'b/+']);
+  for (const filters of [[], ['5'], ['a,b', 'c'], ['[a]/#'], [' a']])
+    expect(read(textOfValue(filters))).toEqual(filters);
+  for (const text of ['a/#/b', '$share/g/a', 'a,', '[1]', '[a'])
+    expect(changeSettings(NO_SETTINGS, { features: { conflatedTopics: read(text) } }), text).toContain(
+      'filters',
+    );
 });

@@ -1,5 +1,6 @@
 import { clean } from '../../control/finding.js';
 import type { TenantRow } from '../../ops/tenants/routes.js';
+import { textOfValue } from '../../tenants/settings.js';
 import { RESOURCES, type Resource } from '../../tenants/tenants.js';
 import { alignedTable } from './cluster.js';
 
@@ -38,7 +39,7 @@ export function tenantText({ name, state, usage, quotas, limits, features, refus
     `${quotas[`${resource}Max`] ?? '-'}`,
   ]);
   const settings = Object.entries({ limits, features }).flatMap(([section, values]) =>
-    Object.entries(values).map(([key, value]) => `${section}.${key}=${value}`),
+    Object.entries(values).map(([key, value]) => `${section}.${key}=${textOfValue(value)}`),
   );
   return [
     `The tenant ${clean(name)} is ${state === 'deleting' ? 'being deleted' : state}. Refusals by quotas: ${refusals}.`,

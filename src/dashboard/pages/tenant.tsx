@@ -209,7 +209,7 @@ async function versionToReplace(
   const latest = await call('GET /api/v1/tenants/:name', { name: row.name }).catch(() => row);
   const changed = paths.find(path => {
     const [section, key] = path.split('.') as [Section, string];
-    return seen.get(path)![section][key] !== latest[section][key];
+    return String(seen.get(path)![section][key]) !== String(latest[section][key]);
   });
   return (changed === undefined ? latest : seen.get(changed)!).version;
 }

@@ -1,9 +1,14 @@
 /** The settings of a tenant as the fields of a form. */
 
-import { SETTINGS, type Section, type Settings } from '../../tenants/settings.js';
+import {
+  SETTINGS,
+  type Section,
+  type Settings,
+  type SettingValue,
+  textOfValue,
+  valueOfText,
+} from '../../tenants/settings.js';
 import { amountIn, shownAmount } from './amounts.js';
-
-export type SettingValue = number | string | boolean;
 
 /** The type makes the build fail if a setting has no label. */
 export const LABELS: { readonly [One in Section]: Readonly<Record<keyof Settings[One], string>> } = {
@@ -57,12 +62,13 @@ export const LABELS: { readonly [One in Section]: Readonly<Record<keyof Settings
     queueQos0: 'Queue QoS 0 for absent clients',
     takeoverByOtherUsers: 'Takeover of sessions by other users',
     sparkplugAware: 'Retain Sparkplug births',
+    conflatedTopics: 'Topics whose latest message suffices',
   },
 };
 
 /** Returns the text of a field, which is empty if the setting is not set. */
 export function settingText(key: string, value: SettingValue | undefined): string {
-  return typeof value === 'number' ? shownAmount(key, value) : String(value ?? '');
+  return typeof value === 'number' ? shownAmount(key, value) : textOfValue(value ?? '');
 }
 
 /** Returns the value that the text of a field means, or null if it is empty. @throws FieldError. */
@@ -70,5 +76,5 @@ export function parseSetting(section: Section, key: string, text: string): Setti
   if (text.trim() === '') return null;
   const domain = SETTINGS[section][key]!;
   if ('choices' in domain) return domain.choices.find(choice => String(choice) === text)!;
-  return amountIn(`${section}.${key}`, text, domain);
+  return 'min' in domain ? amountIn(`${section}.${key}`, text, domain) : valueOfText(key, text);
 }

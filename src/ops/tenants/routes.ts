@@ -41,7 +41,7 @@ const tenant = model('Tenant', {
   state: z.enum(TENANT_STATES),
   quotas: z.record(z.string(), z.number()),
   limits: z.record(z.string(), z.union([z.number(), z.string()])),
-  features: z.record(z.string(), z.boolean()),
+  features: z.record(z.string(), z.union([z.boolean(), z.array(z.string()).readonly()])),
   changedAtMs: z.number().optional().describe('It is absent if nothing is stored for the tenant.'),
   version,
   usage: z

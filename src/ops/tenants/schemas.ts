@@ -1,7 +1,10 @@
 import { z } from 'zod';
-import { type Domain, SETTINGS, type Section } from '../../tenants/settings.js';
+import { type Domain, SETTINGS, type Section, type SettingValue } from '../../tenants/settings.js';
+import { isPlainFilter } from '../../topic/topic.js';
 
-function valueIn(domain: Domain): z.ZodType<number | string | boolean> {
+function valueIn(domain: Domain): z.ZodType<SettingValue> {
+  if ('filtersMax' in domain)
+    return z.array(z.string().refine(isPlainFilter, 'must be a topic filter')).max(domain.filtersMax);
   return 'choices' in domain ? z.literal(domain.choices) : z.int().min(domain.min).max(domain.max);
 }
 

@@ -163,6 +163,8 @@ export interface Inspection {
   readonly queueBound?: string | undefined;
   /** The fate of a probe if the client is a sink that is not durable. */
   readonly tapped?: Forecast | undefined;
+  /** Sentences on the limits and features that the client has from its listener or its tenant. */
+  readonly sources?: readonly string[] | undefined;
 }
 
 export interface SessionChange extends ClientKey {

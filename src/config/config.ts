@@ -30,6 +30,7 @@ import type { KeyFacts } from './values.js';
  * | file | contents |
  * | --- | --- |
  * | schema.ts, listener-schema.ts, cluster-schema.ts, limits.ts | every key with its type, default and meaning; the only places where a key is added |
+ * | limit-schema.ts | the sections `limits` and `features`, of the node and of a listener |
  * | values.ts | the types of values, and the facts of a key: whether it is a path, is secret, or changes at a reload |
  * | auth-sources.ts | the keys inside the lists `auth.login` and `auth.rights` |
  * | bridges.ts, bridge-filter.ts, bridge-urls.ts | the keys of a bridge |

@@ -48,7 +48,9 @@ let cached: ReadonlyMap<string, ConfigLeaf> | undefined;
 /** The step of a key that stands for any name, as in `listeners.NAME.port`. */
 const NAME = 'NAME';
 /** The standard listeners have these keys too, but they are listed only under `listeners.NAME`. */
-const LISTED_ONCE = /^listeners\.[a-z]+\.(kind|connectionsMax|tenant|auth\..*)$/;
+const LISTED_ONCE = /^listeners\.[a-z]+\.(kind|connectionsMax|tenant|(auth|limits|features)\..*)$/;
+/** Finds the key of the node that a listener's key overrides. */
+const OVERRIDE = /^listeners\.[^.]+\.((?:limits|features)\..+)$/;
 
 /** Returns every key, in the order of declaration. */
 export function configLeaves(): ReadonlyMap<string, ConfigLeaf> {
@@ -123,9 +125,12 @@ export function configTable(): Row[] {
   });
 }
 
-/** Returns the rows for the manual. A standard listener has only those in which it differs from a named one. */
+/**
+ * Returns the rows for the manual. A standard listener has only those in which it differs from a named one, and limits
+ * and features are listed only for the node.
+ */
 export function listedRows(): Row[] {
-  const rows = configTable();
+  const rows = configTable().filter(({ key }) => !OVERRIDE.test(key));
   const cells = new Map(rows.map(row => [row.key, markdownCells(row)]));
   return rows.filter(({ key }) => key === withAnyName(key) || cells.get(withAnyName(key)) !== cells.get(key));
 }
@@ -183,6 +188,9 @@ function plain(value: unknown): string {
 export function unknownKeyText(key: string, source: string): string {
   const text = `${shownKey(key)} (from ${source}) is not a key`;
   const [, name = ''] = key.split('.');
+  const [, ofNode = ''] = OVERRIDE.exec(key) ?? [];
+  if (leafOf(ofNode) !== undefined && leafOf(`listeners.any.${ofNode}`) === undefined)
+    return `${text}, because ${ofNode} cannot differ between listeners`;
   const keys = [...configLeaves().keys()];
   const near = nearest(
     key,

@@ -318,7 +318,26 @@ export const FEATURES = {
   conflatedTopics: filters(
     'topic filters, such as "vehicles/+/position", on whose topics only the latest message matters. While a clean session is behind, a newer QoS 0 message on such a topic replaces its waiting one',
   ),
+  deviceHistory: flag(
+    true,
+    'treat clients as devices: keep their connection history, and rank them in lists such as "clients list --gone". Set it to false on a listener for browsers',
+  ),
 };
+
+/** These keys concern the messages of a whole tenant, whichever listener they have come through. */
+const TENANT_WIDE = new Set([
+  'limits.delayedMessagesMax',
+  'limits.delayedBytesMax',
+  'features.delayedMessages',
+  'features.queueQos0',
+  'features.sparkplugAware',
+]);
+
+/** Returns whether a listener may have its own value of a declared key. */
+export function isPerListener(section: 'limits' | 'features', key: string): boolean {
+  const isPerTenant = section === 'features' || 'isPerTenant' in LIMITS[key as keyof Declared];
+  return isPerTenant && !TENANT_WIDE.has(`${section}.${key}`);
+}
 
 type Declared = typeof LIMITS;
 type PerTenant = {

@@ -1,6 +1,7 @@
 /** Declares the keys under `listeners` (schema.ts). */
 import { z } from 'zod';
 import { loginSources, rightsSources } from './auth-sources.js';
+import { listenerOverrides } from './limit-schema.js';
 import { address, choice, file, flag, live, optionalWhole, path, port, text, whole } from './values.js';
 
 const host = address
@@ -135,6 +136,7 @@ const access = {
         .describe('overrides auth.widerSubscriptions for this listener'),
     }),
   ).prefault({}),
+  ...listenerOverrides,
 };
 
 const socket = {

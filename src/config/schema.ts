@@ -1,13 +1,13 @@
 import { z } from 'zod';
 import { DEFAULT_EVENT_NAMES, EVENT_NAMES } from '../base/event-names.js';
 import { DEFAULT_GRACE } from '../base/reconnect-grace.js';
-import { isPlainFilter } from '../topic/topic.js';
 import { archive } from './archive.js';
 import { loginSources, rightsSources } from './auth-sources.js';
 import { bridges } from './bridges.js';
 import { cluster, groupNames, rpc, services } from './cluster-schema.js';
 import { devices } from './devices.js';
-import { FEATURES, GIB, KIB, LIMITS, MIB, type Setting } from './limits.js';
+import { features, limits } from './limit-schema.js';
+import { GIB, KIB, MIB } from './limits.js';
 import { certificateLogin, listeners, widerSubscriptions } from './listener-schema.js';
 import { oidc } from './oidc.js';
 import { queues } from './queues.js';
@@ -16,15 +16,14 @@ import {
   choice,
   countOrAuto,
   file,
+  filter,
   flag,
   live,
-  optionalWhole,
   path,
   port,
   secret,
   text,
   whole,
-  withFacts,
 } from './values.js';
 
 /**
@@ -34,30 +33,6 @@ import {
  *
  * The schema holds only plain data, so that structured clone can pass a whole `Config` to a worker thread.
  */
-
-const filter = (example: string) => text.refine(isPlainFilter, `must be a topic filter, such as ${example}`);
-
-/** Converts the declarations of limits.ts. */
-function section<Keys extends Readonly<Record<string, Setting>>>(keys: Keys) {
-  const schemaOf = (key: Setting): z.ZodType => {
-    if ('min' in key && key.isOptional) return optionalWhole(key.min, key.max, key.meaning);
-    if ('min' in key) return whole(key.initial as number, key.min, key.max, key.meaning);
-    if ('filtersMax' in key)
-      return z.array(filter('vehicles/+/position')).max(key.filtersMax).default([]).describe(key.meaning);
-    if (typeof key.initial === 'boolean') return flag(key.initial, key.meaning);
-    return choice(key.choices as readonly string[], key.initial as string, key.meaning);
-  };
-  const shape = Object.entries(keys).map(([name, key]) => [
-    name,
-    withFacts({ isLive: !key.isFixed }, schemaOf(key)),
-  ]);
-  type Shape = {
-    -readonly [Name in keyof Keys]: Keys[Name] extends { isOptional: true }
-      ? z.ZodOptional<z.ZodNumber>
-      : z.ZodDefault<z.ZodType<Keys[Name]['initial']>>;
-  };
-  return z.strictObject(Object.fromEntries(shape) as Shape).prefault({} as never);
-}
 
 const wills = z.strictObject({
   deviceTopics: z
@@ -378,8 +353,8 @@ export const configSchema = z.strictObject({
       ),
     })
     .prefault({}),
-  limits: section(LIMITS),
-  features: section(FEATURES),
+  limits,
+  features,
 });
 
 /** The effective configuration: complete, valid and structured-cloneable. */

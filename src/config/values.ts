@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { isPlainFilter } from '../topic/topic.js';
 
 /** The building blocks of the schema, and the facts that a key states beside its type. */
 
@@ -32,6 +33,8 @@ export const live = <Schema extends z.ZodType>(schema: Schema) => withFacts({ is
 export const secret = <Schema extends z.ZodType>(schema: Schema) => withFacts({ isSecret: true }, schema);
 
 export const text = z.string().min(1).max(4096);
+export const filter = (example: string) =>
+  text.refine(isPlainFilter, `must be a topic filter, such as ${example}`);
 export const path = withFacts({ holds: 'path' }, text);
 export const address = withFacts({ holds: 'host' }, text);
 /** A certificate or a key that is written in place of the name of its file. */

@@ -7,17 +7,20 @@ import { QUEUE_ID_PREFIX } from './queues.js';
 
 export interface BoundedQueue {
   readonly clientId: string;
-  /** True if the queue has the limits of its tenant, bridge or job queue. */
+  /** True if the queue has the limits of its listener, tenant, bridge or job queue. */
   readonly hasOwnLimits: boolean;
+  /** The name of the client's listener, if that has set the limits. */
+  readonly listener?: string | undefined;
   readonly node: QueueSettings;
 }
 
-export function limitKeysOf({ clientId, hasOwnLimits, node }: BoundedQueue): string {
+export function limitKeysOf({ clientId, hasOwnLimits, listener, node }: BoundedQueue): string {
   if (clientId.startsWith(DEAD_LETTERS_ID_PREFIX)) return 'limits.deadLetterBytesMax';
   if (clientId.startsWith(QUEUE_ID_PREFIX)) return "the queue's messagesMax and bytesMax";
   if (clientId.startsWith(BRIDGE_ID_PREFIX)) return "the bridge's queueMessagesMax and queueBytesMax";
   const keys = 'limits.queueMessagesMax and limits.queueBytesMax';
-  if (hasOwnLimits) return `${keys} in the settings of its tenant`;
+  if (hasOwnLimits)
+    return `${keys} in the settings of ${listener === undefined ? 'its tenant' : `the listener "${listener}"`}`;
   if (node.strictLimits === STRICT.MESSAGES) return 'limits.queueMessagesMax';
   return node.strictLimits === STRICT.BYTES ? 'limits.queueBytesMax' : keys;
 }

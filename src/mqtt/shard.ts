@@ -31,6 +31,7 @@ import { Caller, type Wire } from './peers/caller.js';
 import { JoinedWire, type Remote } from './peers/remote.js';
 import { STORE_LOSS } from './peers/store-loss.js';
 import type { Links, StorePeers } from './peers/thread-peers.js';
+import { queueListenerOf } from './policy/policy.js';
 import { BrokerPublisher } from './publish/broker-publisher.js';
 import { Cluster } from './publish/cluster.js';
 import { Flusher } from './publish/flusher.js';
@@ -98,7 +99,12 @@ export class Shard {
       retainedPrefixes,
     });
     const drops = new Drops(counters, new LossLog(env.log));
-    const dropLog = new DropLog(env.log, tenant => this.tenants.accountOf(tenant), monotonicMs);
+    const accountOf = (tenant: string, clientId: string) => {
+      const { noCapacity, hasCapacityForQos0 } = this.tenants.accountOf(tenant);
+      const policy = this.server.policyOf({ tenant, clientId });
+      return { noCapacity, hasCapacityForQos0, policy, listener: queueListenerOf(policy) };
+    };
+    const dropLog = new DropLog(env.log, accountOf, monotonicMs);
     const dispatcher = this.openDispatcher(router, drops, dropLog, options);
     this.router = router;
     this.drops = drops;

@@ -90,3 +90,42 @@ it('gives each listener its own logins, rules, tenant and limit, and reloads the
     expect(broker.log()).toMatch(/"listener":"local".*a client is connected/);
   });
 });
+
+it('gives a listener its own limits and features, and keeps its clients out of the device history', async () => {
+  const broker = new FileBroker({ 'threads.mqtt': 2 });
+  const [devices, viewers] = [await freePort(), await freePort()];
+  const fileWith = (own: object) => ({
+    listeners: {
+      tcp: { port: devices },
+      ws: { enabled: false },
+      viewers: { kind: 'tcp', port: viewers, ...own },
+    },
+  });
+  const own = { limits: { sessionExpirySecondsMax: 0 }, features: { deviceHistory: false } };
+  await broker.write(fileWith(own)).start();
+  const join = (port: number, clientId: string) => connect(at(port), { version: 5, clientId });
+  const listed = async (view: string) =>
+    (await broker.api.send(`GET /api/v1/devices?view=${view}`)).body.items.map(
+      ({ clientId }: { clientId: string }) => clientId,
+    );
+  const factsOf = async (id: string) =>
+    (await broker.api.send(`GET /api/v1/clients/${id}/explain?topic=t`)).body.facts;
+
+  const clients = [await join(viewers, 'tab'), await join(devices, 'meter')];
+  expect(await listed('never-published')).toEqual(['meter']);
+  for (const client of clients) client.wire.destroy();
+  await eventually(async () => expect(await broker.metric('shoalmq_connections')).toBe(0));
+  expect(await listed('gone')).toEqual(['meter']);
+  expect(await factsOf('tab')).toEqual([
+    'Its listener "viewers" sets limits.sessionExpirySecondsMax=0, features.deviceHistory=false.',
+  ]);
+
+  const tab = await join(viewers, 'tab');
+  const { body } = await broker.reload(fileWith({ ...own, limits: { qosMax: 0 } }));
+  expect(body.applied).toEqual([
+    'listeners.viewers.limits.sessionExpirySecondsMax',
+    'listeners.viewers.limits.qosMax',
+  ]);
+  await tab.expectRefused(0x98);
+  expect((await join(viewers, 'tab')).connack.properties?.maximumQoS).toBe(0);
+});

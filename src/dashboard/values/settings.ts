@@ -59,6 +59,7 @@ export const LABELS: { readonly [One in Section]: Readonly<Record<keyof Settings
     subscriptionIdentifiers: 'Subscription identifiers',
     delayedMessages: 'Delayed messages',
     copyPerSubscription: 'A copy per subscription',
+    deviceHistory: 'Device history',
     queueQos0: 'Queue QoS 0 for absent clients',
     takeoverByOtherUsers: 'Takeover of sessions by other users',
     sparkplugAware: 'Retain Sparkplug births',

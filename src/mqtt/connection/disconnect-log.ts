@@ -46,7 +46,8 @@ export class DisconnectLog {
   closed(connection: Connection, identity: Identity, hasAssignedId: boolean, isHealthCheck: boolean): void {
     const key = deviceKey(identity);
     this.logins.set(key, { atMs: connection.turns.clusterMs(), identity, access: connection.access });
-    this.ended?.add(key, connection, identity.user, hasAssignedId, isHealthCheck);
+    if (connection.policy.features.deviceHistory)
+      this.ended?.add(key, connection, identity.user, hasAssignedId, isHealthCheck);
   }
 
   refused(connection: Connection, tenant: string | undefined, reasonCode: number, reason: string): void {

@@ -1,5 +1,6 @@
 import type { Access } from '../../auth/auth.js';
 import { type Authenticator, type Authorizer, permitAll } from '../../plugin/plugin.js';
+import type { ListenerOverrides } from '../policy/policy.js';
 import { withCertificateRights } from './certificate-rights.js';
 
 /** The hooks of a listener with the versions of their rules and users. The object is replaced when any of them changes. */
@@ -21,6 +22,8 @@ export class ListenerAccess {
   isLocal = false;
   /** True if clients with a keep-alive are probed too (connection/keep-alive.ts). */
   probesAllClients = false;
+  /** Null unless the listener has limits or features of its own. `ShardTenants.setOverrides` changes it. */
+  overrides: ListenerOverrides | null = null;
   /** Returns whether a tenant has `features.sparkplugAware`. */
   isSparkplugAware: (tenant: string) => boolean = () => false;
   authenticator!: Authenticator;

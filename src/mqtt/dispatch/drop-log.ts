@@ -21,8 +21,10 @@ const NAMED_MAX = 20;
  */
 export type DropBound = Extract<QueueBound, 'limits' | 'budget'> | 'qos0' | 'abandoned';
 
-/** The settings and the usage of a tenant, which tell why a queue is full. */
-interface Account extends TenantQuotas {
+/** The settings of a client and the usage of its tenant, which tell why a queue is full. */
+interface Account extends Pick<TenantQuotas, 'noCapacity' | 'hasCapacityForQos0'> {
+  /** The name of the client's listener, if that has set the limits of its queue. */
+  readonly listener: string | undefined;
   readonly policy: {
     readonly limits: QueueSettings & { readonly deadLetterBytesMax: number };
     readonly queueLimits: QueueLimits | undefined;
@@ -31,17 +33,19 @@ interface Account extends TenantQuotas {
   };
 }
 
+type AccountOf = (tenant: string, clientId: string) => Account;
+
 /** Logs the sessions whose queues are full, each at most once a minute, and reports them for the alarm. */
 export class DropLog {
   private readonly log: Log;
-  private readonly accountOf: (tenant: string) => Account;
+  private readonly accountOf: AccountOf;
   private readonly nowMs: () => number;
   report: ((queue: FullQueue) => void) | undefined;
   private readonly named = new Set<string>();
   private sinceMs = 0;
   private hasWarnedOfQos0 = false;
 
-  constructor(log: Log, accountOf: (tenant: string) => Account, nowMs: () => number) {
+  constructor(log: Log, accountOf: AccountOf, nowMs: () => number) {
     this.log = log;
     this.accountOf = accountOf;
     this.nowMs = nowMs;
@@ -56,7 +60,7 @@ export class DropLog {
 
   /** Reports that a session of dead letters has no room for the next one. */
   lettersWait(tenant: string, clientId: string): void {
-    const remedy = letterRemedyFor(clientId, this.accountOf(tenant));
+    const remedy = letterRemedyFor(clientId, this.accountOf(tenant, clientId));
     this.log.warn(
       { tenant, clientId, remedy },
       'failed messages wait, because their dead letters have no room',
@@ -74,7 +78,7 @@ export class DropLog {
     const name = `${tenant}\0${clientId}`;
     if (this.named.has(name)) return;
     this.named.add(name);
-    const account = this.accountOf(tenant);
+    const account = this.accountOf(tenant, clientId);
     const { queueMessagesMax, queueBytesMax, queueDropPolicy, connectedQueuesBytesMax } =
       account.policy.limits;
     const values =
@@ -118,13 +122,13 @@ function letterRemedyFor(clientId: string, { policy: { limits, quotas }, noCapac
 /** A store's refusal does not say which bound the queue has reached. */
 function clientRemedyFor(
   clientId: string,
-  { policy, noCapacity, hasCapacityForQos0 }: Account,
+  { policy, listener, noCapacity, hasCapacityForQos0 }: Account,
   dropBound: Exclude<DropBound, 'abandoned'>,
   isRefusal: boolean,
 ): string {
   const { limits: node, queueLimits } = policy;
   const lift = (bound: QueueBound) =>
-    remedyFor(bound, { clientId, hasOwnLimits: queueLimits !== undefined, node });
+    remedyFor(bound, { clientId, hasOwnLimits: queueLimits !== undefined, listener, node });
   if (dropBound === 'qos0' && !hasCapacityForQos0) return lift('quota');
   if (dropBound !== 'qos0' && !isRefusal) return lift(dropBound);
   const isConnected = dropBound === 'budget';

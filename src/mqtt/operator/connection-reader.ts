@@ -38,6 +38,7 @@ import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import { Forecaster } from './forecast.js';
 import { filterResult } from './session-changes.js';
+import { describeSources } from './setting-sources.js';
 
 const INFLIGHT_LISTED_MAX = 100;
 const NO_PACKET_LIMIT = 0xffff_ffff;
@@ -165,8 +166,9 @@ export class ConnectionReader {
     const identity = session?.identity ?? last?.identity;
     const login = identity && { identity, access: session?.connection.access ?? last!.access };
     const refused = session?.connection.refusedFilter ?? undefined;
+    const policy = shard.server.policyOf(key);
     const forecaster =
-      probe && new Forecaster(shard, key.tenant, probe, { clientId: key.clientId, session, login });
+      probe && new Forecaster(shard, key.tenant, probe, { clientId: key.clientId, session, login, policy });
     const tapped = forecaster?.tapped(key.clientId);
     return {
       seenAtMs: session === undefined && tapped === undefined ? (last?.atMs ?? 0) : Number.MAX_SAFE_INTEGER,
@@ -176,6 +178,7 @@ export class ConnectionReader {
       copies: forecaster?.copies(),
       queueBound: forecaster?.queueForecast()?.describe(),
       tapped,
+      sources: login && session?.connection.policy.ofTenant == null ? describeSources(policy) : undefined,
     };
   }
 

@@ -27,12 +27,10 @@ import type { Filter } from '../routing/local-routes.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import { delayOf } from '../tenants/delayed-publish.js';
-import { QueueForecast } from './queue-forecast.js';
+import { type QueueClient, QueueForecast } from './queue-forecast.js';
 
 /** A client as one thread knows it. `login` is that of its last connection if it has none now. */
-export interface Recipient {
-  readonly clientId: string;
-  readonly session: Session | undefined;
+export interface Recipient extends QueueClient {
   readonly login: { readonly identity: Identity; readonly access: ListenerAccess } | undefined;
 }
 
@@ -143,7 +141,7 @@ export class Forecaster {
         ids,
         shared: group === undefined ? undefined : { filter: text, group },
         hasOwnCopy:
-          group !== undefined || (ids.length > 0 && this.account.policy.features.copyPerSubscription),
+          group !== undefined || (ids.length > 0 && this.recipient.policy.features.copyPerSubscription),
         isReadable:
           login === undefined || mayReceive(login.access.authorizer, login.identity, topic, filter, qos),
       };
@@ -298,7 +296,7 @@ export class Forecaster {
     if (this.qosOf(copy) === 0) {
       const bytes = queueEntryBytes(copy.ids, '', this.topicBytes, payloadBytes);
       const held = { ...queue, growthBytes: queue.qos0!.growthBytes };
-      return new QueueForecast(this.account, this.recipient.clientId, undefined, held).takeQos0(
+      return new QueueForecast(this.account, { ...this.recipient, session: undefined }, held).takeQos0(
         bytes,
         rivals,
       );
@@ -318,9 +316,9 @@ export class Forecaster {
 
   /** Returns undefined if neither a store nor this thread knows the client's queue. */
   queueForecast(): QueueForecast | undefined {
-    const { clientId, session } = this.recipient;
-    if (session?.queue.isStored === false) return new QueueForecast(this.account, clientId, session);
-    return this.probe.queue && new QueueForecast(this.account, clientId, session, this.probe.queue);
+    const { account, recipient, probe } = this;
+    if (recipient.session?.queue.isStored === false) return new QueueForecast(account, recipient);
+    return probe.queue && new QueueForecast(account, recipient, probe.queue);
   }
 
   private tooLarge(copy: Copy): Forecast | undefined {

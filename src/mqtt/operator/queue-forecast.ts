@@ -19,9 +19,16 @@ import { type BoundedQueue, limitKeysOf, remedyFor } from '../../contract/queue-
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { roomBytesOf } from '../../tenants/queue-quota.js';
 import type { TenantAccount } from '../policy/account.js';
+import { type Policy, queueListenerOf } from '../policy/policy.js';
 import type { Session } from '../session/session.js';
 
 type Held = Omit<StoredQueue, 'isUnavailable'>;
+
+export interface QueueClient {
+  readonly clientId: string;
+  readonly session: Session | undefined;
+  readonly policy: Policy;
+}
 
 export class QueueForecast {
   private readonly held: Held;
@@ -35,13 +42,14 @@ export class QueueForecast {
   private readonly quotaBytes: number;
 
   /** `stored` is undefined for a clean session. */
-  constructor(account: TenantAccount, clientId: string, session: Session | undefined, stored?: StoredQueue) {
-    const { limits, queueLimits, quotas } = account.policy;
+  constructor(account: TenantAccount, { clientId, session, policy }: QueueClient, stored?: StoredQueue) {
+    const { limits, queueLimits, quotas } = policy;
     const held = stored ?? heldInMemory(session!);
     const { allowanceBytes, growthBytes } = held;
     this.held = held;
     this.session = session;
-    this.queue = { clientId, hasOwnLimits: held.hasOwnLimits ?? queueLimits !== undefined, node: limits };
+    const hasOwnLimits = held.hasOwnLimits ?? queueLimits !== undefined;
+    this.queue = { clientId, hasOwnLimits, listener: queueListenerOf(policy), node: limits };
     this.growthBytes = Math.max(0, growthBytes ?? 0, (allowanceBytes ?? 0) - held.bytes);
     const isConnected = session !== undefined && !clientId.startsWith(BRIDGE_ID_PREFIX);
     const quota = stored && quotas.queuedBytesMax;

@@ -6,7 +6,7 @@ import type { QueueLimits } from '../../contract/inbox.js';
 import { CAPPED_LIMITS, NO_SETTINGS, type Quotas, type Settings } from '../../tenants/settings.js';
 import type { TopicLimits } from '../../topic/topic.js';
 
-/** The settings in force for a tenant's clients: those of the node, with the tenant's own over them. */
+/** The settings in force for a client: those of the node, its tenant's over them, and its listener's over both. */
 export interface Policy {
   readonly limits: TenantLimits;
   readonly decoderLimits: DecoderLimits;
@@ -21,6 +21,10 @@ export interface Policy {
   readonly rules: Rules;
   /** For an internal session, the policy of its tenant. Null for all others, which share that one. */
   readonly ofTenant: Policy | null;
+  /** The settings that the tenant has of its own. */
+  readonly tenant: Settings;
+  /** Null unless the client's listener has settings of its own. */
+  readonly listener: ListenerOverrides | null;
 }
 
 /**
@@ -90,6 +94,8 @@ export function nodePolicyOf({ limits, features, topicLimits }: NodeSettings): P
     refusal: undefined,
     rules: CLIENT_RULES,
     ofTenant: null,
+    tenant: NO_SETTINGS,
+    listener: null,
   };
 }
 
@@ -129,7 +135,43 @@ export function policyOver(node: NodeSettings, own: Settings, refusal: string | 
     refusal,
     rules: CLIENT_RULES,
     ofTenant: null,
+    tenant: own,
+    listener: null,
   };
+}
+
+export type Overrides = Pick<Settings, 'limits' | 'features'>;
+
+/** The limits and features that a listener has of its own. A reload that changes them replaces the object. */
+export class ListenerOverrides {
+  readonly name: string;
+  readonly own: Overrides;
+  /** The policies of the listener's clients, by the policy of their tenant. */
+  private readonly policies = new WeakMap<Policy, Policy>();
+
+  constructor(name: string, own: Overrides) {
+    this.name = name;
+    this.own = own;
+  }
+
+  over(node: NodeSettings, ofTenant: Policy): Policy {
+    let policy = this.policies.get(ofTenant);
+    if (policy === undefined) {
+      const { tenant, refusal } = ofTenant;
+      const limits = { ...tenant.limits, ...this.own.limits };
+      const features = { ...tenant.features, ...this.own.features };
+      policy = { ...policyOver(node, { ...tenant, limits, features }, refusal), tenant, listener: this };
+      this.policies.set(ofTenant, policy);
+    }
+    return policy;
+  }
+}
+
+/** Returns the name of the listener if the limits of a client's queue are its own. */
+export function queueListenerOf({ listener }: Policy): string | undefined {
+  return listener !== null && QUEUE_LIMITS.some(key => key in listener.own.limits)
+    ? listener.name
+    : undefined;
 }
 
 export function haveSameQueueLimits(one: Policy, other: Policy): boolean {

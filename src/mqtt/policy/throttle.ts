@@ -20,10 +20,10 @@ export class Throttle {
   private readonly messages: TokenBucket | null;
   private readonly bytes: TokenBucket | null;
 
-  /** Returns a throttle for the account's present policy, or null if it has no rate of messages or bytes. */
+  /** Returns a throttle for the connection's present policy, or null if it has no rate of messages or bytes. */
   static of(connection: Throttled, account: TenantAccount): Throttle | null {
     if (!connection.policy.rules.hasRates) return null;
-    const { clientMessagesPerSecondMax, clientBytesPerSecondMax } = account.policy.limits;
+    const { clientMessagesPerSecondMax, clientBytesPerSecondMax } = connection.policy.limits;
     const hasRates =
       clientMessagesPerSecondMax > 0 ||
       clientBytesPerSecondMax > 0 ||
@@ -32,7 +32,7 @@ export class Throttle {
   }
 
   private constructor(connection: Throttled, account: TenantAccount) {
-    const { limits } = account.policy;
+    const { limits } = connection.policy;
     const bucketOf = (perSecond: number) =>
       perSecond > 0 ? new TokenBucket(perSecond, connection.turns.clusterMs()) : null;
     this.connection = connection;

@@ -168,7 +168,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     const passage = server.records.gate?.decide(this, connection.access.name);
     if (passage === 'wait') return;
     if (passage === 'refuse') return this.refuse(REASON.serverUnavailable, STALE_RECORDS);
-    const refusal = this.refusalBy(connection.policy);
+    const refusal = this.refusalBy(sessions.tenants.policyAt(connection.access, connection.policy));
     if (refusal !== null && !sessions.tenants.mayOverride) return this.refuse(refusal[0], refusal[1]);
     this.clientId = packet.clientId === '' ? server.assignClientId() : packet.clientId;
     const tenant = connection.socket.bridge?.tenant;
@@ -209,12 +209,12 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     return true;
   }
 
-  /** Applies the tenant's settings to the connection. Returns false if they refuse the client. */
+  /** Applies the settings of the tenant and the listener to the connection. Returns false if they refuse the client. */
   private enterTenant(identity: Identity): boolean {
     const { connection } = this;
     const { tenants } = connection.sessions;
     const account = tenants.accountOf(identity.tenant);
-    const { policy } = account;
+    const policy = tenants.policyAt(connection.access, account.policy);
     connection.setPolicy(policy);
     const refusal = this.refusalBy(policy);
     if (policy.refusal !== undefined) this.refuse(REASON.notAuthorized, policy.refusal);

@@ -1,6 +1,7 @@
 import type { Access } from '../../auth/auth.js';
 import type { ClusterEnv } from '../../base/env.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
+import type { ClientKey } from '../../clients/scan.js';
 import { REASON } from '../../codec/codec.js';
 import type { Limits } from '../../config/limits.js';
 import type { StopPlan } from '../../contract/stop.js';
@@ -13,6 +14,7 @@ import { ConnectionTable, type Sweeper } from '../connection/connection-table.js
 import { DisconnectLog } from '../connection/disconnect-log.js';
 import { KeepAlive } from '../connection/keep-alive.js';
 import type { ListenerAccess } from '../connection/listener-access.js';
+import type { Policy } from '../policy/policy.js';
 import type { Session } from '../session/session.js';
 import type { ShardSessions } from '../session/sessions.js';
 import { closeIfExpired, recheck, recheckRights } from '../subscriptions/recheck.js';
@@ -126,6 +128,14 @@ export class Server implements Sweeper<ClientConnection> {
     for (const connection of this.connections.of(access))
       connection.dismiss(REASON.serverShuttingDown, 'the listener is closed', willPolicy);
     this.turns.endTurn();
+  }
+
+  /** Returns a client's policy. That of an absent client follows its last listener, if this thread remembers it. */
+  policyOf(client: ClientKey): Policy {
+    const { tenants } = this.sessions;
+    const access = this.sessions.get(client)?.connection.access ?? this.disconnects.lastLogin(client)?.access;
+    const ofTenant = tenants.policyOf(client.tenant);
+    return access === undefined ? ofTenant : tenants.policyAt(access, ofTenant);
   }
 
   readonly notAdmitted: OnRejected = (remoteAddress, remotePort, reason) => {

@@ -303,12 +303,14 @@ export class SessionOpener implements Claimant, WorkWaiter {
     if (hasWill) this.will = new Will(will, sessions.dispatcher.deduplicationIds.next());
     this.sessionsBefore = this.connection.account?.ofOthers(AMOUNT.PERSISTENT_SESSIONS) ?? 0;
     const nowMs = sessions.cluster === null ? sessions.turns.clusterMs() : this.stamp!.connectedMs;
+    const ofListener = connection.policy.listener?.own.limits;
     const writer = sessions.router.caller.begin(OP.INBOX_ATTACH, call);
     writeAttach(writer, {
       tenant: identity.tenant,
       clientId: identity.clientId,
       cleanStart,
-      followsLimit: connection.version < 5 && expiry > 0,
+      // The store does not know the limit of a listener, and would keep the session for as long as the node allows.
+      followsLimit: connection.version < 5 && expiry > 0 && ofListener?.sessionExpirySecondsMax === undefined,
       expirySeconds: expiry,
       nowMs,
       hasWill,

@@ -155,7 +155,7 @@ export class Session extends Publisher implements WatchedSession {
     return this.sessions.flusher;
   }
 
-  /** Applies new settings of the tenant. */
+  /** Applies new settings of the tenant or the listener. */
   setPolicy(policy: Policy): void {
     const before = tenantPolicyOf(this.connection.policy);
     this.connection.setPolicy(policy);

@@ -22,11 +22,14 @@ import type { HashKeys } from '../../topic/hash.js';
 import { isReserved } from '../../topic/topic.js';
 import type { Connection } from '../connection/connection.js';
 import type { Io } from '../connection/connection-output.js';
+import type { ListenerAccess } from '../connection/listener-access.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
 import { type AccountOwner, TenantAccount } from '../policy/account.js';
 import {
+  ListenerOverrides,
   type NodeSettings,
   nodePolicyOf,
+  type Overrides,
   type Policy,
   policyOver,
   revokesAgreement,
@@ -68,7 +71,7 @@ export function redirectionCode({ isPermanent }: Redirection): number {
 export const REDIRECTED = 'another server is to serve this client';
 
 /**
- * Applies the settings of tenants to a shard's connections, and reports their usage. Traffic is taken from the counters
+ * Applies the settings of tenants and listeners to a shard's connections, and reports their usage. Traffic is taken from the counters
  * of each connection once a second, so measuring adds nothing to the path of a message.
  */
 export class ShardTenants implements AccountOwner {
@@ -156,6 +159,19 @@ export class ShardTenants implements AccountOwner {
   /** Returns a tenant's policy. No account is made for a name that has neither a record nor clients. */
   policyOf(name: string): Policy {
     return this.accounts.has(name) || this.records.has(name) ? this.accountOf(name).policy : this.nodePolicy;
+  }
+
+  /** Returns the policy of a listener's clients that belong to a tenant with this policy. */
+  policyAt({ overrides }: ListenerAccess, ofTenant: Policy): Policy {
+    return overrides === null ? ofTenant : overrides.over(this.node, ofTenant);
+  }
+
+  /** Gives a listener its own limits and features. Its connected clients get them with the next sweep. */
+  setOverrides(access: ListenerAccess, { limits, features }: Overrides): void {
+    const own = Object.keys({ ...limits, ...features }).length === 0 ? undefined : { limits, features };
+    if (JSON.stringify(own) === JSON.stringify(access.overrides?.own)) return;
+    access.overrides = own === undefined ? null : new ListenerOverrides(access.name, own);
+    this.version++;
   }
 
   /** Returns whether only the broker may publish to a topic of a tenant. */
@@ -270,7 +286,8 @@ export class ShardTenants implements AccountOwner {
     const { connection, identity } = session;
     const account = connection.account!;
     meter(connection, account);
-    if (tenantPolicyOf(connection.policy) !== account.policy) this.renew(session, account);
+    const policy = this.policyAt(connection.access, account.policy);
+    if (tenantPolicyOf(connection.policy) !== policy) this.renew(session, account, policy);
     const redirection =
       this.isRebalancing && connection.openSocket !== null && this.redirectionOf(connection, identity);
     if (redirection)
@@ -278,14 +295,14 @@ export class ShardTenants implements AccountOwner {
     return connection.openSocket === null;
   }
 
-  private renew(session: TenantSession, account: TenantAccount): void {
+  private renew(session: TenantSession, account: TenantAccount, policy: Policy): void {
     const { connection } = session;
-    const { policy } = account;
     const mustReconnect =
       connection.policy.rules.dependsOnConnack &&
       revokesAgreement(connection.policy, policy, connection.version);
+    const changed = connection.policy.listener === policy.listener ? 'tenant' : 'listener';
     const reason =
-      policy.refusal ?? (mustReconnect ? "the tenant's settings have changed; reconnect" : undefined);
+      policy.refusal ?? (mustReconnect ? `the ${changed}'s settings have changed; reconnect` : undefined);
     if (reason !== undefined) {
       const reasonCode = REASON.administrativeAction;
       this.io.clientLog.rejected(connection, { reasonCode }, `a client is disconnected: ${reason}`);

@@ -54,7 +54,7 @@ export class ListenerSet {
     const settings = listenersOf(config).find(one => one.name === name)!;
     const access = new ListenerAccess(name, auth.byListener.get(name)!);
     const slots = new ListenerSlots(this.admission, shared.memory, shard.links.shard, shard.io.workLimits);
-    applyLiveKeys({ access, slots }, settings);
+    applyLiveKeys(shard, { access, slots }, settings);
     const areSecretsExposed = isClustered(config) && config.rpc.tls.caFile === undefined;
     const about = {
       slots,
@@ -123,7 +123,7 @@ export class ListenerSet {
       if (settings === undefined) closing.push(this.retire(entry, willPolicy));
       else {
         this.shard.server.replaceHooks(entry.access, auth.byListener.get(name)!);
-        applyLiveKeys(entry, settings);
+        applyLiveKeys(this.shard, entry, settings);
       }
     }
     await Promise.all(closing);
@@ -157,8 +157,13 @@ export class ListenerSet {
   }
 }
 
-function applyLiveKeys({ access, slots }: Pick<Entry, 'access' | 'slots'>, settings: ListenerSettings): void {
+function applyLiveKeys(
+  { tenants }: Shard,
+  { access, slots }: Pick<Entry, 'access' | 'slots'>,
+  settings: ListenerSettings,
+): void {
   const { connectionsMax } = settings;
+  tenants.setOverrides(access, settings);
   slots.connectionsMax = connectionsMax;
   access.isLimited = connectionsMax !== undefined;
   access.isLocal = isLocalException(settings);

@@ -47,6 +47,8 @@ export async function explain(context: RequestContext, request: ExplainRequest):
     (client === undefined
       ? await explainAbsence(context, described, seesAllTenants)
       : await explainDelivery(context, client, described, request, facts));
+  const { tenant, clientId } = described;
+  facts.push(...((await inspect(context, { tenant, clientId }))?.sources ?? []));
   if (context.missing.length > 0) facts.push(sentence(silenceOf(context.missing)));
   return { ...finding, facts, missing: context.missing };
 }

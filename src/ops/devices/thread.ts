@@ -58,7 +58,7 @@ function scanConnected({ sessions, turns }: Shard, scan: RowScan): RowSlice {
     scan,
     ({ identity }) => deviceKey(identity),
     (writer, key, session) => {
-      if (session.connection.identity === null) return;
+      if (!isDevice(session)) return;
       const summary = summaryOf(session, atMs);
       writeRow(writer, key, summary);
       const { connectedAtMs, user, address, port } = connectionOf(session);
@@ -72,9 +72,13 @@ function lookUpConnected({ sessions, turns }: Shard, keys: readonly string[]): S
   turns.readClock();
   return keys.flatMap((key, at) => {
     const session = sessions.get(clientOfKey(key));
-    if (session === undefined || session.connection.identity === null) return [];
+    if (session === undefined || !isDevice(session)) return [];
     return { at, summary: summaryOf(session, turns.clusterMs()), connections: [connectionOf(session)] };
   });
+}
+
+function isDevice({ connection }: Session): boolean {
+  return connection.identity !== null && connection.policy.features.deviceHistory;
 }
 
 function summaryOf({ connection, hasAssignedId }: Session, nowMs: number): Summary {

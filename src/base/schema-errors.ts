@@ -16,6 +16,7 @@ const TYPES: Readonly<Record<string, string>> = {
   tuple: 'a list',
   object: 'a mapping of keys',
   record: 'a mapping of keys',
+  map: 'a mapping of names',
 };
 const KEY_LENGTH_MAX = 64;
 

@@ -69,6 +69,13 @@ export function amountWord(value: number, unit: Unit): string {
   return value === 0 ? '0' : amountText(value, unit).replace(/ B$|[ ,]/g, '');
 }
 
+/** Returns a setting's value with the unit that its key states, if that adds something. It fits `JSON.stringify` as a replacer. */
+export function withUnit(key: unknown, value: unknown): unknown {
+  if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < 0) return value;
+  const word = amountWord(value, unitOf(String(key)));
+  return /^\d+$/.test(word) ? value : word;
+}
+
 const MIB = 2 ** 20;
 
 /** Writes a measured size for people to read. Unlike the amounts of settings, it is rounded. */

@@ -1,7 +1,7 @@
 import { ShoalError } from '../base/errors.js';
 import { readWritten } from '../base/io/written-file.js';
 import { UNREAD_REMEDY, withoutEmptyLines, writtenText } from '../base/written-text.js';
-import { yaml } from '../config/sources.js';
+import { yaml } from '../config/yaml-syntax.js';
 import { clean } from '../control/finding.js';
 import { readAll } from './arguments.js';
 import { agrees } from './node-requests.js';

@@ -15,7 +15,7 @@ import { memoryBytesOf, usableMemoryBytesOf } from './memory.js';
 import { packetBytesOn } from './oversized-limits.js';
 import { type GivenSettings, type QueueHost, resolveQueueSettings } from './queue-settings.js';
 import { queueErrors } from './queues.js';
-import { withAmounts, withReadFields } from './readings.js';
+import { thousandsError, withAmounts, withReadFields } from './readings.js';
 import { HIDDEN, shownUrl, shownValue } from './redaction.js';
 import { type Config, configSchema } from './schema.js';
 import { resolveHosts } from './security.js';
@@ -38,6 +38,8 @@ import type { KeyFacts } from './values.js';
  * | oidc.ts, oidc-checks.ts | the keys of single sign-on |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
  * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |
+ * | yaml-syntax.ts, yaml-file.ts | parse the YAML of this file and of a setup; resolve its aliases and merge keys |
+ * | secret-texts.ts | finds unresolved references and final line ends in secrets |
  * | readings.ts | reads amounts such as `2GiB`, and the fields inside lists |
  * | redaction.ts | quotes keys and values in errors without the secrets that they may contain |
  * | listeners.ts | the listeners as a list, and the access settings that apply to each |
@@ -191,8 +193,8 @@ export function overriddenDataDir({ file, env }: Omit<ConfigInput, 'set'>, { nod
   ];
 }
 
-/** Returns a warning for each value of the file that has no effect, because YAML reads it as an alias without an anchor. */
-export function ignoredValues(file: string | undefined): string[] {
+/** Returns a warning for each secret of which YAML may have read only a part. */
+export function cutSecrets(file: string | undefined): string[] {
   const warnings: string[] = [];
   if (file !== undefined) readYaml(file, readConfigFile(file), [], warnings);
   return warnings;
@@ -241,6 +243,8 @@ function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
   const issues = holds === 'items' ? leaf.schema.safeParse(value, PLAIN_ERRORS).error?.issues : undefined;
   if (issues?.[0]?.code === 'custom')
     return { kind: 'fault', text: `${leaf.key} (from ${source}) ${issues[0].message}` };
+  const ambiguity = isSecret ? undefined : thousandsError(value);
+  if (ambiguity !== undefined) return { kind: 'fault', text: `${leaf.key} (from ${source}) ${ambiguity}` };
   const shown = isSecret ? HIDDEN : shownValue(value);
   return { kind: 'fault', text: `${leaf.key} is ${shown} (from ${source}), allowed is ${allowedText(leaf)}` };
 }
@@ -289,18 +293,6 @@ function givenLimitsOf({ limits }: Config, isSet: (key: string) => boolean): Giv
 function givenByKey(input: ConfigInput): Map<string, Given> {
   const text = input.file === undefined ? '' : readConfigFile(input.file);
   return new Map(readGiven(input, text, []).map(entry => [entry.key, entry]));
-}
-
-/** Returns a warning for each number such as `20.000`, which means twenty thousand in many countries, and 20 here. */
-export function pointedThousands(input: ConfigInput): string[] {
-  return [...givenByKey(input).values()].flatMap(entry => {
-    const written = entry.readings.find(reading => typeof reading === 'string') ?? '';
-    const [, digits, unit] = /^["' ]*([1-9]\d{0,2})\.000( *[a-z]*)["' ]*$/i.exec(written) ?? [];
-    const leaf = digits === undefined ? undefined : leafOf(entry.key);
-    const outcome = leaf && check(leaf, entry);
-    if (outcome?.kind !== 'value' || typeof outcome.value !== 'number') return [];
-    return `${entry.key} is ${written} (from ${entry.source}), which means ${digits}${unit}: write ${digits}000${unit} if you mean thousands`;
-  });
 }
 
 /** Returns a warning for each section that has keys, but is off only by default. */

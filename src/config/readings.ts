@@ -9,8 +9,16 @@ import { readingsOf } from './sources.js';
 export function withAmounts(key: string, readings: readonly unknown[]): readonly unknown[] {
   const unit = unitOf(key);
   const written = readings.find(reading => typeof reading === 'string');
+  if (thousandsError(written) !== undefined) return readings.filter(reading => typeof reading !== 'number');
   const amount = unit === 'count' || written === undefined ? undefined : parseAmount(unquoted(written), unit);
   return amount === undefined ? readings : [...readings, amount];
+}
+
+/** Says why a text such as `20.000` is no number: it means twenty in some countries, and twenty thousand in others. */
+export function thousandsError(written: unknown): string | undefined {
+  if (typeof written !== 'string') return undefined;
+  const [, digits, unit] = /^["' ]*([1-9]\d{0,2})\.000( *[a-z]*)["' ]*$/i.exec(written) ?? [];
+  return digits && `has a point that may separate thousands: write ${digits}000${unit} or ${digits}${unit}`;
 }
 
 /**

@@ -1,9 +1,10 @@
-import { createRequire } from 'node:module';
-import type { Document, Node } from 'yaml';
 import { ShoalError } from '../base/errors.js';
-import { UNREADABLE, UNREADABLE_ERROR, unquoted } from '../base/written-text.js';
-import { configLeaves, factsOf, leafOf, withAnyName } from './keys.js';
-import { HIDDEN, shownValue, typeName } from './redaction.js';
+import { unquoted } from '../base/written-text.js';
+import { configLeaves, leafOf, withAnyName } from './keys.js';
+import { HIDDEN, shownKey, shownValue, typeName } from './redaction.js';
+import { freePartOf, isSecretAt, isUnresolved, type Path, withoutLineEnd } from './secret-texts.js';
+import { isEmpty, YamlFile, type YamlNode } from './yaml-file.js';
+import { LITERAL_TAG, type YamlScalar, yaml } from './yaml-syntax.js';
 
 /** A value that was given for a key, and has not been validated yet. */
 export interface Given {
@@ -17,156 +18,77 @@ export interface Given {
   readonly source: string;
 }
 
-/** Loads the YAML library on first use, so that a command that needs no YAML starts faster. */
-export const yaml = (): typeof import('yaml') => createRequire(import.meta.url)('yaml');
-
 const ENV_PREFIX = 'SHOALMQ_';
-const DEPTH_MAX = 8;
-const QUOTE_HINT = 'A text that begins with ! or * needs quotes';
-const BARE_HASH = "A # without quotes begins a comment. For the topic filter, write '#'";
-const NO_ANCHOR = `An alias has no anchor. ${QUOTE_HINT}`;
+const UNRESOLVED = `looks like a reference to a variable, which this file does not replace. Give the secret in the environment or in a file of its own. If it is meant as written, put ${LITERAL_TAG} before it`;
 
 /**
- * Values of a YAML file. An empty section is the same as none. Errors of structure go to `errors`, and values that
- * are ignored to `warnings`.
+ * Values of a YAML file. An empty section is the same as none. Errors of structure go to `errors`, and doubts about
+ * secrets to `warnings`.
  *
  * @throws ShoalError SHOAL_CONFIG_UNREADABLE when it is not YAML.
  */
-export function readYaml(file: string, text: string, errors: string[], warnings: string[] = []): Given[] {
-  // The parser would report UTF-16 without a byte-order mark as some fault of the syntax.
-  if (text.slice(0, 2).includes(UNREADABLE) && text.includes(`:${UNREADABLE}`))
-    throw new ShoalError('SHOAL_CONFIG_UNREADABLE', `${file} ${UNREADABLE_ERROR}`);
-  const { isAlias, isMap, isScalar, LineCounter, parseDocument } = yaml();
-  const lines = new LineCounter();
-  // At a lower level the library prints warnings that quote the file.
-  const document = parseDocument(withPlainBlanks(text), {
-    lineCounter: lines,
-    prettyErrors: false,
-    logLevel: 'error',
-  });
-  const error = syntaxErrorOf(document);
-  if (error) {
-    const { line } = lines.linePos(error.offset);
-    throw new ShoalError('SHOAL_CONFIG_UNREADABLE', `${file} line ${line}: ${error.message}`, {
+export function readYaml(name: string, text: string, errors: string[], warnings: string[] = []): Given[] {
+  const file = new YamlFile(text);
+  const sourceAt = (offset: number) => `${name} line ${file.lineAt(offset)}`;
+  const faults = file.faults.map(fault => `${sourceAt(fault.offset)}: ${fault.text}`);
+  if (!file.isParsed)
+    throw new ShoalError('SHOAL_CONFIG_UNREADABLE', faults[0]!, {
       remedy: 'Correct the YAML of that line; "shoalmq config-keys" lists what can be set.',
     });
-  }
-  for (const { offset, message } of lostEntries(document, withPlainBlanks(text)))
-    errors.push(`${file} line ${lines.linePos(offset).line}: ${message}`);
+  for (const fault of faults) errors.push(fault);
+  const checkSecret = (node: YamlScalar, path: Path, key: string) => {
+    const subject = () => `${shownKey(key)} (from ${sourceAt(node.offset)})`;
+    const doubt = file.cutSecret(node, path);
+    if (doubt !== undefined) warnings.push(`${subject()} ${doubt}`);
+    if (node.tag !== LITERAL_TAG && isUnresolved(node.text, path)) errors.push(`${subject()} ${UNRESOLVED}`);
+  };
   const given: Given[] = [];
-  const visit = (prefix: string, raw: unknown, line: number, depth: number): void => {
-    const node = isAlias(raw) ? raw.resolve(document) : (raw as Node | null | undefined);
-    const source = `${file} line ${line}`;
-    if (isAlias(raw) && node === undefined) warnings.push(`${source} is ignored: ${NO_ANCHOR}`);
-    if (node === null || node === undefined || (isScalar(node) && node.value === null)) return;
-    if (isMap(node) && leafOf(prefix) === undefined && depth < DEPTH_MAX) {
-      for (const { key, value } of node.items) {
-        const name = String(isScalar(key) ? key.value : key);
-        const start = isScalar(key) ? (key.range?.[0] ?? 0) : 0;
-        visit(prefix === '' ? name : `${prefix}.${name}`, value, lines.linePos(start).line, depth + 1);
-      }
+  const visit = (key: string, node: YamlNode, offset: number): void => {
+    if (node.kind === 'mapping' && leafOf(key) === undefined) {
+      for (const pair of node.pairs)
+        visit(key === '' ? pair.key : `${key}.${pair.key}`, pair.value, pair.offset);
       return;
     }
-    // The library's error would quote the alias, which may be a secret.
-    if (hasLoneAlias(node, document)) return void errors.push(`${source}: ${NO_ANCHOR}`);
-    const value: unknown = node.toJS(document);
-    if (prefix === '') errors.push(`${file} is ${typeName(value)}, allowed is a mapping of keys`);
-    else if (isSection(prefix)) {
+    const [source, path] = [sourceAt(offset), key.split('.')];
+    const value = plainValue(node, path, (scalar, inner) => {
+      checkSecret(scalar, inner, key);
+      return typeof scalar.value === 'string' || freePartOf(inner) === 'headers'
+        ? textOf(scalar, inner)
+        : scalar.value;
+    });
+    if (isEmpty(node)) return;
+    if (key === '') errors.push(`${name} is ${typeName(value)}, allowed is a mapping of keys`);
+    else if (isSection(key)) {
       // A text in place of a section is often its main value, such as the URL of a webhook.
       const shown = typeof value === 'string' || Array.isArray(value) ? typeName(value) : shownValue(value);
-      errors.push(`${prefix} is ${shown} (from ${source}), allowed is a section of keys`);
-    } else given.push({ key: prefix, value, readings: yamlReadings(node, value, document), source });
+      errors.push(`${key} is ${shown} (from ${source}), allowed is a section of keys`);
+    } else given.push({ key, value, readings: yamlReadings(value, plainValue(node, path, textOf)), source });
   };
-  visit('', document.contents, 1, 0);
+  if (file.root !== undefined) visit('', file.root, 0);
   return given;
 }
 
-/** Returns the first error, without the parts of the library's message that quote the file. */
-export function syntaxErrorOf(
-  document: Document,
-): { readonly offset: number; readonly message: string } | undefined {
-  const [error] = document.errors;
-  if (error === undefined) return undefined;
-  const message = error.code === 'TAG_RESOLVE_FAILED' ? `A tag is unknown. ${QUOTE_HINT}` : error.message;
-  return { offset: error.pos[0], message: message.replace(/(?<=\S): .*| \\.*/s, '') };
-}
-
-/** Finds the empty entries of lists, and the topic filters that YAML has taken for a comment. */
-export function lostEntries(
-  document: Document,
-  text: string,
-): { readonly offset: number; readonly message: string }[] {
-  const { isPair, isScalar, visit } = yaml();
-  const found: { offset: number; message: string }[] = [];
-  visit(document, {
-    Scalar(place, { value, source, range }, path) {
-      if (value !== null || source !== '') return;
-      const [offset] = range!;
-      const [rest] = /^.*/.exec(text.slice(offset))!;
-      const isHash = rest.trim() === '#';
-      const parent = path.at(-1);
-      const takesFilters =
-        isPair(parent) && isScalar(parent.key) && /(filter|topic)s?$/i.test(String(parent.key.value));
-      if (typeof place === 'number')
-        found.push({ offset, message: isHash ? BARE_HASH : 'An entry of the list is empty' });
-      else if (isHash && takesFilters) found.push({ offset, message: BARE_HASH });
-    },
-  });
-  return found;
-}
-
-/** Returns a value with its numbers and booleans as they are written, because `0012` and `1.10` may be names. */
-function asWritten(raw: unknown, document: Document): unknown {
-  const { isAlias, isMap, isScalar, isSeq } = yaml();
-  const node = isAlias(raw) ? raw.resolve(document) : raw;
-  if (isSeq(node)) return node.items.map(item => asWritten(item, document));
-  if (isMap(node))
-    return Object.fromEntries(
-      node.items.map(({ key, value }) => [asWritten(key, document), asWritten(value, document)]),
-    );
-  return isScalar(node) && node.value !== null ? (node.source ?? String(node.value)) : null;
-}
-
-/** Returns whether a node contains an alias without an anchor. */
-function hasLoneAlias(node: Node, document: Document): boolean {
-  let isFound = false;
-  yaml().visit(node, {
-    Alias(_, alias) {
-      isFound ||= alias.resolve(document) === undefined;
-    },
-  });
-  return isFound;
-}
-
-/**
- * Replaces no-break spaces in indentation and after keys. Text copied from a web page has them, and YAML would read the
- * key and its value as one word.
- */
-export function withPlainBlanks(text: string): string {
-  return text.replace(/^[ \u00a0]*(?:-[ \u00a0]+)?(?:[\w.]+:\u00a0+)?/gm, start =>
-    start.replaceAll('\u00a0', ' '),
+function plainValue(node: YamlNode, path: Path, read: (scalar: YamlScalar, path: Path) => unknown): unknown {
+  if (node.kind === 'scalar') return read(node, path);
+  if (node.kind === 'list') return node.items.map((item, at) => plainValue(item, [...path, at], read));
+  return Object.fromEntries(
+    node.pairs.map(({ key, value }) => [key, plainValue(value, [...path, key], read)]),
   );
+}
+
+function textOf({ text, value, tag }: YamlScalar, path: Path): string | null {
+  if (value === null) return null;
+  return tag !== LITERAL_TAG && isSecretAt(path) ? withoutLineEnd(text) : text;
 }
 
 /**
  * Returns the interpretations of a YAML value, to accept `port: "1884"`, `enabled: yes`, or one seed instead of a list.
+ * `written` is the value with texts in place of its numbers and booleans.
  */
-function yamlReadings(node: Node, value: unknown, document: Document): unknown[] {
-  if (Array.isArray(value)) {
-    const parts = value.map(part => (typeof part === 'string' ? scalar(part) : part));
-    return [value, parts, isCircular(value) ? value : asWritten(node, document)];
-  }
-  const written = yaml().isScalar(node) ? (node.source ?? value) : value;
+function yamlReadings(value: unknown, written: unknown): unknown[] {
+  if (Array.isArray(value))
+    return [value, value.map(part => (typeof part === 'string' ? scalar(part) : part)), written];
   return typeof written === 'string' ? [value, ...readingsOf(written)] : [value];
-}
-
-function isCircular(value: unknown): boolean {
-  try {
-    JSON.stringify(value);
-    return false;
-  } catch {
-    return true;
-  }
 }
 
 function isSection(key: string): boolean {
@@ -190,9 +112,7 @@ export function readEnvironment(env: NodeJS.ProcessEnv, errors: string[]): Given
     const named = byFlatName.get(withAnyName(flat).toLowerCase());
     const key = named?.includes('.NAME.') ? named.replace('NAME', flat.split('.')[1]!) : byFlatName.get(flat);
     if (key !== undefined) {
-      // Environment files from Windows leave a carriage return. A secret keeps it, because it may be part of the
-      // secret.
-      const text = factsOf(key).isSecret ? value : value.replace(/\r$/, '');
+      const text = withoutLineEnd(value);
       given.push({ key, value: text, readings: readingsOf(text), source: variable });
     } else {
       const meant = byLetters.get(rest.replaceAll('_', ''));
@@ -219,7 +139,7 @@ export function readAssignments(assignments: readonly string[], errors: string[]
       errors.push(`--set ${leafOf(key) ? key : HIDDEN} is not of the form key=value`);
       continue;
     }
-    const value = assignment.slice(at + 1);
+    const value = withoutLineEnd(assignment.slice(at + 1));
     given.push({ key: assignment.slice(0, at).trim(), value, readings: readingsOf(value), source: '--set' });
   }
   return given;

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { homedir, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { type Config, loadConfig, pointedThousands } from '../../src/config/config.js';
+import { type Config, loadConfig } from '../../src/config/config.js';
 
 let directory: string;
 const start = process.cwd();
@@ -158,13 +158,13 @@ auth: {login: [{timeoutMs: 2s, cacheSeconds: 1h, kind: HTTP, url: 'http://a/', b
   });
 });
 
-it('warns of a point that may separate thousands, and keeps its meaning', () => {
+it('refuses a point that may separate thousands, except in a text', () => {
   const set = ['limits.queueBytesMax=1.000MB', 'node.name=1.000', 'limits.connectTimeoutMs=1.5s'];
   const env = { SHOALMQ_LIMITS__QUEUEMESSAGESMAX: '5.000' };
-  expect(load('limits: {connectionsMax: 20.000}', env, set).limits.connectionsMax).toBe(20);
-  expect(pointedThousands({ file: join(directory, 'shoalmq.yaml'), env, set })).toEqual(
-    ['20: write 20000', '5: write 5000', '1MB: write 1000MB'].map(words => expect.stringContaining(words)),
+  expect(() => load('limits: {connectionsMax: 20.000}', env, set)).toThrow(
+    /write 20000 or 20;.*write 5000 or 5;.*write 1000MB or 1MB$/,
   );
+  expect(load('', {}, set.slice(1)).node.name).toBe('1.000');
 });
 
 it('takes false for off, as Helm writes it, but not 0', () => {

@@ -8,7 +8,7 @@ import { readToken } from '../../src/api/io/token.js';
 import { readLine } from '../../src/cli/prompt.js';
 import { suggestionFor, withoutOptionValue } from '../../src/cli/suggestions.js';
 import { readClusterKeys } from '../../src/config/cluster.js';
-import { type ConfigInput, ignoredValues, loadConfig, withoutSecrets } from '../../src/config/config.js';
+import { type ConfigInput, loadConfig, withoutSecrets } from '../../src/config/config.js';
 import { readSecrets } from '../../src/connector/io/secrets.js';
 import { checkListenerFiles } from '../../src/node/threads/listeners.js';
 import { fileWith, startRig } from '../auth/chain/rig.js';
@@ -74,19 +74,12 @@ describe('no secret is printed', () => {
     );
   });
 
-  it('for a value that is read as an alias, which is ignored with a warning', () => {
-    const file = fileWith('cluster:\n  key: *HUSH');
-    expect(loadConfig({ file, set: [], env: {} }).cluster.key).toBeUndefined();
-    expect(ignoredValues(file)).toEqual([
-      `${file} line 2 is ignored: An alias has no anchor. A text that begins with ! or * needs quotes`,
-    ]);
-  });
-
   it.each([
     ['HUSH', 'is a text, allowed is a mapping of keys'],
     ['bridges:\n  - password: HUSH', 'bridges is a list (from'],
     ['events:\n  webhook: http://h/HUSH', 'events.webhook is a text (from'],
     ['auth:\n  login: [{ kind: jwt, secret: *HUSH }]', 'line 2: An alias has no anchor'],
+    ['cluster:\n  key: *HUSH', 'line 2: An alias has no anchor'],
     ['cluster:\n  port: { key: HUSH }', 'cluster.port is a mapping (from'],
     ['auth:\n  login: [{ kind: jwt, secret:HUSH }]', '"secret:(not shown)"'],
   ])('for the file %j', (text, fault) => {

@@ -5,6 +5,7 @@ import { once } from 'node:events';
 import { type ClientRequest, createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { callPages } from '../../src/api/io/client.js';
 import { makeChanges } from '../../src/cli/setup/apply.js';
 import { SetupDocument } from '../../src/cli/setup/document.js';
 import { planChanges } from '../../src/cli/setup/plan.js';
@@ -150,6 +151,11 @@ describe('settings that were stored through the API', () => {
     expect(await apply('{}')).toMatchObject({ stdout: NO_DIFFERENCES, stderr: '' });
   });
 
+  it('keep a tenant whose name looks like a merge key', async () => {
+    await store('tenants/%3C%3C', { quotas: { connectionsMax: 7 } });
+    expect(await applied(await exported(), '--prune')).toBe(NO_DIFFERENCES);
+  });
+
   it('keep the denials for a whole name, or show that they end', async () => {
     await store('access-rules/users/far%2Fbob', { rules: [DENIAL] });
     const text = await exported();
@@ -196,6 +202,17 @@ describe('a file that cannot be applied as it is written', () => {
     }),
   );
 
+  it('is not blamed for a request that has timed out', async () => {
+    const busy = createServer((_, response) => response.writeHead(408, { Connection: 'close' }).end());
+    onTestFinished(() => void busy.close());
+    await once(busy.listen(0, '127.0.0.1'), 'listening');
+    const url = `http://127.0.0.1:${(busy.address() as AddressInfo).port}`;
+    await expect(callPages({ ...api.port, url }, 'GET /api/v1/tenants', {})).rejects.toMatchObject({
+      code: 'SHOAL_ADMIN_UNREACHABLE',
+      message: expect.stringContaining('has timed out'),
+    });
+  });
+
   it('is refused while planning if the node refuses the settings of its archive', async () => {
     const text = "archive: { filters: ['$SYS/brokers/#'] }";
     const before = await exported();
@@ -219,11 +236,12 @@ describe("the manual's example", () => {
   it('is applied with its bridge paused, and exported without secrets or defaults', async () => {
     expect((await apply(EXAMPLE, '--check')).code).toBe(2);
     const shown = await applied(EXAMPLE);
+    expect(shown).toContain('retainedBytesMax: 50MiB');
     expect((await api.send('GET /api/v1/bridges')).body.items).toMatchObject([{ state: 'paused' }]);
     const text = await exported();
     expect(shown + text).not.toMatch(/sesame|t0ken|argon2/);
     expect(text).not.toMatch(/paused|qos|attemptsMax|deadLetterTopic|bytesMax: 1073/);
-    expect(text).toContain('retainedBytesMax: 52428800');
+    expect(text).toContain('retainedBytesMax: 50MiB');
     expect(await exported('--users')).toContain('hash: $argon2id$');
   });
 
@@ -272,7 +290,7 @@ describe("the manual's example", () => {
     ["['allow all #']", '\n      - allow all #', /line 10: .* needs quotes if its topic begins with #/],
     ['keepDays: 30', 'keepDays: 0', /line 25: archive.tenants\[0\].keepDays must be at least 1/],
     ['HOOK_TOKEN', 'OTHER', /line 19: .* needs the environment variable OTHER/],
-    ['BACKEND_PASSWORD', 'backend_password', /line 11: .* names a variable in lower case/],
+    ['BACKEND_PASSWORD', 'backend_password', /line 11: .* only the form .*, in capitals, is replaced/],
     [
       '    headers',
       '    caFile: ca.pem\n    headers',

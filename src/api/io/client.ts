@@ -244,6 +244,10 @@ function unreachable({ url, waitMs = 0 }: AdminPort, cause: unknown, isLate: boo
 }
 
 function refused({ url }: AdminPort, path: string, status: number, text: string): ShoalError {
+  if (status === 408)
+    return new ShoalError('SHOAL_ADMIN_UNREACHABLE', `the request to ${shownUrl(url)} has timed out`, {
+      remedy: 'The node or the network is overloaded. Run the command again.',
+    });
   const words =
     parsed(text)?.error ??
     `${shownUrl(url)} is not the administration port of a node (HTTP status ${status})`;

@@ -1,5 +1,7 @@
 /** Speaks OpenID Connect with the provider. sign-on.ts loads this file at the first sign-on. */
 
+import http from 'node:http';
+import https from 'node:https';
 import * as client from 'openid-client';
 import type { OidcSettings } from '../../config/oidc.js';
 import { isProtectedUrl, readClientSecret } from '../../config/oidc-checks.js';
@@ -109,15 +111,23 @@ function clientLogins(server: client.ServerMetadata, secret: string): client.Cli
   return [...(takesPost ? [client.ClientSecretPost(secret)] : []), client.ClientSecretBasic(secret)];
 }
 
-async function boundedFetch(url: string, options: client.CustomFetchOptions): Promise<Response> {
+/** `fetch` is avoided because it prefers HTTP/2, and fails if the provider then demands HTTP/1.1. */
+async function boundedFetch(url: string, { body, ...options }: client.CustomFetchOptions): Promise<Response> {
   if (!isProtectedUrl(url)) throw new Error('one of its endpoints uses plain HTTP');
-  const response = await fetch(url, options as RequestInit);
+  const { request } = url.startsWith('https:') ? https : http;
+  const response = await new Promise<http.IncomingMessage>((resolve, reject) =>
+    request(url, options, resolve).on('error', reject).end(body?.toString()),
+  );
   const chunks: Uint8Array[] = [];
   let bytes = 0;
-  for await (const chunk of response.body ?? []) {
+  for await (const chunk of response) {
     bytes += chunk.length;
     if (bytes > RESPONSE_BYTES_MAX) throw new Error(`its response exceeds ${RESPONSE_BYTES_MAX} bytes`);
     chunks.push(chunk);
   }
-  return new Response(bytes === 0 ? null : Buffer.concat(chunks), response);
+  const headers = Object.entries(response.headers).map(([name, value]): [string, string] => [
+    name,
+    String(value),
+  ]);
+  return new Response(bytes === 0 ? null : Buffer.concat(chunks), { status: response.statusCode!, headers });
 }

@@ -1,13 +1,12 @@
 import { performance } from 'node:perf_hooks';
 import type { Command } from 'commander';
 import { openAuth } from '../../auth/io/open-auth.js';
-import { amountWord, unitOf } from '../../base/units.js';
+import { withUnit } from '../../base/units.js';
 import { assertSecureCluster, assertSecureRpc, readClusterKeys, readTls } from '../../config/cluster.js';
 import {
   type Config,
-  ignoredValues,
+  cutSecrets,
   overriddenDataDir,
-  pointedThousands,
   sectionsLeftOff,
   withoutSecrets,
 } from '../../config/config.js';
@@ -17,7 +16,7 @@ import { authSettingsOf } from '../../config/listeners.js';
 import { usableMemoryBytesOf } from '../../config/memory.js';
 import { memoryWarnings } from '../../config/oversized-limits.js';
 import { assertSecure } from '../../config/security.js';
-import { yaml } from '../../config/sources.js';
+import { yaml } from '../../config/yaml-syntax.js';
 import { createLog } from '../../node/process/log.js';
 import { type ConfigOptions, configOf, print, unloadedFileHint, withConfig } from '../node-requests.js';
 import { suggestionFor, withoutOptionValue } from '../suggestions.js';
@@ -49,19 +48,12 @@ export function warningsOf({ config: file, set }: ConfigOptions, config: Config)
   const hint = unloadedFileHint(file);
   return [
     ...(hint === undefined ? [] : [hint]),
-    ...ignoredValues(file),
-    ...pointedThousands({ file, set, env: process.env }),
+    ...cutSecrets(file),
     ...overriddenDataDir({ file, env: process.env }, config),
     ...contradictions(config),
     ...memoryWarnings(config.limits, usableMemoryBytesOf(config.node.memoryBytesMax)),
     ...sectionsLeftOff({ file, set, env: process.env }, config),
   ];
-}
-
-function withUnit(key: unknown, value: unknown): unknown {
-  if (typeof value !== 'number') return value;
-  const word = amountWord(value, unitOf(String(key)));
-  return /^\d+$/.test(word) ? value : word;
 }
 
 async function checkConfig(options: ConfigOptions & { units?: true }): Promise<void> {

@@ -14,7 +14,7 @@ import { type Translation, translate } from '../../config/mosquitto.js';
 import { type ConfFile, isSessionOf, parseMosquittoConf } from '../../config/mosquitto-conf.js';
 import type { DynamicSecurity } from '../../config/mosquitto-dynsec.js';
 import { assertSecure } from '../../config/security.js';
-import { yaml } from '../../config/sources.js';
+import { yaml } from '../../config/yaml-syntax.js';
 import { createLog } from '../../node/process/log.js';
 import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../offline/mosquitto-db.js';
 import { authoritiesWithoutList } from '../../transport/io/tls/tls-lifetimes.js';

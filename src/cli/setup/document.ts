@@ -1,72 +1,60 @@
-/** Reads a YAML file by its schema, as leniently as the configuration file is read. No fault quotes a value. */
-import type { Alias, LineCounter, Node, Scalar, YAMLMap } from 'yaml';
+/** Reads a setup by its schema, as leniently as the configuration file is read. No fault quotes a value. */
+import { setFlagsFromString } from 'node:v8';
 import { z } from 'zod';
 import { ShoalError } from '../../base/errors.js';
 import { PLAIN_ERRORS } from '../../base/schema-errors.js';
 import { UNREADABLE, UNREADABLE_ERROR } from '../../base/written-text.js';
 import { keysOf, unwrapped } from '../../config/defaults.js';
 import { nearest } from '../../config/keys.js';
-import { withAmounts } from '../../config/readings.js';
+import { thousandsError, withAmounts } from '../../config/readings.js';
 import { shownKey } from '../../config/redaction.js';
-import { lostEntries, readingsOf, syntaxErrorOf, withPlainBlanks, yaml } from '../../config/sources.js';
+import {
+  freePartOf,
+  isSecretAt,
+  isUnresolved,
+  type Path,
+  withoutLineEnd,
+} from '../../config/secret-texts.js';
+import { readingsOf } from '../../config/sources.js';
+import { YamlFile, type YamlNode } from '../../config/yaml-file.js';
+import {
+  LITERAL_TAG,
+  NUMBER_TAG,
+  type YamlMapping,
+  type YamlPair,
+  type YamlScalar,
+} from '../../config/yaml-syntax.js';
 import { clean } from '../../control/finding.js';
-import type { Path } from './setup.js';
-import { NUMBER_TAG, withVariables } from './variables.js';
-
-const { isAlias, isMap, isScalar, isSeq, ...library } = yaml();
+import { warn } from '../node-requests.js';
+import { withoutReferences, withVariables } from './variables.js';
 
 const FAULTS_SHOWN_MAX = 20;
-/** Aliases let a small file stand for a huge or an endless one. */
-const VALUES_MAX = 2_000_000;
-const DEPTH_MAX = 16;
+const LARGE_LENGTH = 4 * 2 ** 20;
 const ANYTHING = z.unknown();
+const UNRESOLVED = `looks like a reference to a variable, but only the form \${NAME}, in capitals, is replaced. If it is meant as written, put ${LITERAL_TAG} before it`;
 
 export class SetupDocument {
   private readonly name: string;
   private readonly env: NodeJS.ProcessEnv;
-  private readonly lineCounter: LineCounter = new library.LineCounter();
-  private readonly root: unknown;
-  private readonly targets = new Map<Alias, Node | undefined>();
-  /** The position of each value in the text, by its path as JSON. */
-  private readonly offsets = new Map<string, number>();
-  private readonly faults: { readonly line: number; readonly text: string }[] = [];
-  private valueCount = 0;
+  private readonly file: YamlFile;
+  private readonly indexes = new Map<YamlNode, Map<string, YamlPair<YamlNode>>>();
 
   /** @throws ShoalError SHOAL_CONFIG_INVALID if the text is not YAML. */
   constructor(name: string, text: string, env: NodeJS.ProcessEnv) {
     this.name = name;
     this.env = env;
-    const { lineCounter } = this;
-    const document = library.parseDocument(withPlainBlanks(text), {
-      lineCounter,
-      customTags: [{ tag: NUMBER_TAG, resolve: (text: string) => text }],
-      prettyErrors: false,
-      logLevel: 'error',
-    });
-    const unknownTag = document.warnings.find(({ code }) => code === 'TAG_RESOLVE_FAILED');
-    if (unknownTag !== undefined) document.errors.push(unknownTag);
-    const error = syntaxErrorOf(document);
-    if (error !== undefined)
-      this.faults.push({ line: lineCounter.linePos(error.offset).line, text: error.message });
-    for (const { offset, message } of lostEntries(document, withPlainBlanks(text)))
-      this.faults.push({ line: lineCounter.linePos(offset).line, text: message });
-    this.root = document.contents;
-    // A failed export leaves an empty file, with which --prune would delete everything.
-    if (error === undefined && isEmpty(this.root))
-      this.addFault([], 'is empty; for a setup without settings, write {}');
+    // V8 would let the heap grow to four times its live objects.
+    if (text.length > LARGE_LENGTH) setFlagsFromString('--heap-growing-percent=30');
+    this.file = new YamlFile(text);
     this.throwFaults();
-    const anchors = new Map<string, Node>();
-    library.visit(document, {
-      Node: (_, node) => {
-        if (isAlias(node)) this.targets.set(node, anchors.get(node.source));
-        else if (node.anchor !== undefined) anchors.set(node.anchor, node);
-      },
-    });
+    // A failed export leaves an empty file, with which --prune would delete everything.
+    if (this.file.root === undefined) this.addFault([], 'is empty; for a setup without settings, write {}');
+    this.throwFaults();
   }
 
   /** @throws ShoalError SHOAL_CONFIG_INVALID with all faults. */
   parse<Schema extends z.ZodType>(schema: Schema): z.output<Schema> {
-    const written = this.read(this.root, schema, []);
+    const written = this.read(this.file.root!, schema, []);
     this.throwFaults();
     const { data, error } = schema.safeParse(written, PLAIN_ERRORS);
     for (const { path, message } of error?.issues ?? []) this.addFault(path as Path, message);
@@ -76,21 +64,19 @@ export class SetupDocument {
 
   /** The fault has the line of the nearest value that the file has. */
   addFault(path: Path, text: string, subject = pathText(path)): void {
-    let offset: number | undefined;
-    for (let length = path.length; length > 0; length--)
-      offset ??= this.offsets.get(JSON.stringify(path.slice(0, length)));
-    this.faults.push({
-      line: offset === undefined ? 1 : this.lineCounter.linePos(offset).line,
-      text: `${subject} ${text}`,
-    });
+    let [node, offset] = [this.file.root, 0];
+    for (const step of path) {
+      const pair = node?.kind === 'mapping' ? this.indexOf(node).get(String(step)) : undefined;
+      node = node?.kind === 'list' ? node.items[Number(step)] : pair?.value;
+      offset = (pair ?? node)?.offset ?? offset;
+    }
+    this.file.faults.push({ offset, text: `${subject} ${text}` });
   }
 
   throwFaults(): void {
-    const { faults, name } = this;
+    const { faults } = this.file;
     if (faults.length === 0) return;
-    const all = faults
-      .toSorted((one, other) => one.line - other.line)
-      .map(({ line, text }) => clean(`${name} line ${line}: ${text}`));
+    const all = faults.toSorted((one, other) => one.offset - other.offset).map(fault => this.withLine(fault));
     const others =
       all.length > FAULTS_SHOWN_MAX ? [`and ${all.length - FAULTS_SHOWN_MAX} further faults`] : [];
     throw new ShoalError('SHOAL_CONFIG_INVALID', [...all.slice(0, FAULTS_SHOWN_MAX), ...others].join('\n'), {
@@ -98,88 +84,68 @@ export class SetupDocument {
     });
   }
 
-  private resolved(node: unknown, path: Path): unknown {
-    if (++this.valueCount > VALUES_MAX || path.length > DEPTH_MAX) {
-      this.addFault(path, 'is nested too deeply, or makes the file too large');
-      this.throwFaults();
-    }
-    if (!isAlias(node)) return node;
-    const target = this.targets.get(node);
-    if (target === undefined)
-      this.addFault(path, 'is an alias without an anchor; a text that begins with * needs quotes');
-    return target ?? new library.Scalar('*');
+  private indexOf(mapping: YamlMapping<YamlNode>): Map<string, YamlPair<YamlNode>> {
+    return this.indexes.getOrInsertComputed(
+      mapping,
+      () => new Map(mapping.pairs.map(pair => [withVariables(pair.key, this.env), pair])),
+    );
   }
 
-  private read(written: unknown, field: z.ZodType, path: Path): unknown {
-    const node = this.resolved(written, path);
+  private withLine({ offset, text }: { readonly offset: number; readonly text: string }): string {
+    return clean(`${this.name} line ${this.file.lineAt(offset)}: ${text}`);
+  }
+
+  private read(node: YamlNode, field: z.ZodType, path: Path): unknown {
     const schema = unwrapped(field);
-    if (isMap(node)) return this.readMapping(node, schema, path);
-    if (isSeq(node)) {
+    if (node.kind === 'mapping') return this.readMapping(node, schema, path);
+    if (node.kind === 'list') {
       const element = schema instanceof z.ZodArray ? (schema.element as z.ZodType) : ANYTHING;
-      return node.items.map((item, at) => this.read(item, element, this.placed(path, at, item)));
+      return node.items.map((item, at) => this.read(item, element, [...path, at]));
     }
-    if (!isEmpty(node)) return this.readScalar(node as Scalar, schema, path);
-    if (requestPartOf(path) === 'body' && isScalar(node) && node.source) return null;
+    if (node.value !== null) return this.readScalar(node, schema, path);
+    if (freePartOf(path) === 'body' && node.text !== '') return null;
     if (schema instanceof z.ZodObject && typeof path.at(-1) === 'string') return {};
     if (schema instanceof z.ZodMap || (schema instanceof z.ZodArray && path.length <= 2)) return undefined;
     // A forgotten name must not turn the rules of one user into rules for all.
-    this.addFault(path, 'has no value; a text that begins with # needs quotes');
+    const found =
+      node.text === '' ? `a text that begins with ${node.anchor ? '&' : '#'}` : `the text ${node.text}`;
+    this.addFault(path, `has no value; ${found} needs quotes`);
     return undefined;
   }
 
-  private readMapping(node: YAMLMap, schema: z.ZodType, path: Path): unknown {
-    const pairs = this.pairsOf(node, path);
-    const kind = this.resolved(pairs.get('kind')?.value, path);
-    const keys = keysOf(schema, isScalar(kind) ? kind.value : undefined);
+  private readMapping({ pairs }: YamlMapping<YamlNode>, schema: z.ZodType, path: Path): unknown {
+    const kind = pairs.find(({ key }) => key === 'kind')?.value;
+    const keys = keysOf(schema, kind?.kind === 'scalar' && withVariables(kind.text, this.env).toLowerCase());
     const { valueType = ANYTHING } = schema.def as { readonly valueType?: z.ZodType };
-    const entries = [...pairs].flatMap(([name, { key, value }]): [string, unknown][] => {
-      const inner = this.placed(path, name, key);
-      if (keys === undefined || Object.hasOwn(keys, name))
-        return [[name, this.read(value, keys?.[name] ?? valueType, inner)]];
-      const near = nearest(name, Object.keys(keys));
-      const hint =
-        near === undefined
-          ? `; the keys here are ${Object.keys(keys).join(', ')}`
-          : `, did you mean ${near}?`;
-      this.addFault(inner, `is not a key${hint}`);
-      return [];
-    });
-    return schema instanceof z.ZodMap ? new Map(entries) : Object.fromEntries(entries);
-  }
-
-  /** Returns the pairs of a mapping by their keys as written. It includes those that `<<` merges into it. */
-  private pairsOf(node: YAMLMap, path: Path): Map<string, YAMLMap['items'][number]> {
-    const pairs = new Map(
-      node.items.map(pair => [isScalar(pair.key) ? this.textAt(pair.key, path) : '', pair]),
-    );
-    const inner = [...path, '<<'];
-    const merged = this.resolved(pairs.get('<<')?.value, path);
-    if (!isMap(merged) && !isSeq(merged)) return pairs;
-    pairs.delete('<<');
-    for (const item of isSeq(merged) ? merged.items : [merged]) {
-      const source = this.resolved(item, inner);
-      if (!isMap(source)) this.addFault(inner, 'must be a mapping');
-      else
-        for (const [name, pair] of this.pairsOf(source, inner)) if (!pairs.has(name)) pairs.set(name, pair);
+    const entries = new Map<string, unknown>();
+    for (const { key, offset, value } of pairs) {
+      const name = this.expanded({ text: key, offset }, path);
+      const inner = [...path, name];
+      if (entries.has(name)) this.addFault(inner, 'appears twice');
+      else if (keys === undefined || Object.hasOwn(keys, name))
+        entries.set(name, this.read(value, keys?.[name] ?? valueType, inner));
+      else {
+        const near = nearest(name, Object.keys(keys));
+        const hint = near ? `, did you mean ${near}?` : `; the keys here are ${Object.keys(keys).join(', ')}`;
+        this.addFault(inner, `is not a key${hint}`);
+      }
     }
-    return pairs;
+    return schema instanceof z.ZodMap ? entries : Object.fromEntries(entries);
   }
 
-  private readScalar(node: Scalar, schema: z.ZodType, path: Path): unknown {
-    const text = this.textAt(node, path);
-    if (node.tag === NUMBER_TAG) return this.numberOf(text.trim(), path);
-    if (
-      /^\$\{\w+\}$/.test(text) &&
-      text === textOf(node) &&
-      requestPartOf(path) === undefined &&
-      /^(password|passphrase|secret|url)$/.test(String(path.at(-1)))
-    )
-      this.addFault(path, 'names a variable in lower case; write its name in capitals');
-    // A name such as 007 must not become 7.
-    const typed = typeof node.value !== 'string' && String(node.value) === text ? [node.value] : [];
+  private readScalar(node: YamlScalar, schema: z.ZodType, path: Path): unknown {
+    if (node.tag === LITERAL_TAG) return node.text;
+    if (node.tag === NUMBER_TAG) return this.numberOf(this.expanded(node, path).trim(), path);
+    if (isUnresolved(withoutReferences(node.text), path)) this.addFault(path, UNRESOLVED);
+    const doubt = this.file.cutSecret(node, path);
+    if (doubt !== undefined) warn(this.withLine({ offset: node.offset, text: `${pathText(path)} ${doubt}` }));
+    const text = isSecretAt(path) ? withoutLineEnd(this.expanded(node, path)) : this.expanded(node, path);
+    const typed = typeof node.value === 'string' || freePartOf(path) === 'headers' ? [] : [node.value];
     const fits = (reading: unknown) => schema.safeParse(reading).success;
     const direct = [...typed, text].find(fits);
     if (direct !== undefined) return direct;
+    const ambiguity = thousandsError(text);
+    if (ambiguity !== undefined) this.addFault(path, ambiguity);
     // Only a choice may be read in another case. In a rule or a URL, that would change the meaning.
     const isChoice = schema instanceof z.ZodEnum || schema instanceof z.ZodLiteral;
     const readings = withAmounts(String(path.at(-1)), readingsOf(text)).filter(
@@ -199,37 +165,13 @@ export class SetupDocument {
     return number;
   }
 
-  private textAt(node: Scalar, path: Path): string {
-    const addFault = (text: string) =>
-      this.faults.push({
-        line: this.lineCounter.linePos(node.range?.[0] ?? 0).line,
-        text: `${pathText(path)} ${text}`,
-      });
-    if (textOf(node).includes(UNREADABLE)) addFault(UNREADABLE_ERROR);
-    return withVariables(textOf(node), this.env, name =>
+  private expanded({ text, offset }: { readonly text: string; readonly offset: number }, path: Path): string {
+    const addFault = (fault: string) => this.file.faults.push({ offset, text: `${pathText(path)} ${fault}` });
+    if (text.includes(UNREADABLE)) addFault(UNREADABLE_ERROR);
+    return withVariables(text, this.env, name =>
       addFault(`needs the environment variable ${name}, which is not set or empty`),
     );
   }
-
-  private placed(path: Path, step: string | number, node: unknown): Path {
-    const inner = [...path, step];
-    const offset = (node as Node | null)?.range?.[0];
-    if (offset !== undefined) this.offsets.set(JSON.stringify(inner), offset);
-    return inner;
-  }
-}
-
-/** Says whether a value lies inside the `body` or the `headers` of a source, where users choose the keys. */
-function requestPartOf([section, , , key, inner]: Path): 'body' | 'headers' | undefined {
-  return section === 'auth' && inner !== undefined && (key === 'body' || key === 'headers') ? key : undefined;
-}
-
-function isEmpty(node: unknown): boolean {
-  return node === null || node === undefined || (isScalar(node) && node.value === null);
-}
-
-function textOf({ source, value }: Scalar): string {
-  return typeof value === 'string' ? value : (source ?? String(value));
 }
 
 function pathText(path: Path): string {

@@ -1,9 +1,11 @@
 import { isObject } from '../../base/json.js';
+import { withUnit } from '../../base/units.js';
 import { HIDDEN, HIDDEN_NUMBER } from '../../config/redaction.js';
-import { yaml } from '../../config/sources.js';
+import { freePartOf } from '../../config/secret-texts.js';
+import { NUMBER_TAG, yaml } from '../../config/yaml-syntax.js';
 import { kindsOf } from './kinds.js';
 import { type Context, compareTexts, type Fields, IN_CONFIGURATION, type Path } from './setup.js';
-import { escaped, NUMBER_TAG, newVariable } from './variables.js';
+import { escaped, newVariable } from './variables.js';
 
 export interface Export {
   readonly text: string;
@@ -48,16 +50,21 @@ function sizeOf(section: unknown): number {
   return section instanceof Map ? section.size : Object.keys(section as Fields).length;
 }
 
+/** Without quotes, `<<` would be a merge key. */
+function keyOf(name: string): unknown {
+  return name === '<<' ? Object.assign(new (yaml().Scalar)(name), { type: 'QUOTE_SINGLE' }) : escaped(name);
+}
+
 /** Replaces each hidden value by a reference. A comment shows the part of a URL that is no secret. */
 function withReferences(value: unknown, path: Path, variables: Set<string>): unknown {
   if (Array.isArray(value)) return value.map((item, at) => withReferences(item, [...path, at], variables));
   if (isObject(value)) {
     const entries: [string, unknown][] = value instanceof Map ? [...value] : Object.entries(value);
     return new Map(
-      entries.map(([key, inner]) => [escaped(key), withReferences(inner, [...path, key], variables)]),
+      entries.map(([key, inner]) => [keyOf(key), withReferences(inner, [...path, key], variables)]),
     );
   }
-  if (typeof value !== 'string') return value;
+  if (typeof value !== 'string') return freePartOf(path) ? value : withUnit(path.at(-1), value);
   if (!value.includes(HIDDEN) || (path[0] !== 'auth' && path[0] !== 'bridges')) return escaped(value);
   const reference = new (yaml().Scalar)(`\${${newVariable(path, variables)}}`);
   if (value === HIDDEN_NUMBER) reference.tag = NUMBER_TAG;

@@ -17,6 +17,7 @@
  * - Neither the export nor the differences show a secret.
  */
 import type { AdminPort } from '../../api/io/client.js';
+import { withUnit } from '../../base/units.js';
 import { quote } from '../../clients/words.js';
 import { changedKeys } from '../../config/defaults.js';
 import { ALL_TENANTS } from '../../plugin/login-name.js';
@@ -119,9 +120,9 @@ export function detailsOf(
   keys: readonly string[] = changedKeys(before, after),
 ): string[] {
   const shown = (value: unknown) =>
-    typeof value === 'string' && !value.includes('\n') ? value : JSON.stringify(value);
+    typeof value === 'string' && !value.includes('\n') ? value : JSON.stringify(value, withUnit);
   return keys.map(key => {
-    const [old, next] = [shown(before[key]), shown(after[key])];
+    const [old, next] = [before, after].map(fields => shown(withUnit(key, fields[key])));
     if (old === undefined) return `${key}: ${next}`;
     return old === next ? `${key}: a secret changes` : `${key}: ${old} -> ${next ?? '(default)'}`;
   });

@@ -1,22 +1,26 @@
 /** A file refers to an environment variable as `${NAME}`, in capitals. The placeholders of rules and sources are in lower case. */
+import { withoutLineEnd } from '../../config/secret-texts.js';
 
 /** A further `$` before a reference makes it literal. */
 const REFERENCE = /\$(\$*)\{([A-Z_][A-Z\d_]*)\}/g;
-
-/** A reference yields a text, unless it has this YAML tag. */
-export const NUMBER_TAG = '!number';
 
 /** Replaces the references in a text. An empty variable counts as missing, because that is how CI systems pass an unknown secret. */
 export function withVariables(
   text: string,
   env: NodeJS.ProcessEnv,
-  onMissing: (name: string) => void,
+  onMissing?: (name: string) => void,
 ): string {
   return text.replace(REFERENCE, (whole, dollars: string, name: string) => {
     if (dollars !== '') return whole.slice(1);
-    if (!env[name]) onMissing(name);
-    return env[name] ?? '';
+    const value = withoutLineEnd(env[name] ?? '');
+    if (value === '') onMissing?.(name);
+    return value;
   });
+}
+
+/** Returns a text without the references that `withVariables` replaces, and without those that it leaves on purpose. */
+export function withoutReferences(text: string): string {
+  return text.replace(REFERENCE, 'x');
 }
 
 /** Returns the text that `withVariables` reads as this one. */

@@ -1,18 +1,21 @@
 /** Signs on at a provider that checks nothing and says what a test wants, so that only the node can refuse. */
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer, type IncomingMessage } from 'node:http';
+import { constants, createSecureServer } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { getCACertificates, setDefaultCACertificates } from 'node:tls';
 import { exportJWK, generateKeyPair, SignJWT } from 'jose';
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { Gate, LOGINS_PER_KEY_MAX, type Login } from '../../../src/api/io/gate.js';
 import { DISCOVERY_SECONDS, FLOW_SECONDS, SignOn, WAITING_MAX } from '../../../src/api/io/sign-on.js';
 import { loadConfig } from '../../../src/config/config.js';
 import type { OidcSettings } from '../../../src/config/oidc.js';
 import { ApiKeys } from '../../../src/ops/access/keys.js';
 import { Records } from '../../../src/records/records.js';
+import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
 import { SILENT } from '../calls.js';
 
 const HERE = '127.0.0.1';
@@ -324,4 +327,34 @@ it.each([
   [{ publicUrl: 'https://Broker.example:443/mq' }, 'written as https://broker.example/mq/,'],
 ])('the configuration refuses %j', (changes, words) => {
   expect(() => load(changes)).toThrow(words);
+});
+
+it('reaches a provider that offers HTTP/2, and then demands HTTP/1.1', async () => {
+  const certificates = makeCertificates();
+  const trusted = getCACertificates();
+  const [cert, key] = [certificates.certFile, certificates.keyFile].map(file => readFileSync(file));
+  const provider = createSecureServer({ cert, key, allowHTTP1: true }, (request, response) => {
+    if (request.httpVersion === '2.0')
+      request.stream.on('error', () => {}).close(constants.NGHTTP2_HTTP_1_1_REQUIRED);
+    else
+      response
+        .writeHead(200, { 'Content-Type': 'application/json', Connection: 'close' })
+        .end(
+          JSON.stringify({ ...responses[DESCRIPTION], issuer: settings.issuer }).replaceAll(
+            issuer,
+            settings.issuer!,
+          ),
+        );
+  });
+  onTestFinished(() => {
+    provider.close();
+    setDefaultCACertificates(trusted);
+    removeCertificates(certificates);
+  });
+  setDefaultCACertificates([certificates.ca]);
+  await once(provider.listen(0, HERE), 'listening');
+  settings = load({ issuer: `https://${HERE}:${(provider.address() as AddressInfo).port}` });
+  expect((await signOn.begin(HERE)).body).toMatchObject({
+    url: expect.stringContaining(`${settings.issuer}/login`),
+  });
 });

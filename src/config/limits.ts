@@ -9,6 +9,8 @@ export const MIB = 1024 * KIB;
 export const GIB = 1024 * MIB;
 /** As a number of seconds, this means no limit. */
 export const FOREVER_SECONDS = 0xffff_ffff;
+/** The value of `inflightOutboundMax` while it is not set. It is above every value that can be set. */
+export const INFLIGHT_AUTOMATIC = 65_536;
 
 /** The values that a setting takes: a range of whole numbers, some words, true and false, or a list of topic filters. */
 export type Domain =
@@ -119,7 +121,14 @@ export const LIMITS = {
     ),
   ),
   inflightOutboundMax: perTenant(
-    whole(256, 1, 65_535, 'maximum number of unacknowledged QoS 1 and 2 messages to one client'),
+    optional(
+      whole(
+        INFLIGHT_AUTOMATIC,
+        1,
+        65_535,
+        'maximum number of unacknowledged QoS 1 and 2 messages to one client. Without this limit it is 256, and grows up to 8,192 for a client that acknowledges that many within 50 ms',
+      ),
+    ),
   ),
   topicAliasMax: perTenant(
     whole(32, 0, 65_535, 'maximum number of topic aliases per connection and direction'),

@@ -109,19 +109,19 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
 
   constructor(
     session: QueueOwner,
-    inflightMax: number,
+    receiveMax: number,
     all: InboxQueues,
     store: number,
     attached: AttachReply,
   ) {
-    super(session, inflightMax);
+    super(session, receiveMax);
     this.all = all;
     this.store = store;
     this.attachment = attached.attachment;
     this.recipient = recipientOf(session.tenant.name, session.clientId);
     this.sentSeq = this.redeliverTo = attached.sentSeq;
     this.resumedSeq = attached.lastQueuedSeq;
-    this.creditMax = Math.min(inflightMax, session.prefetchMax) + CREDIT_AHEAD;
+    this.creditMax = Math.min(this.inflightMax, session.prefetchMax) + CREDIT_AHEAD;
     if (attached.subscriptions.some(({ options }) => (options & OPTION.QUEUES_QOS0) !== 0))
       this.qos0Paths = new Qos0Paths(this, QOS0_MODE.QUEUED, attached.nextSeq);
     if (attached.subscriptions.some(awaitsRetained))

@@ -17,11 +17,13 @@ import type { QueueBudget } from './queue-budget.js';
 import { countQueueDrop } from './queue-drop.js';
 import { QueuedBatch } from './queued-batch.js';
 import { countDenied } from './read-acl.js';
-import { QueuedMessage, SendQueue, SharedInFlight, takeShared } from './send-queue.js';
+import { type Entry, QueuedMessage, SendQueue, SharedInFlight, takeShared } from './send-queue.js';
 import { type QueueOwner, SessionQueue } from './session-queue.js';
 
 /** Up to this many receivers may each get their own copy of a payload, or their own encoding of a message. */
 const FEW_RECEIVERS = 8; // @tiny 1 2
+/** A member's window is wide only while the shared messages that are kept for it take at most this much. */
+const WIDE_WINDOW_BYTES_MAX = 2 * 1024 * 1024;
 
 /** The parts that the queues in memory of one thread share. */
 export interface MemoryQueues {
@@ -42,8 +44,8 @@ export class MemoryQueue extends SessionQueue {
   private sharedInFlight: SharedInFlight | null = null;
   private readonly all: MemoryQueues;
 
-  constructor(session: QueueOwner, inflightMax: number, all: MemoryQueues) {
-    super(session, inflightMax);
+  constructor(session: QueueOwner, receiveMax: number, all: MemoryQueues) {
+    super(session, receiveMax);
     this.all = all;
   }
 
@@ -250,8 +252,7 @@ export class MemoryQueue extends SessionQueue {
   }
 
   private onSentFrom(batch: QueuedBatch, packet: MessageHead, packetId: number): void {
-    if (batch.subscription.group !== null)
-      (this.sharedInFlight ??= new SharedInFlight()).add(packetId, batch);
+    if (batch.subscription.group !== null) this.keepShared(packetId, batch, packet.payloadEnd - batch.start);
     this.waiting!.shiftFrom(batch, packet);
   }
 
@@ -264,8 +265,17 @@ export class MemoryQueue extends SessionQueue {
     }
     deliveries?.sent(this, publication, 0, id, subscription.group !== null);
     if (subscription.group === null) return;
-    this.sharedInFlight ??= new SharedInFlight();
-    this.sharedInFlight.add(id, new QueuedMessage(publication.compactCopy(), subscription, qos, retain));
+    const queued = new QueuedMessage(publication.compactCopy(), subscription, qos, retain);
+    this.keepShared(id, queued, queued.costBytes);
+  }
+
+  private keepShared(packetId: number, message: Entry, bytes: number): void {
+    (this.sharedInFlight ??= new SharedInFlight()).add(packetId, message, bytes);
+    if (this.holdsTooMuch) this.narrow();
+  }
+
+  protected override get holdsTooMuch(): boolean {
+    return this.sharedInFlight !== null && this.sharedInFlight.bytes > WIDE_WINDOW_BYTES_MAX;
   }
 
   private takeId(state: number): number {

@@ -217,7 +217,10 @@ function messagesOf(entry: Entry): QueuedMessage[] {
  * search nearly always ends at the first entry. A Map would allocate a new table whenever it became empty.
  */
 export class SharedInFlight {
+  /** The sum of `sizes`. */
+  bytes = 0;
   private readonly ids: number[] = [];
+  private readonly sizes: number[] = [];
   private readonly messages: (Entry | null)[] = [];
   /** The offset of each message that lies in a batch. */
   private readonly starts: number[] = [];
@@ -225,22 +228,25 @@ export class SharedInFlight {
   private end = 0;
 
   /** Adds a message, or the next message of a batch. */
-  add(packetId: number, message: Entry): void {
+  add(packetId: number, message: Entry, bytes: number): void {
     if (message instanceof QueuedBatch) message.packets.hold();
+    this.bytes += this.sizes[this.end] = bytes;
     this.ids[this.end] = packetId;
     this.starts[this.end] = message instanceof QueuedBatch ? message.start : 0;
     this.messages[this.end++] = message;
   }
 
   delete(packetId: number): void {
-    const { ids, messages, starts } = this;
+    const { ids, sizes, messages, starts } = this;
     let at = this.head;
     while (at < this.end && ids[at] !== packetId) at++;
     if (at === this.end) return;
     const message = messages[at];
+    this.bytes -= sizes[at]!;
     if (message instanceof QueuedBatch) message.packets.release();
     for (; at > this.head; at--) {
       ids[at] = ids[at - 1]!;
+      sizes[at] = sizes[at - 1]!;
       starts[at] = starts[at - 1]!;
       messages[at] = messages[at - 1]!;
     }
@@ -249,9 +255,10 @@ export class SharedInFlight {
   }
 
   private moveToFront(): void {
-    const { ids, messages, starts, head, end } = this;
+    const { ids, sizes, messages, starts, head, end } = this;
     for (let at = head; at < end; at++) {
       ids[at - head] = ids[at]!;
+      sizes[at - head] = sizes[at]!;
       starts[at - head] = starts[at]!;
       messages[at - head] = messages[at]!;
       messages[at] = null;

@@ -18,8 +18,9 @@ import type { Flusher } from '../publish/flusher.js';
 import { hasConnectedMember } from '../publish/group-probes.js';
 import type { Router } from '../routing/router.js';
 import type { Turns } from '../thread/turns.js';
-import { AWAITING, InflightOut } from './inflight-out.js';
+import { AWAITING } from './inflight-out.js';
 import type { ReadAcl } from './read-acl.js';
+import { SendWindow } from './send-window.js';
 import type { StoredDelivery, Verdict } from './stored-delivery.js';
 import type { SubscriptionSet } from './subscription-set.js';
 
@@ -42,6 +43,8 @@ export interface QueueOwner extends Subscriber {
   readonly retainedFeed: RetainedFilter | null;
   readonly outputOrder: OutputGate | null;
   readonly prefetchMax: number;
+  /** The value of `limits.inflightOutboundMax` for this session. */
+  readonly inflightLimit: number;
   /** True if a message may have another packet id at each delivery, which no client allows. */
   readonly takesAnyPacketId: boolean;
   canWrite(): boolean;
@@ -117,10 +120,8 @@ export function ownerOf({ subscriber }: Subscription): QueueOwner {
  *
  * A queue inherits its table of ids, so that an idle session needs no further object.
  */
-export abstract class SessionQueue extends InflightOut {
+export abstract class SessionQueue extends SendWindow {
   readonly session: QueueOwner;
-  /** The most messages that may be in flight to the client [MQTT-3.3.4-9]. */
-  readonly inflightMax: number;
   /** The id after which a queue in memory looks for a free one. A stored message brings its own id. */
   lastPacketId = 0;
   /** Null unless the session is persistent, and has had `features.queueQos0`. */
@@ -129,10 +130,9 @@ export abstract class SessionQueue extends InflightOut {
   followed: FollowedPackets | null = null;
   protected route: StoreRoute | null = null;
 
-  constructor(session: QueueOwner, inflightMax: number) {
-    super();
+  constructor(session: QueueOwner, receiveMax: number) {
+    super(receiveMax, session.inflightLimit);
     this.session = session;
-    this.inflightMax = inflightMax;
   }
 
   /** True if the queue is in the store, and so the session is persistent. */
@@ -193,8 +193,9 @@ export abstract class SessionQueue extends InflightOut {
     const awaited = type === PUBACK ? AWAITING.PUBACK : type === PUBREC ? AWAITING.PUBREC : AWAITING.PUBCOMP;
     if (state !== awaited) return this.onUnexpected(type, packetId, reasonCode, state);
     this.followed?.acknowledged(packetId, reasonCode);
-    if (type === PUBREC && reasonCode < 0x80) this.onReceived(packetId);
-    else this.onFinished(packetId);
+    if (type === PUBREC && reasonCode < 0x80) return this.onReceived(packetId);
+    this.countAcknowledged(this.session.turns);
+    this.onFinished(packetId);
   }
 
   private onUnexpected(type: number, packetId: number, reasonCode: number, state: number): void {

@@ -16,8 +16,8 @@ export class DirectSession extends Session {
     return this.connection.socket.bridge!.receiver!;
   }
 
-  protected override inflightMaxFor(receiveMax: number): number {
-    return receiveMax;
+  override get inflightLimit(): number {
+    return 65_535;
   }
 
   override get takesAnyPacketId(): boolean {

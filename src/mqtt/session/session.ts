@@ -123,11 +123,10 @@ export class Session extends Publisher implements WatchedSession {
     this.tenant = tenant;
     this.identity = identity;
     this.authVersions = connection.access.versions;
-    const inflightMax = this.inflightMaxFor(receiveMax);
     this.queue =
       inbox === null
-        ? new MemoryQueue(this, inflightMax, sessions.memoryQueues)
-        : new InboxQueue(this, inflightMax, sessions.inboxQueues, inbox.store, inbox.reply);
+        ? new MemoryQueue(this, receiveMax, sessions.memoryQueues)
+        : new InboxQueue(this, receiveMax, sessions.inboxQueues, inbox.store, inbox.reply);
   }
 
   /** Returns the queue if the session is persistent, and otherwise null. */
@@ -442,9 +441,8 @@ export class Session extends Publisher implements WatchedSession {
     return false;
   }
 
-  /** Returns the size of the window for a client with this Receive Maximum. */
-  protected inflightMaxFor(receiveMax: number): number {
-    return Math.min(receiveMax, this.connection.policy.limits.inflightOutboundMax);
+  get inflightLimit(): number {
+    return this.connection.policy.limits.inflightOutboundMax;
   }
 
   get takesAnyPacketId(): boolean {

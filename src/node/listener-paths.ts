@@ -13,7 +13,7 @@
 import { isMainThread } from 'node:worker_threads';
 import type { Log } from '../base/env.js';
 import { listenError } from '../base/listen-error.js';
-import type { ListenerSettings } from '../config/listeners.js';
+import { isTls, type ListenerSettings } from '../config/listeners.js';
 import { isPortInUse, resolveHost } from '../transport/io/listening.js';
 import { openSharedPort, openSharedSocket, type SharedPort } from '../transport/io/shared-port.js';
 import type { TcpImplementation } from '../transport/io/tcp/tcp.js';
@@ -53,7 +53,7 @@ export async function choosePath(
     internalBindings
       ? log.warn(fields, `${what}: ${reason}`)
       : log.info(fields, `${what}: node.internalBindings is false`);
-  const hasHandles = settings.kind === 'tcp' || (settings.kind === 'tls' && settings.pskFile === undefined);
+  const hasHandles = isTls(settings) ? settings.pskFile === undefined : settings.kind !== 'unix';
   const handlesWork = hasHandles && internalBindings && (await probe(settings));
   // At the exit of a worker, Node would close the duplicated descriptors again, when they mean other files.
   const socket = internalBindings && isMainThread ? await openSocket(settings) : undefined;
@@ -73,7 +73,7 @@ export async function choosePath(
 }
 
 async function probe(settings: ListenerSettings): Promise<boolean> {
-  if (settings.kind !== 'tls')
+  if (!isTls(settings))
     return (tcpProbe ??= import('../transport/io/tcp/tcp-probe.js').then(({ probeTcpHandle }) =>
       probeTcpHandle(),
     ));

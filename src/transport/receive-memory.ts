@@ -75,6 +75,13 @@ export class ReceiveMemory {
     return used;
   }
 
+  /** Frees the bytes from `newEnd` on, if `end` is that of the last bytes that were taken. */
+  shorten(bytes: Buffer, end: number, newEnd: number): void {
+    if (bytes !== this.bytes || end !== this.used) return;
+    this.used = newEnd;
+    this.turnBytes -= end - newEnd;
+  }
+
   /** Makes a buffer of the pool the next slab, whose first `length` bytes are taken. Returns false if it has another size. */
   adopt(buffer: Buffer, length: number): boolean {
     if (buffer.length !== SLAB_BYTES) return false;

@@ -21,6 +21,7 @@
  */
 import type { ConnectBudget } from './connect-budget.js';
 import type { TlsFiles } from './io/tls/tls-files.js';
+import type { TlsSlices } from './io/tls/tls-slices.js';
 import type { ReceiveMemory } from './receive-memory.js';
 
 /** The transport of a connection. It is also the `transport` label of metrics. */
@@ -93,6 +94,8 @@ export interface ClientSocket {
    * is at least {@link SLICE_BYTES_MIN}, and nothing while bytes are pending. The value may change between writes.
    */
   readonly sliceBytes?: number | undefined;
+  /** Decides `sliceBytes` on TLS. Only a WebSocket over this socket uses it. */
+  readonly slices?: TlsSlices | undefined;
   /**
    * Stops delivering input until `resume`. TCP and TLS leave further input in the kernel, which slows the client down.
    * With uWebSockets.js that is impossible: input is buffered up to a limit, beyond which the client is disconnected

@@ -1,8 +1,8 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { type ClientSocket, SLICE_BYTES_MIN } from '../../transport/transport.js';
+import { COPIED_BYTES_MAX, type WriteBuffer } from '../../transport/write-buffers.js';
 import { copyRange, Extent, join, Piece } from './extent.js';
 import { type OutputMemory, SHARED_BYTES_MIN } from './output-memory.js';
-import { COPIED_BYTES_MAX, type WriteBuffer } from './write-buffers.js';
 
 /** From this length on, bytes cost less as a part of `writev` than as a copy. */
 export const PART_BYTES_MIN = 2048; // @tiny 32 256

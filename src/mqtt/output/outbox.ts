@@ -10,10 +10,10 @@
  */
 import { Fifo } from '../../base/fifo.js';
 import { type ClientSocket, SLICE_BYTES_MIN } from '../../transport/transport.js';
+import { COPIED_BYTES_MAX, type WriteBuffer } from '../../transport/write-buffers.js';
 import { Backlog, PART_BYTES_MIN, WRITE_BYTES_MIN } from './backlog.js';
 import { Extent, join } from './extent.js';
 import { OutputMemory } from './output-memory.js';
-import { COPIED_BYTES_MAX, type WriteBuffer } from './write-buffers.js';
 
 /**
  * The first extents of each turn are reused. Small turns then allocate nothing, and leave no references from old

@@ -1,7 +1,7 @@
 import { ReceiveMemory } from '../../transport/receive-memory.js';
+import { WriteBuffers } from '../../transport/write-buffers.js';
 import { type Extent, Piece } from './extent.js';
 import { IdPatches } from './id-patches.js';
-import { WriteBuffers } from './write-buffers.js';
 import { WriteParts } from './write-parts.js';
 
 /** Connections share bytes from this length on. A reference to fewer would cost about as much as their copy. */

@@ -136,6 +136,7 @@ export async function openListener(
     },
     accept,
     library,
+    implementation,
   );
 }
 

@@ -1,4 +1,4 @@
-/** The part that `tcp-net.ts`, `tls.ts` and `ws-node.ts` share: a `net.Server`, its connections, and their bounds. */
+/** The part that `tcp-net.ts` and `tls.ts` share: a `net.Server`, its connections, and their bounds. */
 
 import { rm } from 'node:fs';
 import { createServer, type Server, type Socket } from 'node:net';
@@ -41,6 +41,7 @@ export class NetListener implements Listener, NetSocketOwner {
   readonly host: string;
   readonly counters: ListenerCounters = newCounters();
   readonly endTimeoutMs: number;
+  readonly servesHttp: boolean;
   readonly closeHeld = new Set<NetSocket>();
   destroying = false;
   readonly #options: TcpListenOptions;
@@ -55,7 +56,8 @@ export class NetListener implements Listener, NetSocketOwner {
   #whenEmpty: (() => void) | undefined = undefined;
 
   constructor(transport: TransportName, options: TcpListenOptions, take: TakeSocket) {
-    this.transport = transport;
+    this.transport = options.upgradesTo ?? transport;
+    this.servesHttp = options.upgradesTo !== undefined;
     this.host = options.host;
     this.endTimeoutMs = options.endTimeoutMs;
     this.#options = options;
@@ -146,8 +148,7 @@ export class NetListener implements Listener, NetSocketOwner {
       return;
     }
     this.#pacer?.accepted();
-    // A WebSocket is counted after its handshake instead.
-    if (this.transport === 'tcp' || this.transport === 'tls') this.counters.accepted++;
+    this.counters.accepted++;
     this.#sockets.add(socket);
     socket.on('error', ignoreError);
     socket.on('close', () => {
@@ -169,16 +170,11 @@ export class NetListener implements Listener, NetSocketOwner {
   }
 
   /** Counts, reports and closes a connection that failed before it became a `ClientSocket`. */
-  reject(socket: Socket, reason: string, origin: Pick<Origin, 'raw' | 'source'>): void {
-    this.report(reason, origin);
-    socket.destroy();
-  }
-
-  /** Counts and reports such a connection, which the caller closes. */
-  report(reason: string, { raw, source }: Pick<Origin, 'raw' | 'source'>): void {
+  reject(socket: Socket, reason: string, { raw, source }: Pick<Origin, 'raw' | 'source'>): void {
     const address = source?.address ?? raw.remoteAddress;
     this.counters.handshakeFailed++;
     this.#options.onRejected?.(address && plainAddress(address), source?.port ?? raw.remotePort, reason);
+    socket.destroy();
   }
 
   #readProxyHeader(socket: Socket, admitted: boolean, take: TakeSocket): void {

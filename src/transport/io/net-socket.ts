@@ -25,6 +25,7 @@ type OwnedSocket = Socket & { [CLIENT_SOCKET]?: NetSocket };
 export interface NetSocketOwner {
   readonly endTimeoutMs: number;
   readonly destroying: boolean;
+  readonly servesHttp: boolean;
   /** The sockets whose client has closed before all of its input was handled. */
   readonly closeHeld: Set<NetSocket>;
 }
@@ -80,7 +81,11 @@ export class NetSocket implements ClientSocket {
   }
 
   get sliceBytes(): number | undefined {
-    return this.#socket.destroyed ? undefined : this.#slices?.bytes;
+    return this.slices?.bytes;
+  }
+
+  get slices(): TlsSlices | undefined {
+    return this.#socket.destroyed ? undefined : this.#slices;
   }
 
   get arrivedBytes(): number | undefined {
@@ -172,7 +177,7 @@ export class NetSocket implements ClientSocket {
 
   #rejectsHttp(chunk: Buffer): boolean {
     this.#isNew = false;
-    const response = httpErrorFor(chunk, 0, chunk.length);
+    const response = this.#owner.servesHttp ? undefined : httpErrorFor(chunk, 0, chunk.length);
     if (response === undefined) return false;
     this.#cause = { kind: 'protocol', reason: 'an HTTP request' };
     this.write(response);
@@ -227,14 +232,14 @@ export class NetSocket implements ClientSocket {
 const probed = new WeakSet<Socket>();
 
 /** Implements `ClientSocket.probe` by TCP keep-alive. */
-export function probeSocket(socket: Socket, seconds: number): void {
+function probeSocket(socket: Socket, seconds: number): void {
   if (probed.has(socket) || socket.destroyed) return;
   probed.add(socket);
   socket.setKeepAlive(true, seconds * 1000);
 }
 
 /** Implements `ClientSocket.queuesIn`. A Unix socket has no ports, and is not in the table. */
-export function queuesOfSocket(socket: Socket, sockets: SocketTable): SocketQueues | undefined {
+function queuesOfSocket(socket: Socket, sockets: SocketTable): SocketQueues | undefined {
   const { localPort, remoteAddress, remotePort } = socket;
   return localPort && remoteAddress && remotePort
     ? sockets.find(localPort, remoteAddress, remotePort)
@@ -242,7 +247,7 @@ export function queuesOfSocket(socket: Socket, sockets: SocketTable): SocketQueu
 }
 
 /** Resets a TCP socket, unless it is closing already. */
-export function resetSocket(socket: Socket): void {
+function resetSocket(socket: Socket): void {
   if (socket.writable && socket.remotePort !== undefined) socket.resetAndDestroy();
 }
 

@@ -31,7 +31,7 @@ describe.each(IMPLEMENTATIONS.filter(isSecure).filter(isOnNode))('a refused hand
       const settings = { tls, requestClientCertificate: mode };
       const client = { tls: { ...weak, ciphers: 'DEFAULT:@SECLEVEL=0' } };
       const cause = await (await open(name, settings)).refusal(client);
-      const isClosedByNode = mode === 'required' && name !== 'tls handle';
+      const isClosedByNode = mode === 'required' && name === 'tls net';
       expect(cause).toContain(
         `is not accepted (${isClosedByNode ? 'UNSPECIFIED' : 'EE certificate key too weak'})`,
       );

@@ -63,8 +63,10 @@ describe('arrivedBytes', () => {
     await pong;
     expect(server.socket.arrivedBytes).toBe(before);
     client.sendFrame(2, Buffer.from('part'), false);
-    await until(() => server.socket.arrivedBytes! > before, 'the part');
-    expect(server.receivedBytes).toBe(4);
+    await until(() => server.receivedBytes === 4, 'the part');
+    // Without TLS, no input is held back.
+    if (isSecure(name)) expect(server.socket.arrivedBytes).toBeGreaterThan(before);
+    else expect(server.socket.arrivedBytes).toBeUndefined();
   });
 
   it.each(ON_NODE.filter(isSecure))('grows with part of a record (%s)', async name => {

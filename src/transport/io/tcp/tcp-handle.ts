@@ -32,6 +32,7 @@ export class HandleListener implements Listener {
   readonly counters: ListenerCounters = newCounters();
   readonly endTimeoutMs: number;
   readonly proxyProtocol: boolean;
+  readonly servesHttp: boolean;
   connections = 0;
   readonly #handle: TcpHandle;
   readonly #options: TcpListenOptions;
@@ -51,6 +52,7 @@ export class HandleListener implements Listener {
     this.port = port;
     this.endTimeoutMs = options.endTimeoutMs;
     this.proxyProtocol = options.proxyProtocol;
+    this.servesHttp = options.upgradesTo !== undefined;
     handle.owner = this;
     handle.onconnection = onConnection;
   }
@@ -162,10 +164,11 @@ export function listenTcpHandle(options: TcpListenOptions, accept: Accept): Prom
 
 /** Binds a handle, and listens with the listener that `create` makes for it. */
 export async function listenOnHandle(
-  transport: TransportName,
+  name: TransportName,
   options: TcpListenOptions,
   create: (handle: TcpHandle, port: number) => HandleListener,
 ): Promise<Listener> {
+  const transport = options.upgradesTo ?? name;
   const binding = loadTcpBinding();
   assert(binding !== undefined, 'listenOnHandle without the bindings');
   const address = await resolveHost(transport, options.host, options.port);

@@ -310,7 +310,7 @@ export class HandleSocket implements ClientSocket {
   #rejectsHttp(bytes: Buffer, length: number): boolean {
     if (!this.#isNew) return false;
     this.#isNew = false;
-    const response = httpErrorFor(bytes, 0, length);
+    const response = this.listener.servesHttp ? undefined : httpErrorFor(bytes, 0, length);
     if (response === undefined) return false;
     this.#cause = { kind: 'protocol', reason: 'an HTTP request' };
     this.write(response);

@@ -25,6 +25,8 @@ export interface TcpListenOptions extends ListenerOptions, AcceptOptions {
   readonly reusePort?: boolean;
   /** Without `fd`, listens on a Unix socket in place of the port. */
   readonly socketFile?: SocketFile;
+  /** Set if the clients begin with an HTTP request, and the acceptor makes WebSockets of them. */
+  readonly upgradesTo?: 'ws' | 'wss';
   /** Each connection begins with a PROXY protocol header, version 1 or 2; without one it is closed. */
   readonly proxyProtocol: boolean;
   /** The proxies whose headers may name a client's certificate. */
@@ -41,7 +43,7 @@ export async function listenTcp(
   accept: Accept,
   implementation: TcpImplementation = 'handle',
 ): Promise<Listener> {
-  if (implementation === 'net') return listenTcpNet(options, accept);
+  if (implementation === 'net' || options.reusePort) return listenTcpNet(options, accept);
   // The import loads the bindings.
   return (await import('./tcp-handle.js')).listenTcpHandle(options, accept);
 }

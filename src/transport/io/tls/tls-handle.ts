@@ -18,6 +18,7 @@ import { TlsContext, type TlsOptions, verdictOf } from './tls-context.js';
 import type { TlsFiles } from './tls-files.js';
 import { NO_MEMORY } from './tls-memory.js';
 import { type Step, TlsPacer, TOO_MANY_WAITING } from './tls-pacer.js';
+import type { TlsSlices } from './tls-slices.js';
 import { TlsStream, type TlsStreamOwner } from './tls-stream.js';
 
 class TlsHandleSocket extends HandleSocket implements TlsStreamOwner, Newcomer {
@@ -33,7 +34,11 @@ class TlsHandleSocket extends HandleSocket implements TlsStreamOwner, Newcomer {
   #mayLeave = false;
 
   get sliceBytes(): number | undefined {
-    return this.handle.sliceBytes;
+    return this.slices?.bytes;
+  }
+
+  get slices(): TlsSlices | undefined {
+    return this.handle.slices;
   }
 
   get arrivedBytes(): number {

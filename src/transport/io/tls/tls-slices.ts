@@ -91,16 +91,33 @@ export class TlsSlices {
   readonly #limiter: RecordLimiter | undefined;
   #trial: Trial | undefined = undefined;
   #bytesUntilBusy = BUSY_BYTES;
+  #hasFrames = false;
 
   /** `recordBytes` is a fixed size of records. Without a `limiter`, it must be RECORD_BYTES_MAX. */
   constructor(limiter: RecordLimiter | undefined, recordBytes: number | undefined, smallBytes = SMALL_BYTES) {
     this.#limiter = limiter;
-    this.bytes = recordBytes === undefined ? smallBytes : NARROW_BYTES;
-    if (recordBytes !== undefined) limiter?.setMaxSendFragment(recordBytes);
+    this.bytes = smallBytes;
+    this.#fixRecords(recordBytes);
+  }
+
+  #fixRecords(recordBytes: number | undefined): void {
+    if (recordBytes === undefined) return;
+    this.bytes = NARROW_BYTES;
+    this.#limiter?.setMaxSendFragment(recordBytes);
+  }
+
+  /** From now on the writes are WebSocket frames, and their writer calls `notePackets` with each payload. */
+  beginFrames(recordBytes: number | undefined): void {
+    this.#hasFrames = true;
+    this.#fixRecords(recordBytes);
   }
 
   /** Must be called for each write. */
   note(bytes: Buffer): void {
+    if (!this.#hasFrames) this.notePackets(bytes);
+  }
+
+  notePackets(bytes: Buffer): void {
     if (this.bytes < NARROW_BYTES) this.#noteSmall(bytes);
     else if (this.#bytesUntilBusy > 0) this.#bytesUntilBusy -= bytes.length;
     else if (this.bytes === NARROW_BYTES && wideConnections < wideConnectionsMax) {

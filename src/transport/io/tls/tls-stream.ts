@@ -79,8 +79,9 @@ export class TlsStream implements OwnedHandle {
     return this.#pendingBytes;
   }
 
-  get sliceBytes(): number | undefined {
-    return this.isClosed ? undefined : this.#slices?.bytes;
+  /** Undefined once the connection is closed. */
+  get slices(): TlsSlices | undefined {
+    return this.isClosed ? undefined : this.#slices;
   }
 
   get isClosed(): boolean {

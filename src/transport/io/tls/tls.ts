@@ -1,6 +1,6 @@
 /**
  * MQTT over TLS 1.2 and 1.3, with two implementations that one contract suite tests. `tls-handle.ts` uses Node's own
- * handles, and is chosen if a probe finds that it works. Otherwise `tls-gate.ts` uses `node:tls`, as WSS on `ws` does.
+ * handles, and is chosen if a probe finds that it works. Otherwise `tls-gate.ts` uses `node:tls`.
  *
  * The handles are preferred because `node:tls` makes two sockets with their streams for each connection, allocates a
  * buffer for each read, and reports every write as pending until the next turn.

@@ -4,7 +4,6 @@
  */
 import { isUtf8 } from 'node:buffer';
 import { NO_BYTES } from '../../../base/bytes.js';
-import { viewOf } from '../../../base/word-copy.js';
 
 /** The status codes of close frames (7.4.1). */
 export const CLOSE = {
@@ -27,8 +26,6 @@ const MASK_BYTES = 4;
 /** A message with more fragments is refused if they are so short on average that it consists mostly of headers. */
 const TINY_FRAGMENTS_MAX = 16_384;
 const TINY_BYTES = 6;
-/** From this length on, a chunk is unmasked a word at a time. */
-const WORDS_MIN = 128;
 
 /** The parts of a frame, in their order. */
 const [FIRST_BYTE, SECOND_BYTE, LONG_LENGTH, MASK, PAYLOAD] = [0, 1, 2, 3, 4];
@@ -68,27 +65,26 @@ export class FrameReader {
     this.#messageBytesMax = messageBytesMax;
   }
 
-  /** Moves the payload of the binary frames in `chunk` to its start, and returns the length of that. */
-  read(chunk: Buffer, sink: ControlSink): number {
-    const words = chunk.length >= WORDS_MIN ? viewOf(chunk) : undefined;
-    let length = 0;
-    let at = 0;
-    while (at < chunk.length && this.end === undefined) {
+  /** Moves the payload of the binary frames in [start, end) to `start`, and returns its end. `words` is a view of `chunk`. */
+  read(chunk: Buffer, words: DataView, start: number, end: number, sink: ControlSink): number {
+    let to = start;
+    let at = start;
+    while (at < end && this.end === undefined) {
       if (this.#part !== PAYLOAD) this.#readHeaderByte(chunk[at++]!);
       if (this.#part !== PAYLOAD) continue;
-      const count = Math.min(this.#missingBytes, chunk.length - at);
+      const count = Math.min(this.#missingBytes, end - at);
       if (this.#isControl)
         this.#unmaskBytes(chunk, at, count, this.#control, this.#control.length - this.#missingBytes);
       else {
-        const done = words === undefined ? 0 : this.#unmaskWords(words, at, count, length);
-        this.#unmaskBytes(chunk, at + done, count - done, chunk, length + done);
-        length += count;
+        const done = this.#unmaskWords(words, at, count, to);
+        this.#unmaskBytes(chunk, at + done, count - done, chunk, to + done);
+        to += count;
       }
       at += count;
       this.#missingBytes -= count;
       if (this.#missingBytes === 0) this.#endFrame(sink);
     }
-    return length;
+    return to;
   }
 
   get #isControl(): boolean {
@@ -197,6 +193,11 @@ export class FrameReader {
   #refuse(fault: string, code: number = CLOSE.PROTOCOL_ERROR): void {
     this.end = { code, fault };
   }
+}
+
+/** Returns the log's line for a message that was refused for its size, so that its packet has not reached the decoder. */
+export function oversizeReason(messageBytesMax: number): string {
+  return `a WebSocket message has more than ${messageBytesMax} bytes, which is far above limits.packetBytesMax`;
 }
 
 /** Returns whether a close frame may carry a code (7.4.2). */

@@ -15,7 +15,7 @@ import {
 } from '../../transport.js';
 import type { TlsSlices } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
-import { CLOSE } from './ws-frames.js';
+import { CLOSE, oversizeReason } from './ws-frames.js';
 import { type PacketBatch, SinglePackets } from './ws-single-packets.js';
 
 /** The part of its listener that a socket uses. */
@@ -66,7 +66,7 @@ export abstract class WsSocket implements ClientSocket {
   protected readonly owner: WsSocketOwner;
   protected cause: CloseCause | undefined = undefined;
   /** Undefined without TLS. */
-  protected readonly slices: TlsSlices | undefined;
+  readonly slices: TlsSlices | undefined;
   protected readonly failsAtPing: boolean;
   /** Undefined if packets may share a message. */
   readonly #singlePackets: SinglePackets | undefined;
@@ -227,11 +227,9 @@ export abstract class WsSocket implements ClientSocket {
     this.#refuse(CLOSE.NOT_ACCEPTABLE, { kind: 'protocol', reason: 'a WebSocket text frame' });
   }
 
-  /** Logs a message that was refused for its size, so that its packet has not reached the decoder. */
   reportOversize(): void {
     const { messageBytesMax, onRejected } = this.owner.options;
-    const reason = `a WebSocket message has more than ${messageBytesMax} bytes, which is far above limits.packetBytesMax`;
-    onRejected?.(this.remoteAddress, undefined, reason);
+    onRejected?.(this.remoteAddress, undefined, oversizeReason(messageBytesMax));
   }
 
   get memory(): ReceiveMemory {

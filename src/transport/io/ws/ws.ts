@@ -1,7 +1,7 @@
 /**
  * WebSocket transports (WS and WSS). A listener uses uWebSockets.js (`ws-native.ts`) if its binary loads and it
  * supports the listener's settings. Otherwise it uses the package `ws` (`ws-node.ts`), which runs wherever Node.js
- * does. One contract suite holds both to the same behaviour, and they share `ws-socket.ts`.
+ * does. One contract suite holds both to the same behaviour.
  *
  * Both libraries:
  * - Handshake: the path must be the configured one, with or without a trailing slash, or `/`; else the response is 404. The
@@ -13,7 +13,7 @@
  *   Compression is off, because it costs memory per connection and gains nothing on small binary packets.
  * - Output: the packets of one write share a message. A client whose handshake looks like that of Paho C gets a message
  *   for each packet instead, still in one write.
- * - If the client closes while the socket is paused, `onClose` waits for `resume` as it would on TCP, but at most for
+ * - If the client closes while the socket is paused, `onClose` waits for `resume` as it would on TCP, with uWS at most for
  *   `endTimeoutMs`. The client's last packets, such as the DISCONNECT that discards the will, may still be unhandled.
  *
  * uWebSockets.js only:
@@ -49,7 +49,7 @@
  * - The parser refuses HTTP/1.0. No handler sees such a request, so the log can only name that as a possible cause.
  * - Headers that arrive in pieces are read only up to UWS_HTTP_MAX_HEADERS_SIZE, which uWS reads when it is loaded.
  *
- * With `ws`, the payload of a message is passed up as it arrives (`ws-frames.ts`), so the limits on unfinished packets apply
+ * With `ws`, a WebSocket is a layer over a socket of TCP or TLS (`ws-framed-socket.ts`). A payload is passed up as it arrives, so the limits on unfinished packets apply
  * to it. A pause leaves input in the kernel, and threads share a port by `fd`, as on TCP. Only `ws` supports client
  * certificates, PROXY headers, `onePacketPerMessage` and the further settings of TLS, so a listener that needs them uses
  * it on every platform.
@@ -58,7 +58,7 @@
  */
 import { readFileSync } from 'node:fs';
 import type { Accept, Listener } from '../../transport.js';
-import type { TcpListenOptions } from '../tcp/tcp.js';
+import type { TcpImplementation, TcpListenOptions } from '../tcp/tcp.js';
 import type { TlsOptions } from '../tls/tls-context.js';
 import type { TlsFiles } from '../tls/tls-files.js';
 import { isUwsInstalled, loadUws } from './uws.js';
@@ -169,10 +169,11 @@ export async function listenWs(
     ...options,
     pemFiles: [options.tls?.keyFile, options.tls?.certificateFile].filter(path => path !== undefined),
   }).library,
+  implementation: TcpImplementation = 'handle',
 ): Promise<Listener> {
   if (library === 'ws') {
     const { listenWsNode } = await import('./ws-node.js');
-    return listenWsNode(options, accept);
+    return listenWsNode(options, accept, implementation);
   }
   const { listenWsNative } = await import('./ws-native.js');
   return listenWsNative(options, accept);

@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest';
+import { viewOf } from '../../../../src/base/word-copy.js';
 import { FrameReader } from '../../../../src/transport/io/ws/ws-frames.js';
 import { cases, randomFor } from '../../../seed.js';
 import { pattern } from '../../transport.contract.js';
@@ -20,7 +21,7 @@ function read(frames: Buffer[], lengthOf: () => number) {
   };
   for (let at = 0, end = 0; at < bytes.length; at = end) {
     const chunk = bytes.subarray(at, (end = at + lengthOf()));
-    payloads.push(chunk.subarray(0, reader.read(chunk, sink)));
+    payloads.push(chunk.subarray(0, reader.read(chunk, viewOf(chunk), 0, chunk.length, sink)));
   }
   return { payload: Buffer.concat(payloads), controls, end: reader.end };
 }

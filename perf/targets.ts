@@ -77,6 +77,8 @@ export interface Variant {
   readonly rules?: readonly string[] | undefined;
   /** The path of FlashMQ's binary. */
   readonly flashmq?: string | undefined;
+  /** True if FlashMQ sends small packets at once. As shipped, it leaves Nagle's algorithm on. */
+  readonly noDelay?: boolean;
   /** The path of NATS's server. */
   readonly nats?: string | undefined;
   /** The broker of the target `running`. */
@@ -146,10 +148,11 @@ function launchMosquitto(directory: string, ports: Ports, { transport = 'tcp' }:
 }
 
 function flashMqLauncher(hasOneThread: boolean): Launcher {
-  return (directory, ports, { flashmq, transport = 'tcp', shape = CHOSEN_SHAPE }) => {
+  return (directory, ports, { flashmq, noDelay = false, transport = 'tcp', shape = CHOSEN_SHAPE }) => {
     const listener: FlashMqListener = {
       protocol: hasWebSocket(transport) ? 'websockets' : 'mqtt',
       port: ports[transport],
+      noDelay,
       certificate: hasTls(transport) ? makeCertificate(directory) : undefined,
     };
     return {

@@ -2,7 +2,7 @@
  * `npm run perf -- sweep` runs random shapes of load on ShoalMQ and on a peer, and prints the ratios, the worst first.
  * Fixed rows show only the loads for which somebody has optimized, so judge a change by a seed that you have not seen.
  *
- * FlashMQ runs with one thread and with its default, and the run with the higher rate counts. A run that fails, or that
+ * FlashMQ runs as shipped, with one thread, and with one thread and `tcp_nodelay`. The highest rate counts. A run that fails, or that
  * loses, repeats or reorders a message, has no figures. If it is ShoalMQ's, the command exits with 1.
  */
 import { randomInt } from 'node:crypto';
@@ -45,12 +45,23 @@ interface Comparison {
   readonly peer: Figures;
 }
 
-async function run(load: string, target: TargetName, options: Options): Promise<Figures> {
+interface Side {
+  readonly target: TargetName;
+  readonly noDelay?: boolean;
+}
+
+const FLASHMQ: readonly Side[] = [
+  { target: 'flashmq' },
+  { target: 'flashmq-1' },
+  { target: 'flashmq-1', noDelay: true },
+];
+
+async function run(load: string, { target, noDelay = false }: Side, options: Options): Promise<Figures> {
   const words = load.trim().split(/\s+/);
   const transport = TRANSPORTS.find(name => words.includes(`--${name}`)) ?? 'tcp';
   const row: Row = { name: load, title: load, load: words, transport, targets: [target], goals: [] };
   const warmupSeconds = serverOf(target) === 'flashmq' ? FLASHMQ_WARMUP_SECONDS : options.warmup;
-  const variant = { flashmq: options.flashmq, root: target === 'other' ? options.with : undefined };
+  const variant = { flashmq: options.flashmq, noDelay, root: target === 'other' ? options.with : undefined };
   const outcome = await measure(row, target, { warmupSeconds, seconds: options.seconds }, variant);
   const isCorrect = outcome.kind === 'measured' && faults(outcome.result) === 0;
   if (!isCorrect) {
@@ -68,10 +79,9 @@ function medianOf(runs: readonly Figures[]): Figures {
 }
 
 async function compare(load: string, options: Options): Promise<Comparison> {
-  const peers: TargetName[] = options.with === undefined ? ['flashmq-1', 'flashmq'] : ['other'];
-  const sides = ['shoalmq' as const, ...peers].map(target => ({ target, runs: [] as Figures[] }));
-  const play = async ({ target, runs }: (typeof sides)[number]) =>
-    runs.push(await run(load, target, options));
+  const peers: readonly Side[] = options.with === undefined ? FLASHMQ : [{ target: 'other' }];
+  const sides = [{ target: 'shoalmq' } as const, ...peers].map(side => ({ side, runs: [] as Figures[] }));
+  const play = async ({ side, runs }: (typeof sides)[number]) => runs.push(await run(load, side, options));
   for (let round = 0; round < options.rounds; round++) {
     if (options.together) await Promise.all(sides.map(play));
     else for (const side of sides) await play(side);

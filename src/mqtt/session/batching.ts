@@ -142,9 +142,9 @@ function mayLeaveNode({ dispatcher }: Session, { receivers, mayHaveGroups }: Top
 function receiversTakeBatches(session: Session, publication: Publication): boolean {
   const { qos, retain, expirySeconds, topicBytes } = publication;
   const topic = publication.topic!;
-  if (retain && (topic.mayHaveGroups || session.isStatusTopic(topicBytes, 0, topicBytes.length)))
-    return false;
   const { router, dispatcher } = session;
+  if (retain && session.isStatusTopic(topicBytes, 0, topicBytes.length)) return false;
+  if (retain && topic.mayHaveGroups && dispatcher.cluster !== null) return false;
   const { taps, gates, unknownGroups } = dispatcher;
   const { shards, liveShards, hosts, spans } = topic.receivers;
   if (expirySeconds === 0 || (expirySeconds > 0 && mayLeaveNode(session, topic, qos))) return false;

@@ -88,6 +88,8 @@ async function bundleDashboard(dir) {
     platform: 'browser',
     // MQTT.js comes bundled for browsers, and is copied as it is.
     external: ['mqtt'],
+    // A shared file may import one that needs Node.js, for a function that the browser does not use.
+    treeshake: { moduleSideEffects: id => id.includes('node_modules') },
   });
   await bundle.write({ dir, minify: true, paths: { mqtt: './mqtt.js' } });
   const text = path => readFileSync(path, 'utf8');

@@ -235,6 +235,10 @@ export const DELIVERIES = counter('deliveries_total', 'Messages sent to subscrib
 export const PUBLISH_BYTES = counter('publish_bytes_total', 'Payload bytes received from publishers.');
 export const DELIVERY_BYTES = counter('delivery_bytes_total', 'Payload bytes sent to subscribers.');
 export const REDELIVERIES = counter('redeliveries_total', 'Messages sent again with DUP.');
+export const CONFLATED = counter(
+  'conflated_total',
+  'Messages that a newer one of their topic replaced while they waited for a slow subscriber (features.conflatedTopics). They are no drops.',
+);
 export const DROPS = counter('drops_total', 'Messages that did not reach a receiver.', reasons(DROP));
 export const LIMIT_DROPS = counter(
   'limit_drops_total',

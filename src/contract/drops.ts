@@ -38,7 +38,7 @@ export type DropReason = keyof typeof DROP_TEXTS;
  */
 export const LOSS_REMEDIES: Readonly<Record<DropReason, string | null>> = {
   slow_consumer:
-    'Let the client read faster or use QoS 1, or raise limits.burstBytesMax or limits.connectionBufferBytesMax.',
+    'If only the latest message of a topic matters, set features.conflatedTopics. Otherwise let the client read faster or use QoS 1, or raise limits.burstBytesMax or limits.connectionBufferBytesMax.',
   too_large: "Raise the subscriber's Maximum Packet Size, or publish smaller messages.",
   topic_limit:
     'Shorten the topic, or raise limits.topicLevelsMax, limits.topicLevelBytesMax or limits.topicBytesMax.',

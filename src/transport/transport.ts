@@ -119,6 +119,13 @@ export interface ClientSocket {
    * uWebSockets.js cannot do that.
    */
   reset?(): void;
+  /**
+   * Returns the output beyond `pendingBytes` that has not reached the client, as far as that is known: what the kernel has
+   * not sent or has no acknowledgement for. It costs a system call.
+   */
+  undeliveredBytes?(): number;
+  /** Lets `undeliveredBytes` include what proxies hold, by asking the client. Only WebSockets can do that. */
+  followDelivery?(): void;
   /** Returns the queues of this socket's socket, or undefined if they are empty. */
   queuesIn?(sockets: SocketTable): SocketQueues | undefined;
 }

@@ -21,6 +21,7 @@ import type { Backpressure } from './backpressure.js';
 import type { ClientLog } from './client-log.js';
 import type { ConnectionSocket } from './connection-socket.js';
 import { ConnectionStats } from './connection-stats.js';
+import type { OutputWindow } from './output-window.js';
 import type { Overflow, Reader } from './overflow.js';
 import type { OverflowBudget } from './overflow-budget.js';
 import { type Sender, takesUnchanged } from './sender.js';
@@ -56,6 +57,8 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
   lastPatch = 0;
   backlog: Backlog | null = null;
   overflow: Overflow | null = null;
+  /** Null unless the session has conflated topics. */
+  window: OutputWindow | null = null;
   version: ProtocolVersion = 4;
   packetBytesMax = 0xffff_ffff;
   aliases: Map<string, number> | null = null;
@@ -78,6 +81,8 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
   abstract onWritable(): void;
   /** Sends the messages that have waited for the socket or for a rate. */
   abstract resumeSending(): void;
+  /** Is called for a dropped QoS 0 message that no later message of its topic follows in the output. */
+  abstract onMissed(publication: Publication): void;
   /** Ends `isQuiet`. */
   abstract wake(): void;
 
@@ -190,7 +195,9 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
   /** Returns the bytes of output at which deliveries stop. */
   private get bufferBytesMax(): number {
     if (this.backlog?.isStopped && this.io.pressure.memoryPressure >= PRESSURE.NO_BUFFERING) return 0;
-    return this.policy.limits.connectionBufferBytesMax;
+    const { connectionBufferBytesMax } = this.policy.limits;
+    if (this.window === null) return connectionBufferBytesMax;
+    return Math.min(connectionBufferBytesMax, this.waitingBytes + this.window.freeBytes());
   }
 
   /** Returns the memory that the unwritten output holds. */

@@ -159,6 +159,8 @@ export class OverflowBudget {
 
   private forgetRecovered(): void {
     for (const [reader, last] of this.slow) {
+      // As above, or live messages at QoS 0 would keep all others out.
+      if (reader.starved && !reader.isBufferFull) reader.resumeSending();
       const isBehind = reader.isBufferFull || reader.unsentBytes > RECOVERY_BYTES_MAX;
       if (isBehind || reader.sentDropped > last.dropped) last.tick = this.ticks;
       last.dropped = reader.sentDropped;

@@ -11,6 +11,7 @@ export interface Reader extends Receiver {
   readonly isBufferFull: boolean;
   readonly unsentBytes: number;
   dropQos0(publication: Publication): void;
+  onMissed(publication: Publication): void;
   resumeSending(): void;
 }
 
@@ -97,7 +98,8 @@ export class Overflow {
       const isCommitted = tick === COMMITTED;
       if (isCommitted) this.committedBytes -= bytesOf(copy);
       else this.release(copy);
-      if (!isCommitted && reader.throttle?.holdsOutput) reader.dropQos0(copy);
+      // The tenant's next messages pay for one with RETAIN, whose repeat could not be ordered among the rest.
+      if (!isCommitted && !copy.retain && reader.throttle?.holdsOutput) reader.dropQos0(copy);
       else reader.io.sender.send(copy, reader, qos, packetId, dup, retain, ids, isCommitted);
     }
     if (entries.length === 0) reader.overflow = null;
@@ -108,14 +110,23 @@ export class Overflow {
   shorten(bytesMax: number): void {
     const { entries, reader } = this;
     const dropped: Publication[] = [];
+    // The last dropped message with RETAIN of each topic, unless a later message of the topic stays.
+    const missed = new Map<string, Publication>();
     let bytes = 0;
     for (const entry of entries.takeAll()) {
-      if (entry.tick === COMMITTED || (bytes += bytesOf(entry.copy)) <= bytesMax) entries.push(entry);
-      else dropped.push(entry.copy);
+      const { copy, tick } = entry;
+      const stays = tick === COMMITTED || (bytes += bytesOf(copy)) <= bytesMax;
+      if (stays) entries.push(entry);
+      else dropped.push(copy);
+      if (copy.count > 1 || (missed.size === 0 && (stays || !copy.retain))) continue;
+      const topic = copy.topicBytes.toString('utf8');
+      if (stays) missed.delete(topic);
+      else if (copy.retain) missed.set(topic, copy);
     }
     for (const copy of dropped) this.release(copy);
     if (entries.length === 0) reader.overflow = null;
     for (const copy of dropped) reader.dropQos0(copy);
+    for (const copy of missed.values()) reader.onMissed(copy);
   }
 
   /** Drops the QoS 0 messages of a connection that ends. The session's queue accounts for the others. */

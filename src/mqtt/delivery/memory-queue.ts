@@ -308,15 +308,19 @@ export class MemoryQueue extends SessionQueue {
     const waiting = this.openWaiting();
     this.hurryIfFilling();
     const cost = queued.publication.costBytes;
-    while (budget === null || exceedsStrictLimit(limits, waiting.count, waiting.bytes, cost)) {
+    // The feed paces the messages of its lookups, so live ones neither keep them out nor displace them.
+    while (
+      !queued.isLookedUp &&
+      (budget === null || exceedsStrictLimit(limits, waiting.count, waiting.bytes, cost))
+    ) {
       const admission = admissionOf(limits, waiting.count, waiting.bytes, cost);
       if (admission === 'fits') break;
-      const dropped = admission === 'displaces' ? waiting.shift() : queued;
-      countQueueDrop(session, dropped.publication, 'limits');
+      const dropped = (admission === 'displaces' && waiting.shiftLive()) || queued;
+      countQueueDrop(session, dropped, 'limits', dropped === queued ? 'newest' : 'oldest');
       if (dropped === queued) return false;
     }
     if (budget !== null && !budget.admit(waiting, queued.publication)) {
-      countQueueDrop(session, queued.publication, 'budget');
+      countQueueDrop(session, queued, 'budget');
       return false;
     }
     waiting.push(queued);

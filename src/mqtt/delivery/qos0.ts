@@ -9,7 +9,8 @@ export function deliverQos0(session: QueueOwner, publication: Publication, subsc
   const retain = subscription.retainAsPublished && publication.retain ? 1 : 0;
   if (!connection.isBehind || connection.catchUp())
     session.write(publication, 0, 0, 0, retain, subscription.ids);
-  else if (!connection.keepQos0(publication, retain, subscription.ids)) connection.dropQos0(publication);
+  else if (!connection.keepQos0(publication, retain, subscription.ids))
+    drop(session, publication, subscription);
   else if (publication.retain) session.onRetainedSent(publication, subscription.ids);
 }
 
@@ -19,7 +20,17 @@ export function sendHeldQos0(
   publication: Publication,
   subscription: Subscription,
 ): void {
-  if (session.connection.throttle?.holdsOutput) return session.connection.dropQos0(publication);
+  if (session.connection.throttle?.holdsOutput) drop(session, publication, subscription);
+  else sendQos0(session, publication, subscription);
+}
+
+function drop(session: QueueOwner, publication: Publication, { group }: Subscription): void {
+  session.connection.dropQos0(publication);
+  if (group === null) session.onMissed(publication, 'newest');
+}
+
+/** Sends a message for which the caller has found room. */
+export function sendQos0(session: QueueOwner, publication: Publication, subscription: Subscription): void {
   const retain = subscription.retainAsPublished && publication.retain ? 1 : 0;
   session.write(publication, 0, 0, 0, retain, subscription.ids);
 }

@@ -154,7 +154,7 @@ export class QueueBudget {
       .sort((one, other) => other.lag - one.lag);
     for (const { queue } of ranked) {
       while (queue.count > 0 && this.usedBytes > targetBytes)
-        countQueueDrop(queue.session, queue.pop().publication, 'budget');
+        countQueueDrop(queue.session, queue.pop(), 'budget');
       if (this.usedBytes <= targetBytes) return;
     }
     this.lagMax = lag;

@@ -1,4 +1,4 @@
-import { matches } from '../../topic/topic.js';
+import { matches, matchesBytes } from '../../topic/topic.js';
 import { confirm, type Decision, failUndecided, whenDecided } from '../auth/async-acl.js';
 import type { Publication } from '../message/publication.js';
 import type { ReadExtent, ReadRights } from '../message/subscriber.js';
@@ -128,6 +128,14 @@ export class ReadAcl implements ReadRights {
 /** Returns the subscriptions of a session that match a topic. */
 export function subscriptionsTo({ subscriptions }: QueueOwner, topic: string): Subscription[] {
   return subscriptions.where(({ filter, group }) => isMatch(group?.filter ?? filter, topic));
+}
+
+/** Returns those that match a message and are not shared. */
+export function ordinarySubscriptionsTo(
+  { subscriptions }: QueueOwner,
+  { topicBytes }: Publication,
+): Subscription[] {
+  return subscriptions.where(({ filter, group }) => group === null && matchesBytes(filter, topicBytes));
 }
 
 /** Compares the characters before the first wildcard first, because a session may have thousands of filters. */

@@ -29,6 +29,11 @@ export class QueuedMessage {
     return queued;
   }
 
+  /** True for a retained message that a lookup has found (retained/retained-request.ts). */
+  get isLookedUp(): boolean {
+    return this.retain === 1 && !this.publication.retain;
+  }
+
   get count(): number {
     return 1;
   }
@@ -127,6 +132,18 @@ export class SendQueue {
     if (oldest instanceof QueuedBatch) this.shiftFrom(oldest, oldest.locate(oldest.start));
     else this.shiftEntry();
     return first;
+  }
+
+  /** Removes and returns the oldest message that no lookup has found, if there is one. */
+  shiftLive(): QueuedMessage | undefined {
+    const { queue, head } = this;
+    let at = head;
+    while (queue[at] instanceof QueuedMessage && (queue[at] as QueuedMessage).isLookedUp) at++;
+    if (at === queue.length) return undefined;
+    const passed = Array.from({ length: at - head }, () => this.shiftEntry());
+    const live = this.shift();
+    this.putBack(passed);
+    return live;
   }
 
   /** Removes the next message of the oldest entry, a batch. The message has these offsets. */

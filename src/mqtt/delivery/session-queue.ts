@@ -24,6 +24,9 @@ import { SendWindow } from './send-window.js';
 import type { StoredDelivery, Verdict } from './stored-delivery.js';
 import type { SubscriptionSet } from './subscription-set.js';
 
+/** How a message has left the line of those that wait for a client: from its end or before it joined, or from its head. */
+export type DropPlace = 'newest' | 'oldest';
+
 /** The session whose messages a queue sends. */
 export interface QueueOwner extends Subscriber {
   readonly identity: Identity;
@@ -42,6 +45,8 @@ export interface QueueOwner extends Subscriber {
   readonly mayHaveOrphans: boolean;
   readonly retainedFeed: RetainedFilter | null;
   readonly outputOrder: OutputGate | null;
+  /** Null unless the session is owed a message with RETAIN that was dropped (missed-messages.ts). */
+  missed: { forget(publication: Publication): void } | null;
   readonly prefetchMax: number;
   /** The value of `limits.inflightOutboundMax` for this session. */
   readonly inflightLimit: number;
@@ -50,6 +55,10 @@ export interface QueueOwner extends Subscriber {
   canWrite(): boolean;
   /** Sends the retained messages that an earlier connection has not queued for these subscriptions. */
   resumeRetained(filters: readonly string[]): void;
+  /** Sends the retained messages of these subscriptions once more. */
+  lookUpAgain(filters: readonly string[]): void;
+  /** Must be called for a dropped message of an ordinary subscription. The last argument is set for one from a lookup. */
+  onMissed(publication: Publication, place: DropPlace, lookedUpFor?: Subscription): void;
   /** Must be called for a message with RETAIN that joins the output without `write`. */
   onRetainedSent(publication: Publication, ids: readonly number[] | null): void;
   /** Returns whether a queued message may be sent from its bytes instead of by `write`. The caller must then send it. */
@@ -88,7 +97,9 @@ interface RetainedFilter {
 
 /** Holds live messages back until retained ones are sent (retained/output-order.ts). */
 interface OutputGate {
+  readonly isBusy: boolean;
   readonly held: {
+    readonly isIdle: boolean;
     readonly lastSeq: number;
     take(publication: Publication, subscription: Subscription, qos: number): boolean;
   };

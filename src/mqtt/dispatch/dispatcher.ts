@@ -39,6 +39,15 @@ export interface StatusListener {
   onStoredLate(status: Publication): void;
 }
 
+/** Leaves the sessions that are far behind out of the delivery of conflated messages (delivery/conflation.ts). */
+export interface ReceiverFilter {
+  receiversOf(
+    publication: Publication,
+    all: readonly Subscription[],
+    source: Source | null,
+  ): readonly Subscription[];
+}
+
 /** Sees each message that was published on this thread, before its receivers do (archive/recorder.ts). */
 export interface MessageRecorder {
   record(publication: Publication, source: Source): void;
@@ -74,6 +83,8 @@ export class Dispatcher {
   cluster: ClusterOutput | null = null;
   /** Null unless the archive records some tenant. */
   recorder: MessageRecorder | null = null;
+  /** Null unless a session is behind on conflated topics. */
+  conflation: ReceiverFilter | null = null;
   /** It is set after construction, because it needs this dispatcher. */
   statuses!: StatusListener;
   private readonly forwarder: Forwarder;
@@ -195,7 +206,9 @@ export class Dispatcher {
     if (this.deduplicationIds.isRepeated(publication.deduplicationId)) return;
     if (deniedReaders > 0)
       this.drops.count('read_denied', count * (qos === 0 ? deniedReaders : deniedLiveReaders));
-    const receivers = this.statuses.onLive(publication, subscriptions);
+    let receivers = this.statuses.onLive(publication, subscriptions);
+    if (this.conflation !== null && receivers === subscriptions)
+      receivers = this.conflation.receiversOf(publication, subscriptions, source);
     if (count === 1) deliver(publication, receivers, source);
     else deliverBatch(publication, receivers, source, this.parts);
   }

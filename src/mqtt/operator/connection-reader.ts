@@ -31,6 +31,7 @@ import type { Identity } from '../../plugin/plugin.js';
 import { matches, parseFilter } from '../../topic/topic.js';
 import { SILENCE_MS_PER_SECOND } from '../connection/keep-alive.js';
 import type { ListenerAccess } from '../connection/listener-access.js';
+import { undeliveredOutput, undeliveredSinceMs } from '../connection/undelivered-output.js';
 import { AWAITING } from '../delivery/inflight-out.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
 import { denialOf } from '../policy/read-rights.js';
@@ -227,9 +228,14 @@ function meets(
   );
 }
 
-function delayMsOf({ turns, connection, queue }: Session): number {
+function delayMsOf({ turns, connection, queue, conflated }: Session): number {
   const nowMs = turns.clusterMs();
-  const sinceMs = Math.min(queue.nextPublishedAtMs ?? nowMs, connection.backlog?.openedAtMs ?? nowMs);
+  const sinceMs = Math.min(
+    queue.nextPublishedAtMs ?? nowMs,
+    conflated?.waitingSinceMs ?? nowMs,
+    connection.backlog?.openedAtMs ?? nowMs,
+    undeliveredSinceMs(connection) ?? nowMs,
+  );
   return Math.max(0, Math.round(nowMs - sinceMs));
 }
 
@@ -265,7 +271,7 @@ function connectionViewOf(session: Session): ConnectionView {
     inflight: session.queue.inflightCount,
     inflightMax: session.queue.inflightMax,
     awaitingRelease: session.inflightIn?.unreleasedCount ?? 0,
-    unsentBytes: connection.unsentBytes,
+    unsentBytes: connection.unsentBytes + undeliveredOutput(connection).bytes,
     delayMs: delayMsOf(session),
     received: {
       bytes: connection.receivedBytes,

@@ -1,4 +1,5 @@
 import { Fifo } from '../../base/fifo.js';
+import type { ConflatedOutput } from '../delivery/conflated-output.js';
 import type { InboxQueue } from '../delivery/inbox-queue.js';
 import type { QueueOwner } from '../delivery/session-queue.js';
 import type { StoredDelivery, Verdict } from '../delivery/stored-delivery.js';
@@ -13,6 +14,7 @@ export interface OrderedSession extends QueueOwner {
   readonly storedQueue: InboxQueue | null;
   retainedFeed: RetainedFeed | null;
   outputOrder: OutputOrder | null;
+  readonly conflated: ConflatedOutput | null;
   onControl(step: OrderedStep): void;
   /** Is called for each page of retained messages that may lack earlier writes. */
   onPartialLookup(filters: readonly string[]): void;
@@ -236,6 +238,7 @@ export class OutputOrder {
     this.isAdvancing = false;
     if (steps.length === 0 && held.isIdle && session.outputOrder === this) session.outputOrder = null;
     session.retainedFeed?.requestPage();
+    session.conflated?.pump();
   }
 
   private endTurnOf(step: OrderedStep): void {

@@ -14,7 +14,7 @@ import type { Subscription } from '../message/subscription.js';
 import type { Tenant } from '../message/tenant.js';
 import type { OrderedSession, OrderedStep } from './output-order.js';
 import { type InsertOutcome, RetainedInserts } from './retained-inserts.js';
-import { type FilterPage, type PageReader, RetainedLookups } from './retained-lookups.js';
+import { type FilterPage, PAGE_BYTES, type PageReader, RetainedLookups } from './retained-lookups.js';
 import { isLookedUp, markAsLookedUp, NO_TURN, RetainedRequest, type Start } from './retained-request.js';
 import { keyOf, SeenMessages } from './seen-messages.js';
 import { stateOfTenant } from './tenant-state.js';
@@ -30,6 +30,9 @@ const FILTER_LENGTH_MAX = 64 * 1024; // @tiny 8 32
 const FRESH_MS = 1000;
 /** At most this many skipped messages wait for a second lookup. */
 const TIES_MAX = 4096;
+/** The bytes of a PUBLISH beside its topic and payload, and the least bytes that a page counts as. */
+const HEAD_BYTES = 8;
+const SHARED_PAGE_BYTES_MIN = 1024;
 const NO_IDS: readonly number[] = [];
 
 /** A retained message that a lookup has found for a subscription. */
@@ -60,6 +63,9 @@ const IDLE: State = { name: 'idle' };
  * source. The next page is then requested when the inbox has the last and the session has capacity. The queue therefore
  * holds at most two pages of retained messages. The stored session knows how far the feed has come
  * (delivery/retained-progress.ts), and the feed of its next connection continues there, behind the resumed queue.
+ *
+ * If live messages leave the session no capacity, it gets the next page all the same once it has taken twice the size of
+ * the last. Retained and live messages then share a slow link evenly.
  *
  * A page may serve several SUBSCRIBE packets, and the messages of each wait for its SUBACK (output-order.ts). Once later
  * answers may pass a SUBSCRIBE, its removed and replaced subscriptions are not looked up, so lookups cannot pile up.
@@ -109,9 +115,13 @@ export class RetainedFeed implements PageReader {
   private starts: WeakMap<Subscription, Start> | null = null;
   /** The subscriptions whose lookups have been inherited, by their heirs. */
   private origins: WeakMap<Subscription, Subscription> | null = null;
+  /** The connection's written bytes, and its messages of QoS 1 and 2, at which the next page is due without capacity. */
+  private dueAtBytes = 0;
+  private dueAtMessages = 0;
 
   constructor(session: OrderedSession) {
     this.session = session;
+    this.awaitShare([]);
     const share = Math.ceil(session.connection.policy.limits.queueMessagesMax / QUEUE_DIVISOR);
     this.messagesMax = Math.min(PAGE_MESSAGES, share);
   }
@@ -174,6 +184,20 @@ export class RetainedFeed implements PageReader {
       );
       this.awaitQueue([]);
     });
+  }
+
+  /** Looks subscriptions up again, because they have missed live messages with RETAIN. */
+  lookUpAgain(filters: readonly string[]): void {
+    const { session, seen } = this;
+    const request = new RetainedRequest(NO_TURN);
+    const start = { request, liveCount: seen.liveCount, firstSeq: seen.lastSeq + 1, cursor: NO_BYTES };
+    const subscriptions = filters.flatMap(filter => session.subscriptions.get(filter) ?? []);
+    this.subscribing.push(request);
+    this.add(
+      request,
+      subscriptions.filter(({ group }) => group === null).map(subscription => ({ ...start, subscription })),
+    );
+    this.pump();
   }
 
   private enqueue(start: Start): void {
@@ -248,13 +272,36 @@ export class RetainedFeed implements PageReader {
       else if (session.outputOrder === null) this.takeTies();
       return;
     }
-    if (!session.queue.canSendNow(current[0]!.subscription.qos)) return;
+    const { qos } = current[0]!.subscription;
+    if (!session.queue.canSendNow(qos) && !this.isShareDue(qos)) return;
     this.state = { name: 'looking-up' };
-    const { tenant } = session;
+    const { tenant, connection } = session;
+    // Powers of two let sessions with similar windows share their lookups.
+    const bytesMax = Math.min(
+      PAGE_BYTES,
+      2 ** Math.floor(Math.log2(connection.window?.bytes ?? PAGE_BYTES * 2)),
+    );
     const { messagesMax } = this;
     const { cursor } = current[0]!;
     const lookups = (stateOfTenant(tenant).retainedLookups ??= new RetainedLookups(session));
-    lookups.request({ filters: filtersOf(current), messagesMax, cursor }, this);
+    lookups.request({ filters: filtersOf(current), messagesMax, bytesMax, cursor }, this);
+  }
+
+  private awaitShare(page: readonly Found[]): void {
+    const { writtenBytes, sentQos1, sentQos2 } = this.session.connection;
+    let bytes = 0;
+    for (const { publication } of page)
+      bytes += HEAD_BYTES + publication.topicBytes.length + publication.payloadBytes;
+    this.dueAtBytes = writtenBytes + 2 * Math.max(bytes, SHARED_PAGE_BYTES_MIN);
+    this.dueAtMessages = sentQos1 + sentQos2 + 2 * Math.max(1, page.filter(found => qosOf(found) > 0).length);
+  }
+
+  /** Messages of QoS 1 and 2 wait in the queue, which must therefore have moved as well, unless it is empty. */
+  private isShareDue(qos: number): boolean {
+    const { connection, queue } = this.session;
+    if (connection.writtenBytes < this.dueAtBytes || connection.throttle?.holdsOutput) return false;
+    const isQueueFree = queue.nextPublishedAtMs === undefined && !queue.isWindowFull;
+    return qos === 0 || isQueueFree || connection.sentQos1 + connection.sentQos2 >= this.dueAtMessages;
   }
 
   /** Takes the next subscriptions that can be looked up together. */
@@ -391,6 +438,7 @@ export class RetainedFeed implements PageReader {
     const { queue, ended } = this.session;
     if (ended) return;
     this.state = IDLE;
+    if (page.length > 0) this.awaitShare(page);
     for (const found of page) {
       const { publication, start } = found;
       if (!queue.isStored || qosOf(found) === 0) this.unsent.push(found);
@@ -419,6 +467,7 @@ export class RetainedFeed implements PageReader {
     if (start.tie !== undefined && start.tie.key !== keyOf(publication)) return false;
     if (!this.isWanted(start) || this.isSuperseded(publication, start)) return false;
     if (subscription.noLocal && seen.isOwn(publication)) return false;
+    if (session.conflated?.supersedes(subscription, publication)) return false;
     markAsLookedUp(publication);
     if (session.readAcl?.allows(subscription, publication.topicBytes.toString('utf8')) !== false) return true;
     countDenied(session, publication);

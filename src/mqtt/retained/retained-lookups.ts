@@ -12,7 +12,7 @@ import type { Turns } from '../thread/turns.js';
 import { intern } from './interned-bytes.js';
 
 /** A page is large enough to keep a socket busy, and small enough to wait in memory. */
-const PAGE_BYTES = 256 * 1024; // @tiny 128 2048
+export const PAGE_BYTES = 256 * 1024; // @tiny 128 2048
 /** One reply serves at most this many sessions, so that its turn stays short. */
 const READERS_MAX = 64; // @tiny 1 2
 /** Sessions share the bytes of a message, or of adjacent smaller messages, from this length on. */
@@ -24,6 +24,7 @@ const COPY = new ByteReader();
 export interface Lookup {
   readonly filters: readonly string[];
   readonly messagesMax: number;
+  readonly bytesMax?: number;
   readonly cursor: Buffer;
 }
 
@@ -58,7 +59,7 @@ export class RetainedLookups {
   }
 
   request(lookup: Lookup, reader: PageReader): void {
-    const key = `${lookup.messagesMax} ${lookup.cursor.toString('hex')} ${lookup.filters.join('\0')}`;
+    const key = `${lookup.messagesMax} ${lookup.bytesMax} ${lookup.cursor.toString('hex')} ${lookup.filters.join('\0')}`;
     const waiting = this.waiting.get(key);
     if (waiting === undefined) this.send(lookup, [reader], key);
     else if (waiting.push(reader) === READERS_MAX) this.send(lookup, waiting.splice(0), null);
@@ -85,12 +86,12 @@ export class RetainedLookups {
         for (const reader of readers) reader.onLost();
       },
     );
-    const { filters, messagesMax, cursor } = lookup;
+    const { filters, messagesMax, bytesMax = PAGE_BYTES, cursor } = lookup;
     const request = {
       tenant: tenant.name,
       nowMs: turns.clusterMs(),
       messagesMax,
-      bytesMax: PAGE_BYTES,
+      bytesMax,
       cursor,
     };
     writeLookup(router.caller.begin(OP.RETAIN_LOOKUP, call), request, filters);

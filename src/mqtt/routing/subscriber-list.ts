@@ -52,7 +52,8 @@ function hasSessionTwice(subscriptions: readonly Subscription[]): boolean {
   return false;
 }
 
-function copiesOf(subscriptions: readonly Subscription[]): Subscription[] {
+/** Returns one subscription for each copy that a session gets, given those of its subscriptions that deliver a message. */
+export function copiesOf(subscriptions: readonly Subscription[]): Subscription[] {
   const copies = subscriptions.filter(({ hasOwnCopy }) => hasOwnCopy);
   const parts = subscriptions.filter(({ hasOwnCopy }) => !hasOwnCopy);
   if (parts.length > 0) copies.push(parts.length === 1 ? parts[0]! : merge(parts));

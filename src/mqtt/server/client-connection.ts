@@ -23,6 +23,7 @@ import type { ClientName } from '../connection/client-log.js';
 import { Connection, PAUSE, type WillPolicy } from '../connection/connection.js';
 import { BRIEF_MS } from '../connection/ended-connections.js';
 import type { ListenerAccess } from '../connection/listener-access.js';
+import type { Publication } from '../message/publication.js';
 import type { ThreadHooks } from '../monitor/shard-monitor.js';
 import { respondInOrder } from '../retained/output-order.js';
 import { decidePublish, receivePublish, receivePubrel } from '../session/publish-in.js';
@@ -261,7 +262,11 @@ export class ClientConnection extends Connection implements WorkWaiter {
 
   resumeSending(): void {
     this.overflow?.pump();
-    this.session?.queue.resume();
+    this.session?.resumeSending();
+  }
+
+  onMissed(publication: Publication): void {
+    this.session?.onMissed(publication, 'newest');
   }
 
   // -- closing -----------------------------------------------------------------------------------------------

@@ -14,6 +14,7 @@ import { ConnectionTable, type Sweeper } from '../connection/connection-table.js
 import { DisconnectLog } from '../connection/disconnect-log.js';
 import { KeepAlive } from '../connection/keep-alive.js';
 import type { ListenerAccess } from '../connection/listener-access.js';
+import { sampleOutput } from '../connection/undelivered-output.js';
 import type { Policy } from '../policy/policy.js';
 import type { Session } from '../session/session.js';
 import type { ShardSessions } from '../session/sessions.js';
@@ -208,6 +209,7 @@ export class Server implements Sweeper<ClientConnection> {
     if (this.checksBans && this.closeIfBanned(connection)) return;
     const silentMs = nowMs - connection.lastReceivedMs;
     const { session } = connection;
+    sampleOutput(connection);
     if (session !== null && (closeIfExpired(session) || tenants.sweep(session))) return;
     session?.retainedFeed?.pump();
     session?.compactPending();

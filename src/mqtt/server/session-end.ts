@@ -231,6 +231,8 @@ function removeSession(session: Session): void {
   session.storedQueue?.qos0Paths?.leave(session.expirySeconds > 0 && !sessions.closing.isOutOfTime);
   for (const filter of session.subscriptions.filters()) detach(session, filter);
   queue.close();
+  session.conflated?.leave();
+  session.missed?.close();
   dispatcher.gates.onEnded(session);
   session.outputOrder?.release();
   assert(session.subscriptions.size === 0, 'an ended session has no subscriptions');

@@ -15,7 +15,9 @@ export function deliverTo(
 ): boolean {
   const { qos, retain } = publication;
   let subscription = matched;
+  session.missed?.forget(publication);
   if (isOwn) {
+    session.conflated?.noteOwn(publication);
     if (retain) session.retainedFeed?.seen.noteOwn(publication);
     if (subscription.noLocal) return true; // [MQTT-3.8.3-3]
     if (subscription.parts !== null) subscription = withoutNoLocal(subscription);
@@ -25,6 +27,7 @@ export function deliverTo(
   if (effective > 0 && session.queue.isStored) return true;
   if (publication.origin !== null && isStoredByTap(session, publication)) return true;
   if (session.queue.qos0Paths?.take(publication, subscription)) return true;
+  if (effective === 0 && session.conflated?.take(publication, isOwn)) return true;
   if (retain) session.retainedFeed?.seen.note(publication, subscription.ids);
   if (session.outputOrder?.held.take(publication, subscription, effective)) return true;
   if (effective > 0) return session.queue.offer(publication, subscription, effective);
@@ -52,6 +55,7 @@ export function deliverBatchTo(
   isOwn: boolean,
 ): boolean {
   if (isOwn || session.outputOrder !== null || session.queue.qos0Paths?.isMoving) return false;
+  if (session.missed !== null || (batch.qos === 0 && session.conflated?.isBehind)) return false;
   if (batch.retain && (batch.qos === 0 || session.retainedFeed !== null)) return false;
   if (batch.qos > 0) return subscription.qos > 0 && session.queue.offerBatch(batch, subscription);
   // A tap may have stored the messages for a bridge.

@@ -13,11 +13,13 @@ import type { Connection } from '../connection/connection.js';
 import type { Io } from '../connection/connection-output.js';
 import type { AuthVersions } from '../connection/listener-access.js';
 import type { SendOptions } from '../connection/sender.js';
+import { ConflatedOutput } from '../delivery/conflated-output.js';
 import { InboxQueue } from '../delivery/inbox-queue.js';
 import { releaseReceived } from '../delivery/inbox-requests.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
+import { MissedMessages } from '../delivery/missed-messages.js';
 import type { ReadAcl } from '../delivery/read-acl.js';
-import type { SessionQueue } from '../delivery/session-queue.js';
+import type { DropPlace, SessionQueue } from '../delivery/session-queue.js';
 import { SubscriptionSet } from '../delivery/subscription-set.js';
 import type { Gate } from '../dispatch/queue-gates.js';
 import type { Publication } from '../message/publication.js';
@@ -77,6 +79,9 @@ export class Session extends Publisher implements WatchedSession {
   retainedFeed: RetainedFeed | null = null;
   /** Null while no reply or live message has to wait for retained or resumed messages. */
   outputOrder: OutputOrder | null = null;
+  /** Null unless the session is clean, and has had conflated topics. */
+  conflated: ConflatedOutput | null = null;
+  missed: MissedMessages | null = null;
   statusWatch: Watch | null = null;
   /** True once CONNACK has been sent. */
   opened = false;
@@ -127,6 +132,7 @@ export class Session extends Publisher implements WatchedSession {
       inbox === null
         ? new MemoryQueue(this, receiveMax, sessions.memoryQueues)
         : new InboxQueue(this, receiveMax, sessions.inboxQueues, inbox.store, inbox.reply);
+    this.followConflation();
   }
 
   /** Returns the queue if the session is persistent, and otherwise null. */
@@ -161,6 +167,16 @@ export class Session extends Publisher implements WatchedSession {
     this.published?.forgetLast();
     if (!haveSameQueueLimits(before, policy)) this.queue.storeLimits();
     this.storedQueue?.followQos0Setting();
+    this.followConflation();
+  }
+
+  /** Follows `features.conflatedTopics`. The messages that wait already are still sent. */
+  private followConflation(): void {
+    const { connection } = this;
+    if (this.queue.isStored || connection.isInternal) return;
+    const isOn = connection.policy.features.conflatedTopics.length > 0;
+    if (isOn) this.conflated ??= new ConflatedOutput(this, this.sessions.conflation);
+    connection.window = isOn ? this.conflated!.window : null;
   }
 
   /** Frees the memory that only speeds up further messages. */
@@ -423,6 +439,23 @@ export class Session extends Publisher implements WatchedSession {
     (this.retainedFeed ??= new RetainedFeed(this)).resume(filters);
   }
 
+  lookUpAgain(filters: readonly string[]): void {
+    (this.retainedFeed ??= new RetainedFeed(this)).lookUpAgain(filters);
+  }
+
+  onMissed(publication: Publication, place: DropPlace, lookedUpFor?: Subscription): void {
+    const isState = publication.retain || lookedUpFor !== undefined || this.missed?.isSuccessor(publication);
+    if (!isState || this.ended || this.connection.socket.bridge !== undefined) return;
+    (this.missed ??= new MissedMessages(this, this.sessions.missed)).note(publication, place, lookedUpFor);
+  }
+
+  /** Continues all output that has waited for the socket, for the window or for a rate. */
+  resumeSending(): void {
+    this.queue.resume();
+    this.missed?.pump();
+    this.conflated?.pump();
+  }
+
   /** Continues with the retained messages, and with the output that waits for them or for a resumed queue. */
   resumeOrdered(): void {
     if (this.retainedFeed !== null) this.retainedFeed.pump();
@@ -467,6 +500,7 @@ export class Session extends Publisher implements WatchedSession {
     ids: readonly number[] | null,
   ): boolean {
     const { overflow } = this.connection;
+    this.missed?.onWritten(publication);
     if (publication.retain) {
       if (dup === 0 && !this.sessions.statuses.admits(this, publication, qos, ids)) return false;
     } else if (publication.topic === null && retain === 0) this.onQueuedUnretained(publication);
@@ -500,7 +534,7 @@ export class Session extends Publisher implements WatchedSession {
 
   takesBytes(bytes: Uint8Array, { retain, topicStart, topicEnd, publishedAtMs }: MessageHead): boolean {
     const { statuses } = this.sessions;
-    if (this.connection.overflow !== null) return false;
+    if (this.connection.overflow !== null || this.missed !== null) return false;
     if (retain) return statuses.ignores(this, bytes, topicStart, topicEnd);
     if (!statuses.topics.isEmpty)
       statuses.topics.onUnretained(this.tenant, bytes, topicStart, topicEnd, publishedAtMs);

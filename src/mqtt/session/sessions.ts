@@ -7,9 +7,11 @@ import { Owners } from '../auth/owners.js';
 import type { WillRights } from '../auth/will-rights.js';
 import type { SharedUsage } from '../connection/admission.js';
 import type { Io } from '../connection/connection-output.js';
+import { Conflation } from '../delivery/conflation.js';
 import { GroupMoves } from '../delivery/group-moves.js';
 import { InboxQueues } from '../delivery/inbox-queues.js';
 import type { MemoryQueues } from '../delivery/memory-queue.js';
+import { MissedBudget } from '../delivery/missed-messages.js';
 import { QueueBudget } from '../delivery/queue-budget.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
 import { Publication } from '../message/publication.js';
@@ -64,6 +66,8 @@ export class ShardSessions extends SessionIndex<Session> {
   readonly memoryQueues: MemoryQueues;
   readonly inboxQueues: InboxQueues;
   readonly statuses: Statuses;
+  readonly conflation: Conflation;
+  readonly missed = new MissedBudget();
   /** These two are null until the node has a queue of jobs. */
   queues: QueueFilters | null = null;
   queueMembers: QueueMembers | null = null;
@@ -89,6 +93,7 @@ export class ShardSessions extends SessionIndex<Session> {
     this.memoryQueues = { budget, moves: new GroupMoves(io, budget) };
     this.inboxQueues = new InboxQueues(io.turns, io.pressure);
     this.statuses = parts.statuses;
+    this.conflation = new Conflation(io, parts.dispatcher);
   }
 
   get turns(): Turns {
@@ -132,6 +137,8 @@ export class ShardSessions extends SessionIndex<Session> {
     this.memoryQueues.moves.tick();
     this.memoryQueues.budget.tick();
     this.io.overflows.tick(this.memoryQueues.budget.freeShare());
+    this.missed.tick();
+    this.conflation.tick();
     this.inboxQueues.tick();
     this.statuses.tick();
   }

@@ -35,6 +35,7 @@ export function attach(
   } else if (isForQueue(text)) stateOfTenant(tenant).hadQueueFilter = true;
   const subscription = new Subscription(session, text, options, id === 0 ? null : [id], group, null);
   session.subscriptions.set(subscription);
+  session.conflated?.onSubscribed(subscription, old);
   if (group !== null) group.add(subscription);
   else if (old !== undefined) session.router.subscribers.replace(old, subscription);
   else session.router.subscribers.add(subscription);

@@ -11,6 +11,9 @@ export const RESUME_HOLD_MS = 20;
 /** Messages that arrive this far apart have different timestamps, even on nodes whose clocks differ by a millisecond. */
 const TIMESTAMP_GAP_MS = 2;
 
+/** A full output window is measured this often while its client keeps up (connection/output-window.ts). */
+const WINDOW_POLL_MS = 10;
+
 /** Lets a read for which the event loop has called end its turn. */
 export interface ReadScope {
   /** Calls `flushTurn` at once. */
@@ -39,6 +42,7 @@ export class Turns {
   readonly schedule: () => void;
   readonly resumeHold: FixedDelay;
   readonly timestampGap: FixedDelay;
+  readonly windowPoll: FixedDelay;
   private readonly clock: ClusterEnv['clock'];
   private readonly onBegin: TurnOptions['onBegin'];
   private readonly requestPoll: (run: () => void) => void;
@@ -61,6 +65,7 @@ export class Turns {
       setTimer && ((ms, run) => setTimer(ms, () => this.runAsTurn(run)));
     this.resumeHold = new FixedDelay(RESUME_HOLD_MS, monotonicMs, setTurnTimer);
     this.timestampGap = new FixedDelay(TIMESTAMP_GAP_MS, monotonicMs, setTurnTimer);
+    this.windowPoll = new FixedDelay(WINDOW_POLL_MS, monotonicMs, setTurnTimer);
   }
 
   private runAsTurn(work: () => void): void {

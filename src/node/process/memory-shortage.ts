@@ -1,6 +1,6 @@
 import { totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
-import { trimMalloc } from '../../base/io/malloc-trim.js';
+import { trimMalloc } from '../../base/io/libc.js';
 import { anonymousBytes } from '../../base/io/resident-memory.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import type { Shortage } from '../../contract/shortages.js';

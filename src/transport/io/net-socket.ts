@@ -4,6 +4,7 @@
  */
 
 import type { Socket } from 'node:net';
+import { sendQueueBytes } from '../../base/io/libc.js';
 import { plainAddress } from '../../base/ip.js';
 import type {
   ClientCertificate,
@@ -164,6 +165,12 @@ export class NetSocket implements ClientSocket {
   reset(): void {
     if (this.#open) resetSocket(this.#raw);
     this.destroy();
+  }
+
+  undeliveredBytes(): number {
+    // A Unix socket, which has no port, would report the memory of its queue instead of its bytes.
+    const fd = (this.#raw as { _handle?: { fd?: number } | null })._handle?.fd;
+    return fd === undefined || this.#raw.remotePort === undefined ? 0 : sendQueueBytes(fd);
   }
 
   queuesIn(sockets: SocketTable): SocketQueues | undefined {

@@ -3,6 +3,7 @@
 import { getSystemErrorName } from 'node:util';
 import { NO_BYTES } from '../../../base/bytes.js';
 import { containErrors, isConnectionError } from '../../../base/connection-error.js';
+import { sendQueueBytes } from '../../../base/io/libc.js';
 import { plainAddress } from '../../../base/ip.js';
 import {
   type Accept,
@@ -27,7 +28,7 @@ import {
 } from './tcp-binding.js';
 import type { HandleListener } from './tcp-handle.js';
 
-type ProbedHandle = OwnedHandle & Pick<TcpHandle, 'setKeepAlive'>;
+type ProbedHandle = OwnedHandle & Pick<TcpHandle, 'setKeepAlive' | 'fd'>;
 
 const UV_EOF = -4095;
 const READ_BYTES = 64 * 1024;
@@ -219,6 +220,10 @@ export class HandleSocket implements ClientSocket {
     this.#state = CLOSED;
     this.clearTimer();
     this.handle.reset(onHandleClosed);
+  }
+
+  undeliveredBytes(): number {
+    return this.#state === CLOSED ? 0 : sendQueueBytes(this.handle.fd);
   }
 
   queuesIn(sockets: SocketTable): SocketQueues | undefined {

@@ -74,6 +74,10 @@ export class TlsStream implements OwnedHandle {
     tcp.onread = onRawRead;
   }
 
+  get fd(): number {
+    return this.#tcp.fd;
+  }
+
   /** The bytes, before encryption, of the requests that have not completed. */
   get writeQueueSize(): number {
     return this.#pendingBytes;

@@ -40,7 +40,7 @@ export interface WebSocket<Data> {
   getBufferedAmount(): number;
   send(message: Uint8Array, isBinary: boolean, compresses: boolean): number;
   cork(write: () => void): void;
-  ping(): void;
+  ping(message?: Uint8Array): void;
   end(code: number, reason?: string): void;
   close(): void;
 }
@@ -55,7 +55,7 @@ interface WebSocketBehavior<Data> {
   open(ws: WebSocket<Data>): void;
   message(ws: WebSocket<Data>, message: ArrayBuffer, isBinary: boolean): void;
   ping(ws: WebSocket<Data>): void;
-  pong(ws: WebSocket<Data>): void;
+  pong(ws: WebSocket<Data>, message: ArrayBuffer): void;
   drain(ws: WebSocket<Data>): void;
   close(ws: WebSocket<Data>, code: number, message: ArrayBuffer): void;
 }

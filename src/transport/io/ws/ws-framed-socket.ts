@@ -18,6 +18,7 @@ import type {
 import type { WsListenOptions } from './ws.js';
 import { closePayload, FRAME, writeFrame, writeFrames, writeParts } from './ws-frame-writer.js';
 import { CLOSE, type ControlSink, FrameReader, type FramesEnd, oversizeReason } from './ws-frames.js';
+import { Receipts } from './ws-receipts.js';
 import { SinglePackets } from './ws-single-packets.js';
 
 /** A client that leaves this many pongs unread gets no further ones. */
@@ -53,6 +54,7 @@ export class FramedSocket implements ClientSocket, SocketHandler, ControlSink {
   /** True while the last frame that was sent has left its message unfinished. */
   #isInMessage = false;
   #failsAtPing = false;
+  #receipts: Receipts | undefined = undefined;
   /** False before the upgrade, after a close frame of this side, and once the socket is closed. */
   #mayWrite = false;
   /** True once the handler has ended the socket. Later errors only follow from that. */
@@ -138,20 +140,34 @@ export class FramedSocket implements ClientSocket, SocketHandler, ControlSink {
     return this.#socket.queuesIn?.(sockets);
   }
 
+  followDelivery(): void {
+    if (this.#failsAtPing) return;
+    this.#receipts = new Receipts(data => this.#mayWrite && writeFrame(this.#socket, FRAME.PING, data));
+    this.#receipts.isContinuous = true;
+  }
+
+  undeliveredBytes(): number {
+    // The pongs of a paused socket may be unread.
+    const unconfirmedBytes = this.#isPaused ? 0 : (this.#receipts?.measure() ?? 0);
+    return Math.max(this.#socket.undeliveredBytes?.() ?? 0, unconfirmedBytes - this.pendingBytes);
+  }
+
   write(bytes: Buffer): number {
     if (!this.#mayWrite || bytes.length === 0) return this.pendingBytes;
     const socket = this.#socket;
     if (socket.sliceBytes !== undefined) socket.slices!.notePackets(bytes);
     const single = this.#singlePackets;
-    return this.#awaitDrain(
-      single ? this.#writeSingly(bytes, single) : writeFrame(socket, FRAME.BINARY, bytes),
-    );
+    const pendingBytes = single ? this.#writeSingly(bytes, single) : writeFrame(socket, FRAME.BINARY, bytes);
+    this.#receipts?.onWritten(bytes.length);
+    return this.#awaitDrain(pendingBytes);
   }
 
   writev(parts: Buffer[]): number {
     if (!this.#mayWrite) return this.pendingBytes;
     if (this.#singlePackets !== undefined) return this.write(Buffer.concat(parts));
-    return this.#awaitDrain(writeParts(this.#socket, FRAME.BINARY, parts));
+    const pendingBytes = writeParts(this.#socket, FRAME.BINARY, parts);
+    this.#receipts?.onWritten(parts.reduce((sum, { length }) => sum + length, 0));
+    return this.#awaitDrain(pendingBytes);
   }
 
   #awaitDrain(pendingBytes: number): number {
@@ -264,7 +280,8 @@ export class FramedSocket implements ClientSocket, SocketHandler, ControlSink {
     if (!this.#isPaused) this.#socket.end();
   }
 
-  onPong(): void {
+  onPong(data: Buffer): void {
+    this.#receipts?.onPong(data);
     this.#ignoreControlFrame();
   }
 

@@ -41,7 +41,7 @@ export interface FramesEnd {
 export interface ControlSink {
   /** `data` belongs to the sink. */
   onPing(data: Buffer): void;
-  onPong(): void;
+  onPong(data: Buffer): void;
 }
 
 export class FrameReader {
@@ -178,7 +178,7 @@ export class FrameReader {
     const data = this.#control;
     this.#control = NO_BYTES;
     if (opcode === PING) sink.onPing(data);
-    else if (opcode === PONG) sink.onPong();
+    else if (opcode === PONG) sink.onPong(data);
     else this.#readClose(data);
   }
 

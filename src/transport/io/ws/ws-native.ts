@@ -42,6 +42,7 @@ import {
   upgradeFailure,
   wrongPath,
 } from './ws-handshake.js';
+import { Receipts } from './ws-receipts.js';
 import type { PacketBatch } from './ws-single-packets.js';
 import { type WsClient, WsSocket, type WsSocketOwner } from './ws-socket.js';
 
@@ -89,6 +90,8 @@ class NativeWsSocket extends WsSocket implements Gathered {
   #ping: 'none' | 'sent' | 'answered' = 'none';
   /** The output since the client's last message. It is counted only for a client that fails at a ping. */
   #unansweredBytes = 0;
+  /** They are the only measure of the kernel's buffer, because uWS hides its descriptors. */
+  #receipts: Receipts | undefined = undefined;
   /** The client's pings since the kernel last took all output. */
   #blockedPings = 0;
   /** The other end of the TCP connection. It is read before the upgrade, in which uWS 20.69 forgets it. */
@@ -146,15 +149,31 @@ class NativeWsSocket extends WsSocket implements Gathered {
     this.destroy();
   }
 
-  ponged(): void {
-    if (this.#ping !== 'sent') return;
+  ponged(data: Buffer): void {
+    this.#receipts?.onPong(data);
+    if (this.#ping !== 'sent' || data.length > 0) return;
     this.#ping = 'answered';
     this.caughtUp();
   }
 
   override write(bytes: Buffer): number {
     if (this.failsAtPing) this.#unansweredBytes += bytes.length;
-    return super.write(bytes);
+    const pendingBytes = super.write(bytes);
+    this.#receipts?.onWritten(bytes.length);
+    return pendingBytes;
+  }
+
+  followDelivery(): void {
+    if (!this.failsAtPing) this.#openReceipts().isContinuous = true;
+  }
+
+  undeliveredBytes(): number {
+    if (!this.acceptsInput || this.failsAtPing) return 0;
+    return Math.max(0, this.#openReceipts().measure() - this.bufferedBytes());
+  }
+
+  #openReceipts(): Receipts {
+    return (this.#receipts ??= new Receipts(data => this.acceptsInput && this.#ws!.ping(data)));
   }
 
   protected bufferedBytes(): number {
@@ -459,7 +478,7 @@ class NativeListener implements Listener, WsSocketOwner {
         open: ws => ws.getUserData().socket.open(ws, this.#accept),
         message: (ws, message, isBinary) => ws.getUserData().socket.received(message, isBinary),
         ping: ws => ws.getUserData().socket.pinged(),
-        pong: ws => ws.getUserData().socket.ponged(),
+        pong: (ws, message) => ws.getUserData().socket.ponged(Buffer.from(message)),
         drain: ws => ws.getUserData().socket.hasDrained(),
         close: (ws, code, message) => {
           app.sockets--;

@@ -6,6 +6,7 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { Duplex } from 'node:stream';
 import { WebSocketServer } from 'ws';
+import { NO_BYTES } from '../../../base/bytes.js';
 import { containErrors } from '../../../base/connection-error.js';
 import type { Newcomer } from '../../connect-budget.js';
 import { ReceiveMemory } from '../../receive-memory.js';
@@ -30,12 +31,17 @@ import {
   wrongPath,
 } from './ws-handshake.js';
 
+/** The parser gets this much at a time, because it makes objects for all the requests that follow the first one. */
+const PARSED_BYTES_MAX = 512;
+
 /** A connection between its acceptance and its upgrade, as the stream that `node:http` and `ws` expect. */
 class Visit extends Duplex implements RequestReader, Newcomer {
   readonly framed: FramedSocket;
   readonly socket: ClientSocket;
   /** True once a request has been answered. All further input is then ignored. */
   isAnswered = false;
+  /** The part of the present read that the parser has not got. */
+  unparsed: Buffer = NO_BYTES;
   #receivedBytes = 0;
   readonly #listener: NodeListener;
   readonly #timer: NodeJS.Timeout;
@@ -59,13 +65,21 @@ class Visit extends Duplex implements RequestReader, Newcomer {
     if (this.isAnswered) return;
     if (this.#receivedBytes === 0) this.#listener.http.emit('connection', this);
     this.#receivedBytes += copy.length;
-    // `push` might buffer the bytes, but a request must be answered before the frames that follow it are read.
     containErrors(
-      () => this.emit('data', copy),
+      () => this.#parse(copy),
       reason => this.#reject(reason),
     );
     if (!this.isAnswered)
       this.#listener.options.budget?.hold(this, Math.min(this.#receivedBytes, HEADER_BYTES_MAX));
+  }
+
+  /** `push` might buffer the bytes, but a request must be answered before the frames that follow it are read. */
+  #parse(bytes: Buffer): void {
+    for (let at = 0; at < bytes.length && !this.isAnswered; at += PARSED_BYTES_MAX) {
+      this.unparsed = bytes.subarray(at + PARSED_BYTES_MAX);
+      this.emit('data', bytes.subarray(at, at + PARSED_BYTES_MAX));
+    }
+    this.unparsed = NO_BYTES;
   }
 
   onClose(): void {
@@ -117,7 +131,11 @@ class Visit extends Duplex implements RequestReader, Newcomer {
 class NodeListener implements Listener {
   readonly transport: 'ws' | 'wss';
   readonly options: WsListenOptions;
-  readonly http: Server = createServer({ maxHeaderSize: HEADER_BYTES_MAX, shouldUpgradeCallback: hasNoBody });
+  readonly http: Server = createServer({
+    maxHeaderSize: HEADER_BYTES_MAX,
+    requireHostHeader: false,
+    shouldUpgradeCallback: hasNoBody,
+  });
   /** Takes the input of requests, which is copied out at once. */
   readonly memory = new ReceiveMemory();
   readonly #accept: Accept;
@@ -139,7 +157,10 @@ class NodeListener implements Listener {
     this.#upgrades.on('wsClientError', (error, visit) =>
       (visit as Visit).refuse({ status: '400 Bad Request', text: `${error.message}.` }),
     );
-    this.http.on('request', (request, response) => this.#request(request, response));
+    // The server must answer no request by itself, because it would then go on reading.
+    for (const event of ['request', 'checkExpectation'] as const)
+      this.http.on(event, (request, response) => this.#request(request, response));
+    this.http.on('connect', (_request, visit) => (visit as Visit).refuse(REFUSALS.plain));
     this.http.on('upgrade', (request, visit, head) => this.#upgrade(request, visit as Visit, head));
     this.http.on('clientError', (_error, visit) => (visit as Visit).refuse(REFUSALS.noHttp));
   }
@@ -231,7 +252,7 @@ class NodeListener implements Listener {
         needsSinglePackets: this.options.onePacketPerMessage || needsSinglePackets(header),
         failsAtPing: failsAtPing(header),
       };
-      visit.framed.start(client, this.#accept, head);
+      visit.framed.start(client, this.#accept, Buffer.concat([head, visit.unparsed]));
     });
   }
 }

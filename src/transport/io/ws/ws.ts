@@ -9,7 +9,7 @@
  *   is 400; the first of these that it offers is echoed ([MQTT-6.0.0-4]). A browser's Origin must be allowed by the
  *   `HandshakeRules`, or the response is 403. Each refused upgrade is counted and logged.
  * - Frames: a client may split and join MQTT packets across frames as it likes, so messages are passed up as bytes. A
- *   text frame closes the connection with 1003 ([MQTT-6.0.0-1]). So does a message above `messageBytesMax`.
+ *   text frame closes the connection with 1003 ([MQTT-6.0.0-1]). A message above `messageBytesMax` closes it too.
  *   Compression is off, because it costs memory per connection and gains nothing on small binary packets.
  * - Output: the packets of one write share a message. A client whose handshake looks like that of Paho C gets a message
  *   for each packet instead, still in one write.
@@ -49,10 +49,10 @@
  * - The parser refuses HTTP/1.0. No handler sees such a request, so the log can only name that as a possible cause.
  * - Headers that arrive in pieces are read only up to UWS_HTTP_MAX_HEADERS_SIZE, which uWS reads when it is loaded.
  *
- * With `ws`, a WebSocket is a layer over a socket of TCP or TLS (`ws-framed-socket.ts`). A payload is passed up as it arrives, so the limits on unfinished packets apply
- * to it. A pause leaves input in the kernel, and threads share a port by `fd`, as on TCP. Only `ws` supports client
- * certificates, PROXY headers, `onePacketPerMessage` and the further settings of TLS, so a listener that needs them uses
- * it on every platform.
+ * With `ws`, a WebSocket is a layer over a socket of TCP or TLS (`ws-framed-socket.ts`). A payload is passed up as it
+ * arrives, so the limits on unfinished packets apply to it. A pause leaves input in the kernel, and threads share a port
+ * by `fd`, as on TCP. Only `ws` supports client certificates, PROXY headers, `onePacketPerMessage` and the further
+ * settings of TLS, so a listener that needs them uses it on every platform.
  *
  * The table in `tcp.ts` gives the costs.
  */

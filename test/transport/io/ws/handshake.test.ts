@@ -1,9 +1,11 @@
 /** The contract of both libraries with the requests of real clients and proxies. */
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { parseRange } from '../../../../src/base/address.js';
 import { pattern, pause, until } from '../../transport.contract.js';
+import { frame } from '../byte-client.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from '../listener-rig.js';
 import { CLIENTS, PAHO, PROXIED } from './requests.js';
 
@@ -199,3 +201,40 @@ describe.each(IMPLEMENTATIONS.filter(name => isWeb(name) && !isSecure(name)))('b
     expect(listener.counters.handshakeFailed).toBe(1);
   });
 });
+
+describe.each(IMPLEMENTATIONS.filter(name => isWeb(name) && isOnNode(name) && !isSecure(name)))(
+  'the first request to %s',
+  name => {
+    function send(port: number, bytes: string | Buffer) {
+      const socket = connect(port, '127.0.0.1').on('error', () => {});
+      onTestFinished(() => void socket.destroy());
+      socket.write(bytes);
+      return socket;
+    }
+
+    it.each([
+      ['a page', 'GET / HTTP/1.1\r\nHost: broker'],
+      ['a page without a host', 'GET / HTTP/1.1'],
+      ['an unknown expectation', 'GET / HTTP/1.1\r\nHost: broker\r\nExpect: more'],
+      ['a tunnel', 'CONNECT broker:1883 HTTP/1.1\r\nHost: broker'],
+    ])('ends the connection if it asks for %s, and few further ones are parsed', async (_, head) => {
+      let parsed = 0;
+      const count = () => parsed++;
+      subscribe('http.server.request.start', count);
+      onTestFinished(() => void unsubscribe('http.server.request.start', count));
+      const { listener } = await open(name);
+      const socket = send(listener.port, `${head}\r\n\r\n`.repeat(1000));
+      const responses = (await socket.toArray()).join('');
+      expect(responses.match(/HTTP\/1.1 \d+/g)).toEqual(['HTTP/1.1 426']);
+      expect(parsed).toBeLessThan(50);
+    });
+
+    it('may be followed by frames in the same read', async () => {
+      const { listener, recorders } = await open(name);
+      const request = `${['GET /mqtt HTTP/1.1', 'Host: broker', ...UPGRADE].join('\r\n')}\r\n\r\n`;
+      send(listener.port, Buffer.concat([Buffer.from(request), frame(2, pattern(5000))]));
+      await until(() => recorders[0]?.receivedBytes === 5000, 'the payload');
+      expect(recorders[0]!.bytes()).toEqual(pattern(5000));
+    });
+  },
+);

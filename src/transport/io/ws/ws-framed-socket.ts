@@ -153,7 +153,7 @@ export class FramedSocket implements ClientSocket, SocketHandler, ControlSink {
   }
 
   write(bytes: Buffer): number {
-    if (!this.#mayWrite || bytes.length === 0) return this.pendingBytes;
+    if (!this.#mayWrite || bytes.length === 0) return this.#awaitDrain(this.pendingBytes);
     const socket = this.#socket;
     if (socket.sliceBytes !== undefined) socket.slices!.notePackets(bytes);
     const single = this.#singlePackets;
@@ -163,7 +163,7 @@ export class FramedSocket implements ClientSocket, SocketHandler, ControlSink {
   }
 
   writev(parts: Buffer[]): number {
-    if (!this.#mayWrite) return this.pendingBytes;
+    if (!this.#mayWrite) return this.#awaitDrain(this.pendingBytes);
     if (this.#singlePackets !== undefined) return this.write(Buffer.concat(parts));
     const pendingBytes = writeParts(this.#socket, FRAME.BINARY, parts);
     this.#receipts?.onWritten(parts.reduce((sum, { length }) => sum + length, 0));
@@ -302,9 +302,10 @@ export class FramedSocket implements ClientSocket, SocketHandler, ControlSink {
     this.#handler?.onHeld?.(bytes);
   }
 
+  /** The drain is also reported after the client's close frame, because the handler's pause may last until then. */
   onDrain(): void {
     this.#unwrittenPongs = 0;
-    if (!this.#isDrainAwaited || !this.#mayWrite) return;
+    if (!this.#isDrainAwaited || this.#isEnded) return;
     this.#isDrainAwaited = false;
     this.#handler!.onDrain();
   }

@@ -139,6 +139,20 @@ describe.each(WEB_SOCKET_LIBRARIES)('ws by %s', library => {
     await until(() => isDrained, 'the drain');
   });
 
+  // uWebSockets.js closes at once, and reports that after a time limit.
+  it.skipIf(holds)('reports the drain to a paused handler whose client has sent a close frame', async () => {
+    const { client, server } = await accepted();
+    client.socket.removeAllListeners('data').pause();
+    expect(server.socket.write(Buffer.alloc(16 * 2 ** 20))).toBeGreaterThan(0);
+    server.onBytes = () => server.socket.pause();
+    server.onDrained = () => server.socket.resume();
+    client.socket.write(Buffer.concat([frame(2, Buffer.from('x')), frame(8, Buffer.alloc(0))]));
+    await until(() => server.receivedBytes === 1, 'the byte before the close frame');
+    client.socket.on('end', () => client.socket.end()).resume();
+    await until(() => server.closes === 1, 'the close');
+    expect([server.drains, server.cause]).toEqual([1, undefined]);
+  });
+
   it('buffers few pongs for a client that does not read', async () => {
     const { client, server } = await accepted();
     client.socket.removeAllListeners('data').pause();

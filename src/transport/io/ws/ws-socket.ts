@@ -1,6 +1,6 @@
 /**
- * The part of a WebSocket socket that is common to both libraries. `ws.ts` describes its behaviour and limits, and a
- * subclass implements the abstract methods for its library.
+ * The states of a WebSocket of uWebSockets.js, and the input that it holds during a pause. `ws.ts` describes its behaviour
+ * and limits, and `ws-native.ts` implements the abstract methods.
  */
 import { NO_BYTES } from '../../../base/bytes.js';
 import type { ReceiveMemory } from '../../receive-memory.js';
@@ -108,7 +108,7 @@ export abstract class WsSocket implements ClientSocket {
     return this.#state !== 'closing' && this.#state !== 'closed';
   }
 
-  // -- implemented per library, and called only while the socket may be used -------------------------------------
+  // -- implemented by the subclass, and called only while the socket may be used ---------------------------------
 
   /** Bytes that the kernel has not taken. */
   protected abstract bufferedBytes(): number;
@@ -189,7 +189,7 @@ export abstract class WsSocket implements ClientSocket {
     if (this.#state !== 'open') return;
     this.#state = 'flushing';
     this.#releaseHeld();
-    // Both libraries would flush by themselves, but without a time limit as long as the client takes a few bytes.
+    // The library would flush by itself, but without a time limit as long as the client takes a few bytes.
     if (this.bufferedBytes() === 0) this.#closeFrame(CLOSE.NORMAL, '');
     else this.limitEnd();
     if (this.#paused && this.#isUsable) this.read(true);

@@ -17,7 +17,8 @@ const GAP_TEXTS: Readonly<Record<GapReason, string>> = {
   restored: 'the files of this time were copied here or have lost their state, so their gaps are unknown',
   'clock-step': 'the clock was changed, so messages may have other timestamps',
   'no-answer': 'a node does not answer, and only that node has the messages of its clients',
-  'node-left': 'a node has left the cluster, and only that node has the messages of its clients',
+  'node-left':
+    'a node has left the cluster or has failed, and only that node has the messages of its clients',
   timeout: 'the time for reading has run out; choose a shorter period',
   unreported: 'no node has reported the outcome, as happens when events.deliveryTopics loses the topic',
 };

@@ -181,7 +181,7 @@ export class Survey {
     const warnings = [
       ...this.departed.map(
         name =>
-          `Node ${name} has left the cluster, so its records are missing. If it still runs, devices that seem gone may be connected to it.`,
+          `Node ${name} has left the cluster or has failed, so its records are missing. If it still runs, devices that seem gone may be connected to it.`,
       ),
       ...serving.flatMap(({ name, value }) => gapsOf(name, value)),
     ];

@@ -21,6 +21,8 @@ const nodeStatus = z.object({
   ready: z.boolean(),
   reasons: z.array(z.string()).readonly(),
   version: z.string(),
+  /** A node that has started since a failure learns of it only here. */
+  lost: z.array(z.string()).optional(),
 });
 
 const failure = z.object({ id: z.number(), name: z.string(), message: z.string(), remedy: z.string() });
@@ -43,7 +45,7 @@ export class Health {
 
   constructor(context: FeatureContext) {
     const version = packageVersion();
-    const handle = () => ({ ...context.node.status(), version });
+    const handle = () => ({ ...context.node.status(), version, lost: context.nodes.lost() });
     this.context = context;
     this.failures = new FailedNodes(context.env.clock);
     this.requests = context.nodes.serve('health', {
@@ -83,12 +85,14 @@ export class Health {
     const notes = found.filter(({ severity }) => severity === 'note');
     if (problems.length > 0) this.probeAtMs = 0;
     else if (isThorough) this.probeAtMs = env.clock.monotonicMs() + PROBE_EACH_MS;
+    const lost = new Set([...all.lost, ...all.responses.flatMap(({ value }) => value.lost ?? [])]);
+    for (const { name } of [...all.responses, ...all.silent]) lost.delete(name);
     const rows: Status['nodes'] = [
       ...all.responses.map(({ name, isSelf, value: { ready, reasons, version } }) => {
         return { name, isSelf, state: ready ? 'ready' : 'unready', reasons, version } as const;
       }),
       ...all.silent.map(({ name }) => ({ name, isSelf: false, state: 'silent', reasons: [] }) as const),
-      ...all.lost.map(name => ({ name, isSelf: false, state: 'lost', reasons: [] }) as const),
+      ...[...lost].map(name => ({ name, isSelf: false, state: 'lost', reasons: [] }) as const),
     ];
     return {
       atMs: env.clock.wallMs(),

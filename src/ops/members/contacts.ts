@@ -22,6 +22,8 @@ export const nodeReport = z.object({
   health: amount,
   /** The problems that the node sees by itself. */
   findings: z.array(z.string()).readonly(),
+  /** The hosts that the node has lost. A node that has started since their failure cannot know them. */
+  lost: z.array(z.object({ id: z.int(), name: z.string(), address: z.string(), sinceMs: amount })).optional(),
   /** The settings that should be the same on all nodes. */
   settings: z.array(z.object({ key: z.string(), value: z.string() })).readonly(),
 });

@@ -29,6 +29,7 @@ import {
   type MembersReport,
   membersReport,
   type WantedHost,
+  withLossesOfOthers,
   withResponses,
 } from './report.js';
 import { type ServicesReport, servicesReport } from './services.js';
@@ -80,7 +81,7 @@ export class Members {
   /** Returns the members together with each node's own report. A silent node delays the result by 1.5 s. */
   async members(): Promise<MembersReport> {
     const reports = await this.collectReports();
-    return withResponses(this.view(), reports);
+    return withLossesOfOthers(withResponses(this.view(), reports), reports);
   }
 
   /** Diagnoses the cluster. It queries all nodes and probes their TCP ports, which may take seconds. */
@@ -215,6 +216,7 @@ export class Members {
       residentBytes: rss,
       health: machine.healthScore(),
       findings: findings.slice(0, FINDINGS_MAX),
+      lost: this.view().lost.slice(0, FINDINGS_MAX),
       settings,
     };
   }

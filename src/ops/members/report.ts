@@ -57,7 +57,9 @@ export const membersSchema = model('Members', {
   env: z.string(),
   fingerprint: z.number().describe('A hash that is equal on all nodes that see the same members.'),
   members: z.array(memberSchema).describe('Sorted by name. A node that is no member lists only itself.'),
-  lost: z.array(lostSchema).describe('The hosts that have failed, and that the node still tries to reach.'),
+  lost: z
+    .array(lostSchema)
+    .describe('The hosts that have failed, and that the cluster still tries to reach.'),
 });
 export type MembersReport = Data<typeof membersSchema>;
 
@@ -106,6 +108,15 @@ export function withResponses(report: MembersReport, responses: Reports): Member
     return { ...member, health: response.value.health, load: loadRow(response.value) };
   });
   return { ...report, members };
+}
+
+/** Adds the hosts that only other members have lost, because they failed before this node started. */
+export function withLossesOfOthers(report: MembersReport, responses: Reports): MembersReport {
+  const known = new Set([...report.members, ...report.lost].map(({ name }) => name));
+  const others = [...responses.values()]
+    .flatMap(response => (response.kind === 'ok' && response.value.lost) || [])
+    .filter(({ name }) => !known.has(name) && known.add(name));
+  return { ...report, lost: [...report.lost, ...others].sort(byName) };
 }
 
 export function loadRow(report: NodeReport): LoadRow {

@@ -91,7 +91,7 @@ export const TOPIC_ERROR_TEXT: readonly string[] = [
   'valid',
   'is empty [MQTT-4.7.3-1]',
   'is not valid UTF-8 or holds U+0000 [MQTT-1.5.4-1] [MQTT-1.5.4-2]',
-  'is a topic name and holds a wildcard [MQTT-3.3.2-2]',
+  'has a + or #, which only a filter may have [MQTT-3.3.2-2]',
   'has a + that does not fill its level [MQTT-4.7.1-2]',
   'has a # that is not its last level [MQTT-4.7.1-1]',
   'is longer than allowed',

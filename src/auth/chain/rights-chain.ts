@@ -282,8 +282,8 @@ export class RightsChain implements Authorizer {
   }
 
   private nobodyAllows({ action }: RightsRequest): string {
-    const names = this.sources.map(({ name }) => name).join(', ');
-    return `none of these has allowed the client to ${action} there: ${names}`;
+    const names = this.sources.map(({ name }) => name).join(' or ');
+    return `nothing in ${names} allows the client to ${action} there`;
   }
 }
 

@@ -118,7 +118,10 @@ export function hiddenKeyError(settings: Settings): string | undefined {
   const key = Object.keys(settings).find(
     one => /^\w+$/.test(one) && JSON.stringify(settings[one]).includes(HIDDEN),
   );
-  return key && `enter ${key} again, or remove it: a secret is kept only while its target stays the same`;
+  const remedy = URL_KEYS.includes(key ?? '')
+    ? ' in full, with the part that is not shown'
+    : ', or remove it';
+  return key && `enter ${key} again${remedy}: a secret is kept only while its target stays the same`;
 }
 
 /** Returns a warning for each secret that an edit has lost without saying so. */

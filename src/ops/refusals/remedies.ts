@@ -32,7 +32,7 @@ const BY_CAUSE: readonly (readonly [RegExp, string])[] = [
   [/login has expired/, 'Let the client connect with a new token.'],
   [
     /belongs to another user$/,
-    'Give the client an id of its own. If the device has a new user, run "shoalmq clients pass-sessions --from OLD --to NEW", which keeps its queue, or discard its session with "shoalmq clients kick ID --end-session". If your user names change regularly, set features.takeoverByOtherUsers.',
+    'Give the client an id of its own. If the device has a new user, run "shoalmq clients pass-sessions --from OLD --to NEW", which keeps its queue, or discard its session with End session on its page or "shoalmq clients kick ID --end-session". Ban the old user first if it keeps reconnecting. If your user names change regularly, set features.takeoverByOtherUsers.',
   ],
   [/^another user is opening/, 'Let the client try again. If this lasts, give it an id of its own.'],
   [

@@ -206,7 +206,7 @@ describe('a server for rights', () => {
       ]);
       expect(rig.lastLine().because).toBe('auth.rights[0] (http) denies it');
       expect(await act('other')).toBe(false);
-      expect(rig.lastLine().because).toContain('none of these has allowed');
+      expect(rig.lastLine().because).toMatch(/^nothing in .* allows the client to /);
     }
     results.yes = 'deny';
     expect([await rig.publish(publisher, 'yes'), seen.length]).toEqual([true, 8]);

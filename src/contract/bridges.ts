@@ -72,6 +72,8 @@ export interface BridgeStatus {
   readonly rejectionLagMs?: number | undefined;
   /** The edge nodes whose data a sink writes without names or types, and the first of them by name. */
   readonly missingBirths?: { readonly count: number; readonly edgeNodes: readonly string[] } | undefined;
+  /** The version of MQTT. A sink has none. */
+  readonly version?: string | undefined;
   readonly topics?:
     | readonly {
         readonly filter: string;

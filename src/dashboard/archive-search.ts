@@ -6,9 +6,9 @@ import type { PageReader } from '../archive/pages.js';
 import { fixRange } from '../archive/ranges.js';
 import type { Order } from '../archive/slices.js';
 import { localText, utcText } from '../base/io/date-text.js';
-import { type Loaded, NEVER, useLoadWith } from './loading.js';
+import { type Loaded, NEVER, reloadPage, useLoadWith } from './loading.js';
 import { read } from './requests.js';
-import { useOneTenant } from './session.js';
+import { useOneTenant, useSession } from './session.js';
 
 /** A node that does not answer delays a page by this time. */
 const PAGE_WAIT_MS = 5_000;
@@ -16,14 +16,14 @@ const NIGHT_HOURS = { from: 18, to: 8 };
 /** The ages that a search offers as its beginning. */
 export const PERIODS = { '1h': 'Last hour', '1d': 'Last day', '7d': 'Last week' };
 
-export interface Conditions {
+export type Conditions = {
   readonly filter?: string | undefined;
   readonly clientId?: string | undefined;
   /** A date or an age. */
   readonly from?: string | undefined;
   readonly to?: string | undefined;
   readonly order?: Order | undefined;
-}
+};
 
 export interface ArchiveSearch extends Conditions {
   readonly tenant: string;
@@ -70,16 +70,14 @@ export function listOf(search: FixedSearch): string {
 }
 
 /**
- * Fixes the range of a search by the node's clock, and again on `reload`. Back and the browser's reload return to a later page
+ * Fixes the range of a search by the node's clock, and again with the page's data. Back and the browser's reload return to a later page
  * of the list together with the range of that page.
  */
 export function useFixedSearch(search: ArchiveSearch): Loaded<FixedSearch> {
   const key = JSON.stringify(['search', search]);
-  const keep = (fixed: FixedSearch | undefined) =>
-    history.replaceState({ ...history.state, [key]: fixed }, '');
-  const loaded = useLoadWith(key, NEVER, async signal => {
+  const loaded = useLoadWith<FixedSearch>(key, NEVER, async (signal, { isRepeated }) => {
     const kept: FixedSearch | undefined = history.state?.[key];
-    if (kept !== undefined && history.state[listOf(kept)]?.length > 0) return kept;
+    if (!isRepeated && kept !== undefined && history.state[listOf(kept)]?.length > 0) return kept;
     const [from, to] = [search.from, search.to].map(text => (text ? parseTime(text) : undefined));
     const archive = await readArchive(search.tenant, signal);
     const { nowMs } = archive;
@@ -89,15 +87,12 @@ export function useFixedSearch(search: ArchiveSearch): Loaded<FixedSearch> {
         `"From" must be earlier than ${range.toMs < nowMs ? '"To"' : `now, which is ${localText(nowMs)} on the node`}`,
       );
     const fixed = { ...search, range, nowMs };
-    if (!signal.aborted) keep(fixed);
+    if (!signal.aborted) history.replaceState({ ...history.state, [key]: fixed }, '');
     return fixed;
   });
-  const reload = () => {
-    keep(undefined);
-    loaded.reload();
-  };
   // The results of the previous search must not pass for those of one that has failed.
-  return { ...loaded, data: loaded.error ? undefined : loaded.data, atMs: undefined, reload };
+  const data = loaded.error ? undefined : loaded.data;
+  return { data, error: loaded.error, atMs: data?.nowMs, reload: reloadPage };
 }
 
 /** Returns the conditions for a range, widened to whole seconds. */
@@ -127,11 +122,15 @@ export function readerOf(query: InputOf<'GET /api/v1/archive/messages'>, signal:
   return page => read('GET /api/v1/archive/messages', { ...query, ...page }, signal, PAGE_WAIT_MS);
 }
 
-/** Returns the place of a search. That in another tenant than the chosen one is an item's page, and leaves the choice alone. */
+/**
+ * Returns the place of a search, with the number that the page's chart shows. A search in another tenant than the chosen
+ * one is an item's page, and leaves the choice alone.
+ */
 export function useSearchPlace(tenant: string) {
   const isChosen = useOneTenant() === tenant;
+  const { number } = useSession().params;
   return (conditions: Conditions) => ({
     to: isChosen ? 'archive' : 'tenant-archive',
-    params: { ...conditions, of: isChosen ? undefined : tenant },
+    params: { ...conditions, number, of: isChosen ? undefined : tenant },
   });
 }

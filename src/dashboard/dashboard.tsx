@@ -21,6 +21,8 @@
  *   characters visible, so that one name cannot pass for another.
  * - The parameter `tenant` of the address is the operator's choice, and every link keeps it. A link to an item names
  *   the item's tenant in another parameter. A dialog names the tenant that it will change.
+ * - The address has all conditions of a page. Its fields, links, charts and exports are derived from it.
+ * - Each change reloads all data of the page. Data that is not refreshed every few seconds says when it was read.
  * - Data that could not be refreshed is marked as old, and the state of health is then red.
  * - Nothing is loaded from another origin, and the content security policy forbids inline scripts and styles.
  * - A page that is hidden asks the node for nothing, except for a trace that runs.

@@ -1,15 +1,27 @@
 import { useContext, useEffect, useRef, useState } from 'preact/hooks';
 import type { InputOf, ItemOf, ListName, Pages, ResultOf, RouteName } from '../api/calls.js';
 import { BehindDialogs, waitsForEditing } from './editing.js';
-import { type RequestError, read, readList } from './requests.js';
+import { onChange, type RequestError, read, readList } from './requests.js';
 
 export const REFRESH_MS = 3_000;
-/** The refresh interval of data that is loaded only once, because it is costly or hardly changes. */
+/** The refresh interval of data that only `reloadPage` loads again, because it is costly or hardly changes. */
 export const NEVER = Number.POSITIVE_INFINITY;
+/** The refresh interval of data that cannot change, such as the messages of a past time. */
+export const FIXED = Number.MAX_VALUE;
+
+const reloads = new Set<() => void>();
+
+/** Loads all data of the page again, as soon as no dialog is open. That follows each of the page's own changes. */
+export function reloadPage(): void {
+  if (!waitsForEditing(reloadPage, new AbortController().signal)) for (const reload of reloads) reload();
+}
+onChange(reloadPage);
 
 export interface Loaded<T> {
   /** The latest response. It stays while a refresh fails, so that the page does not go blank. */
   readonly data?: T | undefined;
+  /** True if the data does not grow old, because it is refreshed every few seconds or cannot change. */
+  readonly isCurrent?: boolean;
   /** The time of the latest response. */
   readonly atMs?: number | undefined;
   readonly error?: RequestError | undefined;
@@ -26,14 +38,18 @@ export function useLoad<Name extends RouteName>(
   return useLoadWith(key, refreshMs, signal => read(name, input!, signal));
 }
 
-/** Like `useLoad`, for data that takes several requests. It is loaded anew when `key` changes. */
+/**
+ * Like `useLoad`, for data that takes several requests. It is loaded anew when `key` changes. `fetchData` can `show` a part
+ * of its data early. It `isRepeated` if the data of this key is on display already.
+ */
 export function useLoadWith<T>(
   key: string | undefined,
   refreshMs: number,
-  fetchData: (signal: AbortSignal) => Promise<T>,
+  fetchData: (signal: AbortSignal, progress: { isRepeated: boolean; show(part: T): void }) => Promise<T>,
 ): Loaded<T> {
   const [state, setState] = useState<Omit<Loaded<T>, 'reload'> & { key?: string }>({});
   const [round, setRound] = useState(0);
+  const reload = () => setRound(count => count + 1);
   const isBehindDialogs = useContext(BehindDialogs);
   const shownKey = useRef<string | undefined>(undefined);
   shownKey.current = state.data === undefined ? undefined : state.key;
@@ -43,27 +59,34 @@ export function useLoadWith<T>(
     const { signal } = ended;
     let timer: number | undefined;
     const isHeld = () => isBehindDialogs && shownKey.current === key && waitsForEditing(load, signal);
+    const show = (data: T) => void (signal.aborted || setState({ key, data, atMs: Date.now() }));
     const load = async (): Promise<void> => {
       try {
-        const data = await fetchData(signal);
+        const data = await fetchData(signal, { isRepeated: shownKey.current === key, show });
         if (isHeld()) return;
-        if (!signal.aborted) setState({ key, data, atMs: Date.now() });
+        show(data);
       } catch (failure) {
         const error = failure as RequestError;
         const isGone = error.status === 404;
         if (isGone && isHeld()) return;
         if (!signal.aborted) setState(old => ({ ...(old.key === key && !isGone && old), key, error }));
       }
-      if (!signal.aborted && refreshMs < NEVER)
+      if (!signal.aborted && refreshMs < FIXED)
         timer = window.setTimeout(() => whenVisible(load, signal), refreshMs);
     };
     void load();
+    if (refreshMs !== FIXED) reloads.add(reload);
     return () => {
+      reloads.delete(reload);
       ended.abort();
       clearTimeout(timer);
     };
   }, [key, round]);
-  return { ...(state.key === key && state), reload: () => setRound(count => count + 1) };
+  return {
+    ...(state.key === key && state),
+    isCurrent: refreshMs <= REFRESH_MS || refreshMs === FIXED,
+    reload,
+  };
 }
 
 /** Runs a function now, or as soon as the hidden page is shown again. */

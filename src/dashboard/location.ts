@@ -1,4 +1,4 @@
-import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
+import { useLayoutEffect, useState } from 'preact/hooks';
 
 export type Params = Readonly<Record<string, string | undefined>>;
 
@@ -17,6 +17,20 @@ export function linkTo(page: string, params: Params = {}): string {
 /** Opens a page, and keeps the chosen tenant unless `params` names it. */
 export function goTo(page: string, params?: Params): void {
   location.hash = linkTo(page, { tenant: currentPlace().params.tenant, ...params });
+}
+
+/** Returns the present address with some other parameters. */
+export function linkWith(params: Params): string {
+  const place = currentPlace();
+  return linkTo(place.page, { ...place.params, ...params });
+}
+
+/** Changes some parameters of the address. Back undoes that, unless it `isTyping`. */
+export function refine(params: Params, isTyping = false): void {
+  const oldURL = location.href;
+  if (!isTyping) return location.assign(linkWith(params));
+  history.replaceState(history.state, '', linkWith(params));
+  dispatchEvent(new HashChangeEvent('hashchange', { oldURL }));
 }
 
 function currentPlace(): Place {
@@ -43,14 +57,13 @@ export function useUnsavedEdits(hasEdits: boolean): void {
 
 export function usePlace(): Place {
   const [place, setPlace] = useState(currentPlace);
-  useEffect(() => {
+  useLayoutEffect(() => {
     const update = ({ oldURL }: HashChangeEvent) => {
       if (hasUnsavedEdits && !confirm('Leave this page, and discard your edits?'))
         history.pushState(null, '', oldURL);
       else setPlace(currentPlace());
     };
     addEventListener('hashchange', update);
-    setPlace(currentPlace());
     return () => removeEventListener('hashchange', update);
   }, []);
   return place;

@@ -48,6 +48,13 @@ export function onSessionEnded(listener: () => void): void {
   sessionEnded = listener;
 }
 
+let changed: () => void = () => undefined;
+
+/** Sets the function that is called after each call that may have changed something, also if it has failed. */
+export function onChange(listener: () => void): void {
+  changed = listener;
+}
+
 function noResponse(): never {
   throw new RequestError(NO_RESPONSE, 'the node does not answer; check that it is running');
 }
@@ -81,7 +88,9 @@ export async function call<Name extends RouteName>(
   name: Name,
   ...[input]: InputArguments<Name>
 ): Promise<ResultOf<Name>> {
-  return resultOf(await send(requestOf(name, input), null));
+  const request = requestOf(name, input);
+  const isReading = request.method === 'GET' || /[?&]dryRun=true|\/test$/.test(request.path);
+  return resultOf(await send(request, null).finally(() => isReading || changed()));
 }
 
 /** Gives up when `signal` is aborted, or if the node takes too long. */

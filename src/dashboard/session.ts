@@ -7,7 +7,7 @@ import type { Place } from './location.js';
 
 export const DEFAULT_TENANT = 'default';
 
-export interface LoginSession {
+export interface LoginSession extends PageProps {
   readonly caller: Caller;
   /** The tenant that the operator has chosen, or to which the key is bound. Undefined means all tenants. */
   readonly tenant: string | undefined;

@@ -15,8 +15,7 @@ import { Toast } from './widgets/toast.js';
 
 /** Renders the menu, the bar with the tenant and the state of health, and the page that the address names. */
 export function Shell({ caller }: { readonly caller: Caller }): VNode {
-  const place = usePlace();
-  const { page, params } = place;
+  const { page, params } = usePlace();
   const entries = Object.values(MENU)
     .flat()
     .filter(({ isFor }) => isFor(caller));
@@ -34,14 +33,16 @@ export function Shell({ caller }: { readonly caller: Caller }): VNode {
     scrollTo(0, 0);
   }, [page]);
   return (
-    <SessionContext.Provider value={{ caller, tenant, mayChange: caller.role === 'administrator', health }}>
+    <SessionContext.Provider
+      value={{ caller, tenant, params, mayChange: caller.role === 'administrator', health }}
+    >
       <button type="button" class="skip" onClick={() => main.current!.focus()}>
         Skip to the page
       </button>
       <Sidebar current={entry} />
       <div class="content">
         <header class="bar">
-          {entry?.tenants && !isItem && <TenantChoice place={place} allowsAll={entry.tenants === 'any'} />}
+          {entry?.tenants && !isItem && <TenantChoice allowsAll={entry.tenants === 'any'} />}
           {seesCluster(caller) && page !== '' && <HealthBadge />}
         </header>
         <main ref={main} tabIndex={-1}>

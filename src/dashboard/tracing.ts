@@ -9,6 +9,8 @@ export interface Tracing {
   readonly state: 'starting' | 'running' | 'stopped';
   /** The reason for the stop, unless the operator or the trace's duration caused it. */
   readonly problem?: string;
+  /** The number of times that the trace has begun anew. */
+  readonly round: number;
   restart(): void;
   stop(): void;
 }
@@ -51,7 +53,9 @@ export function useTrace(
   onEvents: (events: readonly TraceEvent[]) => void,
   renews = false,
 ): Tracing {
-  const [status, setStatus] = useState<Pick<Tracing, 'state' | 'problem'>>({ state: 'stopped' });
+  const [status, setStatus] = useState<Pick<Tracing, 'state' | 'problem'>>({
+    state: input ? 'starting' : 'stopped',
+  });
   const [round, setRound] = useState(0);
   const stop = useRef<(problem?: string) => void>(() => undefined);
   const restart = () => setRound(count => count + 1);
@@ -83,5 +87,5 @@ export function useTrace(
       ended.abort();
     };
   }, [JSON.stringify(input), round]);
-  return { ...status, restart, stop: () => stop.current() };
+  return { ...status, round, restart, stop: () => stop.current() };
 }

@@ -1,7 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { amountText, parseAmount } from '../../src/base/units.js';
-import { connectionsText } from '../../src/dashboard/values/connections.js';
 import { certificateCommands, isHost, TLS_LINES } from '../../src/dashboard/values/first-steps.js';
 import { findingsText } from '../../src/dashboard/values/format.js';
 import { defaultPath, jsonLines, numbersIn } from '../../src/dashboard/values/json.js';
@@ -109,14 +108,6 @@ describe('the tree of live topics', () => {
       ),
     );
   });
-});
-
-it("a tenant's internal sessions are counted apart from its clients", () => {
-  expect([connectionsText(34, 3), connectionsText(31, 0), connectionsText(0, 1)]).toEqual([
-    '31 + 3 internal',
-    '31',
-    '0 + 1 internal',
-  ]);
 });
 
 it('the heading of the findings counts each of them', () => {

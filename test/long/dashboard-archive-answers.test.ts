@@ -3,11 +3,9 @@
  * With `SHOALMQ_SCREENSHOTS=FOLDER` the pages are saved there.
  */
 import { randomBytes } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Browser, type BrowserContext, chromium, type Page, type Route } from 'playwright-core';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { csvRecords } from '../cli/exported.js';
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker } from '../e2e/broker.js';
 import { connect, cutAllClients, sleep } from '../e2e/client/client.js';
@@ -17,6 +15,7 @@ import { MachineClocks } from '../e2e/machine-clocks.js';
 import { findProgram, lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
 import { QUIET } from './browser.js';
+import { clickThrough, exportedPayloads, type Fields } from './clicks.js';
 
 const HOUR_MS = 3_600_000;
 /** The ledger has a burst of messages at each full hour of age. A search begins and ends between two of them. */
@@ -26,6 +25,7 @@ const ZONES = ['UTC', 'Asia/Kathmandu', 'America/Phoenix', 'Pacific/Kiritimati']
 const CLOCK_ERRORS_MS = [-120_000, 120_000, -50 * HOUR_MS, 3 * HOUR_MS];
 const CLIENTS = ['left', 'right'];
 const TOPICS = ['line/a', 'line/b'];
+const AGE_HOURS = { '1h': 1, '90min': 1.5, '150min': 2.5, '210min': 3.5, '1d': 24, '7d': 168 };
 
 interface Entry {
   readonly payload: string;
@@ -184,13 +184,153 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])(
             await sees(
               new RegExp(`^${expected.length.toLocaleString('en')} messages?, with values|has 0 messages`),
             );
-          const [file] = await Promise.all([page.waitForEvent('download'), button('Export CSV').click()]);
-          const records = csvRecords(readFileSync(await file.path(), 'utf8'));
-          expect(records.map(({ payload }) => payload)).toEqual(expected);
+          expect(await exportedPayloads(page)).toEqual(expected);
           expect(await page.getByText('has 0 messages').count()).toBe(Number(expected.length === 0));
         }
       },
     );
+
+    function payloadsFor(fields: Fields): string[] {
+      const found = ledger
+        .filter(
+          one =>
+            one.ageHours < (AGE_HOURS[fields.From] ?? Infinity) &&
+            one.ageHours > (AGE_HOURS[fields.To] ?? -1),
+        )
+        .filter(one => [one.topic, 'line/+', '#', ''].includes(fields['Topic filter']))
+        .filter(one => [one.clientId, ''].includes(fields['Client id']) && fields.Tenant === 'default')
+        .map(({ payload }) => payload);
+      return fields.Order === 'newest' ? found.reverse() : found;
+    }
+
+    it('shows what its fields say after any clicks on Archive', { tags }, async () => {
+      await api().send('PUT /api/v1/tenants/acme', {});
+      await api().send('PUT /api/v1/archive?tenant=acme', { filters: ['#'] });
+      await openPage();
+      await clickThrough(page, random, {
+        address: new URL('#/archive', origin).href,
+        entries: {
+          Tenant: ['default', 'default', 'acme'],
+          'Topic filter': ['', 'line/+', ...TOPICS],
+          'Client id': ['', ...CLIENTS],
+          From: ['', '150min', '210min'],
+          To: ['', '90min'],
+          Order: ['newest', 'oldest'],
+        },
+        buttons: ['Search', 'Search', 'Last hour', 'Last day', 'Last week'],
+        links: page.locator('td[data-title="Topic"] a'),
+        async check(fields) {
+          const expected = payloadsFor(fields);
+          expect(await page.locator('.preview').allTextContents()).toEqual(expected.slice(0, PER_PAGE));
+          if (expected.length === 0) return sees(/The archive has no such message|must be earlier/);
+          expect(await exportedPayloads(page)).toEqual(expected);
+          if (TOPICS.includes(fields['Topic filter']))
+            await sees(new RegExp(`^${expected.length} messages?, with`));
+        },
+      });
+    });
+
+    it('shows what its fields say after any clicks on Clients', { tags }, async () => {
+      await api().send('PUT /api/v1/users/dev?tenant=acme', { password: 'secret' });
+      await api().send('PUT /api/v1/definitions/chains/login', {
+        links: [{ kind: 'users' }],
+        anonymous: true,
+      });
+      const devices = CLIENTS.map(id => ({ id, tenant: 'default', state: 'gone' }));
+      for (const line of [
+        'default door-1 connected',
+        'default door-2 connected',
+        'default pump-2 gone',
+        'acme door-2 gone',
+        'acme door-3 stored',
+        'acme pump-1 connected',
+      ]) {
+        const [tenant, id, state] = line.split(' ');
+        const login = tenant === 'acme' && { username: 'acme/dev', password: 'secret' };
+        const client = await connect(brokers[0], {
+          version: 4,
+          clientId: id,
+          clean: state !== 'stored',
+          keepalive: 0,
+          ...login,
+        });
+        if (state !== 'connected') await client.disconnect();
+        devices.push({ id, tenant, state });
+      }
+      const texts = ['', 'door', 'door-2', 'pump', 'or-'];
+      await openPage();
+      await clickThrough(page, random, {
+        address: new URL('#/clients', origin).href,
+        entries: {
+          Tenant: ['', 'default', 'acme'],
+          Condition: ['prefix', 'contains'],
+          Text: texts,
+          State: ['', 'true', 'false'],
+          'Client id begins with': texts,
+        },
+        buttons: ['Search'],
+        links: page.getByRole('link', { name: /^(All|Gone)$|whose id begins/ }),
+        async check({ Tenant, Condition, Text, State, 'Client id begins with': prefix }) {
+          const isFound = ({ id, state }: (typeof devices)[number]) => {
+            if (prefix !== undefined) return state !== 'connected' && id.startsWith(prefix);
+            if (!(Condition === 'prefix' || state === 'gone' ? id.startsWith(Text) : id.includes(Text)))
+              return false;
+            if (state === 'gone') return Text !== '' && State !== 'true';
+            return [String(state === 'connected'), ''].includes(State);
+          };
+          const expected = devices.filter(one => [one.tenant, ''].includes(Tenant) && isFound(one));
+          const links = await page
+            .locator('td[data-title="Client id"] a')
+            .evaluateAll(all => all.map(one => one.hash));
+          expect(await page.getByText('Loading…').count()).toBe(0);
+          expect(new Set(links.map(link => /id=[^&]*&of=[^&]*/.exec(link)![0]))).toEqual(
+            new Set(expected.map(({ id, tenant }) => `id=${id}&of=${tenant}`)),
+          );
+        },
+      });
+    });
+
+    it("shows what its fields say after any clicks on a device's page", { tags }, async () => {
+      await api().send('PUT /api/v1/archive', { filters: ['#', '$SYS/brokers/#'] });
+      onTestFinished(async () => void (await api().send('PUT /api/v1/archive', { filters: ['#'] })));
+      await (await connect(brokers[0], { version: 5, clientId: 'left', keepalive: 0 })).subscribe('line/a');
+      // It is between 10:00 and 11:00 there, so last night has only the oldest messages.
+      const behindHours = ((new Date().getUTCHours() - 10 + 36) % 24) - 12;
+      const timezoneId = `Etc/GMT${behindHours < 0 ? '' : '+'}${behindHours}`;
+      await openPage(timezoneId);
+      const other = await browser.newPage({ storageState: login, timezoneId });
+      onTestFinished(() => other.close());
+      const exportOf = async (link: string) => {
+        await other.goto('about:blank');
+        await other.goto(link);
+        return exportedPayloads(other);
+      };
+      const exports = new Map<string, string[]>();
+      const sent = ledger
+        .filter(({ clientId }) => clientId === 'left')
+        .map(({ payload }) => payload)
+        .reverse();
+      await clickThrough(page, random, {
+        address: new URL('#/client?id=left', origin).href,
+        entries: { Period: ['Since yesterday', 'Last night', 'Last week'], Topic: TOPICS, QoS: ['0', '1'] },
+        buttons: ['Explain'],
+        async check({ Period, Topic, QoS }) {
+          await sees(/^Commands are not shown/);
+          for (const fold of await page.locator('.timeline details:not([open]) summary').all())
+            await fold.click();
+          const link = await page.getByRole('link', { name: 'Search and export' }).evaluate(one => one.href);
+          if (!exports.has(link)) exports.set(link, await exportOf(link));
+          const exported = exports.get(link)!;
+          expect(await page.locator('.timeline .preview').allTextContents()).toEqual(exported);
+          expect(exported).toEqual(Period === 'Last night' ? sent.slice(-exported.length) : sent);
+          expect(exported.length < sent.length).toBe(Period === 'Last night');
+          if (Topic === '') return;
+          const { summary } = (await api().send(`GET /api/v1/clients/left/explain?topic=${Topic}&qos=${QoS}`))
+            .body;
+          expect(await page.locator('.results strong').allTextContents()).toEqual([summary]);
+        },
+      });
+    });
 
     it('keeps its page and range on a reload, and begins anew when Search is pressed', async () => {
       await openPage();
@@ -240,6 +380,56 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])(
       const zoomed = countOf(({ ageHours }) => ageHours === 3);
       await sees(new RegExp(`^${zoomed} messages, with`));
       await eventually(async () => expect(await page.locator('.preview').count()).toBe(zoomed));
+    });
+
+    it('searches what was typed when a period is pressed, and again at a second press', async () => {
+      await visit('archive?filter=line/%2B&clientId=left');
+      await page.locator('.preview').first().waitFor();
+      await field('Client id').fill('right');
+      await sees('Press Search to apply these conditions');
+      await picture('edited');
+      const conditions = { Tenant: 'default', 'Topic filter': '', 'Client id': 'right', Order: 'newest' };
+      for (let presses = 0; presses < 2; presses++) {
+        await burst(0, 1);
+        await button('Last day').click();
+        await shows('.preview', payloadsFor(conditions).slice(0, PER_PAGE));
+      }
+      await page.getByRole('link', { name: 'line/a' }).first().click();
+      await shows('.preview', payloadsFor({ ...conditions, 'Topic filter': 'line/a' }).slice(0, PER_PAGE));
+    });
+
+    it('charts the commonest number, keeps the chosen one, and says that ON is 1', async () => {
+      const payloads = [
+        'ON',
+        '{"t":20,"h":50}',
+        'OFF',
+        ...[21, 22, 23, 24].map(t => `{"t":${t},"h":${t + 30}}`),
+      ];
+      const chart = (name: string) => page.getByRole('img', { name: `Archived values of ${name}` }).waitFor();
+      await send(
+        'room',
+        payloads.map(payload => ['room', payload]),
+      );
+      for (const address of ['topics?topic=room', 'archive?filter=room']) {
+        await visit(address);
+        await chart('t');
+        await field('Number').selectOption('.h');
+        await page.getByText('Last hour').click();
+        await page.reload();
+        await chart('h');
+      }
+      const { x, y, width } = (await page.locator('.u-over').boundingBox())!;
+      await page.mouse.move(x + width * 0.9, y + 20);
+      await page.mouse.down();
+      await page.mouse.move(x + width + 5, y + 20, { steps: 3 });
+      await page.mouse.up();
+      await page.waitForURL(/to=/);
+      await chart('h');
+      await field('Number').selectOption('.');
+      await sees('ON and true are drawn as 1');
+      await visit('archive?filter=room&number=.wind');
+      await sees('These messages have no number wind, so the chart shows t');
+      await picture('number');
     });
 
     it('offers all numbers of a payload, with the values of all nodes', async () => {

@@ -204,11 +204,11 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the archive of a fleet o
     await findLastNight('first');
     await picture('chart');
     // The recording began in the middle of the last day, and the chart begins with it.
-    await link('Last day').click();
+    await button('Last day').click();
     await sees(/ to .*these topics were not recorded/);
     await sees('24 messages, with values');
     expect(await shadedPixels(0.1, 0.9)).toBe(0);
-    await link('Last hour').click();
+    await button('Last hour').click();
     await sees('1 message, with values from 63 to 63');
   });
 
@@ -235,6 +235,10 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the archive of a fleet o
       );
     await sees('The file may lack messages');
     await link('plant/<img').click();
+    await sees('Chart of the topic');
+    await page.getByLabel('Client id').fill('');
+    await page.getByLabel('Order').selectOption('newest');
+    await button('Search').click();
     await shows('[name="number"] option', ['["<b>bold</b>"]', 'plain']);
     await shows(
       'td[data-title="From"]',
@@ -311,7 +315,18 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the archive of a fleet o
     await link('Archive').click();
     await sees('is set to record');
     await sees('1 to 25');
-    await shows('main button', ['Search', 'Export CSV', 'Export NDJSON', 'Previous', 'Next']);
+    await shows('main button', [
+      'Search',
+      'Last hour',
+      'Last day',
+      'Last week',
+      'Last night',
+      'Refresh',
+      'Export CSV',
+      'Export NDJSON',
+      'Previous',
+      'Next',
+    ]);
     await visit('topics?topic=not/recorded');
     await sees('does not record this topic');
     expect(await button('Record this topic').count()).toBe(0);

@@ -57,7 +57,7 @@ it.skipIf(lacksProgram('chromium', 'openssl', 'mosquitto_sub'))(
     const press = (name: string, within = page.locator('main')) =>
       within.getByRole('button', { name, exact: true }).click();
     const linesAfter = async (done: number) => {
-      await steps.getByText(`${done} of 4 done`).waitFor();
+      await steps.getByText(`${done} of 5 done`).waitFor();
       const folder = process.env.SHOALMQ_SCREENSHOTS;
       if (folder !== undefined) await page.screenshot({ path: join(folder, `steps-${done}.png`) });
       return steps.locator('[open] pre').allTextContents();
@@ -80,37 +80,42 @@ it.skipIf(lacksProgram('chromium', 'openssl', 'mosquitto_sub'))(
     await dialog.getByLabel('Name').fill('ann');
     await dialog.getByLabel('Password').fill('secret');
     await press('Add user', dialog);
-    await press('Require authentication');
-    await dialog.getByText(/would be refused|No client is connected/).waitFor();
-    await press('Require authentication', dialog);
     await dialog.waitFor({ state: 'detached' });
     await page.goBack();
-    await press('Hide first steps');
-    await page.getByText(`mosquitto_sub -h 127.0.0.1 -p ${ports[2]} -u USER`).waitFor();
-    await press('First steps');
     await page.locator('.toast p').waitFor({ state: 'detached' });
-    expect(String(await linesAfter(1))).not.toContain('openssl');
+    await linesAfter(1);
+    await page.getByText('Start each node with auth.requireLogins').waitFor();
+    await press('Add this rule');
+    expect(String(await linesAfter(2))).not.toContain('openssl');
 
     await steps.getByLabel('Name or address').fill('mqtts://localhost:8883');
     await press('Use this name');
     await steps.getByRole('alert').waitFor();
     await steps.getByLabel('Name or address').fill('localhost ');
     await press('Use this name');
-    const [certificate, file, start] = await linesAfter(1);
+    const [certificate, file, start] = await linesAfter(2);
     await terminal.run(`sh -ec '${certificate}'`);
     writeFileSync(join(terminal.folder, 'shoalmq.yaml'), file);
     broker.kill();
     await once(broker, 'exit');
     await startBroker(start);
 
-    const [subscribe] = await linesAfter(2);
+    await press('Hide first steps');
+    await page.getByText(`-p ${ports[4]} --cafile ca.pem -u USER`).waitFor();
+    await press('First steps');
+    const [subscribe] = await linesAfter(3);
     expect(subscribe).toContain(`-h localhost -p ${ports[4]} --cafile`);
-    const device = subscribe.replace('USER', 'ann').replace('PASSWORD', 'secret');
+    const device = subscribe.replaceAll('USER', 'ann').replace('PASSWORD', 'secret');
     // With -E, the command ends when its subscription is acknowledged.
-    await terminal.run(`${device} -E`);
+    expect(await terminal.run(`${device} -E`)).toBe('');
+    for (const topic of ['devices/bob/#', 'demo/#'])
+      expect(await terminal.run(`${device.replace('devices/ann/#', topic)} -E`)).toContain('denied');
+    await expect(terminal.run(`mosquitto_sub -p ${ports[2]} -t devices/ann/x -E`)).rejects.toThrow(
+      'not authorised',
+    );
     terminal.start(device);
-    const [backup] = await linesAfter(3);
+    const [backup] = await linesAfter(4);
     await terminal.run(backup);
-    expect(await linesAfter(4)).toEqual([]);
+    expect(await linesAfter(5)).toEqual([]);
   },
 );

@@ -2,9 +2,12 @@
  * Checks in Chromium that pages say what they leave out, and offer only what can be done.
  * With `SHOALMQ_SCREENSHOTS=FOLDER` the pages are saved there.
  */
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker } from '../e2e/broker.js';
 import { connect, cutAllClients } from '../e2e/client/client.js';
@@ -12,6 +15,14 @@ import { ClusterHost, expectReplicated, startAll } from '../e2e/cluster-host.js'
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { findProgram, lacksProgram } from '../requirements.js';
 import { QUIET } from './browser.js';
+
+/** Starts a server that rejects every record of a sink. */
+async function rejectingPort(): Promise<number> {
+  const server = createServer((_, response) => response.writeHead(400).end()).listen(0, '127.0.0.1');
+  onTestFinished(() => void server.close().closeAllConnections());
+  await once(server, 'listening');
+  return (server.address() as AddressInfo).port;
+}
 
 describe.skipIf(lacksProgram('chromium')).each([1, 3])('the dashboard on %i nodes', nodeCount => {
   const brokers: Broker[] = [];
@@ -70,6 +81,22 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the dashboard on %i node
       await device.publish('boiler', payload, { qos: 1 });
     await sees('from 53 to 97.5, leaving out 2 messages without this number');
     await picture('live-chart');
+  });
+
+  it('says that a live chart lacks the ends of long messages, and those of a pause', async () => {
+    const device = await connect(brokers.at(-1), { version: 5 });
+    await visit('topics?filter=press&topic=press');
+    await page.getByText('live', { exact: true }).waitFor();
+    for (const payload of ['{"bar":2}', JSON.stringify({ log: 'x'.repeat(9000), bar: 99 })])
+      await device.publish('press', payload, { qos: 1 });
+    await sees('Of 1 message, this page gets only the first 1.0 kB');
+    await sees('2 messages on 1 topic since this page opened');
+    expect(await page.getByText('without this number').count()).toBe(0);
+    await button('Pause').click();
+    await button('Resume').click();
+    await page.getByText('live', { exact: true }).waitFor();
+    await sees('It has missed those in between');
+    await picture('cut');
   });
 
   it('counts the user properties that it does not show', async () => {
@@ -143,5 +170,42 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the dashboard on %i node
         queuedMessages: 4,
       }),
     );
+  });
+
+  it('preselects no deleted receiver for dead letters', async () => {
+    await api.send('PUT /api/v1/definitions/bridges/hook', {
+      settings: { url: `http://127.0.0.1:${await rejectingPort()}/`, topics: [{ filter: 'hook' }] },
+    });
+    await eventually(async () => {
+      await api.send('POST /api/v1/publish', { topic: 'hook', payload: 'x', qos: 1 });
+      expect((await api.send('GET /api/v1/dead-letters')).body.items).toContainEqual(
+        expect.objectContaining({ source: 'hook' }),
+      );
+    });
+    await api.send('DELETE /api/v1/definitions/bridges/hook');
+    await visit('dead-letters?source=hook');
+    await page.getByRole('button', { name: /^Send all/ }).click();
+    await sees('hook no longer exists');
+    await page.getByRole('dialog').locator('button[type=submit]').click();
+    await sees('Choose one, or first add it');
+    await picture('letters-gone');
+    await button('Cancel').click();
+  });
+
+  it.runIf(nodeCount > 1)('lists a killed node as lost, also on a node that has started since', async () => {
+    const lost = page.getByRole('region', { name: 'c', exact: true }).getByText('lost', { exact: true });
+    await visit('cluster');
+    await page.getByRole('region', { name: "The doctor's findings" }).locator('.notice').first().waitFor();
+    await brokers[2].kill9();
+    await lost.waitFor();
+    expect(await page.getByText('Nothing looks wrong').count()).toBe(0);
+    await sees(/^c .*is lost/);
+    await brokers[0].restart();
+    await page.goto('about:blank');
+    await page.goto(/http\S+/.exec((await api.run('dashboard')).stdout)![0]);
+    await page.getByRole('row', { name: 'c no answer' }).waitFor();
+    await visit('cluster');
+    await lost.waitFor();
+    await picture('lost');
   });
 });

@@ -249,7 +249,10 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('a mixed fleet on %i node
     await viewer.getByLabel('Secret').fill(secret);
     await press('Log in', viewer);
     for (const text of ['sleeper-100', 'meter-']) await viewer.getByText(text, { exact: true }).waitFor();
-    expect(await viewer.getByRole('main').getByRole('button').allTextContents()).toEqual(['Search']);
+    expect(await viewer.getByRole('main').getByRole('button').allTextContents()).toEqual([
+      'Search',
+      'Refresh',
+    ]);
     await viewer.close();
   });
 

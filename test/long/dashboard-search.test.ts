@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { ApiClient } from '../e2e/api-client.js';
-import { Broker } from '../e2e/broker.js';
+import { Broker, freePort } from '../e2e/broker.js';
 import { connect, cutAllClients, sleep } from '../e2e/client/client.js';
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { DAY_MS, restartBehind, retain } from '../e2e/past-messages.js';
@@ -228,5 +228,105 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard of a lone node', () => 
     await expectToFit('request');
     await button('Send').click();
     await pump.receive({ topic: 'pump/get' });
+  });
+
+  const inAcme = (clientId: string, user = 'pump') =>
+    connect(broker, { version: 5, clientId, username: `acme/${user}`, password: 'secret' });
+  const link = (name: string) => page.getByRole('link', { name }).first();
+
+  it('finds a device that has left in its own tenant, beside a connected one with its id', async () => {
+    await connect(broker, { version: 5, clientId: 'door-2' });
+    for (const id of ['door-2', 'gate-1']) await (await inAcme(id)).disconnect();
+    await visit('clients?text=door-2');
+    await shows('td[data-title="State"]', ['connected', 'disconnected']);
+    await expectToFit('two-doors');
+    await visit('clients?text=gate-1&connected=true');
+    await link('Ask why this client id is absent').click();
+    await sees('Tenant acme');
+    await sees('It left');
+    await page.getByRole('main').getByRole('link', { name: 'Trace' }).click();
+    expect(await page.getByLabel('Tenant').inputValue()).toBe('acme');
+  });
+
+  it("tells another user's attempt from a disconnect, names a refused filter, and bans the device's user", async () => {
+    const rules = [
+      { permission: 'deny', action: 'all', topic: 'secret/#' },
+      { permission: 'allow', action: 'all', topic: 'open/#' },
+    ];
+    await api.send('PUT /api/v1/users/eve?tenant=acme', { password: 'secret' });
+    await api.send('PUT /api/v1/access-rules/all?tenant=acme', { rules, force: true });
+    const valve = await inAcme('valve');
+    await valve.subscribe('other/#').catch(() => undefined);
+    await expect(inAcme('valve', 'eve')).rejects.toThrow();
+    await visit('client?id=valve&of=acme');
+    await sees('Last refused attempt');
+    await sees('as the user eve');
+    await page
+      .getByText(/subscription to other.# was refused .*nothing in the stored rules allows/)
+      .waitFor();
+    await expectToFit('refused');
+    await button('Ban').click();
+    await page.getByLabel('Kind').selectOption('User');
+    await eventually(async () => expect(await page.getByLabel('Who').inputValue()).toBe('pump'));
+    await page.getByRole('dialog').locator(button('Ban')).click();
+    await valve.expect('disconnect');
+    await api.send('DELETE /api/v1/bans/user/pump?tenant=acme');
+    await visit('refusals?text=valve');
+    await sees('with End session on its page');
+    await sees('Ban the old user first');
+  });
+
+  it('shows figures of one scope for a sink for all tenants, and says what MQTT 3.1.1 cannot know', async () => {
+    const [port, topics] = [await freePort(), [{ filter: 'unused' }]];
+    const put = (name: string, settings: object) =>
+      api.send(`PUT /api/v1/definitions/bridges/${name}`, { settings });
+    await put('all', { url: `http://127.0.0.1:${port}/token`, allTenants: true, topics });
+    await put('old', { url: `mqtt://127.0.0.1:${port}`, tenant: 'acme', version: '3.1.1', topics });
+    await inAcme('only-one');
+    await visit('bridges?tenant=acme');
+    await sees('a message counts as sent even if the other broker discards it');
+    await link('counted only for all tenants').waitFor();
+    await expectToFit('bridges');
+    await page.getByRole('region', { name: 'all' }).locator(button('Change')).click();
+    await page.getByLabel('URL', { exact: true }).fill(`http://127.0.0.1:${await freePort()}/(not shown)`);
+    await button('Save').click();
+    await sees('again in full, with the part that is not shown');
+    await button('Cancel').click();
+    // The sessions of the bridges are no connections of the tenant.
+    await visit('clients?tenant=acme');
+    await sees('1 connected in this tenant');
+    for (const name of ['all', 'old']) await api.send(`DELETE /api/v1/definitions/bridges/${name}`);
+  });
+
+  it('says that a delayed message has gone during the question', async () => {
+    await visit('delayed');
+    await sees('No delayed message matches');
+    await api.send('POST /api/v1/publish', { topic: '$delayed/3600/soon', payload: 'x', qos: 1 });
+    await button('Delete').click();
+    await sees('unless you delete it before then');
+    await api.send('DELETE /api/v1/delayed?filter=soon');
+    await page.getByRole('dialog').locator(button('Delete')).click();
+    await sees('has been published or deleted meanwhile');
+    await button('Cancel').click();
+  });
+
+  it('sends neither a part of a name nor a wildcard as a topic, and names the deletion of a retained message', async () => {
+    await follow('');
+    await page.getByLabel('Find in the tree').pressSequentially('boiler');
+    await link('Search the archive').click();
+    await page.waitForURL(/#\/archive$/);
+    await page.goBack();
+    expect(await page.getByLabel('Find in the tree').inputValue()).toBe('boiler');
+    await page.getByLabel('Topic', { exact: true }).fill('lamp');
+    await page.getByLabel('Retain', { exact: true }).check();
+    await button('Publish').click();
+    await button('Delete the retained message').waitFor();
+    await visit('try');
+    await eventually(async () => expect(await page.getByLabel('Address').inputValue()).toMatch(/^ws:/));
+    await button('Connect').click();
+    await page.getByLabel('Topic', { exact: true }).fill('demo/#');
+    await button('Publish').click();
+    await sees('only a subscription may have + or #');
+    await sees('connected as');
   });
 });

@@ -158,4 +158,21 @@ describe.skipIf(lacksProgram('chromium'))("a tracker's timeline", () => {
     await picture('crash');
     expect(faults).toEqual([]);
   });
+
+  it('keeps its period on Back, and follows the end of the session', async () => {
+    await page.getByLabel('Period').selectOption('Last week');
+    await timeline().getByRole('link', { name: 'Search and export' }).click();
+    await page.getByLabel('Topic filter').waitFor();
+    await page.goBack();
+    await timeline().getByText('1 waiting.').waitFor();
+    expect(await page.getByLabel('Period').inputValue()).toBe('Last week');
+    await timeline()
+      .getByText(/^Read at /)
+      .waitFor();
+    for (const within of [page, page.getByRole('dialog')])
+      await within.getByRole('button', { name: 'End session' }).click();
+    await timeline()
+      .getByText(/^3 commands: (?!.*waiting)/)
+      .waitFor();
+  });
 });

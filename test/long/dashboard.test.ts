@@ -158,7 +158,8 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await confirm('End session');
     expect((await operator.send('GET /clients/lamp')).status).toBe(404);
     await sees('The client has no connection and no stored session');
-    // The only red box is the earlier answer of Explain.
+    // The only red box is the answer of Explain.
+    await sees((await operator.explain('lamp', 'home/light/set')).summary, answer);
     expect(await page.getByRole('alert').allTextContents()).toEqual(
       await answer.getByRole('alert').allTextContents(),
     );
@@ -463,6 +464,10 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     fleet.close();
     await confirm('Drain', card('c'), { Notice: '1' });
     await card('c').getByText('drained', { exact: true }).waitFor();
+    await open('Overview');
+    await sees(/drain/, card('Nodes').getByRole('row', { name: /^c / }));
+    await picture('overview-drained');
+    await open('Cluster');
     await confirm('Undrain', card('c'));
     await card('c').getByText('serving', { exact: true }).waitFor();
   });

@@ -21,15 +21,11 @@ Keys come from a YAML file, then from the environment, then from --set; the late
 
 Sizes and times take units, as in --set limits.packetBytesMax=10MB --set limits.sessionExpirySecondsMax=30d.
 
-To serve other machines, require logins, and add users (or let everybody in with auth.anonymous=true):
+To serve other machines, require logins, add users, and give each its own topics:
 
   $ shoalmq start --set auth.requireLogins=true
   $ shoalmq users set alice
-
-A password file does the same:
-
-  $ shoalmq passwd passwords alice
-  $ shoalmq start --set auth.passwordFile=passwords
+  $ shoalmq acl set --all-tenants 'allow all devices/\${username}/#'
 
 To make a cluster, give every node the same secret, a certificate of the cluster's authority, and the address of another node:
 

@@ -1,11 +1,10 @@
 /** The archive's parts of the pages of a topic and of a device. */
-import type { VNode } from 'preact';
-import { useEffect, useRef, useState } from 'preact/hooks';
+
+import type { ComponentChildren, VNode } from 'preact';
 import { collectPages } from '../../archive/pages.js';
+import { EVENTS_FILTER } from '../../base/event-names.js';
 import {
-  type ArchiveSearch,
   type ArchiveState,
-  type FixedSearch,
   isInUse,
   lastNight,
   PERIODS,
@@ -16,16 +15,16 @@ import {
   useSearchPlace,
 } from '../archive-search.js';
 import { type Loaded, NEVER, useLoadWith } from '../loading.js';
+import { linkWith } from '../location.js';
 import { useSession } from '../session.js';
 import { shownAmount } from '../values/amounts.js';
-import { plural } from '../values/format.js';
+import { plural, visible } from '../values/format.js';
 import { matches } from '../values/live-tree.js';
 import { ArchivedMessages } from '../widgets/archive.js';
 import { ArchiveChart } from '../widgets/archive-chart.js';
-import { Dialog } from '../widgets/forms.js';
-import { Await, Card, Link, Name } from '../widgets/layout.js';
+import { Dialog, Tabs } from '../widgets/forms.js';
+import { Await, Card, Link, Name, ReadAt } from '../widgets/layout.js';
 import { NotReplicated, saveSettings } from './archive-settings.js';
-import { TimelineOffer } from './device-timeline.js';
 
 const TOPIC_MESSAGES_PER_PAGE = 5;
 const DEVICE_MESSAGES_PER_PAGE = 10;
@@ -38,6 +37,8 @@ export function TopicArchive({
   readonly tenant: string;
 }): VNode | null {
   const loaded = useArchive(tenant);
+  const { from } = useSession().params;
+  const fixed = useFixedSearch({ tenant, filter: topic, from });
   const placeOf = useSearchPlace(tenant);
   const isRecorded = loaded.data?.filters.some(filter => matches(filter, topic));
   const mayHaveOld = loaded.data !== undefined && isInUse(loaded.data) && !isRecorded;
@@ -47,8 +48,8 @@ export function TopicArchive({
   if (/^\$SYS(\/|$)/.test(topic)) return null;
   const buttons = loaded.data && isInUse(loaded.data) && (
     <span class="row">
-      <Link {...placeOf({ filter: topic })}>Search and export</Link>
-      {isRecorded && <Refresh onClick={loaded.reload} />}
+      <Link {...placeOf({ filter: topic, from })}>Search and export</Link>
+      <ReadAt loaded={fixed} />
     </span>
   );
   return (
@@ -56,9 +57,35 @@ export function TopicArchive({
       <Await loaded={loaded}>
         {archive => (
           <>
-            {!isRecorded && <Unrecorded topic={topic} archive={archive} onChange={loaded.reload} />}
+            {!isRecorded && (
+              <Offer
+                archive={archive}
+                filter={topic}
+                opener="Record this topic"
+                text="The archive does not record this topic."
+              >
+                the messages of <Name text={topic} />
+              </Offer>
+            )}
             {(isRecorded || old.data?.items[0] || old.error) && (
-              <TopicMessages topic={topic} tenant={tenant} round={loaded.atMs} />
+              <>
+                <div class="row">
+                  <Tabs
+                    label="Period"
+                    options={{ ...PERIODS, all: 'Any time' }}
+                    current={from ?? 'all'}
+                    linkOf={age => linkWith({ from: age === 'all' ? undefined : age })}
+                  />
+                </div>
+                <Await loaded={fixed}>
+                  {search => (
+                    <>
+                      <ArchiveChart search={search} />
+                      <ArchivedMessages search={search} perPage={TOPIC_MESSAGES_PER_PAGE} />
+                    </>
+                  )}
+                </Await>
+              </>
             )}
           </>
         )}
@@ -67,81 +94,33 @@ export function TopicArchive({
   );
 }
 
-/** Repeats a search whenever `round` changes. */
-function useRepeatedSearch(search: ArchiveSearch, round: unknown): Loaded<FixedSearch> {
-  const fixed = useFixedSearch(search);
-  const shownRound = useRef(round);
-  useEffect(() => {
-    if (round !== shownRound.current) fixed.reload();
-    shownRound.current = round;
-  }, [round]);
-  return fixed;
-}
-
-function TopicMessages(props: {
-  readonly topic: string;
-  readonly tenant: string;
-  readonly round: unknown;
-}): VNode {
-  const [from, setFrom] = useState('');
-  const fixed = useRepeatedSearch(
-    { tenant: props.tenant, filter: props.topic, from: from || undefined },
-    props.round,
-  );
-  return (
-    <>
-      <div class="inline">
-        <span class="tabs">
-          {Object.entries({ ...PERIODS, '': 'Any time' }).map(([age, label]) => (
-            <button key={age} type="button" aria-pressed={age === from} onClick={() => setFrom(age)}>
-              {label}
-            </button>
-          ))}
-        </span>
-      </div>
-      <Await loaded={fixed}>
-        {search => (
-          <>
-            <ArchiveChart search={search} />
-            <ArchivedMessages search={search} perPage={TOPIC_MESSAGES_PER_PAGE} />
-          </>
-        )}
-      </Await>
-    </>
-  );
-}
-
-function Unrecorded(props: {
-  readonly topic: string;
+/** Offers to record one more filter. The children name what the archive then keeps. */
+function Offer(props: {
   readonly archive: ArchiveState;
-  readonly onChange: () => void;
+  readonly filter: string;
+  readonly opener: string;
+  readonly text: string;
+  readonly children: ComponentChildren;
 }): VNode {
-  const { topic } = props;
+  const { filter, opener } = props;
   const { tenant, source, keepDays, bytesMax } = props.archive;
   const record = async () => {
     // Somebody may have changed the filters since this page has loaded them.
     const { filters, version } = await readArchive(tenant);
-    const confirmation = await saveSettings(tenant, { filters: [...filters, topic] }, version);
-    props.onChange();
-    return confirmation;
+    return saveSettings(tenant, { filters: [...filters, filter] }, version);
   };
   return (
     <div class="row">
       <p class="muted offer">
-        The archive does not record this topic.
-        {source === 'file' && ' The configuration file sets its filters.'}
+        {props.text}
+        {source === 'file' &&
+          ` To record it, add ${visible(filter)} to the archive's filters in the configuration file.`}
       </p>
       {useSession().mayChange && source !== 'file' && (
-        <Dialog
-          action="Record"
-          opener="Record this topic"
-          title="Record this topic?"
-          tenant={tenant}
-          onSubmit={record}
-        >
+        <Dialog action="Record" opener={opener} title={`${opener}?`} tenant={tenant} onSubmit={record}>
           <p>
-            The archive then keeps the messages of <Name text={topic} /> for {plural(keepDays, 'day')}, within
-            the tenant's {shownAmount('bytesMax', bytesMax)} on each node.
+            The archive then keeps {props.children} for {plural(keepDays, 'day')}, within the tenant's{' '}
+            {shownAmount('bytesMax', bytesMax)} on each node.
           </p>
           <NotReplicated />
         </Dialog>
@@ -157,12 +136,13 @@ export function DeviceMessages(props: {
   readonly loaded: Loaded<ArchiveState>;
 }): VNode {
   const { id, tenant, loaded } = props;
+  const fixed = useFixedSearch({ tenant, clientId: id });
   const placeOf = useSearchPlace(tenant);
   const buttons = loaded.data && isInUse(loaded.data) && (
     <span class="row">
       <Link {...placeOf({ clientId: id, ...lastNight(loaded.data.nowMs) })}>Last night</Link>·
       <Link {...placeOf({ clientId: id })}>Search and export</Link>
-      <Refresh onClick={loaded.reload} />
+      <ReadAt loaded={fixed} />
     </span>
   );
   return (
@@ -170,7 +150,9 @@ export function DeviceMessages(props: {
       <Await loaded={loaded}>
         {archive =>
           isInUse(archive) ? (
-            <ClientMessages search={{ tenant, clientId: id }} round={loaded.atMs} />
+            <Await loaded={fixed}>
+              {search => <ArchivedMessages search={search} perPage={DEVICE_MESSAGES_PER_PAGE} />}
+            </Await>
           ) : (
             <p class="muted">
               Messages are not recorded, because the <Link {...placeOf({})}>archive</Link> is off.
@@ -178,23 +160,17 @@ export function DeviceMessages(props: {
           )
         }
       </Await>
-      {loaded.data && <TimelineOffer archive={loaded.data} onChange={loaded.reload} />}
+      {loaded.data && (
+        <Offer
+          archive={loaded.data}
+          filter={EVENTS_FILTER}
+          opener="Record timelines"
+          text="A timeline shows all connections of a device, and what became of its commands."
+        >
+          the connections of all the tenant's devices, with their addresses, and the outcomes of their
+          commands
+        </Offer>
+      )}
     </Card>
-  );
-}
-
-function ClientMessages(props: { readonly search: ArchiveSearch; readonly round: unknown }): VNode {
-  return (
-    <Await loaded={useRepeatedSearch(props.search, props.round)}>
-      {search => <ArchivedMessages search={search} perPage={DEVICE_MESSAGES_PER_PAGE} />}
-    </Await>
-  );
-}
-
-function Refresh({ onClick }: { readonly onClick: () => void }): VNode {
-  return (
-    <button type="button" class="small" onClick={onClick}>
-      Refresh
-    </button>
   );
 }

@@ -2,8 +2,6 @@ import type { VNode } from 'preact';
 import { parseTime } from '../../archive/io/typed-times.js';
 import { localText } from '../../base/io/date-text.js';
 import {
-  type ArchiveSearch,
-  conditionsOf,
   type FixedSearch,
   isInUse,
   lastNight,
@@ -11,59 +9,47 @@ import {
   PERIODS,
   useArchive,
   useFixedSearch,
-  useSearchPlace,
 } from '../archive-search.js';
-import { goTo, linkTo } from '../location.js';
+import { reloadPage } from '../loading.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { ArchivedMessages } from '../widgets/archive.js';
 import { ArchiveChart } from '../widgets/archive-chart.js';
-import { Form, Input, Select, type Values } from '../widgets/forms.js';
-import { Await, Card, Empty, Heading, Link, Name } from '../widgets/layout.js';
+import { Input, Select } from '../widgets/forms.js';
+import { Await, Card, Empty, Heading, Name, ReadAt } from '../widgets/layout.js';
+import { Search } from '../widgets/search.js';
 import { Export } from './archive-export.js';
 import { Recording, Settings } from './archive-settings.js';
 
 const PER_PAGE = 25;
 /** Only the settings and sizes are refreshed, which the nodes have in memory. */
 const REFRESH_MS = 10_000;
+const PRESETS = Object.fromEntries(Object.entries(PERIODS).map(([from, label]) => [label, { from, to: '' }]));
 
 /** The parameter `of` names another tenant than the chosen one. */
 export function ArchivePage({ params: { of, filter, clientId, from, to, order } }: PageProps): VNode {
   const chosen = useOneTenant();
   const tenant = of ?? chosen;
-  const search: ArchiveSearch = {
-    tenant,
-    filter,
-    clientId,
-    from,
-    to,
-    order: order === 'oldest' ? order : undefined,
-  };
+  const conditions = { filter, clientId, from, to, order: order === 'oldest' ? order : 'newest' } as const;
   const loaded = useArchive(tenant, REFRESH_MS);
   const archive = loaded.data;
-  const fixed = useFixedSearch(search);
-  const onChange = () => {
-    loaded.reload();
-    fixed.reload();
-  };
-  const about = (
+  const fixed = useFixedSearch({ tenant, ...conditions });
+  const night = lastNight(archive?.nowMs ?? 0);
+  const about = [
+    'The messages that clients have published',
+    of && [' in the tenant ', <Name key="of" text={of} />],
+    '.',
+  ];
+  const hint = (
     <>
-      The messages that clients have published
-      {of === undefined ? (
-        ''
-      ) : (
-        <>
-          {' '}
-          in the tenant <Name text={of} />
-        </>
-      )}
-      .
+      A time is an age such as <code>12h</code> or <code>7d</code>, or a local date such as{' '}
+      <code>{night.from}</code>.
     </>
   );
   return (
     <>
       <Heading title="Archive" about={about}>
         {useSession().mayChange && archive && archive.source !== 'file' && (
-          <Settings archive={archive} onChange={onChange} />
+          <Settings archive={archive} onChange={reloadPage} />
         )}
       </Heading>
       {archive && !isInUse(archive) && (
@@ -75,19 +61,24 @@ export function ArchivePage({ params: { of, filter, clientId, from, to, order } 
         </Card>
       )}
       {archive && isInUse(archive) && (
-        <>
-          <Card>
-            <SearchFields search={search} nowMs={archive.nowMs} onRepeat={onChange} />
-          </Card>
-          <Await loaded={fixed}>{one => <Results key={listOf(one)} search={one} />}</Await>
-        </>
+        <Search
+          values={conditions}
+          fields={<Fields />}
+          presets={{ ...PRESETS, 'Last night': night }}
+          hint={hint}
+          isCard
+        >
+          <Await loaded={fixed}>
+            {one => <Results key={listOf(one)} search={one} readAt={<ReadAt loaded={fixed} />} />}
+          </Await>
+        </Search>
       )}
-      <Recording loaded={loaded} onChange={onChange} />
+      <Recording loaded={loaded} onChange={reloadPage} />
     </>
   );
 }
 
-function Results({ search }: { readonly search: FixedSearch }): VNode {
+function Results({ search, readAt }: { readonly search: FixedSearch; readonly readAt: VNode }): VNode {
   const { filter, range } = search;
   const end = localText(range.toMs);
   const times = range.fromMs === 0 ? `Before ${end}` : `${localText(range.fromMs)} to ${end}`;
@@ -98,7 +89,8 @@ function Results({ search }: { readonly search: FixedSearch }): VNode {
           <ArchiveChart search={search} />
         </Card>
       )}
-      <Card title="Messages" aside={<span class="muted">{times}</span>}>
+      <Card title="Messages" aside={readAt}>
+        <p class="muted">{times}</p>
         <Export search={search} />
         <ArchivedMessages search={search} perPage={PER_PAGE} />
       </Card>
@@ -106,47 +98,14 @@ function Results({ search }: { readonly search: FixedSearch }): VNode {
   );
 }
 
-function SearchFields(props: {
-  readonly search: ArchiveSearch;
-  readonly nowMs: number;
-  readonly onRepeat: () => void;
-}): VNode {
-  const { tenant, ...conditions } = props.search;
-  const { filter, clientId, from, to, order = 'newest' } = conditions;
-  const placeOf = useSearchPlace(tenant);
-  const night = lastNight(props.nowMs);
-  const submit = (values: Values) => {
-    const place = placeOf({ ...values, order: values.order === 'oldest' ? 'oldest' : undefined });
-    goTo(place.to, place.params);
-    // The address may have had the same conditions in another spelling.
-    const linkOf = ({ params }: typeof place) => linkTo('', { ...conditionsOf(params) });
-    if (linkOf(place) === linkOf(placeOf(conditions))) props.onRepeat();
-  };
+function Fields(): VNode {
   return (
     <>
-      <Form action="Search" onSubmit={submit}>
-        <Input label="Topic filter" name="filter" blanks="ask" value={filter} placeholder="all topics" />
-        <Input label="Client id" name="clientId" blanks="ask" value={clientId} placeholder="all clients" />
-        <Input label="From" name="from" value={from} placeholder="any time" check={parseTime} />
-        <Input label="To" name="to" value={to} placeholder="now" check={parseTime} />
-        <Select
-          label="Order"
-          name="order"
-          value={order}
-          options={{ newest: 'Newest first', oldest: 'Oldest first' }}
-        />
-      </Form>
-      <p class="muted">
-        A time is an age such as <code>12h</code> or <code>7d</code>, or a local date such as{' '}
-        <code>{night.from}</code>.{' '}
-        {Object.entries(PERIODS).map(([age, label]) => [
-          <Link key={age} {...placeOf({ ...conditions, from: age, to: undefined })}>
-            {label}
-          </Link>,
-          ' · ',
-        ])}
-        <Link {...placeOf({ ...conditions, ...night })}>Last night</Link>
-      </p>
+      <Input label="Topic filter" name="filter" blanks="ask" placeholder="all topics" />
+      <Input label="Client id" name="clientId" blanks="ask" placeholder="all clients" />
+      <Input label="From" name="from" placeholder="any time" check={parseTime} />
+      <Input label="To" name="to" placeholder="now" check={parseTime} />
+      <Select label="Order" name="order" options={{ newest: 'Newest first', oldest: 'Oldest first' }} />
     </>
   );
 }

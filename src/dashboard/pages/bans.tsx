@@ -1,6 +1,7 @@
 import type { VNode } from 'preact';
+import { useState } from 'preact/hooks';
 import type { ItemOf } from '../../api/calls.js';
-import { usePages } from '../loading.js';
+import { NEVER, useLoad, usePages } from '../loading.js';
 import { call } from '../requests.js';
 import { useSession } from '../session.js';
 import { visible } from '../values/format.js';
@@ -23,16 +24,14 @@ export function BansPage(): VNode {
   const { tenant, caller, mayChange } = useSession();
   const paged = usePages('GET /api/v1/bans', { tenant }, PER_PAGE);
   const removal = (ban: Ban) =>
-    (caller.tenant === undefined || ban.tenant !== undefined) && (
-      <Removal ban={ban} onRemoved={paged.reload} />
-    );
+    (caller.tenant === undefined || ban.tenant !== undefined) && <Removal ban={ban} />;
   return (
     <>
       <Heading
         title="Bans"
         about="A ban disconnects the clients that it matches, and refuses them on all nodes."
       >
-        {mayChange && <NewBan tenant={tenant} onAdded={paged.reload} />}
+        {mayChange && <NewBan tenant={tenant} />}
       </Heading>
       <Card>
         <PagedTable
@@ -67,16 +66,16 @@ export function BansPage(): VNode {
   );
 }
 
-/** Renders the button and the dialog for a new ban. `who` is a client id to begin with. */
-export function NewBan(props: {
-  readonly who?: string;
+interface BanProps {
+  /** The device whose names the form begins with. */
+  readonly clientId?: string;
   readonly tenant: string | undefined;
-  readonly onAdded: () => void;
-}): VNode {
+}
+
+export function NewBan(props: BanProps): VNode {
   const add = async ({ tenant, kind, who = '', seconds, reason }: Values) => {
     const body = { kind: kind as Ban['kind'], who, reason, seconds: seconds ? Number(seconds) : undefined };
     await call('POST /api/v1/bans', { tenant: tenant || undefined, body });
-    props.onAdded();
     return `${who} is banned in ${tenant ? `the tenant ${tenant}` : 'all tenants'}.`;
   };
   return (
@@ -85,28 +84,36 @@ export function NewBan(props: {
       title="New ban"
       mainField="who"
       onSubmit={add}
-      isPrimary={props.who === undefined}
+      isPrimary={props.clientId === undefined}
       isDangerous
     >
       <TenantSelect value={props.tenant ?? ''} allowsAll />
-      <Select label="Kind" name="kind" options={KINDS} />
-      <Input label="Who" name="who" blanks="ask" value={props.who} required />
+      <Target {...props} />
       <Select label="Duration" name="seconds" value="3600" options={DURATIONS} />
       <Input label="Reason (optional)" name="reason" />
     </Dialog>
   );
 }
 
-function Removal({
-  ban: { kind, who, tenant },
-  onRemoved,
-}: {
-  readonly ban: Ban;
-  readonly onRemoved: () => void;
-}): VNode {
+function Target({ clientId, tenant }: BanProps): VNode {
+  const [kind, setKind] = useState('clientId');
+  const device = useLoad(
+    'GET /api/v1/devices/:id',
+    clientId === undefined ? undefined : { id: clientId, tenant },
+    NEVER,
+  );
+  const { user, address } = device.data?.connections[0] ?? {};
+  return (
+    <>
+      <Select label="Kind" name="kind" options={KINDS} onChange={setKind} />
+      <Input label="Who" name="who" blanks="ask" value={{ clientId, user, address }[kind]} required />
+    </>
+  );
+}
+
+function Removal({ ban: { kind, who, tenant } }: { readonly ban: Ban }): VNode {
   const remove = async () => {
     await call('DELETE /api/v1/bans/:kind/:who', { kind, who, tenant });
-    onRemoved();
     return `The ban of ${who} was removed.`;
   };
   return (

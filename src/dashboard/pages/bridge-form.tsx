@@ -27,18 +27,13 @@ const MAIN_FIELDS: Readonly<Record<string, Values>> = {
 
 export interface Editing {
   readonly fields: FieldsByKind;
-  readonly onChanged: () => void;
 }
 
 const kindOf = (settings: Settings | undefined) => sinkKindOf(textOf(settings?.url)) ?? 'mqtt';
 const topicsOf = (settings: Settings | undefined) => (settings?.topics ?? [{}]) as readonly Settings[];
 
 /** Renders the button that changes a bridge, or without `bridge` the one that adds a bridge. */
-export function BridgeDialog({
-  fields,
-  onChanged,
-  bridge,
-}: Editing & { readonly bridge?: BridgeDefinition }): VNode {
+export function BridgeDialog({ fields, bridge }: Editing & { readonly bridge?: BridgeDefinition }): VNode {
   const stored = bridge?.settings;
   const requestOf = (values: Values) => {
     const kind = values.kind ?? kindOf(stored);
@@ -57,7 +52,6 @@ export function BridgeDialog({
   };
   const save = async (values: Values, ifMatch: string | undefined) => {
     const { name, warnings = [] } = await call(`PUT ${PATH}`, { ...requestOf(values), ifMatch });
-    onChanged();
     return [`The bridge ${name} is saved.`, ...warnings].join(' ');
   };
   const test = async (values: Values) =>
@@ -181,15 +175,11 @@ export function BridgeActions(props: Editing & { readonly bridge: BridgeDefiniti
   const paused = !settings?.paused && !props.bridge.isPausedByRestore;
   const verb = paused ? 'Pause' : 'Resume';
   const pause = async () => {
-    const { warnings = [] } = await call(`POST ${PATH}/pause`, { name, body: { paused } }).finally(
-      props.onChanged,
-    );
+    const { warnings = [] } = await call(`POST ${PATH}/pause`, { name, body: { paused } });
     return [`The bridge ${name} is ${paused ? 'paused' : 'resumed'}.`, ...warnings].join(' ');
   };
   const remove = async (_: unknown, ifMatch: string | undefined) => {
-    const { dropped, warnings = [] } = await call(`DELETE ${PATH}`, { name, ifMatch }).finally(
-      props.onChanged,
-    );
+    const { dropped, warnings = [] } = await call(`DELETE ${PATH}`, { name, ifMatch });
     return [`The bridge ${name} was deleted with ${plural(dropped, 'message')}.`, ...warnings].join(' ');
   };
   return (

@@ -9,6 +9,7 @@ import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { useLoad } from '../loading.js';
 import { call } from '../requests.js';
 import { useSession } from '../session.js';
+import { CAPTIONS } from '../values/definition-labels.js';
 import { count, plural, size, visible } from '../values/format.js';
 import { FilesOnly, useDefinitions, useFields } from '../widgets/definitions.js';
 import { Dialog, Select, type Values } from '../widgets/forms.js';
@@ -20,6 +21,7 @@ import {
   Empty,
   Facts,
   Heading,
+  Link,
   Name,
   Notice,
   type Tone,
@@ -30,6 +32,7 @@ import { KeptLetters } from './dead-letters.js';
 
 type Bridge = ItemOf<'GET /api/v1/bridges'>;
 
+const QUEUE_FULL = 'outgoing, queue full';
 const TONES: Readonly<Record<Bridge['state'], Tone>> = {
   connected: 'good',
   paused: 'warn',
@@ -45,8 +48,7 @@ export function BridgesPage(): VNode {
   const letters = useLoad('GET /api/v1/dead-letters', { tenant }).data?.items;
   const definitions = useDefinitions();
   const fields = useFields(definitions)?.bridge;
-  const onChanged = () => [loaded.reload(), definitions.reload()];
-  const editing = fields && { fields, onChanged };
+  const editing = fields && { fields };
   const { bridges = [], isEnabled } = definitions.data ?? {};
   const broken = bridges.filter(({ problem }) => problem !== undefined);
   const footerOf = (name: string) => (
@@ -86,12 +88,7 @@ export function BridgesPage(): VNode {
                 />
               ))}
               {leftovers.map(one => (
-                <LeftoverCard
-                  key={`${one.tenant}/${one.name}`}
-                  leftover={one}
-                  bridges={items}
-                  onChanged={loaded.reload}
-                />
+                <LeftoverCard key={`${one.tenant}/${one.name}`} leftover={one} bridges={items} />
               ))}
             </div>
           )
@@ -108,7 +105,7 @@ export function dropsOf(bridge: Bridge): (readonly [reason: string, messages: nu
       ([reason, messages]) => [`${direction}, ${reason.replace('_', ' ')}`, messages] as const,
     );
   return [
-    ['outgoing, queue full', bridge.backlog?.dropped ?? 0] as const,
+    [QUEUE_FULL, bridge.backlog?.dropped ?? 0] as const,
     ...flow('outgoing', bridge.out),
     ...flow('incoming', bridge.in),
   ].filter(([, messages]) => messages > 0);
@@ -156,21 +153,18 @@ function topicLine({
   );
 }
 
-function BridgeCard({
-  bridge,
-  letters,
-  footer,
-}: {
-  readonly bridge: Bridge;
-  readonly letters: VNode;
-  readonly footer: VNode;
-}): VNode {
+function BridgeCard(props: { readonly bridge: Bridge; readonly letters: VNode; readonly footer: VNode }) {
+  const { bridge, letters, footer } = props;
   const { name, state, problem, remedy, backlog, rejectionLagMs, missingBirths } = bridge;
-  const drops = dropsOf(bridge).map(([reason, messages]) => (
-    <div key={reason} class="bad text">
-      {count(messages)} {reason}
-    </div>
-  ));
+  // Only the backlog and the dead letters of a sink for all tenants are counted for each tenant.
+  const isPart = useSession().tenant !== undefined && bridge.tenant === ALL_TENANTS;
+  const drops = dropsOf(bridge)
+    .filter(([reason]) => !isPart || reason === QUEUE_FULL)
+    .map(([reason, messages]) => (
+      <div key={reason} class="bad text">
+        {count(messages)} {reason}
+      </div>
+    ));
   return (
     <Card title={name} aside={<Badge tone={TONES[state]}>{state}</Badge>}>
       {problem && (
@@ -200,31 +194,40 @@ function BridgeCard({
           Node: bridge.durable === false ? 'all, without a stored queue' : bridge.node,
           'In this state since': <When atMs={bridge.sinceMs} />,
           'Counting began': bridge.startedAtMs === undefined ? undefined : <When atMs={bridge.startedAtMs} />,
-          Sent: plural(bridge.out.forwarded, 'message'),
+          Sent: isPart ? (
+            <Link to="bridges" params={{ tenant: undefined }}>
+              counted only for all tenants
+            </Link>
+          ) : (
+            plural(bridge.out.forwarded, 'message')
+          ),
           Received: sinkKindOf(bridge.url) ? undefined : plural(bridge.in.forwarded, 'message'),
           Backlog: backlog ? `${plural(backlog.messages, 'message')}, ${size(backlog.bytes)}` : 'unknown',
-          'Given up': plural(bridge.in.dropped.dead_letter + bridge.out.dropped.dead_letter, 'message'),
+          'Given up': isPart
+            ? undefined
+            : plural(bridge.in.dropped.dead_letter + bridge.out.dropped.dead_letter, 'message'),
           'Dead letters': letters,
-          Dropped: drops.length === 0 ? 'none since the counting began' : drops,
+          Dropped:
+            drops.length > 0
+              ? drops
+              : isPart
+                ? "none from this tenant's queue"
+                : 'none since the counting began',
         }}
       />
+      {bridge.version === '3.1.1' && <p class="muted">{CAPTIONS.version!.hint}</p>}
       {footer}
     </Card>
   );
 }
 
-function LeftoverCard(props: {
-  readonly leftover: Leftover;
-  readonly bridges: readonly Bridge[];
-  readonly onChanged: () => void;
-}): VNode {
+function LeftoverCard(props: { readonly leftover: Leftover; readonly bridges: readonly Bridge[] }): VNode {
   const { tenant, name, backlog } = props.leftover;
   const { mayChange, caller } = useSession();
   const sinks = props.bridges.filter(one => servesTenant(one, tenant) && sinkKindOf(one.url));
   const handOver = async ({ to = '' }: Values, before = 0): Promise<string> => {
     const step = await call('POST /api/v1/bridges/:name/hand-over', { name, tenant, body: { to } });
     if (!step.isDone) return handOver({ to }, before + step.count);
-    props.onChanged();
     return `Handed ${plural(before + step.count, 'message')} to ${to}.`;
   };
   return (

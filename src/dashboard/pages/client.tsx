@@ -1,18 +1,17 @@
-import type { VNode } from 'preact';
-import { useState } from 'preact/hooks';
+import type { ComponentChildren, VNode } from 'preact';
 import type { ResultOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { useArchive } from '../archive-search.js';
-import { useLoad, usePages } from '../loading.js';
-import { call, messageOf } from '../requests.js';
+import { NEVER, useLoad, useLoadWith, usePages } from '../loading.js';
+import { call, messageOf, read } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { amountOf } from '../values/amounts.js';
 import { payloadOf } from '../values/bytes.js';
 import { FieldError } from '../values/field-errors.js';
 import { count, plural, protocolName, size, visible } from '../values/format.js';
-import { Amount, Dialog, Form, Input, QosSelect, type Values } from '../widgets/forms.js';
+import { Amount, Dialog, Input, QosSelect, type Values } from '../widgets/forms.js';
 import {
   Await,
   Card,
@@ -22,10 +21,12 @@ import {
   Link,
   Name,
   Notice,
+  ReadAt,
   type Tone,
   When,
 } from '../widgets/layout.js';
 import { PayloadPreview } from '../widgets/payload.js';
+import { Search } from '../widgets/search.js';
 import { ClientState, SUBSCRIPTION, type SubscriptionRow } from '../widgets/subscriptions.js';
 import { PagedTable } from '../widgets/table.js';
 import { DeviceMessages } from './archive-cards.js';
@@ -68,15 +69,15 @@ export function ClientPage({ params: { id = '', of } }: PageProps): VNode {
   return (
     <>
       <Heading title={title} about={about}>
-        <Link to="trace" params={{ by: 'clientId', text: id }} class="button">
+        <Link to="trace" params={{ by: 'clientId', text: id, tenant: name.tenant }} class="button">
           Trace
         </Link>
-        {useSession().mayChange && <Actions {...name} client={client} onChange={loaded.reload} />}
+        {useSession().mayChange && <Actions {...name} client={client} />}
       </Heading>
       {timelines && <DeviceTimeline key={JSON.stringify(['timeline', name])} id={id} archive={timelines} />}
       <DeviceHistory {...name} />
       {!timelines && <DeviceMessages {...name} loaded={archive} />}
-      <Explain key={JSON.stringify(name)} {...name} />
+      <Explain {...name} />
       {loaded.error?.status === 404 ? (
         <Card>
           <Empty title="The client has no connection and no stored session">
@@ -101,22 +102,18 @@ export function ClientPage({ params: { id = '', of } }: PageProps): VNode {
   );
 }
 
-function Actions(
-  props: ClientProps & { readonly client: ClientDetails | undefined; readonly onChange: () => void },
-): VNode {
-  const { id, tenant, client, onChange } = props;
+function Actions(props: ClientProps & { readonly client: ClientDetails | undefined }): VNode {
+  const { id, tenant, client } = props;
   const kick = async ({ serverReference }: Values) => {
     await call('POST /api/v1/clients/:id/kick', {
       id,
       tenant,
       body: serverReference ? { serverReference } : {},
     });
-    onChange();
     return `${id} was disconnected.`;
   };
   const endSession = async () => {
     await call('DELETE /api/v1/clients/:id/session', { id, tenant });
-    onChange();
     return `The session of ${id} was deleted.`;
   };
   return (
@@ -151,7 +148,7 @@ function Actions(
           </p>
         </Dialog>
       )}
-      <NewBan who={id} tenant={tenant} onAdded={onChange} />
+      <NewBan clientId={id} tenant={tenant} />
     </>
   );
 }
@@ -164,34 +161,41 @@ const TONES: Readonly<Record<Explanation['verdict'], Tone>> = {
 };
 
 function Explain(name: ClientProps): VNode {
-  const [response, setResponse] = useState<Explanation | undefined>(undefined);
-  const request = async ({ topic = '', qos, ...values }: Values) => {
-    setResponse(undefined);
+  const { topic, qos = '1', payloadBytes = '' } = useSession().params;
+  const loaded = useLoadWith(topic && JSON.stringify([name, topic, qos, payloadBytes]), NEVER, signal => {
     const message = {
-      topic,
+      topic: topic!,
       qos: Number(qos),
-      payloadBytes: amountOf(values, 'payloadBytes'),
+      payloadBytes: amountOf({ payloadBytes }, 'payloadBytes'),
     };
-    setResponse(await call('GET /api/v1/clients/:id/explain', { ...name, ...message }));
-  };
+    return read('GET /api/v1/clients/:id/explain', { ...name, ...message }, signal);
+  });
+  const fields = (
+    <>
+      <Input label="Topic" name="topic" blanks="ask" placeholder="home/lamp" required />
+      <QosSelect />
+      <Amount label="Payload size (optional)" name="payloadBytes" placeholder="2 kB" />
+    </>
+  );
   return (
-    <Card title="Would this client get a message?">
-      <Form action="Explain" onSubmit={request}>
-        <Input label="Topic" name="topic" blanks="ask" placeholder="home/lamp" required />
-        <QosSelect />
-        <Amount label="Payload size (optional)" name="payloadBytes" placeholder="2 kB" />
-      </Form>
-      {response && (
-        <Notice tone={TONES[response.verdict]}>
-          <strong>{visible(response.summary)}</strong>
-          <ul>
-            {response.facts.map(fact => (
-              <li key={fact}>{visible(fact)}</li>
-            ))}
-          </ul>
-          {response.remedy && <p>{visible(response.remedy)}</p>}
-        </Notice>
-      )}
+    <Card title="Would this client get a message?" aside={topic && <ReadAt loaded={loaded} />}>
+      <Search action="Explain" values={{ topic, qos, payloadBytes }} fields={fields}>
+        {topic && (
+          <Await loaded={loaded}>
+            {response => (
+              <Notice tone={TONES[response.verdict]}>
+                <strong>{visible(response.summary)}</strong>
+                <ul>
+                  {response.facts.map(fact => (
+                    <li key={fact}>{visible(fact)}</li>
+                  ))}
+                </ul>
+                {response.remedy && <p>{visible(response.remedy)}</p>}
+              </Notice>
+            )}
+          </Await>
+        )}
+      </Search>
     </Card>
   );
 }
@@ -236,6 +240,7 @@ function ConnectionCard({ client: { connection } }: { readonly client: ClientDet
 
 function SessionCard({ client }: { readonly client: ClientDetails }): VNode {
   const { connection, lastDisconnect: last, expiresAtMs, expirySeconds } = client;
+  const isRefusal = last?.by === 'refusal';
   const kept =
     expirySeconds === FOR_EVER ? 'for ever' : `for ${duration(expirySeconds * 1000)} after a disconnect`;
   return (
@@ -248,9 +253,11 @@ function SessionCard({ client }: { readonly client: ClientDetails }): VNode {
           'Dropped from the queue': count(client.queueDropped),
           'In flight': connection && `${count(connection.inflight)} of ${count(connection.inflightMax)}`,
           'Unread output': connection && size(connection.unsentBytes),
-          'Last disconnect': last && (
+          [isRefusal ? 'Last refused attempt' : 'Last disconnect']: last && (
             <>
-              <When atMs={last.atMs} />: {visible(last.reason)}
+              <When atMs={last.atMs} />
+              {isRefusal && visible(`, from ${last.address}${last.user && ` as the user ${last.user}`}`)}:{' '}
+              {visible(last.reason)}
             </>
           ),
         }}
@@ -265,7 +272,6 @@ function Subscriptions({ id, tenant }: ClientProps): VNode {
   const confirm = ({ results: [result] }: FilterResults, verb: string) => {
     if (result!.reasonCode >= 0x80)
       throw new FieldError('filter', `the broker refused it: ${result!.reason}`);
-    paged.reload();
     return `${id} ${verb} ${result!.filter}.`;
   };
   const subscribe = async ({ filter = '', qos }: Values) => {
@@ -303,6 +309,7 @@ function Subscriptions({ id, tenant }: ClientProps): VNode {
   );
   return (
     <Card title="Subscriptions" aside={addition}>
+      <RefusedFilters id={id} tenant={tenant} />
       <PagedTable
         paged={paged}
         keyOf={({ filter }) => filter}
@@ -317,6 +324,23 @@ function Subscriptions({ id, tenant }: ClientProps): VNode {
         }
       />
     </Card>
+  );
+}
+
+function RefusedFilters({ id, tenant }: ClientProps): ComponentChildren {
+  const { data } = useLoad('GET /api/v1/refusals', { tenant, kind: 'subscription', contains: id });
+  return data?.items.flatMap(({ cause, clients }) =>
+    clients
+      .filter(({ clientId }) => clientId === id)
+      .map(({ topic = '', detail, lastAtMs }) => (
+        <Notice key={cause + topic} tone="warn">
+          Its subscription to <Name text={topic} /> was refused <When atMs={lastAtMs} />:{' '}
+          {visible(detail ?? cause)}.{' '}
+          <Link to="refusals" params={{ tenant, text: id }}>
+            Remedy
+          </Link>
+        </Notice>
+      )),
   );
 }
 

@@ -1,16 +1,16 @@
-import type { VNode } from 'preact';
+import type { ComponentChildren, VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
 import { DEVICE_VIEWS } from '../../clients/device-views.js';
-import { useInternalSessions } from '../internal-sessions.js';
-import { NEVER, REFRESH_MS, useLoad, usePages } from '../loading.js';
-import { linkTo } from '../location.js';
+import type { DeviceRanking } from '../../clients/devices.js';
+import { type Loaded, NEVER, REFRESH_MS, useLoad, usePages } from '../loading.js';
+import { linkTo, linkWith } from '../location.js';
 import { type PageProps, useHasSeveralNodes, useSession } from '../session.js';
-import { connectionsText } from '../values/connections.js';
-import { count, plural, protocolName, size } from '../values/format.js';
+import { count, plural, protocolName, size, visible } from '../values/format.js';
+import { RANKING_REFRESH_MS } from '../widgets/devices.js';
 import { Select, Tabs } from '../widgets/forms.js';
-import { Await, Card, ClientLink, Empty, Heading, Link, Name, When } from '../widgets/layout.js';
-import { queryOf, SearchForm } from '../widgets/search.js';
+import { Await, Card, ClientLink, Empty, Heading, Link, Name, ReadAt, When } from '../widgets/layout.js';
+import { queryOf, SearchBy } from '../widgets/search.js';
 import { ClientState } from '../widgets/subscriptions.js';
 import { type Column, PagedTable, Table, useTenantColumn } from '../widgets/table.js';
 import { DeviceList, DeviceTable, tabOf } from './devices.js';
@@ -18,6 +18,7 @@ import { DeviceList, DeviceTable, tabOf } from './devices.js';
 type Client = ItemOf<'GET /api/v1/clients'>;
 
 const PER_PAGE = 50;
+const TENANTS_MAX = 5;
 const VIEWS = {
   all: 'All',
   overdue: 'Overdue',
@@ -40,7 +41,7 @@ export function ClientsPage({ params }: PageProps): VNode {
   const { tenant } = useSession();
   const view = params.view === 'queues' || params.view === 'slow' ? params.view : 'all';
   const deviceView = DEVICE_VIEWS.find(one => one === params.view);
-  const list = view === 'all' ? <Search params={params} /> : <Ranking isByDelay={view === 'slow'} />;
+  const list = view === 'all' ? <Found params={params} /> : <Ranking isByDelay={view === 'slow'} />;
   return (
     <>
       <Heading title="Clients" about={<Total />}>
@@ -61,7 +62,6 @@ function Total(): VNode {
   const { tenant } = useSession();
   const stats = useLoad('GET /api/v1/stats', tenant === undefined ? {} : undefined);
   const one = useLoad('GET /api/v1/tenants/:name', tenant === undefined ? undefined : { name: tenant });
-  const internalOf = useInternalSessions(tenant);
   if (stats.data && !stats.error) {
     const { connections, offlineSessions } = stats.data.total;
     return (
@@ -74,14 +74,13 @@ function Total(): VNode {
   if (!one.data || one.error) return <>Connected clients and stored sessions, on all nodes.</>;
   return (
     <>
-      <strong>{connectionsText(one.data.usage.connections, internalOf(one.data.name))} connected</strong> in
-      this tenant, and {plural(one.data.usage.persistentSessions, 'stored session')} with or without a
-      connection
+      <strong>{count(one.data.usage.connections)} connected</strong> in this tenant, and{' '}
+      {plural(one.data.usage.persistentSessions, 'stored session')} with or without a connection
     </>
   );
 }
 
-const keyOf = ({ tenant, clientId }: Client) => `${tenant}\0${clientId}`;
+const keyOf = ({ tenant, clientId }: Pick<Client, 'tenant' | 'clientId'>) => `${tenant}\0${clientId}`;
 
 function useColumns(): (Column<Client> | false)[] {
   const connected =
@@ -112,7 +111,7 @@ function useColumns(): (Column<Client> | false)[] {
   ];
 }
 
-function Search({ params }: PageProps): VNode {
+function Found({ params }: PageProps): VNode {
   const { tenant } = useSession();
   const { by = 'prefix', text = '' } = params;
   const state = params.connected === 'true' || params.connected === 'false' ? params.connected : '';
@@ -121,104 +120,118 @@ function Search({ params }: PageProps): VNode {
   const isCheap = (text === '' || by === 'prefix') && state === '';
   const query = { ...queryOf(CONDITIONS, by, text), connected, tenant };
   const paged = usePages('GET /api/v1/clients', query, PER_PAGE, isCheap ? REFRESH_MS : NEVER);
+  const found = paged.data?.items ?? [];
+  const isAboutId = text !== '' && (by === 'prefix' || by === 'contains');
+  // A device with a clean session is on no list of sessions after it has left.
+  const goneQuery = { view: 'gone', prefix: text, limit: PER_PAGE, tenant, fold: true } as const;
+  const gone = useLoad('GET /api/v1/devices', isAboutId ? goneQuery : undefined, RANKING_REFRESH_MS);
+  const left = gone.data?.items ?? [];
+  const showsGone =
+    connected !== true && left.some(device => !found.some(one => keyOf(one) === keyOf(device)));
+  const absence = isAboutId && <AbsenceLinks id={text} gone={gone} />;
+  // An id comes before all longer ones that begin with it, so the first page would have it.
+  const isDecided = paged.skipped === 0 && (by === 'prefix' || paged.next === undefined);
+  const lacksExactId = absence && isDecided && found.length > 0 && !found.some(one => one.clientId === text);
   const empty =
     text === '' && state === '' ? (
       <Empty title="There are no clients">
         Connect one with the <Link to="try">MQTT client</Link>. If a device should be here, a{' '}
         <Link to="trace">trace</Link> of its client id or address shows why it is refused.
       </Empty>
+    ) : showsGone ? (
+      'No connection or stored session matches.'
     ) : (
-      <NoMatch by={by} text={text} mayBeGone={connected !== true} />
+      <NoMatch by={by} text={text} absence={absence} />
     );
-  const found = paged.data?.items ?? [];
-  // An id comes before all longer ones that begin with it, so the first page would have it.
-  const isDecided = by === 'prefix' || (by === 'contains' && paged.next === undefined);
-  const lacksExactId =
-    text !== '' &&
-    isDecided &&
-    paged.skipped === 0 &&
-    found.length > 0 &&
-    !found.some(one => one.clientId === text);
+  const states = (
+    <Select label="State" name="connected" options={{ '': 'Any', true: 'Connected', false: 'Offline' }} />
+  );
   return (
     <Card>
-      <SearchForm page="clients" conditions={CONDITIONS} by={by} text={text} onSearch={paged.reload}>
-        <Select
-          label="State"
-          name="connected"
-          value={state}
-          options={{ '': 'Any', true: 'Connected', false: 'Offline' }}
-        />
-      </SearchForm>
-      {lacksExactId && (
-        <p class="muted">
-          None of these has exactly that id. <AbsenceLink id={text} />.
-        </p>
-      )}
-      {connected === false && (
-        <p class="muted">
-          These are stored sessions.{' '}
-          <Link to="clients" params={{ view: 'gone' }}>
-            The devices that have left
-          </Link>{' '}
-          include those with clean sessions.
-        </p>
-      )}
-      <PagedTable paged={paged} columns={useColumns()} keyOf={keyOf} empty={empty} />
+      <SearchBy conditions={CONDITIONS} values={{ by, text, connected: state }} fields={states}>
+        {lacksExactId && <p class="muted">None of these has exactly that id. {absence}</p>}
+        {connected === false && (
+          <p class="muted">
+            These are stored sessions.{' '}
+            <Link to="clients" params={{ view: 'gone' }}>
+              The devices that have left
+            </Link>{' '}
+            include those with clean sessions.
+          </p>
+        )}
+        <PagedTable paged={paged} columns={useColumns()} keyOf={keyOf} empty={empty} />
+        {(showsGone || gone.error) && <Gone id={text} gone={gone} />}
+      </SearchBy>
     </Card>
   );
 }
 
-function AbsenceLink({ id }: { readonly id: string }): VNode {
+interface GoneProps {
+  readonly id: string;
+  readonly gone: Loaded<DeviceRanking>;
+}
+
+function Gone({ id: text, gone }: GoneProps): VNode {
   return (
-    <Link to="client" params={{ id }}>
-      Ask why this client id is absent
-    </Link>
+    <Await loaded={gone}>
+      {ranking => (
+        <>
+          <div class="row">
+            <p class="offer">
+              <Link to="clients" params={{ view: 'gone', prefix: text }}>
+                {plural(ranking.total, 'device')} whose id begins with <Name text={text} />
+              </Link>{' '}
+              {ranking.total === 1 ? 'has' : 'have'} left.
+            </p>
+            <ReadAt loaded={gone} />
+          </div>
+          <DeviceTable view="gone" ranking={ranking} />
+        </>
+      )}
+    </Await>
   );
 }
 
-function NoMatch(props: { readonly by: string; readonly text: string; readonly mayBeGone: boolean }): VNode {
-  const { by, text, mayBeGone } = props;
-  const { tenant } = useSession();
+/** Links the page of a client id in each tenant that may know it. */
+function AbsenceLinks({ id, gone }: GoneProps): ComponentChildren {
+  if (gone.data === undefined && gone.error === undefined) return null;
+  const { items = [], recordedTenants = [] } = gone.data ?? {};
+  const exact = items.filter(({ clientId }) => clientId === id).map(({ tenant }) => tenant);
+  const tenants = (exact.length > 0 ? exact : recordedTenants).slice(0, TENANTS_MAX);
+  return (tenants.length > 0 ? tenants : [undefined]).map(of => [
+    <Link key={of} to="client" params={{ id, of }}>
+      Ask why this client id is absent{tenants.length > 1 && ` from ${visible(of!)}`}
+    </Link>,
+    '. ',
+  ]);
+}
+
+function NoMatch(props: {
+  readonly by: string;
+  readonly text: string;
+  readonly absence: VNode | false;
+}): VNode {
+  const { by, text, absence } = props;
   // A name may contain these characters, so the search is not refused.
   const [longestPart = ''] = text.split(/[*?%]/).sort((one, other) => other.length - one.length);
-  const isAboutId = by === 'prefix' || by === 'contains';
-  const query = { view: 'gone', prefix: text, limit: PER_PAGE, tenant, fold: true } as const;
-  const gone = useLoad(
-    'GET /api/v1/devices',
-    text !== '' && isAboutId && mayBeGone ? query : undefined,
-    NEVER,
-  );
-  if (gone.data?.items.length)
-    return (
-      <div class="stack">
-        <p>
-          No connection or stored session matches, but{' '}
-          <Link to="clients" params={{ view: 'gone', prefix: text }}>
-            {plural(gone.data.total, 'device')} whose id begins with <Name text={text} />
-          </Link>{' '}
-          {gone.data.total === 1 ? 'has' : 'have'} left.
-        </p>
-        <DeviceTable view="gone" ranking={gone.data} onChanged={gone.reload} />
-      </div>
-    );
-  if (longestPart !== text && (isAboutId || by === 'userContains'))
+  if (longestPart !== text && (absence || by === 'userContains'))
     return (
       <Empty title="The search has no wildcards">
         No name has exactly the characters <Name text={text} />.{' '}
-        <Link to="clients" params={{ by: isAboutId ? 'contains' : by, text: longestPart }}>
+        <a href={linkWith({ by: absence ? 'contains' : by, text: longestPart })}>
           Search for names that contain <Name text={longestPart} />
-        </Link>
+        </a>
       </Empty>
     );
   return (
     <Empty title="No connection or stored session matches">
-      {text !== '' && isAboutId && (
+      {absence ? (
         <>
-          Upper and lower case differ. <AbsenceLink id={text} />, or see the{' '}
-          <Link to="refusals">recent refusals</Link>.
+          Upper and lower case differ. {absence}See also the <Link to="refusals">recent refusals</Link>.
         </>
+      ) : (
+        text !== '' && 'Only connected clients have a user, an address and a node.'
       )}
-      {text !== '' && !isAboutId && 'Only connected clients have a user, an address and a node.'}
     </Empty>
   );
 }
@@ -231,15 +244,10 @@ function Ranking({ isByDelay }: { readonly isByDelay: boolean }): VNode {
     ? { title: 'Delay', cell: ({ connection }) => duration(connection?.delayMs ?? 0), isNumber: true }
     : { title: 'Size', cell: ({ queuedBytes }) => size(queuedBytes), isNumber: true };
   const columns = [...useColumns(), measure];
-  const refresh = (
-    <button type="button" class="small" onClick={loaded.reload}>
-      Refresh
-    </button>
-  );
   return (
     <Card
       title={`Up to ${PER_PAGE} clients ${isByDelay ? 'whose messages have waited longest' : 'with the most queued messages'}`}
-      aside={refresh}
+      aside={<ReadAt loaded={loaded} />}
     >
       <Await loaded={loaded}>
         {({ items }) => (

@@ -2,14 +2,25 @@ import type { VNode } from 'preact';
 import type { ResultOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
 import { lagWords } from '../../ops/storage/lag-words.js';
-import { useLoad } from '../loading.js';
-import { call } from '../requests.js';
+import { useLoad, useLoadWith } from '../loading.js';
+import { call, read } from '../requests.js';
 import { useSession } from '../session.js';
 import { amountOf } from '../values/amounts.js';
 import { compact, count, percent, plural, size, visible } from '../values/format.js';
 import { Amount, Checkbox, Dialog, type Values } from '../widgets/forms.js';
 import { LastBackup } from '../widgets/last-backup.js';
-import { Await, Badge, Card, Empty, Facts, Heading, Name, Notice, type Tone } from '../widgets/layout.js';
+import {
+  Await,
+  Badge,
+  Card,
+  Empty,
+  Facts,
+  Heading,
+  Name,
+  Notice,
+  ReadAt,
+  type Tone,
+} from '../widgets/layout.js';
 import { type Column, Table } from '../widgets/table.js';
 
 type Finding = ResultOf<'GET /cluster/doctor'>['findings'][number];
@@ -24,7 +35,12 @@ const NO_CLUSTER = 409;
 export function ClusterPage(): VNode {
   const members = useLoad('GET /cluster/members', {});
   const maintenance = useLoad('GET /node/maintenance', members.data && {});
-  const doctor = useLoad('GET /cluster/doctor', {}, DOCTOR_REFRESH_MS);
+  // The findings must not contradict the cards beside them, so each change of those asks the doctor again.
+  const states = members.data?.members.map(({ id, state, load }) => [id, state, load === null]);
+  const seen = JSON.stringify([states, members.data?.lost.length, useSession().health.data?.health]);
+  const doctor = useLoadWith((members.data || members.error) && seen, DOCTOR_REFRESH_MS, signal =>
+    read('GET /cluster/doctor', {}, signal),
+  );
   const ranges = useLoad('GET /kv/ranges', {});
   return (
     <>
@@ -44,7 +60,6 @@ export function ClusterPage(): VNode {
                   key={member.id}
                   member={member}
                   drain={maintenance.data?.nodes.find(({ id }) => id === member.id)}
-                  onChange={maintenance.reload}
                 />
               ))}
               {report.lost.map(({ id, name, address, sinceMs }) => (
@@ -57,14 +72,7 @@ export function ClusterPage(): VNode {
         </Await>
       )}
       <LastBackup />
-      <Card
-        title="The doctor's findings"
-        aside={
-          <button type="button" class="small" onClick={doctor.reload}>
-            Check again
-          </button>
-        }
-      >
+      <Card title="The doctor's findings" aside={<ReadAt loaded={doctor} />}>
         <Await loaded={doctor}>{({ findings }) => <Findings findings={findings} />}</Await>
       </Card>
       <Card title="Ranges" aside={LEGEND}>
@@ -93,7 +101,6 @@ function Findings({ findings }: { readonly findings: readonly Finding[] }): VNod
 interface NodeProps {
   readonly member: MemberRow;
   readonly drain: NodeRow | undefined;
-  readonly onChange: () => void;
 }
 
 function stateOf({ member, drain }: NodeProps): [Tone, string] {
@@ -103,7 +110,7 @@ function stateOf({ member, drain }: NodeProps): [Tone, string] {
 }
 
 function NodeCard(props: NodeProps): VNode {
-  const { member, drain, onChange } = props;
+  const { member, drain } = props;
   const { mayChange } = useSession();
   const { load } = member;
   const [tone, state] = stateOf(props);
@@ -116,12 +123,10 @@ function NodeCard(props: NodeProps): VNode {
       forced: values.forced !== undefined,
     };
     await call('POST /node/drain', { body });
-    onChange();
     return `${member.name} is draining.`;
   };
   const undo = async () => {
     await call('POST /node/undrain', { body: { node } });
-    onChange();
     return `${member.name} serves again.`;
   };
   return (

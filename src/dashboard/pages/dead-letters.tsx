@@ -6,6 +6,7 @@ import { goTo } from '../location.js';
 import { call, read } from '../requests.js';
 import { DEFAULT_TENANT, type PageProps, useSession } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
+import { FieldError } from '../values/field-errors.js';
 import { count, plural, size, visible } from '../values/format.js';
 import { Deletion } from '../widgets/deletion.js';
 import { Dialog, Select, type Values } from '../widgets/forms.js';
@@ -80,7 +81,7 @@ function Sources(): VNode {
                   ),
                   isNumber: true,
                 },
-                { title: '', cell: row => <Actions {...row} onChanged={loaded.reload} /> },
+                { title: '', cell: row => <Actions {...row} /> },
               ]}
               empty={<NoLetters />}
             />
@@ -112,7 +113,7 @@ function Letters({ tenant, source }: Source): VNode {
         title={`Dead letters of ${visible(source)}`}
         about="The oldest come first. A topic opens its dead letter."
       >
-        {paged.data?.items[0] && <Actions tenant={tenant} source={source} onChanged={paged.reload} />}
+        {paged.data?.items[0] && <Actions tenant={tenant} source={source} />}
       </Heading>
       <Card>
         <PagedTable
@@ -169,35 +170,38 @@ function Letter({ tenant, source, number }: Source & { readonly number: number }
 
 /** Renders the list of the bridges, sinks and queues that can take dead letters. A tenant's key may use only its queues. */
 function Receivers({ tenant, source }: Source): VNode {
-  const bridges = useLoad(
-    'GET /api/v1/bridges',
-    useSession().caller.tenant === undefined ? { tenant } : undefined,
-    NEVER,
-  );
+  const isBound = useSession().caller.tenant !== undefined;
+  const bridges = useLoad('GET /api/v1/bridges', isBound ? undefined : { tenant }, NEVER);
   const queues = useLoad('GET /api/v1/queues', { tenant }, NEVER);
   const names = [
-    source,
     ...(bridges.data?.items ?? []).map(({ name }) => name),
     ...(queues.data?.items ?? []).map(({ name }) => `queue/${name}`),
   ];
-  const options = [...new Set(names)].map(name => [name, name] as const);
-  return <Select label="To the bridge, sink or queue" name="to" value={source} options={options} />;
+  const isGone = (isBound || bridges.data) && queues.data && !names.includes(source);
+  const first = isGone ? '' : source;
+  const options = [...new Set([first, ...names])].map(name => [name, name || 'Choose one'] as const);
+  const hint = isGone && `${visible(source)} no longer exists.`;
+  return (
+    <Select label="To the bridge, sink or queue" name="to" value={first} options={options} hint={hint} />
+  );
 }
 
 /** Renders the buttons for one dead letter, or for all of a source. */
-function Actions(props: Source & { readonly number?: number; readonly onChanged: () => void }): VNode | null {
+function Actions(
+  props: Source & { readonly number?: number; readonly onChanged?: () => void },
+): VNode | null {
   const { tenant, source, number } = props;
-  const { mayChange, caller, health } = useSession();
+  const { mayChange, caller } = useSession();
   if (!mayChange || (caller.tenant !== undefined && !source.startsWith('queue/'))) return null;
   const [all, which] =
     number === undefined ? [' all', `all dead letters of ${source}`] : ['', 'this dead letter'];
   const change = async (step: Parameters<typeof countAll>[0], onCount: (count: number) => void) => {
     const letters = await countAll(step, onCount);
-    props.onChanged();
-    health.reload();
+    props.onChanged?.();
     return plural(letters, 'dead letter');
   };
   const resend = async ({ to }: Values) => {
+    if (!to) throw new FieldError('to', 'choose one, or first add it under Bridges or Queues');
     const letters = await change(
       cursor => call('POST /api/v1/dead-letters/resend', { tenant, body: { source, number, to, cursor } }),
       count => announce(`Sent ${plural(count, 'dead letter')} again so far…`),

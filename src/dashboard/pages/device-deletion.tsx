@@ -44,10 +44,7 @@ async function forget({ tenant, prefix }: Selection, loss: Loss | undefined): Pr
 }
 
 /** Renders the button and the dialog that forget the past connections of all client ids with a prefix. */
-export function DeviceDeletion(
-  props: Selection & { readonly action: string; readonly onDeleted: () => void },
-): VNode {
-  const { action, onDeleted, ...selection } = props;
+export function DeviceDeletion({ action, ...selection }: Selection & { readonly action: string }): VNode {
   return (
     <Deletion
       action={action}
@@ -59,7 +56,7 @@ export function DeviceDeletion(
       tenant={selection.tenant}
       target={selection.prefix}
       count={signal => countLoss(selection, signal)}
-      onSubmit={loss => forget(selection, loss).finally(onDeleted)}
+      onSubmit={loss => forget(selection, loss)}
     >
       {loss => <Preview loss={loss} namesTenants={selection.tenant === undefined} />}
     </Deletion>

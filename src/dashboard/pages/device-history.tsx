@@ -3,7 +3,7 @@ import { duration } from '../../base/duration.js';
 import { localText } from '../../base/io/date-text.js';
 import { sharingText } from '../../clients/device-views.js';
 import type { Device } from '../../clients/devices.js';
-import { useLoad } from '../loading.js';
+import { reloadPage, useLoad } from '../loading.js';
 import { call } from '../requests.js';
 import { useHasSeveralNodes, useSession } from '../session.js';
 import { plural, visible } from '../values/format.js';
@@ -20,7 +20,6 @@ export function DeviceHistory({ id, tenant }: { readonly id: string; readonly te
   const { mayChange } = useSession();
   const forget = async () => {
     const { missing } = await call('DELETE /api/v1/devices/:id', { id, tenant });
-    loaded.reload();
     const later =
       missing.length === 0 ? '' : ` ${missing.join(', ')} did not answer, and will forget them later.`;
     return `The past connections of ${id} are forgotten.${later}`;
@@ -41,8 +40,8 @@ export function DeviceHistory({ id, tenant }: { readonly id: string; readonly te
         <Await loaded={loaded}>
           {device => (
             <>
-              <ChangingIds device={device} onChanged={loaded.reload} />
-              <Expectation device={device} onChanged={loaded.reload} />
+              <ChangingIds device={device} />
+              <Expectation device={device} />
               <History device={device} />
             </>
           )}
@@ -52,7 +51,7 @@ export function DeviceHistory({ id, tenant }: { readonly id: string; readonly te
   );
 }
 
-function ChangingIds(props: { readonly device: Device; readonly onChanged: () => void }): VNode | null {
+function ChangingIds(props: { readonly device: Device }): VNode | null {
   const { tenant, folded } = props.device;
   const { mayChange } = useSession();
   if (folded === undefined) return null;
@@ -66,32 +65,33 @@ function ChangingIds(props: { readonly device: Device; readonly onChanged: () =>
         , which are judged together as one device.
       </p>
       {mayChange && folded.prefix !== '' && (
-        <DeviceDeletion
-          action="Forget all"
-          tenant={tenant}
-          prefix={folded.prefix}
-          onDeleted={props.onChanged}
-        />
+        <DeviceDeletion action="Forget all" tenant={tenant} prefix={folded.prefix} />
       )}
     </div>
   );
 }
 
-function RuleLink({ prefix }: { readonly prefix: string | undefined }): VNode {
+function RuleLink({
+  prefix,
+  tenant,
+}: {
+  readonly prefix: string | undefined;
+  readonly tenant: string;
+}): VNode {
   return (
-    <Link to="clients" params={{ view: 'overdue' }}>
+    <Link to="clients" params={{ view: 'overdue', tenant }}>
       rule for {prefix ? <Name text={prefix} /> : 'all devices'}
     </Link>
   );
 }
 
 /** Says whether the device publishes as often as expected, and where that expectation comes from. */
-function Expectation(props: { readonly device: Device; readonly onChanged: () => void }): VNode | null {
-  const { expected, exemptBy } = props.device;
+function Expectation(props: { readonly device: Device }): VNode | null {
+  const { tenant, expected, exemptBy } = props.device;
   if (exemptBy !== undefined)
     return (
       <p>
-        By the <RuleLink prefix={exemptBy} />, this device is never overdue.
+        By the <RuleLink tenant={tenant} prefix={exemptBy} />, this device is never overdue.
       </p>
     );
   if (expected === undefined) return null;
@@ -110,14 +110,14 @@ function Expectation(props: { readonly device: Device; readonly onChanged: () =>
           <strong>{verdict}</strong>{' '}
           {source === 'rule' ? (
             <>
-              By the <RuleLink prefix={prefix} />
+              By the <RuleLink tenant={tenant} prefix={prefix} />
             </>
           ) : (
             'By an estimate'
           )}
           , it should publish at least every {periodText(expected)}.
         </p>
-        <RuleFromEstimate {...props} />
+        <RuleFromEstimate {...props} onChanged={reloadPage} />
       </div>
     </Notice>
   );

@@ -1,6 +1,6 @@
 /** The timeline on a device's page. It is not refreshed by itself, because a search is costly. */
 import type { ComponentChildren, VNode } from 'preact';
-import { useEffect, useState } from 'preact/hooks';
+import { useState } from 'preact/hooks';
 import { type Entry, readTimeline, type Timeline, type TimelineReader } from '../../archive/timeline.js';
 import { foldRoutine, longestSilence } from '../../archive/timeline-summary.js';
 import {
@@ -18,20 +18,18 @@ import {
   type Conditions,
   type FixedSearch,
   lastNight,
-  readArchive,
   readerOf,
   useFixedSearch,
   useSearchPlace,
 } from '../archive-search.js';
-import type { Loaded } from '../loading.js';
-import { type RequestError, read } from '../requests.js';
+import { FIXED, type Loaded, useLoadWith } from '../loading.js';
+import { refine } from '../location.js';
+import { read } from '../requests.js';
 import { useHasSeveralNodes, useSession } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
 import { plural, visible } from '../values/format.js';
-import { Dialog } from '../widgets/forms.js';
-import { Await, Badge, Card, Link, Name, type Tone } from '../widgets/layout.js';
+import { Await, Badge, Card, Link, Name, ReadAt, type Tone } from '../widgets/layout.js';
 import { PayloadPreview } from '../widgets/payload.js';
-import { NotReplicated, saveSettings } from './archive-settings.js';
 
 const LIMIT = 1000;
 const PAYLOAD_BYTES_MAX = 256;
@@ -54,22 +52,26 @@ export function DeviceTimeline({
   readonly archive: ArchiveState;
 }): VNode {
   const { tenant, nowMs, filters } = archive;
-  const [period, setPeriod] = useState('Since yesterday');
-  const [limit, setLimit] = useState(LIMIT);
+  const { params } = useSession();
+  const period = Object.keys(PERIODS).find(one => one === params.period) ?? 'Since yesterday';
+  const limit = Math.max(LIMIT, Number.parseInt(params.entries ?? '', 10) || 0);
   const conditions = { clientId: id, ...PERIODS[period]!(nowMs) };
   const search = useFixedSearch({ tenant, ...conditions });
   const loaded = useTimeline(search, limit);
+  const isDone = loaded.data?.isDone === true;
   const controls = (
     <span class="row">
-      <select aria-label="Period" value={period} onChange={event => setPeriod(event.currentTarget.value)}>
+      <select
+        aria-label="Period"
+        value={period}
+        onChange={event => refine({ period: event.currentTarget.value })}
+      >
         {Object.keys(PERIODS).map(name => (
           <option key={name}>{name}</option>
         ))}
       </select>
       <Link {...useSearchPlace(tenant)({ filter: '#', ...conditions })}>Search and export</Link>
-      <button type="button" class="small" onClick={search.reload}>
-        Refresh
-      </button>
+      <ReadAt loaded={search} />
     </span>
   );
   const recorded = filters.filter(filter => filter !== EVENTS_FILTER);
@@ -80,13 +82,13 @@ export function DeviceTimeline({
       <Await loaded={loaded}>
         {timeline => (
           <>
-            <Entries timeline={timeline} isDone={loaded.isDone} />
+            <Entries timeline={timeline} isDone={isDone} />
             <div class="row">
               <p class="gaps muted offer">
-                {loaded.isDone ? visible(omissionsOf(timeline, recorded).join(' ')) : 'Searching…'}
+                {isDone ? visible(omissionsOf(timeline, recorded).join(' ')) : 'Searching…'}
               </p>
-              {loaded.isDone && hasMore(timeline) && (
-                <button type="button" class="small" onClick={() => setLimit(2 * limit)}>
+              {isDone && hasMore(timeline) && (
+                <button type="button" class="small" onClick={() => refine({ entries: String(2 * limit) })}>
                   Show earlier entries
                 </button>
               )}
@@ -99,32 +101,21 @@ export function DeviceTimeline({
 }
 
 /** Returns the timeline as far as it has been read. */
-function useTimeline(search: Loaded<FixedSearch>, limit: number): Loaded<Timeline> & { isDone: boolean } {
-  const key = JSON.stringify(search.data);
-  const [state, setState] = useState<{ key?: string; data?: Timeline; error?: RequestError; isDone?: true }>(
-    {},
-  );
-  useEffect(() => {
-    if (search.data === undefined) return;
-    const { tenant, clientId = '', range } = search.data;
-    const ended = new AbortController();
-    const { signal } = ended;
+function useTimeline(search: Loaded<FixedSearch>, limit: number) {
+  const key = search.data && JSON.stringify([search.data, limit]);
+  const loaded = useLoadWith<Timeline & { readonly isDone?: true }>(key, FIXED, async (signal, { show }) => {
+    const { tenant, clientId = '', range } = search.data!;
     const reader: TimelineReader = {
       events: page =>
         read('GET /api/v1/archive/timeline', { tenant, clientId, ...range, ...page }, signal, PAGE_WAIT_MS),
       messages: part =>
         readerOf({ tenant, clientId, filter: '#', payloadBytesMax: PAYLOAD_BYTES_MAX, ...part }, signal),
     };
-    const load = async () => {
-      for await (const data of readTimeline(reader, range, limit))
-        if (!signal.aborted) setState({ key, data });
-      if (!signal.aborted) setState(old => ({ ...old, isDone: true }));
-    };
-    load().catch(error => signal.aborted || setState({ key, error }));
-    return () => ended.abort();
-  }, [key, limit]);
-  const { data, error = search.error, isDone = false } = state.key === key ? state : {};
-  return { data, error, isDone, reload: search.reload };
+    let timeline: Timeline | undefined;
+    for await (timeline of readTimeline(reader, range, limit)) show(timeline);
+    return { ...timeline!, isDone: true };
+  });
+  return { ...loaded, error: search.error ?? loaded.error };
 }
 
 function Entries({ timeline, isDone }: { readonly timeline: Timeline; readonly isDone: boolean }): VNode {
@@ -209,43 +200,4 @@ function partsOf(entry: Entry, namesNodes: boolean): [Tone, string, ComponentChi
       return [isExpected ? 'plain' : 'warn', 'unknown', visible(`gap ${gapLine(gap, localText)}`)];
     }
   }
-}
-
-/** Offers to record the events of a tenant that has no timelines. */
-export function TimelineOffer(props: {
-  readonly archive: ArchiveState;
-  readonly onChange: () => void;
-}): VNode {
-  const { tenant, source, keepDays } = props.archive;
-  const record = async () => {
-    // Somebody may have changed the filters since this page has loaded them.
-    const { filters, version } = await readArchive(tenant);
-    const confirmation = await saveSettings(tenant, { filters: [...filters, EVENTS_FILTER] }, version);
-    props.onChange();
-    return confirmation;
-  };
-  return (
-    <div class="row">
-      <p class="muted offer">
-        A timeline shows all connections of a device, and what became of its commands.
-        {source === 'file' &&
-          ` To record it, add ${EVENTS_FILTER} to the archive's filters in the configuration file.`}
-      </p>
-      {useSession().mayChange && source !== 'file' && (
-        <Dialog
-          action="Record"
-          opener="Record timelines"
-          title="Record timelines?"
-          tenant={tenant}
-          onSubmit={record}
-        >
-          <p>
-            The archive then keeps the connections of all the tenant's devices, with their addresses, and the
-            outcomes of their commands for {plural(keepDays, 'day')}.
-          </p>
-          <NotReplicated />
-        </Dialog>
-      )}
-    </div>
-  );
 }

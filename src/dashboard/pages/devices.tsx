@@ -9,8 +9,8 @@ import {
   type TrafficView,
 } from '../../clients/device-views.js';
 import type { Device, DeviceRanking } from '../../clients/devices.js';
-import { useLoad } from '../loading.js';
-import { goTo, linkTo, type Params } from '../location.js';
+import { reloadPage, useLoad } from '../loading.js';
+import { linkWith } from '../location.js';
 import { type PageProps, useHasSeveralNodes, useSession } from '../session.js';
 import { count, size, visible } from '../values/format.js';
 import {
@@ -24,8 +24,9 @@ import {
   RANKING_REFRESH_MS,
   shareText,
 } from '../widgets/devices.js';
-import { Form, Input, Tabs, type Values } from '../widgets/forms.js';
-import { Await, Badge, Card, ClientLink, Empty, Link, Name, When } from '../widgets/layout.js';
+import { Input, Tabs } from '../widgets/forms.js';
+import { Await, Badge, Card, ClientLink, Empty, Name, ReadAt, When } from '../widgets/layout.js';
+import { Search } from '../widgets/search.js';
 import { type Column, Table, useTenantColumn } from '../widgets/table.js';
 import { DeviceDeletion } from './device-deletion.js';
 import { OverdueRules, RuleFromEstimate } from './overdue-rules.js';
@@ -75,26 +76,12 @@ export function DeviceList({
   const query = { view, prefix, limit, tenant, fold: true };
   const loaded = useLoad('GET /api/v1/devices', query, RANKING_REFRESH_MS);
   const { title, views } = TABS[listOf(view)];
-  const search = (values: Values) => {
-    goTo('clients', { view, ...values });
-    loaded.reload();
-  };
   const tabs = views && (
-    <Tabs
-      label="Order"
-      options={views}
-      current={view}
-      linkOf={one => linkTo('clients', { view: one, prefix, tenant })}
-    />
+    <Tabs label="Order" options={views} current={view} linkOf={one => linkWith({ view: one })} />
   );
   const first = loaded.data?.items[0];
   const deletion = mayChange && view === 'gone' && prefix !== '' && first && (
-    <DeviceDeletion
-      action="Forget all that match"
-      tenant={tenant}
-      prefix={prefix}
-      onDeleted={loaded.reload}
-    />
+    <DeviceDeletion action="Forget all that match" tenant={tenant} prefix={prefix} />
   );
   const empty = (
     <Empty title={noDeviceText(view)}>
@@ -103,33 +90,26 @@ export function DeviceList({
         'A device can be overdue only if it has a rule, or has published often enough for an estimate.'}
     </Empty>
   );
+  const field = <Input label="Client id begins with" name="prefix" blanks="ask" placeholder="sensor-" />;
   return (
     <>
-      <Card title={title} aside={tabs || deletion}>
-        <Form action="Search" onSubmit={search}>
-          <Input
-            label="Client id begins with"
-            name="prefix"
-            blanks="ask"
-            value={prefix}
-            placeholder="sensor-"
-          />
-        </Form>
-        <Await loaded={loaded}>
-          {ranking => (
-            <>
-              <DeviceTable view={view} ranking={ranking} empty={empty} onChanged={loaded.reload} />
-              <Coverage
-                view={view}
-                ranking={ranking}
-                prefix={prefix}
-                more={more ? undefined : { view, prefix, more: 'true' }}
-              />
-            </>
-          )}
-        </Await>
+      <Card title={title} aside={tabs}>
+        <Search values={{ prefix }} fields={field}>
+          <Await loaded={loaded}>
+            {ranking => (
+              <>
+                <DeviceTable view={view} ranking={ranking} empty={empty} />
+                <Coverage view={view} ranking={ranking} hasMore={!more} />
+              </>
+            )}
+          </Await>
+          <footer class="row pager">
+            <ReadAt loaded={loaded} />
+            {deletion}
+          </footer>
+        </Search>
       </Card>
-      {view === 'overdue' && <OverdueRules onChanged={loaded.reload} />}
+      {view === 'overdue' && <OverdueRules onChanged={reloadPage} />}
     </>
   );
 }
@@ -139,49 +119,35 @@ interface RankingProps {
   readonly ranking: DeviceRanking;
 }
 
-/** Says what a list leaves out. `more` has the parameters of a longer list, if there is one. */
-function Coverage({
-  view,
-  ranking,
-  prefix,
-  more,
-}: RankingProps & { readonly prefix: string; readonly more: Params | undefined }): VNode {
+/** Says what a list leaves out. */
+function Coverage({ view, ranking, hasMore }: RankingProps & { readonly hasMore: boolean }): VNode {
   const { items, total, counts, recordedSinceMs } = ranking;
   return (
     <p class="muted">
       {view === 'overdue' && counts.inGrace > 0 && (
         <>
-          <Link to="clients" params={{ view: 'grace', prefix }}>
-            {graceText(counts.inGrace)}
-          </Link>
-          .{' '}
+          <a href={linkWith({ view: 'grace' })}>{graceText(counts.inGrace)}</a>.{' '}
         </>
       )}
       {view === 'changing-ids'
         ? 'If one of these is a fixed id, a rule for the whole id keeps it apart. '
         : counts.changingIds > 0 && (
             <>
-              <Link to="clients" params={{ view: 'changing-ids', prefix }}>
-                {foldingText(counts.changingIds)}
-              </Link>
-              .{' '}
+              <a href={linkWith({ view: 'changing-ids' })}>{foldingText(counts.changingIds)}</a>.{' '}
             </>
           )}
       The records began <When atMs={recordedSinceMs} />.{' '}
       {total > items.length && `These are the first ${count(items.length)} of ${count(total)}. `}
-      {total > items.length && more && (
-        <Link to="clients" params={more}>
-          Show more
-        </Link>
-      )}
+      {total > items.length && hasMore && <a href={linkWith({ more: 'true' })}>Show more</a>}
     </p>
   );
 }
 
-export function DeviceTable(
-  props: RankingProps & { readonly empty?: ComponentChildren; readonly onChanged: () => void },
-): VNode {
-  const { view, ranking, empty, onChanged } = props;
+export function DeviceTable({
+  view,
+  ranking,
+  empty,
+}: RankingProps & { readonly empty?: ComponentChildren }): VNode {
   const { mayChange } = useSession();
   // An empty prefix would forget all devices of the tenant.
   const actions: Column<Device> = {
@@ -190,15 +156,10 @@ export function DeviceTable(
       view === 'overdue' ? expected?.source === 'estimate' : Boolean(folded?.prefix),
     cell: device =>
       view === 'overdue' ? (
-        <RuleFromEstimate device={device} onChanged={onChanged} />
+        <RuleFromEstimate device={device} onChanged={reloadPage} />
       ) : (
         device.folded?.prefix && (
-          <DeviceDeletion
-            action="Forget"
-            tenant={device.tenant}
-            prefix={device.folded.prefix}
-            onDeleted={onChanged}
-          />
+          <DeviceDeletion action="Forget" tenant={device.tenant} prefix={device.folded.prefix} />
         )
       ),
   };

@@ -1,26 +1,36 @@
 /** The card of the Overview that leads through the setting up of a new broker. */
+
 import type { ComponentChildren, VNode } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
+import { ruleLine } from '../../auth/chain/rule-lines.js';
 import { duration } from '../../base/duration.js';
+import { NO_VERSION } from '../../base/no-version.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { useLoad } from '../loading.js';
+import { call } from '../requests.js';
 import { administersCluster, useSession } from '../session.js';
 import { FieldError } from '../values/field-errors.js';
 import {
   type Check,
   certificateCommands,
   clientsOf,
+  DEVICE_RULE,
   isHost,
-  loginCheck,
+  loginAndTlsCheck,
   type Nodes,
+  type RuleList,
   subscribeCommand,
   TLS_LINES,
-  tlsCheck,
+  topicsCheck,
+  userCheck,
 } from '../values/first-steps.js';
 import { plural } from '../values/format.js';
+import { parseRules } from '../values/rules.js';
 import { CopyButton } from '../widgets/copy.js';
 import { Form, Input, type Values } from '../widgets/forms.js';
 import { Badge, Card, Link } from '../widgets/layout.js';
 
+const LISTS_MAX = 100;
 const EXAMPLE_HOST = 'broker.example.com';
 
 /** The browser keeps the value, because the steps include a restart of the broker. */
@@ -58,15 +68,22 @@ export function useFirstSteps(nodes: Nodes | undefined): {
 function FirstSteps({ nodes }: { readonly nodes: Nodes }): VNode | null {
   const users = useLoad('GET /api/v1/users', { limit: 1 }).data;
   const backups = useLoad('GET /api/v1/backups', {}).data;
+  const unmatched = useLoad('GET /api/v1/access-rules/unmatched', {}).data;
+  const rules = useLoad('GET /api/v1/access-rules', { limit: LISTS_MAX }).data;
   const [host, setHost] = useKept('shoalmq.host');
-  if (users === undefined || backups === undefined) return null;
+  if (!users || !backups || !unmatched || !rules) return null;
   const clients = clientsOf(nodes);
   const { ageMs, isOverdue } = backups;
   const steps: readonly (Check & { readonly title: string; readonly body: ComponentChildren })[] = [
-    { title: 'Add a user', ...loginCheck(nodes, users.items.length > 0), body: <UserStep /> },
+    { title: 'Add a user', ...userCheck(nodes, users.items.length > 0), body: <UserStep /> },
     {
-      title: 'Serve other machines with TLS',
-      ...tlsCheck(nodes),
+      title: 'Give each device its own topics',
+      ...topicsCheck(nodes, unmatched.tenants, rules.items),
+      body: <TopicsStep lists={rules.items} />,
+    },
+    {
+      title: 'Require a login, and serve other machines with TLS',
+      ...loginAndTlsCheck(nodes),
       body: <TlsStep host={host} onHost={setHost} />,
     },
     {
@@ -115,9 +132,35 @@ function Lines({ text }: { readonly text: string }): VNode {
 function UserStep(): VNode {
   return (
     <p>
-      Open <Link to="users">Users</Link>, press <b>Add user</b>, and then <b>Require authentication</b>. If
-      the broker's configuration sets <code>auth.anonymous</code>, remove that key.
+      Open <Link to="users">Users</Link>, and press <b>Add user</b>. Give each device a user of its own.
     </p>
+  );
+}
+
+/** The rule goes behind those that all clients of all tenants have already. */
+function TopicsStep({ lists }: { readonly lists: readonly RuleList[] }): VNode {
+  const list = lists.find(({ tenant, kind }) => tenant === ALL_TENANTS && kind === 'all');
+  const rules = parseRules([...(list?.rules ?? []).map(ruleLine), DEVICE_RULE].join('\n'));
+  const put = (dryRun: boolean) =>
+    call('PUT /api/v1/access-rules/all-tenants/all', {
+      body: { rules, force: !dryRun },
+      dryRun,
+      ifMatch: list?.version ?? NO_VERSION,
+    });
+  return (
+    <>
+      <p>
+        With the rule <code>{DEVICE_RULE}</code>, the user ann may use only the topics below{' '}
+        <code>devices/ann/</code>, in any tenant. All other topics are denied from then on, so give a backend
+        its own rules under <Link to="users">Users</Link>.
+      </p>
+      <Form
+        action="Add this rule"
+        warningFor={async () => (await put(true)).lockOut}
+        warnedAction="Add it anyway"
+        onSubmit={() => put(false)}
+      />
+    </>
   );
 }
 
@@ -162,7 +205,7 @@ function TlsStep({
       )}
       <p>
         Put these lines into <code>shoalmq.yaml</code> in that folder, or merge them into the file that you
-        have. They keep the ports without TLS on this machine.
+        have, without <code>auth.anonymous</code>. They keep the ports without TLS on this machine.
       </p>
       <Lines text={TLS_LINES} />
       <p>
@@ -180,7 +223,7 @@ function DeviceStep({ command }: { readonly command: string | undefined }): VNod
       <p>
         Connect a device with the user's name and password. <Link to="refusals">Refusals</Link> says why a
         client is not admitted.
-        {command && ' This command can stand in for a device:'}
+        {command && ' This command can stand in for a device. Replace USER in both places:'}
       </p>
       {command && <Lines text={command} />}
       {command?.includes('--cafile') && (

@@ -131,8 +131,15 @@ export function MqttClientPage(): VNode {
   );
 }
 
+function checkTopic(topic: string): void {
+  if (/[+#]/.test(topic)) throw new Error('a message needs one topic; only a subscription may have + or #');
+}
+
 function Commands({ client }: { readonly client: MqttClient }): VNode {
   const [filters, setFilters] = useState<readonly string[]>([]);
+  const { username } = client.options;
+  // The rule of the first steps allows these topics.
+  const own = username ? `devices/${username.split('/').at(-1)}` : 'demo';
   const subscribe = async (values: Values) => {
     await client.subscribeAsync(values.filter!, { qos: qosOf(values) });
     setFilters(old => [...new Set([...old, values.filter!])]);
@@ -150,7 +157,7 @@ function Commands({ client }: { readonly client: MqttClient }): VNode {
     <div class="columns">
       <Card title="Subscribe">
         <Form action="Subscribe" onSubmit={subscribe}>
-          <Input label="Filter" name="filter" value="demo/#" required />
+          <Input label="Filter" name="filter" value={`${own}/#`} required />
           <QosSelect />
         </Form>
         <div class="row">
@@ -168,7 +175,7 @@ function Commands({ client }: { readonly client: MqttClient }): VNode {
       </Card>
       <Card title="Publish">
         <Form action="Publish" onSubmit={publish}>
-          <Input label="Topic" name="topic" value="demo/hello" required />
+          <Input label="Topic" name="topic" value={`${own}/hello`} check={checkTopic} required />
           <Input label="Payload" name="payload" blanks="keep" value="it works" />
           <QosSelect />
           <Checkbox label="Retain" name="retain" />

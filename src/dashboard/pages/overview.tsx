@@ -2,11 +2,11 @@ import type { VNode } from 'preact';
 import type { ResultOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
 import { useLoad } from '../loading.js';
-import { linkTo } from '../location.js';
+import { linkWith } from '../location.js';
 import { NO_RESPONSE } from '../requests.js';
-import type { PageProps } from '../session.js';
+import { type PageProps, useSession } from '../session.js';
 import { subscribeCommand } from '../values/first-steps.js';
-import { compact, count, percent, plural, size } from '../values/format.js';
+import { compact, count, percent, plural, size, visible } from '../values/format.js';
 import { Chart, RED, TEAL, VIOLET } from '../widgets/chart.js';
 import { DeviceCounts } from '../widgets/devices.js';
 import { Tabs } from '../widgets/forms.js';
@@ -43,7 +43,7 @@ const DROP_LABELS: Readonly<Record<string, string>> = {
   link_congested: 'Link to a node congested (link_congested)',
 };
 
-export function OverviewPage({ params: { seconds = '900', tenant } }: PageProps): VNode {
+export function OverviewPage({ params: { seconds = '900' } }: PageProps): VNode {
   const stats = useLoad('GET /api/v1/stats', {});
   const history = useLoad('GET /api/v1/history', { seconds: Number(seconds) }, HISTORY_REFRESH_MS);
   const bridges = useLoad('GET /api/v1/bridges', {}).data?.items ?? [];
@@ -59,12 +59,7 @@ export function OverviewPage({ params: { seconds = '900', tenant } }: PageProps)
     <>
       <Heading title="Overview" about="All tenants together.">
         {steps.button}
-        <Tabs
-          label="Period"
-          options={SPANS}
-          current={seconds}
-          linkOf={one => linkTo('', { seconds: one, tenant })}
-        />
+        <Tabs label="Period" options={SPANS} current={seconds} linkOf={one => linkWith({ seconds: one })} />
       </Heading>
       <HealthPanel about={about} />
       <Await loaded={stats}>
@@ -212,15 +207,20 @@ function Nodes({ report: { nodes, missing } }: { readonly report: Stats }): VNod
     isNumber: true,
     cell: name => nodes.filter(node => node.name === name).map(text)[0],
   });
+  const states = useSession().health.data?.nodes ?? [];
+  const absent = [...missing, ...states.filter(({ state }) => state === 'lost').map(({ name }) => name)];
   const nameCell = (name: string) => (
     <>
-      <strong>{name}</strong> {missing.includes(name) && <Badge tone="bad">no answer</Badge>}
+      <strong>{name}</strong> {absent.includes(name) && <Badge tone="bad">no answer</Badge>}
+      <div class="warn text prose">
+        {visible(states.find(one => one.name === name)?.reasons.join('; ') ?? '')}
+      </div>
     </>
   );
   return (
     <Card title="Nodes" aside={<Link to="cluster">Cluster</Link>}>
       <Table
-        rows={[...nodes.map(({ name }) => name), ...missing].sort()}
+        rows={[...new Set([...nodes.map(({ name }) => name), ...absent])].sort()}
         keyOf={name => name}
         columns={[
           { title: 'Node', cell: nameCell },

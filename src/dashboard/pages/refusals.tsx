@@ -1,11 +1,12 @@
 import type { VNode } from 'preact';
 import type { RefusalKind, RefusalsReport, RefusedClient } from '../../clients/refusals.js';
 import { useLoad } from '../loading.js';
-import { goTo, linkTo } from '../location.js';
+import { linkWith } from '../location.js';
 import { type PageProps, useHasSeveralNodes, useSession } from '../session.js';
 import { count, plural, visible } from '../values/format.js';
-import { Form, Input, Tabs } from '../widgets/forms.js';
+import { Input, Tabs } from '../widgets/forms.js';
 import { Await, Badge, Card, ClientLink, Empty, Heading, Name, When } from '../widgets/layout.js';
+import { Search } from '../widgets/search.js';
 import { type Column, Table } from '../widgets/table.js';
 
 type Refusal = RefusalsReport['items'][number];
@@ -34,6 +35,9 @@ export function RefusalsPage({ params: { kind: chosen = '', text = '' } }: PageP
     items
       .toSorted((one, other) => Number(isOngoing(other)) - Number(isOngoing(one)) || other.count - one.count)
       .map(one => <Cause key={keyOf(one)} refusal={one} />);
+  const field = (
+    <Input label="Client id, user, address or topic contains" name="text" placeholder="10.1.4." />
+  );
   return (
     <>
       <Heading title="Refusals" about={about}>
@@ -41,21 +45,12 @@ export function RefusalsPage({ params: { kind: chosen = '', text = '' } }: PageP
           label="Kind"
           options={{ all: 'All', ...KINDS }}
           current={kind ?? 'all'}
-          linkOf={one => linkTo('refusals', { kind: one, text, tenant })}
+          linkOf={one => linkWith({ kind: one })}
         />
       </Heading>
-      <Card>
-        <Form action="Search" onSubmit={values => goTo('refusals', { ...values, kind })}>
-          <Input
-            label="Client id, user, address or topic contains"
-            name="text"
-            value={text}
-            placeholder="10.1.4."
-            required={false}
-          />
-        </Form>
-      </Card>
-      <Await loaded={loaded}>{({ items }) => (items.length === 0 ? empty : cards(items))}</Await>
+      <Search values={{ text }} fields={field} isCard>
+        <Await loaded={loaded}>{({ items }) => (items.length === 0 ? empty : cards(items))}</Await>
+      </Search>
     </>
   );
 }

@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { NEVER, usePages } from '../loading.js';
+import { usePages } from '../loading.js';
 import { call } from '../requests.js';
 import { type PageProps, useOneTenant } from '../session.js';
 import { Checkbox, Form, Input, Select, TextArea, type Values } from '../widgets/forms.js';
@@ -82,7 +82,7 @@ export function RequestPage({ params }: PageProps): VNode {
 
 /** Shows the topics on which a device can be reached. */
 function Filters(client: { readonly clientId: string; readonly tenant: string }): VNode {
-  const { data } = usePages('GET /api/v1/subscriptions', client, FILTERS_SHOWN, NEVER);
+  const { data } = usePages('GET /api/v1/subscriptions', client, FILTERS_SHOWN);
   const filters = data?.items.map(({ filter }, at) => [at > 0 && ', ', <Name key={filter} text={filter} />]);
   return (
     <p>

@@ -1,15 +1,16 @@
 import type { VNode } from 'preact';
-import { useLayoutEffect, useState } from 'preact/hooks';
+import { useState } from 'preact/hooks';
 import type { ItemOf } from '../../api/calls.js';
 import { amountText } from '../../base/units.js';
-import { NEVER, type Paged, usePages } from '../loading.js';
-import { goTo } from '../location.js';
+import { NEVER, type Paged, reloadPage, usePages } from '../loading.js';
+import { refine } from '../location.js';
 import { DEFAULT_TENANT, type PageProps, useOneTenant, useSession } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
 import { size } from '../values/format.js';
-import { Form, Input, Select } from '../widgets/forms.js';
+import { Input, Select, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Link, Name, When } from '../widgets/layout.js';
 import { PayloadPreview } from '../widgets/payload.js';
+import { Search } from '../widgets/search.js';
 import { PagedTable } from '../widgets/table.js';
 import { RetainedDeletion } from './retained-deletion.js';
 
@@ -39,12 +40,15 @@ export function RetainedPage({ params: { filter = '#', olderThan = '' } }: PageP
     PER_PAGE,
     NEVER,
   );
-  const search = (values: object) => {
-    goTo('retained', { ...values });
-    paged.reload();
-  };
-  const [typed, setTyped] = useState({ filter, olderThan });
-  useLayoutEffect(() => setTyped({ filter, olderThan }), [filter, olderThan]);
+  // A deletion takes the conditions that the fields show, even before a search.
+  const [entered, setEntered] = useState<Values>({});
+  const typed = { filter: entered.filter?.trim() ?? '', olderThan: entered.olderThan ?? '' };
+  const fields = (
+    <>
+      <Input label="Topic filter" name="filter" required />
+      <Select label="Older than" name="olderThan" options={ageOptions(olderThanSeconds)} />
+    </>
+  );
   return (
     <>
       <Heading
@@ -56,30 +60,19 @@ export function RetainedPage({ params: { filter = '#', olderThan = '' } }: PageP
             action="Delete all that match"
             filter={typed.filter}
             olderThanSeconds={secondsOf(typed.olderThan)}
-            onDeleted={() => search(typed)}
+            onDeleted={() => refine(typed)}
           />
         )}
       </Heading>
       <Card>
-        {/* The key resets both fields together with `typed`, so that a deletion takes what they show. */}
-        <Form key={`${olderThan} ${filter}`} action="Search" onSubmit={search}>
-          <Input
-            label="Topic filter"
-            name="filter"
-            value={filter}
-            onInput={text => setTyped(old => ({ ...old, filter: text.trim() }))}
-            required
-          />
-          <Select
-            label="Older than"
-            name="olderThan"
-            value={olderThanSeconds?.toString() ?? ''}
-            options={ageOptions(olderThanSeconds)}
-            onChange={age => setTyped(old => ({ ...old, olderThan: age }))}
-          />
-        </Form>
-        <Messages paged={paged} olderThanSeconds={olderThanSeconds} />
-        {/^[#+]/.test(filter) && <HiddenTopics />}
+        <Search
+          values={{ filter, olderThan: olderThanSeconds?.toString() }}
+          fields={fields}
+          onEdit={setEntered}
+        >
+          <Messages paged={paged} olderThanSeconds={olderThanSeconds} />
+          {/^[#+]/.test(filter) && <HiddenTopics />}
+        </Search>
       </Card>
     </>
   );
@@ -107,7 +100,7 @@ function Messages(props: {
               action="Delete"
               filter={topic}
               olderThanSeconds={olderThanSeconds}
-              onDeleted={paged.reload}
+              onDeleted={reloadPage}
             />
           ),
         },

@@ -2,7 +2,7 @@ import type { VNode } from 'preact';
 import { NEVER, usePages } from '../loading.js';
 import { type PageProps, useHasSeveralNodes, useSession } from '../session.js';
 import { Card, Empty, Heading, Link } from '../widgets/layout.js';
-import { queryOf, SearchForm } from '../widgets/search.js';
+import { queryOf, SearchBy } from '../widgets/search.js';
 import { keyOfSubscription, SUBSCRIPTION, type SubscriptionRow } from '../widgets/subscriptions.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
 
@@ -34,27 +34,22 @@ export function SubscriptionsPage({ params: { by = 'topic', text = '' } }: PageP
         about="The filters of connected clients and of stored sessions, on all nodes."
       />
       <Card>
-        <SearchForm
-          page="subscriptions"
-          conditions={CONDITIONS}
-          by={by}
-          text={text}
-          onSearch={paged.reload}
-        />
-        <PagedTable<SubscriptionRow>
-          paged={paged}
-          keyOf={keyOfSubscription}
-          columns={[
-            SUBSCRIPTION.filter,
-            SUBSCRIPTION.client,
-            useTenantColumn(),
-            SUBSCRIPTION.qos,
-            SUBSCRIPTION.state,
-            useHasSeveralNodes() && { title: 'Node', cell: ({ node }) => node, isOptional: true },
-            SUBSCRIPTION.options,
-          ]}
-          empty={empty}
-        />
+        <SearchBy conditions={CONDITIONS} values={{ by, text }}>
+          <PagedTable<SubscriptionRow>
+            paged={paged}
+            keyOf={keyOfSubscription}
+            columns={[
+              SUBSCRIPTION.filter,
+              SUBSCRIPTION.client,
+              useTenantColumn(),
+              SUBSCRIPTION.qos,
+              SUBSCRIPTION.state,
+              useHasSeveralNodes() && { title: 'Node', cell: ({ node }) => node, isOptional: true },
+              SUBSCRIPTION.options,
+            ]}
+            empty={empty}
+          />
+        </SearchBy>
       </Card>
     </>
   );

@@ -1,9 +1,7 @@
 import type { VNode } from 'preact';
-import { useInternalSessions } from '../internal-sessions.js';
 import { usePages } from '../loading.js';
 import { goTo } from '../location.js';
 import { call } from '../requests.js';
-import { connectionsText } from '../values/connections.js';
 import { count } from '../values/format.js';
 import { Dialog, Input, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Link, Name } from '../widgets/layout.js';
@@ -25,7 +23,6 @@ async function warningFor({ name = '' }: Values): Promise<string | false> {
 
 export function TenantsPage(): VNode {
   const paged = usePages('GET /api/v1/tenants', {}, PER_PAGE);
-  const internalOf = useInternalSessions();
   const create = async ({ name = '' }: Values) => {
     await call('PUT /api/v1/tenants/:name', { name, body: {} });
     goTo('tenant', { name });
@@ -37,13 +34,9 @@ export function TenantsPage(): VNode {
   );
   const usageColumns = LISTED.map(([resource, title], at) => ({
     title,
-    cell: ({ name, usage, quotas }: Tenant) => {
-      const used =
-        resource === 'connections'
-          ? connectionsText(usage[resource], internalOf(name))
-          : count(usage[resource]);
+    cell: ({ usage, quotas }: Tenant) => {
       const quota = quotas[`${resource}Max`];
-      return `${used}${quota === undefined ? '' : ` of ${count(quota)}`}`;
+      return `${count(usage[resource])}${quota === undefined ? '' : ` of ${count(quota)}`}`;
     },
     isNumber: true,
     isOptional: at > 0,

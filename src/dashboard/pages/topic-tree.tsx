@@ -1,14 +1,16 @@
 import type { VNode } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import type { ItemOf } from '../../api/calls.js';
-import { NEVER, useLoadWith, usePages } from '../loading.js';
+import { NEVER, reloadPage, useLoadWith, usePages } from '../loading.js';
+import { refine } from '../location.js';
 import { readList } from '../requests.js';
-import { useOneTenant } from '../session.js';
+import { useOneTenant, useSession } from '../session.js';
 import type { TraceEvent } from '../tracing.js';
 import { count, plural } from '../values/format.js';
 import { type LiveLevel, type LiveTree, sortedNames, type TreeOrder } from '../values/live-tree.js';
-import { Input, Select } from '../widgets/forms.js';
-import { Await, Empty, Link, Name } from '../widgets/layout.js';
+import { Labelled } from '../widgets/field.js';
+import { Select } from '../widgets/forms.js';
+import { Await, Empty, Link, Name, ReadAt } from '../widgets/layout.js';
 import { MessagePreview } from '../widgets/sparkplug.js';
 
 const LEVELS_PER_PAGE = 100;
@@ -22,23 +24,38 @@ const ORDERS: Readonly<Record<TreeOrder, string>> = {
 
 interface TreeProps {
   readonly tree: LiveTree<TraceEvent>;
-  /** The retained levels are loaded again when this number changes. */
-  readonly changes: number;
   readonly order: TreeOrder;
   readonly selected: string | undefined;
-  readonly onSelect: (topic: string) => void;
 }
 
 /** Renders the retained and the live topics as one tree, or those that contain a text. */
-export function TopicTree(given: Omit<TreeProps, 'order'>): VNode {
-  const [text, setText] = useState('');
-  const [order, setOrder] = useState<TreeOrder>('name');
-  const props = { ...given, order };
+export function TopicTree({ tree }: Pick<TreeProps, 'tree'>): VNode {
+  const { find: text = '', order: chosen = '', topic: selected } = useSession().params;
+  const order = Object.hasOwn(ORDERS, chosen) ? (chosen as TreeOrder) : 'name';
+  const props = { tree, order, selected };
+  const onInput = (event: { currentTarget: HTMLInputElement }) =>
+    refine({ find: event.currentTarget.value }, true);
   return (
     <>
       <div class="inline">
-        <Input label="Find in the tree" name="text" placeholder="a part of a topic" onInput={setText} />
-        <Select label="Sort by" name="order" options={ORDERS} onChange={one => setOrder(one as TreeOrder)} />
+        <Labelled label="Find in the tree" name="find" class="grow">
+          {control => (
+            <input
+              {...control}
+              value={text}
+              onInput={onInput}
+              placeholder="a part of a topic"
+              autocapitalize="off"
+            />
+          )}
+        </Labelled>
+        <Select
+          label="Sort by"
+          name="order"
+          value={order}
+          options={ORDERS}
+          onChange={one => refine({ order: one })}
+        />
       </div>
       <div class="tree">
         {text === '' ? (
@@ -52,15 +69,16 @@ export function TopicTree(given: Omit<TreeProps, 'order'>): VNode {
 }
 
 function Found({ text, ...props }: TreeProps & { readonly text: string }): VNode {
-  const { tree, order, changes } = props;
+  const { tree, order } = props;
   const query = { topicContains: text, tenant: useOneTenant(), limit: LEVELS_PER_PAGE };
-  const loaded = useLoadWith(JSON.stringify([query, changes]), NEVER, async signal => {
+  const loaded = useLoadWith(JSON.stringify(query), NEVER, async signal => {
     await new Promise(resolve => setTimeout(resolve, TYPING_MS));
     return readList('GET /api/v1/retained', query, signal);
   });
   const retained = new Map(
     loaded.data?.items.map(message => [message.topic, { message, hasChildren: false }]),
   );
+  const isPath = text.includes('/');
   const wanted = text.toLowerCase();
   const live = [...tree.topics()].filter(topic => topic.toLowerCase().includes(wanted));
   const topics = sortedNames(new Set([...live, ...retained.keys()]), order, topic => tree.find(topic));
@@ -93,9 +111,10 @@ function Found({ text, ...props }: TreeProps & { readonly text: string }): VNode
         }
       </Await>
       <p class="muted">
-        <Link to="archive" params={{ filter: text }}>
-          Search the archive for <Name text={text} />
+        <Link to="archive" params={{ filter: isPath ? text : undefined }}>
+          Search the archive{isPath && [' for the whole topic ', <Name key="topic" text={text} />]}
         </Link>
+        . It needs a whole topic or a filter, and finds no parts of names.
       </p>
     </>
   );
@@ -116,8 +135,6 @@ function Levels({
     LEVELS_PER_PAGE,
     NEVER,
   );
-  const [firstChanges] = useState(props.changes);
-  useEffect(() => void (props.changes !== firstChanges && paged.reload()), [props.changes]);
   const [liveMax, setLiveMax] = useState(LEVELS_PER_PAGE);
   const retained = new Map(paged.data?.items.map(level => [level.name, level]));
   const liveNames = [...(live?.children.keys() ?? [])].filter(name => !retained.has(name));
@@ -161,6 +178,9 @@ function Levels({
           `Show more of ${count(liveNames.length)} live`,
           liveNames.length > liveMax && (() => setLiveMax(liveMax + LEVELS_PER_PAGE)),
         )}
+        {parent === undefined && (
+          <ReadAt loaded={{ ...paged, reload: reloadPage }} what="Retained topics read" />
+        )}
       </li>
     </ul>
   );
@@ -182,7 +202,7 @@ function Level({ topic, name, retained, live, ...props }: LevelProps): VNode {
   // A message may have been retained while the page was closed or paused.
   const message = seen && stored && stored.publishedAtMs > seen.atMs ? stored : (seen ?? stored);
   const click = () => {
-    if (message !== undefined) props.onSelect(topic);
+    if (message !== undefined) refine({ topic, number: undefined });
     setOpen(!isOpen);
   };
   const onKeyDown = (event: KeyboardEvent) => {

@@ -2,19 +2,20 @@ import type { VNode } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 import { parseTopicOrCertificate } from '../../sparkplug/topics.js';
 import { metricName } from '../../sparkplug/words.js';
-import { NEVER, useLoad, usePages } from '../loading.js';
+import { NEVER, reloadPage, useLoad, usePages } from '../loading.js';
+import { linkWith, refine } from '../location.js';
 import { call } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
 import type { TraceEvent } from '../tracing.js';
 import { base64OfHex, isCut, payloadOf } from '../values/bytes.js';
 import { FieldError } from '../values/field-errors.js';
-import { count, plural, precise, timeOfDay } from '../values/format.js';
-import { defaultPath, jsonLines, numbersIn, pathLabel } from '../values/json.js';
+import { count, plural, precise, size, timeOfDay } from '../values/format.js';
+import { defaultPath, jsonLines, numbersIn, pathLabel, switchNote } from '../values/json.js';
 import { matches } from '../values/live-tree.js';
 import { Chart, TEAL } from '../widgets/chart.js';
 import { CopyButton } from '../widgets/copy.js';
 import { Checkbox, Form, Input, QosSelect, Select, TextArea, type Values } from '../widgets/forms.js';
-import { Await, Card, ClientLink, Empty, Link, Name, Notice } from '../widgets/layout.js';
+import { Await, Card, ClientLink, Empty, Name, Notice } from '../widgets/layout.js';
 import { Message } from '../widgets/message.js';
 import { Payload } from '../widgets/payload.js';
 import { MessagePreview, Metrics, type SparkplugView } from '../widgets/sparkplug.js';
@@ -34,25 +35,20 @@ interface TopicProps {
   readonly decodes: boolean;
   /** The last messages, oldest first. */
   readonly values: readonly TraceEvent[];
-  /** Is called when the retained message may have changed. */
-  readonly onChange: () => void;
 }
 
-export function TopicDetails({ topic, filter, decodes, values, onChange }: TopicProps): VNode {
+export function TopicDetails({ topic, filter, decodes, values }: TopicProps): VNode {
   const { mayChange } = useSession();
   const name = { topic, tenant: useOneTenant() };
   const retained = useLoad('GET /api/v1/retained/message', name);
   const isDecodable = decodes && retained.data !== undefined && parseTopicOrCertificate(topic) !== undefined;
   const decoded = useLoad('GET /api/v1/retained/sparkplug', isDecodable ? name : undefined);
-  const changed = () => {
-    retained.reload();
-    onChange();
-  };
   const retainedCard = retained.error?.status !== 404 && (retained.data || retained.error) && (
     <Card
       title="Retained message"
       aside={
-        mayChange && retained.data && <RetainedDeletion action="Delete" filter={topic} onDeleted={changed} />
+        mayChange &&
+        retained.data && <RetainedDeletion action="Delete" filter={topic} onDeleted={reloadPage} />
       }
     >
       <Await loaded={retained}>{message => <Message message={message} decoded={decoded.data} />}</Await>
@@ -60,9 +56,9 @@ export function TopicDetails({ topic, filter, decodes, values, onChange }: Topic
   );
   return (
     <>
-      <Link to="topics" params={{ filter }} class="narrow-only">
+      <a href={linkWith({ topic: undefined })} class="narrow-only">
         All topics
-      </Link>
+      </a>
       <Card>
         <header>
           <h2 class="grow">
@@ -77,15 +73,13 @@ export function TopicDetails({ topic, filter, decodes, values, onChange }: Topic
         ) : (
           <Notice tone="plain">
             The filter <Name text={filter} /> does not match this topic.{' '}
-            <Link to="topics" params={{ filter: topic, topic }}>
-              Follow this topic
-            </Link>
+            <a href={linkWith({ filter: topic })}>Follow this topic</a>
           </Notice>
         )}
       </Card>
       {values.length === 0 && retainedCard}
       <TopicArchive {...name} />
-      {mayChange && !topic.startsWith('$SYS/') && <Publish topic={topic} onPublished={changed} />}
+      {mayChange && !topic.startsWith('$SYS/') && <Publish topic={topic} />}
       {values.length > 0 && retainedCard}
       <Receivers topic={topic} />
     </>
@@ -130,7 +124,7 @@ function LiveValues({ values }: Pick<TopicProps, 'values'>): VNode {
       {(!shown.sparkplug || shown.sparkplug.error) && (
         <Payload payload={payloadOf(shown)} previous={previous && payloadOf(previous)} />
       )}
-      <NumberChart values={values} shown={shown} />
+      <NumberChart values={values} />
       <h3>Last values ({count(values.length)})</h3>
       <ol class="values" aria-label="Last values">
         {values.slice(-listedMax).reverse().map(row)}
@@ -147,11 +141,13 @@ function LiveValues({ values }: Pick<TopicProps, 'values'>): VNode {
 }
 
 const numbersByMessage = new WeakMap<TraceEvent, ReadonlyMap<string, number>>();
+const cutMessages = new WeakSet<TraceEvent>();
 
 function numbersOf(message: TraceEvent): ReadonlyMap<string, number> {
   if (!numbersByMessage.has(message)) {
     const payload = payloadOf(message);
     const { sparkplug } = message;
+    if (!sparkplug && isCut(payload)) cutMessages.add(message);
     numbersByMessage.set(
       message,
       sparkplug
@@ -172,15 +168,19 @@ function numbersOfMetrics({ metrics }: SparkplugView): Map<string, number> {
   return new Map(metrics.filter(isCharted).map(one => [`.${metricName(one)}`, Number(one.value)]));
 }
 
-function NumberChart({
-  values,
-  shown,
-}: Pick<TopicProps, 'values'> & { readonly shown: TraceEvent }): VNode | null {
-  const [chosen, choose] = useState<string | undefined>(undefined);
-  // A Sparkplug message has only the metrics that have changed.
-  const sources = shown.sparkplug ? values : [values[0]!, shown];
-  const paths = [...new Set(sources.flatMap(value => [...numbersOf(value).keys()]).concat(chosen ?? []))];
-  const path = chosen ?? defaultPath(paths);
+function NumberChart({ values }: Pick<TopicProps, 'values'>): VNode {
+  const chosen = useSession().params.number;
+  const counts = new Map<string, number>();
+  for (const value of values)
+    for (const one of numbersOf(value).keys()) counts.set(one, (counts.get(one) ?? 0) + 1);
+  const paths = [...new Set([...counts.keys()].concat(chosen ?? []))];
+  const path =
+    chosen ??
+    defaultPath(
+      paths,
+      () => true,
+      one => counts.get(one)!,
+    );
   const chart = useMemo(() => {
     // Messages from different threads may arrive out of order.
     const points = values
@@ -191,7 +191,18 @@ function NumberChart({
       numbers: points.map(value => numbersOf(value).get(path!)!),
     };
   }, [values.at(-1), path]);
-  if (path === undefined) return null;
+  const cut = values.filter(value => cutMessages.has(value));
+  const cutNote = cut[0] && (
+    <Notice tone="warn">
+      Of {plural(cut.length, 'message')}, this page gets only the first {size(payloadOf(cut[0]).bytes.length)}
+      , so the chart lacks their later numbers.
+    </Notice>
+  );
+  if (path === undefined) return <>{cutNote}</>;
+  // A Sparkplug message has only the metrics that have changed.
+  const without = values.filter(
+    value => !value.sparkplug && !numbersOf(value).has(path) && !cutMessages.has(value),
+  );
   const { atMs, numbers } = chart;
   return (
     <>
@@ -201,17 +212,17 @@ function NumberChart({
           name="path"
           value={path}
           options={paths.map(one => [one, pathLabel(one)] as const)}
-          onChange={choose}
+          onChange={number => refine({ number })}
         />
         {numbers.length > 0 && (
           <p class="muted">
             from {precise(Math.min(...numbers))} to {precise(Math.max(...numbers))}
-            {numbers.length < values.length &&
-              !shown.sparkplug &&
-              `, leaving out ${plural(values.length - numbers.length, 'message')} without this number`}
+            {without.length > 0 && `, leaving out ${plural(without.length, 'message')} without this number`}.{' '}
+            {switchNote(numbers)}
           </p>
         )}
       </div>
+      {cutNote}
       <Chart
         key={path}
         label={`Chart of ${pathLabel(path)}`}
@@ -236,14 +247,14 @@ export function payloadIn({ payload = '', format }: Values): { payload: string }
 
 export function Publish(props: {
   readonly topic: string;
-  readonly onPublished: (topic: string) => void;
+  readonly onPublished?: (topic: string) => void;
 }): VNode {
   const tenant = useOneTenant();
   const publish = async (values: Values) => {
     const { topic = '', qos } = values;
     const body = { topic, ...payloadIn(values), qos: Number(qos), retain: 'retain' in values };
     const { result } = await call('POST /api/v1/publish', { tenant, body });
-    props.onPublished(topic);
+    props.onPublished?.(topic);
     if (result === 'delayed') return `Stored in the tenant ${tenant} until it is due.`;
     return `Published to ${topic} in the tenant ${tenant}${result === 'no-subscribers' ? ', where nobody subscribes to it' : ''}.`;
   };
@@ -258,7 +269,12 @@ export function Publish(props: {
   );
   return (
     <Card title="Publish" aside={where}>
-      <Form action="Publish" onSubmit={publish} warningFor={warningFor}>
+      <Form
+        action="Publish"
+        onSubmit={publish}
+        warningFor={warningFor}
+        warnedAction="Delete the retained message"
+      >
         <Input
           label="Topic"
           name="topic"
@@ -283,13 +299,8 @@ function Receivers({ topic }: { readonly topic: string }): VNode {
     RECEIVERS_PER_PAGE,
     NEVER,
   );
-  const refresh = (
-    <button type="button" class="small" onClick={paged.reload}>
-      Refresh
-    </button>
-  );
   return (
-    <Card title="Receivers" aside={refresh}>
+    <Card title="Receivers">
       <PagedTable
         paged={paged}
         keyOf={keyOfSubscription}

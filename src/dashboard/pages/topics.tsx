@@ -1,13 +1,14 @@
 import type { VNode } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 import type { Caller } from '../../control/route.js';
-import { goTo } from '../location.js';
+import { linkWith, refine } from '../location.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { type TraceEvent, type Tracing, useTrace } from '../tracing.js';
 import { count, plural, visible } from '../values/format.js';
 import { LEVELS_MAX, LiveTree } from '../values/live-tree.js';
-import { Form, Input } from '../widgets/forms.js';
-import { Badge, Card, Empty, Heading, Link, Notice } from '../widgets/layout.js';
+import { Input } from '../widgets/forms.js';
+import { Badge, Card, Empty, Heading, Notice } from '../widgets/layout.js';
+import { Search } from '../widgets/search.js';
 import { useDecoding } from '../widgets/sparkplug.js';
 import { Publish, TopicDetails } from './topic.js';
 import { TopicTree } from './topic-tree.js';
@@ -41,9 +42,6 @@ export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNod
   const { tree, isResumed } = useTree(JSON.stringify([tenant, filter, decode]));
   tree.watched = topic;
   const [gap, setGap] = useState<{ tree: object; text: string } | undefined>(undefined);
-  // The retained levels of the tree are loaded again when this page has changed them.
-  const [changes, setChanges] = useState(0);
-  const onChange = () => setChanges(old => old + 1);
   const onEvents = (events: readonly TraceEvent[]) => {
     for (const event of events) {
       if (event.kind === 'notice' && GAP.test(event.detail)) setGap({ tree, text: event.detail });
@@ -55,11 +53,14 @@ export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNod
     onEvents,
     true,
   );
+  const firstRound = useMemo(() => live.round, [tree]);
+  const hasPaused = isResumed || live.round > firstRound || live.state === 'stopped';
+  const field = <Input label="Filter for live values" name="filter" required />;
   const missed =
     gap?.tree === tree ? gap.text : tree.isFull && `the tree holds ${count(LEVELS_MAX)} levels at most`;
   return (
     <>
-      <Heading title="Topics" about={summaryOf(tree, isResumed)}>
+      <Heading title="Topics" about={summaryOf(tree, hasPaused)}>
         <LiveControl live={live} />
         {switchFor([filter, topic, ...tree.root.children.keys()])}
       </Heading>
@@ -67,24 +68,13 @@ export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNod
       {missed && <Missed reason={missed} filter={filter} topic={topic} />}
       <div class={topic === undefined ? 'explorer' : 'explorer selected'}>
         <Card>
-          <Form action="Follow" onSubmit={values => goTo('topics', { ...values, topic })}>
-            <Input label="Filter for live values" name="filter" value={filter} required />
-          </Form>
-          <TopicTree
-            tree={tree}
-            changes={changes}
-            selected={topic}
-            onSelect={one => goTo('topics', { filter, topic: one })}
-          />
+          <Search action="Follow" values={{ filter }} fields={field}>
+            <TopicTree tree={tree} />
+          </Search>
         </Card>
         <div class="stack">
           {topic === undefined ? (
-            <NoTopic
-              onPublished={one => {
-                onChange();
-                goTo('topics', { filter, topic: one });
-              }}
-            />
+            <NoTopic />
           ) : (
             <TopicDetails
               key={topic}
@@ -92,7 +82,6 @@ export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNod
               filter={filter}
               decodes={decode !== undefined}
               values={tree.find(topic)?.values ?? []}
-              onChange={onChange}
             />
           )}
         </div>
@@ -101,9 +90,9 @@ export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNod
   );
 }
 
-function summaryOf({ root: { topics, messages } }: LiveTree<TraceEvent>, isResumed: boolean): string {
-  const when = isResumed
-    ? 'while this page was open. It has missed those in between'
+function summaryOf({ root: { topics, messages } }: LiveTree<TraceEvent>, hasPaused: boolean): string {
+  const when = hasPaused
+    ? 'while this page was live. It has missed those in between'
     : 'since this page opened';
   return `The retained topics, and ${plural(messages, 'message')} on ${plural(topics, 'topic')} ${when}.`;
 }
@@ -123,9 +112,7 @@ function Missed({
       {topic === undefined || topic === filter ? (
         'A narrower filter may show them all.'
       ) : (
-        <Link to="topics" params={{ filter: topic, topic }}>
-          Follow only the selected topic
-        </Link>
+        <a href={linkWith({ filter: topic })}>Follow only the selected topic</a>
       )}
     </Notice>
   );
@@ -143,7 +130,7 @@ function LiveControl({ live: { state, restart, stop } }: { readonly live: Tracin
   );
 }
 
-function NoTopic({ onPublished }: { readonly onPublished: (topic: string) => void }): VNode {
+function NoTopic(): VNode {
   return (
     <>
       <Card>
@@ -151,7 +138,7 @@ function NoTopic({ onPublished }: { readonly onPublished: (topic: string) => voi
           Choose one to see its last values, a chart of their numbers, and its receivers.
         </Empty>
       </Card>
-      {useSession().mayChange && <Publish topic="" onPublished={onPublished} />}
+      {useSession().mayChange && <Publish topic="" onPublished={topic => refine({ topic })} />}
     </>
   );
 }

@@ -4,7 +4,7 @@ import { DEFAULT_TENANT, type PageProps, useHasSeveralNodes, useSession } from '
 import { type TraceEvent, useTrace } from '../tracing.js';
 import { timeOfDay, visible } from '../values/format.js';
 import { Badge, Card, ClientLink, Empty, Heading, Name, Notice, type Tone } from '../widgets/layout.js';
-import { queryOf, SearchForm } from '../widgets/search.js';
+import { queryOf, SearchBy } from '../widgets/search.js';
 import { MessagePreview, OpenablePreview, useDecoding } from '../widgets/sparkplug.js';
 import { type Column, Table } from '../widgets/table.js';
 
@@ -99,31 +99,30 @@ export function TracePage({ params: { by = 'clientId', text = '' } }: PageProps)
         {switchFor([text, ...rows.map(({ topic }) => topic)])}
       </Heading>
       <Card>
-        <SearchForm
-          page="trace"
+        <SearchBy
           action="Start"
           conditions={CONDITIONS}
-          by={by}
-          text={text}
-          onSearch={start}
+          values={{ by, text }}
+          onRepeat={start}
           buttons={stop}
           isRequired
-        />
-        {trace.problem && <Notice tone="warn">{visible(trace.problem)}</Notice>}
-        <Table
-          rows={rows}
-          keyOf={({ number }) => number}
-          columns={COLUMNS}
-          empty={
-            isRunning ? (
-              <Empty title="Nothing has happened yet">Let the client connect or publish.</Empty>
-            ) : (
-              <Empty title="No trace is running">
-                Enter a client id, a topic filter or an address, and start one.
-              </Empty>
-            )
-          }
-        />
+        >
+          {trace.problem && <Notice tone="warn">{visible(trace.problem)}</Notice>}
+          <Table
+            rows={rows}
+            keyOf={({ number }) => number}
+            columns={COLUMNS}
+            empty={
+              isRunning ? (
+                <Empty title="Nothing has happened yet">Let the client connect or publish.</Empty>
+              ) : (
+                <Empty title="No trace is running">
+                  Enter a client id, a topic filter or an address, and start one.
+                </Empty>
+              )
+            }
+          />
+        </SearchBy>
       </Card>
     </>
   );

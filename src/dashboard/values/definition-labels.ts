@@ -14,7 +14,10 @@ export const GROUPS: Readonly<Record<string, Readonly<Record<string, Caption>>>>
     url: { label: 'URL' },
     tenant: { label: 'Tenant' },
     allTenants: { label: 'For all tenants' },
-    version: { label: 'MQTT version' },
+    version: {
+      label: 'MQTT version',
+      hint: 'With MQTT 3.1.1, a message counts as sent even if the other broker discards it.',
+    },
     table: { label: 'Table' },
     query: { label: 'Query' },
   },

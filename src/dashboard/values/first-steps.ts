@@ -1,7 +1,9 @@
 /** The checks and the lines of the steps that set a new broker up. */
-import type { ResultOf } from '../../api/calls.js';
+import type { ItemOf, ResultOf } from '../../api/calls.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 
 export type Nodes = ResultOf<'GET /api/v1/stats'>['nodes'];
+export type RuleList = ItemOf<'GET /api/v1/access-rules'>;
 type Listener = Nodes[number]['listeners'][number];
 
 export interface Check {
@@ -18,6 +20,9 @@ export function isHost(text: string): boolean {
   return IPV4.test(text) || HOST_NAME.test(text);
 }
 
+// biome-ignore lint/suspicious/noTemplateCurlyInString: the broker fills this placeholder in
+export const DEVICE_RULE = 'allow all devices/${username}/#';
+
 export const TLS_LINES = `auth:
   requireLogins: true
 listeners:
@@ -26,6 +31,7 @@ listeners:
 const listenersOf = (nodes: Nodes) => nodes.flatMap(({ listeners }) => listeners);
 const isLocal = ({ details }: Listener) => /^(127\.|::1$|localhost$)/.test(details?.host ?? 'localhost');
 const isOpenWithTls = (listener: Listener) => ['tls', 'wss'].includes(listener.kind) && !isLocal(listener);
+const done = (state: string): Check => ({ isDone: true, state });
 const pending = (state: string): Check => ({ isDone: false, state });
 
 /** The sessions of the broker's own bridges and queues use no listener, and so do not count. */
@@ -33,23 +39,40 @@ export function clientsOf(nodes: Nodes): number {
   return listenersOf(nodes).reduce((sum, { details }) => sum + (details?.connections ?? 0), 0);
 }
 
-export function loginCheck(nodes: Nodes, hasUsers: boolean): Check {
-  const listeners = listenersOf(nodes);
-  const open = new Set(listeners.filter(({ details }) => details?.anonymous ?? true).map(({ name }) => name));
-  if (open.size > 0)
-    return pending(`These listeners admit clients without authentication: ${[...open].join(', ')}.`);
-  if (!hasUsers && listeners.every(({ details }) => details!.logins.every(kind => kind === 'users')))
-    return pending('Authentication is required, but there is no user yet.');
-  return { isDone: true, state: 'Every listener requires authentication.' };
+export function userCheck(nodes: Nodes, hasUsers: boolean): Check {
+  if (hasUsers) return done('The broker stores users.');
+  return listenersOf(nodes).some(({ details }) => details?.logins.some(kind => kind !== 'users'))
+    ? done('Another source has the users.')
+    : pending('There is no user yet.');
 }
 
-export function tlsCheck(nodes: Nodes): Check {
+/** `denying` names the tenants that deny unmatched topics, and `lists` has the stored rules. */
+export function topicsCheck(nodes: Nodes, denying: readonly string[], lists: readonly RuleList[]): Check {
+  const sources = listenersOf(nodes).map(({ details }) => details?.rights ?? []);
+  if (sources.every(kinds => kinds.some(kind => kind !== 'rules')))
+    return done('Another source has the permissions.');
+  const opensAll = ({ kind, rules }: RuleList) =>
+    kind === 'all' &&
+    rules.some(({ permission, topic = '' }) => permission === 'allow' && /^(\+\/)*#$/.test(topic));
+  if (lists.some(opensAll))
+    return pending('A rule for all clients allows every topic. Remove it under Users.');
+  return denying.includes(ALL_TENANTS) || sources.every(kinds => kinds.length > 0)
+    ? done('Topics that no rule allows are denied.')
+    : pending(`Every user may use every topic${denying.length > 0 ? ', unless its tenant has rules' : ''}.`);
+}
+
+export function loginAndTlsCheck(nodes: Nodes): Check {
+  const anonymous = listenersOf(nodes).filter(({ details }) => details?.anonymous ?? true);
+  if (anonymous.length > 0)
+    return pending(
+      `These listeners admit clients without a login: ${[...new Set(anonymous.map(({ name }) => name))].join(', ')}.`,
+    );
   const open = listenersOf(nodes).find(isOpenWithTls);
   if (open === undefined) return pending('No listener serves other machines with TLS.');
   const lacking = nodes.filter(({ listeners }) => listeners.length > 0 && !listeners.some(isOpenWithTls));
   if (lacking.length > 0)
     return pending(`These nodes lack such a listener: ${lacking.map(({ name }) => name).join(', ')}.`);
-  return { isDone: true, state: `Port ${open.port} listens for other machines with TLS.` };
+  return done(`Every listener requires a login, and port ${open.port} serves other machines with TLS.`);
 }
 
 /**
@@ -72,7 +95,7 @@ export function subscribeCommand(nodes: Nodes, host: string): string | undefined
     own.find(one => one.kind === 'tls' && !isLocal(one)) ?? own.find(({ kind }) => kind === 'tcp');
   if (listener === undefined) return undefined;
   const tls = listener.kind === 'tls' ? ' --cafile ca.pem' : '';
-  const login = listener.details?.anonymous ? '' : ' -u USER -P PASSWORD';
+  const rest = listener.details?.anonymous ? "-t 'demo/#'" : "-u USER -P PASSWORD -t 'devices/USER/#'";
   const address = isLocal(listener) ? listener.details?.host : host;
-  return `mosquitto_sub -h ${address} -p ${listener.port}${tls}${login} -t 'demo/#' -v`;
+  return `mosquitto_sub -h ${address} -p ${listener.port}${tls} ${rest} -v`;
 }

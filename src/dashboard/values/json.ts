@@ -101,14 +101,24 @@ export function numbersIn(payload: string, isCut = false): Map<string, number> {
 const NO_MEASUREMENT =
   /^(ts|tst|time|timestamp|at|t?id|uuid|(dev|join|app)?eui|(dev)?addr|mac|imei|serial|sn|version|seq|f?cnt|f?port)$/i;
 
-/** Chooses the number that a chart shows first: a measurement, and if possible one that `varies`. */
+/** Chooses the number that a chart shows first: a measurement that most messages have, and if possible one that `varies`. */
 export function defaultPath(
   paths: readonly string[],
-  varies: (path: string) => boolean = () => true,
+  varies: (path: string) => boolean,
+  messagesWith: (path: string) => number = () => 0,
 ): string | undefined {
   const lastWordOf = (path: string) => path.match(/[A-Z]?[a-z]+|[A-Z]+/g)?.at(-1) ?? '';
-  const measured = paths.filter(path => !NO_MEASUREMENT.test(lastWordOf(path)));
-  return measured.find(varies) ?? measured[0] ?? paths[0];
+  const sorted = paths.toSorted((one, other) => messagesWith(other) - messagesWith(one));
+  const measured = sorted.filter(path => !NO_MEASUREMENT.test(lastWordOf(path)));
+  const common = measured.filter(path => 2 * messagesWith(path) >= messagesWith(measured[0]!));
+  return common.find(varies) ?? common[0] ?? sorted[0];
+}
+
+/** Returns a note if some of a chart's values may have been words. */
+export function switchNote(numbers: readonly number[]): string | false {
+  return (
+    numbers.some(one => one === 0 || one === 1) && 'ON and true are drawn as 1, and OFF and false as 0. '
+  );
 }
 
 export function pathLabel(path: string): string {

@@ -1,20 +1,22 @@
 /** The chart of the archived messages of one topic. */
+
 import type { VNode } from 'preact';
-import { useMemo, useState } from 'preact/hooks';
+import { useMemo } from 'preact/hooks';
 import type { ResultOf } from '../../api/calls.js';
 import type { ClusterGap, TimeRange } from '../../archive/archive.js';
 import { recordedFromMs } from '../../archive/ranges.js';
 import type { Point, Series } from '../../archive/series.js';
 import { conditionsOf, type FixedSearch, timesOf, useSearchPlace } from '../archive-search.js';
-import { NEVER, useLoadWith } from '../loading.js';
-import { goTo } from '../location.js';
+import { FIXED, useLoadWith } from '../loading.js';
+import { goTo, refine } from '../location.js';
 import { read } from '../requests.js';
+import { useSession } from '../session.js';
 import { count, plural, precise } from '../values/format.js';
-import { defaultPath, pathLabel } from '../values/json.js';
+import { defaultPath, pathLabel, switchNote } from '../values/json.js';
 import { Gaps } from './archive.js';
 import { Chart, TEAL } from './chart.js';
 import { Select } from './forms.js';
-import { Await } from './layout.js';
+import { Await, Notice } from './layout.js';
 
 /** The route of a chart reads files for at most this long. */
 const SERIES_WAIT_MS = 15_000;
@@ -26,29 +28,35 @@ type Answer = ResultOf<'GET /api/v1/archive/series'>;
 /** Renders the numbers of the topic in `search.filter`. */
 export function ArchiveChart({ search }: { readonly search: FixedSearch }): VNode {
   const { tenant, filter: topic = '', clientId, range } = search;
-  const [chosen, choose] = useState('');
+  const chosen = useSession().params.number;
   const useAnswer = (isNeeded: boolean, path?: string) =>
-    useLoadWith(isNeeded ? JSON.stringify([search, path]) : undefined, NEVER, signal => {
+    useLoadWith(isNeeded ? JSON.stringify([search, path]) : undefined, FIXED, signal => {
       const query = { tenant, topic, clientId, path, buckets: BUCKETS, ...range };
       return read('GET /api/v1/archive/series', query, signal, SERIES_WAIT_MS);
     });
   const first = useAnswer(true);
   const { paths = [], series = [], hasMorePaths } = first.data ?? {};
-  const varies = (path: string) =>
-    new Set(series.find(one => one.path === path)?.points.map(([, value]) => value)).size > 1;
-  const path = paths.includes(chosen) ? chosen : defaultPath(paths, varies);
-  const isFurther = path !== undefined && !series.some(one => one.path === path);
+  const seriesOf = (path: string | undefined) => series.find(one => one.path === path);
+  const varies = (path: string) => new Set(seriesOf(path)?.points.map(([, value]) => value)).size > 1;
+  const isFound = chosen !== undefined && (hasMorePaths || paths.includes(chosen));
+  const path = isFound ? chosen : defaultPath(paths, varies, one => seriesOf(one)?.messages ?? 0);
+  const isFurther = path !== undefined && seriesOf(path) === undefined;
   const further = useAnswer(isFurther, path);
   return (
     <>
+      {chosen !== undefined && path !== undefined && !isFound && (
+        <Notice tone="warn">
+          These messages have no number {pathLabel(chosen)}, so the chart shows {pathLabel(path)}.
+        </Notice>
+      )}
       {(paths.length > 1 || hasMorePaths) && (
         <div class="inline">
           <Select
             label="Number"
             name="number"
             value={path}
-            options={paths.map(one => [one, pathLabel(one)] as const)}
-            onChange={choose}
+            options={[...new Set(paths.concat(path ?? []))].map(one => [one, pathLabel(one)] as const)}
+            onChange={number => refine({ number })}
             hint={
               hasMorePaths && 'The messages have too many fields to offer them all. An export has every one.'
             }
@@ -66,7 +74,7 @@ export function ArchiveChart({ search }: { readonly search: FixedSearch }): VNod
               {shown === undefined ? (
                 <p class="muted">
                   There is no chart, because the archive has {plural(answer.messages, 'message')} in this time
-                  {answer.messages > 0 && ', and no number in them'}.
+                  {answer.messages > 0 && `, and no ${isFound ? 'such ' : ''}number in them`}.
                 </p>
               ) : (
                 <Numbers
@@ -123,7 +131,7 @@ function Numbers(props: {
             The chart leaves out {count(leftOut)} of them, in which this number is missing or cannot be read.{' '}
           </strong>
         )}
-        Drag across the chart to search a shorter time.
+        {switchNote(numbers)}Drag across the chart to search a shorter time.
       </p>
     </div>
   );

@@ -7,7 +7,7 @@ import { collectPages, type MessagePage } from '../../archive/pages.js';
 import { gapLine, isLoss } from '../../archive/words.js';
 import { localText } from '../../base/io/date-text.js';
 import { conditionsOf, type FixedSearch, listOf, readerOf, useSearchPlace } from '../archive-search.js';
-import { NEVER, usePagesWith } from '../loading.js';
+import { FIXED, usePagesWith } from '../loading.js';
 import { useHasSeveralNodes } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
 import { visible } from '../values/format.js';
@@ -55,14 +55,14 @@ export function Gaps(props: {
 
 export function ArchivedMessages(props: { readonly search: FixedSearch; readonly perPage: number }): VNode {
   const { search, perPage } = props;
-  const { tenant, filter, clientId, from, to, order, range } = search;
+  const { tenant, filter, clientId, order, range } = search;
   const placeOf = useSearchPlace(tenant);
-  const paged = usePagesWith(listOf(search), perPage, NEVER, async (cursor, signal) => {
+  const paged = usePagesWith(listOf(search), perPage, FIXED, async (cursor, signal) => {
     const query = { tenant, filter, clientId, order, ...range, payloadBytesMax: PAYLOAD_BYTES_MAX };
     return collectPages(readerOf(query, signal), { limit: perPage, cursor });
   });
   const topicCell = ({ topic }: ArchivedMessage) => (
-    <Link {...placeOf({ filter: topic, from, to })}>
+    <Link {...placeOf({ ...conditionsOf(search), filter: topic })}>
       <Name text={topic} />
     </Link>
   );

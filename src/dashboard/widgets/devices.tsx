@@ -3,10 +3,10 @@ import { duration } from '../../base/duration.js';
 import { amountText } from '../../base/units.js';
 import { type DeviceView, SILENT_SECONDS_DEFAULT } from '../../clients/device-views.js';
 import type { Device, Expectation } from '../../clients/devices.js';
-import { useLoad } from '../loading.js';
+import { reloadPage, useLoad } from '../loading.js';
 import { linkTo } from '../location.js';
 import { count, percent, plural } from '../values/format.js';
-import { Badge, ClientLink, type Tone } from './layout.js';
+import { Badge, ClientLink, ReadAt, type Tone } from './layout.js';
 import { StaleRetainedLink } from './stale-retained.js';
 
 /** A ranking reads all devices, so it is repeated less often than other requests. */
@@ -71,11 +71,12 @@ export function shareText(part: number, total: number): string {
 
 /** Renders the Overview's counts for all tenants, led by the overdue devices. Each is a link to its list. */
 export function DeviceCounts(): VNode {
-  const { data, error } = useLoad(
+  const loaded = useLoad(
     'GET /api/v1/devices',
     { view: 'messages-in', limit: 1, fold: true },
     RANKING_REFRESH_MS,
   );
+  const { data, error } = loaded;
   if (data === undefined || error)
     return (
       <nav class="card" aria-label="Devices">
@@ -112,6 +113,7 @@ export function DeviceCounts(): VNode {
           {loudest ? `the loudest sends ${shareText(loudest, traffic.messagesIn)}` : 'no recent messages'}
         </ViewLink>
         <StaleRetainedLink />
+        <ReadAt loaded={{ ...loaded, reload: reloadPage }} />
       </div>
     </nav>
   );

@@ -1,6 +1,7 @@
 import type { ComponentChildren, VNode } from 'preact';
 import type { Pages } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
+import { localText } from '../../base/io/date-text.js';
 import { silenceOf } from '../../clients/words.js';
 import type { Loaded } from '../loading.js';
 import { linkTo, type Params } from '../location.js';
@@ -100,6 +101,29 @@ export function When({ atMs }: { readonly atMs: number }): VNode {
     <time dateTime={date.toISOString()} title={date.toLocaleString()}>
       {agoMs > -2_000 ? `${duration(agoMs)} ago` : `in ${duration(-agoMs)}`}
     </time>
+  );
+}
+
+/** Says when data was read, unless it is always current. */
+export function ReadAt({
+  loaded,
+  what = 'Read',
+}: {
+  readonly loaded: Loaded<unknown>;
+  readonly what?: string;
+}): VNode | null {
+  if (loaded.isCurrent) return null;
+  return (
+    <span class="row read-at">
+      {loaded.atMs !== undefined && (
+        <span class="muted">
+          {what} at {localText(loaded.atMs)}
+        </span>
+      )}
+      <button type="button" class="small" onClick={loaded.reload}>
+        Refresh
+      </button>
+    </span>
   );
 }
 

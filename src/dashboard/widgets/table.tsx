@@ -3,7 +3,7 @@ import { ALL_TENANTS } from '../../plugin/login-name.js';
 import type { Paged } from '../loading.js';
 import { DEFAULT_TENANT, useSession } from '../session.js';
 import { count } from '../values/format.js';
-import { Await, Name } from './layout.js';
+import { Await, Name, ReadAt } from './layout.js';
 
 export interface Column<Row> {
   /** An empty title marks the column of a row's buttons. */
@@ -78,20 +78,23 @@ export function PagedTable<Row>({
       <Await loaded={paged} notice={notice}>
         {({ items }) => <Table {...table} rows={items} />}
       </Await>
-      {(next || previous) && (
-        <footer class="row pager">
-          <span class="muted">
-            {end > skipped && `${count(skipped + 1)} to ${count(end)}${next ? '' : ` of ${count(end)}`}`}
-          </span>
-          {/* A disabled button would lose the keyboard's focus while the next page loads. */}
-          <button type="button" aria-disabled={!previous} onClick={previous}>
-            Previous
-          </button>
-          <button type="button" aria-disabled={!next} onClick={next}>
-            Next
-          </button>
-        </footer>
-      )}
+      <footer class="row pager">
+        <ReadAt loaded={paged} />
+        {(next || previous) && (
+          <>
+            <span class="muted">
+              {end > skipped && `${count(skipped + 1)} to ${count(end)}${next ? '' : ` of ${count(end)}`}`}
+            </span>
+            {/* A disabled button would lose the keyboard's focus while the next page loads. */}
+            <button type="button" aria-disabled={!previous} onClick={previous}>
+              Previous
+            </button>
+            <button type="button" aria-disabled={!next} onClick={next}>
+              Next
+            </button>
+          </>
+        )}
+      </footer>
     </>
   );
 }

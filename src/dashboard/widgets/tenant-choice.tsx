@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import { useLoad } from '../loading.js';
-import { goTo, type Place } from '../location.js';
+import { refine } from '../location.js';
 import { DEFAULT_TENANT, useSession } from '../session.js';
 import { count, visible } from '../values/format.js';
 import { Select } from './forms.js';
@@ -52,14 +52,9 @@ export function TenantSelect({ value, allowsAll, onChange }: TenantSelectProps):
 }
 
 /** Lets the operator choose the tenant that the pages show. */
-export function TenantChoice({
-  place,
-  allowsAll,
-}: {
-  readonly place: Place;
-  readonly allowsAll: boolean;
-}): VNode {
+export function TenantChoice({ allowsAll }: { readonly allowsAll: boolean }): VNode {
   const { tenant = allowsAll ? '' : DEFAULT_TENANT } = useSession();
-  const choose = (chosen: string) => goTo(place.page, { ...place.params, tenant: chosen });
-  return <TenantSelect value={tenant} allowsAll={allowsAll} onChange={choose} />;
+  return (
+    <TenantSelect value={tenant} allowsAll={allowsAll} onChange={chosen => refine({ tenant: chosen })} />
+  );
 }

@@ -10,14 +10,14 @@ export function listenerHint(config: Config, listener: string, host: string, por
   const { name, authority } = trusted(isTls(settings) ? settings.certFile : undefined, reachable(host));
   const { passwordFile, login } = authOf(config, settings);
   const isOpen = (passwordFile === undefined && login.length === 0) || settings.auth.anonymous === true;
-  const user = isOpen ? '' : ' -u USER -P PASSWORD';
+  const rest = isOpen ? "-t 'demo/#'" : "-u USER -P PASSWORD -t 'devices/USER/#'";
   if (settings.kind === 'ws' || settings.kind === 'wss') {
     const authority = name.includes(':') ? `[${name}]` : name;
     return `MQTT.js: mqtt.connect('${settings.kind}://${authority}:${port}${urlPathOf(settings.path)}')`;
   }
   const address = settings.kind === 'unix' ? `--unix ${host}` : `-h ${name} -p ${port}`;
   const secure = settings.kind === 'tls' ? ` --cafile ${authority}` : '';
-  return `mosquitto_sub ${address}${secure}${user} -t 'demo/#' -v`;
+  return `mosquitto_sub ${address}${secure} ${rest} -v`;
 }
 
 /** Returns a host name that the listener's certificate covers, and the CA file with which a client verifies it. */

@@ -31,10 +31,12 @@ export function unusedSource(config: Config, source: StoredSource): Finding | un
       `Only the denials of the stored rules apply on node ${config.node.name}, because other sources decide what is allowed.`,
       'Add the source { kind: rules } to the chain of rights.',
     );
-  const command = ` "shoalmq chains set ${key} ${source}" does that for all nodes.`;
+  const isOpen = source === 'users' && configuredSources(config, key).length === 0;
   return note(
     `The stored ${source} have no effect on node ${config.node.name}, because none of its listeners consults them.`,
-    `Add the source { kind: ${source} } to auth.${key}.${config.admin.definitions && configuredSources(config, key).length === 0 ? command : ''}`,
+    isOpen
+      ? 'Start each node with auth.requireLogins: true.'
+      : `Add the source { kind: ${source} } to auth.${key}.`,
   );
 }
 

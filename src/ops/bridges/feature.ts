@@ -118,6 +118,7 @@ export class BridgeControl implements Hooks {
         handle: () =>
           this.statuses.map(one => ({
             ...one,
+            version: sinkKindOf(one.url) ? undefined : this.configured[one.name]!.version,
             topics: this.topicsOf(one.name),
             losses: this.losses.get(one.name),
           })),

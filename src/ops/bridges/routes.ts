@@ -20,6 +20,7 @@ const bridge = z.object({
   tenant: z.string().describe('It is empty for a sink for all tenants.'),
   url: z.string(),
   clientId: z.string().optional().describe('The client id at the other broker.'),
+  version: z.string().optional().describe('The version of MQTT. A sink has none.'),
   node: z
     .string()
     .optional()

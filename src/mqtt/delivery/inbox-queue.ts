@@ -9,7 +9,6 @@ import { MessageHead } from '../../contract/message.js';
 import { QOS0_MODE } from '../../contract/qos0.js';
 import { EntryHead, isReferenceAt } from '../../contract/queue-entry.js';
 import { awaitsRetained, OPTION } from '../../contract/subscription.js';
-import { matches } from '../../topic/topic.js';
 import type { LocalGroup } from '../message/local-group.js';
 import type { Publication } from '../message/publication.js';
 import { StoreRoute } from '../message/source.js';
@@ -24,18 +23,17 @@ import { deleteSubscriptions, type QueueMark, setQueueLimits } from './inbox-req
 import { AWAITING } from './inflight-out.js';
 import { Prefetched } from './prefetched.js';
 import { Qos0Paths, queuesQos0 } from './qos0-paths.js';
-import { countDenied, subscriptionsTo } from './read-acl.js';
+import { countDenied } from './read-acl.js';
 import type { RetainedProgress } from './retained-progress.js';
 import { type QueueOwner, SessionQueue } from './session-queue.js';
 import { type PushedEntry, StoredDelivery } from './stored-delivery.js';
+import { UnsentReturns } from './unsent-returns.js';
 
 /** The credit beyond the in-flight limit, so that the next message is always at hand. */
 const CREDIT_AHEAD = 64; // @tiny 1 4
 /** Near the memory limit, a connection gets only this credit, and only when it has sent all that it has. */
 const CREDIT_MIN = 8;
 const NAMED_MS = 1000;
-/** A connection remembers this many of the shared groups that it has left. */
-const LEFT_GROUPS_MAX = 256; // @tiny 1 2
 /** The number of packet ids. */
 const IDS = 65_535;
 /** All idle queues share these two lists, which stay empty. */
@@ -60,7 +58,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private otherSeqs: Map<number, number> | null = null;
   /** The highest sequence number ever sent. A message up to this number is a redelivery when it is sent again. */
   sentSeq: number;
-  private readonly redeliverTo: number;
+  /** The `sentSeq` with which the connection began. */
+  readonly redeliverTo: number;
   private readonly all: InboxQueues;
   /** The sequence number of the last message that was queued when the connection began, or 0 if there was none. */
   readonly resumedSeq: number;
@@ -104,8 +103,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private finished = NO_SEQS;
   /** The ids whose PUBREC is reported with them. */
   private received: number[] | null = null;
-  /** The filters of the shared groups that the client has left, and the messages that are to be returned to them. */
-  private left: { readonly filters: string[]; readonly seqs: number[] } | null = null;
+  /** Null until the client leaves a shared group, or yields messages to idle members. */
+  private returns: UnsentReturns | null = null;
 
   constructor(
     session: QueueOwner,
@@ -327,7 +326,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private mustCheck(seq: number): boolean {
     const { outputOrder, readAcl, retainedFeed } = this.session;
     if (this.isPaused || readAcl?.allowsAny(seq) === false) return true;
-    return (this.left ?? this.copyBalance ?? outputOrder ?? retainedFeed) !== null;
+    return (this.returns ?? this.copyBalance ?? outputOrder ?? retainedFeed) !== null;
   }
 
   /** Adds a pushed message. `onPushed` follows after the last one of a push. */
@@ -361,12 +360,12 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   }
 
   private onArrival(): void {
-    if (this.left !== null && this.left.filters.length > 0) this.returnLeft();
+    this.returns?.returnOfLeft();
     this.pump();
     this.session.resumeOrdered();
   }
 
-  private read(deliveries: readonly StoredDelivery[], from: number, countMax: number): void {
+  read(deliveries: readonly StoredDelivery[], from: number, countMax: number): void {
     if (this.isReading) return;
     const { mayReadAhead } = this.session.io.pressure;
     this.isReading = true;
@@ -405,57 +404,26 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
 
   /** Returns the messages now, and as they arrive from the inbox. */
   protected returnUnsent({ filter }: LocalGroup): void {
-    const { filters } = (this.left ??= { filters: [], seqs: [] });
-    if (!filters.includes(filter) && filters.push(filter) > LEFT_GROUPS_MAX) filters.shift();
+    (this.returns ??= new UnsentReturns(this, this.all.cache)).addLeft(filter);
     this.onArrival();
   }
 
   /** Returns the unsent messages of the shared group `key` that the inbox has pushed so far. */
   yieldToIdle(key: string, done: () => void): void {
-    this.left ??= { filters: [], seqs: [] };
-    this.unpackAll();
-    const kept: StoredDelivery[] = [];
-    for (const one of this.waiting.slice(this.head)) {
-      if (one.entry.head.group === key && this.mayReturn(one)) this.returnOne(one);
-      else kept.push(one);
-    }
-    this.waiting = kept;
-    this.head = 0;
+    (this.returns ??= new UnsentReturns(this, this.all.cache)).returnOfGroup(key);
     this.pump();
     done();
   }
 
-  /** A QoS 2 message that may have been sent belongs to its member [MQTT-4.8.2-5]. */
-  private mayReturn({ seq, isDropped, entry: { head } }: StoredDelivery): boolean {
-    return !isDropped && head.isReturnable && (head.qos < 2 || seq > this.redeliverTo);
-  }
-
-  private returnOne(delivery: StoredDelivery): void {
-    if (this.left!.seqs.push(delivery.seq) === 1) this.all.reportLater(this);
-    this.forget(delivery);
-  }
-
-  private returnLeft(): void {
-    // The inbox still has the subscriptions that `leaveGroups` has removed here, and would push their messages again.
-    if (this.session.connection.readAhead?.hasLeft) return;
+  removeUnsent(isReturned: (delivery: StoredDelivery) => boolean): void {
     this.unpackAll();
-    const unread: StoredDelivery[] = [];
-    this.waiting = this.waiting.slice(this.head).filter(one => {
-      const { message } = one.entry;
-      if (!this.mayReturn(one)) return true;
-      if (message.topic === undefined && this.all.cache.get(message) === null) return unread.push(one) > 0;
-      return !this.returnIfLeft(one, message.topic!);
-    });
+    const { returned = [], kept = [] } = Object.groupBy(this.waiting.slice(this.head), delivery =>
+      isReturned(delivery) ? 'returned' : 'kept',
+    );
+    this.waiting = kept;
     this.head = 0;
-    if (unread.length > 0) this.read(unread, 0, unread.length);
-  }
-
-  /** A message stays if any shared subscription of the session still matches it. */
-  private returnIfLeft(delivery: StoredDelivery, topic: string): boolean {
-    if (!this.left!.filters.some(filter => matches(filter, topic))) return false;
-    if (subscriptionsTo(this.session, topic).some(({ group }) => group !== null)) return false;
-    this.returnOne(delivery);
-    return true;
+    for (const delivery of returned) this.forget(delivery);
+    if (returned.length > 0) this.all.reportLater(this);
   }
 
   // -- sending -----------------------------------------------------------------------------------------------
@@ -644,7 +612,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   flushFinished(): void {
     if (this.received !== null) this.flushReceived(this.received);
     const { finished } = this;
-    const returned = this.left?.seqs ?? NO_SEQS;
+    const returned = this.returns?.seqs ?? NO_SEQS;
     if (finished.length + returned.length === 0) return;
     this.all.countFinished(this, finished.length);
     const { router } = this.session;

@@ -37,6 +37,7 @@ export interface CommitView {
   readonly isSnapshot: boolean;
   window?: Window;
   windowBytes?: number;
+  lookedUp?: Pick<Window, 'start' | 'end'>;
   changedLeaf?: Pick<Window, 'start' | 'end'>;
 }
 
@@ -101,9 +102,12 @@ export class ReadAhead {
     this.isActive = this.usage.majorPageFault - majorPageFault >= FAULTS_MIN;
   }
 
+  /** A queue is read by one lookup for each message, so consecutive lookups mostly share their leaf. */
   beforeGet(view: CommitView, key: Uint8Array): void {
-    if (covers(view.window, key)) return;
-    this.readTree(view, (reader, tree) => reader.readWindow(tree, key, successorOf(key), this.pageBytes));
+    if (covers(view.window, key) || covers(view.lookedUp, key)) return;
+    this.readTree(view, (reader, tree) => {
+      view.lookedUp = { start: Buffer.from(key), end: reader.readEntry(tree, key, END) };
+    });
   }
 
   /** Call it before a change, and with the end of a reverse scan. Changes mostly come in key order, and share their leaves. */

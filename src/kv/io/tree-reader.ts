@@ -52,6 +52,17 @@ export class TreeReader {
     return next ?? end;
   }
 
+  /** Reads the leaf and the value of a key, and returns the lowest key behind it that needs further pages, or else `end`. */
+  readEntry(tree: TreeRoot, key: Uint8Array, end: Uint8Array): Uint8Array {
+    const { pageBytes } = this;
+    const next = this.readLeaf(tree, key, end);
+    const leaf = [this.content.subarray(0, pageBytes)];
+    const behind = Buffer.concat([key], key.length + 1);
+    const { unread = next } = entriesOf(leaf, behind, end, 0, pageBytes);
+    for (const run of entriesOf(leaf, key, behind, pageBytes, pageBytes).values) this.readRun(run);
+    return unread;
+  }
+
   /** Reads the entries from `start` to before `end`, as far as `bytes` of leaves and as many of large values hold them. */
   readWindow(tree: TreeRoot, start: Uint8Array, end: Uint8Array, bytes: number): Window {
     const count = Math.ceil(bytes / this.pageBytes);

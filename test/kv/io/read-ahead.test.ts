@@ -118,6 +118,20 @@ describe.skipIf(lacks(hasDisk ? undefined : 'it needs Linux, and TMPDIR on a dis
       },
     );
 
+    it.each(SHAPES)('lookups in key order read each page once, with %s', async (_, page, value) => {
+      await openCold(page, value);
+      const keys = Array.from({ length: entries }, (_, number) => keyOf(number))
+        .sort(Buffer.compare)
+        .slice(0, 300);
+      const readLeaf = vi.spyOn(TreeReader.prototype, 'readLeaf');
+      const { faults } = costOf(() => {
+        for (const key of keys) expect(file.get(key)).toHaveLength(value);
+      });
+      expect(faults).toBeLessThan(FAULTS_MAX);
+      expect(readLeaf.mock.calls.length).toBeGreaterThan(0);
+      expect(readLeaf.mock.calls.length).toBeLessThanOrEqual(keys.length * Math.min(1, (3 * value) / page));
+    });
+
     it('a change finds its page ready', async () => {
       await openCold(PAGE_BYTES.large, 500);
       file.begin();
@@ -166,10 +180,10 @@ describe.skipIf(lacks(hasDisk ? undefined : 'it needs Linux, and TMPDIR on a dis
 
     it('reading ahead ends once the pages are cached', async () => {
       await openCold(PAGE_BYTES.large, 500, MIB, 0.1);
-      const readWindow = vi.spyOn(TreeReader.prototype, 'readWindow');
+      const readEntry = vi.spyOn(TreeReader.prototype, 'readEntry');
       for (let round = 0; round < 100; round++) lookUp(10);
-      expect(readWindow.mock.calls.length).toBeGreaterThanOrEqual(10);
-      expect(readWindow.mock.calls.length).toBeLessThan(500);
+      expect(readEntry.mock.calls.length).toBeGreaterThanOrEqual(10);
+      expect(readEntry.mock.calls.length).toBeLessThan(500);
     });
   },
 );

@@ -106,8 +106,10 @@ export function readEnvelope(bytes: Uint8Array): DelayedLimits & { readonly dela
 /** Reads a DelayedMessage. The arrays of its message are views of `bytes`. */
 export function readDelayed(bytes: Uint8Array): DelayedMessage {
   const reader = new ByteReader(bytes);
+  const { dueMs, deduplicationId } = readDelayedId(reader);
   return {
-    ...readDelayedId(reader),
+    dueMs,
+    deduplicationId,
     message: readMessage(reader, new Message()),
     origin: readWillOrigin(reader),
   };

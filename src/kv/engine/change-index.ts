@@ -3,8 +3,6 @@ import { type ByteWriter, u32At } from '../../base/bytes.js';
 const LEAF_BITS = 9; // @tiny 2 4
 const LEAF_SLOTS = 1 << LEAF_BITS;
 const OFFSET_MASK = LEAF_SLOTS - 1;
-/** No search returns this, because the last slot of a leaf never has an entry. */
-const NOT_SEARCHED = OFFSET_MASK;
 
 /** A leaf is split as soon as it is full, so the slot behind its last entry still belongs to it. */
 class Leaf {
@@ -44,8 +42,8 @@ export class ChangeIndex {
   private leaves = [new Leaf()];
   /** The number of leading bytes that the last comparison found equal. */
   private equalBytes = 0;
-  /** The result of the last search since `set`. Most keys are read just before they are written. */
-  private lastFound = NOT_SEARCHED;
+  /** The result of a search for the key that was last used. */
+  private lastFound = ~0;
 
   constructor(buffer: Pick<ByteWriter, 'bytes'>) {
     this.buffer = buffer;
@@ -89,8 +87,7 @@ export class ChangeIndex {
     const { bytes } = this.buffer;
     const start = position + 4;
     const end = start + u32At(bytes, position);
-    const found = this.isLastFound(bytes, start, end) ? this.lastFound : this.search(bytes, start, end);
-    this.lastFound = NOT_SEARCHED;
+    const found = this.search(bytes, start, end);
     const slot = found < 0 ? ~found : found;
     const leaf = this.leafOf(slot);
     const offset = slot & OFFSET_MASK;
@@ -105,18 +102,10 @@ export class ChangeIndex {
     leaf.words[2 * offset] = position;
     leaf.joins[offset] = 0;
     if (leaf.count === LEAF_SLOTS) this.split(slot >> LEAF_BITS);
-    const next = this.next(offset < leaf.count ? slot : slot + LEAF_SLOTS / 2);
+    this.lastFound = offset < leaf.count ? slot : slot + LEAF_SLOTS / 2;
+    const next = this.next(this.lastFound);
     this.leafOf(next).joins[next & OFFSET_MASK] = 0;
     return replaced;
-  }
-
-  /** Returns true if a search for the key would have the same result as the last one. */
-  private isLastFound(key: Uint8Array, start: number, end: number): boolean {
-    const { lastFound } = this;
-    if (lastFound >= 0) return lastFound !== NOT_SEARCHED && this.compare(lastFound, key, start, end) === 0;
-    const slot = ~lastFound;
-    if (slot > 0 && this.compare(slot - 1, key, start, end) >= 0) return false;
-    return slot === this.end || this.compare(this.skipGap(slot), key, start, end) > 0;
   }
 
   private isScattered(slot: number, key: Uint8Array, start: number, end: number): boolean {
@@ -147,6 +136,23 @@ export class ChangeIndex {
 
   /** Returns the slot of a key, or the complement of the slot at which it belongs. */
   search(key: Uint8Array, start: number, end: number): number {
+    return (this.lastFound = this.searchNearLast(key, start, end) ?? this.searchAll(key, start, end));
+  }
+
+  /** Most keys are read just before they are written, and those of a queue come in order. */
+  private searchNearLast(key: Uint8Array, start: number, end: number): number | undefined {
+    const { lastFound } = this;
+    const gap = lastFound < 0 ? ~lastFound : lastFound + 1;
+    const before = gap === 0 ? -1 : this.compare(gap - 1, key, start, end);
+    if (before >= 0) return before === 0 ? gap - 1 : undefined;
+    if (gap === this.end) return ~gap;
+    const next = this.skipGap(gap);
+    const behind = this.compare(next, key, start, end);
+    if (behind === 0) return next;
+    return behind > 0 ? ~gap : undefined;
+  }
+
+  private searchAll(key: Uint8Array, start: number, end: number): number {
     // Keys have long common prefixes. The bytes that the key shares with both bounds need no further comparison.
     let lowBytes = 0;
     let highBytes = 0;
@@ -155,7 +161,7 @@ export class ChangeIndex {
     while (low < high) {
       const middle = (low + high) >>> 1;
       const order = this.compare(middle << LEAF_BITS, key, start, end, Math.min(lowBytes, highBytes));
-      if (order === 0) return (this.lastFound = middle << LEAF_BITS);
+      if (order === 0) return middle << LEAF_BITS;
       if (order < 0) {
         low = middle + 1;
         lowBytes = this.equalBytes;
@@ -164,7 +170,7 @@ export class ChangeIndex {
         highBytes = this.equalBytes;
       }
     }
-    return (this.lastFound = this.searchLeaf((low - 1) << LEAF_BITS, key, start, end, lowBytes, highBytes));
+    return this.searchLeaf((low - 1) << LEAF_BITS, key, start, end, lowBytes, highBytes);
   }
 
   /** Continues a search in the leaf whose first slot is `first`. */

@@ -60,21 +60,21 @@ export class InboxQueues {
 
   /**
    * Handles INBOX_BATCH. Each connection sends all that it can before the next one, so that its packets are adjacent. An
-   * entry becomes an object only if its first receiver cannot send it at once, or if further receivers share it.
+   * entry becomes an object only for the receivers that cannot take its bytes. If copies would be large, the store has pushed
+   * a Reference instead (inbox/state/entry-builder.ts).
    */
   onBatch(store: number, body: ByteReader): void {
     const { batch, cache } = this;
     batch.over(body);
-    // An element is undefined before the entry's first delivery, and null after one that has needed no object.
-    const entries = new Array<PushedEntry | null | undefined>(batch.entryCount);
+    const entries = new Array<PushedEntry | undefined>(batch.entryCount);
     while (batch.nextConnection()) {
       const queue = this.receiverOf(store, batch.attachment, batch.recipient);
       if (queue === undefined) continue;
       if (batch.skippedSeq > 0) queue.skipTo(batch.skippedSeq);
       while (batch.nextDelivery()) {
         const { seq, index } = batch;
-        if (entries[index] === undefined && queue.takePushed(seq, batch.entry)) entries[index] = null;
-        else queue.add(seq, (entries[index] ??= this.readEntry(batch.entry)));
+        if (!queue.takePushed(seq, batch.entry))
+          queue.add(seq, (entries[index] ??= this.readEntry(batch.entry)));
       }
       queue.onPushed(batch.credit);
     }

@@ -74,13 +74,15 @@ export function copyInsert(
 }
 
 /**
- * A batch stands for several QoS 1 messages with the same RETAIN flag. It is one Message with this QoS and the first message's topic,
+ * A batch stands for several messages with the same QoS and RETAIN flag. It is one Message with this QoS and the first message's topic,
  * so gateways store, refuse or repeat it as a whole. A range queues each message by itself. A batch goes either to the
  * ordinary subscribers or to one named target, and has no packet id or deduplication id. Its payload has one of these layouts:
  *
  *     u8 n + WHOLE_MESSAGES [+ MIXED_TOPICS], n × Message
  *     u8 n + WHOLE_MESSAGES + MIXED_TOPICS, n × (u53 source, Message)     if the request's source is SEVERAL_SOURCES
- *     u8 n, n × blob payload                                  only in old logs, for messages that differ in nothing else
+ *     u8 n, n × blob payload                  only in old logs, for QoS 1 messages that differ in nothing else
+ *
+ * Behind a QoS 2 Message with a source follows its u16 packet id, or 0 if none is to be marked as received.
  */
 export const BATCH_QOS = 3;
 const WHOLE_MESSAGES = 0x80;
@@ -170,8 +172,9 @@ export class InsertReader {
   /** It is 0 if `hasSources`. */
   source = 0;
   hasSources = false;
-  /** If `hasSources`, the source of `part`. */
+  /** If `hasSources`, the source of `part`, and its packet id or 0. */
   partSource = 0;
+  partPacketId = 0;
   /** The client id of that source, which a range fills in. It takes the place of the request's `publisher`. */
   partPublisher: string | undefined;
   packetId = 0;
@@ -225,9 +228,15 @@ export class InsertReader {
     this.isMixed = (layout & MIXED_TOPICS) !== 0;
     this.isPartWhole = !this.isBatch || (layout & WHOLE_MESSAGES) !== 0;
     if (!this.isBatch) return this;
-    this.message.qos = 1;
     this.nextAt = this.message.payloadStart + 1;
+    const flagsAt = this.nextAt + (this.hasSources ? SOURCE_BYTES : 0);
+    this.message.qos = this.isPartWhole ? reader.bytes[flagsAt]! & BATCH_QOS : 1;
     return this;
+  }
+
+  /** True for a batch whose messages have their own packet ids. */
+  get hasMarks(): boolean {
+    return this.hasSources && this.message.qos === 2;
   }
 
   /** Moves `part` to the first or next message of a batch. If that is a whole Message, `message` then describes it. */
@@ -241,7 +250,32 @@ export class InsertReader {
       this.message.read(part.over(bytes, nextAt, this.messageEnd));
       this.nextAt = part.position;
     } else this.nextAt += LENGTH_BYTES + u32At(bytes, nextAt);
-    part.over(bytes, nextAt, this.nextAt);
+    const end = this.nextAt;
+    this.partPacketId = this.hasMarks ? part.u16() : 0;
+    if (this.hasMarks) this.nextAt = part.position;
+    part.over(bytes, nextAt, end);
+  }
+
+  /** Visits the messages of a batch that `hasSources`. During each visit, the reader describes a request with only that one. */
+  forEachAlone(visit: (index: number) => void): void {
+    for (let index = 0, { count } = this; index < count; index++) {
+      this.hasSources = true;
+      this.nextPart();
+      this.hasSources = this.isBatch = false;
+      this.count = 1;
+      this.source = this.partSource;
+      this.packetId = this.partPacketId;
+      visit(index);
+    }
+  }
+
+  /** Returns the source and the packet id of the request, or those of each message if it `hasSources`. */
+  listSources(): { source: number; packetId: number }[] {
+    if (!this.hasSources) return [{ source: this.source, packetId: this.packetId }];
+    const all: { source: number; packetId: number }[] = [];
+    const copy = new InsertReader().over(new ByteReader(this.bytes, this.tenantAt, this.messageEnd));
+    copy.forEachAlone(() => all.push({ source: copy.source, packetId: copy.packetId }));
+    return all;
   }
 
   /** The size of the Message that is to be queued. */
@@ -269,18 +303,20 @@ export class InsertReader {
     });
   }
 
-  /** Returns one request for each series of messages that have the same source, if `hasSources`. */
+  /** Returns one request for each series of messages that have the same source and no packet id, if `hasSources`. */
   splitBySource(publisherOf: (source: number) => string): { count: number; body: Uint8Array }[] {
     const { bytes, part, tenant } = this;
-    const series: { source: number; messages: Uint8Array[] }[] = [];
-    for (let left = this.count; left > 0; left--) {
-      this.nextPart();
-      if (series.at(-1)?.source !== this.partSource) series.push({ source: this.partSource, messages: [] });
+    const series: { source: number; packetId: number; messages: Uint8Array[] }[] = [];
+    this.forEachAlone(() => {
+      const { source, packetId } = this;
+      const last = series.at(-1);
+      if (last?.source !== source || last.packetId + packetId > 0)
+        series.push({ source, packetId, messages: [] });
       series.at(-1)!.messages.push(part.raw(part.remaining));
-    }
-    return series.map(({ source, messages }) => {
+    });
+    return series.map(({ source, packetId, messages }) => {
       const publisher = source === 0 ? SEVERAL_PUBLISHERS : publisherOf(source);
-      const writer = writeInsertHead(SPLIT.reset(), tenant, source, 0, publisher, this.isForAll);
+      const writer = writeInsertHead(SPLIT.reset(), tenant, source, packetId, publisher, this.isForAll);
       if (messages.length === 1) writer.raw(messages[0]!);
       else {
         const first = readMessage(new ByteReader(messages[0]), new Message());
@@ -363,6 +399,7 @@ export class InsertReader {
 
 const EMPTY_COUNTS_BYTES = 8;
 const LENGTH_BYTES = 4;
+const SOURCE_BYTES = 8;
 const SPLIT = new ByteWriter();
 
 /** A reply names at most this many sessions that dropped a message. */
@@ -532,10 +569,13 @@ export function readSeq(reader: ByteReader): number {
   return reader.u53();
 }
 
-export function writeReleased(writer: ByteWriter, attachment: number, packetId: number): void {
-  writer.u53(attachment).u16(packetId);
+export function writeReleased(writer: ByteWriter, attachment: number, ...packetIds: number[]): void {
+  writer.u53(attachment);
+  for (const packetId of packetIds) writer.u16(packetId);
 }
 
-export function readReleased(reader: ByteReader): number {
-  return reader.u16();
+export function readReleased(reader: ByteReader): number[] {
+  const packetIds: number[] = [];
+  while (reader.remaining > 0) packetIds.push(reader.u16());
+  return packetIds;
 }

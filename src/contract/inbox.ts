@@ -122,9 +122,9 @@
  * - PUBREC has arrived, so the message's body may be deleted. Its seq stays until INBOX_ACKED.
  *
  * INBOX_RELEASED
- *   request: u53 attachment, u16 packet id
+ *   request: u53 attachment, u16 packet id, and after a reply with TAKES_SOURCES any number of further ones
  *   reply:   u8 STATUS
- * - The publisher's PUBREL has arrived, so the packet id's received mark is removed.
+ * - The publisher's PUBREL has arrived, so each packet id's received mark is removed.
  *
  * INBOX_WILL
  *   push: tenant, StoredWill (contract/will.ts)

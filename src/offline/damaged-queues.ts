@@ -115,7 +115,7 @@ function tailsIn(
   reader.scan(start, end, (key, value) => {
     const number = readOrdered53(key, RECORD_RANGE_AT);
     if (number !== next) {
-      for (const { receipts } of certain.values()) receipts.length = 0;
+      for (const { receipts } of certain.values()) receipts?.clear();
       certain.clear();
     }
     next = number + 1;

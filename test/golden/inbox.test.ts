@@ -1200,3 +1200,22 @@ world.step('a batch names the source of each message', () => {
     writeTargets(writer, []);
   });
 });
+
+world.step('a batch has the packet id of each QoS 2 message, and several ids are released together', () => {
+  const marks = [
+    [of('meter'), 0x0102],
+    [0, 0],
+    [of('meter'), 0x0304],
+  ];
+  gateway.call(OP.INBOX_INSERT, writer => {
+    writeInsertHead(writer, TENANT, SEVERAL_SOURCES, 0, SEVERAL_PUBLISHERS, true);
+    const start = beginBatch(writer, message('plant/0', '', { qos: 2 }), marks.length, true);
+    for (const [at, [source, packetId]] of marks.entries()) {
+      writeMessage(writer.u53(source), message(`plant/${at}`, 'value', { qos: 2 }));
+      writer.u16(packetId);
+    }
+    endBatch(writer, start);
+    writeTargets(writer, []);
+  });
+  gateway.call(OP.INBOX_RELEASED, writer => writeReleased(writer, of('meter'), 0x0102, 0x0304));
+});

@@ -16,10 +16,11 @@ import {
   writeTargets,
 } from '../../src/contract/inbox-messages.js';
 import { writeMessage } from '../../src/contract/message.js';
+import { writeChunk } from '../../src/inbox/format/message-commands.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { GatewayCluster } from './gateway-cluster.js';
-import { attach, insertRequest, payloads, pull, subscribe, to } from './inbox-calls.js';
+import { attach, insert, insertRequest, payloads, pull, subscribe, to } from './inbox-calls.js';
 
 const CLIENTS = ['ann', 'bob', 'cid', 'xia', 'yan', 'zoe'];
 
@@ -161,3 +162,37 @@ it.each([
     expect(payloads(cluster.gateway)).toEqual(['1:m0', '2:m1', '3:m2']);
   },
 );
+
+it('a QoS 2 message of a batch skips the sessions that an earlier attempt has reached', () => {
+  const store = new StoreHarness();
+  const [source, ...readers] = ['meter', 'ann', 'zoe'].map(
+    clientId => attach(store, { clientId }).attachment,
+  );
+  for (const attachment of readers) subscribe(store, attachment, to('t'));
+  const marked = (packetId: number) => message('t', `m${packetId}`, { qos: 2 });
+  insert(store, marked(1), { source, packetId: 1 });
+  store.ranges.inbox.requests.submit(command =>
+    insertRequest(marked(2), { source, packetId: 2 })(writeChunk(command, '', 'm')),
+  );
+  store.settle();
+  const sendAll = () =>
+    store.call(2, OP.INBOX_INSERT, writer => {
+      writeInsertHead(writer, TENANT, SEVERAL_SOURCES, 0, SEVERAL_PUBLISHERS, true);
+      const start = beginBatch(writer, marked(1), 3, true);
+      for (const packetId of [1, 2, 3]) {
+        writeMessage(writer.u53(source), marked(packetId));
+        writer.u16(packetId);
+      }
+      endBatch(writer, start);
+      writeTargets(writer, []);
+    });
+  const receivers = () => resultOf(sendAll()).counts.map(([count]) => count);
+  expect([receivers(), receivers()]).toEqual([
+    [0, 1, 2],
+    [0, 0, 0],
+  ]);
+  for (const attachment of readers) {
+    pull(store, attachment, 1, 10);
+    expect(payloads(store)).toEqual(['1:m1', '2:m2', '3:m3']);
+  }
+});

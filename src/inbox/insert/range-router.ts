@@ -220,7 +220,8 @@ export class RangeRouter {
     const tenantSpan = this.spanOf(tenant);
     const isInOneRange = proposer.countIn(tenantSpan) === 1;
     if (isInOneRange && lines.isEmpty) return proposer.forward(request, tenantSpan.start);
-    if (body.hasSources && !isInOneRange) return this.routeBySource(request, bodyAt);
+    if (body.hasSources && (!isInOneRange || this.hasWaitingSource(body)))
+      return this.routeBySource(request, bodyAt);
     const session = source === 0 ? undefined : this.context.attachments.get(source);
     if (source !== 0 && (session === undefined || this.closed.has(session)))
       return this.end(request, STATUS.GONE);
@@ -238,6 +239,21 @@ export class RangeRouter {
     new Delivery(this.deliveryContext, line, insert, body, spans).start(body, spans, lines.isFull);
   }
 
+  /** A message may still wait in its publisher's line after the tenant's ranges have merged. */
+  private hasWaitingSource(insert: InsertReader): boolean {
+    return this.someSource(
+      insert,
+      ({ tenant, clientId }) => this.lines.find(nameOf(tenant, clientId))?.hasWaiting === true,
+    );
+  }
+
+  private someSource(insert: InsertReader, test: (source: GatewayConnection) => boolean): boolean {
+    return insert.listSources().some(({ source }) => {
+      const connection = this.context.attachments.get(source);
+      return connection !== undefined && test(connection);
+    });
+  }
+
   /** Each persistent publisher of a tenant that spans several ranges needs its own line and its own `Stamp`. */
   private routeBySource({ caller, callId, command, isRerouted }: RangeRequest, bodyAt: number): void {
     const kind = command.subarray(0, bodyAt);
@@ -250,15 +266,18 @@ export class RangeRouter {
 
   /** Closes the connection of a refused QoS 2 message, whose repeat the messages that are on their way would overtake. */
   onRefused({ bytes, position, end }: ByteReader): void {
-    const { source, packetId } = new InsertReader().over(new ByteReader(bytes, position, end));
-    if (packetId === 0) return;
-    this.hasRefused = true;
-    this.close(source);
+    for (const { source, packetId } of new InsertReader()
+      .over(new ByteReader(bytes, position, end))
+      .listSources()) {
+      if (packetId === 0) continue;
+      this.hasRefused = true;
+      this.close(source);
+    }
   }
 
-  followsRefusal({ source }: InsertReader): boolean {
-    const session = this.hasRefused ? this.context.attachments.get(source) : undefined;
-    return session !== undefined && this.closed.has(session);
+  /** Returns true if any message of a request is from a connection that has been closed. */
+  followsRefusal(insert: InsertReader): boolean {
+    return this.hasRefused && this.someSource(insert, source => this.closed.has(source));
   }
 
   private close(attachment: number): void {

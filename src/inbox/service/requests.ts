@@ -164,7 +164,10 @@ export class InboxRequests implements RangeProposerOwner {
     const { proposer, fanout } = this;
     const insert = this.insert.over(this.insertBody.over(body.bytes, body.position, body.end)).readRest();
     const { count } = insert;
-    if (this.router.followsRefusal(insert)) return this.reply(peer, callId, STATUS.GONE);
+    if (this.router.followsRefusal(insert))
+      return insert.hasSources
+        ? this.handleBySource(peer, callId, body)
+        : this.reply(peer, callId, STATUS.GONE);
     if (this.fullRanges.refuses(insert))
       return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));
     if (proposer.isFull || fanout.isFull) return this.refuse(peer, callId, INBOX_COMMAND.INSERT, body, true);

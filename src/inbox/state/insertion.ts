@@ -79,7 +79,8 @@ export class Insertion {
     if (source !== 0 && session === undefined) return outcome.end(STATUS.GONE);
     if (hasSources && this.meta.version < SOURCES_VERSION) return outcome.end(STATUS.GONE);
     if (this.meta.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
-    if (session !== undefined && packetId !== 0) this.insertAndMark(session, chunk, writer);
+    if (this.request.hasMarks) this.insertEachAndMark(tenant, writer);
+    else if (session !== undefined && packetId !== 0) this.insertAndMark(session, chunk, writer);
     else if (deduplicationId === 0) this.deliver(tenant, chunk, NO_RECEIVERS, writer);
     else {
       const before = readProgress(this.meta.seenIds.get(deduplicationId, writer));
@@ -87,6 +88,20 @@ export class Insertion {
       this.noteSeen(before, this.deliveredOf(chunk, served), writer);
     }
     outcome.end(STATUS.OK);
+  }
+
+  /** Each message may be a repeat that some or all of its receivers have, so the batch is not matched as a whole. */
+  private insertEachAndMark(tenant: string, writer: KvWriter): void {
+    const { request, outcome } = this;
+    request.forEachAlone(index => {
+      if (index > 0) outcome.next();
+      const session = this.sessions.attachedIn(this.meta, request.source);
+      request.partPublisher = session?.clientId;
+      if (request.source !== 0 && session === undefined) outcome.refuse(STATUS.GONE);
+      else if (session !== undefined && request.packetId !== 0)
+        this.insertAndMark(session, EVERYBODY, writer);
+      else this.deliver(tenant, EVERYBODY, NO_RECEIVERS, writer);
+    });
   }
 
   private insertAndMark(session: SessionRecord, chunk: Chunk, writer: KvWriter): void {

@@ -54,8 +54,8 @@ const VALUE_BYTES_MAX = 768 * 1024; // @tiny 1024 4096
 const RECORD_BYTES_MAX = 192 * 1024; // @tiny 64 1024
 /** A queue goes on bypassing the journal while a turn brings it this share of a full tail. */
 const BYPASS_SHARE = 1 / 4;
-/** Further receipts get keys, because a tail searches its receipts one by one. */
-const TAIL_RECEIPTS_MAX = 1024; // @tiny 1 4
+/** Further receipts get keys, because the writing of a tail must fit into one turn. */
+const TAIL_RECEIPTS_MAX = 16_384; // @tiny 1 4
 /** The deletion of a record counts as this much of a step. */
 const DELETION_BYTES = 256;
 /** A checkpoint starts when no queue has changed for this long. */
@@ -64,7 +64,7 @@ const IDLE_SECONDS = 3;
 const DRAIN_SECONDS = 5;
 /** A checkpoint waits this long after a failed transaction, so that smaller transactions can free some space. */
 const RETRY_SECONDS = 5;
-const NO_RECEIPTS: readonly number[] = [];
+const NO_RECEIPTS: ReadonlySet<number> = new Set();
 const RECORDS = recordSpan(RECORD.JOURNAL);
 const ALL = wholeService(SERVICE.SESSIONS);
 
@@ -250,20 +250,18 @@ export class QueueJournal implements StoreJournal {
 
   /** Returns the value of a receipt, or undefined if the session has none of that number. */
   getReceipt(owner: QueueOwner, receipt: number, reader: KvReader): Uint8Array | undefined {
-    return this.receiptsOf(owner).includes(receipt)
-      ? NO_BYTES
-      : reader.get(this.keys.receipt(owner, receipt));
+    return this.receiptsOf(owner).has(receipt) ? NO_BYTES : reader.get(this.keys.receipt(owner, receipt));
   }
 
   /** Returns those receipts of a session that have no key. */
-  receiptsOf(owner: QueueOwner): readonly number[] {
+  receiptsOf(owner: QueueOwner): ReadonlySet<number> {
     return this.tailOf(owner)?.receipts ?? NO_RECEIPTS;
   }
 
   /** Stores an empty value for a receipt that the session does not have. */
   addReceipt(owner: QueueOwner, receipt: number, writer: KvWriter): void {
     const tail = this.tailToChange(owner);
-    if (tail === undefined || tail.receipts.length === TAIL_RECEIPTS_MAX)
+    if (tail === undefined || tail.receipts?.size === TAIL_RECEIPTS_MAX)
       return writer.put(this.keys.receipt(owner, receipt), NO_BYTES);
     this.record.addReceipt(tail.id, receipt);
     this.tailsBytes += tail.addReceipt(receipt);
@@ -271,7 +269,7 @@ export class QueueJournal implements StoreJournal {
 
   removeReceipt(owner: QueueOwner, receipt: number, writer: KvWriter): void {
     const tail = this.tailOf(owner);
-    if (!tail?.receipts.includes(receipt)) return writer.remove(this.keys.receipt(owner, receipt));
+    if (!tail?.receipts?.has(receipt)) return writer.remove(this.keys.receipt(owner, receipt));
     this.record.removeReceipt(tail.id, receipt);
     this.tailsBytes += tail.removeReceipt(receipt);
   }

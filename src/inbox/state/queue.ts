@@ -17,6 +17,7 @@ import { entryBytes, isQos0Entry, isReference, lifetimeOf } from '../../contract
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import { BODIES_VERSION, QOS0_VERSION, RETURNS_VERSION } from '../../kv/migrate/old-rules.js';
+import { SOURCES_VERSION } from '../../kv/replicated/records.js';
 import { type Client, DATA, PENDING_PUBREL_FROM } from '../format/keys.js';
 import { readMark } from '../format/message-commands.js';
 import { readExpireMessages, readReturn } from '../format/queue-commands.js';
@@ -360,9 +361,12 @@ export class Queue {
     const session = this.sessions.attachedIn(this.meta, readAttachment(input));
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
-    const packetId = readReleased(input);
-    this.sessions.journal.removeReceipt(session, packetId, writer);
-    this.publishers.release(session, packetId, writer);
+    const packetIds = readReleased(input);
+    if (this.meta.version < SOURCES_VERSION) packetIds.length = 1;
+    for (const packetId of packetIds) {
+      this.sessions.journal.removeReceipt(session, packetId, writer);
+      this.publishers.release(session, packetId, writer);
+    }
   }
 }
 

@@ -66,7 +66,7 @@ export class Tail implements SessionAddress, QueueCounters {
   /** The sequence numbers of the removed messages that still have keys. */
   removed: Set<number> | undefined;
   /** The receipts (keys.ts) that have an empty value and no key yet, in any order. */
-  readonly receipts: number[] = [];
+  receipts: Set<number> | undefined;
   /** The sizes of messages that a scan has read from their keys, so that their removal need not read them again. */
   scanned: Map<number, number> | undefined;
   private readonly keyBytes: number;
@@ -147,15 +147,13 @@ export class Tail implements SessionAddress, QueueCounters {
 
   /** Adds a receipt, and returns the growth of `bytes`. */
   addReceipt(receipt: number): number {
-    this.receipts.push(receipt);
+    (this.receipts ??= new Set()).add(receipt);
     return this.grow(this.keyBytes);
   }
 
   /** Removes a receipt that the tail holds, and returns the growth of `bytes`, which is negative. */
   removeReceipt(receipt: number): number {
-    const { receipts } = this;
-    receipts[receipts.indexOf(receipt)] = receipts[receipts.length - 1]!;
-    receipts.pop();
+    this.receipts!.delete(receipt);
     return this.grow(-this.keyBytes);
   }
 
@@ -165,7 +163,7 @@ export class Tail implements SessionAddress, QueueCounters {
       nextSeq,
       appended: appended.toArray(),
       removed: removed && new Set(removed),
-      receipts: receipts.slice(),
+      receipts: receipts && new Set(receipts),
     };
   }
 
@@ -175,7 +173,7 @@ export class Tail implements SessionAddress, QueueCounters {
     for (const seq of removed ?? []) writer.remove(keys.seq(this, DATA.QUEUED, seq));
     for (const [at, value] of appended.toArray().entries())
       if (value !== undefined) writer.put(keys.seq(this, DATA.QUEUED, firstSeq + at), value);
-    for (const receipt of this.receipts) writer.put(keys.receipt(this, receipt), NO_BYTES);
+    for (const receipt of this.receipts ?? []) writer.put(keys.receipt(this, receipt), NO_BYTES);
   }
 
   private grow(bytes: number): number {

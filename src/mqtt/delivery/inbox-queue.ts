@@ -19,7 +19,7 @@ import { lossOf } from '../peers/store-loss.js';
 import type { CopyBalance } from './copy-balance.js';
 import type { Handover } from './handover.js';
 import type { InboxQueues } from './inbox-queues.js';
-import { deleteSubscriptions, type QueueMark, setQueueLimits } from './inbox-requests.js';
+import { deleteSubscriptions, type QueueMark, releaseReceived, setQueueLimits } from './inbox-requests.js';
 import { AWAITING } from './inflight-out.js';
 import { Prefetched } from './prefetched.js';
 import { Qos0Paths, queuesQos0 } from './qos0-paths.js';
@@ -34,6 +34,8 @@ const CREDIT_AHEAD = 64; // @tiny 1 4
 /** Near the memory limit, a connection gets only this credit, and only when it has sent all that it has. */
 const CREDIT_MIN = 8;
 const NAMED_MS = 1000;
+/** One request releases at most this many packet ids. */
+const RELEASED_MAX = 1024; // @tiny 2 4
 /** The number of packet ids. */
 const IDS = 65_535;
 /** All idle queues share these two lists, which stay empty. */
@@ -103,6 +105,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private finished = NO_SEQS;
   /** The ids whose PUBREC is reported with them. */
   private received: number[] | null = null;
+  /** The ids of the client's own QoS 2 messages whose PUBREL is reported with them. */
+  private released: number[] | null = null;
   /** Null until the client leaves a shared group, or yields messages to idle members. */
   private returns: UnsentReturns | null = null;
 
@@ -583,6 +587,23 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     caller.send(this.store);
   }
 
+  /** Has the inbox forget a packet id of the client. The PUBRELs of a turn share a request if the store allows that. */
+  releaseLater(packetId: number): void {
+    if (this.released === null) this.all.reportLater(this);
+    const countMax = this.session.dispatcher.inserts.takesSourcesAt(this.store) ? RELEASED_MAX : 1;
+    if ((this.released ??= []).push(packetId) >= countMax) this.flushReleased(this.released);
+  }
+
+  private flushReleased(packetIds: readonly number[]): void {
+    const { session } = this;
+    this.released = null;
+    releaseReceived(this, packetIds, loss => {
+      if (session.ended) return;
+      if (loss !== undefined) return session.onStoreLost(loss);
+      for (const packetId of packetIds) session.onReleased(packetId);
+    });
+  }
+
   protected onFinished(id: number): void {
     this.finish(id);
   }
@@ -608,9 +629,10 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     super.release(id);
   }
 
-  /** Reports the received, finished and returned messages to the inbox, at the end of the turn and before a detach. */
+  /** Reports the received, released, finished and returned messages to the inbox, at the end of the turn and before a detach. */
   flushFinished(): void {
     if (this.received !== null) this.flushReceived(this.received);
+    if (this.released !== null) this.flushReleased(this.released);
     const { finished } = this;
     const returned = this.returns?.seqs ?? NO_SEQS;
     if (finished.length + returned.length === 0) return;

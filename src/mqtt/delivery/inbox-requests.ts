@@ -122,18 +122,18 @@ export function markQueueEnd(to: Attachment, done: (mark: QueueMark) => void): v
 /** Deletes the store's record that the client has published a QoS 2 message with this id. */
 export function releaseReceived(
   { session, store, attachment }: Attachment,
-  packetId: number,
+  packetIds: readonly number[],
   done: (loss: StoreLoss | undefined) => void,
 ): void {
   const { caller } = session.router;
   const call = callback(status => done(status === STATUS.OK ? undefined : lossOf(status)), done);
-  writeReleased(caller.begin(OP.INBOX_RELEASED, call), attachment, packetId);
+  writeReleased(caller.begin(OP.INBOX_RELEASED, call), attachment, ...packetIds);
   caller.send(store);
 }
 
 /** Asks a majority whether the connection has lost its session. The request changes nothing, because no packet has the id 0. */
 export function checkAttached(to: Attachment, done: (isLost: boolean) => void): void {
-  releaseReceived(to, 0, loss => done(loss === STORE_LOSS.DETACHED));
+  releaseReceived(to, [0], loss => done(loss === STORE_LOSS.DETACHED));
 }
 
 function send(

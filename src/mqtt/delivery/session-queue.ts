@@ -80,6 +80,8 @@ export interface QueueOwner extends Subscriber {
     seq?: number,
   ): boolean;
   resumeOrdered(): void;
+  /** Is called when the inbox has forgotten the packet id of a QoS 2 message from the client. */
+  onReleased(packetId: number): void;
   onStoreLost(reason: StoreLoss): void;
 }
 

@@ -86,14 +86,13 @@ export class InsertCall extends AckCall implements DeferredInsert {
     return this.awaitsMajority && this.mark === 0 && !needsId;
   }
 
-  /** True for QoS 1 messages that go either to ordinary subscribers or to one connected member. Only they share requests. */
+  /** True for messages that go to ordinary subscribers or to one connected member, or are only marked. Only they share requests. */
   get isPlain(): boolean {
     const { qos, kind, deduplicationId } = this.publication;
     const { spans, targets } = this;
-    if (qos !== 1 || kind.isWill || deduplicationId !== 0) return false;
-    return spans === null
-      ? targets.length === 1 && targets[0]!.storedQueue !== undefined
-      : targets.length === 0;
+    if (qos === 0 || kind.isWill || deduplicationId !== 0) return false;
+    if (targets.length === 0) return spans !== null || this.mark !== 0;
+    return spans === null && targets.length === 1 && targets[0]!.storedQueue !== undefined;
   }
 
   /** Returns the publisher's client id, which the store needs for No Local. */

@@ -62,7 +62,7 @@ export class InsertRequest implements Call {
   /** Returns whether a plain call can join. */
   takes(call: InsertCall, store: number): boolean {
     const { inner } = this;
-    const { count, costBytes, retain } = call.publication;
+    const { count, costBytes, qos, retain } = call.publication;
     return (
       this.count + count <= BATCH_MESSAGES_MAX &&
       this.costBytes + costBytes <= COST_BYTES_MAX &&
@@ -70,6 +70,7 @@ export class InsertRequest implements Call {
       call.tenant === inner.tenant &&
       call.spans === inner.spans &&
       isSameMember(call.targets[0], inner.targets[0]) &&
+      qos === inner.publication.qos &&
       retain === inner.publication.retain &&
       call.waits === inner.waits &&
       call.isNamed === inner.isNamed &&
@@ -92,7 +93,7 @@ export class InsertRequest implements Call {
     const { publication, mark, spans, targets, waits, isNamed } = inner;
     const source = hasSources ? SEVERAL_SOURCES : inner.requiredAttachment;
     const publisher = isNamed ? inner.sourceName : SEVERAL_PUBLISHERS;
-    const packetId = mark === 0 ? 0 : publication.packetId;
+    const packetId = mark === 0 || hasSources ? 0 : publication.packetId;
     writeInsertHead(writer, inner.tenant.name, source, packetId, publisher, spans !== null);
     if (count === 1 && !hasSources) this.writeMessages(writer, inner);
     else {
@@ -107,7 +108,7 @@ export class InsertRequest implements Call {
     if (waits) writer.u8(WAITS);
   }
 
-  private writeMessages(writer: ByteWriter, { publication, noCapacity, publisher }: InsertCall): void {
+  private writeMessages(writer: ByteWriter, { publication, noCapacity, publisher, mark }: InsertCall): void {
     const { buffer, payloadStart, payloadEnd, passStart, passIsV5, count } = publication;
     const head = publication.toMessageHead(MESSAGE);
     PACKET.qos = head.qos;
@@ -118,6 +119,7 @@ export class InsertRequest implements Call {
         at = locatePacket(buffer, at, passIsV5, PACKET);
         writeMessageIn(writer, head, buffer, PACKET, noCapacity);
       }
+      if (this.hasSources && head.qos === 2) writer.u16(mark === 0 ? 0 : publication.packetId);
     }
   }
 
@@ -154,6 +156,7 @@ function isSameMember(one: InboxTarget | undefined, other: InboxTarget | undefin
   return (
     one.storedQueue === other.storedQueue &&
     one.group === other.group &&
+    one.qos === other.qos &&
     one.retain === other.retain &&
     one.ids === other.ids
   );

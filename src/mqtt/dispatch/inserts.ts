@@ -148,16 +148,22 @@ export class Inserts implements InsertSender, RequestOwner {
   send(call: InsertCall): void {
     const { route, isPlain } = call;
     const store = this.stores.forInsert(call.tenant, route, call.spans);
-    const mayShare = call.requiredAttachment === 0 || this.takesSources[store] === true;
+    const mayShare = call.requiredAttachment === 0 || this.takesSourcesAt(store);
     call.isNamed = !(isPlain && mayShare && route?.namedInserts === 0);
     route?.onSent(store, call.isNamed);
     this.sentCount++;
-    if (isPlain && this.open?.takes(call, store)) return this.open.add(call);
+    // A named request has room for only one mark.
+    const isAlone = !isPlain || (call.isNamed && call.mark !== 0);
+    if (!isAlone && this.open?.takes(call, store)) return this.open.add(call);
     this.sendOpen();
     this.open = new InsertRequest(this, call, store);
-    if (!isPlain) return this.sendOpen();
+    if (isAlone) return this.sendOpen();
     this.caller.sendHeld = this.sendOpen;
     this.thread.endTurn();
+  }
+
+  takesSourcesAt(store: number): boolean {
+    return this.takesSources[store] === true;
   }
 
   /** Sends the open request, and returns the number of this turn's calls. */

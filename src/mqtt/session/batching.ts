@@ -123,9 +123,9 @@ function mayMix({ topics, hooks, connection }: Session): boolean {
   return false;
 }
 
-/** Returns whether a QoS 2 message may need a command in a store of sessions, which takes it only by itself. */
-function mayBeStored({ queue }: Session, { receivers }: Topic): boolean {
-  return queue.isStored || receivers.spans !== null || receivers.groups.some(group => group.isStored);
+/** Returns whether a QoS 2 message has its own mark in the store, or its own reply from the thread of a persistent member. */
+function isStoredSingly({ queue }: Session, { receivers }: Topic): boolean {
+  return queue.isStored || receivers.groups.some(group => group.isStored);
 }
 
 /** Returns whether a live message may go to another node. The batches between nodes have neither QoS 2 nor an expiry. */
@@ -148,7 +148,7 @@ function receiversTakeBatches(session: Session, publication: Publication): boole
   const { taps, gates, unknownGroups } = dispatcher;
   const { shards, liveShards, hosts, spans } = topic.receivers;
   if (expirySeconds === 0 || (expirySeconds > 0 && mayLeaveNode(session, topic, qos))) return false;
-  if (qos === 2 && (mayBeStored(session, topic) || mayLeaveNode(session, topic, qos))) return false;
+  if (qos === 2 && (isStoredSingly(session, topic) || mayLeaveNode(session, topic, qos))) return false;
   if (qos > 0 && (unknownGroups.wouldHold(topic) || (gates.isAnyClosed && gates.closedFor(topic, session))))
     return false;
   const groups = taps.isEmpty ? topic.receivers.groups : taps.servedGroups(topic, session);

@@ -12,7 +12,6 @@ import { TARGET } from '../message/kind.js';
 import type { Publication } from '../message/publication.js';
 import type { Topic } from '../message/topic.js';
 import { count, fill, fillRefused } from '../publish/received-publish.js';
-import { respondInOrder } from '../retained/output-order.js';
 import { delayOf, finalTopicOf, wrapIfDelayed } from '../tenants/delayed-publish.js';
 import { beginBatch } from './batching.js';
 import { InflightIn } from './inflight-in.js';
@@ -227,7 +226,7 @@ function admit(session: Session, view: PublishView, topic: Topic | null, isRefus
       mayPublish(session, topic, qos, true)
     )
       retainAgain(session, view, topic);
-    else sendAckInOrder(session, PUBREC, packetId, 0);
+    else session.sendAckInOrder(PUBREC, packetId, 0);
     return false;
   }
   inflightIn.begin(qos, packetId);
@@ -320,33 +319,19 @@ function refusePublish(session: Session, view: PublishView, reasonCode: number):
   // id.
   const { storedQueue } = session;
   if (view.qos === 2 && view.dup === 1 && storedQueue !== null)
-    releaseReceived(storedQueue, view.packetId, () => undefined);
+    releaseReceived(storedQueue, [view.packetId], () => undefined);
   const publication = session.sessions.reusablePublication;
   fillRefused(publication, view, reasonCode);
   if (session.submitRefused(publication)) session.sessions.replaceReusable();
 }
 
-/** Sends an acknowledgement that does not wait for the client's earlier messages, but for retained and resumed ones. */
-function sendAckInOrder(session: Session, type: number, packetId: number, reasonCode: number): void {
-  if (session.outputOrder === null) session.connection.sendAck(type, packetId, reasonCode);
-  else respondInOrder(session, () => session.connection.sendAck(type, packetId, reasonCode));
-}
-
 export function receivePubrel(session: Session, packetId: number): void {
   const { inflightIn, storedQueue } = session;
   if (!inflightIn?.hasReceived(packetId))
-    return sendAckInOrder(session, PUBCOMP, packetId, REASON.packetIdentifierNotFound);
-  if (storedQueue === null) {
-    inflightIn.release(packetId);
-    return sendAckInOrder(session, PUBCOMP, packetId, 0);
-  }
+    return session.sendAckInOrder(PUBCOMP, packetId, REASON.packetIdentifierNotFound);
+  if (storedQueue === null) return session.onReleased(packetId);
   // If PUBCOMP were sent before the release is durable, the client could reuse the id, and that message could be lost.
-  releaseReceived(storedQueue, packetId, loss => {
-    if (session.ended) return;
-    if (loss !== undefined) return session.onStoreLost(loss);
-    inflightIn.release(packetId);
-    sendAckInOrder(session, PUBCOMP, packetId, 0);
-  });
+  storedQueue.releaseLater(packetId);
 }
 
 /** Restores the QoS 2 packet ids that an earlier connection received and did not release. */

@@ -1,6 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { ByteWriter } from '../../base/bytes.js';
-import { REASON } from '../../codec/codec.js';
+import { PUBCOMP, REASON } from '../../codec/codec.js';
 import { STATUS } from '../../contract/contract.js';
 import type { ConnectionStamp, StatusStamp, StatusWill } from '../../contract/fence.js';
 import type { AttachReply } from '../../contract/inbox.js';
@@ -33,7 +33,7 @@ import { haveSameQueueLimits, type Policy, tenantPolicyOf } from '../policy/poli
 import type { Flusher } from '../publish/flusher.js';
 import { Publisher } from '../publish/publisher.js';
 import { submitByKind } from '../publish/retain-step.js';
-import { type OrderedStep, OutputOrder } from '../retained/output-order.js';
+import { type OrderedStep, OutputOrder, respondInOrder } from '../retained/output-order.js';
 import { RetainedFeed } from '../retained/retained-feed.js';
 import type { Watch, WatchedSession } from '../status/watches.js';
 import type { Turns } from '../thread/turns.js';
@@ -342,7 +342,7 @@ export class Session extends Publisher implements WatchedSession {
     )
       return super.settle(publication);
     publication.markAttachment = 0;
-    releaseReceived(this.storedQueue!, publication.packetId, loss => {
+    releaseReceived(this.storedQueue!, [publication.packetId], loss => {
       if (loss !== undefined) this.onStoreLost(loss);
       super.settle(publication);
     });
@@ -355,6 +355,17 @@ export class Session extends Publisher implements WatchedSession {
       return;
     }
     acknowledgePublish(this, publication);
+  }
+
+  /** Sends an acknowledgement that does not wait for the client's earlier messages, but for retained and resumed ones. */
+  sendAckInOrder(type: number, packetId: number, reasonCode: number): void {
+    if (this.outputOrder === null) this.connection.sendAck(type, packetId, reasonCode);
+    else respondInOrder(this, () => this.connection.sendAck(type, packetId, reasonCode));
+  }
+
+  onReleased(packetId: number): void {
+    this.inflightIn!.release(packetId);
+    this.sendAckInOrder(PUBCOMP, packetId, 0);
   }
 
   protected override acknowledgeFitting(publication: Publication): void {
@@ -524,7 +535,7 @@ export class Session extends Publisher implements WatchedSession {
   /** Like `write`, for a message that is still in the frame of its push. Returns false if it needs a `Publication`. */
   writeStored(bytes: Uint8Array, message: MessageHead, entry: SendOptions, packetId: number): boolean {
     const { connection } = this;
-    if (message.retain || entry.retain === 1) return false;
+    if (entry.retain === 1 && !message.retain) return false;
     if (this.hooks.deliveries?.follows(bytes, message.topicStart, message.topicEnd)) return false;
     return (
       this.takesBytes(bytes, message) &&

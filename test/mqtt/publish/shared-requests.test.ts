@@ -15,6 +15,7 @@ import type { TestClient } from '../test-client.js';
 
 const KEEP = { expiry: 1000, clean: false } as const;
 const QOS1 = { qos: 1 } as const;
+const QOS2 = { qos: 2 } as const;
 let broker: Broker;
 afterEach(() => broker.close());
 
@@ -74,6 +75,54 @@ describe.each(['one range', 'two ranges', 'chunks'])('with %s', shape => {
     expect(backend.receive()).toEqual(range(64).map(String));
   });
 
+  it.each(['t/+', '$share/g/t/+', 'other'])('QoS 2 messages share requests, and reach %s once', filter => {
+    openShape();
+    const backends = ['a', 'z'].map(clientId => subscriber(clientId, filter, QOS2));
+    const connect = (at: number) => broker.connect({ clientId: `x${at}`, ...(at < 6 && KEEP) });
+    const received = () => backends.flatMap(backend => backend.receive()).sort();
+    const copiesOf = (payloads: number[]) =>
+      payloads.flatMap(at => range({ t: 2, $: 1, o: 0 }[filter[0]]).map(() => `${at}`));
+    const publish = (devices: TestClient[], more = {}) => {
+      for (const [at, device] of devices.entries())
+        device.sendPublish('t/0', `${at}`, { ...QOS2, id: 7, ...more });
+    };
+    const devices = range(8).map(connect);
+    route('t/0');
+    expect(requestsOf(() => publish(devices))).toBeLessThanOrEqual(filter[0] === '$' ? 8 : 1);
+    broker.advance(300);
+    for (const device of devices) device.take('pubrec', { messageId: 7 });
+    expect(received()).toEqual(copiesOf(range(8)));
+
+    const returned = range(6).map(connect);
+    publish(returned, { dup: true });
+    for (const device of returned) device.send({ cmd: 'pubrel', messageId: 7 });
+    broker.advance(300);
+    for (const device of returned) device.take('pubcomp', { messageId: 7 });
+    expect(received(), 'after a repeat').toEqual([]);
+    publish(returned);
+    broker.advance(300);
+    expect(received(), 'after the release').toEqual(copiesOf(range(6)));
+  });
+
+  it('the PUBRELs of a turn share a request, and all their ids can be used again', () => {
+    openShape();
+    const backend = subscriber('backend', 't', QOS2);
+    const connect = () => broker.connect({ ...KEEP, clientId: 'x' });
+    const ids = [3, 1, 2];
+    const publish = (device: TestClient) => {
+      for (const id of ids) device.sendPublish('t', `${id}`, { ...QOS2, id });
+      broker.advance(300);
+      return backend.receive();
+    };
+    const device = connect();
+    expect(publish(device)).toEqual(['3', '1', '2']);
+    for (const messageId of ids.slice(0, 2)) device.send({ cmd: 'pubrel', messageId });
+    broker.pump();
+    expect(broker.asked.get(OP.INBOX_RELEASED)).toBe(1);
+    for (const messageId of ids.slice(0, 2)) device.take('pubcomp', { messageId });
+    expect(publish(connect())).toEqual(['3', '1']);
+  });
+
   it('each publisher gets its own reason code, and No Local holds for each', () => {
     openShape({ limits: { queueBytesMax: 1024 } });
     const [ann, zoe] = ['ann', 'zoe'].map(clientId => subscriber(clientId, 't/+', { nl: true }));
@@ -119,6 +168,57 @@ it('a request whose tenant is split before it is applied is stored once, and in 
   expect(splitRequest).toHaveBeenCalledTimes(2);
   expect(devices.flatMap(device => range(3).map(() => codeOf(device)))).toEqual([0, 0, 0, 0, 0, 0]);
   for (const backend of backends) expect(backend.receive()).toEqual(range(6).map(String));
+});
+
+it('a QoS 2 batch of a clean publisher is one request', () => {
+  open();
+  const backend = subscriber('backend', 't/+', QOS2);
+  const device = broker.connect();
+  route('t/0');
+  const packetOf = (at: number) =>
+    generate(
+      { cmd: 'publish', topic: `t/${at}`, payload: `${at}`, qos: 2, messageId: at + 1 },
+      { protocolVersion: 5 },
+    );
+  const send = vi.spyOn(broker.shards[0].dispatcher.inserts, 'send');
+  device.socket.send(Buffer.concat(range(5).map(packetOf)));
+  broker.pump();
+  expect(send).toHaveBeenCalledTimes(1);
+  for (const at of range(5)) device.take('pubrec', { messageId: at + 1 });
+  expect(backend.messages().map(({ qos, topic }) => [qos, topic])).toEqual(
+    range(5).map(at => [2, `t/${at}`]),
+  );
+});
+
+it('after a refused QoS 2 message, only the later messages of its connection fail', () => {
+  open();
+  const backend = subscriber('backend', 't', QOS2);
+  const [refused, other] = ['x0', 'x1'].map(clientId => broker.connect({ ...KEEP, clientId }));
+  route('t');
+  vi.spyOn(broker.store.inbox.proposer, 'isFull', 'get').mockReturnValueOnce(true);
+  refused.sendPublish('t', 'refused', QOS2);
+  refused.sendPublish('t', 'later', QOS1);
+  other.sendPublish('t', 'other', QOS1);
+  broker.pump();
+  expect(refused.socket.packets.map(({ cmd }) => cmd)).toEqual(['disconnect']);
+  expect(codeOf(other)).toBe(0);
+  expect(backend.receive()).toEqual(['other']);
+});
+
+it('after a merge, a message does not overtake a QoS 2 message that still waits for its mark', () => {
+  open();
+  split();
+  broker.advance(300);
+  const backends = ['a', 'z'].map(clientId => subscriber(clientId, 't', QOS2));
+  const device = broker.connect({ ...KEEP, clientId: 'b' });
+  route('t');
+  const { proposer, requests } = broker.store.inbox;
+  const countIn = proposer.countIn.bind(proposer);
+  vi.spyOn(proposer, 'countIn').mockImplementation(span => (requests.router.hasLines ? 1 : countIn(span)));
+  device.sendPublish('t', 'first', QOS2);
+  device.sendPublish('t', 'second', QOS1);
+  broker.advance(300);
+  for (const backend of backends) expect(backend.receive()).toEqual(['first', 'second']);
 });
 
 it('a request of its own does not overtake the open one', () => {
@@ -230,6 +330,7 @@ describe('generated traffic of many connections in one turn', () => {
       { queueMessagesMax: 5, queueDropPolicy: 'oldest' },
       { queueBytesMax: 4096 },
     ),
+    usualQos: fc.constantFrom(1, 1, 2),
     ranges: fc.constantFrom('one', 'one', 'two', 'splitting'),
     publishers: fc.array(fc.record({ ...session, own: fc.constantFrom(null, null, true, false) }), {
       minLength: 2,
@@ -258,7 +359,7 @@ describe('generated traffic of many connections in one turn', () => {
         ),
         more: fc.oneof(
           { weight: 25, arbitrary: fc.constant({}) },
-          fc.constantFrom({ retain: true }, { qos: 2 }),
+          fc.constantFrom({ retain: true }, { qos: 1 }, { qos: 2 }),
         ),
       }),
       { minLength: 5, maxLength: 60, size: 'max' },
@@ -275,12 +376,13 @@ describe('generated traffic of many connections in one turn', () => {
         if (cmd === 'pubrel') client.send({ cmd: 'pubcomp', messageId });
         else if (cmd !== 'publish') got.other.push([cmd, messageId, reasonCode]);
         else got.publish.push([Number.parseInt(payload, 10), payload.length, topic, qos, retain, properties]);
+        if (cmd === 'pubrec' && !(reasonCode >= 0x80)) client.send({ cmd: 'pubrel', messageId });
         if (cmd === 'publish' && qos > 0) client.send({ cmd: qos === 1 ? 'puback' : 'pubrec', messageId });
       }
     return got;
   }
 
-  function effectsOf({ limits, ranges, publishers, subscribers, reads }) {
+  function effectsOf({ limits, usualQos, ranges, publishers, subscribers, reads }) {
     open({ limits });
     if (ranges === 'two') split();
     broker.advance(300);
@@ -309,7 +411,7 @@ describe('generated traffic of many connections in one turn', () => {
             cmd: 'publish',
             topic,
             payload,
-            qos: 1,
+            qos: usualQos,
             messageId: client.id(),
             properties,
             ...more,

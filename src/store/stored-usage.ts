@@ -71,6 +71,8 @@ function measure({ raft, inbox }: StoreRanges): Map<string, number[]> {
         const figures = figuresOf(tenant);
         figures[AMOUNT.PERSISTENT_SESSIONS]! += tally.sessions - tally.letterSessions;
         figures[AMOUNT.SUBSCRIPTIONS]! += tally.subscriptions;
+        figures[STATISTIC.OWN_SESSIONS]! += tally.ownSessions - tally.letterSessions;
+        figures[STATISTIC.OWN_SUBSCRIPTIONS]! += tally.ownSubscriptions;
         figures[AMOUNT.QUEUED_BYTES]! += tally.bytes;
         figures[STATISTIC.QUEUED_MESSAGES]! += tally.messages;
         figures[STATISTIC.GROWN_CONNECTED]! += tally.grownConnectedBytes;

@@ -5,7 +5,7 @@
  */
 import { NO_CAPACITY } from '../contract/message.js';
 import type { Shortage } from '../contract/shortages.js';
-import { AMOUNT, STATISTIC, type Statistics } from './tenants.js';
+import { AMOUNT, figureOf, STATISTIC, type Statistics } from './tenants.js';
 
 /** The bytes that do not count are at most this multiple of the quota, besides those of `extraBytesOf`. */
 const UNCOUNTED_SHARE = 2;
@@ -17,7 +17,11 @@ function uncountedBytesOf(statistics: Statistics): number {
   return grownBytes + (statistics[STATISTIC.LETTER_BYTES] ?? 0);
 }
 
-/** Returns the queued bytes that count against the quota. */
+/** Returns the part of any amount that counts against its quota. */
+export function countedAmountOf(statistics: Statistics, amount: number): number {
+  return amount === AMOUNT.QUEUED_BYTES ? countedBytesOf(statistics) : figureOf(statistics, amount);
+}
+
 export function countedBytesOf(statistics: Statistics): number {
   return (statistics[AMOUNT.QUEUED_BYTES] ?? 0) - uncountedBytesOf(statistics);
 }

@@ -85,9 +85,12 @@ export const STATISTIC = {
   /** The delayed messages that wait. */
   DELAYED_MESSAGES: 36,
   DELAYED_BYTES: 37,
+  /** The stored sessions and subscriptions that belong to bridges, sinks and queues. */
+  OWN_SESSIONS: 38,
+  OWN_SUBSCRIPTIONS: 39,
 } as const;
 
-export const STATISTICS_LENGTH = 38;
+export const STATISTICS_LENGTH = 40;
 
 /** The usage of one tenant by one source, or a sum of sources. Zeros at the end are left out. */
 export type Statistics = readonly number[];
@@ -127,8 +130,15 @@ export function areSameStatistics(one: Statistics, other: Statistics): boolean {
   return one.length === other.length && one.every((statistic, at) => statistic === other[at]);
 }
 
+/** Returns one figure without the broker's own sessions and their subscriptions, which are no clients of the tenant. */
+export function figureOf(statistics: Statistics, at: number): number {
+  const figure = statistics[at] ?? 0;
+  if (at === AMOUNT.PERSISTENT_SESSIONS) return figure - (statistics[STATISTIC.OWN_SESSIONS] ?? 0);
+  return at === AMOUNT.SUBSCRIPTIONS ? figure - (statistics[STATISTIC.OWN_SUBSCRIPTIONS] ?? 0) : figure;
+}
+
 export function usageOf(statistics: Statistics): Usage {
-  return Object.fromEntries(RESOURCES.map((resource, at) => [resource, statistics[at] ?? 0])) as Usage;
+  return Object.fromEntries(RESOURCES.map((resource, at) => [resource, figureOf(statistics, at)])) as Usage;
 }
 
 /** Returns whether a tenant has a connection or stored data. */

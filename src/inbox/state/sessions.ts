@@ -216,8 +216,7 @@ export class Sessions {
   private countSession(session: SessionRecord, sign: 1 | -1): void {
     const { tenant, clientId, isByClient, queueMessages, queueBytes } = session;
     const tally = this.tallies.of(session);
-    tally.sessions += sign;
-    if (session.holdsLetters) tally.letterSessions += sign;
+    tally.addSession(session, sign);
     tally.messages += sign * queueMessages;
     tally.bytes += sign * queueBytes;
     tally.addUncounted(session, sign, false);
@@ -323,7 +322,7 @@ export class Sessions {
 
   subscribed(session: SessionRecord, subscription: StoredSubscription): void {
     const { tenant, clientId } = session;
-    this.tallies.of(session).subscriptions++;
+    this.tallies.of(session).addSubscriptions(session, 1);
     const tenantState = this.tenantStateOf(tenant);
     tenantState.subscribers ??= new Subscribers(this.hashKeys);
     tenantState.subscribers.add(clientId, subscription);
@@ -332,7 +331,7 @@ export class Sessions {
 
   unsubscribed(session: SessionRecord, subscription: StoredSubscription): void {
     const { tenant, clientId } = session;
-    this.tallies.of(session).subscriptions--;
+    this.tallies.of(session).addSubscriptions(session, -1);
     const tenantState = this.tenantStateOf(tenant);
     tenantState.subscribers?.remove(clientId, subscription);
     this.onSubscription?.(session, subscription.filter, -1);

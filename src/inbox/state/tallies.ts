@@ -20,10 +20,24 @@ export class Tally {
   grownOtherBytes = 0;
   /** The part of `bytes` that is dead letters. */
   letterBytes = 0;
-  /** The part of `sessions` that only holds dead letters. */
+  /** The broker's own part of `sessions` and of `subscriptions`. */
+  ownSessions = 0;
+  ownSubscriptions = 0;
+  /** The part of `ownSessions` that only holds dead letters. */
   letterSessions = 0;
   /** The queues of offline clients. It is undefined until one of them holds a message, and `add` leaves it out. */
   offline: OfflineTotals | undefined;
+
+  addSession({ isOwn, holdsLetters }: SessionRecord, sign: 1 | -1): void {
+    this.sessions += sign;
+    if (isOwn) this.ownSessions += sign;
+    if (holdsLetters) this.letterSessions += sign;
+  }
+
+  addSubscriptions(session: SessionRecord, count: number): void {
+    this.subscriptions += count;
+    if (session.isOwn) this.ownSubscriptions += count;
+  }
 
   /** Adds to the queue of a session, if that is an offline client's. The amounts may be negative. */
   addOffline(session: SessionRecord, messages: number, bytes: number): void {
@@ -48,6 +62,8 @@ export class Tally {
     this.grownConnectedBytes += other.grownConnectedBytes;
     this.grownOtherBytes += other.grownOtherBytes;
     this.letterBytes += other.letterBytes;
+    this.ownSessions += other.ownSessions;
+    this.ownSubscriptions += other.ownSubscriptions;
     this.letterSessions += other.letterSessions;
     return this;
   }
@@ -219,10 +235,9 @@ export class Tallies {
 
 function add(byTenant: Map<string, Tally>, session: SessionRecord, subscriptions: number): void {
   const tally = tallyIn(byTenant, session.tenant);
-  tally.sessions++;
-  if (session.holdsLetters) tally.letterSessions++;
+  tally.addSession(session, 1);
   if (session.isAttached) tally.attached++;
-  tally.subscriptions += subscriptions;
+  tally.addSubscriptions(session, subscriptions);
   tally.messages += session.queueMessages;
   tally.bytes += session.queueBytes;
   tally.addUncounted(session, 1);

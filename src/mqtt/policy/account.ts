@@ -1,5 +1,5 @@
 import { type AdmissionTables, HELD_AMOUNTS, TenantAdmissions } from '../../tenants/admissions.js';
-import { bytesShortageOf, countedBytesOf, hasRoomForQos0, noCapacityOf } from '../../tenants/queue-quota.js';
+import { bytesShortageOf, countedAmountOf, hasRoomForQos0, noCapacityOf } from '../../tenants/queue-quota.js';
 import { NO_SETTINGS, type Settings } from '../../tenants/settings.js';
 import { type Demand, SharedRate } from '../../tenants/shared-rate.js';
 import {
@@ -103,7 +103,7 @@ export class TenantAccount {
 
   /** Returns the amount that the stores and the other nodes have reported, as far as it counts against its quota. */
   ofOthers(amount: number): number {
-    return amount === AMOUNT.QUEUED_BYTES ? countedBytesOf(this.others) : (this.others[amount] ?? 0);
+    return countedAmountOf(this.others, amount);
   }
 
   /** Returns the queues for whose growth `quotas.queuedBytesMax` has no room, as flags of NO_CAPACITY. */

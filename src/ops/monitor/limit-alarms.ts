@@ -1,6 +1,6 @@
 /** Phrases the alarms `limits`, which comes before a cumulative limit is reached, and `limit-drops`, which comes afterwards. */
 import { clean, list } from '../../control/finding.js';
-import { countedBytesOf } from '../../tenants/queue-quota.js';
+import { countedAmountOf } from '../../tenants/queue-quota.js';
 import { quotaKey, type Settings } from '../../tenants/settings.js';
 import { AMOUNT, AMOUNTS, STATISTIC, type Statistics } from '../../tenants/tenants.js';
 import type { Alarm } from './reports.js';
@@ -42,7 +42,7 @@ export function tenantLimits(
   const readings: LimitReading[] = [];
   const add = (key: string, at: number, max: number | undefined) => {
     if (max === undefined || !ofNode[at]) return;
-    const used = at === AMOUNT.QUEUED_BYTES ? countedBytesOf(ofCluster) : (ofCluster[at] ?? 0);
+    const used = countedAmountOf(ofCluster, at);
     readings.push({ name: `${key} of the tenant ${tenant}`, used, max });
   };
   for (const [at, amount] of AMOUNTS.entries())

@@ -6,6 +6,7 @@ import type { UsageExchange } from '../../tenants/exchange.js';
 import {
   AMOUNT,
   addStatistics,
+  figureOf,
   NO_STATISTICS,
   OTHER_TENANTS,
   RATE,
@@ -70,7 +71,7 @@ export function tenantMetrics(
   };
   const family = (type: 'gauge' | 'counter', [name, at, help]: readonly [string, number, string]) =>
     collected(type, `shoalmq_tenant_${name}`, `${help}, by tenant.`, ['tenant'], () =>
-      Array.from(read(), ([tenant, statistics]) => [{ tenant }, statistics[at] ?? 0]),
+      Array.from(read(), ([tenant, statistics]) => [{ tenant }, figureOf(statistics, at)]),
     );
   const quotas = collected(
     'gauge',

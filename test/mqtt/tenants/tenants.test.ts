@@ -515,6 +515,23 @@ describe('the local session of a bridge', () => {
     expect(connackOf({ clientId: 'second' })).toMatchObject(naming('connectionsMax'));
   });
 
+  it("takes nothing of the tenant's quotas of sessions and subscriptions", () => {
+    start({ quotas: { persistentSessionsMax: 1, subscriptionsMax: 1 } });
+    const bridge = openBridge();
+    for (const filter of ['a', 'b', 'c']) bridge.subscribe(filter, { qos: 1 });
+    bridge.unsubscribe('c');
+    broker.advance(2_000);
+    expect(usage()).toMatchObject({ persistentSessions: 0, subscriptions: 0 });
+    const device = broker.connect(STORED);
+    device.subscribe('t', { qos: 1 });
+    broker.advance(2_000);
+    expect(usage()).toMatchObject({ persistentSessions: 1, subscriptions: 1 });
+    expect(connackOf(STORED)).toMatchObject(naming('persistentSessionsMax'));
+    device.sendSubscribe('u');
+    broker.pump();
+    expect(device.take('suback').granted).toEqual([QUOTA_EXCEEDED]);
+  });
+
   it('of a sink stays connected when the tenant loses a feature', () => {
     start({});
     const sink = openBridge({ receiver: { isFull: false, receive: () => undefined } });

@@ -8,29 +8,11 @@ import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
 import { bridges } from '../../../src/config/bridges.js';
 import { openTarget } from '../../../src/sink/io/targets.js';
 import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
+import { AUTHENTICATE, int, responsesOf } from './kafka-responses.js';
 
-const [METADATA, HANDSHAKE, VERSIONS, AUTHENTICATE] = [3, 17, 18, 36];
 const DAY_MS = 86_400_000;
 const certificates = makeCertificates();
 afterAll(() => removeCertificates(certificates));
-
-const int = (bytes: number, value = 0) => value.toString(16).padStart(2 * bytes, '0');
-const text = (value: string) => int(1, value.length + 1) + Buffer.from(value).toString('hex');
-const listOf = (...fields: string[]) => `02${fields.join('')}`;
-const [NO_ERROR, NO_TAGS, NULL, EMPTY, SERVER] = [int(2), int(1), int(1), int(1, 1), int(4, 1)];
-
-/** Returns the body of each response in hexadecimal. The one server leads the one partition of the topic `t`. */
-function responsesOf(host: string, port: number, lifetimeMs: number): Record<number, string[]> {
-  const partitions = listOf(NO_ERROR, int(4), SERVER, int(4), listOf(SERVER), listOf(SERVER), EMPTY, NO_TAGS);
-  const servers = listOf(SERVER, text(host), int(4, port), NULL, NO_TAGS);
-  const topics = listOf(NO_ERROR, text('t'), int(1), partitions, int(4), NO_TAGS);
-  return {
-    [VERSIONS]: [NO_ERROR, listOf(int(2, METADATA), int(2), int(2, 9), NO_TAGS), int(4), NO_TAGS],
-    [HANDSHAKE]: [NO_ERROR, int(4)],
-    [AUTHENTICATE]: [NO_TAGS, NO_ERROR, NULL, EMPTY, int(8, lifetimeMs), NO_TAGS],
-    [METADATA]: [NO_TAGS, int(4), servers, text('c'), SERVER, topics, int(4), NO_TAGS],
-  };
-}
 
 /** Returns the outcome of a sink's check, and the server names that its connections have sent. */
 async function connect({

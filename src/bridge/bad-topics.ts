@@ -119,7 +119,7 @@ function resembles(message: Message, { qos, retain, bytes }: Poisons): boolean {
   return message.qos >= qos && message.retain >= retain && bytesOf(message) >= bytes;
 }
 
-function bytesOf({ payload, properties }: Message): number {
+export function bytesOf({ payload, properties }: Message): number {
   return Math.max(payload.length + properties.length, BYTES_MIN);
 }
 

@@ -9,6 +9,7 @@
  * | forecast.ts | the response of `shoalmq explain` for a bridge |
  * | topic-map.ts | filters and prefixes |
  * | stored-qos0.ts | lets messages at QoS 0 wait in the queue |
+ * | taps.ts | what the threads of the publishers must know of a bridge |
  * | letters.ts | the dead letters of a bridge, and their return to its queue |
  * | suspects.ts | finds a message on which a broker closes the connection |
  * | bad-topics.ts | remembers the topics that a broker does not take |
@@ -561,6 +562,7 @@ export class Bridge {
       badTopics,
       suspects,
       retained,
+      waitsWhenFull: this.settings.whenFull === 'wait',
       unreleased: new Set(),
       orphans: new Set(),
       onDropped,

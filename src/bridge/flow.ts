@@ -7,7 +7,7 @@ import type { OnNoRoom } from '../connector/letter-writer.js';
 import { type Connack, encodeAck, encodePublish, type Message, reasonText } from '../connector/packets.js';
 import type { BridgeDrop, FlowCounts } from '../contract/bridges.js';
 import type { BadTopics } from './bad-topics.js';
-import type { Suspects } from './suspects.js';
+import { isSentOnce, type Suspects } from './suspects.js';
 import { type Mapping, OWN_TOPIC, type TopicMap } from './topic-map.js';
 
 /** `outdated` passes a message on without its retain flag, and `wait` holds the flow until the next `pump`. */
@@ -32,6 +32,8 @@ export interface FlowContext {
   readonly badTopics: BadTopics;
   readonly suspects: Suspects;
   readonly retained: RetainedWatcher;
+  /** True if no message is dropped because its dead letter has no room. */
+  readonly waitsWhenFull: boolean;
   /** The packet ids of the QoS 2 messages that were passed on and are not completed. */
   readonly unreleased: Set<number>;
   /** The ids that the target may hold and the source will not release. The target would take a new message with one for a repetition. */
@@ -102,7 +104,7 @@ export class Flow {
   private readonly keeping = new Set<Message>();
   /** The kept message that has failed its trials. The next one waits, because it may end the connection too. */
   private keptPoison: Message | undefined;
-  /** The QoS 0 messages whose arrival matters, because they are retained or on trial. */
+  /** The QoS 0 messages whose arrival matters, because they are retained or `Suspects` follows them. */
   private readonly unconfirmed = new Fifo<Sent>();
   private unconfirmedBytes = 0;
   /** The ids whose PUBREL came before the start. */
@@ -245,9 +247,11 @@ export class Flow {
 
   tick(): void {
     if (this.target === undefined) return;
-    this.context.suspects.tick();
+    const { suspects, retained } = this.context;
+    suspects.tick();
     this.pump();
-    if (this.unconfirmed.length > 0 && this.context.retained.isImpatient) this.pingUnlessPinged();
+    const isImpatient = retained.isImpatient || suspects.followsQos0;
+    if (this.unconfirmed.length > 0 && isImpatient) this.pingUnlessPinged();
   }
 
   /** Notes that the target's connection is lost. Returns the message that has failed a trial thereby, if any. */
@@ -314,7 +318,7 @@ export class Flow {
 
   /**
    * Acknowledges a message to the source when its dead letter is stored. If that has no room, the message is dropped once
-   * the target has shown that it accepts others.
+   * the target has shown that it accepts others, unless the bridge has `whenFull: wait`.
    */
   private keep(message: Message, reason: string): void {
     const { keeping, context } = this;
@@ -336,7 +340,7 @@ export class Flow {
       release();
     };
     context.keep(message, reason, done, () => {
-      if (acceptsOthers()) {
+      if (!context.waitsWhenFull && acceptsOthers()) {
         drop = 'refused';
         return 'drop';
       }
@@ -430,8 +434,8 @@ export class Flow {
     }
     this.count(message);
     this.finish(message);
-    const { isInTrial } = context.suspects;
-    if (message.retain === 0 && !isInTrial) return undefined;
+    const { isInTrial, followsQos0 } = context.suspects;
+    if (message.retain === 0 && !isInTrial && !(followsQos0 && isSentOnce(message))) return undefined;
     this.unconfirmed.push(sent);
     this.unconfirmedBytes += costOf(message);
     if (isInTrial) client.keepAlive.ping();

@@ -7,29 +7,19 @@
  * | its publisher | a tap in the publisher's thread | a user property, which the bridge removes |
  * | the bridge's topic | a local subscription at QoS 1 | its mapping |
  */
-import type { BridgeSettings } from '../config/bridges.js';
 import type { Message } from '../connector/packets.js';
-import { BRIDGE_ID_PREFIX } from '../contract/bridges.js';
 import { encodeUserProperty } from '../contract/origin.js';
-import type { Tap } from '../mqtt/dispatch/taps.js';
-import { TopicMap } from './topic-map.js';
+import type { TopicMap } from './topic-map.js';
 
-const MARK = encodeUserProperty('shoalmq-qos', '0');
-
-/** Returns the taps that every mqtt thread needs for a bridge, on whichever node that runs. */
-export function tapsOfBridge(name: string, { tenant, topics, storeQos0 }: BridgeSettings): Tap[] {
-  if (!storeQos0) return [];
-  const filters = new TopicMap(topics, 'out').subscriptions.map(({ filter }) => filter);
-  return [{ tenant, clientId: BRIDGE_ID_PREFIX + name, filters, storesQos0: true, propertyOf: () => MARK }];
-}
+export const QOS0_MARK = encodeUserProperty('shoalmq-qos', '0');
 
 /** Prepares a message of the local session. The queue can have marked ones after the setting is turned off. */
 export function withOriginalQos(message: Message, topics: TopicMap, storesQos0: boolean): Message {
   const { properties, topic } = message;
-  if (properties.length >= MARK.length && MARK.compare(properties, 0, MARK.length) === 0)
+  if (properties.length >= QOS0_MARK.length && QOS0_MARK.compare(properties, 0, QOS0_MARK.length) === 0)
     return {
       ...message,
-      properties: properties.subarray(MARK.length),
+      properties: properties.subarray(QOS0_MARK.length),
       packet: undefined,
       leavesAtQos0: true,
     };

@@ -1,7 +1,7 @@
 import type { MonotonicClock } from '../base/env.js';
 import { type KeepAlive, transferMs } from '../connector/keep-alive.js';
 import { hashOfPayload, type Message } from '../connector/packets.js';
-import type { BadTopics } from './bad-topics.js';
+import { type BadTopics, bytesOf } from './bad-topics.js';
 
 /** A message is sent alone once it was unconfirmed at the end of this many connections. */
 const LOSSES_BEFORE_TRIAL = 2;
@@ -22,6 +22,8 @@ const MEMORY_MS = 60_000;
  * this long, because new trials would add more replays than the bridge can work off.
  */
 const REPLAYED_MEMORY_MS = 600_000;
+/** Following QoS 0 costs pings. It begins when two connections end within this time, and lasts as long after the second. */
+const FOLLOW_MS = 600_000;
 const SUSPECTS_MAX = 100_000;
 
 interface Suspect {
@@ -43,15 +45,22 @@ interface Suspect {
  *
  * Messages are known by their content, because a retained message comes back with another packet id. The messages of a
  * topic that is known to be poison get no trials, apart from an occasional one (bad-topics.ts).
+ *
+ * An unretained message at QoS 0 never comes back, so its topic is the suspect, and each trial takes that topic's next
+ * message. The trials go on until the topic is known to be poison.
  */
 export class Suspects {
+  /** True while unretained messages at QoS 0 must be confirmed too, because the connection has ended repeatedly. */
+  followsQos0 = false;
   private readonly clock: MonotonicClock;
   private readonly badTopics: BadTopics;
-  private readonly suspects = new Map<string, Suspect>();
+  private readonly byContent = new Map<string, Suspect>();
+  private readonly byTopic = new Map<string, Suspect>();
   private keepAlive: KeepAlive | undefined;
   private connectedAtMs = 0;
   private lastTrialAtMs = 0;
   private retainedSkippedAtMs = 0;
+  private lostAtMs = Number.NEGATIVE_INFINITY;
   /** The ping that confirms all output before the next trial. */
   private pause: { readonly ping: number; readonly atMs: number } | undefined;
   private trial: { readonly message: Message; readonly suspect: Suspect; readonly atMs: number } | undefined;
@@ -111,26 +120,35 @@ export class Suspects {
   }
 
   forget(message: Message): void {
-    if (this.suspects.size > 0) this.suspects.delete(keyOf(message));
+    const suspects = this.suspectsOf(message);
+    if (suspects.size > 0) suspects.delete(keyOf(message));
   }
 
   tick(): void {
     const { trial } = this;
     const nowMs = this.clock.monotonicMs();
-    if (trial === undefined) {
-      const memoryMs = nowMs - this.retainedSkippedAtMs < MEMORY_MS ? REPLAYED_MEMORY_MS : MEMORY_MS;
-      if (nowMs - this.lastTrialAtMs > memoryMs) this.suspects.clear();
-    } else if (nowMs - trial.atMs > RESPONSE_MS_MAX + transferMs(trial.message.payload.length))
+    if (trial === undefined) this.forgetOld(nowMs);
+    else if (nowMs - trial.atMs > RESPONSE_MS_MAX + transferMs(trial.message.payload.length))
       this.onConfirmed(trial.message);
+  }
+
+  private forgetOld(nowMs: number): void {
+    const memoryMs = nowMs - this.retainedSkippedAtMs < MEMORY_MS ? REPLAYED_MEMORY_MS : MEMORY_MS;
+    if (nowMs - this.lastTrialAtMs > memoryMs) this.byContent.clear();
+    if (nowMs - this.lostAtMs <= FOLLOW_MS) return;
+    this.followsQos0 = false;
+    if (nowMs - this.lastTrialAtMs > MEMORY_MS) this.byTopic.clear();
   }
 
   /** Notes the end of a connection. Returns the message that has failed its trial thereby, if any. */
   onLost(mayBeAboutMessage: boolean, unconfirmed: readonly Message[]): Message | undefined {
-    const { trial, suspects } = this;
+    const { trial } = this;
+    const nowMs = this.clock.monotonicMs();
     this.trial = undefined;
+    if (mayBeAboutMessage) [this.followsQos0, this.lostAtMs] = [nowMs - this.lostAtMs <= FOLLOW_MS, nowMs];
     if (mayBeAboutMessage && trial !== undefined) {
       const { message, suspect } = trial;
-      const delayMs = this.clock.monotonicMs() - trial.atMs;
+      const delayMs = nowMs - trial.atMs;
       const isAlike = Math.abs(delayMs - suspect.delayMs) <= JITTER_MS + JITTER_SHARE * delayMs;
       if (
         delayMs <= CLOSE_MS_MAX + transferMs(message.payload.length) &&
@@ -138,19 +156,27 @@ export class Suspects {
       ) {
         suspect.failedTrials++;
         suspect.delayMs = delayMs;
-        if (suspect.failedTrials === TRIALS) this.badTopics.onPoison(message, delayMs);
+        if (suspect.failedTrials === TRIALS) this.onPoison(message, suspect);
         return message;
       }
     }
-    for (const suspect of suspects.values())
+    for (const suspect of [...this.byContent.values(), ...this.byTopic.values()])
       if (suspect.failedTrials < TRIALS) suspect.failedTrials = suspect.delayMs = 0;
     if (!mayBeAboutMessage) return undefined;
-    for (const key of new Set(unconfirmed.map(keyOf))) {
+    for (const [key, message] of new Map(unconfirmed.map(one => [keyOf(one), one]))) {
+      const suspects = this.suspectsOf(message);
       const suspect = suspects.get(key);
       if (suspect !== undefined) suspect.losses++;
       else if (suspects.size < SUSPECTS_MAX) suspects.set(key, { losses: 1, failedTrials: 0, delayMs: 0 });
     }
     return undefined;
+  }
+
+  private onPoison(message: Message, suspect: Suspect): void {
+    this.badTopics.onPoison(message, suspect.delayMs);
+    if (!isSentOnce(message)) return;
+    if (this.badTopics.blocks(message)) this.forget(message);
+    else suspect.failedTrials--;
   }
 
   private isBlocked(message: Message): boolean {
@@ -167,7 +193,7 @@ export class Suspects {
       delayMs,
       isRetry: true,
     } as const;
-    this.suspects.set(keyOf(message), suspect);
+    this.suspectsOf(message).set(keyOf(message), suspect);
     return true;
   }
 
@@ -178,12 +204,28 @@ export class Suspects {
   }
 
   private find(message: Message): Suspect | undefined {
-    return this.suspects.size === 0 ? undefined : this.suspects.get(keyOf(message));
+    const suspects = this.suspectsOf(message);
+    return suspects.size === 0 ? undefined : suspects.get(keyOf(message));
+  }
+
+  private suspectsOf(message: Message): Map<string, Suspect> {
+    return isSentOnce(message) ? this.byTopic : this.byContent;
   }
 }
 
+/** Returns whether no broker repeats a message after its connection has ended. */
+export function isSentOnce({ qos, leavesAtQos0, retain }: Message): boolean {
+  return retain === 0 && (qos === 0 || leavesAtQos0 === true);
+}
+
 function keyOf(message: Message): string {
+  if (isSentOnce(message)) return `${sizeClassOf(message)} ${message.topic.toString('latin1')}`;
   // A dead letter that is sent again gets trials of its own, because the broker may have been repaired.
   const { topic, qos, retain, properties, resent = '' } = message;
   return `${qos} ${retain} ${resent} ${properties.length} ${hashOfPayload(message)} ${topic.toString('latin1')}`;
+}
+
+/** A topic's small messages must not clear its large ones, so sizes that differ by a power of two have different keys. */
+function sizeClassOf(message: Message): number {
+  return Math.clz32(bytesOf(message));
 }

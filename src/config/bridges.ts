@@ -164,7 +164,7 @@ const keys = z.strictObject({
   whenFull: choice(
     WHEN_FULL,
     'refuse',
-    'what a sink does when its queue is full. With "refuse", the sink drops new messages. With "wait", the broker does not acknowledge a new message until the queue has room, so the publisher has to wait (backpressure), and the sink drops no bad message whose dead letter has no room',
+    'what a bridge or sink does when its queue is full. With "refuse", it drops new messages. With "wait", the broker does not acknowledge a new message until the queue has room, so the publisher has to wait (backpressure), and the bridge or sink drops no bad message whose dead letter has no room',
   ),
   storeQos0: flag(false, 'also store QoS 0 messages in the queue of the bridge or sink'),
   sparkplug: z
@@ -243,7 +243,6 @@ const KIND_NAMES: Readonly<Record<Kind, string>> = {
 const SINK_KEYS = [
   'allTenants',
   'durable',
-  'whenFull',
   'sparkplug',
   'sparkplugRebirth',
   'batchMessagesMax',

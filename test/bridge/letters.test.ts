@@ -139,6 +139,15 @@ describe('a bridge whose dead letters have no room', () => {
     expect(world.bridge!.status.out.dropped).toMatchObject({ refused: 21, dead_letter: 0 });
   });
 
+  it('keeps them with whenFull: wait', () => {
+    const world = Object.assign(worldOf({ inflightMax: 5, whenFull: 'wait' }), { lettersMax: 0 });
+    world.far.refuses = ({ topic }) => (topic === 'out/denied' ? NOT_AUTHORIZED : 0);
+    for (let at = 0; at < 20; at++) world.near.publish(at % 2 ? 'out/a' : 'out/denied', `${at}`, 1);
+    world.run(10_000).lettersMax = 20;
+    world.run(10_000);
+    expect([world.letters.length, world.far.heard.length]).toEqual([10, 10]);
+  });
+
   it('drops nothing while the other broker takes nothing', () => {
     const world = Object.assign(worldOf({ inflightMax: 5 }), { lettersMax: 2 });
     world.near.publish('out/a', 'earlier', 1);
@@ -189,5 +198,62 @@ describe('a topic on which the other broker closes the connection', () => {
     play(world, 60, text => text.padEnd(2_100));
     world.near.publish('out/odd', 'small'.padEnd(2_000), 1);
     expect([oddCount(world.run(5_000)), world.letters.length]).toEqual([1, 12]);
+  });
+});
+
+describe('a topic at QoS 0 on which the other broker closes the connection', () => {
+  /** Publishes ten good messages a second on seven topics, and one on `out/odd` every five. Returns how many good ones are lost. */
+  function play(world: World, seconds: number, oddBytes: readonly number[] = [1]): number {
+    const count = () => world.far.heard.filter(({ topic }) => topic !== 'out/odd').length;
+    const before = count();
+    for (let at = 0; at < 10 * seconds; at++) {
+      if (at % 50 === 10)
+        for (const bytes of oddBytes) world.near.publish('out/odd', `${at}`.padEnd(bytes), 0);
+      world.near.publish(`out/${at % 7}`, 'good', 0);
+      world.run(100);
+    }
+    return 10 * seconds - (count() - before);
+  }
+  const oddCount = ({ far }: World) => far.heard.filter(({ topic }) => topic === 'out/odd').length;
+
+  it('is found, then costs few connections and messages, and works again after a repair', () => {
+    const world = worldOf();
+    world.far.closesOn = ({ topic }) => topic === 'out/odd';
+    play(world, 180);
+    const { connects } = world.bridge!.status;
+    expect(play(world, 600)).toBeLessThan(100);
+    expect(world.bridge!.status.connects - connects).toBeLessThanOrEqual(4);
+    expect(world.bridge!.status.out.dropped.poison).toBeGreaterThan(115);
+    world.far.closesOn = () => false;
+    play(world, 310);
+    expect(oddCount(world)).toBeGreaterThan(0);
+  });
+
+  it('is tried again although its next message comes after an hour', () => {
+    const world = worldOf();
+    world.far.closesOn = ({ topic }) => topic === 'out/odd';
+    play(world, 180);
+    world.far.closesOn = () => false;
+    world.run(3_600_000).near.publish('out/odd', 'repaired', 0);
+    expect(oddCount(world.run(5_000))).toBe(1);
+  });
+
+  it('still passes its smaller messages', () => {
+    const world = worldOf();
+    world.far.closesOn = ({ payload }) => payload.length > 2_000;
+    play(world, 180, [1, 5_000]);
+    const before = oddCount(world);
+    expect(play(world, 100, [1, 5_000])).toBeLessThan(50);
+    expect(oddCount(world) - before).toBe(20);
+  });
+
+  it('is not confused with a link that keeps breaking', () => {
+    const world = worldOf();
+    const random = randomFor('breaking link');
+    for (let cuts = 0; cuts < 100; cuts++) {
+      play(world, 1 + random.below(8));
+      world.far.wire?.cut();
+    }
+    expect(world.bridge!.status.out.dropped.poison).toBe(0);
   });
 });

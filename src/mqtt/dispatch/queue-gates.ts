@@ -53,13 +53,14 @@ export class Gate {
 }
 
 /**
- * Makes clients wait for the sinks and queues with `whenFull: wait`.
+ * Makes clients wait for the bridges, sinks and queues with `whenFull: wait`.
  *
  * Such a queue stores the messages that are under way when it becomes full, and its reply closes the thread's gate. Later
  * QoS 1 and 2 messages to its topics stay in their `Publisher`, before any receiver has them. So nothing is repeated or
  * reordered, and `limits.pendingPublishBytesMax` bounds each client's memory. The thread asks the store in each tick
  * whether the gate may open. A tenant's quota of queued bytes closes gates too. Other topics, other clients and the store
  * never wait. Neither do the queue's own members, because they may finish a job only when its follow-up job is acknowledged.
+ * Nor does a bridge wait for its own queue, whose acknowledgements share a connection with its incoming messages.
  */
 export class QueueGates {
   private readonly router: Pick<Router, 'caller' | 'storeOf' | 'tenant'>;

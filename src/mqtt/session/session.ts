@@ -306,7 +306,7 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   override drains(clientId: string): boolean {
-    return this.sessions.queueMembers?.isMember(this, clientId) === true;
+    return clientId === this.clientId || this.sessions.queueMembers?.isMember(this, clientId) === true;
   }
 
   /** The waiting messages of an ended connection were not acknowledged, so their client sends them again. */

@@ -5,7 +5,7 @@ import { Bridge } from '../../bridge/bridge.js';
 import { testBroker } from '../../bridge/io/broker-test.js';
 import { RemoteStream } from '../../bridge/io/remote-stream.js';
 import { retainedReader } from '../../bridge/io/retained-reader.js';
-import { tapsOfBridge } from '../../bridge/stored-qos0.js';
+import { tapsOfBridge } from '../../bridge/taps.js';
 import { hasTenantSessions, tenantOfBridge } from '../../config/bridge-tenants.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';

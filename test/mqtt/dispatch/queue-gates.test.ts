@@ -3,6 +3,8 @@
 import { generate } from 'mqtt-packet';
 import { afterEach, expect, it, vi } from 'vitest';
 import { DROP } from '../../../src/base/metrics.js';
+import { tapsOfBridge } from '../../../src/bridge/taps.js';
+import { bridges } from '../../../src/config/bridges.js';
 import { Message } from '../../../src/contract/message.js';
 import { OUTCOME, QUEUE_FRAME } from '../../../src/contract/queues.js';
 import type { InboxCoprocessor } from '../../../src/inbox/inbox.js';
@@ -161,6 +163,20 @@ it('waiting publishers hold no slot of the store, and take turns when the gate o
   for (const ticket of others) storeRequests.end(ticket);
   expect(drain(sink)).toBe('01234');
   for (const device of held) expectAnswers(device, 1);
+});
+
+it('a bridge makes publishers wait, but not its own incoming messages', () => {
+  const bridge = open();
+  const topics = [{ filter: 't', direction: 'both' }];
+  const { hook } = bridges.parse({ hook: { url: 'mqtt://far', topics, whenFull: 'wait' } });
+  broker.shards[0].dispatcher.taps.set(OWNER.clientId, tapsOfBridge('hook', hook));
+  bridge.subscribe('t', { qos: 1, nl: true });
+  const [device, watcher] = [broker.connect(), broker.connect()];
+  watcher.subscribe('t');
+  send(device, 'abcd');
+  expectAnswers(device, 2);
+  send(bridge, 'I');
+  expect(watcher.payloads().join('')).toBe('abcI');
 });
 
 it('a message of the API is refused', async () => {

@@ -242,7 +242,8 @@ export class Session extends Publisher implements WatchedSession {
   private statusWill(): StatusWill | undefined {
     const { sessions, connection, identity, stamp } = this;
     const will = this.will!;
-    if (sessions.cluster === null || this.expirySeconds > 0 || !will.fitsStatus) return undefined;
+    if (sessions.cluster === null || this.expirySeconds > 0) return undefined;
+    if (!will.joinsStatus(this.turns.monotonicMs())) return undefined;
     const origin = sessions.willRights.originOf(connection, identity, will);
     const writer = new ByteWriter(256);
     writeStoredWill(writer, {

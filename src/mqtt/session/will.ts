@@ -6,8 +6,12 @@ import type { DeduplicationIds } from '../message/deduplication-ids.js';
 import { KIND, type Kind } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
 
-/** A larger will is not stored with the statuses of its connection, because each of them would cost that much more. */
-const STATUS_WILL_BYTES_MAX = 4096;
+/**
+ * A larger will is stored with at most one status a second, and with this many in a burst. Otherwise a client could turn a
+ * stream of tiny messages into one of large writes.
+ */
+const SMALL_BYTES_MAX = 4096;
+const STATUS_BURST = 16;
 
 /**
  * The will of a connected client. It keeps its bytes as Latin-1 text, because a small Buffer takes 100 bytes more, and
@@ -24,6 +28,8 @@ export class Will {
   keptBy: number | undefined;
   /** True once it has been sent with a status of its connection, in a cluster (retain/orphaned-wills.ts). */
   isWithStatus = false;
+  /** The second up to which the statuses of a large will have used their rate. */
+  private usedUntilSecond = 0;
   private readonly kind: Kind;
   private readonly expirySeconds: number;
   private readonly payload: string;
@@ -42,8 +48,13 @@ export class Will {
     this.properties = textOf(message.forwardedProperties);
   }
 
-  get fitsStatus(): boolean {
-    return this.payload.length + this.properties.length <= STATUS_WILL_BYTES_MAX;
+  /** Returns whether the will may be stored with one more status, and counts that. The time is monotonic. */
+  joinsStatus(nowMs: number): boolean {
+    if (this.payload.length + this.properties.length <= SMALL_BYTES_MAX) return true;
+    const second = Math.floor(nowMs / 1000);
+    if (this.usedUntilSecond >= second + STATUS_BURST) return false;
+    this.usedUntilSecond = Math.max(this.usedUntilSecond, second) + 1;
+    return true;
   }
 
   /** Gives the will a deduplication id, unless it has one. */

@@ -62,6 +62,24 @@ it('after a power cut of all nodes, each dead device gets its will once, in all 
   expect([statesOf(names), wills()]).toEqual([['offline'], names]);
 });
 
+it('that holds for a large will, unless its client floods the store with statuses', () => {
+  const { world, nodeAt, cutPower } = begin('large wills');
+  const payload = 'offline'.padEnd(60_000);
+  const [calm, flooding] = ['calm', 'flooding'].map(topic => {
+    const socket = connect(nodeAt(0), topic, { will: { topic, payload, qos: 0, retain: true } });
+    return () => socket.up({ cmd: 'publish', topic, payload: 'online', qos: 0, retain: true });
+  });
+  for (let second = 0; second < 20; second++) {
+    calm!();
+    world.time.run(1000);
+  }
+  for (let count = 0; count < 40; count++) flooding!();
+  cutPower();
+  world.time.run(PUBLISHED_MS);
+  const lengthsOf = (topic: string) => [...new Set(world.retained(topic).map(one => one?.length))];
+  expect([lengthsOf('calm'), lengthsOf('flooding')]).toEqual([[payload.length], ['online'.length]]);
+});
+
 it('that holds for the devices of a node that does not return', { tags: ['long'] }, () => {
   const { world, nodeAt, cutPower } = begin('lost node');
   device(nodeAt(2), 'pump');

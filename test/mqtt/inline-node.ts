@@ -18,6 +18,7 @@ import { configSchema } from '../../src/config/schema.js';
 import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
 import type { FillingQueue } from '../../src/contract/events.js';
 import type { OfflineReport } from '../../src/contract/shortages.js';
+import type { InboxServiceOptions } from '../../src/inbox/service/service.js';
 import type { FrameSender } from '../../src/kv/coprocessor/frame-batch.js';
 import type { KvWriter } from '../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
@@ -181,6 +182,7 @@ export class InlineNode {
   readonly asked = new Map<number, number>();
   private later: (() => void)[] = [];
   private random = 1;
+  onSessionEnded: InboxServiceOptions['onSessionEnded'];
   readonly offlineReports: OfflineReport[] = [];
   private incarnations = 0;
   protected storeRandom: number;
@@ -356,6 +358,7 @@ export class InlineNode {
       isGone: () => false,
       freeDiskBytes: this.options.freeDiskBytes,
       busyShare: () => this.busyShare,
+      onSessionEnded: (session, end) => this.onSessionEnded?.(session, end),
       onOfflineReport: report => void this.offlineReports.push(report),
       onFillingQueues: queues => void (this.filling = queues),
       tuning: { chunkSessions: this.options.chunkSessions },

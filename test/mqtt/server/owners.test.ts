@@ -6,6 +6,7 @@ import { ownerOf, withList } from '../../../src/contract/owner.js';
 import { ABANDONED_MS } from '../../../src/contract/shortages.js';
 import { ListenerAccess } from '../../../src/mqtt/connection/listener-access.js';
 import { shardResponder } from '../../../src/mqtt/operator/responder.js';
+import { sessionEndReporter } from '../../../src/ops/events/session-events.js';
 import { type Authenticator, acceptAll, permitAll } from '../../../src/plugin/plugin.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, TestClient } from '../test-client.js';
@@ -218,6 +219,19 @@ describe.each([
       expect([next.connack.sessionPresent, next.receive()]).toEqual([false, []]);
       expect(broker.drops(DROP.SESSION_GONE)).toBe(1);
       expectRefused(as('ann', STORED));
+    });
+
+    it('is reported as replaced, with the messages that it had', () => {
+      open();
+      const events: unknown[] = [];
+      const main = { report: (_: unknown, reported: unknown[]) => events.push(...reported) };
+      broker.onSessionEnded = sessionEndReporter('node', () => 1, main as never);
+      leaveSession(as('ann', FOR_EVER));
+      broker.wallMs += ABANDONED_MS;
+      broker.connect(as('bob', STORED));
+      expect(events).toMatchObject([
+        { event: 'session_ended', clientid: 'pump', reason: 'replaced', queued_messages: 1 },
+      ]);
     });
 
     it('goes to no client without a verified name, and its owner still resumes it', () => {

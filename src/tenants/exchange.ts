@@ -107,7 +107,10 @@ export class UsageExchange {
   }
 
   ofCluster(tenant: string): Statistics {
-    return addStatistics(this.local.sumOf(tenant), this.remote.sumOf(tenant));
+    const [local, remote] = [this.local.sumOf(tenant), this.remote.sumOf(tenant)];
+    // Several features read all tenants every few seconds, and most tenants are on one side only.
+    if (local.length === 0 || remote.length === 0) return local.length === 0 ? remote : local;
+    return addStatistics(local, remote);
   }
 
   fromThread(thread: string, report: UsageReport, isMqtt: boolean): void {

@@ -127,6 +127,7 @@ export function trimStatistics(statistics: Statistics): Statistics {
 }
 
 export function areSameStatistics(one: Statistics, other: Statistics): boolean {
+  if (one === other) return true;
   return one.length === other.length && one.every((statistic, at) => statistic === other[at]);
 }
 

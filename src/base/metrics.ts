@@ -493,7 +493,7 @@ export const MEMORY_SUSPENDED = gauge(
 );
 export const MEMORY_DISCONNECTS = counter(
   'memory_disconnects_total',
-  'Connections that were closed to free kernel socket buffers.',
+  'Connections that were closed to free socket buffers or unfinished WebSocket messages.',
 );
 export const KERNEL_THREAD = gauge(
   'kernel_thread_id',

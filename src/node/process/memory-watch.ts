@@ -12,6 +12,7 @@ import { getHeapStatistics } from 'node:v8';
 import { threadId } from 'node:worker_threads';
 import { type Cgroup, type ContainerUsage, type GroupUsage, lowestLimitOf } from '../../base/cgroup.js';
 import { everyTick } from '../../base/io/every-tick.js';
+import { trimMalloc } from '../../base/io/libc.js';
 import { anonymousBytes, groupUsages, limitingCgroups } from '../../base/io/resident-memory.js';
 import { monotonicMs } from '../../base/io/steady-clock.js';
 import {
@@ -29,6 +30,7 @@ import { type MemoryShare, mostCrowdedOf, shareOf } from '../../base/memory-shar
 import {
   CONNECTIONS,
   type CounterBlock,
+  MEMORY_DISCONNECTS,
   MEMORY_LIMIT_BYTES,
   MEMORY_PRESSURE,
   MEMORY_SOCKET_BYTES,
@@ -37,6 +39,7 @@ import {
 } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
 import type { ConnectBudget } from '../../transport/connect-budget.js';
+import { HIDDEN_INPUT } from '../../transport/hidden-input.js';
 import { TLS_MEMORY } from '../../transport/io/tls/tls-memory.js';
 import { collectGarbage } from './garbage.js';
 
@@ -50,8 +53,11 @@ const BUSY_SHARE = 1 / 256;
 /** The native memory of a thread and of a secure connection on uWebSockets.js, which V8 does not report. */
 const THREAD_BYTES = 8 * KIB * KIB;
 const UWS_TLS_BYTES = 24 * KIB;
-/** A broadcast at QoS 1 takes this much for each plain WebSocket. Secure connections have promised more (`TLS_MEMORY`). */
-const BROADCAST_BYTES = 2.5 * KIB;
+/** A broadcast at QoS 1 takes this much for each plain connection. Secure ones have promised more (`TLS_MEMORY`). */
+const BROADCAST_BYTES = { tcp: KIB, ws: 2.5 * KIB };
+/** Memory that may be hidden input is told from what malloc keeps by trimming that, from this share on and at this interval. */
+const TRIMMING_SHARE = 1 / 16;
+const TRIM_MS = 1000;
 /** A thread keeps about this many buffers for reuse. They count as state, because no measure would free them. */
 const POOLED_BYTES = 8 * KIB * KIB;
 /** Once the first share of the limit is resident, the threads collect whenever they have grown by the second, in equal parts. */
@@ -72,15 +78,16 @@ const SETTLING_SHARE = 1 / 100;
 /** Connections are refused only after this long, so that the threads have collected their garbage. */
 const REFUSE_AFTER_MS = 1000;
 
-/** The shared words hold the highest pressure since the last report, and then each thread's four sizes in KiB and its two counts of connections. */
+/** The shared words hold the highest pressure since the last report, and then each thread's six sizes in KiB and its number of connections. */
 const PEAK = 0;
 const STATE = 1;
 const BUFFERS = 2;
 const QUEUES = 3;
 const PROMISED = 4;
-const SOCKETS = 5;
-const WEB_SOCKETS = 6;
-const THREAD_WORDS = 6;
+const BROADCAST = 5;
+const HIDDEN_MAX = 6;
+const SOCKETS = 7;
+const THREAD_WORDS = 7;
 
 /** The state that the threads of a node share. It survives structured cloning. */
 export interface MemoryWatchInput {
@@ -132,6 +139,9 @@ export class MemoryWatch implements MemoryGauge, Closable {
   private survivingBytes = 0;
   /** The buffers of all threads that do not count as recent growth. */
   private settledBytes = 0;
+  /** The resident memory that only the hidden input of all threads can explain (transport/hidden-input.ts). */
+  private hiddenBytes = 0;
+  private trimAtMs = 0;
   private measuredMs = 0;
   private collectAtMs = 0;
   /** The time at which the thread will have earned the duration of all its forced collections. */
@@ -154,11 +164,12 @@ export class MemoryWatch implements MemoryGauge, Closable {
   }
 
   private readonly tick = (): void => {
-    const { bufferBytes, container } = this;
+    const { bufferBytes, hiddenBytes, container } = this;
     this.measure();
-    if (this.isExhausted) this.connectBudget?.evictHidden();
+    if (HIDDEN_INPUT.bytesMax > 0 && this.connectBudget !== undefined) this.limitHidden(this.connectBudget);
     const isBusy =
-      this.hiddenBytesMax > Math.max(0, this.freeBytes) ||
+      (this.connectBudget?.hiddenBytesMax ?? 0) > Math.max(0, this.freeBytes) ||
+      Math.abs(this.hiddenBytes - hiddenBytes) >= BUSY_BYTES ||
       Math.abs(this.bufferBytes - bufferBytes) >= BUSY_BYTES ||
       isChanging(container, this.container);
     if (!isBusy) return;
@@ -166,8 +177,17 @@ export class MemoryWatch implements MemoryGauge, Closable {
     this.timer = setTimeout(this.tick, BUSY_MS).unref();
   };
 
-  private get hiddenBytesMax(): number {
-    return this.connectBudget?.hiddenBytesMax ?? 0;
+  /** Clients that have not logged in are closed before all others. */
+  private limitHidden(newcomers: ConnectBudget): void {
+    if (this.isExhausted) newcomers.evictHidden();
+    const isDue = this.isExhausted || monotonicMs() >= this.trimAtMs;
+    if (isDue && this.hiddenBytes >= this.availableBytes * TRIMMING_SHARE) {
+      trimMalloc();
+      this.trimAtMs = monotonicMs() + TRIM_MS;
+      this.measure();
+    }
+    const closed = HIDDEN_INPUT.onMeasured(this.hiddenBytes, this.availableBytes, this.isExhausted);
+    this.counters.values[MEMORY_DISCONNECTS]! += closed;
   }
 
   measure(): void {
@@ -233,10 +253,13 @@ export class MemoryWatch implements MemoryGauge, Closable {
     const grownBytes = bufferBytes - this.settledBytes;
     const stateBytes = this.sum(STATE) * KIB + this.input.meshBytes;
     const promisedBytes = this.sum(PROMISED) * KIB;
-    const broadcastBytes = this.sum(WEB_SOCKETS) * BROADCAST_BYTES;
+    const broadcastBytes = this.sum(BROADCAST) * KIB;
+    const residentBytes = anonymousBytes();
+    const unexplainedBytes = Math.max(0, residentBytes - stateBytes - bufferBytes);
+    this.hiddenBytes = Math.min(unexplainedBytes, this.sum(HIDDEN_MAX) * KIB);
     return {
-      residentBytes: anonymousBytes(),
-      stateBytes,
+      residentBytes,
+      stateBytes: stateBytes + this.hiddenBytes,
       bufferBytes,
       grownBytes,
       promisedBytes,
@@ -247,29 +270,29 @@ export class MemoryWatch implements MemoryGauge, Closable {
   private publishUsage(): void {
     const { values } = this.counters;
     const secure = values[CONNECTIONS + TRANSPORT_INDEX.tls]! + values[CONNECTIONS + TRANSPORT_INDEX.wss]!;
-    const webSockets = values[CONNECTIONS + TRANSPORT_INDEX.ws]!;
-    const plain = values[CONNECTIONS + TRANSPORT_INDEX.tcp]! + webSockets;
-    Atomics.store(this.input.words, THREAD_WORDS * this.peer + WEB_SOCKETS, webSockets);
-    Atomics.store(this.input.words, THREAD_WORDS * this.peer + SOCKETS, secure + plain);
-    Atomics.store(this.input.words, THREAD_WORDS * this.peer + QUEUES, this.queuedBytes / KIB);
+    const tcp = values[CONNECTIONS + TRANSPORT_INDEX.tcp]!;
+    const ws = values[CONNECTIONS + TRANSPORT_INDEX.ws]!;
+    this.publish(SOCKETS, secure + tcp + ws);
+    this.publish(BROADCAST, (tcp * BROADCAST_BYTES.tcp + ws * BROADCAST_BYTES.ws) / KIB);
+    this.publish(QUEUES, this.queuedBytes / KIB);
     let stateBytes = Math.max(0, secure - TLS_MEMORY.connections) * UWS_TLS_BYTES + this.helpers.memoryBytes;
-    stateBytes += Math.min(this.hiddenBytesMax, this.limit.bytes);
     if (this.ownsHeap) {
       const heap = getHeapStatistics();
       stateBytes += THREAD_BYTES + heap.total_physical_size + TLS_MEMORY.bytes;
-      Atomics.store(this.input.words, THREAD_WORDS * this.peer + PROMISED, TLS_MEMORY.growthBytes / KIB);
+      this.publish(PROMISED, TLS_MEMORY.growthBytes / KIB);
+      this.publish(HIDDEN_MAX, Math.min(HIDDEN_INPUT.bytesMax, this.limit.bytes) / KIB);
       this.initialBytes = Math.min(this.initialBytes, heap.external_memory);
       this.bufferBytes = heap.external_memory - this.initialBytes;
       this.ownBytes = this.bufferBytes + heap.total_physical_size;
       this.survivingBytes = Math.min(this.survivingBytes, this.ownBytes);
     }
     const pooledBytes = Math.min(this.bufferBytes, POOLED_BYTES);
-    Atomics.store(this.input.words, THREAD_WORDS * this.peer + STATE, (stateBytes + pooledBytes) / KIB);
-    Atomics.store(
-      this.input.words,
-      THREAD_WORDS * this.peer + BUFFERS,
-      (this.bufferBytes - pooledBytes) / KIB,
-    );
+    this.publish(STATE, (stateBytes + pooledBytes) / KIB);
+    this.publish(BUFFERS, (this.bufferBytes - pooledBytes) / KIB);
+  }
+
+  private publish(word: number, value: number): void {
+    Atomics.store(this.input.words, THREAD_WORDS * this.peer + word, value);
   }
 
   private sum(first: number): number {

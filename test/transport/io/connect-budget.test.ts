@@ -4,6 +4,7 @@ import { connect } from 'node:net';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { ConnectBudget } from '../../../src/transport/connect-budget.js';
+import { HIDDEN_INPUT } from '../../../src/transport/hidden-input.js';
 import { TLS_MEMORY } from '../../../src/transport/io/tls/tls-memory.js';
 import { Broker } from '../../mqtt/harness.js';
 import { until } from '../transport.contract.js';
@@ -88,6 +89,27 @@ describe.each(IMPLEMENTATIONS.filter(name => !isOnNode(name)))('the newcomers on
     expect(budget.hiddenBytesMax).toBe(2 ** 20);
     budget.evictHidden();
     expect(connections().map(({ identity }) => identity?.clientId)).toEqual(['large']);
+  });
+});
+
+describe.each(IMPLEMENTATIONS.filter(name => !isOnNode(name)))('the accepted clients on %s', name => {
+  it('count with their hidden input, and are closed for it if they answer no ping', async () => {
+    await until(() => HIDDEN_INPUT.bytesMax === 0, 'earlier connections to go');
+    const { connections, send } = await openBroker(name);
+    const [talking, uploading] = [
+      await send(LARGE),
+      await send(generate({ cmd: 'connect', clientId: 'up' })),
+    ];
+    for (const client of [talking, uploading]) await client.untilReceived(4);
+    expect(HIDDEN_INPUT.bytesMax).toBe(2 * 2 ** 20);
+    // This begins a masked binary frame of 65,535 bytes.
+    uploading.socket.write(Buffer.from('82feffff00000000', 'hex'));
+    for (const bytes of [0, 100]) HIDDEN_INPUT.onMeasured(bytes, 100, false);
+    talking.send(generate({ cmd: 'pingreq' }));
+    await talking.untilReceived(6);
+    expect(HIDDEN_INPUT.onMeasured(100, 100, true)).toBe(1);
+    await until(() => connections().length === 1, 'the close');
+    expect([connections()[0]!.identity!.clientId, HIDDEN_INPUT.bytesMax]).toEqual(['large', 2 ** 20]);
   });
 });
 

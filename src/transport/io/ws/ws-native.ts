@@ -4,6 +4,7 @@ import { containErrors } from '../../../base/connection-error.js';
 import { ShoalError } from '../../../base/errors.js';
 import { plainAddress } from '../../../base/ip.js';
 import { listenError } from '../../../base/listen-error.js';
+import { HIDDEN_INPUT, type InputHolder, TOO_MUCH_HIDDEN } from '../../hidden-input.js';
 import {
   type Accept,
   type Gatherer,
@@ -81,8 +82,9 @@ const SMALL_SLICE_BYTES = 1020;
 const BLOCKED_PINGS_MAX = 2048;
 const buffering = new Set<WsSocket>();
 
-class NativeWsSocket extends WsSocket implements Gathered {
+class NativeWsSocket extends WsSocket implements Gathered, InputHolder {
   declare protected readonly owner: NativeListener;
+  largestMessageBytes = 0;
   /** Must not be touched after uWS's close handler has run. */
   #ws: WebSocket<UserData> | undefined = undefined;
   #pingedSecond: number | undefined = undefined;
@@ -104,11 +106,17 @@ class NativeWsSocket extends WsSocket implements Gathered {
 
   open(ws: WebSocket<UserData>, accept: Accept): void {
     this.#ws = ws;
+    HIDDEN_INPUT.add(this);
     this.start(accept);
   }
 
   get hiddenBytesMax(): number {
     return this.owner.options.messageBytesMax;
+  }
+
+  closeForMemory(): void {
+    this.cause ??= { kind: 'limit', reason: TOO_MUCH_HIDDEN };
+    this.destroy();
   }
 
   get sliceBytes(): number {
@@ -150,6 +158,7 @@ class NativeWsSocket extends WsSocket implements Gathered {
   }
 
   ponged(data: Buffer): void {
+    HIDDEN_INPUT.heard(this);
     this.#receipts?.onPong(data);
     if (this.#ping !== 'sent' || data.length > 0) return;
     this.#ping = 'answered';
@@ -219,6 +228,8 @@ class NativeWsSocket extends WsSocket implements Gathered {
 
   received(message: ArrayBuffer, isBinary: boolean): void {
     const length = message.byteLength;
+    HIDDEN_INPUT.heard(this);
+    if (length > this.largestMessageBytes) this.largestMessageBytes = length;
     if (!this.acceptsInput || (isBinary && length === 0)) return;
     if (this.#unansweredBytes > 0 && this.bufferedBytes() === 0) {
       this.#unansweredBytes = 0;
@@ -245,6 +256,7 @@ class NativeWsSocket extends WsSocket implements Gathered {
     this.#ws = undefined;
     if (code === CLOSED_WITHOUT_FRAME && message === TOO_BIG) this.reportOversize();
     buffering.delete(this);
+    HIDDEN_INPUT.delete(this);
     if (code === CLOSED_WITHOUT_FRAME && this.takesCause) this.cause ??= causeOf(message);
     this.closed(this.owner.gathering.takeLast(this));
   }

@@ -21,6 +21,21 @@ interface WillCopy {
   readonly sinceMs: number;
 }
 
+/** What is known of a host that has announced its stop or has left the view. The record goes when all fields are unset. */
+interface Host {
+  /** After the announcement, the time for which its unretained wills wait. */
+  stopWaitMs?: number | undefined;
+  /** Its last inbound link, while it is out of the view and its fate is unknown. */
+  absentLink?: InboundLink | undefined;
+  /** True if it has failed instead of leaving gracefully, until it is declared dead or returns. */
+  isLost?: true | undefined;
+  /** Its last epoch in which it was declared dead. */
+  deadEpoch?: number | undefined;
+}
+
+/** The wills of a dead host are due at once, and those of a stopped one are deferred for this time. */
+type Fate = 'dead' | { readonly waitMs: number };
+
 /** Takes over the will of a host that has stopped. It is due after `waitMs`. */
 type Defer = (key: string, message: string, sinceMs: number, waitMs: number) => void;
 
@@ -39,21 +54,12 @@ export class WillBackup {
   private readonly clock: ClusterClock;
   private readonly grace: GraceSettings;
   private readonly defer: Defer;
-  /** The hosts that have announced their stop, each with the time for which its unretained wills wait. */
-  private readonly stopping = new Map<number, number>();
-  /** The same for the last links of those that are gone, until their wills are deferred. */
-  private readonly stopped = new Map<InboundLink, number>();
+  private readonly known = new Map<number, Host>();
+  /** The closed links whose wills the next sweep takes over. Such a link's host may have returned with another one. */
+  private readonly fates = new Map<InboundLink, Fate>();
   /** The times at which a host was last lost, and at which a client of a lost host last returned. */
   private lostMs = Number.NEGATIVE_INFINITY;
   private lastReturnMs = Number.NEGATIVE_INFINITY;
-  /** The hosts that are out of the view, each with its last inbound link. */
-  private readonly absent = new Map<number, InboundLink>();
-  /** The hosts that failed instead of leaving gracefully, until they are declared dead or return. */
-  private readonly lost = new Set<number>();
-  /** The links of dead hosts. All wills that arrived over them are due for publication. */
-  private readonly dead = new Set<InboundLink>();
-  /** The last epoch of each host that was declared dead. */
-  private readonly deadEpochs = new Map<number, number>();
   /** A pseudo link for wills that could not be stored. They are retried once, after the next view change. */
   private readonly unstored = new InboundLink(0, 0);
   private hasUnstored = false;
@@ -73,11 +79,25 @@ export class WillBackup {
     this.defer = defer;
     this.quota = quota;
     this.unstored.isClosed = true;
-    this.absent.set(this.unstored.host, this.unstored);
+    this.update(this.unstored.host, { absentLink: this.unstored });
   }
 
   get size(): number {
     return this.wills.size;
+  }
+
+  private update(id: number, changes: Host): void {
+    const host = { ...this.known.get(id), ...changes };
+    if (Object.values(host).every(value => value === undefined)) this.known.delete(id);
+    else this.known.set(id, host);
+  }
+
+  private idsWith(field: keyof Host): number[] {
+    return [...this.known].flatMap(([id, host]) => (host[field] === undefined ? [] : id));
+  }
+
+  private isDead(inbound: InboundLink): boolean {
+    return this.fates.get(inbound) === 'dead';
   }
 
   /** Handles a WILL message. */
@@ -96,7 +116,7 @@ export class WillBackup {
   }
 
   private isDueFrom(host: number, { inbound }: WillCopy): boolean {
-    return inbound.host === host && this.dead.has(inbound);
+    return inbound.host === host && this.isDead(inbound);
   }
 
   /** Stores a will. If two hosts sent one for the same client id, the younger connection's will wins. */
@@ -120,25 +140,24 @@ export class WillBackup {
     const copy = this.wills.get(key);
     if (copy === undefined || copy.inbound.host === host || copy.sinceMs >= sinceMs) return;
     this.drop(key, copy);
-    if (this.lost.has(copy.inbound.host)) this.lastReturnMs = this.clock.monotonicMs();
+    if (this.known.get(copy.inbound.host)?.isLost) this.lastReturnMs = this.clock.monotonicMs();
   }
 
   // -- stops -------------------------------------------------------------------------------------------------
 
   /** Handles STOPPING. */
   onStopping(host: number, waitMs: number): void {
-    this.stopping.set(host, waitMs);
+    this.update(host, { stopWaitMs: waitMs });
   }
 
   isStopping(host: number): boolean {
-    return this.stopping.has(host);
+    return this.known.get(host)?.stopWaitMs !== undefined;
   }
 
   /** Yields the copies that their hosts leave to this one. */
   *owed(): Generator<LeftWill> {
     for (const [key, { inbound, message }] of this.wills) {
-      const isLeft = inbound.isClosed ? this.stopped.has(inbound) : this.stopping.has(inbound.host);
-      if (isLeft || this.dead.has(inbound)) yield { key, message };
+      if (inbound.isClosed ? this.fates.has(inbound) : this.isStopping(inbound.host)) yield { key, message };
     }
   }
 
@@ -147,36 +166,39 @@ export class WillBackup {
   /** Sets the hosts of the view, and restarts the grace period. */
   hosts(ids: readonly number[], nowMs: number): void {
     for (const id of ids) {
-      this.lost.delete(id);
+      this.update(id, { isLost: undefined });
       this.forget(id);
     }
     this.wasCutOff = false;
     this.dueMs = nowMs + TIMINGS.reconnectGraceMs;
-    if ([...this.dead].some(({ host }) => ids.includes(host))) this.pausedUntilMs = this.dueMs;
+    if (this.fates.keys().some(link => this.isDead(link) && ids.includes(link.host)))
+      this.pausedUntilMs = this.dueMs;
   }
 
   /** Voids the wills of a closed link. If the host `isAbsent` from the view, they are kept until its fate is known. */
   onInboundClosed(inbound: InboundLink, isAbsent: boolean): void {
     if (!isAbsent) return this.requestSweep();
     inbound.endedMs = Math.min(inbound.endedMs, this.clock.monotonicMs());
-    const waitMs = this.stopping.get(inbound.host);
-    if (waitMs === undefined) return void this.absent.set(inbound.host, inbound);
-    this.stopping.delete(inbound.host);
-    this.stopped.set(inbound, waitMs);
+    const waitMs = this.known.get(inbound.host)?.stopWaitMs;
+    if (waitMs === undefined) return this.update(inbound.host, { absentLink: inbound });
+    this.update(inbound.host, { stopWaitMs: undefined });
+    this.fates.set(inbound, { waitMs });
     this.requestSweep();
   }
 
   /** Records that a host has left the cluster: by failure if `isDead`, and otherwise gracefully. */
   gone(host: number, isDead: boolean, nowMs: number): void {
     if (isDead) {
-      this.lost.add(host);
+      this.update(host, { isLost: true });
       this.lostMs = nowMs;
     } else this.forget(host);
     this.dueMs = nowMs + TIMINGS.reconnectGraceMs;
   }
 
   private forget(host: number): void {
-    if (this.absent.delete(host)) this.requestSweep();
+    if (this.known.get(host)?.absentLink === undefined) return;
+    this.update(host, { absentLink: undefined });
+    this.requestSweep();
   }
 
   private requestSweep(): void {
@@ -195,7 +217,8 @@ export class WillBackup {
   /** Declares the lost hosts dead, provided that this host and the `responsive` ones are at least half of all. */
   decide(responsive: number, silent: number, nowMs: number): void {
     const { wasCutOff } = this;
-    this.wasCutOff = 1 + responsive < silent + this.lost.size;
+    const lost = this.idsWith('isLost');
+    this.wasCutOff = 1 + responsive < silent + lost.length;
     if (this.wasCutOff) return;
     if (wasCutOff) {
       // The cut has just healed, and the lost hosts need a moment to rejoin.
@@ -203,25 +226,27 @@ export class WillBackup {
       return;
     }
     this.dueMs = undefined;
-    for (const host of this.lost) this.declareDead(host);
-    this.lost.clear();
-    if (this.hasUnstored) this.dead.add(this.unstored);
+    for (const host of lost) this.declareDead(host);
+    for (const host of this.idsWith('deadEpoch').slice(0, -DEAD_HOSTS_MAX))
+      this.update(host, { deadEpoch: undefined });
+    if (this.hasUnstored) this.fates.set(this.unstored, 'dead');
     this.hasUnstored = false;
-    if (this.dead.size > 0) this.requestSweep();
+    if (this.fates.values().some(fate => fate === 'dead')) this.requestSweep();
   }
 
   private declareDead(host: number): void {
-    const inbound = this.absent.get(host);
-    if (inbound === undefined) return;
-    this.absent.delete(host);
-    this.dead.add(inbound);
-    this.deadEpochs.set(host, inbound.epoch);
-    if (this.deadEpochs.size > DEAD_HOSTS_MAX) this.deadEpochs.delete(this.deadEpochs.keys().next().value!);
+    const inbound = this.known.get(host)!.absentLink;
+    this.update(host, {
+      isLost: undefined,
+      absentLink: undefined,
+      ...(inbound && { deadEpoch: inbound.epoch }),
+    });
+    if (inbound !== undefined) this.fates.set(inbound, 'dead');
   }
 
   /** Returns the epoch whose wills were published, if the host was declared dead. */
   publishedEpochOf(host: number): number | undefined {
-    return this.deadEpochs.get(host);
+    return this.known.get(host)?.deadEpoch;
   }
 
   // -- publication -------------------------------------------------------------------------------------------
@@ -238,19 +263,23 @@ export class WillBackup {
       if (done === true) {
         this.cursor = undefined;
         this.needsSweep = false;
-        this.dead.clear();
-        this.stopped.clear();
+        this.fates.clear();
         return false;
       }
       const [key, copy] = value;
       const { inbound, message } = copy;
-      const isDue = this.dead.has(inbound);
-      if (!isDue && (!inbound.isClosed || this.absent.get(inbound.host) === inbound)) continue;
+      const fate = this.fates.get(inbound);
+      if (fate !== 'dead' && (!inbound.isClosed || this.known.get(inbound.host)?.absentLink === inbound))
+        continue;
       this.drop(key, copy);
-      const waitMs = this.stopped.get(inbound);
-      if (isDue) publish(key, this.dated(copy), inbound === this.unstored);
-      else if (waitMs !== undefined)
-        this.defer(key, this.dated(copy), copy.sinceMs, Math.max(SETTLE_MS, waitAtStopMs(message, waitMs)));
+      if (fate === 'dead') publish(key, this.dated(copy), inbound === this.unstored);
+      else if (fate !== undefined)
+        this.defer(
+          key,
+          this.dated(copy),
+          copy.sinceMs,
+          Math.max(SETTLE_MS, waitAtStopMs(message, fate.waitMs)),
+        );
     }
     return true;
   }
@@ -265,7 +294,7 @@ export class WillBackup {
     if (inbound === this.unstored) return message;
     const { aliveMs, endedMs } = inbound;
     const agoMs = Math.max(0, clock.monotonicMs() - Math.min(aliveMs, endedMs));
-    const uncertaintyMs = this.dead.has(inbound) ? Math.abs(endedMs - aliveMs) + ANSWER_MS : 0;
+    const uncertaintyMs = this.isDead(inbound) ? Math.abs(endedMs - aliveMs) + ANSWER_MS : 0;
     return dueSince(message, clock.clusterMs() - agoMs, uncertaintyMs);
   }
 

@@ -49,6 +49,18 @@ const TRANSFER_SECONDS_MAX = 60;
  * The match thread's side of the ranges that this node's stores lead. It applies their range sets (range-sets.ts) to
  * this node's index, hands them to `RangeSender`, and runs their barriers.
  *
+ * A *set* is the filters of one range under one leader, and passes through these steps:
+ *
+ * | step | event | meaning |
+ * | --- | --- | --- |
+ * | led | BEGIN | The store leads the range. From now on it reports each change, which the other nodes get in the same turn. |
+ * | listed | LIST, LISTED | The store has also reported the filters that the range already had, so the set is whole and can be transferred. |
+ * | verified | VERIFY, VERIFIED | The store still led the range after that. Only now may the set replace that of an earlier leader. |
+ * | ended | END | The store has lost the range, and the set's barriers get no answer. |
+ *
+ * From BEGIN on, the store can ask with a *barrier* (AWAIT, AWAIT_ALL) to be told when filters are *seen* (SEEN), which means
+ * that all nodes route by them.
+ *
  * A barrier ends when this node's mqtt threads have the filters and the other nodes have confirmed the set's last change. While some
  * node lacks the whole set, the barrier's filters are announced again, so that a SUBACK need not wait for a transfer.
  * Barriers wait while this thread is not open, because it may not know all nodes yet.

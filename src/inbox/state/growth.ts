@@ -93,34 +93,53 @@ export class Growth {
     return { ...limits, queueBytesMax: Math.min(limits.queueBytesMax, Math.max(session.queueBytes, bytes)) };
   }
 
-  /** Lets a queue that has reached its limits grow by an entry, or returns the bound that prevents it. */
+  /**
+   * Lets a queue that has reached its limits grow by an entry, or returns the *bound* that prevents it. The steps are:
+   *
+   * 1. A *strict limit*, which the operator has set, is never exceeded. The policy may also allow no growth, or none any more.
+   * 2. The tenant's *quota* must have room for grown queues.
+   * 3. The queue of a connected client first uses its part of the node's *budget*.
+   * 4. Beyond that, it needs *capacity*, which is the disk space that the leader has granted to the range.
+   */
   grow(
     session: SessionRecord,
     policy: QueuePolicy,
     entry: Uint8Array,
     sizePerCapacity = SIZE_PER_CAPACITY,
   ): QueueBound | undefined {
-    const { capacity } = this.meta;
     const nowMs = this.message?.publishedAtMs ?? 0;
     const bound = boundOf(policy, awayMsOf(session, nowMs));
     const bytes = entryBytes(entry);
     if (exceedsStrictLimit(policy.limits, session.queueMessages, session.queueBytes, bytes)) return 'limits';
     if (bound === 'limits' || bound === 'absence') return bound;
     if (!this.hasQuota(session)) return 'quota';
-    const { budgetBytes } = policy;
-    if (budgetBytes > 0) this.sessions.backlogged.add(session);
-    if (
-      session.queueBytes + bytes >
-      budgetPartOf(session, budgetBytes, capacity.grant.shares, budgetBytes && this.settings.stalledBytes)
-    ) {
-      const newBytes = this.isCharged ? entry.length : bytes;
+    if (policy.budgetBytes > 0) this.sessions.backlogged.add(session);
+    if (!this.fitsBudget(session, policy, bytes)) {
       const isLong = isLongOffline(session, nowMs, this.meta.version);
-      if (isLong && bytes > capacity.quotaGrowthBytesOf(session)) return 'quota';
-      if (bound !== 'disk' || !capacity.take(session, newBytes, sizePerCapacity, isLong)) return bound;
-      this.isCharged = true;
+      // The sessions that have been offline for long share only a part of the quota, and of the capacity.
+      if (isLong && bytes > this.meta.capacity.quotaGrowthBytesOf(session)) return 'quota';
+      if (bound !== 'disk' || !this.takeCapacity(session, entry, sizePerCapacity, isLong)) return bound;
     }
     this.mark(session, policy.limits);
     return undefined;
+  }
+
+  private fitsBudget(session: SessionRecord, { budgetBytes }: QueuePolicy, bytes: number): boolean {
+    const { shares } = this.meta.capacity.grant;
+    const stalledBytes = budgetBytes && this.settings.stalledBytes;
+    return session.queueBytes + bytes <= budgetPartOf(session, budgetBytes, shares, stalledBytes);
+  }
+
+  private takeCapacity(
+    session: SessionRecord,
+    entry: Uint8Array,
+    sizePerCapacity: number,
+    isLong: boolean,
+  ): boolean {
+    const newBytes = this.isCharged ? entry.length : entryBytes(entry);
+    const isTaken = this.meta.capacity.take(session, newBytes, sizePerCapacity, isLong);
+    this.isCharged ||= isTaken;
+    return isTaken;
   }
 
   /** Records where a queue begins to grow. For one that has grown at an earlier storage format, that is an estimate. */

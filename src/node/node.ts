@@ -4,6 +4,7 @@
  * | path | purpose |
  * | --- | --- |
  * | control-plane.ts | the main thread's services: client ids, the relay of stores, the list of other nodes, the features |
+ * | launcher.ts | starts the threads, and replaces one that has died |
  * | modules.ts | the modules that this node runs (`services.*`), and the configuration of each store group |
  * | extra-stores.ts, store-folders.ts | the stores besides `apply-0` that share the sessions (`threads.apply`) |
  * | admin-port.ts, api-sources.ts | the HTTP port for operators; the parts of this node that its routes use |
@@ -35,9 +36,6 @@
  *   Clients wait in the kernel's queue for its successor.
  * - One Scope owns everything that `start` opens, and closes it in reverse order even if `start` fails half-way.
  *
- * A thread that dies is restarted with fresh rings, and all other threads receive `peer-replaced`. They drop or repeat
- * their pending requests to it, or close the affected connections, so that nothing is acknowledged without being
- * stored. The supervisor (threads/supervisor.ts) decides when a thread is restarted, and when it is given up.
  * A thread that hangs cannot be replaced. If it is deadlocked, the watchdog (threads/watchdog.ts) kills the process. If it
  * stops serving in any other way, the health checks fail (threads/stall-watch.ts).
  */
@@ -68,20 +66,20 @@ import type { Config } from '../config/config.js';
 import { authSettingsOf } from '../config/listeners.js';
 import { memoryBytesOf, memoryLimitOf, usableMemoryBytesOf } from '../config/memory.js';
 import type { ReloadReport } from '../config/reload.js';
-import type { NodeStop } from '../contract/stop.js';
 import type { LocalNode, NodeStatus } from '../control/control.js';
 import { DataDir } from '../kv/io/data-dir.js';
-import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
+import { admissionMemory } from '../mqtt/connection/admission.js';
 import { withStoredChains } from '../ops/definitions/stored.js';
 import { healthFeature } from '../ops/health/feature.js';
 import { recordsFeature } from '../ops/records/feature.js';
-import { createMesh, type MeshMemory, ringBytesFor } from '../rings/mesh.js';
+import { createMesh, ringBytesFor } from '../rings/mesh.js';
 import { STANDALONE_STATUS } from '../store/relay/relay.js';
 import { admissionTablesMemory } from '../tenants/admissions.js';
 import type { AdminListener } from './admin-port.js';
 import { QuorumWatch } from './cluster/quorum-watch.js';
 import { ControlPlane } from './control-plane.js';
 import { type ExtraStore, Gateways, planWithStores } from './extra-stores.js';
+import { Launcher, MAIN } from './launcher.js';
 import { sampleRings } from './metrics/rings.js';
 import { QUIET_BEAT_MS, startVitals, type Vitals } from './metrics/vitals.js';
 import { configOf, groupsOf } from './modules.js';
@@ -106,15 +104,9 @@ import { JOINING, REFUSING } from './threads/mqtt-messages.js';
 import type { AdmissionInput } from './threads/mqtt-worker.js';
 import { logPlan, type ThreadPlan } from './threads/plan.js';
 import { StallWatch } from './threads/stall-watch.js';
-import {
-  forgetShard,
-  forgetStore,
-  type StandaloneMemory,
-  standaloneMemory,
-} from './threads/standalone-memory.js';
-import { Supervisor } from './threads/supervisor.js';
-import type { OpenPool, Role, TaskPool } from './threads/task.js';
-import { errorOf, Thread } from './threads/threads.js';
+import { standaloneMemory } from './threads/standalone-memory.js';
+import type { OpenPool } from './threads/task.js';
+import type { Thread } from './threads/threads.js';
 import { Watchdog } from './threads/watchdog.js';
 
 /** A broker that accepts clients. */
@@ -141,7 +133,6 @@ export interface RunningNode {
 
 const CLOCK = { wallMs: () => Date.now(), monotonicMs };
 const RANDOM = { u32: () => randomInt(2 ** 32) };
-const MAIN = 0;
 /** The rings take at most this share of a memory limit. In time, even a trickle of frames touches all pages of a ring. */
 const RINGS_SHARE = 1 / 8;
 const SAMPLE_MS = 1000;
@@ -179,20 +170,14 @@ class Node {
   private readonly gateways = new Gateways();
   /** The number of store threads, including those that are no longer configured. */
   private readonly applyThreads: number;
-  private readonly inputs: ThreadInputs;
-  private readonly memory: MeshMemory;
   private readonly memoryWatch: MemoryWatchInput | undefined;
   private ownMemoryWatch: MemoryWatch | undefined;
   private admission: AdmissionInput;
-  /** Undefined in a cluster. */
-  private readonly standalone: StandaloneMemory | undefined;
   private readonly control: ControlPlane;
   private readonly threads: Thread[] = [];
-  private readonly pools: TaskPool[] = [];
-  private readonly openPool: OpenPool;
+  private readonly launcher: Launcher;
   private readonly reloads: Reloads;
   private vitals!: Vitals;
-  private readonly supervisor: Supervisor;
   private readonly watchdog = new Watchdog(
     () => this.threads,
     thread => this.die(thread),
@@ -218,7 +203,6 @@ class Node {
     read: (() => Promise<Config>) | undefined,
     isEmbedded: boolean,
   ) {
-    this.openPool = openPool;
     const stores = groupsOf(config).map(group => configOf(config, group));
     const isKept = stores.some(({ storage }) => storage.kind === 'disk');
     this.config = { ...stores[0]!, storage: { ...config.storage, kind: isKept ? 'disk' : 'memory' } };
@@ -236,22 +220,22 @@ class Node {
       connectionsMax,
       isLimitedByOpenFiles: false,
     };
-    if (!isClustered(config))
-      this.standalone = standaloneMemory(mqtt, stores.length + extra.length, stores.length);
+    const workingStores = stores.length + extra.length;
+    const standalone = isClustered(config) ? undefined : standaloneMemory(mqtt, workingStores, stores.length);
     const threads = 1 + mqtt + match + apply;
     const ringBytes = ringBytesFor(threads, memoryBytesOf(config.node.memoryBytesMax) * RINGS_SHARE);
-    this.memory = createMesh(threads, ringBytes);
+    const memory = createMesh(threads, ringBytes);
     const limit = memoryLimitOf(config.node.memoryBytesMax);
     this.memoryWatch = limit && memoryWatchInput(limit, threads, threads * (threads - 1) * ringBytes);
-    this.inputs = new ThreadInputs({
+    const inputs = new ThreadInputs({
       config: this.config,
       stores,
       extra,
       gateways: this.gateways,
       plan: this.plan,
-      memory: this.memory,
+      memory,
       memoryWatch: this.memoryWatch,
-      standalone: this.standalone,
+      standalone,
       threads: this.threads,
       hashSeed: randomBytes(4).readInt32LE(0),
     });
@@ -261,24 +245,39 @@ class Node {
       new ControlPlane({
         config: this.config,
         env: this.env,
-        part: this.memory.part(MAIN),
+        part: memory.part(MAIN),
         mqttThreads: mqtt,
         stores,
         extra,
         storePeer: 1 + mqtt + match,
         threads: this.threads,
-        sendToLinkedThreads: control => this.inputs.broadcast(control),
+        sendToLinkedThreads: control => inputs.broadcast(control),
         node: this.forFeatures(isEmbedded),
         setRefusing: isRefusing => this.control.threads.publish(REFUSING, isRefusing),
         setJoining: isJoining => this.control.threads.publish(JOINING, isJoining),
         evicted: () => {
-          for (const thread of this.threadsOf('mqtt')) thread.send({ kind: 'evicted' });
+          for (const thread of this.launcher.threadsOf('mqtt')) thread.send({ kind: 'evicted' });
         },
       }),
     );
     this.listeners = new NodeListeners(this.control.threads, log);
     this.reloads = this.openReloads(config, read);
-    this.supervisor = this.openSupervisor();
+    this.launcher = new Launcher({
+      threads: this.threads,
+      control: this.control,
+      listeners: this.listeners,
+      watchdog: this.watchdog,
+      inputs,
+      memory,
+      standalone,
+      workingStores,
+      log,
+      openPool: (role, count) => openPool(role, count, usableMemoryBytesOf(this.config.node.memoryBytesMax)),
+      admission: () => this.admission,
+      origin: () => this.time.origin,
+      isServing: () => this.ready && this.stopping === undefined,
+      untilReloaded: () => this.reloads.settled(),
+    });
   }
 
   private forFeatures(isEmbedded: boolean): LocalNode {
@@ -300,14 +299,6 @@ class Node {
     };
   }
 
-  private openSupervisor(): Supervisor {
-    return new Supervisor(this.log, this.control.threads.block, {
-      isServing: () => this.ready && this.stopping === undefined,
-      release: dead => this.release(dead),
-      relaunch: dead => this.relaunch(dead),
-    });
-  }
-
   private openReloads(loaded: Config, read: (() => Promise<Config>) | undefined): Reloads {
     return new Reloads(loaded, read, {
       config: this.config,
@@ -315,8 +306,8 @@ class Node {
       listeners: this.listeners,
       threads: this.control.threads,
       features: this.control.features,
-      stores: () => this.threadsOf('apply').filter(({ hasWork }) => hasWork),
-      isSteady: () => this.ready && this.stopping === undefined && this.supervisor.down.length === 0,
+      stores: () => this.launcher.threadsOf('apply').filter(({ hasWork }) => hasWork),
+      isSteady: () => this.ready && this.stopping === undefined && this.launcher.supervisor.down.length === 0,
       admission: () => this.limitConnections(),
     });
   }
@@ -342,11 +333,13 @@ class Node {
     await control.open(this.time);
     const { cluster } = control;
     const metrics = config.metrics.enabled ? scope.own(await this.openMetrics()) : undefined;
-    this.open('mqtt', this.plan.mqtt, 1);
-    this.open('match', this.plan.match, 1 + this.plan.mqtt);
-    this.open('apply', this.applyThreads, 1 + this.plan.mqtt + this.plan.match);
+    this.launcher.open('mqtt', this.plan.mqtt, 1);
+    this.launcher.open('match', this.plan.match, 1 + this.plan.mqtt);
+    this.launcher.open('apply', this.applyThreads, 1 + this.plan.mqtt + this.plan.match);
     const stored = this.watchStores();
-    await Promise.all(this.threadsOf('match', 'apply').map(thread => this.launch(thread, previous?.stop)));
+    await Promise.all(
+      this.launcher.threadsOf('match', 'apply').map(thread => this.launcher.launch(thread, previous?.stop)),
+    );
     this.time.onStoresOpened(cluster !== undefined);
     // The balancers of a lone node run only if it has stores to balance.
     if (cluster === undefined && this.extra.length > 0)
@@ -356,19 +349,20 @@ class Node {
     this.listeners.planDescriptors(this.plan);
     this.limitConnections();
     // Listeners open only after the match thread has learned the subscriptions of other nodes.
-    const known = cluster && this.plan.mqtt > 0 ? this.threadsOf('match')[0]!.next('open') : undefined;
-    await Promise.all(this.threadsOf('mqtt').map(thread => this.launch(thread)));
+    const known =
+      cluster && this.plan.mqtt > 0 ? this.launcher.threadsOf('match')[0]!.next('open') : undefined;
+    await Promise.all(this.launcher.threadsOf('mqtt').map(thread => this.launcher.launch(thread)));
     if (known !== undefined) await this.unlessStopped(known, signal);
     control.remote.assertCompatible();
     await this.unlessStopped(stored, signal);
     control.remote.assertCompatible();
     // Only the store that migrates knows that it must refuse persistent clients meanwhile.
-    if (!this.quorumWatches[0]?.isMigrating) await this.gateways.assign(this.threadsOf('mqtt'));
+    if (!this.quorumWatches[0]?.isMigrating) await this.gateways.assign(this.launcher.threadsOf('mqtt'));
     await this.unlessStopped(control.features.open(), signal);
     if (cluster !== undefined) await this.unlessStopped(cluster.joinWatch.awaitSteps(), signal);
     await scope.own(this.listeners).bind(config);
-    await this.unlessDead(this.finishStop(previous));
-    for (const thread of this.threadsOf('mqtt')) await this.listeners.listen(thread);
+    await this.launcher.unlessDead(this.finishStop(previous));
+    for (const thread of this.launcher.threadsOf('mqtt')) await this.listeners.listen(thread);
     this.ready = true;
     return this.running(metrics, admin);
   }
@@ -393,7 +387,7 @@ class Node {
       metricsPort: metrics?.port ?? 0,
       admin,
       clusterAddress: this.control.cluster?.address,
-      failed: this.supervisor.failed.then(async error => {
+      failed: this.launcher.supervisor.failed.then(async error => {
         await this.control.features.context.use(healthFeature).announceFailure(error);
         return error;
       }),
@@ -405,7 +399,7 @@ class Node {
 
   /** Resolves when the first store of each group can serve. Call it before the store threads start. */
   private watchStores(): Promise<unknown> {
-    const working = this.threadsOf('apply').filter(({ hasWork }) => hasWork);
+    const working = this.launcher.threadsOf('apply').filter(({ hasWork }) => hasWork);
     const extra = working.splice(this.quorumWatches.length).slice(0, this.plan.extra);
     this.gateways.watch([...working.slice(0, 1), ...extra]);
     return Promise.all(working.map((store, at) => this.quorumWatches[at]!.untilStored(store)));
@@ -427,7 +421,7 @@ class Node {
       dataDir,
       this.extra.map(({ number }) => number),
     );
-    const blocks = () => this.threadsOf('apply').map(({ block }) => block);
+    const blocks = () => this.launcher.threadsOf('apply').map(({ block }) => block);
     this.disk = scope.own(new DiskWatch(dataDir, log, () => total(blocks(), STORE_FULL) > 0));
     return dataDir;
   }
@@ -448,87 +442,14 @@ class Node {
     return this.admission;
   }
 
-  // -- threads -----------------------------------------------------------------------------------------------
-
-  private open(role: Role, count: number, firstPeer: number): void {
-    if (count === 0) return;
-    const pool = this.openPool(role, count, usableMemoryBytesOf(this.config.node.memoryBytesMax));
-    this.pools.push(pool);
-    for (let i = 0; i < count; i++) {
-      const stores = groupsOf(this.config).length + this.extra.length;
-      const thread = new Thread(role, i, firstPeer + i, pool, this.log, role !== 'apply' || i < stores);
-      this.threads.push(thread);
-      const { linkedAs } = thread;
-      if (linkedAs === undefined) continue;
-      thread.onReport = report => {
-        if (report.kind === 'linked') this.control.remote.setPort(linkedAs, report.port);
-        else if (report.kind === 'link-states') this.control.remote.setLinkStates(linkedAs, report.states);
-        else if (report.kind === 'laggards') this.control.remote.setLaggards(report.laggards);
-        else if (report.kind === 'message' || report.kind === 'answer')
-          this.control.threads.receive(thread, report);
-        else if (report.kind === 'opened') this.control.data.opened(i, report);
-      };
-    }
-  }
-
-  private threadsOf(...roles: Role[]): Thread[] {
-    return this.threads.filter(({ role }) => roles.includes(role));
-  }
-
-  private async launch(thread: Thread, previousStop?: NodeStop): Promise<void> {
-    const { admission, control } = this;
-    const { origin } = this.time;
-    const { list } = control.remote;
-    await control.threads.start(
-      thread,
-      this.inputs.of(thread, { admission, origin, hosts: list, previousStop }),
-    );
-    this.supervisor.watch(thread);
-  }
-
-  /** Waits for `settled`, but throws if a thread dies first, because `settled` would then never resolve. */
-  private async unlessDead(settled: Promise<unknown>): Promise<void> {
-    const deaths = this.threads.map(async ({ name, ended }) => {
-      throw errorOf(await ended, name);
-    });
-    await Promise.race([settled, ...deaths]);
-  }
-
-  /** Like {@link unlessDead}, but leaves the cluster and throws on `signal`, because silent nodes can outlast the time of a stop. */
+  /** Like {@link Launcher.unlessDead}, but leaves the cluster and throws on `signal`, because silent nodes can outlast the time of a stop. */
   private async unlessStopped(settled: Promise<unknown>, signal: AbortSignal | undefined): Promise<void> {
     const { cluster } = this.control;
-    if (cluster === undefined || signal === undefined) return this.unlessDead(settled);
-    await this.unlessDead(Promise.race([settled, aborted(signal, this)]));
+    if (cluster === undefined || signal === undefined) return this.launcher.unlessDead(settled);
+    await this.launcher.unlessDead(Promise.race([settled, aborted(signal, this)]));
     if (!signal.aborted) return;
     await cluster.leave(this.config.shutdown.timeoutMs / 4);
     throw signal.reason;
-  }
-
-  /** Releases all that a dead thread has held. */
-  private release(dead: Thread): void {
-    const { peer, linkedAs } = dead;
-    this.watchdog.threadDied(dead);
-    releaseDirectories();
-    dead.closePort();
-    this.control.groups.relayOfPeer(peer)?.peerLost(peer);
-    if (dead.role === 'apply' && dead.hasWork && this.standalone) forgetStore(this.standalone, dead.index);
-    if (linkedAs !== undefined) this.control.remote.setPort(linkedAs, 0);
-    if (dead.role === 'mqtt') releaseThreadSlots(this.admission.memory, dead.index);
-  }
-
-  /** Starts a dead thread again with fresh rings. All other threads are told before it starts. */
-  private async relaunch(dead: Thread): Promise<void> {
-    const { peer } = dead;
-    await this.reloads.settled();
-    if (dead.role === 'mqtt' && this.standalone) forgetShard(this.standalone, dead.index);
-    this.memory.renew(peer);
-    this.control.replace(peer, this.memory.link(MAIN, peer));
-    for (const other of this.threads)
-      if (other !== dead)
-        other.send({ kind: 'peer-replaced', peer, link: this.memory.link(other.peer, peer) });
-    await this.launch(dead);
-    this.control.remote.resendList();
-    if (dead.role === 'mqtt') await this.listeners.listen(dead);
   }
 
   // -- watching ----------------------------------------------------------------------------------------------
@@ -542,7 +463,7 @@ class Node {
       block.values[WAIT_TIMEOUTS + WAIT.CLAIM] = control.dict.claimTimeouts;
       this.ownMemoryWatch?.report();
       block.values[LOG_LINES_DROPPED] = standardError().droppedLines;
-      const { down } = this.supervisor;
+      const { down } = this.launcher.supervisor;
       this.stalls.check(this.ready ? this.threads.filter(({ name }) => !down.includes(name)) : []);
       this.descriptors.check();
       this.refusals.sample({
@@ -579,7 +500,7 @@ class Node {
   }
 
   private status(isStrict = false): NodeStatus {
-    const reasons = this.supervisor.down.map(name => `thread ${name} is down`);
+    const reasons = this.launcher.supervisor.down.map(name => `thread ${name} is down`);
     if (this.stopping !== undefined) reasons.push('the node is stopping');
     else if (!this.ready) reasons.push('the node is starting');
     const { cluster, features } = this.control;
@@ -593,7 +514,7 @@ class Node {
     // These faults strike all nodes at once, and clients must still connect: only they can empty a full disk.
     for (const error of [this.disk?.error(), this.noQuorumReason, ...features.reasons('fault')])
       if (error !== undefined) reasons.push(error);
-    return { healthy: this.supervisor.isHealthy && this.stalls.hung.length === 0, ready, reasons };
+    return { healthy: this.launcher.supervisor.isHealthy && this.stalls.hung.length === 0, ready, reasons };
   }
 
   private get noQuorumReason(): string | undefined {
@@ -610,7 +531,7 @@ class Node {
       stop: { atMs: Math.floor(this.time.tell().nowMs), defersWills: publishWills !== true },
       timeoutMs,
       control: this.control,
-      shards: this.threadsOf('mqtt'),
+      shards: this.launcher.threadsOf('mqtt'),
       file: this.stopFile,
       log: this.log,
       hasQuorum: () => this.noQuorumReason === undefined,
@@ -624,11 +545,13 @@ class Node {
     this.cause = cause;
     this.stopping ??= Promise.resolve();
     const { timeoutMs } = this.config.shutdown;
-    await Promise.all(this.threadsOf('mqtt').map(thread => thread.stop(timeoutMs)));
+    await Promise.all(this.launcher.threadsOf('mqtt').map(thread => thread.stop(timeoutMs)));
     this.control.groups.close();
     const leftMs = endMs - performance.now();
-    await Promise.all(this.threadsOf('match', 'apply').map(thread => thread.stop(timeoutMs, leftMs)));
-    await Promise.all(this.pools.map(pool => pool.destroy()));
+    await Promise.all(
+      this.launcher.threadsOf('match', 'apply').map(thread => thread.stop(timeoutMs, leftMs)),
+    );
+    await this.launcher.destroyPools();
     releaseDirectories();
     await this.scope.close();
     this.watchdog.close();

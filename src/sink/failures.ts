@@ -9,6 +9,7 @@ import { RejectionTime } from './rejection-time.js';
 import { type Candidate, type ErrorKind, LONE_MS, Triage } from './triage.js';
 
 export interface Attempted extends Candidate {
+  readonly bytes: number;
   /** The number of times that the target has rejected the message alone. */
   attempts: number;
   /** The number of messages that the target had stored when this one first failed alone. */
@@ -74,6 +75,22 @@ export class Failures<Item extends Attempted> {
   /** False during a pause, and while a rejected message waits for another to be compared with. */
   get mayWrite(): boolean {
     return this.backoff.isDue && this.options.env.clock.monotonicMs() >= this.loneDueMs;
+  }
+
+  /** Takes the next batch from the waiting messages. It has the size that the failures allow, and a suspect goes alone. */
+  takeBatch(): { readonly batch: Item[]; readonly bytes: number } {
+    const { waiting } = this.options;
+    const { triage, limits } = this;
+    const { messages: messagesMax, bytes: bytesMax } = limits;
+    const batch: Item[] = [];
+    let bytes = 0;
+    while (waiting.length > 0 && batch.length < messagesMax) {
+      if (bytes > 0 && bytes + waiting.at(0)!.bytes > bytesMax) break;
+      if (bytes > 0 && (triage.isSuspect(batch[0]!) || triage.isSuspect(waiting.at(0)!))) break;
+      bytes += waiting.at(0)!.bytes;
+      batch.push(waiting.shift()!);
+    }
+    return { batch, bytes };
   }
 
   /** Ends the wait for a further message, and returns whether there was one. */

@@ -5,7 +5,8 @@
  * | --- | --- |
  * | sink.ts, batch-limits.ts | form the batches |
  * | outcome.ts, failures.ts | the responses of a target, and what follows a batch that it has not stored |
- * | holdings.ts | counts the messages in memory, in all and for each tenant |
+ * | holdings.ts, room.ts | count the messages in memory, in all and for each tenant, and bound them |
+ * | forecast.ts | the response of `shoalmq explain` for a sink |
  * | triage.ts, rejection-time.ts | decide whether a failing record is given up |
  * | sink-dates.ts | gives a repeated record the same timestamp, also after a step of the clock |
  * | io/sink-bridge.ts | connects a sink to its session, its target and its dead letters |
@@ -34,13 +35,11 @@
 
 import type { ClusterEnv } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
-import { OWN_BYTES_DEFAULT, OWN_MESSAGES_DEFAULT } from '../base/queue-limits.js';
 import { NUMBER_BITS } from '../base/uuid.js';
 import type { Forecast } from '../clients/clients.js';
-import { later, refused } from '../clients/forecast.js';
 import { tenantOfBridge } from '../config/bridge-tenants.js';
 import type { BridgeSettings } from '../config/bridges.js';
-import { NOT_STORED, SEE_BRIDGES } from '../connector/connector.js';
+import { NOT_STORED } from '../connector/connector.js';
 import type { OnNoRoom } from '../connector/letter-writer.js';
 import { Reporter } from '../connector/reporter.js';
 import { encodeBatch, type Numbered, type RecordId } from '../connector/sink-record.js';
@@ -53,8 +52,10 @@ import {
 } from '../contract/bridges.js';
 import type { Publication } from '../mqtt/message/publication.js';
 import { type Attempted, Failures } from './failures.js';
+import { forecastOf } from './forecast.js';
 import { type Holding, Holdings } from './holdings.js';
 import type { Outcome } from './outcome.js';
+import { Room } from './room.js';
 import { type SavedDates, SinkDates } from './sink-dates.js';
 
 export interface Write {
@@ -106,7 +107,6 @@ export interface SinkOptions {
 
 interface Item extends Numbered, Attempted {
   readonly message: SinkMessage;
-  readonly bytes: number;
   /** The tenant's part of the sink's holdings, if the message has a tenant. */
   readonly part: Holding | undefined;
   /** The connection of the local session through which a stored message came. */
@@ -115,18 +115,8 @@ interface Item extends Numbered, Attempted {
   timestamp: number | undefined;
 }
 
-/** The sink takes stored messages up to this many batches. */
-const BATCHES_HELD = 4;
-/** The messages that are not stored may take this much memory, unless `queueBytesMax` is lower. */
-const UNSTORED_BYTES_MAX = 64 * 1024 * 1024;
-/** A sink that finds no message that its target takes reads this far ahead, however small its batches are. */
-const SEARCH_MESSAGES = 16_000;
-const SEARCH_BYTES = 64 * 1024 * 1024;
-/** A sink for all tenants has this much more memory for the first message of each tenant. */
-const FIRST_MESSAGES_BYTES = 4 * 1024 * 1024;
 /** A sink is behind if its oldest message has waited this much longer than `lingerMs`. */
 const BEHIND_MS = 10_000;
-const NOTHING = { messages: 0, bytes: 0 };
 
 export class Sink {
   private readonly options: SinkOptions;
@@ -137,6 +127,7 @@ export class Sink {
   private readonly holdings = new Holdings();
   private readonly stored = this.holdings.stored;
   private readonly unstored = this.holdings.unstored;
+  private readonly room: Room;
   /** The batches that were passed to `write` and have no outcome, at most two. */
   private readonly underWay: Item[][] = [];
   private readonly failures: Failures<Item>;
@@ -160,6 +151,7 @@ export class Sink {
     const { name, settings, env, onStateChanged } = options;
     this.options = options;
     this.settings = settings;
+    this.room = new Room(settings, this.holdings);
     this.reporter = new Reporter(name, env, () => this.url, onStateChanged);
     this.failures = new Failures({
       name,
@@ -204,23 +196,12 @@ export class Sink {
 
   /** True while the sink takes no further stored messages. One message always fits. */
   get isFull(): boolean {
-    return this.isFullWith(this.stored.messages, this.stored.bytes);
+    return this.room.isFull(this.isSearching);
   }
 
   /** Like `isFull`, for one tenant's session. */
   isFullFor(tenant: string): boolean {
-    const { stored } = this;
-    const own = this.holdings.of(tenant)?.stored;
-    if (own === undefined || own.messages === 0)
-      return this.isFullWith(0, stored.bytes - FIRST_MESSAGES_BYTES);
-    return this.isFullWith(stored.messages + own.messages, stored.bytes + own.bytes);
-  }
-
-  private isFullWith(messages: number, bytes: number): boolean {
-    const { settings } = this;
-    const bytesMax = BATCHES_HELD * settings.batchBytesMax;
-    if (this.isSearching) return bytes >= Math.max(bytesMax, SEARCH_BYTES);
-    return bytes >= bytesMax || messages >= BATCHES_HELD * settings.batchMessagesMax;
+    return this.room.isFullFor(tenant, this.isSearching);
   }
 
   /** True while the sink reads further ahead than usual, to find a message that its target takes. */
@@ -230,7 +211,7 @@ export class Sink {
 
   /** The session must leave at most this many stored messages with the sink. */
   get inflightMax(): number {
-    return Math.min(Math.max(BATCHES_HELD * this.settings.batchMessagesMax, SEARCH_MESSAGES), 0xffff);
+    return this.room.inflightMax;
   }
 
   /** True if closing the sink would lose no message, or if waiting would not help. */
@@ -306,40 +287,18 @@ export class Sink {
     bytes: number,
     tenant: string | undefined,
   ): 'offline' | 'congested' | undefined {
-    const { settings, unstored } = this;
-    if (this.isFailing && !settings.queueWhileDisconnected && !this.failures.triage.needsMessage)
-      return 'offline';
-    if (isStored || unstored.messages === 0) return undefined;
-    const own = tenant === undefined ? unstored : (this.holdings.of(tenant)?.unstored ?? NOTHING);
-    const reservedBytes = tenant === undefined ? 0 : own.bytes;
-    const fits =
-      unstored.bytes + reservedBytes + bytes <= UNSTORED_BYTES_MAX &&
-      own.bytes + bytes <= (settings.queueBytesMax ?? OWN_BYTES_DEFAULT);
-    return fits && own.messages < (settings.queueMessagesMax ?? OWN_MESSAGES_DEFAULT)
-      ? undefined
-      : 'congested';
+    const { settings, failures } = this;
+    if (this.isFailing && !settings.queueWhileDisconnected && !failures.triage.needsMessage) return 'offline';
+    return isStored || this.room.takesUnstored(bytes, tenant) ? undefined : 'congested';
   }
 
   /** Says what the sink would do with a message that it got now. A `tenant` learns nothing of the target that it shares. */
   forecast(qos: number, payloadBytes: number, tenant?: string): Forecast {
-    const { settings } = this;
-    const [url, problem] =
-      tenant === undefined ? [this.url, this.failures.problem] : ['its target', undefined];
-    const down = `the bridge cannot write to ${url}${problem === undefined ? '' : ` (${problem.reason})`}`;
-    const drop = this.dropOf(settings.durable && (qos > 0 || settings.storeQos0), payloadBytes, tenant);
-    if (drop === 'offline')
-      return refused(
-        'bridge-down',
-        `${down}, and keeps no messages meanwhile`,
-        'Set queueWhileDisconnected.',
-      );
-    if (drop === 'congested')
-      return refused('bridge-drops', 'the bridge has no memory left for messages at QoS 0', 'Set storeQos0.');
-    if (settings.paused)
-      return later('bridge-down', 'the bridge is paused, so the message would wait', SEE_BRIDGES);
-    if (this.isFailing) return later('bridge-down', `${down}, so the message would wait`, SEE_BRIDGES);
-    const summary = `Yes: the bridge would write the message to ${url}, or keep it as a dead letter if that rejects it.`;
-    return { verdict: 'yes', reason: 'delivered', summary };
+    const { durable, storeQos0, paused: isPaused } = this.settings;
+    const drop = this.dropOf(durable && (qos > 0 || storeQos0), payloadBytes, tenant);
+    const target =
+      tenant === undefined ? { url: this.url, problem: this.failures.problem?.reason } : undefined;
+    return forecastOf({ drop, isPaused, isFailing: this.isFailing, target });
   }
 
   onLocalReady(refusals: readonly string[]): void {
@@ -414,7 +373,8 @@ export class Sink {
     const { underWay, failures } = this;
     const { url, reconnects } = failures;
     const { probe } = failures.triage;
-    const { batch, bytes } = probe === undefined ? this.takeBatch() : { batch: [probe], bytes: probe.bytes };
+    const { batch, bytes } =
+      probe === undefined ? failures.takeBatch() : { batch: [probe], bytes: probe.bytes };
     const isPipelined = underWay.push(batch) > 1;
     failures.reconnects = false;
     if (!isPipelined) this.startedMs = this.nowMs;
@@ -482,21 +442,6 @@ export class Sink {
     if (messages > 0)
       env.log.warn({ bridge: name, messages }, 'a bridge ends, and loses messages that were not stored');
     return messages;
-  }
-
-  private takeBatch(): { readonly batch: Item[]; readonly bytes: number } {
-    const { waiting } = this;
-    const { triage, limits } = this.failures;
-    const { messages: messagesMax, bytes: bytesMax } = limits;
-    const batch: Item[] = [];
-    let bytes = 0;
-    while (waiting.length > 0 && batch.length < messagesMax) {
-      if (bytes > 0 && bytes + waiting.at(0)!.bytes > bytesMax) break;
-      if (bytes > 0 && (triage.isSuspect(batch[0]!) || triage.isSuspect(waiting.at(0)!))) break;
-      bytes += waiting.at(0)!.bytes;
-      batch.push(waiting.shift()!);
-    }
-    return { batch, bytes };
   }
 
   private forward(items: readonly Item[]): void {

@@ -35,6 +35,23 @@ const FULL_USE_SHARE_MIN = 2 / 3;
 /** Below this share, socket buffers are not what fills a container. */
 const SOCKET_SHARE_MIN = 1 / 32;
 
+/** A broadcast of twenty messages takes this much for each client. Secure connections have promised more (`promisedBytes`). */
+const BROADCAST_BYTES = { tcp: 1024, ws: 2560, persistent: 1536 };
+/** A store bounds its part of that by itself, at about this share of the limit. */
+const STORED_BROADCAST_SHARE_MAX = 1 / 16;
+
+/** Returns the memory that a broadcast would add. A client with a persistent session also counts for its transport. */
+export function broadcastBytesOf(
+  { tcp, ws, persistent }: typeof BROADCAST_BYTES,
+  limitBytes: number,
+): number {
+  const storedBytes = Math.min(
+    persistent * BROADCAST_BYTES.persistent,
+    limitBytes * STORED_BROADCAST_SHARE_MAX,
+  );
+  return tcp * BROADCAST_BYTES.tcp + ws * BROADCAST_BYTES.ws + storedBytes;
+}
+
 export interface MemoryLimit {
   readonly bytes: number;
   /** False for the limit of a container. Connections and sessions may fill that up to its reserve. */

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest';
 import {
+  broadcastBytesOf,
   excessSocketBytesOf,
   limitFor,
   PRESSURE,
@@ -111,6 +112,25 @@ it.each([
     });
   },
 );
+
+it.each([
+  ['admits the 200,000 devices for which the manual plans', 200_000, false],
+  ['refuses more devices before they leave no room for a broadcast', 240_000, true],
+])('a container of 2 GiB %s', (_, devices, isFull) => {
+  // These are the unit costs of docs/sizing.md.
+  const usedBytes = 180e6 + devices * (3000 + 2000 + 2200);
+  const limitBytes = 2048 * MIB;
+  const broadcastBytes = broadcastBytesOf({ tcp: devices, ws: 0, persistent: devices }, limitBytes);
+  const usage = {
+    residentBytes: usedBytes,
+    stateBytes: usedBytes,
+    bufferBytes: 0,
+    grownBytes: 0,
+    broadcastBytes,
+  };
+  const container = { limitBytes, usedBytes, socketBytes: 0 };
+  expect(verdictOf(usage, { bytes: limitBytes, isConfigured: false }, container).isFull).toBe(isFull);
+});
 
 it('counts only the process against a setting below the limit of its container, and reports the nearer limit', () => {
   const figuresAt = (used: number) => {

@@ -1,4 +1,4 @@
-/** A node in a real control group of 256 MiB, whose kernel kills it if it admits more than it can serve. */
+/** A node in a real control group, whose kernel kills it if it admits more than it can serve. */
 import { tmpdir } from 'node:os';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, onTestFinished } from 'vitest';
@@ -13,6 +13,8 @@ import { lacks } from '../requirements.js';
 const MESSAGES = 20;
 const STRANGERS = 2000;
 const AT_ONCE = 50;
+/** In 256 MiB, TCP clients would use up the 20,000 descriptors of some hosts first. */
+const mibFor = (transport: Transport) => (transport === 'tcp' ? 176 : 256);
 /** All but the last byte of a CONNECT that is nearly as large as the default allows. */
 const UNFINISHED = generate({
   cmd: 'connect',
@@ -21,8 +23,8 @@ const UNFINISHED = generate({
   password: Buffer.alloc(65_000),
 }).subarray(0, -1);
 
-async function startNode(transport: Transport) {
-  const group = new MemoryGroup(256, tmpdir());
+async function startNode(transport: Transport, isPersistent = false) {
+  const group = new MemoryGroup(mibFor(transport), tmpdir());
   const broker = new Broker({
     transports: [...new Set(['tcp', transport] as const)],
     launcher: group.launcher,
@@ -46,7 +48,7 @@ async function startNode(transport: Transport) {
   async function addReader(): Promise<boolean> {
     const refusal = Promise.withResolvers<undefined>();
     let fail = (_why: string): unknown => refusal.resolve(undefined);
-    const reader = new LoadClient(`reader-${clients++}`, { transport }, why => fail(why));
+    const reader = new LoadClient(`reader-${clients++}`, { transport, isPersistent }, why => fail(why));
     ends.push(reader);
     if (!(await Promise.race([refusal.promise, reader.connect(broker).catch(() => undefined)]))) return false;
     fail = why => faults.push(why);
@@ -92,16 +94,25 @@ async function inParallel(step: () => Promise<boolean>): Promise<void> {
 const lacksGroups = () =>
   lacks(process.platform === 'linux' && process.getuid!() === 0 ? undefined : 'they need root on Linux');
 
-describe.skipIf(lacksGroups()).each(TRANSPORTS)('a node with 256 MiB, on %s,', transport => {
+describe.skipIf(lacksGroups()).each(TRANSPORTS)('a node with little memory, on %s,', transport => {
   it('serves all clients that it has admitted until it refused, also beside unfinished CONNECTs', async () => {
     const { broker, readers, addReader, addStrangers, broadcast } = await startNode(transport);
     await inParallel(addReader);
     expect(readers.length).toBeGreaterThan(800);
-    expect(broker.log()).toMatch(/this node is short of memory|limits.connectionsMax allows/);
+    expect(broker.log()).toMatch(/this node is short of memory/);
     await broadcast();
     await addStrangers();
     await broadcast();
     console.log(`${transport}: ${readers.length} clients`);
+  });
+
+  it('serves all persistent sessions that it has admitted until it refused', async () => {
+    const { broker, readers, addReader, broadcast } = await startNode(transport, true);
+    await inParallel(addReader);
+    expect(broker.log()).toMatch(/this node is short of memory/);
+    await broadcast();
+    await broadcast();
+    console.log(`${transport}: ${readers.length} persistent clients`);
   });
 
   it('admits a client after unfinished CONNECTs that are as large as its memory', async () => {

@@ -16,6 +16,7 @@ import { trimMalloc } from '../../base/io/libc.js';
 import { anonymousBytes, groupUsages, limitingCgroups } from '../../base/io/resident-memory.js';
 import { monotonicMs } from '../../base/io/steady-clock.js';
 import {
+  broadcastBytesOf,
   type MemoryGauge,
   type MemoryLimit,
   type MemoryUsage,
@@ -35,6 +36,8 @@ import {
   MEMORY_PRESSURE,
   MEMORY_SOCKET_BYTES,
   MEMORY_USED_BYTES,
+  SESSION_KIND,
+  SESSIONS,
   TRANSPORT_INDEX,
 } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
@@ -53,8 +56,6 @@ const BUSY_SHARE = 1 / 256;
 /** The native memory of a thread and of a secure connection on uWebSockets.js, which V8 does not report. */
 const THREAD_BYTES = 8 * KIB * KIB;
 const UWS_TLS_BYTES = 24 * KIB;
-/** A broadcast at QoS 1 takes this much for each plain connection. Secure ones have promised more (`TLS_MEMORY`). */
-const BROADCAST_BYTES = { tcp: KIB, ws: 2.5 * KIB };
 /** Memory that may be hidden input is told from what malloc keeps by trimming that, from this share on and at this interval. */
 const TRIMMING_SHARE = 1 / 16;
 const TRIM_MS = 1000;
@@ -78,16 +79,18 @@ const SETTLING_SHARE = 1 / 100;
 /** Connections are refused only after this long, so that the threads have collected their garbage. */
 const REFUSE_AFTER_MS = 1000;
 
-/** The shared words hold the highest pressure since the last report, and then each thread's six sizes in KiB and its number of connections. */
+/** The shared words hold the highest pressure since the last report, and then each thread's five sizes in KiB and its four counts of clients. */
 const PEAK = 0;
 const STATE = 1;
 const BUFFERS = 2;
 const QUEUES = 3;
 const PROMISED = 4;
-const BROADCAST = 5;
-const HIDDEN_MAX = 6;
-const SOCKETS = 7;
-const THREAD_WORDS = 7;
+const HIDDEN_MAX = 5;
+const SOCKETS = 6;
+const TCP = 7;
+const WS = 8;
+const PERSISTENT = 9;
+const THREAD_WORDS = 9;
 
 /** The state that the threads of a node share. It survives structured cloning. */
 export interface MemoryWatchInput {
@@ -253,7 +256,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
     const grownBytes = bufferBytes - this.settledBytes;
     const stateBytes = this.sum(STATE) * KIB + this.input.meshBytes;
     const promisedBytes = this.sum(PROMISED) * KIB;
-    const broadcastBytes = this.sum(BROADCAST) * KIB;
+    const clients = { tcp: this.sum(TCP), ws: this.sum(WS), persistent: this.sum(PERSISTENT) };
+    const broadcastBytes = broadcastBytesOf(clients, this.availableBytes);
     const residentBytes = anonymousBytes();
     const unexplainedBytes = Math.max(0, residentBytes - stateBytes - bufferBytes);
     this.hiddenBytes = Math.min(unexplainedBytes, this.sum(HIDDEN_MAX) * KIB);
@@ -273,7 +277,9 @@ export class MemoryWatch implements MemoryGauge, Closable {
     const tcp = values[CONNECTIONS + TRANSPORT_INDEX.tcp]!;
     const ws = values[CONNECTIONS + TRANSPORT_INDEX.ws]!;
     this.publish(SOCKETS, secure + tcp + ws);
-    this.publish(BROADCAST, (tcp * BROADCAST_BYTES.tcp + ws * BROADCAST_BYTES.ws) / KIB);
+    this.publish(TCP, tcp);
+    this.publish(WS, ws);
+    this.publish(PERSISTENT, values[SESSIONS + SESSION_KIND.PERSISTENT_ONLINE]!);
     this.publish(QUEUES, this.queuedBytes / KIB);
     let stateBytes = Math.max(0, secure - TLS_MEMORY.connections) * UWS_TLS_BYTES + this.helpers.memoryBytes;
     if (this.ownsHeap) {

@@ -84,9 +84,7 @@ export class Evictions {
   }
 
   private pauseOf(kind: ShortageKind, tenant = ''): Pause {
-    const id = isQuota(kind) ? `${kind} ${tenant}` : kind;
-    if (!this.pauses.has(id)) this.pauses.set(id, { untilMs: 0 });
-    return this.pauses.get(id)!;
+    return this.pauses.getOrInsert(isQuota(kind) ? `${kind} ${tenant}` : kind, { untilMs: 0 });
   }
 
   private start(owner: object, work: Work): void {

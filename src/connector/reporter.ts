@@ -50,15 +50,11 @@ export class Reporter {
   logDrop(direction: Direction, reason: BridgeDrop, topic: Buffer, detail?: string): void {
     if (reason === 'offline' || reason === 'superseded') return;
     const { log, clock } = this.env;
-    let limited = this.dropLogs.get(reason);
-    if (limited === undefined) {
-      limited = new LimitedLog(
-        (fields, message) => log.warn(fields, message),
-        1,
-        () => clock.monotonicMs(),
-      );
-      this.dropLogs.set(reason, limited);
-    }
+    const warn = (fields: object, message: string) => log.warn(fields, message);
+    const limited = this.dropLogs.getOrInsertComputed(
+      reason,
+      () => new LimitedLog(warn, 1, () => clock.monotonicMs()),
+    );
     limited.write(
       () => ({
         bridge: this.name,

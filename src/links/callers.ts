@@ -67,8 +67,7 @@ export class Callers implements AcceptorOwner {
     if (hello.to !== owner.selfId || hello.shard >= SHARDS_MAX || !isOurs) return false;
     const number = owner.numberOf(hello.from);
     if (number === 0) return null;
-    let callers = this.byHost.get(number);
-    if (callers === undefined) this.byHost.set(number, (callers = new Map()));
+    const callers = this.byHost.getOrInsertComputed(number, () => new Map());
     let caller = callers.get(hello.shard);
     if (caller === undefined)
       callers.set(hello.shard, (caller = { incarnation: owner.newIncarnation(), link: null, order: 0 }));

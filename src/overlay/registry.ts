@@ -344,8 +344,7 @@ export class Registry {
     const owners = ownersOf(found, visible);
     for (const owner of slot?.owners ?? []) if (!owners.includes(owner)) this.disown(owner, name);
     for (const owner of owners) {
-      let names = this.ownedNames.get(owner);
-      if (names === undefined) this.ownedNames.set(owner, (names = new Set()));
+      const names = this.ownedNames.getOrInsertComputed(owner, () => new Set());
       names.add(name);
       if (!this.isHere(owner)) this.absentees.add(owner);
     }

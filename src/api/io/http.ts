@@ -2,7 +2,6 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { Server as HttpsServer } from 'node:https';
 import type { AddressInfo, Socket } from 'node:net';
 import type { SecureContextOptions } from 'node:tls';
-import { tlsGroups } from '../../base/io/tls-groups.js';
 import { listenError } from '../../base/listen-error.js';
 import type { Closable } from '../../base/scope.js';
 import { skipProxyHeaders } from './optional-proxy-header.js';
@@ -70,7 +69,6 @@ export async function openHttp(
       : (await import('node:https')).createServer({
           ...limits,
           ...tls,
-          ecdhCurve: tlsGroups(),
           handshakeTimeout: REQUEST_TIMEOUT_MS,
         });
   if (skipsProxyHeader && tls === undefined) skipProxyHeaders(server, REQUEST_TIMEOUT_MS);
@@ -87,7 +85,7 @@ export async function openHttp(
   return {
     host,
     port: (server.address() as AddressInfo).port,
-    renewTls: renewed => (server as HttpsServer).setSecureContext({ ...renewed, ecdhCurve: tlsGroups() }),
+    renewTls: renewed => (server as HttpsServer).setSecureContext(renewed),
     close: () => close(server, connections),
   };
 }

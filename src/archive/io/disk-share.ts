@@ -66,7 +66,7 @@ export class DiskShare {
 
   private get disk(): ReturnType<typeof spaceOf> | undefined {
     try {
-      return spaceOf(this.dir, statfsSync(this.dir));
+      return spaceOf(statfsSync(this.dir));
     } catch {
       return undefined;
     }

@@ -56,9 +56,9 @@ const ignore = (): void => undefined;
 /** Returns the entry to a shard for the broker's own clients, to which no login and no access rule applies. */
 export function ownAcceptor(shard: Shard): Accept {
   const hooks = { authenticator: acceptAll, authorizer: permitAll };
-  if (!acceptors.has(shard))
-    acceptors.set(shard, shard.server.acceptorOf(new ListenerAccess('bridge', hooks)));
-  return acceptors.get(shard)!;
+  return acceptors.getOrInsertComputed(shard, () =>
+    shard.server.acceptorOf(new ListenerAccess('bridge', hooks)),
+  );
 }
 
 /**

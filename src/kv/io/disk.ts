@@ -11,9 +11,11 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
-import { BLOCK_BYTES, spaceOf } from '../../base/io/disk-space.js';
+import { spaceOf } from '../../base/io/disk-space.js';
 import { writeDurably } from '../../base/io/durable-file.js';
 import { isOutOfSpace, isSystemError } from '../../base/io/system-error.js';
+
+const BLOCK_BYTES = 4096;
 
 /** The file system that holds a directory. */
 export interface Disk {
@@ -86,7 +88,7 @@ export function nameOfDisk(path: string): string {
  */
 export function freeBytesOf(path: string): number {
   try {
-    return spaceOf(path, statfsSync(path)).freeBytes;
+    return spaceOf(statfsSync(path)).freeBytes;
   } catch {
     return Number.POSITIVE_INFINITY;
   }
@@ -152,7 +154,7 @@ const RESERVE_FILE = 'reserve';
 
 /** Returns the space that a store needs to start and to delete data. With less, it accepts no new data. */
 export function reserveBytesOf(path: string): number {
-  return Math.min(RESERVE_BYTES_MAX, Math.floor(spaceOf(path, statfsSync(path)).totalBytes / 16));
+  return Math.min(RESERVE_BYTES_MAX, Math.floor(spaceOf(statfsSync(path)).totalBytes / 16));
 }
 
 /**

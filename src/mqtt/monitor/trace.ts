@@ -1,7 +1,7 @@
 import { type AddressRange, parseRange, rangeContains } from '../../base/address.js';
 import { TEXT_LENGTH_MAX, type ThreadEvent, type ThreadTrace } from '../../contract/trace.js';
 import type { Identity } from '../../plugin/plugin.js';
-import { overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+import { matchesBytes, overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import type { Connection } from '../connection/connection.js';
 import { type PayloadBytes, SparkplugPayloads } from './sparkplug-payloads.js';
 
@@ -31,7 +31,6 @@ export class Trace {
   readonly spec: ThreadTrace;
   /** Undefined unless the trace decodes Sparkplug. */
   readonly sparkplug: SparkplugPayloads | undefined;
-  private readonly filterBytes: Buffer | undefined;
   private readonly range: AddressRange | undefined;
   private readonly inRange = new WeakMap<TracedSocket, boolean>();
   private events: ThreadEvent[] = [];
@@ -48,7 +47,6 @@ export class Trace {
   constructor(spec: ThreadTrace, nowMs: number) {
     this.spec = spec;
     this.sparkplug = spec.isSparkplug ? new SparkplugPayloads() : undefined;
-    this.filterBytes = spec.topic === undefined ? undefined : Buffer.from(spec.topic);
     this.range = spec.address === undefined ? undefined : parseRange(spec.address);
     this.tokens = spec.eventsPerSecondMax;
     this.refilledMs = this.secondMs = nowMs;
@@ -56,9 +54,9 @@ export class Trace {
 
   /** Returns whether the trace selects an event. `topic` is undefined if the event concerns no message. */
   selects(client: Client, socket: TracedSocket | undefined, topic: Buffer | undefined): boolean {
-    const { filterBytes } = this;
+    const filter = this.spec.topic;
     if (!this.selectsClient(client, socket)) return false;
-    return filterBytes === undefined || (topic !== undefined && matchesBytes(filterBytes, topic));
+    return filter === undefined || (topic !== undefined && matchesBytes(filter, topic));
   }
 
   /** Returns whether the trace selects an event about a subscription, whose filter may be invalid. */
@@ -152,21 +150,4 @@ export class Trace {
     this.secondMs = nowMs;
     return events;
   }
-}
-
-const [HASH, DOLLAR, PLUS, SLASH] = Buffer.from('#$+/');
-
-/** Returns whether a valid filter matches a topic name. Unlike `matches` of topic/topic.ts, it allocates nothing. */
-export function matchesBytes(filter: Buffer, topic: Buffer): boolean {
-  if (topic[0] === DOLLAR && filter[0] !== DOLLAR) return false;
-  let at = 0;
-  for (let i = 0; i < filter.length; i++) {
-    const byte = filter[i];
-    if (byte === HASH) return true;
-    if (byte === PLUS) while (at < topic.length && topic[at] !== SLASH) at++;
-    // The filter `a/#` matches the topic `a` too.
-    else if (at === topic.length) return byte === SLASH && filter[i + 1] === HASH;
-    else if (topic[at++] !== byte) return false;
-  }
-  return at === topic.length;
 }

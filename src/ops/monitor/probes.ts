@@ -26,7 +26,7 @@ export async function probeDisk(dataDir: string): Promise<Omit<DiskReading, 'isF
     () => false,
     error => isSystemError(error, 'EROFS', 'EPERM', 'EACCES'),
   );
-  return disk && { dataDir, ...spaceOf(dataDir, disk), isReadOnly };
+  return disk && { dataDir, ...spaceOf(disk), isReadOnly };
 }
 
 /** Compares the process's memory with the node's limit, or else with the memory of the machine. */

@@ -143,8 +143,9 @@ export class KafkaTarget implements Target {
       const { payload: value, timestamp } = record;
       const key = this.keyOf(record);
       const partition = partitionOf(key, partitions);
-      if (!lists.has(partition)) lists.set(partition, []);
-      lists.get(partition)!.push({ key, value, timestamp, headers: headersOf(record) });
+      lists
+        .getOrInsertComputed(partition, () => [])
+        .push({ key, value, timestamp, headers: headersOf(record) });
     }
     return new Map([...lists].map(([partition, list]) => [partition, encodeRecordBatch(list)]));
   }

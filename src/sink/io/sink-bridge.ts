@@ -95,12 +95,11 @@ export class SinkBridge {
     const clientId = BRIDGE_ID_PREFIX + name;
     this.shard = shard;
     this.target = thread.open(name, settings);
-    const lettersOf = (tenant: string) => {
-      const { deadLetters } = this;
-      if (!deadLetters.has(tenant))
-        deadLetters.set(tenant, new DeadLetters({ shard, tenant, clientId, topic: deadLetterTopic }));
-      return deadLetters.get(tenant)!;
-    };
+    const lettersOf = (tenant: string) =>
+      this.deadLetters.getOrInsertComputed(
+        tenant,
+        () => new DeadLetters({ shard, tenant, clientId, topic: deadLetterTopic }),
+      );
     this.qos0Filters = qos0FiltersOf(settings);
     this.sink = new Sink({
       name,

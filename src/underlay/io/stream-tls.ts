@@ -1,6 +1,5 @@
 import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls';
 import { ShoalError } from '../../base/errors.js';
-import { tlsGroups } from '../../base/io/tls-groups.js';
 
 /** Contents of PEM files. */
 export interface StreamTls {
@@ -27,7 +26,6 @@ export function streamSecurity({ cert, key, ca }: StreamTls): StreamSecurity {
     cert,
     key,
     minVersion: 'TLSv1.3' as const,
-    ecdhCurve: tlsGroups(),
     ...(ca === undefined ? {} : { ca }),
   };
   try {

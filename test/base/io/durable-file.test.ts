@@ -66,7 +66,6 @@ it.runIf(process.platform === 'linux')(
   () => {
     const { bavail, blocks, bsize } = fs.statfsSync(folder);
     const expected = { freeBytes: bavail * bsize, totalBytes: blocks * bsize };
-    for (const frsize of [bsize, undefined])
-      expect(spaceOf(folder, { bavail, blocks, bsize: 2 ** 20, frsize })).toEqual(expected);
+    expect(spaceOf({ ...fs.statfsSync(folder), bavail, blocks, bsize: 2 ** 20 })).toEqual(expected);
   },
 );

@@ -4,9 +4,8 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { traceLine } from '../../../src/cli/tables/trace.js';
 import type { ThreadEvent, ThreadTrace } from '../../../src/contract/trace.js';
 import { ShardMonitor } from '../../../src/mqtt/monitor/shard-monitor.js';
-import { matchesBytes } from '../../../src/mqtt/monitor/trace.js';
 import { shardResponder } from '../../../src/mqtt/operator/responder.js';
-import { matches } from '../../../src/topic/topic.js';
+import { matches, matchesBytes } from '../../../src/topic/topic.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 
 let broker: Broker;
@@ -221,7 +220,7 @@ describe('a trace of a topic', () => {
         const filter = isBare && tail.length > 0 ? '#' : [...head, ...tail].join('/');
         const topic = topicLevels.join('/');
         fc.pre(filter !== '' && topic !== '');
-        return matchesBytes(Buffer.from(filter), Buffer.from(topic)) === matches(filter, topic);
+        return matchesBytes(filter, Buffer.from(topic)) === matches(filter, topic);
       }),
       { numRuns: 2_000 },
     );

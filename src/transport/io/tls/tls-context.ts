@@ -6,7 +6,6 @@ import {
   type SecureContextOptions,
   type Server,
 } from 'node:tls';
-import { tlsGroups } from '../../../base/io/tls-groups.js';
 import { type ClientCertificate, NAMES_CERTIFICATE } from '../../transport.js';
 import { checkTlsFiles, type TlsFiles } from './tls-files.js';
 import { cipherWarnings, protocolOptions, type TlsProtocol } from './tls-protocol.js';
@@ -106,7 +105,6 @@ export class TlsContext {
     this.server.setSecureContext({
       ...identity,
       ...this.#protocol,
-      ecdhCurve: tlsGroups(),
       // A renegotiation costs as much as a handshake, is not paced, and could change the client's certificate.
       secureOptions: constants.SSL_OP_NO_RENEGOTIATION | (preSharedKeys ? constants.SSL_OP_NO_TICKET : 0),
       // The default depends on the command line, which differs between nodes.

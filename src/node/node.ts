@@ -72,7 +72,7 @@ import { admissionMemory } from '../mqtt/connection/admission.js';
 import { withStoredChains } from '../ops/definitions/stored.js';
 import { healthFeature } from '../ops/health/feature.js';
 import { recordsFeature } from '../ops/records/feature.js';
-import { createMesh, ringBytesFor } from '../rings/mesh.js';
+import { createMesh, type MeshMemory, ringBytesFor } from '../rings/mesh.js';
 import { STANDALONE_STATUS } from '../store/relay/relay.js';
 import { admissionTablesMemory } from '../tenants/admissions.js';
 import type { AdminListener } from './admin-port.js';
@@ -241,25 +241,7 @@ class Node {
     });
     this.env = { clock: CLOCK, log, random: RANDOM };
     this.quorumWatches = stores.map(() => this.scope.own(new QuorumWatch(log, isClustered(config))));
-    this.control = this.scope.own(
-      new ControlPlane({
-        config: this.config,
-        env: this.env,
-        part: memory.part(MAIN),
-        mqttThreads: mqtt,
-        stores,
-        extra,
-        storePeer: 1 + mqtt + match,
-        threads: this.threads,
-        sendToLinkedThreads: control => inputs.broadcast(control),
-        node: this.forFeatures(isEmbedded),
-        setRefusing: isRefusing => this.control.threads.publish(REFUSING, isRefusing),
-        setJoining: isJoining => this.control.threads.publish(JOINING, isJoining),
-        evicted: () => {
-          for (const thread of this.launcher.threadsOf('mqtt')) thread.send({ kind: 'evicted' });
-        },
-      }),
-    );
+    this.control = this.scope.own(this.openControl(memory, stores, inputs, isEmbedded));
     this.listeners = new NodeListeners(this.control.threads, log);
     this.reloads = this.openReloads(config, read);
     this.launcher = new Launcher({
@@ -277,6 +259,32 @@ class Node {
       origin: () => this.time.origin,
       isServing: () => this.ready && this.stopping === undefined,
       untilReloaded: () => this.reloads.settled(),
+    });
+  }
+
+  private openControl(
+    memory: MeshMemory,
+    stores: Config[],
+    inputs: ThreadInputs,
+    isEmbedded: boolean,
+  ): ControlPlane {
+    const { mqtt, match } = this.plan;
+    return new ControlPlane({
+      config: this.config,
+      env: this.env,
+      part: memory.part(MAIN),
+      mqttThreads: mqtt,
+      stores,
+      extra: this.extra,
+      storePeer: 1 + mqtt + match,
+      threads: this.threads,
+      sendToLinkedThreads: control => inputs.broadcast(control),
+      node: this.forFeatures(isEmbedded),
+      setRefusing: isRefusing => this.control.threads.publish(REFUSING, isRefusing),
+      setJoining: isJoining => this.control.threads.publish(JOINING, isJoining),
+      evicted: () => {
+        for (const thread of this.launcher.threadsOf('mqtt')) thread.send({ kind: 'evicted' });
+      },
     });
   }
 

@@ -21,7 +21,7 @@ interface WillCopy {
   readonly sinceMs: number;
 }
 
-/** What is known of a host that has announced its stop or has left the view. The record goes when all fields are unset. */
+/** The state of a host that has announced its stop or has left the view. The record goes when all fields are unset. */
 interface Host {
   /** After the announcement, the time for which its unretained wills wait. */
   stopWaitMs?: number | undefined;

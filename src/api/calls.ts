@@ -124,6 +124,16 @@ export async function countAll(
   return total;
 }
 
+/** Repeats the deletion of a tenant until it has ended. Only the first request has conditions. */
+export async function awaitDeletion(
+  first: { readonly deleted?: boolean | undefined; readonly remaining?: string | undefined },
+  repeat: () => Promise<typeof first>,
+  onProgress: (text: string) => void,
+): Promise<void> {
+  for (let step = first; step.deleted === false; step = await repeat())
+    onProgress(`goes on${step.remaining ? `; ${step.remaining} remain` : ''}`);
+}
+
 /** Deletes messages in steps, so that no request takes long, and returns their number. */
 export function deleteInSteps(
   step: (cursor: string) => Promise<{ readonly deleted: number; readonly cursor?: string | undefined }>,

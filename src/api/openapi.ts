@@ -116,6 +116,7 @@ function operationOf(one: Route, schemas: Schemas): object {
     ...(body && { requestBody: { required: !body.safeParse({}).success, content: content(body, 'Body') } }),
     responses: {
       [isEmpty ? '204' : '200']: success,
+      ...(one.mayBeEmpty && { '204': { description: 'The change was made.' } }),
       ...(path.startsWith('/api/v5/publish') && { '202': { ...success, description: 'Nobody subscribes.' } }),
       default: {
         description: 'The request was refused.',

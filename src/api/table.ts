@@ -30,12 +30,15 @@
 
 import type { FeatureContext } from '../control/control.js';
 import type { Route } from '../control/route.js';
+import type { Setting } from '../control/setting.js';
 import { archiveFeature } from '../ops/archive/feature.js';
 import { clientsFeature } from '../ops/clients/feature.js';
 import { monitorFeature } from '../ops/monitor/feature.js';
 import { featureRoutes } from '../ops/ops.js';
 import { queuesFeature } from '../ops/queues/feature.js';
 import { recordsFeature } from '../ops/records/feature.js';
+import { lockRoute } from '../ops/setup/lock-route.js';
+import { setupRoutes } from '../ops/setup/routes.js';
 import { type DashboardSource, dashboardRoutes } from './dashboard-routes.js';
 import { emqxBanRoutes } from './emqx/banned.js';
 import { emqxClientRoutes } from './emqx/clients.js';
@@ -64,8 +67,11 @@ export interface ApiSources {
 export async function routeTable(sources: ApiSources) {
   const { env, use } = sources.context;
   const { clients } = use(clientsFeature);
+  const ofFeatures = await featureRoutes(sources.context);
   const routes = [
-    ...(await featureRoutes(sources.context)),
+    ...ofFeatures,
+    ...setupRoutes([...new Set(ofFeatures.flatMap(({ setting }) => (setting as Setting) ?? []))]),
+    lockRoute(sources.context),
     ...reloadRoutes(sources.reload, use(archiveFeature)),
     ...sessionRoutes(sources.gate, env, sources.signOn),
     ...signOnRoutes(sources.signOn),

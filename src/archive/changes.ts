@@ -37,11 +37,6 @@ export function isLower(
   return keepDays < present.keepDays || bytesMax < present.bytesMax;
 }
 
-/** Returns whether new limits need the operator's consent. Limits that are not lower delete nothing on a node that is missing. */
-export function needsConsent({ messages, isComplete }: Count, areLower: boolean): boolean {
-  return messages > 0 || (areLower && !isComplete);
-}
-
 /**
  * Waits while any of the `pending` nodes is at work, and returns those that have not finished: they are absent, or have a
  * problem. `onWait` gets the nodes that are at work, and resolves when it is time to look again.

@@ -10,6 +10,7 @@
  * | clock.ts | cluster time, and the dates in which it leaves the broker |
  * | election.ts | the choice of the one node that runs a task, such as a bridge |
  * | route.ts, invoke.ts, answer.ts | a route of the HTTP API; the checks of rights and schemas; a handler's response |
+ * | setting.ts, setting-route.ts, consequences.ts | the definition of a kind of stored settings; its routes; what a change costs |
  * | finding.ts | a problem with its remedy, and the helpers that phrase it |
  * | metrics.ts | a family of metrics that is read at each scrape |
  *

@@ -10,6 +10,7 @@ import { clean } from './finding.js';
 import { type Refusal, refusal } from './response.js';
 import type { ApiRequest, Caller, Reply, Route } from './route.js';
 import { isChange } from './route.js';
+import { ConsentError } from './setting.js';
 import { expectedVersion, versionRefusal, withEntityTag, withoutState } from './versioned.js';
 
 /** A request as it arrives, before any schema has checked it. */
@@ -97,6 +98,8 @@ export async function invoke(route: Route, raw: RawRequest): Promise<Reply> {
     if (error instanceof RecordsError || error instanceof ClientsError)
       return refusal(STATUS_OF[error.kind], error.message);
     if (error instanceof VersionConflict) return versionRefusal(error);
+    if (error instanceof ConsentError)
+      return { status: 409, body: { error: error.message, consequences: error.consequences } };
     throw error;
   }
 }

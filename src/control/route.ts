@@ -77,6 +77,10 @@ export interface Route extends Definition {
   readonly query?: z.ZodType;
   readonly body?: z.ZodType;
   readonly response?: z.ZodType;
+  /** True if the route answers 204 except in a dry run. */
+  readonly mayBeEmpty?: boolean;
+  /** The definition of the stored settings that the route changes (setting.ts). */
+  readonly setting?: unknown;
 }
 
 export interface ApiRequest<Params = unknown, Query = unknown, Body = unknown> {
@@ -170,13 +174,24 @@ export function route<
 >(
   definition: Definition<Params, Query, Body, Result> &
     Signature<Verb, Path, QueryInput, BodyInput> & { readonly scope: Scope },
-): TypedRoute<
-  `${Verb} ${Path}`,
-  Params & QueryOf<Query, QueryInput> & TenantOf<Scope> & BodyOf<BodyInput> & ConditionOf<Verb>,
-  Frozen<Result>
-> {
+): RowOf<Verb, Path, Scope, Params, Query, QueryInput, BodyInput, Frozen<Result>> {
   return definition as never;
 }
+
+export type RowOf<
+  Verb extends Method,
+  Path extends string,
+  Scope,
+  Params,
+  Query,
+  QueryInput,
+  BodyInput,
+  Result,
+> = TypedRoute<
+  `${Verb} ${Path}`,
+  Params & QueryOf<Query, QueryInput> & TenantOf<Scope> & BodyOf<BodyInput> & ConditionOf<Verb>,
+  Result
+>;
 
 /** A client gives the values of a query as the handler gets them, and may leave out those that have a default. */
 type QueryOf<Query, Input> = {

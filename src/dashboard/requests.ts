@@ -10,6 +10,7 @@ import {
   readPages,
   requestOf,
 } from '../api/calls.js';
+import type { Consequence } from '../control/consequences.js';
 import type { Caller } from '../control/route.js';
 
 /** The status of a request that got no response. */
@@ -33,6 +34,16 @@ export class ConflictError extends RequestError {
   constructor(message: string, version: string) {
     super(412, message);
     this.version = version;
+  }
+}
+
+/** The node has refused a change, because it has consequences that the request did not accept. */
+export class ConsentError extends RequestError {
+  readonly consequences: readonly Consequence[];
+
+  constructor(message: string, consequences: readonly Consequence[]) {
+    super(409, message);
+    this.consequences = consequences;
   }
 }
 
@@ -74,7 +85,8 @@ async function send(
   }).catch(noResponse);
   if (response.ok) return response;
   if (response.status === 401 && path !== '/api/v1/session') sessionEnded();
-  const { error, version } = await response.json().catch(() => ({}));
+  const { error, version, consequences } = await response.json().catch(() => ({}));
+  if (consequences !== undefined) throw new ConsentError(error, consequences);
   if (response.status === 412 && version !== undefined) throw new ConflictError(error, version);
   throw new RequestError(response.status, error ?? `the node answered with status ${response.status}`);
 }

@@ -22,6 +22,8 @@ export interface User {
   readonly hash: string;
   /** The SCRAM keys in the form of the password file, if the user may log in by SCRAM. */
   readonly scram?: string | undefined;
+  /** True if `apply` has created the user, so that `apply --prune` may delete it. */
+  readonly isApplied?: boolean | undefined;
   readonly changedAtMs: number;
 }
 
@@ -104,7 +106,10 @@ export function newUserError(user: Pick<User, 'tenant' | 'name'>): string | unde
 }
 
 /** Applies changes of records of any kind to a thread's users and rules. */
-export function applyAccess({ users, rules }: StoredAccess, changes: readonly RecordChange[]): void {
+export function applyAccess(
+  { users, rules }: Pick<StoredAccess, 'users' | 'rules'>,
+  changes: readonly RecordChange[],
+): void {
   for (const [key, text] of changes) {
     const [, , tenant = '', ...rest] = key.split('/');
     if (users !== undefined && key.startsWith(prefixOf(USER))) {

@@ -8,7 +8,7 @@ export const IMPORT_BYTES_MAX = 2 ** 20;
 
 /** Only the operator writes API keys, tenants, definitions, and the bans and rules for all tenants, whose tenant is empty. */
 const OPERATOR_KEY =
-  /^\$records\/(key\/|tenant\/|archive\/|backup\/|bridge\/|chain\/|dates\/|clientid\/|pause\/|ban\/0\/\/|rules\/\/|(unmatched|open)\/$)/;
+  /^\$records\/(key\/|tenant\/|archive\/|backup\/|bridge\/|chain\/|dates\/|clientid\/|pause\/|lock\/|ban\/0\/\/|rules\/\/|(unmatched|open)\/$)/;
 const BAN_KEY = /^\$records\/ban\//;
 
 /** Returns the size of a record as the limits count it, which is 0 for an absent one. */

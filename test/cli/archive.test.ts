@@ -203,10 +203,12 @@ describe('shoalmq archive', () => {
     expect(lost).toBeGreaterThan(10);
     expect(await run('on --size 16MiB')).toMatchObject({
       code: 1,
-      stderr: expect.stringContaining(`(${lost} messages of tenant default), add --yes`),
+      stderr: expect.stringMatching(
+        `Deletes ${lost} archived messages of the tenant "default".\n.*add --yes`,
+      ),
     });
     expect(await present()).toBe(32);
-    expect((await run('on --size 16MiB --yes')).stderr).toContain(`have deleted ${lost} messages`);
+    expect((await run('on --size 16MiB --yes')).stderr).toContain(`Deletes ${lost} archived messages`);
     expect(await present()).toBe(32 - lost);
   });
 

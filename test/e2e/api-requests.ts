@@ -82,7 +82,7 @@ export class RequestGenerator {
     return [`${method} ${filled.replace('{*}', 'x')}?${query}`, body && this.value(body)];
   }
 
-  private value(schema: Schema): unknown {
+  value(schema: Schema): unknown {
     const { random } = this;
     if (random.chance(this.oddRate)) return random.pick(ODD_VALUES);
     if ('const' in schema) return schema.const;

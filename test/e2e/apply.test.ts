@@ -8,6 +8,7 @@ import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { callPages } from '../../src/api/io/client.js';
 import { makeChanges } from '../../src/cli/setup/apply.js';
 import { SetupDocument } from '../../src/cli/setup/document.js';
+import { setupSchema } from '../../src/cli/setup/kinds.js';
 import { planChanges } from '../../src/cli/setup/plan.js';
 import { runInProcess } from '../cli/in-process.js';
 import { blocks } from '../markdown.js';
@@ -38,6 +39,11 @@ function run(args: string[], input = '', env: NodeJS.ProcessEnv = { ...SECRETS, 
 const apply = (text: string, ...options: string[]) => run(['apply', '-', ...options], text);
 const exported = async (...options: string[]) => (await run(['export', ...options])).stdout;
 
+function planOf(text: string, port = api.port) {
+  const document = new SetupDocument('file', text, {});
+  return planChanges(document, document.parse(setupSchema), { port });
+}
+
 async function applied(text: string, ...options: string[]): Promise<string> {
   const { code, stdout, stderr } = await apply(text, ...options);
   expect(code, stderr).toBe(0);
@@ -48,16 +54,20 @@ describe('rules that a file has together', () => {
   afterEach(async () => void (await applied('{}', '--prune', '--yes')));
   const list = (client: string) => `  - { client: ${client}, rules: [allow all ${client}/#] }\n`;
 
-  it('of many new tenants are checked with one request, unless somebody would be locked out', async () => {
+  it('of many new tenants are checked with one request', async () => {
     const others = Array.from({ length: 20 }, (_, at) => `  - { tenant: t${at}, rules: [allow all a] }\n`);
     const text = `accessRules:\n${others.join('')}${list('lamp')}`;
     const paths: string[] = [];
     const note = (message: unknown) => paths.push((message as { request: ClientRequest }).request.path);
     subscribe('http.client.request.start', note);
     await applied(text, '--dry-run').finally(() => unsubscribe('http.client.request.start', note));
-    expect(paths.filter(path => path.endsWith('/unmatched/check'))).toHaveLength(1);
+    expect(paths.filter(path => path.endsWith('/check'))).toHaveLength(1);
     const pump = await connect(broker, { version: 5, clientId: 'pump' });
-    expect((await apply(text)).stderr).toMatch(/line 22: .*lock out 1 connected client, such as pump/);
+    expect(await apply(text, '--yes')).toMatchObject({
+      code: 1,
+      stdout: expect.stringContaining('lock out 1 connected client, such as pump'),
+      stderr: expect.stringContaining('add --force'),
+    });
     await pump.disconnect();
   });
 
@@ -70,12 +80,13 @@ describe('rules that a file has together', () => {
       }),
     );
     const refused = await apply(`tenants: { first: {} }\naccessRules:\n${list('lamp')}`);
-    expect(refused.stderr).toMatch(/line 3: .*lock out 1 connected client, such as pump/);
+    expect(refused.stdout).toMatch(/lock out 1 connected client, such as pump/);
     expect(await exported()).toBe('{}\n');
     await applied(`accessRules:\n${list('lamp')}${list('pump')}`);
     await api.send('POST /api/v1/publish', { topic: 'lamp/set', payload: 'on' });
     await lamp!.expect('publish', { topic: 'lamp/set' });
-    await applied('{}', '--prune');
+    expect((await apply('{}', '--prune')).stdout).toContain('No allow rule remains');
+    await applied('{}', '--prune', '--yes');
     expect(await exported()).toBe('unmatchedTopics:\n  - deny: true\n');
     expect((await apply('unmatchedTopics: [{ deny: false }]')).code).toBe(1);
     await applied('unmatchedTopics: [{ deny: false }]', '--yes');
@@ -146,7 +157,7 @@ describe('settings that were stored through the API', () => {
   it("lose a tenant's own archive limits with --prune, also if its recording has ended", async () => {
     await store('archive', { filters: ['a/#'], keepDays: 30 });
     await store('archive?tenant=quiet', { keepDays: 2 });
-    expect(await applied('{}', '--prune', '--yes')).toContain('keepDays: 30 -> 7');
+    expect(await applied('{}', '--prune', '--yes')).toContain('keepDays: 30 -> (default)');
     expect(await exported()).not.toContain('archive');
     expect(await apply('{}')).toMatchObject({ stdout: NO_DIFFERENCES, stderr: '' });
   });
@@ -160,7 +171,7 @@ describe('settings that were stored through the API', () => {
     await store('access-rules/users/far%2Fbob', { rules: [DENIAL] });
     const text = await exported();
     expect(text).toContain('wholeNameTenant: default');
-    await applied('{}', '--prune');
+    await applied('{}', '--prune', '--yes');
     await applied(text);
     const [item] = (await api.send('GET /api/v1/access-rules')).body.items;
     await store('access-rules/users/bob', item);
@@ -220,15 +231,15 @@ describe('a file that cannot be applied as it is written', () => {
     expect(await exported()).toBe(before);
     const refusing = createServer(async ({ method, url }, response) => {
       const { status, body } =
-        method === 'GET' ? await api.send(`GET ${url}`) : { status: 409, body: { error: 'not possible' } };
+        method === 'GET'
+          ? await api.send(`GET ${url}`)
+          : { status: 200, body: { differences: [{ title: 'archive', error: 'not possible' }] } };
       response.writeHead(status, { 'Content-Type': 'application/json' }).end(JSON.stringify(body));
     });
     onTestFinished(() => void refusing.close());
     await once(refusing.listen(0, '127.0.0.1'), 'listening');
     const port = { ...api.port, url: `http://127.0.0.1:${(refusing.address() as AddressInfo).port}` };
-    await expect(planChanges(new SetupDocument('file', text, {}), { port })).rejects.toThrow(
-      /line 1: .*not possible/,
-    );
+    await expect(planOf(text, port)).rejects.toThrow(/line 1: .*not possible/);
   });
 });
 
@@ -296,7 +307,7 @@ describe("the manual's example", () => {
       '    caFile: ca.pem\n    headers',
       /line 19: the bridge hook is refused: .* takes no caFile/,
     ],
-    ["'jobs/#'", 'other', /line 21: .* its filter cannot change/],
+    ["'jobs/#'", 'other', /line 21: .* has the filter jobs\/#, which cannot change/],
     ['allow all #', 'Allow all Home', /line 9: .* must be a rule/],
     ['meter-', 'meter-*', /line 23: the overdue rule .* is refused/],
     ['  acme:', '\tacme:', /line 2: /],
@@ -320,22 +331,27 @@ describe("the manual's example", () => {
 
   it('does not overwrite a change that is made after the differences were found', async () => {
     const text = 'tenants: { acme: { quotas: { connectionsMax: 5 } } }';
-    const { stages } = await planChanges(new SetupDocument('file', text, {}), { port: api.port });
+    const plan = await planOf(text);
     await api.send('PUT /api/v1/tenants/acme', { quotas: { connectionsMax: 6 } });
-    await expect(makeChanges(stages)).rejects.toThrow(/made 0 of 1 change.*somebody else has changed/);
+    await expect(makeChanges(plan, { port: api.port })).rejects.toThrow(
+      /made 0 of 1 change.*somebody else has changed/,
+    );
     expect((await api.send('GET /api/v1/tenants/acme')).body.quotas.connectionsMax).toBe(6);
     await applied(EXAMPLE);
   });
 
   it('says what an interrupted run has done, and a second run finishes', async () => {
     const text = 'tenants: { north: {} }\ndevices: { rules: [{ tenant: north, exempt: true }] }';
-    const { stages } = await planChanges(new SetupDocument('file', text, {}), { port: api.port });
+    const plan = await planOf(text);
     const output = [process.stdout, process.stderr].map(stream =>
       vi.spyOn(stream, 'write').mockReturnValue(true),
     );
     onTestFinished(() => void vi.restoreAllMocks());
-    const making = makeChanges(stages);
-    process.listeners('SIGINT').at(-1)!('SIGINT');
+    const interrupt = () => process.listeners('SIGINT').at(-1)!('SIGINT');
+    subscribe('http.client.request.start', interrupt);
+    const making = makeChanges(plan, { port: api.port }).finally(() =>
+      unsubscribe('http.client.request.start', interrupt),
+    );
     await expect(making).rejects.toThrow('made 1 of 2 changes, and stopped because it was interrupted');
     expect(output[0]!.mock.calls).toEqual([['added the tenant "north"\n']]);
     expect(await applied(text)).toContain('made 1 change');
@@ -377,16 +393,18 @@ describe("the manual's example", () => {
   it('deletes only with --prune, and counts the losses first', async () => {
     for (const topic of ['jobs/1', 'devices/d/up/1', '$delayed/3600/later'])
       await api.send('POST /api/v1/publish?tenant=acme', { topic, payload: 'x', qos: 1 });
-    expect(await applied('{}')).toBe(NO_DIFFERENCES);
+    expect(await applied('{}')).toMatch(
+      /^there are no differences, except \d+ stored settings that the file lacks/,
+    );
     await eventually(async () =>
       expect(await applied('tenants: { acme: {} }', '--prune', '--dry-run')).toMatch(
-        /loses 1 job and 0 dead.*backlog of 1 message/s,
+        /Deletes 1 job of the queue crew.*the bridge hook drops 1 message/s,
       ),
     );
     const { code, stdout, stderr } = await apply('{}', '--prune');
     expect([code, stderr]).toEqual([1, expect.stringContaining('add --yes')]);
     expect(stdout).toMatch(
-      /1 delayed message, .*1 bridge or sink, 1 message that waits for a bridge or sink, 1 job queue, 1 job, 1 user, 1 access rule, 1 overdue rule/,
+      /1 delayed message .*1 bridge or sink .*: hook.*1 message that waits for a bridge or sink .*1 job queue .*: crew.*1 job .*1 user .*1 access rule .*1 overdue rule/s,
     );
     await applied('{}', '--prune', '--yes');
     expect(await exported()).toBe('unmatchedTopics:\n  - allTenants: true\n    deny: true\n');

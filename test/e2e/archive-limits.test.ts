@@ -35,7 +35,7 @@ it('the API, apply, a reload and a restart keep the messages beyond a lower limi
   const lower = { bytesMax: 56 * MIB };
   expect(await api.send('PUT /api/v1/archive', lower)).toMatchObject({
     status: 409,
-    body: { error: expect.stringContaining(`would delete ${lost} messages`) },
+    body: { error: expect.stringContaining(`Deletes ${lost} archived messages`) },
   });
   expect((await api.send('PUT /api/v1/archive', lower, { 'if-match': `"${version}"` })).status).toBe(412);
   expect([await api.status('PUT /api/v1/archive', { keepDays: 1 }), await present()]).toEqual([200, left]);

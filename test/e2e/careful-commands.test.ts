@@ -50,7 +50,7 @@ describe('--dry-run', () => {
       await run(line);
   });
   afterAll(async () => {
-    for (const line of ['queues delete crew', 'bridges delete far']) await run(line);
+    for (const line of ['queues delete crew --yes', 'bridges delete far']) await run(line);
   });
 
   it.each([

@@ -239,7 +239,7 @@ describe('a stored chain', () => {
       400,
     );
     expect(
-      (await broker.api.run('chains', 'set', 'login', `{kind: jwt, secret: ${SECRET}}`)).stdout,
+      (await broker.api.run('chains', 'set', 'login', `{kind: jwt, secret: ${SECRET}}`, '--yes')).stdout,
     ).toContain(HIDDEN);
     await define(broker, 'PUT /chains/login', { links: [{ kind: 'jwt', secret: HIDDEN }] });
     await broker.kill9();

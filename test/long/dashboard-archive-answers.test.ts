@@ -480,7 +480,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])(
           (await api().send('GET /api/v1/archive/count?tenant=bulk&bytesMax=16777216')).body.messages,
         ).toBe(16),
       );
-      const counting = new Promise<Route>(hold => page.route('**/archive/count?*', hold, { times: 1 }));
+      const counting = new Promise<Route>(hold => page.route(/archive\?.*dryRun/, hold, { times: 1 }));
       await button('Save').click();
       // The warning about one size is no consent to another, which is typed during the count.
       const held = await counting;
@@ -488,11 +488,11 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])(
       await held.continue();
       await sees('is one filter, although it looks like several');
       await button('Save anyway').click();
-      await sees('The lower limits delete 16 messages');
+      await sees('Deletes 16 archived messages');
       await picture('lower');
       expect(await present()).toBe(26);
       await button('Save anyway').click();
-      await sees('The lower limits have deleted 16 messages');
+      await sees('The recording is on');
       expect(await present()).toBe(10);
     });
 

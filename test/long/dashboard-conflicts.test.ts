@@ -29,7 +29,14 @@ archive: { tenants: [{ tenant: acme, filters: [a] }] }
 /** A kind of settings, its page, the button that opens its form, a field, two entries for it, and their forms in an export. */
 const KINDS = [
   ['tenant', 'tenant?name=acme', '', 'quotas.connectionsMax', ['71', '72'], ['Max: 71', 'Max: 72']],
-  ['rules', 'users?tenant=acme', 'Change', 'rules', ['deny all one', 'deny all two'], ['all one', 'all two']],
+  [
+    'rules',
+    'users?tenant=acme',
+    'Change',
+    'rules',
+    ['deny all secret\ndeny all one', 'deny all secret\ndeny all one\ndeny all two'],
+    ['all one', 'all two'],
+  ],
   ['user', 'users?tenant=acme', 'Set password', 'password', ['one', 'two'], []],
   ['chain', 'logins', 'Change', '0.issuer', ['one', 'two'], ['issuer: one', 'issuer: two']],
   [
@@ -232,7 +239,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('two operators on %i node
     await eventually(async () => {
       await visit(bob, 'tenant?name=acme', 'Delete');
       expect(await dialog().getByRole('list').textContent()).toMatch(
-        /1 delayed message.*1 bridge or sink1 message that waits.*1 job queue1 job1 user1 access rule/,
+        /1 delayed message.*1 bridge or sink.*1 message that waits.*1 job queue.*1 job .*1 user.*1 access rule/,
       );
     });
     await picture('tenant-deletion');

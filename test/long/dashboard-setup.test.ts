@@ -180,7 +180,7 @@ describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPo
         expect(await postgres.read('readings')).toMatchObject([{ payload: Buffer.from('waits') }]),
       );
       await press('Delete', card('cloud'));
-      await sees('This drops its backlog of 1 message.');
+      await sees('Deleting the bridge cloud drops 1 message.');
       await submit('Delete');
       await card('cloud').waitFor({ state: 'detached' });
     });

@@ -5,32 +5,26 @@ import { ApiClient } from '../e2e/api-client.js';
 import { useBroker } from '../e2e/broker.js';
 import { lacksProgram } from '../requirements.js';
 
-describe.skipIf(lacksProgram('script', 'bash'))('queues delete at a terminal', () => {
+describe.skipIf(lacksProgram('script'))('queues delete at a terminal', () => {
   const broker = useBroker({ set: { 'admin.port': 0 } });
   const api = new ApiClient(broker);
 
-  async function start(wrap = (line: string) => line): Promise<RunningCommand> {
+  it.each([
+    ['n\n', 1, 200],
+    ['\u0003', 130, 200],
+    ['\n', 1, 200],
+    ['y\n', 0, 404],
+  ])('ends after the keys %j with %i, although the queue grows meanwhile', async (keys, code, status) => {
+    const addJob = () => api.send('POST /api/v1/publish', { topic: 'jobs/1', payload: 'x', qos: 1 });
     await api.send('PUT /api/v1/queues/crew', { filter: 'jobs/#' });
+    await addJob();
     const where = `--set node.dataDir=${broker.settings()['node.dataDir']}`;
     const line = `${process.execPath} ${COMMAND} queues delete crew ${where}`;
-    return new RunningCommand('script', ['-qec', wrap(line), '/dev/null'], broker.dataDir);
-  }
-
-  it.each([
-    ['n', 1, 200],
-    ['\u0003', 130, 200],
-    ['y', 0, 404],
-    ['', 0, 404],
-  ])('ends after the key %j with %i', async (key, code, status) => {
-    const command = await start();
-    await command.waitFor(/crew will be deleted with 0 jobs and its dead letters in 5 s/);
-    command.child.stdin.write(key);
+    const command = new RunningCommand('script', ['-qec', line, '/dev/null'], broker.dataDir);
+    await command.waitFor(/Deletes \d+ jobs? of the queue crew.*Go on\?/s);
+    await addJob();
+    command.child.stdin.write(keys);
     expect((await command.outcome()).code).toBe(code);
     expect(await api.status('GET /api/v1/queues/crew')).toBe(status);
-  });
-
-  it('is not stopped in the background', async () => {
-    const command = await start(line => `bash -mc '${line} & wait $!'`);
-    expect(await command.outcome()).toMatchObject({ code: 0, stdout: expect.stringContaining('is deleted') });
   });
 });

@@ -158,7 +158,7 @@ it('the state of a bridge neither blocks a restore nor uses a quota', { tags: 's
   await expectStates(1);
   expect(await run(broker, 'restore', file)).toContain('restored');
 
-  await run(broker, 'tenants', 'set', 'default', 'quotas.retainedMessagesMax=1');
+  await run(broker, 'tenants', 'set', 'default', 'quotas.retainedMessagesMax=1', '--yes');
   await retain('site/first');
   await retain('$SYS/broker/connection/shop/state');
   await expectStates(2);

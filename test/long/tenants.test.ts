@@ -433,7 +433,7 @@ describe('a tenant', () => {
     }
     const usage = { connections: 1, persistentSessions: 2, subscriptions: 1, retainedMessages: 2 };
     await gone.uses(usage, A);
-    expect((await api().run('tenants', 'delete', 'shop')).stderr).toContain('nothing was deleted');
+    expect((await api().run('tenants', 'delete', 'shop')).stderr).toContain('nothing was changed');
     expect((await api().run('tenants', 'delete', 'shop', '--yes')).stdout).toContain('is deleted');
     await clients[0].expectRefused(0x98);
     await until('it is gone', async () => (await api(C).status(`GET ${gone.path}`)) === 404);

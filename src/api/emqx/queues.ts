@@ -1,17 +1,13 @@
 import { z } from 'zod';
 import { queueKeys } from '../../config/queues.js';
 import type { Queue } from '../../contract/queues.js';
-import { ok, type Response } from '../../control/response.js';
+import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
-import {
-  declareQueue,
-  deleteQueue,
-  getQueue,
-  noSuchQueue,
-  type QueueSources,
-} from '../../ops/queues/commands.js';
+import { change, LimitError, wish } from '../../control/setting.js';
+import { getQueue, noSuchQueue, type QueueSources, queueSetting } from '../../ops/queues/commands.js';
 import { queueName } from '../../ops/queues/record.js';
 import { reportQueues } from '../../ops/queues/report.js';
+import { RecordsError } from '../../records/records.js';
 import { CHANGING, tenantOf, VIEWING } from './conventions.js';
 
 /** The paths of EMQX 6 for queues. Queues that keep only the last value of a key do not exist here. */
@@ -59,6 +55,7 @@ const row = z.object({
 });
 
 export function emqxQueueRoutes(sources: QueueSources) {
+  const setting = queueSetting(sources);
   const one = { ...CHANGING, path: '/api/v5/queue/:name', params: z.object({ name: queueName }) } as const;
   return [
     route({
@@ -79,13 +76,19 @@ export function emqxQueueRoutes(sources: QueueSources) {
       body: settings.extend({ name: queueName, topic_filter: queueKeys.filter }),
       response: row,
       handle: async ({ body, tenant }) => {
-        const exists = { status: 400, body: { error: 'the queue exists already', code: 'ALREADY_EXISTS' } };
-        const response = await declareQueue(
-          sources,
-          { tenant: tenantOf({ tenant }), name: body.name },
-          present => (present === undefined ? settingsOf({ filter: body.topic_filter }, body) : exists),
-        );
-        return response.status === 409 ? exists : converted(response);
+        const key = { tenant: tenantOf({ tenant }), name: body.name };
+        const creation = wish(setting, key, present => {
+          if (present !== undefined) throw new RecordsError('conflict', 'the queue exists already');
+          return settingsOf({ filter: body.topic_filter }, body);
+        });
+        try {
+          return ok(rowOf((await change([creation])).after as Queue));
+        } catch (error) {
+          const isLimit = error instanceof LimitError;
+          if (!isLimit && !(error instanceof RecordsError && error.kind === 'conflict')) throw error;
+          const code = isLimit ? 'MAX_QUEUE_COUNT_REACHED' : 'ALREADY_EXISTS';
+          return { status: 400, body: { error: error.message, code } };
+        }
       },
     }),
     route({
@@ -94,7 +97,7 @@ export function emqxQueueRoutes(sources: QueueSources) {
       summary: 'Show a queue, as EMQX does',
       response: row,
       handle: async request =>
-        converted(await getQueue(sources, { ...request.params, tenant: tenantOf(request) })),
+        ok(rowOf(await getQueue(sources, { ...request.params, tenant: tenantOf(request) }))),
     }),
     route({
       ...one,
@@ -104,8 +107,11 @@ export function emqxQueueRoutes(sources: QueueSources) {
       response: row,
       handle: async request => {
         const name = { ...request.params, tenant: tenantOf(request) };
-        const decide = (present?: Queue) => (present ? settingsOf(present, request.body) : noSuchQueue(name));
-        return converted(await declareQueue(sources, name, decide));
+        const edit = wish(setting, name, present => {
+          if (present === undefined) throw noSuchQueue(name);
+          return settingsOf(present, request.body);
+        });
+        return ok(rowOf((await change([edit])).after as Queue));
       },
     }),
     route({
@@ -113,7 +119,7 @@ export function emqxQueueRoutes(sources: QueueSources) {
       method: 'DELETE',
       summary: 'Delete a queue, as EMQX does',
       handle: async request =>
-        (await deleteQueue(sources, { ...request.params, tenant: tenantOf(request) })) ?? NO_CONTENT,
+        change([wish(setting, { ...request.params, tenant: tenantOf(request) })]).then(() => NO_CONTENT),
     }),
   ];
 }
@@ -129,12 +135,6 @@ function settingsOf(
     messagesMax: limits?.max_shard_message_count,
     bytesMax: limits?.max_shard_message_bytes,
   });
-}
-
-function converted(response: Response<Queue>): Response<z.infer<typeof row>> {
-  return 'error' in response.body
-    ? { status: response.status, body: response.body }
-    : ok(rowOf(response.body));
 }
 
 function rowOf({ name, filter, ageSecondsMax, messagesMax, bytesMax }: Queue): z.infer<typeof row> {

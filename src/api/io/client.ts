@@ -175,8 +175,10 @@ export async function* streamAdmin<T>(
   method: Method,
   path: string,
   body?: object,
+  signal?: AbortSignal,
 ): AsyncIterable<T> {
   const ended = new AbortController();
+  signal?.addEventListener('abort', () => ended.abort());
   const timer = setTimeout(() => ended.abort(), RESPONSE_TIMEOUT_MS);
   try {
     const response = await send(port, { method, path, body }, ended.signal);
@@ -252,7 +254,10 @@ function refused({ url }: AdminPort, path: string, status: number, text: string)
     parsed(text)?.error ??
     `${shownUrl(url)} is not the administration port of a node (HTTP status ${status})`;
   const remedy = remedyFor(path, status, String(words));
-  return new ShoalError('SHOAL_ADMIN_REFUSED', String(words), remedy === undefined ? {} : { remedy });
+  return new ShoalError('SHOAL_ADMIN_REFUSED', String(words), {
+    cause: parsed(text),
+    ...(remedy !== undefined && { remedy }),
+  });
 }
 
 /** Returns undefined if the error's default remedy fits, which refers to the state of the cluster. */

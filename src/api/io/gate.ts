@@ -6,7 +6,7 @@ import type { ApiRequest, Caller, Reply } from '../../control/route.js';
 import { type ApiKey, type ApiKeys, callerOf } from '../../ops/access/keys.js';
 import { hashOf, isSecret, newSecret } from '../../ops/access/secrets.js';
 import { RecordsError } from '../../records/records.js';
-import { ExpiringMap } from '../expiring-map.js';
+import { type ExpiringMap, expiringMap } from './expiring-map.js';
 
 export const LINK_SECONDS = 15 * 60;
 export const SESSION_SECONDS = 12 * 3_600;
@@ -79,10 +79,10 @@ export class Gate {
     const { clock } = options.env;
     this.options = options;
     this.tokenHash = hashOf(options.token);
-    this.links = new ExpiringMap(clock, LINK_SECONDS * 1_000, LOGINS_MAX);
-    this.sessions = new ExpiringMap(clock, SESSION_SECONDS * 1_000, LOGINS_MAX);
-    this.hashesByKey = new ExpiringMap(clock, SESSION_SECONDS * 1_000, LOGINS_MAX);
-    this.failures = new ExpiringMap(clock, FAILURE_WINDOW_SECONDS * 1_000, LOGINS_MAX);
+    this.links = expiringMap(clock, LINK_SECONDS * 1_000, LOGINS_MAX);
+    this.sessions = expiringMap(clock, SESSION_SECONDS * 1_000, LOGINS_MAX);
+    this.hashesByKey = expiringMap(clock, SESSION_SECONDS * 1_000, LOGINS_MAX);
+    this.failures = expiringMap(clock, FAILURE_WINDOW_SECONDS * 1_000, LOGINS_MAX);
   }
 
   /**
@@ -108,7 +108,7 @@ export class Gate {
    */
   byKey(name: string, secret: string, address: string): Login | Denial {
     const key = this.options.keys.get(name);
-    const failures = this.failures.isEmpty ? undefined : this.failures.get(sourceOf(address));
+    const failures = this.failures.size === 0 ? undefined : this.failures.get(sourceOf(address));
     const isBlocked = (failures?.byKey.get(name) ?? 0) >= FAILURES_MAX;
     if (key === undefined || isBlocked || !isSecret(key.secretHash, secret))
       return this.fail(address, key?.name ?? '', 'the API key or its secret is wrong');

@@ -15,8 +15,8 @@ import type { Env } from '../../base/env.js';
 import type { OidcSettings } from '../../config/oidc.js';
 import { ok, type Response, refusal } from '../../control/response.js';
 import { hashOf, newSecret } from '../../ops/access/secrets.js';
-import { ExpiringMap } from '../expiring-map.js';
 import { type Claims, comparedValues, missingClaims, nameOf, rightsOf } from '../sign-on-rules.js';
+import { type ExpiringMap, expiringMap } from './expiring-map.js';
 import type { Denial, Login } from './gate.js';
 import type { IdentityProvider } from './identity-provider.js';
 import { reasonOf } from './provider-failure.js';
@@ -48,8 +48,8 @@ export class SignOn {
   constructor(env: Pick<Env, 'clock' | 'log'>, configured: () => OidcSettings) {
     this.env = env;
     this.configured = configured;
-    this.providers = new ExpiringMap(env.clock, DISCOVERY_SECONDS * 1_000, 1);
-    this.finished = new ExpiringMap(env.clock, 2 * FLOW_SECONDS * 1_000, FINISHED_MAX);
+    this.providers = expiringMap(env.clock, DISCOVERY_SECONDS * 1_000, 1);
+    this.finished = expiringMap(env.clock, 2 * FLOW_SECONDS * 1_000, FINISHED_MAX);
   }
 
   /** The address at which a sign-on begins and ends, or undefined if single sign-on is off. */

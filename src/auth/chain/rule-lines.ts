@@ -44,6 +44,10 @@ function unquoted(text: string): string | undefined {
 
 /** All these topics are legal, so they cause only a warning. Tenants choose them, so no pattern may take quadratic time. */
 const MISTAKES: readonly (readonly [pattern: RegExp, advice: string])[] = [
+  [
+    /\s(allow|deny) (publish|subscribe|all) /,
+    'It contains another rule. In YAML, begin each rule with a dash.',
+  ],
   [/^\s|\s$|[\p{Cc}\p{Cf}]/u, 'Remove the invisible character, or the blank at its beginning or end.'],
   [
     /^\w+=[^\s/]*\s|\s\w+=[^\s/]*$|(^|\s)(qos\d?|retain(ed)?)(\s|[=:][^/]*(\s|$))|\s(qos ?\d|retain(ed)?)$/i,
@@ -56,6 +60,10 @@ const MISTAKES: readonly (readonly [pattern: RegExp, advice: string])[] = [
   [/\*|(^|[/.])>$/, 'The wildcards are + for one level and # for all further levels.'],
   [/[,;](\s|[^,;/]*\/)|^([^/\s]+\/).*\s\2/, 'Write a rule of its own for each topic.'],
   [/^(["']).*\1$/, 'Remove the quotes.'],
+  [
+    /[^:]\/\/[^/]/,
+    `It has an empty level. If a tool has replaced \${username} or \${clientid} there, escape that.`,
+  ],
 ];
 
 /** Returns a warning if a rule's topic looks mistyped. The prefix `eq` says that a topic is meant literally. */

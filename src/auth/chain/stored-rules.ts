@@ -65,6 +65,15 @@ export class StoredRules implements RightsSource {
       else this.setList(other, key, undefined);
   }
 
+  /** Returns a copy of the lists that apply within these tenants, with only the rules that pass a test. */
+  copyOf(tenants: readonly string[], isKept: (rule: TopicRule) => boolean = () => true): StoredRules {
+    const copy = new StoredRules();
+    for (const tenant of tenants.includes(ALL_TENANTS) ? this.tenants.keys() : [ALL_TENANTS, ...tenants])
+      for (const [key, { rules }] of this.tenants.get(tenant) ?? [])
+        copy.setList(tenant, key, rules.filter(isKept));
+    return copy;
+  }
+
   get isEmpty(): boolean {
     return this.tenants.size === 0;
   }

@@ -2,7 +2,7 @@ import { type Command, Option } from 'commander';
 import { call, prefixOf } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import { ROLES, type Role } from '../../control/route.js';
-import { DRY_RUN, printDryRun } from '../dry-run.js';
+import { DRY_RUN, printDryRun } from '../consent.js';
 import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { keysText } from '../tables/access.js';

@@ -1,16 +1,16 @@
-/** Defines `shoalmq archive delete`, and the steps that lowering a limit shares with it. */
+/** Defines `shoalmq archive delete`. */
+
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
-import type { InputOf, ResultOf } from '../../api/calls.js';
 import { awaitPending, countText } from '../../archive/changes.js';
 import { pastDateOf } from '../../archive/ranges.js';
 import { nodesText, pendingText } from '../../archive/words.js';
-import { ShoalError } from '../../base/errors.js';
 import { localText } from '../../base/io/date-text.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { DRY_RUN, printDryRun } from '../dry-run.js';
-import { agrees, printReport, tenantOf } from '../node-requests.js';
+import { DRY_RUN, printDryRun } from '../consent.js';
+import { confirmDeletion } from '../definitions.js';
+import { printReport, tenantOf } from '../node-requests.js';
 import { complain } from '../report.js';
 import { PROGRESS_INTERVAL_MS } from '../state/progress.js';
 import { gapLines } from '../tables/archive.js';
@@ -18,11 +18,10 @@ import type { TenantOptions, TenantRequests } from '../tenant-requests.js';
 import { presentOf, timeIn, withQuotingAdvice } from './archive-range.js';
 
 /** A change waits this long for all nodes to apply it, and a count reads files for as long. */
-export const ROUTE_WAIT_MS = 15_000;
+const ROUTE_WAIT_MS = 15_000;
 const POLL_MS = 1000;
 
 export type DeletingOptions = TenantOptions & { readonly yes?: true; readonly dryRun?: true };
-type Loss = ResultOf<'GET /api/v1/archive/count'>;
 
 export function addArchiveDeletion(archive: Command, requests: TenantRequests): void {
   withQuotingAdvice(
@@ -39,10 +38,12 @@ export function addArchiveDeletion(archive: Command, requests: TenantRequests): 
 async function deleteBefore(requests: TenantRequests, before: string, options: DeletingOptions) {
   const time = await timeIn('--before', before);
   const beforeMs = Math.max(1, pastDateOf(time, (await presentOf(requests, options)).nowMs));
-  const loss = await countLoss(requests, options, { beforeMs });
-  if (options.dryRun) return printLoss(options, loss);
+  const loss = await requests.request(options, 'GET /api/v1/archive/count', { beforeMs }, ROUTE_WAIT_MS);
+  for (const line of gapLines(loss)) complain(`not counted: ${line}`);
+  if (options.dryRun) return printDryRun(options, { archivedMessages: loss.messages });
   const subject = `the archived messages before ${localText(beforeMs)}`;
-  await confirmLoss(options, subject, loss);
+  const tenant = clean((await tenantOf(options)) ?? DEFAULT_TENANT);
+  await confirmDeletion(`this deletes ${subject} (${countText(loss)} of tenant ${tenant})`, options);
   const stored = await requests.request(
     options,
     'DELETE /api/v1/archive/messages',
@@ -55,35 +56,6 @@ async function deleteBefore(requests: TenantRequests, before: string, options: D
       ? `deleted ${subject} (${countText(loss)})`
       : clean(`the deletion of ${subject} is stored, but ${pendingText(pending)}`),
   );
-}
-
-export function countLoss(
-  requests: TenantRequests,
-  options: TenantOptions,
-  query: InputOf<'GET /api/v1/archive/count'>,
-): Promise<Loss> {
-  return requests.request(options, 'GET /api/v1/archive/count', query, ROUTE_WAIT_MS);
-}
-
-export function printLoss(options: TenantOptions, loss: Loss): void {
-  printDryRun(options, { archivedMessages: loss.messages });
-  complainOfGaps(loss);
-}
-
-function complainOfGaps(loss: Loss): void {
-  for (const line of gapLines(loss)) complain(`not counted: ${line}`);
-}
-
-/** @throws ShoalError unless the operator agrees. */
-export async function confirmLoss(options: DeletingOptions, subject: string, loss: Loss): Promise<void> {
-  if (options.yes) return;
-  complainOfGaps(loss);
-  const tenant = clean((await tenantOf(options)) ?? DEFAULT_TENANT);
-  const counted = `${subject} (${countText(loss)} of tenant ${tenant})`;
-  if (process.stdin.isTTY && (await agrees(`Delete ${counted}? [y/N] `))) return;
-  throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was changed', {
-    remedy: `To delete ${counted}, add --yes.`,
-  });
 }
 
 /** Waits for the nodes that are still applying a stored change, and returns those that cannot do so now. */

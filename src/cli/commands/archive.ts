@@ -2,7 +2,6 @@
 import { type Command, InvalidArgumentError } from 'commander';
 import type { InputOf } from '../../api/calls.js';
 import { type AdminPort, call } from '../../api/io/client.js';
-import { countText, isLower, needsConsent } from '../../archive/changes.js';
 import { doubtAbout, leftText, NOT_REPLICATED, pendingText } from '../../archive/words.js';
 import { ShoalError } from '../../base/errors.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
@@ -12,20 +11,12 @@ import { KEEP_DAYS_MAX, SIZE_BYTES } from '../../config/archive-limits.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { byteCount } from '../arguments.js';
-import { DRY_RUN } from '../dry-run.js';
+import { changeSetting, DRY_RUN } from '../consent.js';
 import { printReport, tenantOf, warn, warnOfNewTenant } from '../node-requests.js';
 import { complain } from '../report.js';
 import { archiveText, settingsText, type TenantReport } from '../tables/archive.js';
 import { type TenantOptions, TenantRequests } from '../tenant-requests.js';
-import {
-  addArchiveDeletion,
-  awaitNodes,
-  confirmLoss,
-  countLoss,
-  type DeletingOptions,
-  printLoss,
-  ROUTE_WAIT_MS,
-} from './archive-deletion.js';
+import { addArchiveDeletion, awaitNodes, type DeletingOptions } from './archive-deletion.js';
 import { addArchiveSearches } from './archive-search.js';
 
 const HELP = `
@@ -44,8 +35,6 @@ backups do not contain them. For messages that must survive the loss of a node, 
 
 A time is a date, or an age such as 30min, 12h or 7d by the node's clock. A date is local, unless it ends with Z or an offset.
 Standard error names the gaps, which are the times for which messages may be missing. docs/archive.md has the details.`;
-
-const NO_LOSS = { messages: 0, isComplete: true, gaps: [], missing: [] };
 
 type EventsOption = { readonly events?: true };
 type SettingsOptions = DeletingOptions & EventsOption & { readonly days?: number; readonly size?: number };
@@ -125,14 +114,7 @@ async function turnOn(requests: TenantRequests, added: string[], options: Settin
     throw new ShoalError('SHOAL_ADMIN_REFUSED', 'no topic filter is given', {
       remedy: `Name the topics to record, as in "shoalmq archive on 'plant/#'".`,
     });
-  const limits = { keepDays: options.days, bytesMax: options.size };
-  const loss = isLower(limits, present) ? await countLoss(requests, options, limits) : NO_LOSS;
-  if (options.dryRun) return printLoss(options, loss);
-  const isLoss = needsConsent(loss, true);
-  if (isLoss) await confirmLoss(options, 'the archived messages beyond the new limits', loss);
-  const force = isLoss || options.yes;
-  const pending = await change(requests, options, present, { filters, ...limits, force });
-  if (isLoss && pending.length === 0) complain(`the lower limits have deleted ${countText(loss)}`);
+  await change(requests, options, present, { filters, keepDays: options.days, bytesMax: options.size });
   warn(`${NOT_REPLICATED} docs/sinks.md describes sinks.`);
 }
 
@@ -152,20 +134,23 @@ async function turnOff(requests: TenantRequests, removed: string[], options: Ten
   await change(requests, options, report, { filters });
 }
 
-/** Returns the nodes that have not applied the change. */
 async function change(
   requests: TenantRequests,
   options: TenantOptions,
   { version: ifMatch }: TenantReport,
   body: InputOf<'PUT /api/v1/archive'>['body'],
-): Promise<readonly string[]> {
-  const stored = await requests.request(options, 'PUT /api/v1/archive', { body, ifMatch }, ROUTE_WAIT_MS);
+): Promise<void> {
+  const stored = await changeSetting(options, 'PUT /api/v1/archive', {
+    tenant: options.tenant,
+    body,
+    ifMatch,
+  });
+  if (stored === undefined) return;
   const report = { ...stored, pending: await awaitNodes(requests, options, stored.pending) };
   printReport(options, report, settingsText);
   if (report.pending.length > 0) warn(`The change is stored, but ${pendingText(report.pending)}.`);
   for (const { node, problem } of report.nodes)
     if (problem !== undefined) warn(`The archive of node ${node} lacks messages: ${problem}.`);
-  return report.pending;
 }
 
 /** Warns if a node that leaves for good has files. A failed request does not keep it from leaving. */

@@ -2,7 +2,7 @@ import { Argument, type Command } from 'commander';
 import { call, callPages } from '../../api/io/client.js';
 import { type BanKind, canonicalRange } from '../../records/bans.js';
 import { durationSeconds } from '../arguments.js';
-import { DRY_RUN, printDryRun } from '../dry-run.js';
+import { DRY_RUN, printDryRun } from '../consent.js';
 import {
   type NodeRequestOptions,
   portOf,

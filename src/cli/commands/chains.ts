@@ -9,8 +9,8 @@ import type { ChainDefinition } from '../../ops/definitions/report.js';
 import { effectText, rightsEffectText, WITHOUT_CHAIN } from '../../ops/definitions/words.js';
 import { failureText } from '../../ops/servers/words.js';
 import type { Chain, Settings } from '../../records/definitions.js';
-import { confirmDeletion, readInput, settingsText } from '../definitions.js';
-import { DRY_RUN, printDryRun } from '../dry-run.js';
+import { changeSetting, withConsent } from '../consent.js';
+import { readInput, settingsText } from '../definitions.js';
 import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
 import { askPassword, readLine } from '../prompt.js';
 
@@ -57,11 +57,10 @@ export function addChainCommands(program: Command): void {
       .argument('[sources...]', 'each is a kind, or a mapping in YAML')
       .option('--file <file>', 'read a YAML list of further sources, or with - standard input')
       .option('--anonymous', 'also admit clients without a user name');
-  withSources(define('set', 'store a chain for the whole cluster'))
+  withConsent(withSources(define('set', 'store a chain for the whole cluster')))
     .option('--force', 'store it although a failing source replaces a working one')
     .action(async (name: ChainName, sources: string[], options: Options) => {
-      const body = { ...(await chainOf(sources, options)), force: options.force };
-      printReport(options, await call(portOf(options), `PUT ${PATH}`, { name, body }), chainText);
+      await changeSetting(options, `PUT ${PATH}`, { name, body: await chainOf(sources, options) }, chainText);
     });
   withSources(define('test', 'try these sources, or else the stored ones, and change nothing'))
     .option('--user <name>', 'try a login with this user name')
@@ -69,25 +68,12 @@ export function addChainCommands(program: Command): void {
     .option('--client <id>', 'try a login with this client id')
     .option('--topic <topic>', 'try the rights for this topic too')
     .action(test);
-  define('undo', 'return to the chain before the last change, or to none').action(
-    async (name: ChainName, options: Options) =>
-      printReport(options, await call(portOf(options), `POST ${PATH}/undo`, { name }), chainText),
-  );
-  define('delete', 'delete a stored chain')
-    .option('-y, --yes', 'do not ask')
-    .option(...DRY_RUN)
-    .action(async (name: ChainName, options: Options) => {
-      if (options.dryRun) {
-        const { chains } = await call(portOf(options), 'GET /api/v1/definitions');
-        return printDryRun(options, {
-          chains: chains.filter(one => one.name === name && one.isStored).length,
-        });
-      }
-      await confirmDeletion(
-        `without this chain or a source in the configuration, ${WITHOUT_CHAIN[name]}`,
-        options,
-      );
-      printReport(options, await call(portOf(options), `DELETE ${PATH}`, { name }), chainText);
+  for (const [verb, description, route] of [
+    ['undo', 'return to the chain before the last change, or to none', `POST ${PATH}/undo`],
+    ['delete', 'delete a stored chain', `DELETE ${PATH}`],
+  ] as const)
+    withConsent(define(verb, description)).action(async (name: ChainName, options: Options) => {
+      await changeSetting(options, route, { name }, chainText);
     });
 }
 

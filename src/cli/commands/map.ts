@@ -4,7 +4,7 @@ import { clean } from '../../control/finding.js';
 import { MAP_VALUE_BYTES_MAX } from '../../kv/map/map-codec.js';
 import { LISTED_MAX, type MapFound, type MapOutcome, TIMEOUT_MS } from '../../ops/map/commands.js';
 import { millisecondCount, readAll, wholeNumber } from '../arguments.js';
-import { DRY_RUN, printDryRun } from '../dry-run.js';
+import { DRY_RUN, printDryRun } from '../consent.js';
 import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { listedText } from '../tables/kv.js';

@@ -6,8 +6,8 @@ import { type MessageView, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { durationSeconds, readAll, secondCount } from '../arguments.js';
+import { DRY_RUN, printDryRun } from '../consent.js';
 import { withCount } from '../counting.js';
-import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { agrees, print, warnOfNewTenant } from '../node-requests.js';
 import { delayedText, payloadText, retainedText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';

@@ -1,10 +1,9 @@
 import { type Command, Option } from 'commander';
 import { quote } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
-import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { durationSeconds } from '../arguments.js';
-import { DRY_RUN, printDryRun } from '../dry-run.js';
-import { printReport, tenantOf } from '../node-requests.js';
+import { changeSetting, DRY_RUN } from '../consent.js';
+import { printReport } from '../node-requests.js';
 import { rulesText } from '../tables/devices.js';
 import { type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
@@ -42,26 +41,22 @@ export function addOverdueRuleCommands(clients: Command): void {
     .command(rules, 'set <prefix>', 'set the rule for the client ids that begin with a prefix')
     .option('--period <duration>', 'the longest time without a PUBLISH, such as 40min', durationSeconds)
     .addOption(new Option('--exempt', 'these devices are never overdue').conflicts('period'))
+    .option(...DRY_RUN)
     .action(async (prefix: string, options: SetOptions, command: Command) => {
       const { period: periodSeconds, exempt } = options;
       if (periodSeconds === undefined && !exempt) command.error('error: give --period or --exempt');
-      const body = { prefix, periodSeconds, exempt };
-      const rule = await requests.request(options, 'PUT /api/v1/overdue-rules', { body });
-      printReport(options, rule, () => clean(`the rule for the prefix ${quote(prefix)} is set`));
+      const input = { tenant: options.tenant, body: { prefix, periodSeconds, exempt } };
+      await changeSetting(options, 'PUT /api/v1/overdue-rules', input, () =>
+        clean(`the rule for the prefix ${quote(prefix)} is set`),
+      ).catch(requests.addRemedy);
     });
   requests
     .command(rules, 'delete <prefix>', 'delete the rule for a prefix')
     .option(...DRY_RUN)
-    .action(async (prefix: string, options: TenantOptions & { readonly dryRun?: true }) => {
-      if (options.dryRun) {
-        const tenant = (await tenantOf(options)) ?? DEFAULT_TENANT;
-        const { items } = await requests.request(options, 'GET /api/v1/overdue-rules', { tenant });
-        const stored = items.filter(rule => rule.prefix === prefix && rule.source === 'api');
-        return printDryRun(options, { rules: stored.length });
-      }
-      await requests.request(options, 'DELETE /api/v1/overdue-rules', { prefix });
-      printReport(options, { deleted: true }, () =>
+    .action(async (prefix: string, options: TenantOptions) => {
+      const input = { tenant: options.tenant, prefix };
+      await changeSetting(options, 'DELETE /api/v1/overdue-rules', input, () =>
         clean(`the rule for the prefix ${quote(prefix)} is deleted`),
-      );
+      ).catch(requests.addRemedy);
     });
 }

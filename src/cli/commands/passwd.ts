@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import { ShoalError } from '../../base/errors.js';
-import { DRY_RUN, printDryRun } from '../dry-run.js';
+import { DRY_RUN, printDryRun } from '../consent.js';
 import { askTwice, readLine } from '../prompt.js';
 
 interface PasswdOptions {

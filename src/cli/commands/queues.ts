@@ -1,25 +1,19 @@
 import type { Command } from 'commander';
 import { call } from '../../api/io/client.js';
 import { duration } from '../../base/duration.js';
-import { ShoalError } from '../../base/errors.js';
-import { counted, workerRightsText } from '../../clients/words.js';
-import { QUEUE_SOURCE_PREFIX } from '../../contract/dead-letters.js';
+import { workerRightsText } from '../../clients/words.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { clean } from '../../control/finding.js';
 import { type QueueRow, type QueuesReport, queueFindings } from '../../ops/queues/report.js';
-import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { byteCount, durationSeconds, wholeNumber } from '../arguments.js';
-import { DRY_RUN, printDryRun } from '../dry-run.js';
+import { changeSetting, DRY_RUN, withConsent } from '../consent.js';
 import {
   type NodeRequestOptions,
   portOf,
-  print,
   printReport,
-  tenantOf,
   warnOfNewTenant,
   withNodeOptions,
 } from '../node-requests.js';
-import { objects } from '../objection.js';
 import { complain } from '../report.js';
 import { retainedText } from '../tables/clients.js';
 import { alignedTable } from '../tables/cluster.js';
@@ -37,7 +31,6 @@ Workers read the queue crew by subscribing to $share/crew/jobs/# at QoS 1.
 $queue/crew is short for that, but some client libraries acknowledge its jobs unseen.
 "set" gives the options that are left out their defaults, and "update" keeps them.`;
 
-const DELETE_PAUSE_SECONDS = 5;
 const HEADINGS = [
   'QUEUE',
   'TENANT',
@@ -112,10 +105,12 @@ export function addQueueCommands(program: Command): void {
   withSettings(ofOneTenant(queues.command('update <name>')))
     .description('change the given settings of a queue, and keep the others')
     .action(updateQueue);
-  ofOneTenant(queues.command('delete <name>').description('delete a queue with its jobs and dead letters'))
-    .option('-y, --yes', 'do not wait five seconds at a terminal')
-    .option(...DRY_RUN)
-    .action(deleteQueue);
+  withConsent(ofOneTenant(queues.command('delete <name>')))
+    .description('delete a queue with its jobs and dead letters')
+    .action(async (name: string, options: Options) => {
+      const input = { name, tenant: options.tenant };
+      await changeSetting(options, 'DELETE /api/v1/queues/:name', input, () => 'the queue is deleted');
+    });
 }
 
 function withSettings(command: Command): Command {
@@ -144,6 +139,7 @@ function withSettings(command: Command): Command {
     )
     .option('--inflight <number>', 'unacknowledged jobs of one member; default: 10', wholeNumber)
     .option('--dead-letter-topic <topic>', 'default: $dead-letters/queue/NAME')
+    .option(...DRY_RUN)
     .option('--json', 'print JSON instead of a table');
 }
 
@@ -171,6 +167,7 @@ async function setQueue(name: string, filter: string, options: Options): Promise
   await warnOfNewTenant(options);
   const { items } = await call(portOf(options), 'GET /api/v1/queues', { tenant: options.tenant });
   const row = await putQueue(name, filter, options);
+  if (row === undefined) return;
   const before = items.find(one => one.name === name && one.tenant === row.tenant);
   if (before === undefined) return complain(clean(`where access rules apply, ${workerRightsText(row)}`));
   const resets = SETTINGS.filter(
@@ -193,57 +190,13 @@ async function putQueue(
   filter: string,
   options: Options,
   kept?: QueueRow & { readonly version: string },
-): Promise<QueueRow> {
+): Promise<QueueRow | undefined> {
   const settings = SETTINGS.map(([key, option]) => [key, options[option] ?? kept?.[key]]);
   const body = { filter, ...Object.fromEntries(settings) };
-  const row = await call(portOf(options), 'PUT /api/v1/queues/:name', {
-    name,
-    tenant: options.tenant,
-    body,
-    ifMatch: kept?.version,
-  });
-  printReport(options, row, () => queuesText({ items: [row], leftovers: [], missing: [] }));
-  return row;
-}
-
-/** Also finds the jobs that a queue has left behind. */
-async function findQueue(name: string, options: Options) {
-  const tenant = (await tenantOf(options)) ?? DEFAULT_TENANT;
-  const { items, leftovers } = await call(portOf(options), 'GET /api/v1/queues', { tenant });
-  return [...items, ...leftovers].find(one => one.name === name);
-}
-
-async function countQueue(name: string, options: Options): Promise<Record<string, number>> {
-  const tenant = (await tenantOf(options)) ?? DEFAULT_TENANT;
-  const queue = await findQueue(name, { ...options, tenant });
-  if (queue !== undefined && queue.depth === undefined)
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', "the queue's jobs cannot be counted now", {
-      remedy: '"shoalmq status" shows whether its store is available.',
-    });
-  const { items } = await call(portOf(options), 'GET /api/v1/dead-letters', { tenant });
-  return {
-    queues: queue === undefined ? 0 : 1,
-    jobs: queue?.depth?.messages ?? 0,
-    deadLetters: items.find(({ source }) => source === QUEUE_SOURCE_PREFIX + name)?.messages ?? 0,
-  };
-}
-
-async function deleteQueue(name: string, options: Options): Promise<void> {
-  if (options.dryRun) return printDryRun(options, await countQueue(name, options));
-  const { tenant, yes } = options;
-  const port = portOf(options);
-  // A script that is started from a terminal inherits its input, and would not show the notice in redirected output.
-  if (!yes && process.stdin.isTTY && process.stderr.isTTY) {
-    const depth = (await findQueue(name, options))?.depth;
-    const jobs = depth === undefined ? 'its jobs' : counted(depth.messages, 'job');
-    const notice = `The queue ${clean(name)} will be deleted with ${jobs} and its dead letters`;
-    if (await objects(notice, DELETE_PAUSE_SECONDS))
-      throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', {
-        remedy: 'To delete the queue at once, add --yes.',
-      });
-  }
-  await call(port, 'DELETE /api/v1/queues/:name', { name, tenant });
-  print('the queue is deleted');
+  const input = { name, tenant: options.tenant, body, ifMatch: kept?.version };
+  return changeSetting(options, 'PUT /api/v1/queues/:name', input, row =>
+    queuesText({ items: [row], leftovers: [], missing: [] }),
+  );
 }
 
 function queuesText(report: QueuesReport): string {

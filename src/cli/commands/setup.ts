@@ -1,11 +1,13 @@
 import type { Command } from 'commander';
 import { call } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
-import { counted, quote } from '../../clients/words.js';
+import { counted } from '../../clients/words.js';
 import { list } from '../../control/finding.js';
-import { confirmDeletion, readText } from '../definitions.js';
+import { consequencesText, requireConsent } from '../consent.js';
+import { readText } from '../definitions.js';
 import { type NodeRequestOptions, portOf, print, warn, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
+import type { Plan } from '../setup/plan.js';
 
 /** Defines the commands `shoalmq export` and `shoalmq apply`. */
 
@@ -48,8 +50,8 @@ export function addSetupCommands(program: Command): void {
     .option('--check', `only show the differences, and exit with ${DIFFERENCES_CODE} if there are any`)
     .option('--start-bridges', 'start new bridges and sinks; by default they are paused')
     .option('--prune', 'delete the settings that the file lacks, with their messages')
-    .option('--force', 'make changes although they may lock clients out')
-    .option('-y, --yes', 'do not ask before messages, tenants or chains are deleted')
+    .option('--force', 'accept that clients are locked out, also by a first allow rule or a broken source')
+    .option('-y, --yes', 'accept the consequences without a question')
     .action(runApply);
 }
 
@@ -69,37 +71,59 @@ async function runExport(options: Options): Promise<void> {
     });
 }
 
-async function runApply(file: string, options: Options): Promise<void> {
-  const [{ SetupDocument }, { planChanges }, { changeText, makeChanges, summaryOf }] = await Promise.all([
+async function runApply(name: string, options: Options): Promise<void> {
+  const [
+    { SetupDocument },
+    { setupSchema },
+    { planChanges },
+    { changeText, makeChanges, summaryOf, takeLock },
+  ] = await Promise.all([
     import('../setup/document.js'),
+    import('../setup/kinds.js'),
     import('../setup/plan.js'),
     import('../setup/apply.js'),
   ]);
   const document = new SetupDocument(
-    file === '-' ? 'standard input' : file,
-    await readText(file, FILE_BYTES_MAX),
+    name === '-' ? 'standard input' : name,
+    await readText(name, FILE_BYTES_MAX),
     process.env,
   );
-  const { stages, kept, undeclaredTenants } = await planChanges(document, {
-    ...options,
-    port: portOf(options),
-  });
-  const changes = stages.flatMap(stage => stage.changes);
-  if (undeclaredTenants.length > 0)
-    warn(
-      `These tenants are not in the section "tenants", and have no stored settings so far: ${list(undeclaredTenants.map(quote))}.`,
-    );
-  if (kept.length > 0)
-    complain(
-      `the file lacks ${counted(kept.length, 'stored setting')}, which only --prune deletes: ${list(kept)}`,
-    );
-  if (changes.length === 0) return print('there are no differences');
-  print(changes.map(changeText).join('\n'));
+  const file = document.parse(setupSchema);
+  const context = { ...options, port: portOf(options) };
   const isTrial = options.dryRun || options.check;
-  print(`${summaryOf(changes)}${isTrial ? '; nothing was changed' : ''}`);
-  if (options.check) process.exitCode = DIFFERENCES_CODE;
-  if (isTrial) return;
-  const losing = changes.filter(({ loss }) => loss !== undefined).map(({ title }) => `the ${title}`);
-  if (losing.length > 0) await confirmDeletion(`this causes the losses above, for ${list(losing)}`, options);
-  await makeChanges(stages);
+  const run = new AbortController();
+  try {
+    const lostLock = isTrial ? undefined : await takeLock(context.port, run.signal);
+    let plan = await planChanges(document, file, context);
+    for (let shown: string[] = []; ;) {
+      const changes = plan.stages.flat();
+      // After a question, the plan is made again, and shown again only if something is new.
+      const parts = [...changes.map(changeText), ...plan.consequences.map(({ id }) => id)];
+      if (shown.length > 0 && new Set(parts).isSubsetOf(new Set(shown))) break;
+      shown = parts;
+      for (const text of plan.warnings) warn(text);
+      const lacking = reportKept(plan, options);
+      if (changes.length === 0) return print(`there are no differences${lacking && `, except ${lacking}`}`);
+      print(
+        `${parts.slice(0, changes.length).join('\n')}\n${consequencesText(plan.consequences)}${summaryOf(changes)}${isTrial ? '; nothing was changed' : ''}`,
+      );
+      if (options.check) process.exitCode = DIFFERENCES_CODE;
+      if (isTrial) return;
+      if (!(await requireConsent(plan.consequences, options))) break;
+      plan = await planChanges(document, file, context);
+    }
+    await makeChanges(plan, context, lostLock);
+  } finally {
+    run.abort();
+  }
+}
+
+/** A file may be meant to hold only some sections, so the settings of the others are named only by `--check`. */
+function reportKept({ kept }: Plan, { check }: Options): string {
+  const titles = kept.flatMap(({ title, hasSection }) => (check || hasSection ? title : []));
+  if (titles.length > 0)
+    complain(
+      `the file lacks ${counted(titles.length, 'stored setting')}, which only --prune deletes: ${list(titles)}`,
+    );
+  return kept.length === 0 ? '' : `${counted(kept.length, 'stored setting')} that the file lacks`;
 }

@@ -5,8 +5,8 @@ import { NO_VERSION } from '../../base/no-version.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import type { Settings } from '../../records/definitions.js';
-import { confirmDeletion, readInput, settingsText } from '../definitions.js';
-import { DRY_RUN, printDryRun } from '../dry-run.js';
+import { changeSetting, DRY_RUN, withConsent } from '../consent.js';
+import { readInput, settingsText } from '../definitions.js';
 import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
 
 /** Defines the commands of `shoalmq bridges` for the bridges that are stored in the cluster. */
@@ -51,9 +51,9 @@ export function addStoredBridgeCommands(bridges: Command): void {
       )
       .addHelpText('after', HELP);
   define('show <name>', 'show the settings of a stored bridge, without its secrets').action(show);
-  withSettings(define('set <name>', 'add a bridge or a sink for the whole cluster, or change it')).action(
-    set,
-  );
+  withSettings(define('set <name>', 'add a bridge or a sink for the whole cluster, or change it'))
+    .option(...DRY_RUN)
+    .action(set);
   withSettings(
     define('test <name>', "report the target's answer to these settings, and store nothing"),
   ).action(test);
@@ -67,10 +67,16 @@ export function addStoredBridgeCommands(bridges: Command): void {
         command.error('error: name a bridge, or pass --all');
       return name === undefined ? resumeAll(options) : pause(name, false, options);
     });
-  define('delete <name>', 'delete a stored bridge with its backlog')
-    .option('-y, --yes', 'do not ask before messages are dropped')
-    .option(...DRY_RUN)
-    .action(remove);
+  withConsent(define('delete <name>', 'delete a stored bridge with its backlog')).action(
+    async (name: string, options: Options) => {
+      await changeSetting(
+        options,
+        `DELETE ${PATH}`,
+        { name },
+        done => `the bridge is deleted with ${counted(done.dropped, 'message')}`,
+      );
+    },
+  );
 }
 
 async function find(port: AdminPort, name: string) {
@@ -108,9 +114,11 @@ function split(assignment: string): [key: string, value: string] {
 }
 
 async function set(name: string, assignments: string[], options: Options): Promise<void> {
-  printReport(
+  const input = await requestOf(name, assignments, options);
+  await changeSetting(
     options,
-    await call(portOf(options), `PUT ${PATH}`, await requestOf(name, assignments, options)),
+    `PUT ${PATH}`,
+    input,
     () => 'the bridge is stored; "shoalmq bridges" shows its state',
   );
 }
@@ -139,17 +147,5 @@ async function resumeAll(options: Options): Promise<void> {
     options,
     result,
     () => 'no bridge or sink is paused by a restore; "shoalmq bridges" shows their states',
-  );
-}
-
-async function remove(name: string, options: Options): Promise<void> {
-  const port = portOf(options);
-  const { dropped } = await call(port, `DELETE ${PATH}`, { name, dryRun: true });
-  if (options.dryRun) return printDryRun(options, { bridges: 1, messages: dropped });
-  if (dropped > 0) await confirmDeletion(`deleting the bridge drops ${counted(dropped, 'message')}`, options);
-  printReport(
-    options,
-    await call(port, `DELETE ${PATH}`, { name }),
-    done => `the bridge is deleted with ${counted(done.dropped, 'message')}`,
   );
 }

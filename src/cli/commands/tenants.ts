@@ -1,7 +1,6 @@
 import { type Command, InvalidArgumentError } from 'commander';
-import type { InputOf } from '../../api/calls.js';
-import { type AdminPort, call, callPages } from '../../api/io/client.js';
-import { contentsTexts, countTenant } from '../../api/tenant-contents.js';
+import { awaitDeletion, type InputOf } from '../../api/calls.js';
+import { call, callPages } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import {
   changeSettings,
@@ -11,8 +10,7 @@ import {
   type Section,
   valueOfText,
 } from '../../tenants/settings.js';
-import { confirmDeletion } from '../definitions.js';
-import { DRY_RUN, printDryRun } from '../dry-run.js';
+import { changeSetting, DRY_RUN, STATED, withConsent } from '../consent.js';
 import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { tenantsText, tenantText } from '../tables/tenants.js';
@@ -48,15 +46,11 @@ export function addTenantCommands(program: Command): void {
   const show = (name: string, options: Options) =>
     call(portOf(options), 'GET /api/v1/tenants/:name', { name });
   const change = async (name: string, body: Changes & { suspended?: boolean }, options: Options) =>
-    printReport(
-      options,
-      await call(portOf(options), 'PUT /api/v1/tenants/:name', { name, body }),
-      tenantText,
-    );
+    void (await changeSetting(options, 'PUT /api/v1/tenants/:name', { name, body }, tenantText));
   const setSuspended = (suspended: boolean) => async (name: string, options: Options) => {
     // A misspelt name must fail, instead of creating a tenant.
     await show(name, options);
-    await change(name, { suspended }, options);
+    await change(name, { suspended }, { ...options, ...STATED });
   };
   reporting('list', 'list the tenants with their usage').action(async (options: Options) => {
     const { items } = await callPages(portOf(options), 'GET /api/v1/tenants', {});
@@ -65,50 +59,30 @@ export function addTenantCommands(program: Command): void {
   reporting('show <name>', "show a tenant's usage, quotas and settings").action(
     async (name: string, options: Options) => printReport(options, await show(name, options), tenantText),
   );
-  reporting('set <name>', 'create a tenant, or change its settings')
+  withConsent(reporting('set <name>', 'create a tenant, or change its settings'))
     .argument('[settings...]', 'settings such as quotas.connectionsMax=1000', withSetting, {})
     .addHelpText('after', KEYS_HELP)
     .action(change);
-  reporting('suspend <name>', "disconnect and refuse a tenant's clients, and keep its data").action(
-    setSuspended(true),
-  );
-  reporting('resume <name>', "admit a suspended tenant's clients again").action(setSuspended(false));
-  define('delete <name>', 'delete a tenant with all its messages and settings')
-    .option('-y, --yes', 'do not ask')
+  reporting('suspend <name>', "disconnect and refuse a tenant's clients, and keep its data")
     .option(...DRY_RUN)
-    .action(deleteTenant);
-}
-
-async function deleteTenant(name: string, options: Options): Promise<void> {
-  const port = portOf(options);
-  const { version } = await call(port, 'GET /api/v1/tenants/:name', { name });
-  const count = () => countTenant((route, input) => call(port, route, input as never), name);
-  if (options.dryRun) {
-    const { counts, isComplete } = await count();
-    if (!isComplete) complain('there may be more that could not be counted');
-    return printDryRun(options, { tenants: 1, ...counts });
-  }
-  // A tenant whose data cannot be counted can still be deleted with --yes.
-  if (!options.yes)
-    await confirmDeletion(
-      `this deletes ${clean(name)} with ${contentsTexts(await count()).join(', ')}`,
-      options,
-    );
-  await finishDeletion(port, name, options.yes ? undefined : version);
-  print(`the tenant ${clean(name)} is deleted`);
-}
-
-/** Deletes a tenant, and waits for the end. */
-export async function finishDeletion(
-  port: AdminPort,
-  name: string,
-  ifMatch: string | undefined,
-): Promise<void> {
-  let step = await call(port, 'DELETE /api/v1/tenants/:name', { name, ifMatch });
-  while (!step.deleted) {
-    complain(`the deletion of ${clean(name)} goes on${step.remaining ? `; ${step.remaining} remain` : ''}`);
-    step = await call(port, 'DELETE /api/v1/tenants/:name', { name });
-  }
+    .action(setSuspended(true));
+  reporting('resume <name>', "admit a suspended tenant's clients again").action(setSuspended(false));
+  withConsent(define('delete <name>', 'delete a tenant with all its messages and settings')).action(
+    async (name: string, options: Options) => {
+      const route = 'DELETE /api/v1/tenants/:name';
+      const first = await changeSetting(options, route, {
+        name,
+        ifMatch: (await show(name, options)).version,
+      });
+      if (first === undefined) return;
+      await awaitDeletion(
+        first,
+        () => call(portOf(options), route, { name }),
+        text => complain(`the deletion of ${clean(name)} ${text}`),
+      );
+      print(`the tenant ${clean(name)} is deleted`);
+    },
+  );
 }
 
 function withSetting(entry: string, earlier: Changes): Changes {

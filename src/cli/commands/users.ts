@@ -1,15 +1,13 @@
 import { Argument, type Command, InvalidArgumentError, Option } from 'commander';
-import { call, callPages } from '../../api/io/client.js';
+import { callPages } from '../../api/io/client.js';
 import { parseRule, ruleLine, type TypedRule } from '../../auth/chain/rule-lines.js';
 import { clean } from '../../control/finding.js';
 import { rulePathOf } from '../../ops/access/rule-paths.js';
-import { type UserName, userNamed } from '../../ops/access/user-names.js';
 import { ALL_TENANTS, DEFAULT_TENANT } from '../../plugin/login-name.js';
-import { DRY_RUN, printDryRun } from '../dry-run.js';
+import { changeSetting, DRY_RUN, STATED, withConsent } from '../consent.js';
 import {
   type NodeRequestOptions,
   portOf,
-  print,
   printReport,
   tenantOf,
   warnOfNewTenant,
@@ -52,6 +50,7 @@ A deny for all tenants is final, and an allow for all tenants applies where the 
 
 type Options = NodeRequestOptions & {
   dryRun?: true;
+  yes?: true;
   json?: true;
   tenant?: string;
   allTenants?: true;
@@ -69,11 +68,14 @@ export function addUserCommands(program: Command): void {
   define('set <name>', 'add a user, or set its password')
     .option('--stdin', 'read the password from standard input instead of asking twice')
     .option('--scram', 'let the user log in by SCRAM-SHA-256 too')
+    .option(...DRY_RUN)
     .action(async (name: string, options: Options) => {
       const port = portOf(options);
       const password = options.stdin ? await readLine(process.stdin) : await askTwice(name);
       const input = { name, tenant: options.tenant, body: { password, scram: options.scram } };
-      printReport(options, await call(port, 'PUT /api/v1/users/:name', input), user => usersText([user]));
+      await changeSetting({ ...options, ...STATED }, 'PUT /api/v1/users/:name', input, user =>
+        usersText([user]),
+      );
       await offerLogins(port);
     });
   define('list', 'list the users')
@@ -87,9 +89,13 @@ export function addUserCommands(program: Command): void {
   define('delete <name>', 'delete a user, and disconnect its clients; its access rules stay')
     .option(...DRY_RUN)
     .action(async (name: string, options: Options) => {
-      if (options.dryRun) return printDryRun(options, { users: await countUsers(name, options) });
-      await call(portOf(options), 'DELETE /api/v1/users/:name', { name, tenant: options.tenant });
-      print('the user is deleted');
+      const input = { name, tenant: options.tenant };
+      await changeSetting(
+        { ...options, ...STATED },
+        'DELETE /api/v1/users/:name',
+        input,
+        () => 'the user is deleted',
+      );
     });
   addUserImportCommand(users);
   addAclCommands(program);
@@ -100,7 +106,7 @@ function addAclCommands(program: Command): void {
   const acl = program.command('acl').description('manage the access rules that are stored in the cluster');
   const define = group(acl, ACL_HELP);
   const targeted = (command: Command) =>
-    command
+    withConsent(command)
       .option('--user <name>', 'the rules of this user; default: those for all clients of the tenant', named)
       .addOption(
         new Option('--client <id>', 'the rules of this client id').argParser(named).conflicts('user'),
@@ -111,11 +117,8 @@ function addAclCommands(program: Command): void {
     .option('--force', "store the tenant's first allow rule although it may lock clients out")
     .action(async (rules: TypedRule[], options: Options) => {
       const [path, subject] = rulePathOf(subjectOf(options));
-      const list = await call(portOf(options), `PUT ${path}`, {
-        ...subject,
-        body: { rules, force: options.force },
-      });
-      printReport(options, list, () => rulesText([list]));
+      const input = { ...subject, body: { rules, force: options.force } };
+      await changeSetting(options, `PUT ${path}`, input, list => rulesText([list]));
     });
   define('list', 'list the rules')
     .option('--json', 'print JSON instead of a table')
@@ -125,57 +128,41 @@ function addAclCommands(program: Command): void {
       });
       printReport(options, { items, warnings }, () => rulesText(items));
     });
-  targeted(define('delete', 'delete the rules of a user, a client id or all clients'))
-    .option(...DRY_RUN)
-    .action(async (options: Options) => {
-      if (options.dryRun) return printDryRun(options, { rules: await countRules(options) });
+  targeted(define('delete', 'delete the rules of a user, a client id or all clients')).action(
+    async (options: Options) => {
       const [path, subject] = rulePathOf(subjectOf(options));
-      await call(portOf(options), `DELETE ${path}`, subject);
-      print('the rules are deleted');
-    });
+      await changeSetting(options, `DELETE ${path}`, subject, () => 'the rules are deleted');
+    },
+  );
   define('unmatched', 'allow or deny the topics that no stored rule matches')
     .addArgument(new Argument('<permission>', 'what becomes of these topics').choices(['allow', 'deny']))
     .addOption(
       new Option('--all-tenants', 'the setting that applies within every tenant').conflicts('tenant'),
     )
     .option('--force', 'deny them although that may lock clients out')
+    .option(...DRY_RUN)
     .action(setUnmatched);
 }
 
 async function setUnmatched(permission: 'allow' | 'deny', options: Options): Promise<void> {
-  const [port, path] = [portOf(options), '/api/v1/access-rules/unmatched'] as const;
+  const path = '/api/v1/access-rules/unmatched';
   const scope = options.allTenants ? ALL_TENANTS : ((await tenantOf(options)) ?? DEFAULT_TENANT);
   const where = options.allTenants ? 'for all tenants' : `in the tenant ${clean(scope)}`;
   await warnOfNewTenant(options);
-  if (permission === 'deny') {
-    await call(port, `PUT ${path}`, { body: { scope, force: options.force } });
-    return print(`the topics that no rule allows are denied ${where}`);
-  }
-  const response = await call(port, `DELETE ${path}`, { scope });
-  printReport(options, response, () => `the topics that no rule matches are allowed ${where}`);
-}
-
-async function countUsers(name: string, options: Options): Promise<number> {
-  const tenant = await tenantOf(options);
-  const find = finderIn((await callPages(portOf(options), 'GET /api/v1/users', { tenant })).items);
-  return find(userNamed({ params: { name }, tenant }, find)) === undefined ? 0 : 1;
-}
-
-async function countRules(options: Options): Promise<number> {
-  const { kind, name } = subjectOf(options);
-  const tenant = await tenantOf(options);
-  const { items } = await callPages(portOf(options), 'GET /api/v1/access-rules', { tenant });
-  const find = finderIn(items.filter(list => list.kind === kind));
-  if (options.allTenants) return find({ tenant: ALL_TENANTS, name })?.rules.length ?? 0;
-  const subject =
-    kind === 'user'
-      ? userNamed({ params: { name }, tenant }, find)
-      : { tenant: tenant ?? DEFAULT_TENANT, name };
-  return find(subject)?.rules.length ?? 0;
-}
-
-function finderIn<Item extends UserName>(items: readonly Item[]): (wanted: UserName) => Item | undefined {
-  return wanted => items.find(({ tenant, name }) => tenant === wanted.tenant && name === wanted.name);
+  if (permission === 'deny')
+    await changeSetting(
+      options,
+      `PUT ${path}`,
+      { body: { scope } },
+      () => `the topics that no rule allows are denied ${where}`,
+    );
+  else
+    await changeSetting(
+      { ...options, ...STATED },
+      `DELETE ${path}`,
+      { scope },
+      () => `the topics that no rule matches are allowed ${where}`,
+    );
 }
 
 /** Gives a group of commands its help, and returns a function that adds a command to it. */

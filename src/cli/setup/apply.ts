@@ -1,19 +1,62 @@
 /** Shows the changes of a plan, and makes them. */
+import pMap from 'p-map';
+import { awaitDeletion } from '../../api/calls.js';
+import { type AdminPort, call, streamAdmin } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
+import { NO_VERSION } from '../../base/no-version.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
+import { consequencesIn, FORECAST_WAIT_MS } from '../consent.js';
 import { print, warn } from '../node-requests.js';
 import { complain } from '../report.js';
-import { mapLimited, REQUESTS_MAX, type Stage } from './plan.js';
-import type { Change } from './setup.js';
+import { type Change, keyOf, type Plan, REQUESTS_MAX } from './plan.js';
+import type { Context } from './setup.js';
 
 const SIGNS = { add: '+', change: '~', delete: '-' } as const;
 const DONE = { add: 'added', change: 'changed', delete: 'deleted' } as const;
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 
-export function changeText({ action, title, details = [], loss }: Change): string {
-  const lines = [...details, ...(loss === undefined ? [] : [`loses ${loss}`])].map(line => `    ${line}`);
-  return [`${SIGNS[action]} ${title}`, ...lines].map(clean).join('\n');
+export function changeText({ action, title, details = [] }: Change): string {
+  return [`${SIGNS[action]} ${title}`, ...details.map(line => `    ${line}`)].map(clean).join('\n');
+}
+
+/** Waits until no other run holds the lock, and keeps it until `signal` is aborted. The returned signal says that it is lost. */
+export async function takeLock(port: AdminPort, signal: AbortSignal): Promise<AbortSignal> {
+  const lost = new AbortController();
+  const taken = Promise.withResolvers<AbortSignal>();
+  const follow = async () => {
+    let known: string | undefined;
+    for await (const { holder } of streamAdmin<{ holder?: string }>(
+      port,
+      'POST',
+      '/api/v1/setup/lock',
+      undefined,
+      signal,
+    )) {
+      if (holder === undefined) taken.resolve(lost.signal);
+      else if (holder !== known)
+        complain(clean(`waiting for the end of another run, by ${(known = holder)}`));
+    }
+    throw new ShoalError('SHOAL_ADMIN_REFUSED', 'the node cannot store the lock that keeps other runs out');
+  };
+  follow()
+    .catch(taken.reject)
+    .finally(() => lost.abort());
+  return taken.promise;
+}
+
+/** The node checks each change again, and refuses it if it has a consequence that was not shown. */
+async function send(change: Change, accepted: readonly string[], context: Context) {
+  const { kind, title, wanted, stored } = change;
+  const port = { ...context.port, waitMs: FORECAST_WAIT_MS };
+  const value = change.value ?? (wanted && (await kind.valueFor!(wanted, stored, context)));
+  const body = { kind: kind.name, key: keyOf(change), value, force: true };
+  const request = (conditions = {}) =>
+    call(port, 'POST /api/v1/setup/change', { title, body, ...conditions });
+  const ifMatch = stored?.version ?? change.version ?? NO_VERSION;
+  const response = await request({ ifMatch, accept: kind.isInterdependent ? undefined : accepted.join() });
+  await awaitDeletion(response, request, text => complain(clean(`the deletion of the ${title} ${text}`)));
+  return response;
 }
 
 /** Returns a text such as "2 to add, 0 to change, 1 to delete". */
@@ -29,9 +72,14 @@ export function summaryOf(changes: readonly Change[]): string {
  *
  * @throws ShoalError unless all changes were made.
  */
-export async function makeChanges(stages: readonly Stage[]): Promise<void> {
-  const total = stages.flatMap(({ changes }) => changes).length;
-  const warned = new Set<string>();
+export async function makeChanges(
+  { stages, consequences, warnings }: Plan,
+  context: Context,
+  lostLock?: AbortSignal,
+): Promise<void> {
+  const total = stages.flat().length;
+  const accepted = Map.groupBy(consequences, ({ subject }) => subject);
+  const warned = new Set(warnings);
   let done = 0;
   let stop: { readonly code: ShoalError['code']; readonly cause: string } | undefined;
   const interrupt = () => {
@@ -40,23 +88,37 @@ export async function makeChanges(stages: readonly Stage[]): Promise<void> {
     complain('waiting for the changes that have begun');
   };
   const make = async (change: Change) => {
+    if (lostLock?.aborted)
+      stop ??= { code: 'SHOAL_ADMIN_UNREACHABLE', cause: 'it has lost the lock that keeps other runs out' };
     if (stop !== undefined) return;
     try {
-      const response = await change.make();
+      const { warnings = [], pending = [] } = await send(
+        change,
+        accepted.get(change.title)?.map(({ id }) => id) ?? [],
+        context,
+      );
       done++;
       print(clean(`${DONE[change.action]} the ${change.title}`));
-      for (const text of warningsOf(response)) if (!warned.has(text) && warned.add(text)) warn(text);
+      const late =
+        pending.length === 0 ? [] : [`These nodes have not applied a change yet: ${pending.join(', ')}.`];
+      for (const text of [...warnings, ...late]) if (!warned.has(text) && warned.add(text)) warn(text);
     } catch (error) {
       if (!(error instanceof ShoalError)) throw error;
       const outcome = error.code === 'SHOAL_ADMIN_UNREACHABLE' ? 'has an unknown outcome' : 'has failed';
-      const cause = clean(`the change of the ${change.title} ${outcome}: ${error.message}`);
+      const unseen = consequencesIn(error)
+        ?.map(({ text }) => text)
+        .join(' ');
+      const cause = clean(
+        `the change of the ${change.title} ${unseen ? `has further consequences now: ${unseen}` : `${outcome}: ${error.message}`}`,
+      );
       if (stop === undefined) stop = { code: error.code, cause };
       else complain(cause);
     }
   };
   for (const signal of SIGNALS) process.on(signal, interrupt);
   try {
-    for (const { changes, isSerial } of stages) await mapLimited(changes, isSerial ? 1 : REQUESTS_MAX, make);
+    for (const stage of stages)
+      await pMap(stage, make, { concurrency: stage[0]!.kind.isSerial ? 1 : REQUESTS_MAX });
   } finally {
     for (const signal of SIGNALS) process.off(signal, interrupt);
   }
@@ -68,13 +130,4 @@ export async function makeChanges(stages: readonly Stage[]): Promise<void> {
       remedy: 'Run it again with --dry-run to see what remains, and then without to finish.',
     },
   );
-}
-
-function warningsOf(response: unknown): readonly string[] {
-  const { warnings = [], pending = [] } = (response ?? {}) as Partial<
-    Record<'warnings' | 'pending', readonly string[]>
-  >;
-  return pending.length === 0
-    ? warnings
-    : [...warnings, `These nodes have not applied a change yet: ${pending.join(', ')}.`];
 }

@@ -4,7 +4,7 @@ import { HIDDEN, HIDDEN_NUMBER } from '../../config/redaction.js';
 import { freePartOf } from '../../config/secret-texts.js';
 import { NUMBER_TAG, yaml } from '../../config/yaml-syntax.js';
 import { kindsOf } from './kinds.js';
-import { type Context, compareTexts, type Fields, IN_CONFIGURATION, type Path } from './setup.js';
+import { type Context, compareTexts, type Entry, type Fields, type Path, readStored } from './setup.js';
 import { escaped, newVariable } from './variables.js';
 
 export interface Export {
@@ -17,23 +17,16 @@ export interface Export {
 
 export async function exportSetup(context: Context, hasUsers: boolean): Promise<Export> {
   const kinds = kindsOf(hasUsers);
-  const present = await Promise.all(kinds.map(kind => kind.read(context)));
+  const stored = await Promise.all(kinds.map(kind => readStored(context, kind)));
   const sections: Record<string, unknown> =
     context.tenant === undefined ? {} : { onlyTenant: context.tenant };
   const omissions: string[] = [];
   for (const [at, kind] of kinds.entries()) {
-    const entries = present[at]!.entries.filter(({ tenant }) => tenant === (context.tenant ?? tenant)).sort(
-      (one, other) => compareTexts(one.tenant, other.tenant) || compareTexts(one.title, other.title),
-    );
-    for (const { title, obstacle = IN_CONFIGURATION } of entries)
-      if (obstacle !== IN_CONFIGURATION) omissions.push(`the ${title} is left out: ${obstacle}`);
-    Object.assign(
-      sections,
-      kind.write(
-        entries.filter(({ obstacle }) => obstacle === undefined),
-        sections,
-      ),
-    );
+    const own = stored[at]!.filter(
+      ({ tenant, isInFile }) => !isInFile && tenant === (context.tenant ?? tenant),
+    ).sort((one, other) => compareTexts(one.tenant, other.tenant) || compareTexts(one.title, other.title));
+    for (const { title, problem } of own) if (problem) omissions.push(`the ${title} is left out: ${problem}`);
+    Object.assign(sections, kind.write(own.filter(({ value }) => value) as Entry[], sections, stored[at]!));
   }
   // An empty list of users still says that the file has all users.
   const filled = Object.entries(sections).filter(([key, section]) => key === 'users' || sizeOf(section) > 0);

@@ -21,7 +21,7 @@ export const setupSchema = z.strictObject({
 });
 
 export type SetupFile = z.output<typeof setupSchema>;
-export type AnyKind = Kind<unknown, SetupFile>;
+export type AnyKind = Kind<SetupFile>;
 
 /** Returns the kinds in the order of their changes. Rules come before their users, and users before a chain that requires them. */
 export function kindsOf(hasUsers: boolean): AnyKind[] {

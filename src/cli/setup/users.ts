@@ -1,17 +1,14 @@
 import { z } from 'zod';
-import type { ResultOf } from '../../api/calls.js';
-import { type AdminPort, call, callPages, streamAdmin } from '../../api/io/client.js';
 import { parseScram } from '../../auth/credentials.js';
 import { isUserHash } from '../../auth/foreign-hashes.js';
 import { secretOf } from '../../auth/io/password-edit.js';
 import { isPasswordOf } from '../../auth/io/password-hash.js';
-import { ShoalError } from '../../base/errors.js';
-import { NO_VERSION } from '../../base/no-version.js';
 import { quote } from '../../clients/words.js';
 import { text } from '../../config/values.js';
+import { ofTenant } from '../../control/setting.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { newUserError } from '../../records/access.js';
-import { type Kind, ofTenant, tenantKeys } from './setup.js';
+import { type Kind, tenantKeys } from './setup.js';
 import { tenantName } from './tenants.js';
 
 const user = z
@@ -37,63 +34,34 @@ const user = z
 
 export const userSections = { users: z.array(user).optional() };
 
-type User = z.output<typeof user>;
-
-const entryOf = (value: User) => ({
-  title: `user ${quote(value.name)}${ofTenant(value.tenant)}`,
-  tenant: value.tenant,
-  value,
-});
-
-/** A user that may log in by SCRAM keeps that right with a new password. */
-async function store(
-  port: AdminPort,
-  { password, ...one }: User,
-  version: string,
-  hasScram: boolean,
-): Promise<unknown> {
-  const secrets = password !== undefined && {
-    hash: await secretOf(password, 'argon2'),
-    scram: hasScram ? await secretOf(password, 'scram') : undefined,
-  };
-  const users = [{ ...one, ...secrets, version }];
-  type Outcome = ResultOf<'POST /api/v1/users/import'>;
-  let failure: string | undefined = 'the node has ended its response early';
-  for await (const outcome of streamAdmin<Outcome>(port, 'POST', '/api/v1/users/import', { users }))
-    ({ failure } = outcome);
-  if (failure !== undefined) throw new ShoalError('SHOAL_ADMIN_REFUSED', failure);
-  return undefined;
-}
-
-export const USERS: Kind<User, z.output<z.ZodObject<typeof userSections>>> = {
-  async read({ port, tenant }) {
-    const { items } = await callPages(port, 'GET /api/v1/users/export', { tenant });
+export const USERS: Kind<z.output<z.ZodObject<typeof userSections>>> = {
+  name: 'user',
+  section: 'users',
+  isInterdependent: true,
+  titleOfNew: ({ tenant, name }) => `user ${quote(name)}${ofTenant(tenant)}`,
+  async valueFor({ value }, stored) {
+    const { password, hash, scram } = value as z.output<typeof user>;
+    const present = (stored?.value ?? {}) as { readonly hash?: string; readonly scram?: string };
+    if (password === undefined)
+      return hash === present.hash && scram === present.scram ? undefined : { hash, scram, isApplied: true };
+    if (present.hash !== undefined && (await isPasswordOf(present.hash, password))) return undefined;
+    // A user that may log in by SCRAM keeps that right with a new password.
     return {
-      entries: items.map(({ version, ...value }) => ({ ...entryOf(value), version })),
-      async compare({ value }, stored) {
-        const { hash, scram } = stored?.value ?? {};
-        const isSame =
-          value.password === undefined
-            ? value.hash === hash && value.scram === scram
-            : hash !== undefined && (await isPasswordOf(hash, value.password));
-        if (isSame) return undefined;
-        return {
-          details: stored === undefined ? [] : ['another password, which disconnects its clients'],
-          make: () => store(port, value, stored?.version ?? NO_VERSION, scram !== undefined),
-        };
-      },
-      prune: ({ value: { tenant, name }, version }) => ({
-        make: () => call(port, 'DELETE /api/v1/users/:name', { tenant, name, ifMatch: version }),
-      }),
+      hash: await secretOf(password, 'argon2'),
+      scram: present.scram && (await secretOf(password, 'scram')),
+      isApplied: true,
     };
   },
+  pruning: ({ value }) => (value!.isApplied ? 'delete' : 'keep'),
+  details: (before, after) => (before && after ? ['another password'] : []),
   write: entries => ({
-    users: entries.map(({ value: { tenant, name, hash, scram } }) => ({
+    users: entries.map(({ tenant, name, value: { hash, scram } }) => ({
       ...tenantKeys(tenant),
       name,
       hash,
-      ...(scram && { scram }),
+      ...(scram !== undefined && { scram }),
     })),
   }),
-  wanted: ({ users = [] }) => users.map((one, at) => ({ ...entryOf(one), path: ['users', at] })),
+  wanted: ({ users = [] }) =>
+    users.map((value, at) => ({ tenant: value.tenant, name: value.name, value, path: ['users', at] })),
 };

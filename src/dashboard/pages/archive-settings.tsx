@@ -2,14 +2,7 @@
 import type { VNode } from 'preact';
 import { useRef } from 'preact/hooks';
 import type { InputOf } from '../../api/calls.js';
-import {
-  awaitPending,
-  type Count,
-  countText,
-  isLower,
-  needsConsent,
-  uncountedText,
-} from '../../archive/changes.js';
+import { awaitPending, type Count, countText, uncountedText } from '../../archive/changes.js';
 import { parseTime } from '../../archive/io/typed-times.js';
 import { pastDateOf } from '../../archive/ranges.js';
 import { doubtAbout, leftText, NOT_REPLICATED, nodesText, pendingText } from '../../archive/words.js';
@@ -31,7 +24,6 @@ const POLL_MS = 1000;
 
 interface ChangeProps {
   readonly archive: ArchiveState;
-  readonly onChange: () => void;
 }
 
 export function NotReplicated(): VNode {
@@ -56,26 +48,20 @@ export async function saveSettings(
   tenant: string,
   body: InputOf<'PUT /api/v1/archive'>['body'],
   ifMatch: string | undefined,
-  loss?: Count,
+  accept?: string,
 ): Promise<string> {
-  const { filters, nodes, ...stored } = await call('PUT /api/v1/archive', { tenant, body, ifMatch });
+  const { filters, nodes, ...stored } = await call('PUT /api/v1/archive', { tenant, body, ifMatch, accept });
   const pending = await awaitNodes(tenant, stored.pending);
   const failing = nodes.find(({ problem }) => problem !== undefined);
   if (pending.length > 0) return `The change is stored, but ${pendingText(pending)}.`;
   if (failing) return `The change is stored, but node ${failing.node} has a problem: ${failing.problem}.`;
-  const deleted = loss === undefined ? '' : ` The lower limits have deleted ${countText(loss)}.`;
-  return `The recording is ${filters.length === 0 ? 'off' : 'on'}.${deleted}`;
+  return `The recording is ${filters.length === 0 ? 'off' : 'on'}.`;
 }
 
-export function Recording(props: {
-  readonly loaded: Loaded<ArchiveState>;
-  readonly onChange: () => void;
-}): VNode {
-  const { loaded, onChange } = props;
+export function Recording(props: { readonly loaded: Loaded<ArchiveState> }): VNode {
+  const { loaded } = props;
   const { data } = loaded;
-  const deletion = useSession().mayChange && data && isInUse(data) && (
-    <ArchiveDeletion archive={data} onChange={onChange} />
-  );
+  const deletion = useSession().mayChange && data && isInUse(data) && <ArchiveDeletion archive={data} />;
   return (
     <Card title="Recording" aside={deletion}>
       <Await loaded={loaded}>
@@ -134,32 +120,24 @@ function Sizes({ nodes }: Pick<ArchiveState, 'nodes'>): VNode {
   );
 }
 
-export function Settings({ archive, onChange }: ChangeProps): VNode {
+export function Settings({ archive }: ChangeProps): VNode {
   const { tenant, filters, keepDays, bytesMax } = archive;
-  const loss = useRef<Count | undefined>(undefined);
-  const limitsIn = (values: Values) => ({
+  // A recorded filter with a line break is shown in quotes, and stays as it is unless its line is edited.
+  const recorded = new Map(filters.map(one => [/[\r\n]/.test(one) ? JSON.stringify(one) : one, one]));
+  const bodyOf = (values: Values) => ({
+    filters: values.filters!.split(/\r?\n/).flatMap(line => recorded.get(line) ?? (line.trim() || [])),
     keepDays: amountOf(values, 'keepDays'),
     bytesMax: amountOf(values, 'bytesMax'),
   });
-  const filtersIn = (values: Values) =>
-    values.filters!.split(/\r?\n/).flatMap(line => (filters.includes(line) ? line : line.trim() || []));
-  const warningFor = async (values: Values) => {
-    const limits = limitsIn(values);
-    const found = await call('GET /api/v1/archive/count', { tenant, ...limits });
-    loss.current = needsConsent(found, isLower(limits, archive)) ? found : undefined;
-    const [doubt] = filtersIn(values).flatMap(one => (filters.includes(one) ? [] : (doubtAbout(one) ?? [])));
-    const warnings = [
-      doubt && `${visible(doubt)}. Write each filter on its own line, unless your topics do have this name.`,
-      loss.current && `The lower limits delete ${countText(loss.current)}.${uncountedText(loss.current)}`,
-    ];
-    return warnings.filter(Boolean).join(' ');
+  const preview = async (values: Values) => {
+    const body = bodyOf(values);
+    const [doubt] = body.filters.flatMap(one => (filters.includes(one) ? [] : (doubtAbout(one) ?? [])));
+    const details =
+      doubt && `${visible(doubt)}. Write each filter on its own line, unless your topics do have this name.`;
+    return { ...(await call('PUT /api/v1/archive', { tenant, body, dryRun: true })), details };
   };
-  const save = async (values: Values, ifMatch: string | undefined) => {
-    const body = { filters: filtersIn(values), ...limitsIn(values), force: loss.current !== undefined };
-    const confirmation = await saveSettings(tenant, body, ifMatch, loss.current);
-    onChange();
-    return confirmation;
-  };
+  const save = (values: Values, ifMatch: string | undefined, accept: string) =>
+    saveSettings(tenant, bodyOf(values), ifMatch, accept);
   return (
     <Dialog
       action="Save"
@@ -168,7 +146,7 @@ export function Settings({ archive, onChange }: ChangeProps): VNode {
       title="Settings of the archive"
       tenant={tenant}
       version={archive.version}
-      warningFor={warningFor}
+      preview={preview}
       warnedAction="Save anyway"
       onSubmit={save}
       mainField="filters"
@@ -177,7 +155,7 @@ export function Settings({ archive, onChange }: ChangeProps): VNode {
         label="Topic filters"
         name="filters"
         rows={3}
-        value={filters.join('\n')}
+        value={[...recorded.keys()].join('\n')}
         placeholder="plant/#"
         hint="Write one on each line. Without filters, the recording ends, and the files stay until they expire."
       />
@@ -195,7 +173,7 @@ export function Settings({ archive, onChange }: ChangeProps): VNode {
   );
 }
 
-function ArchiveDeletion({ archive: { tenant }, onChange }: ChangeProps): VNode {
+function ArchiveDeletion({ archive: { tenant } }: ChangeProps): VNode {
   const counted = useRef<{ readonly beforeMs: number; readonly loss: Count } | undefined>(undefined);
   // An age is fixed as a date here, so that the deletion takes no message that was too young for the count.
   const warningFor = async ({ before = '' }: Values) => {
@@ -208,7 +186,6 @@ function ArchiveDeletion({ archive: { tenant }, onChange }: ChangeProps): VNode 
     const { beforeMs, loss } = counted.current!;
     const stored = await call('DELETE /api/v1/archive/messages', { tenant, beforeMs });
     const pending = await awaitNodes(tenant, stored.pending);
-    onChange();
     return pending.length === 0
       ? `Deleted ${countText(loss)} from before ${localText(beforeMs)}.`
       : `The deletion is stored, but ${pendingText(pending)}.`;

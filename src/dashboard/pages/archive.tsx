@@ -10,7 +10,6 @@ import {
   useArchive,
   useFixedSearch,
 } from '../archive-search.js';
-import { reloadPage } from '../loading.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { ArchivedMessages } from '../widgets/archive.js';
 import { ArchiveChart } from '../widgets/archive-chart.js';
@@ -48,9 +47,7 @@ export function ArchivePage({ params: { of, filter, clientId, from, to, order } 
   return (
     <>
       <Heading title="Archive" about={about}>
-        {useSession().mayChange && archive && archive.source !== 'file' && (
-          <Settings archive={archive} onChange={reloadPage} />
-        )}
+        {useSession().mayChange && archive && archive.source !== 'file' && <Settings archive={archive} />}
       </Heading>
       {archive && !isInUse(archive) && (
         <Card>
@@ -73,7 +70,7 @@ export function ArchivePage({ params: { of, filter, clientId, from, to, order } 
           </Await>
         </Search>
       )}
-      <Recording loaded={loaded} onChange={reloadPage} />
+      <Recording loaded={loaded} />
     </>
   );
 }

@@ -5,13 +5,13 @@ import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeDefinition } from '../../ops/definitions/report.js';
 import { ALL_TENANTS } from '../../plugin/login-name.js';
 import type { Settings } from '../../records/definitions.js';
-import { call, messageOf, read } from '../requests.js';
+import { call, messageOf } from '../requests.js';
 import { useSession } from '../session.js';
 import { rowsOf, settingsOf, textOf } from '../values/definitions.js';
 import { FieldError } from '../values/field-errors.js';
 import { plural, visible } from '../values/format.js';
 import { type FieldsByKind, SettingsFields } from '../widgets/definitions.js';
-import { Deletion } from '../widgets/deletion.js';
+import { SettingChange } from '../widgets/deletion.js';
 import { Dialog, Input, Select, type Values } from '../widgets/forms.js';
 import { Name, Notice } from '../widgets/layout.js';
 
@@ -178,10 +178,6 @@ export function BridgeActions(props: Editing & { readonly bridge: BridgeDefiniti
     const { warnings = [] } = await call(`POST ${PATH}/pause`, { name, body: { paused } });
     return [`The bridge ${name} is ${paused ? 'paused' : 'resumed'}.`, ...warnings].join(' ');
   };
-  const remove = async (_: unknown, ifMatch: string | undefined) => {
-    const { dropped, warnings = [] } = await call(`DELETE ${PATH}`, { name, ifMatch });
-    return [`The bridge ${name} was deleted with ${plural(dropped, 'message')}.`, ...warnings].join(' ');
-  };
   return (
     <footer class="row">
       <BridgeDialog {...props} />
@@ -194,22 +190,14 @@ export function BridgeActions(props: Editing & { readonly bridge: BridgeDefiniti
           </p>
         </Dialog>
       )}
-      <Deletion
+      <SettingChange
         action="Delete"
         title={`Delete the bridge ${name}?`}
-        target={name}
         version={props.bridge.version}
-        count={signal => read(`DELETE ${PATH}`, { name, dryRun: true }, signal)}
-        onSubmit={remove}
-      >
-        {({ dropped }) =>
-          dropped === 0 ? (
-            <p>No messages wait for this bridge.</p>
-          ) : (
-            <Notice tone="warn">This drops its backlog of {plural(dropped, 'message')}.</Notice>
-          )
-        }
-      </Deletion>
+        route={`DELETE ${PATH}`}
+        input={{ name }}
+        onDone={({ dropped }) => `The bridge ${name} was deleted with ${plural(dropped, 'message')}.`}
+      />
     </footer>
   );
 }

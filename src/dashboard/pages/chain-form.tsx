@@ -1,5 +1,5 @@
 import type { VNode } from 'preact';
-import { useRef, useState } from 'preact/hooks';
+import { useState } from 'preact/hooks';
 import type { ChainName } from '../../config/stored-chains.js';
 import type { ChainDefinition } from '../../ops/definitions/report.js';
 import { effectText, rightsEffectText } from '../../ops/definitions/words.js';
@@ -98,11 +98,7 @@ interface ChainProps {
   readonly fields: FieldsByKind;
 }
 
-export function ChainDialog({
-  chain,
-  fields,
-  onChanged,
-}: ChainProps & { readonly onChanged: () => void }): VNode {
+export function ChainDialog({ chain, fields }: ChainProps): VNode {
   const { name } = chain;
   const chainOf = (values: Values) => ({
     links: rowsOf(values).map(([id, row]) => {
@@ -111,20 +107,22 @@ export function ChainDialog({
     }),
     anonymous: values.anonymous !== undefined,
   });
-  /** True once the operator has been warned of a failing server. */
-  const force = useRef(false);
-  const save = async (values: Values, ifMatch: string | undefined) => {
-    const body = { ...chainOf(values), force: force.current };
-    const { warnings = [] } = await call(`PUT ${CHAIN_PATH}`, { name, body, ifMatch }).finally(onChanged);
+  const save = async (values: Values, ifMatch: string | undefined, accept: string) => {
+    const { warnings = [] } = await call(`PUT ${CHAIN_PATH}`, {
+      name,
+      body: chainOf(values),
+      ifMatch,
+      accept,
+    });
     return warnings.join(' ') || 'The chain is in force.';
   };
-  const warningFor = async (values: Values) => {
-    const result = await call(`POST ${CHAIN_PATH}/test`, { name, body: chainOf(values) });
-    const sentences = problemsOf(result);
-    force.current = Boolean(result.failures?.length);
-    if (name === 'login' && result.disconnected > 0) sentences.push(effectText(result));
-    if (name === 'rights' && result.connected > 0) sentences.push(rightsEffectText(result.subscriptions));
-    return sentences.join(' ');
+  const preview = async (values: Values) => {
+    const { consequences, warnings } = await call(`PUT ${CHAIN_PATH}`, {
+      name,
+      body: chainOf(values),
+      dryRun: true,
+    });
+    return { consequences, warnings: warnings?.map(withPositions) };
   };
   return (
     <Dialog
@@ -135,7 +133,7 @@ export function ChainDialog({
       onSubmit={save}
       version={chain.version}
       onTest={values => testChain(name, chainOf(values), values)}
-      warningFor={warningFor}
+      preview={preview}
       isPrimary={!chain.isStored}
       isWide
     >

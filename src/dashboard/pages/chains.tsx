@@ -3,11 +3,11 @@ import type { ChainDefinition } from '../../ops/definitions/report.js';
 import { effectText, WITHOUT_CHAIN } from '../../ops/definitions/words.js';
 import type { Settings } from '../../records/definitions.js';
 import { NEVER, useLoad } from '../loading.js';
-import { call, messageOf } from '../requests.js';
+import { messageOf } from '../requests.js';
 import { administersCluster, useSession } from '../session.js';
 import { visible } from '../values/format.js';
 import { type FieldsByKind, FilesOnly, useDefinitions, useFields } from '../widgets/definitions.js';
-import { Dialog } from '../widgets/forms.js';
+import { SettingChange } from '../widgets/deletion.js';
 import { Await, Badge, Card, Heading, Link, Name, Notice, When } from '../widgets/layout.js';
 import { CHAIN_PATH, ChainDialog, linkKindOf, problemsOf } from './chain-form.js';
 
@@ -43,12 +43,7 @@ export function ChainsPage(): VNode {
         {({ chains }) => (
           <div class="columns">
             {chains.map(chain => (
-              <ChainCard
-                key={chain.name}
-                chain={chain}
-                fields={fields?.[chain.name]}
-                onChanged={loaded.reload}
-              />
+              <ChainCard key={chain.name} chain={chain} fields={fields?.[chain.name]} />
             ))}
           </div>
         )}
@@ -60,15 +55,15 @@ export function ChainsPage(): VNode {
 function ChainCard(props: {
   readonly chain: ChainDefinition;
   readonly fields: FieldsByKind | undefined;
-  readonly onChanged: () => void;
 }): VNode {
-  const { chain, fields, onChanged } = props;
+  const { chain, fields } = props;
   const { name, source, changedAtMs } = chain;
   const { title, about } = TEXTS[name];
-  const run =
-    (route: `POST ${typeof CHAIN_PATH}/undo` | `DELETE ${typeof CHAIN_PATH}`, done: string) =>
-    async (_: unknown, ifMatch: string | undefined) =>
-      (await call(route, { name, ifMatch }).finally(onChanged)).warnings?.join(' ') || done;
+  const changing = (done: string) => ({
+    version: chain.version,
+    input: { name },
+    onDone: () => done,
+  });
   return (
     <Card title={title} aside={badgeOf(chain)}>
       <p class="muted">{about}</p>
@@ -85,30 +80,24 @@ function ChainCard(props: {
       )}
       {source !== 'file' && fields && (
         <footer class="row">
-          <ChainDialog chain={chain} fields={fields} onChanged={onChanged} />
+          <ChainDialog chain={chain} fields={fields} />
           {chain.hasPrevious && (
-            <Dialog
+            <SettingChange
               action="Undo"
               title="Undo the last change?"
-              version={chain.version}
-              warnedAction="Undo their change"
-              onSubmit={run(`POST ${CHAIN_PATH}/undo`, 'The previous chain is in force.')}
+              route={`POST ${CHAIN_PATH}/undo`}
+              {...changing('The previous chain is in force.')}
             >
-              <p>
-                The previous chain returns with its secrets, and connected clients are checked against it.
-              </p>
-            </Dialog>
+              <p>The previous chain returns with its secrets.</p>
+            </SettingChange>
           )}
           {chain.isStored && (
-            <Dialog
+            <SettingChange
               action="Delete"
               title="Delete this chain?"
-              version={chain.version}
-              onSubmit={run(`DELETE ${CHAIN_PATH}`, 'The chain was deleted.')}
-              isDangerous
-            >
-              <p>Unless the configuration says otherwise, {WITHOUT_CHAIN[name]}.</p>
-            </Dialog>
+              route={`DELETE ${CHAIN_PATH}`}
+              {...changing('The chain was deleted.')}
+            />
           )}
           {changedAtMs !== undefined && (
             <span class="muted grow number">
@@ -182,8 +171,8 @@ const STORED_USERS = { name: 'login', body: { links: [{ kind: 'users' }] } } as 
  * Returns the offer to put the stored users in force while the broker has no chain of logins, or null if there are no users
  * yet. It returns undefined if the caller cannot take such an offer.
  */
-export function useLoginOffer(recordCount: number, onChanged: () => void): VNode | null | undefined {
-  const { data, error, reload } = useDefinitions();
+export function useLoginOffer(recordCount: number): VNode | null | undefined {
+  const { data, error } = useDefinitions();
   const { caller } = useSession();
   const isLoading = administersCluster(caller) && !data && !error;
   if (isLoading) return null;
@@ -191,15 +180,8 @@ export function useLoginOffer(recordCount: number, onChanged: () => void): VNode
   if (!data?.isEnabled || chain === undefined || !isOpen(chain)) return undefined;
   if (recordCount === 0) return null;
   const anonymous = anonymousListenersOf(chain);
-  const accept = async (_: unknown, ifMatch: string | undefined) => {
-    const { warnings = [], notes } = await call(`PUT ${CHAIN_PATH}`, { ...STORED_USERS, ifMatch });
-    reload();
-    onChanged();
-    return [
-      anonymous ? 'Passwords are checked now.' : 'Authentication is required now.',
-      ...warnings,
-      ...notes,
-    ].join(' ');
+  const onDone = ({ notes }: ChainDefinition) => {
+    return [anonymous ? 'Passwords are checked now.' : 'Authentication is required now.', ...notes].join(' ');
   };
   return (
     <Notice tone="warn">
@@ -208,10 +190,12 @@ export function useLoginOffer(recordCount: number, onChanged: () => void): VNode
           <strong>Authentication is not required, so a client with a wrong password is admitted too.</strong>
           <Forecast key={recordCount} />
         </div>
-        <Dialog
+        <SettingChange
           action="Require authentication"
           title="Require authentication?"
-          onSubmit={accept}
+          route={`PUT ${CHAIN_PATH}`}
+          input={STORED_USERS}
+          onDone={onDone}
           version={chain.version}
           isPrimary
         >
@@ -224,8 +208,7 @@ export function useLoginOffer(recordCount: number, onChanged: () => void): VNode
           ) : (
             <p>All nodes will admit only the stored users.</p>
           )}
-          <Forecast />
-        </Dialog>
+        </SettingChange>
       </div>
     </Notice>
   );

@@ -3,7 +3,7 @@ import { duration } from '../../base/duration.js';
 import { localText } from '../../base/io/date-text.js';
 import { sharingText } from '../../clients/device-views.js';
 import type { Device } from '../../clients/devices.js';
-import { reloadPage, useLoad } from '../loading.js';
+import { useLoad } from '../loading.js';
 import { call } from '../requests.js';
 import { useHasSeveralNodes, useSession } from '../session.js';
 import { plural, visible } from '../values/format.js';
@@ -117,7 +117,7 @@ function Expectation(props: { readonly device: Device }): VNode | null {
           )}
           , it should publish at least every {periodText(expected)}.
         </p>
-        <RuleFromEstimate {...props} onChanged={reloadPage} />
+        <RuleFromEstimate {...props} />
       </div>
     </Notice>
   );

@@ -9,7 +9,7 @@ import {
   type TrafficView,
 } from '../../clients/device-views.js';
 import type { Device, DeviceRanking } from '../../clients/devices.js';
-import { reloadPage, useLoad } from '../loading.js';
+import { useLoad } from '../loading.js';
 import { linkWith } from '../location.js';
 import { type PageProps, useHasSeveralNodes, useSession } from '../session.js';
 import { count, size, visible } from '../values/format.js';
@@ -109,7 +109,7 @@ export function DeviceList({
           </footer>
         </Search>
       </Card>
-      {view === 'overdue' && <OverdueRules onChanged={reloadPage} />}
+      {view === 'overdue' && <OverdueRules />}
     </>
   );
 }
@@ -156,7 +156,7 @@ export function DeviceTable({
       view === 'overdue' ? expected?.source === 'estimate' : Boolean(folded?.prefix),
     cell: device =>
       view === 'overdue' ? (
-        <RuleFromEstimate device={device} onChanged={reloadPage} />
+        <RuleFromEstimate device={device} />
       ) : (
         device.folded?.prefix && (
           <DeviceDeletion action="Forget" tenant={device.tenant} prefix={device.folded.prefix} />

@@ -38,12 +38,10 @@ export function KeysPage(): VNode {
   const create = async ({ name = '', role, tenant }: Values) => {
     const body = { name, role: role as KeyRow['role'], tenant: tenant || undefined };
     setMade(await call('POST /api/v1/keys', { body }));
-    loaded.reload();
   };
   const remove = async (name: string) => {
     await call('DELETE /api/v1/keys/:name', { name });
     if (name === made?.name) setMade(undefined);
-    loaded.reload();
     return `The key ${name} was deleted.`;
   };
   const deletion = ({ name, source, tenant }: KeyRow) =>

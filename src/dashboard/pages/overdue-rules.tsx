@@ -18,25 +18,17 @@ import { TenantSelect } from '../widgets/tenant-choice.js';
 type Rule = ResultOf<'GET /api/v1/overdue-rules'>['items'][number];
 type Draft = Pick<Rule, 'tenant' | 'prefix' | 'periodSeconds' | 'exempt'>;
 
-interface ChangeProps {
-  readonly onChanged: () => void;
-}
-
 const KINDS = { period: 'must publish within a period', exempt: 'are never overdue' };
 
-export function OverdueRules({ onChanged }: ChangeProps): VNode {
+export function OverdueRules(): VNode {
   const { tenant, mayChange } = useSession();
   const loaded = useLoad('GET /api/v1/overdue-rules', { tenant });
   const draft = { tenant: useOneTenant(), prefix: '', exempt: false };
-  const changed = () => {
-    loaded.reload();
-    onChanged();
-  };
   const actions = (rule: Rule) =>
     rule.source === 'file' ? (
       <span class="muted">in the configuration file</span>
     ) : (
-      mayChange && <RuleActions rule={rule} onChanged={changed} />
+      mayChange && <RuleActions rule={rule} />
     );
   const devices = ({ prefix }: Rule) => (
     <Link to="clients" params={{ view: 'overdue', prefix }}>
@@ -58,7 +50,7 @@ export function OverdueRules({ onChanged }: ChangeProps): VNode {
     </Empty>
   );
   return (
-    <Card title="Rules" aside={mayChange && <NewRule opener="Add rule" draft={draft} onChanged={changed} />}>
+    <Card title="Rules" aside={mayChange && <NewRule opener="Add rule" draft={draft} />}>
       <Await loaded={loaded}>
         {({ items }) => (
           <Table rows={items} keyOf={one => `${one.tenant}\0${one.prefix}`} columns={columns} empty={empty} />
@@ -69,30 +61,26 @@ export function OverdueRules({ onChanged }: ChangeProps): VNode {
 }
 
 /** Renders the button that turns a device's estimated period into a rule, unless there is no estimate. */
-export function RuleFromEstimate({
-  device,
-  onChanged,
-}: ChangeProps & { readonly device: Device }): VNode | null {
+export function RuleFromEstimate({ device }: { readonly device: Device }): VNode | null {
   const { tenant, clientId, folded, expected } = device;
   const prefix = folded?.prefix ?? clientId;
   if (!useSession().mayChange || expected?.source !== 'estimate') return null;
   const draft = { tenant, prefix, periodSeconds: expected.periodSeconds, exempt: false };
-  return <NewRule opener="Make a rule" draft={draft} onChanged={onChanged} />;
+  return <NewRule opener="Make a rule" draft={draft} />;
 }
 
-async function save(values: Values, ifMatch: string | undefined, onChanged: () => void): Promise<string> {
+async function save(values: Values, ifMatch: string | undefined): Promise<string> {
   const { tenant, prefix = '', kind } = values;
   const body =
     kind === 'exempt'
       ? { prefix, exempt: true }
       : { prefix, periodSeconds: amountOf(values, 'periodSeconds') };
   await call('PUT /api/v1/overdue-rules', { tenant, body, ifMatch });
-  onChanged();
   return `The rule for ${prefix === '' ? 'all devices' : prefix} was saved.`;
 }
 
-function NewRule(props: ChangeProps & { readonly opener: string; readonly draft: Draft }): VNode {
-  const { opener, draft, onChanged } = props;
+function NewRule(props: { readonly opener: string; readonly draft: Draft }): VNode {
+  const { opener, draft } = props;
   return (
     <Dialog
       opener={opener}
@@ -100,7 +88,7 @@ function NewRule(props: ChangeProps & { readonly opener: string; readonly draft:
       title="New rule"
       version={NO_VERSION}
       existsText="There is already a rule for exactly these client ids."
-      onSubmit={(values, ifMatch) => save(values, ifMatch, onChanged)}
+      onSubmit={(values, ifMatch) => save(values, ifMatch)}
     >
       <TenantSelect value={draft.tenant} />
       <Input
@@ -136,12 +124,11 @@ function PeriodFields({ draft }: { readonly draft: Draft }): VNode {
   );
 }
 
-function RuleActions({ rule, onChanged }: ChangeProps & { readonly rule: Rule }): VNode {
+function RuleActions({ rule }: { readonly rule: Rule }): VNode {
   const { tenant, prefix } = rule;
   const devices = prefix === '' ? 'all devices' : <Name text={prefix} />;
   const remove = async (_: Values, ifMatch: string | undefined) => {
     await call('DELETE /api/v1/overdue-rules', { tenant, prefix, ifMatch });
-    onChanged();
     return 'The rule was deleted.';
   };
   return (
@@ -152,7 +139,7 @@ function RuleActions({ rule, onChanged }: ChangeProps & { readonly rule: Rule })
         title={<>Rule for {devices}</>}
         tenant={tenant}
         version={rule.version}
-        onSubmit={(values, ifMatch) => save({ ...values, tenant, prefix }, ifMatch, onChanged)}
+        onSubmit={(values, ifMatch) => save({ ...values, tenant, prefix }, ifMatch)}
       >
         <PeriodFields draft={rule} />
       </Dialog>{' '}

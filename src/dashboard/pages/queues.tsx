@@ -5,12 +5,12 @@ import { NO_VERSION } from '../../base/no-version.js';
 import { workerRightsText } from '../../clients/words.js';
 import { declarationOf } from '../../ops/queues/settings.js';
 import { useLoad } from '../loading.js';
-import { ConflictError, call, read } from '../requests.js';
+import { ConflictError, call } from '../requests.js';
 import { useSession } from '../session.js';
 import { amountOf } from '../values/amounts.js';
 import { FieldError } from '../values/field-errors.js';
 import { count, plural, size, visible } from '../values/format.js';
-import { Deletion } from '../widgets/deletion.js';
+import { SettingChange } from '../widgets/deletion.js';
 import { Amount, Dialog, Input, type Values } from '../widgets/forms.js';
 import {
   Await,
@@ -26,7 +26,7 @@ import {
   When,
 } from '../widgets/layout.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
-import { countLetters, KeptLetters } from './dead-letters.js';
+import { KeptLetters } from './dead-letters.js';
 
 type Queue = ItemOf<'GET /api/v1/queues'>;
 
@@ -44,7 +44,7 @@ export function QueuesPage(): VNode {
   return (
     <>
       <Heading title="Queues" about="A queue keeps each job until one of its workers has acknowledged it.">
-        {mayChange && <NewQueue tenant={tenant} onAdded={loaded.reload} />}
+        {mayChange && <NewQueue tenant={tenant} />}
       </Heading>
       <Await loaded={loaded}>
         {({ items }) =>
@@ -61,7 +61,6 @@ export function QueuesPage(): VNode {
                   key={`${queue.tenant}/${queue.name}`}
                   queue={queue}
                   letters={<KeptLetters tenant={queue.tenant} source={`queue/${queue.name}`} all={letters} />}
-                  onChanged={loaded.reload}
                 />
               ))}
             </div>
@@ -75,7 +74,6 @@ export function QueuesPage(): VNode {
 interface CardProps {
   readonly queue: Queue;
   readonly letters: VNode;
-  readonly onChanged: () => void;
 }
 
 function limitsText({ messagesMax, bytesMax, ageSecondsMax }: Queue): string {
@@ -87,14 +85,8 @@ function limitsText({ messagesMax, bytesMax, ageSecondsMax }: Queue): string {
   return limits.filter(Boolean).join(', ');
 }
 
-function QueueCard({ queue, letters, onChanged }: CardProps): VNode {
+function QueueCard({ queue, letters }: CardProps): VNode {
   const { name, tenant, state, problem, depth, oldest, counts } = queue;
-  const edit = async (values: Values, ifMatch: string | undefined) => {
-    const body = { ...declarationOf(queue), ...settingsOf(values) };
-    await call('PUT /api/v1/queues/:name', { name, tenant, body, ifMatch });
-    onChanged();
-    return `The queue ${name} was changed.`;
-  };
   const { mayChange } = useSession();
   return (
     <Card title={name} aside={<Badge tone={TONES[state]}>{state}</Badge>}>
@@ -137,56 +129,43 @@ function QueueCard({ queue, letters, onChanged }: CardProps): VNode {
           Attempts: `${count(queue.attemptsMax)} of ${duration(queue.ackTimeoutSeconds * 1_000)} each`,
         }}
       />
-      {mayChange && queue.source === 'api' && (
-        <div class="row">
-          <Dialog
-            action="Change"
-            title="Change this queue"
-            tenant={tenant}
-            version={queue.version}
-            onSubmit={edit}
-          >
-            <Settings queue={queue} />
-          </Dialog>
-          <QueueDeletion queue={queue} onChanged={onChanged} />
-        </div>
-      )}
+      {mayChange && queue.source === 'api' && <QueueActions queue={queue} />}
     </Card>
   );
 }
 
-function QueueDeletion({ queue: { name, tenant, version }, onChanged }: Omit<CardProps, 'letters'>): VNode {
-  const countLoss = async (signal: AbortSignal) => ({
-    jobs: (await read('GET /api/v1/queues/:name', { name, tenant }, signal)).depth?.messages,
-    ...(await countLetters({ tenant, source: `queue/${name}` }, signal)),
-  });
-  const remove = async (_: unknown, ifMatch: string | undefined) => {
-    await call('DELETE /api/v1/queues/:name', { name, tenant, ifMatch });
-    onChanged();
-    return `The queue ${name} was deleted.`;
+function QueueActions({ queue }: Omit<CardProps, 'letters'>): VNode {
+  const { name, tenant } = queue;
+  const edit = async (values: Values, ifMatch: string | undefined) => {
+    const body = { ...declarationOf(queue), ...settingsOf(values) };
+    await call('PUT /api/v1/queues/:name', { name, tenant, body, ifMatch });
+    return `The queue ${name} was changed.`;
   };
   return (
-    <Deletion
-      action="Delete"
-      title={`Delete the queue ${name}?`}
-      tenant={tenant}
-      target={name}
-      version={version}
-      count={countLoss}
-      onSubmit={remove}
-    >
-      {({ jobs, letters }) => (
-        <p>
-          This deletes{' '}
-          <strong>{jobs === undefined ? 'an unknown number of jobs' : plural(jobs, 'job')}</strong> and{' '}
-          <strong>{plural(letters, 'dead letter')}</strong>.
-        </p>
-      )}
-    </Deletion>
+    <div class="row">
+      <Dialog
+        action="Change"
+        title="Change this queue"
+        tenant={tenant}
+        version={queue.version}
+        onSubmit={edit}
+      >
+        <Settings queue={queue} />
+      </Dialog>
+      <SettingChange
+        action="Delete"
+        title={`Delete the queue ${name}?`}
+        tenant={tenant}
+        version={queue.version}
+        route="DELETE /api/v1/queues/:name"
+        input={{ name, tenant }}
+        onDone={() => `The queue ${name} was deleted.`}
+      />
+    </div>
   );
 }
 
-function NewQueue(props: { readonly tenant: string | undefined; readonly onAdded: () => void }): VNode {
+function NewQueue(props: { readonly tenant: string | undefined }): VNode {
   const add = async ({ tenant, name = '', filter = '', ...values }: Values) => {
     const body = { filter, ...settingsOf(values) };
     await call('PUT /api/v1/queues/:name', { name, tenant, body, ifMatch: NO_VERSION }).catch(error => {
@@ -194,7 +173,6 @@ function NewQueue(props: { readonly tenant: string | undefined; readonly onAdded
         ? new FieldError('name', `The queue ${name} exists already.`)
         : error;
     });
-    props.onAdded();
     return `Workers can now subscribe to $share/${name}/${filter}. Where access rules apply, ${workerRightsText({ name, filter })}.`;
   };
   return (

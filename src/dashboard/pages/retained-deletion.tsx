@@ -42,27 +42,29 @@ async function countLoss(selection: Selection, signal: AbortSignal): Promise<Los
   return { messages, examples, publishedBeforeMs };
 }
 
-function remove({ olderThanSeconds, ...topics }: Selection, loss: Loss | undefined, cursor: string) {
+function remove({ olderThanSeconds, ...topics }: Selection, loss: Loss, cursor: string) {
   if (olderThanSeconds === undefined) return call('DELETE /api/v1/retained', { ...topics, cursor });
-  const age = loss === undefined ? { olderThanSeconds } : { publishedBeforeMs: loss.publishedBeforeMs };
-  return call('DELETE /api/v1/retained/stale', { ...topics, ...age, cursor });
+  return call('DELETE /api/v1/retained/stale', {
+    ...topics,
+    publishedBeforeMs: loss.publishedBeforeMs,
+    cursor,
+  });
 }
 
 export function RetainedDeletion(
-  props: Omit<Selection, 'tenant'> & { readonly action: string; readonly onDeleted: () => void },
+  props: Omit<Selection, 'tenant'> & { readonly action: string },
 ): VNode | null {
-  const { action, filter, olderThanSeconds, onDeleted } = props;
+  const { action, filter, olderThanSeconds } = props;
   const tenant = useOneTenant();
   // Only the broker changes these topics.
   if (filter.startsWith('$SYS/')) return null;
   const selection = { tenant, filter, olderThanSeconds };
   const age = olderThanSeconds !== undefined && ` older than ${amountText(olderThanSeconds, 'seconds')}`;
-  const onSubmit = async (loss: Loss | undefined, _: unknown, onProgress: (text: string) => void) => {
+  const onSubmit = async (loss: Loss, _: unknown, onProgress: (text: string) => void) => {
     const deleted = await deleteInSteps(
       cursor => remove(selection, loss, cursor),
       count => onProgress(`Deleted ${plural(count, 'retained message')} so far…`),
     );
-    onDeleted();
     return `Deleted ${plural(deleted, 'retained message')} of the tenant ${tenant}.`;
   };
   return (

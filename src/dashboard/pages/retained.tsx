@@ -2,8 +2,7 @@ import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import type { ItemOf } from '../../api/calls.js';
 import { amountText } from '../../base/units.js';
-import { NEVER, type Paged, reloadPage, usePages } from '../loading.js';
-import { refine } from '../location.js';
+import { NEVER, type Paged, usePages } from '../loading.js';
 import { DEFAULT_TENANT, type PageProps, useOneTenant, useSession } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
 import { size } from '../values/format.js';
@@ -60,7 +59,6 @@ export function RetainedPage({ params: { filter = '#', olderThan = '' } }: PageP
             action="Delete all that match"
             filter={typed.filter}
             olderThanSeconds={secondsOf(typed.olderThan)}
-            onDeleted={() => refine(typed)}
           />
         )}
       </Heading>
@@ -96,12 +94,7 @@ function Messages(props: {
         useSession().mayChange && {
           title: '',
           cell: ({ topic }) => (
-            <RetainedDeletion
-              action="Delete"
-              filter={topic}
-              olderThanSeconds={olderThanSeconds}
-              onDeleted={reloadPage}
-            />
+            <RetainedDeletion action="Delete" filter={topic} olderThanSeconds={olderThanSeconds} />
           ),
         },
       ]}

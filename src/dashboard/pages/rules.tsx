@@ -1,4 +1,4 @@
-import type { ComponentChildren, VNode } from 'preact';
+import type { VNode } from 'preact';
 import { useRef } from 'preact/hooks';
 import type { ItemOf } from '../../api/calls.js';
 import { ruleLine, typoWarning } from '../../auth/chain/rule-lines.js';
@@ -8,8 +8,9 @@ import { useLoad, usePages } from '../loading.js';
 import { call, readList } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
 import { FieldError } from '../values/field-errors.js';
-import { plural, visible } from '../values/format.js';
+import { plural } from '../values/format.js';
 import { parseRules } from '../values/rules.js';
+import { SettingChange } from '../widgets/deletion.js';
 import { Dialog, Input, Select, TextArea, type Values } from '../widgets/forms.js';
 import { Badge, Card, Empty, Name } from '../widgets/layout.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
@@ -45,17 +46,10 @@ function rulesIn({ rules = '' }: Values): ReturnType<typeof parseRules> {
 function put(
   subject: Subject,
   values: Values,
-  how: { force?: boolean; dryRun?: boolean; ifMatch?: string | undefined },
+  conditions: { accept?: string; dryRun?: boolean; ifMatch?: string | undefined },
 ) {
   const [path, input] = rulePathOf(subject);
-  const { force, ...conditions } = how;
-  return call(`PUT ${path}`, { ...input, ...conditions, body: { rules: rulesIn(values), force } });
-}
-
-async function remove(subject: Subject, ifMatch: string | undefined): Promise<string> {
-  const [path, input] = rulePathOf(subject);
-  await call(`DELETE ${path}`, { ...input, ifMatch });
-  return 'The rules were deleted.';
+  return call(`PUT ${path}`, { ...input, ...conditions, body: { rules: rulesIn(values) } });
 }
 
 /** Users may also come from tokens or a login server, so an unknown name is only worth a question. */
@@ -101,51 +95,43 @@ function RulesField({ list }: { readonly list?: RuleList }): VNode {
   );
 }
 
-/** Returns the functions that save a list, and that say what speaks against that. */
-function useSaving(onChanged: () => void) {
-  /** The result of the last dry run, of which the operator has been warned. */
-  const tried = useRef<{ readonly lockOut?: string | undefined; readonly version?: string }>({});
-  const set = async (subject: Subject, values: Values, ifMatch = tried.current.version) => {
-    const force = tried.current.lockOut !== undefined;
-    const { warnings = [] } = await put(subject, values, { force, ifMatch }).finally(onChanged);
-    const scope = subject.tenant === ALL_TENANTS ? 'for all tenants' : `in the tenant ${subject.tenant}`;
-    return [`The rules are stored ${scope}.`, ...warnings].join(' ');
-  };
-  const warningFor = async (subject: Subject, values: Values, isNew: boolean): Promise<ComponentChildren> => {
-    // Only the node knows whom a name such as acme/dev means.
-    const trial = await put(subject, values, { dryRun: true });
-    tried.current = trial;
-    const replaced = isNew ? trial.replaced : undefined;
-    const texts = [
-      trial.lockOut,
-      ...rulesIn(values).map(typoWarning),
-      isNew && replaced === undefined && (await unknownUserText(trial)),
-    ].filter(text => typeof text === 'string');
-    if (texts.length === 0 && replaced === undefined) return undefined;
-    return (
-      <>
-        {texts.map(text => (
-          <p key={text}>{visible(text)}</p>
-        ))}
-        {replaced && <>The new rules replace these: {rulesCell({ rules: replaced })}</>}
-      </>
-    );
-  };
-  return { set, warningFor };
+/** Returns a function that gives the properties of a dialog which saves a list. */
+function useSaving() {
+  /** The version of the rules that a new list replaces. */
+  const replacedVersion = useRef<string | undefined>(undefined);
+  return (subjectIn: (values: Values) => Subject, isNew: boolean) => ({
+    mainField: 'rules',
+    warnedAction: 'Save anyway',
+    async onSubmit(values: Values, ifMatch: string | undefined, accept: string) {
+      const conditions = { accept, ifMatch: ifMatch ?? replacedVersion.current };
+      const { tenant, warnings = [] } = await put(subjectIn(values), values, conditions);
+      return [
+        `The rules are stored ${tenant === ALL_TENANTS ? 'for all tenants' : `in the tenant ${tenant}`}.`,
+        ...warnings,
+      ].join(' ');
+    },
+    async preview(values: Values) {
+      // Only the node knows whom a name such as acme/dev means.
+      const trial = await put(subjectIn(values), values, { dryRun: true });
+      replacedVersion.current = trial.version;
+      if (!isNew) return trial;
+      const { replaced: rules } = trial;
+      return {
+        ...trial,
+        details: rules ? (
+          <>The new rules replace these: {rulesCell({ rules })}</>
+        ) : (
+          await unknownUserText(trial)
+        ),
+      };
+    },
+  });
 }
 
-function Addition({ set, warningFor }: ReturnType<typeof useSaving>): VNode {
+function Addition({ saving }: { readonly saving: ReturnType<typeof useSaving> }): VNode {
   const firstTenant = useOneTenant();
   return (
-    <Dialog
-      action="Add rules"
-      title="New rules"
-      mainField="rules"
-      onSubmit={(values, ifMatch) => set(subjectOf(values), values, ifMatch)}
-      warningFor={async values => warningFor(subjectOf(values), values, true)}
-      warnedAction="Save anyway"
-      isPrimary
-    >
+    <Dialog action="Add rules" title="New rules" {...saving(subjectOf, true)} isPrimary>
       <TenantSelect value={firstTenant} allowsAll />
       <Select label="For" name="kind" options={SUBJECTS} />
       <Input label="Name" name="name" blanks="ask" />
@@ -158,40 +144,35 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
   const { tenant, mayChange } = useSession();
   const paged = usePages('GET /api/v1/access-rules', { tenant, nameContains }, PER_PAGE);
   const unmatched = useLoad('GET /api/v1/access-rules/unmatched', { tenant });
-  const { set, warningFor } = useSaving(() => {
-    paged.reload();
-    unmatched.reload();
-  });
+  const saving = useSaving();
   const actions = (list: RuleList) => (
     <>
       <Dialog
         action="Change"
         title="Change these rules"
-        mainField="rules"
         tenant={list.tenant}
         version={list.version}
-        onSubmit={(values, ifMatch) => set(list, values, ifMatch)}
-        warningFor={values => warningFor(list, values, false)}
-        warnedAction="Save anyway"
+        {...saving(() => list, false)}
       >
         {subjectCell(list)}
         <RulesField list={list} />
       </Dialog>{' '}
-      <Dialog
+      <SettingChange
         action="Delete"
         title={`Delete ${plural(list.rules.length, 'rule')}?`}
         tenant={list.tenant}
         version={list.version}
-        onSubmit={(_, ifMatch) => remove(list, ifMatch).finally(paged.reload)}
-        isDangerous
+        route={`DELETE ${rulePathOf(list)[0]}`}
+        input={rulePathOf(list)[1]}
+        onDone={() => 'The rules were deleted.'}
       >
         {subjectCell(list)}
         {rulesCell(list)}
-        <p>Connected clients are checked against the remaining rules.</p>
-      </Dialog>
+      </SettingChange>
     </>
   );
-  const addition = mayChange && <Addition set={set} warningFor={warningFor} />;
+  const addition = mayChange && <Addition saving={saving} />;
+  const isClosed = !nameContains && unmatched.data?.isInEffect && unmatched.data.tenants.length > 0;
   return (
     <Card title="Access rules" aside={addition}>
       <UnmatchedTopics loaded={unmatched} />
@@ -206,7 +187,9 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
         ]}
         empty={
           <Empty title={nameContains ? 'No rules match' : 'There are no stored rules'}>
-            The rules of a client id come first, then those of its user, then those for all clients.
+            {isClosed
+              ? 'Where unmatched topics are denied, no client can publish or subscribe until you add an allow rule.'
+              : 'The rules of a client id come first, then those of its user, then those for all clients.'}
           </Empty>
         }
       />

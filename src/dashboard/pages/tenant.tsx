@@ -1,19 +1,18 @@
 import type { VNode } from 'preact';
 import { useRef, useState } from 'preact/hooks';
-import type { InputOf, ResultOf } from '../../api/calls.js';
-import { contentsTexts, countTenant } from '../../api/tenant-contents.js';
+import { awaitDeletion, type InputOf, type ResultOf } from '../../api/calls.js';
 import { unitOf } from '../../base/units.js';
 import { SECTIONS, SETTINGS, type Section } from '../../tenants/settings.js';
 import { RESOURCES } from '../../tenants/tenants.js';
 import { useLoad } from '../loading.js';
 import { goTo, useUnsavedEdits } from '../location.js';
-import { call, read } from '../requests.js';
+import { call } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { count, plural, size } from '../values/format.js';
 import { LABELS, parseSetting, settingText } from '../values/settings.js';
-import { Deletion } from '../widgets/deletion.js';
+import { SettingChange } from '../widgets/deletion.js';
 import { Labelled } from '../widgets/field.js';
-import { Dialog, Form, type Values } from '../widgets/forms.js';
+import { Form, type Values } from '../widgets/forms.js';
 import { Await, Badge, Card, Heading, Link, Name } from '../widgets/layout.js';
 
 export type Tenant = ResultOf<'GET /api/v1/tenants/:name'>;
@@ -42,8 +41,8 @@ export function useMayManage(): boolean {
 
 interface TenantProps {
   readonly row: Tenant;
-  /** Changes the tenant, and loads it again. */
-  readonly change: (changes: Changes, ifMatch?: string) => Promise<void>;
+  /** Changes the tenant. */
+  readonly change: (changes: Changes, ifMatch?: string, accept?: string) => Promise<unknown>;
 }
 
 /** The texts that the operator has entered and not saved yet, by the paths of their settings. */
@@ -66,11 +65,17 @@ function OneTenant({ name }: { readonly name: string }): VNode {
   // The form stays while it has edits, even if somebody deletes the tenant.
   const lastRow = useRef(loaded.data);
   const row = (lastRow.current = loaded.data ?? (hasEdits ? lastRow.current : undefined));
-  const change = (body: Changes, ifMatch?: string) =>
-    call('PUT /api/v1/tenants/:name', { name, body, ifMatch }).then(loaded.reload);
+  const change = (body: Changes, ifMatch?: string, accept?: string) =>
+    call('PUT /api/v1/tenants/:name', { name, body, ifMatch, accept });
   const title = (
     <>
-      <Name text={name} /> {row && <TenantState state={row.state} />}
+      <Name text={name} />{' '}
+      {row &&
+        (loaded.error?.status === 404 ? (
+          <Badge tone="bad">deleted</Badge>
+        ) : (
+          <TenantState state={row.state} />
+        ))}
     </>
   );
   const about = (
@@ -96,52 +101,47 @@ function Actions({
   change,
   setEdits,
 }: TenantProps & Pick<EditProps, 'setEdits'>): VNode {
-  const suspend = (suspended: boolean) =>
-    change({ suspended }).then(() => `The tenant ${name} is ${suspended ? 'suspended' : 'active again'}.`);
-  const remove = async (_: unknown, ifMatch: string | undefined, onProgress: (text: string) => void) => {
-    let step = await call('DELETE /api/v1/tenants/:name', { name, ifMatch });
-    while (!step.deleted) {
-      onProgress(`The deletion goes on${step.remaining ? `; ${step.remaining} remain` : ''}…`);
-      step = await call('DELETE /api/v1/tenants/:name', { name });
-    }
-    setEdits(() => ({}));
-    goTo('tenants');
-    return `The tenant ${name} was deleted.`;
-  };
+  const route = 'DELETE /api/v1/tenants/:name';
   return (
     <>
       {state === 'active' && (
-        <Dialog
+        <SettingChange
           action="Suspend"
           title="Suspend this tenant?"
           tenant={name}
-          onSubmit={() => suspend(true)}
-          isDangerous
+          route="PUT /api/v1/tenants/:name"
+          input={{ name, body: { suspended: true } }}
+          onDone={() => `The tenant ${name} is suspended.`}
         >
           <p>Its clients are disconnected and refused on all nodes. Its data stays.</p>
-        </Dialog>
+        </SettingChange>
       )}
-      {state === 'suspended' && <Form action="Resume" onSubmit={() => suspend(false)} />}
-      <Deletion
+      {state === 'suspended' && (
+        <Form
+          action="Resume"
+          onSubmit={() => change({ suspended: false }).then(() => `The tenant ${name} is active again.`)}
+        />
+      )}
+      <SettingChange
         action="Delete"
         title="Delete this tenant with all its data?"
         tenant={name}
-        target={name}
         version={version}
-        count={signal => countTenant((route, input) => read(route, input, signal), name)}
-        onSubmit={remove}
+        route={route}
+        input={{ name }}
+        onDone={async (first, onProgress) => {
+          await awaitDeletion(
+            first,
+            () => call(route, { name }),
+            text => onProgress(`The deletion ${text}…`),
+          );
+          setEdits(() => ({}));
+          goTo('tenants');
+          return `The tenant ${name} was deleted.`;
+        }}
       >
-        {contents => (
-          <>
-            <p>This cannot be undone. The tenant loses:</p>
-            <ul>
-              {contentsTexts(contents).map(text => (
-                <li key={text}>{text}</li>
-              ))}
-            </ul>
-          </>
-        )}
-      </Deletion>
+        <p>This cannot be undone.</p>
+      </SettingChange>
     </>
   );
 }
@@ -156,14 +156,14 @@ function SettingsForm({ row, change, edits, setEdits }: TenantProps & EditProps)
     setEdits(old => ({ ...old, [path]: text }));
   };
   const edited = Object.keys(edits).length;
-  const save = async (_: Values, otherVersion: string | undefined) => {
+  const save = async (_: Values, otherVersion: string | undefined, accept: string) => {
     const changes: Record<string, object> = {};
     for (const [path, text] of Object.entries(edits)) {
       const [section, key] = path.split('.') as [Section, string];
       changes[section] = { ...changes[section], [key]: parseSetting(section, key, text) };
     }
     if (edited === 0) return 'No setting was edited.';
-    await change(changes, otherVersion ?? (await versionToReplace(row, Object.keys(edits), seen)));
+    await change(changes, otherVersion ?? (await versionToReplace(row, Object.keys(edits), seen)), accept);
     setEdits(() => ({}));
     return `Saved ${plural(edited, 'setting')} of the tenant ${row.name}.`;
   };

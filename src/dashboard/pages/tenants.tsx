@@ -2,6 +2,7 @@ import type { VNode } from 'preact';
 import { usePages } from '../loading.js';
 import { goTo } from '../location.js';
 import { call } from '../requests.js';
+import { FieldError } from '../values/field-errors.js';
 import { count } from '../values/format.js';
 import { Dialog, Input, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Link, Name } from '../widgets/layout.js';
@@ -24,6 +25,8 @@ async function warningFor({ name = '' }: Values): Promise<string | false> {
 export function TenantsPage(): VNode {
   const paged = usePages('GET /api/v1/tenants', {}, PER_PAGE);
   const create = async ({ name = '' }: Values) => {
+    if ((await call('GET /api/v1/tenants', { tenant: name })).items.length > 0)
+      throw new FieldError('name', `The tenant ${name} exists already.`);
     await call('PUT /api/v1/tenants/:name', { name, body: {} });
     goTo('tenant', { name });
   };

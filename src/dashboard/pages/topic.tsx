@@ -2,7 +2,7 @@ import type { VNode } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 import { parseTopicOrCertificate } from '../../sparkplug/topics.js';
 import { metricName } from '../../sparkplug/words.js';
-import { NEVER, reloadPage, useLoad, usePages } from '../loading.js';
+import { NEVER, useLoad, usePages } from '../loading.js';
 import { linkWith, refine } from '../location.js';
 import { call } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
@@ -46,10 +46,7 @@ export function TopicDetails({ topic, filter, decodes, values }: TopicProps): VN
   const retainedCard = retained.error?.status !== 404 && (retained.data || retained.error) && (
     <Card
       title="Retained message"
-      aside={
-        mayChange &&
-        retained.data && <RetainedDeletion action="Delete" filter={topic} onDeleted={reloadPage} />
-      }
+      aside={mayChange && retained.data && <RetainedDeletion action="Delete" filter={topic} />}
     >
       <Await loaded={retained}>{message => <Message message={message} decoded={decoded.data} />}</Await>
     </Card>

@@ -5,7 +5,7 @@ import type { Loaded } from '../loading.js';
 import { call } from '../requests.js';
 import { useSession } from '../session.js';
 import { visible } from '../values/format.js';
-import { Checkbox, Dialog, Select, type Values } from '../widgets/forms.js';
+import { Dialog, Select, type Values } from '../widgets/forms.js';
 
 const NAMED_MAX = 3;
 
@@ -41,13 +41,13 @@ export function UnmatchedTopics({
       {denying.length > 0 && (
         <div class="unmatched">
           <span>Topics that no rule allows are denied {placeOf(denying)}.</span>
-          <Allowing scopes={changeable(denying)} onChanged={loaded.reload} />
+          <Allowing scopes={changeable(denying)} />
         </div>
       )}
       {allowing.length > 0 && (
         <div class="unmatched">
           <span>Topics that no rule matches are allowed {placeOf(allowing)}.</span>
-          <Denying scopes={changeable(allowing)} onChanged={loaded.reload} />
+          <Denying scopes={changeable(allowing)} />
         </div>
       )}
     </>
@@ -56,14 +56,11 @@ export function UnmatchedTopics({
 
 interface ChangeProps {
   readonly scopes: readonly string[];
-  onChanged(): void;
 }
 
-function Allowing({ scopes, onChanged }: ChangeProps): VNode | null {
+function Allowing({ scopes }: ChangeProps): VNode | null {
   const allow = async ({ scope = '' }: Values) => {
-    const { warnings = [] } = await call('DELETE /api/v1/access-rules/unmatched', { scope }).finally(
-      onChanged,
-    );
+    const { warnings = [] } = await call('DELETE /api/v1/access-rules/unmatched', { scope });
     return [`Unmatched topics are now allowed ${placeOf([scope])}.`, ...warnings].join(' ');
   };
   if (scopes.length === 0) return null;
@@ -80,17 +77,15 @@ function Allowing({ scopes, onChanged }: ChangeProps): VNode | null {
   );
 }
 
-function Denying({ scopes, onChanged }: ChangeProps): VNode | null {
-  const deny = async ({ scope = '', force }: Values) => {
-    const body = { scope, force: force !== undefined };
-    await call('PUT /api/v1/access-rules/unmatched', { body }).finally(onChanged);
+function Denying({ scopes }: ChangeProps): VNode | null {
+  const deny = async ({ scope = '' }: Values, _: unknown, accept: string) => {
+    await call('PUT /api/v1/access-rules/unmatched', { body: { scope }, accept });
     return `Unmatched topics are now denied ${placeOf([scope])}.`;
   };
   if (scopes.length === 0) return null;
   return (
     <Dialog action="Deny unmatched topics" title="Deny the topics that no rule allows?" onSubmit={deny}>
       <ScopeSelect scopes={scopes} />
-      <Checkbox label="Force it, even if that may lock clients out" name="force" />
     </Dialog>
   );
 }

@@ -7,6 +7,7 @@ import { usePages } from '../loading.js';
 import { goTo } from '../location.js';
 import { call } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
+import { SettingChange } from '../widgets/deletion.js';
 import { Checkbox, Dialog, Form, Input, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Name, When } from '../widgets/layout.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
@@ -76,50 +77,38 @@ function NewUser({
 
 interface ActionProps {
   readonly user: User;
-  readonly isInForce: boolean;
-  readonly set: (values: Values, ifMatch: string | undefined) => unknown;
-  readonly onChanged: () => void;
+  readonly set: (values: Values, ifMatch: string | undefined, accept?: string) => unknown;
 }
 
-function UserActions({ user, isInForce, set, onChanged }: ActionProps): VNode {
-  const remove = async ({ tenant, name }: User, ifMatch: string | undefined) => {
-    await call('DELETE /api/v1/users/:name', { tenant, name, ifMatch });
-    onChanged();
-    return `The user ${name} was deleted.`;
-  };
-  const { tenant, name } = user;
-  const effect = !isInForce ? (
-    <p>Nobody is disconnected, because the stored users are not in force.</p>
-  ) : (
-    <p>
-      The clients of <Name text={name} /> are disconnected.
-    </p>
-  );
+function UserActions({ user: { tenant, name, version, scram }, set }: ActionProps): VNode {
   return (
     <>
       <Dialog
         action="Set password"
-        title="New password"
+        title={
+          <>
+            New password for <Name text={name} />
+          </>
+        }
         tenant={tenant}
-        version={user.version}
-        onSubmit={(values, ifMatch) => set({ ...values, tenant, name }, ifMatch)}
+        version={version}
+        onSubmit={(values, ...conditions) => set({ ...values, tenant, name }, ...conditions)}
       >
-        {effect}
-        <PasswordFields scram={user.scram} />
+        <PasswordFields scram={scram} />
       </Dialog>{' '}
-      <Dialog
+      <SettingChange
         action="Delete"
         title="Delete this user?"
         tenant={tenant}
-        version={user.version}
-        onSubmit={(_, ifMatch) => remove(user, ifMatch)}
-        isDangerous
+        version={version}
+        route="DELETE /api/v1/users/:name"
+        input={{ tenant, name }}
+        onDone={() => `The user ${name} was deleted.`}
       >
-        {effect}
         <p>
           The access rules for <Name text={name} /> stay, and will apply to a new user of that name.
         </p>
-      </Dialog>
+      </SettingChange>
     </>
   );
 }
@@ -127,19 +116,19 @@ function UserActions({ user, isInForce, set, onChanged }: ActionProps): VNode {
 function Users({ nameContains }: { readonly nameContains: string | undefined }): VNode {
   const { tenant, mayChange } = useSession();
   const paged = usePages('GET /api/v1/users', { tenant, nameContains }, PER_PAGE);
-  const offer = useLoginOffer(paged.data?.items.length ?? 0, paged.reload);
-  const set = async ({ tenant, name = '', password = '', scram }: Values, ifMatch: string | undefined) => {
+  const offer = useLoginOffer(paged.data?.items.length ?? 0);
+  const set = async (
+    { tenant, name = '', password = '', scram }: Values,
+    ifMatch: string | undefined,
+    accept?: string,
+  ) => {
     const body = { password, scram: scram !== undefined };
-    const user = await call('PUT /api/v1/users/:name', { tenant, name, body, ifMatch });
-    paged.reload();
+    const user = await call('PUT /api/v1/users/:name', { tenant, name, body, ifMatch, accept });
     return `The password of ${user.name} in the tenant ${user.tenant} is set. The user logs in as ${joinLogin(user.tenant, user.name)}.`;
   };
-  // The list has a warning while no listener consults the stored users.
-  const actions = (user: User) => (
-    <UserActions user={user} isInForce={!paged.data?.warnings} set={set} onChanged={paged.reload} />
-  );
+  const actions = (user: User) => <UserActions user={user} set={set} />;
   return (
-    <Card title="Users" aside={mayChange && <NewUser onSubmit={set} />}>
+    <Card title="Users" aside={mayChange && <NewUser onSubmit={(values, ifMatch) => set(values, ifMatch)} />}>
       <PagedTable<User>
         paged={paged}
         notice={offer}

@@ -1,8 +1,11 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { useState } from 'preact/hooks';
+import type { InputOf, ResultOf, RouteName } from '../../api/calls.js';
+import type { Consequence, Forecast } from '../../control/consequences.js';
 import { NEVER, useLoadWith } from '../loading.js';
-import { Dialog } from './forms.js';
-import { Await } from './layout.js';
+import { ConsentError, call, read } from '../requests.js';
+import { Consequences, Dialog, idsOf } from './forms.js';
+import { Await, Notice } from './layout.js';
 
 interface DeletionProps<Loss> {
   readonly action: string;
@@ -12,16 +15,16 @@ interface DeletionProps<Loss> {
   readonly target: string;
   readonly count: (signal: AbortSignal) => Promise<Loss>;
   readonly version?: string | undefined;
-  /** The loss is undefined if the count has failed. */
+  readonly isPrimary?: boolean;
   readonly onSubmit: (
-    loss: Loss | undefined,
+    loss: Loss,
     ifMatch: string | undefined,
     onProgress: (text: string) => void,
   ) => Promise<string>;
   readonly children: (loss: Loss) => ComponentChildren;
 }
 
-/** Renders a dialog that counts each time it opens. Its button waits for the count, or for the reason why there is none. */
+/** Renders a dialog that counts each time it opens. Its button works only once the count is shown. */
 export function Deletion<Loss extends object>({
   target,
   count,
@@ -39,14 +42,70 @@ export function Deletion<Loss extends object>({
     <Dialog
       {...dialog}
       onSubmit={(_, ifMatch) =>
-        dialog.onSubmit(loaded.data, ifMatch, setProgress).finally(() => setProgress(''))
+        dialog.onSubmit(loaded.data!, ifMatch, setProgress).finally(() => setProgress(''))
       }
       onToggle={opens => setState({ isOpen: opens, round: round + 1 })}
-      isWaiting={loaded.data === undefined && loaded.error === undefined}
+      isWaiting={loaded.data === undefined}
       isDangerous
     >
       <Await loaded={loaded}>{children}</Await>
       {progress && <p role="status">{progress}</p>}
     </Dialog>
+  );
+}
+
+/** The node may count for this long. */
+const FORECAST_WAIT_MS = 30_000;
+
+interface ChangeProps<Name extends RouteName>
+  extends Omit<DeletionProps<Forecast>, 'target' | 'count' | 'onSubmit' | 'children'> {
+  readonly route: Name;
+  readonly input: InputOf<Name>;
+  /** Returns the confirmation, which the node's warnings follow. */
+  readonly onDone: (result: ResultOf<Name>, onProgress: (text: string) => void) => string | Promise<string>;
+  readonly children?: ComponentChildren;
+}
+
+/** Renders a dialog for a change of stored settings that has no fields. It shows the node's consequences, and accepts only those. */
+export function SettingChange<Name extends RouteName>({
+  route,
+  input,
+  onDone,
+  children,
+  ...dialog
+}: ChangeProps<Name>): VNode {
+  const [newer] = useState(() => new WeakMap<Forecast, readonly Consequence[]>());
+  const [, setRefusals] = useState(0);
+  const shown = (forecast: Forecast) => newer.get(forecast) ?? forecast.consequences ?? [];
+  const submit: DeletionProps<Forecast>['onSubmit'] = async (forecast, ifMatch, onProgress) => {
+    const result = await call(route, Object.assign({ ifMatch, accept: idsOf(shown(forecast)) }, input)).catch(
+      error => {
+        if (!(error instanceof ConsentError)) throw error;
+        newer.set(forecast, error.consequences);
+        setRefusals(count => count + 1);
+        throw new Error('nothing was changed, because the list above has grown meanwhile; read it again');
+      },
+    );
+    return [await onDone(result, onProgress), ...((result as Forecast | undefined)?.warnings ?? [])].join(
+      ' ',
+    );
+  };
+  const count = (signal: AbortSignal) =>
+    read(route, Object.assign({ dryRun: true }, input), signal, FORECAST_WAIT_MS) as Promise<Forecast>;
+  return (
+    <Deletion {...dialog} target={JSON.stringify(input)} count={count} onSubmit={submit}>
+      {forecast => (
+        <>
+          {children}
+          {shown(forecast).length === 0 ? (
+            <p class="muted">This deletes no messages, locks out no known client, and lifts no denial.</p>
+          ) : (
+            <Notice tone="warn">
+              <Consequences consequences={shown(forecast)} />
+            </Notice>
+          )}
+        </>
+      )}
+    </Deletion>
   );
 }

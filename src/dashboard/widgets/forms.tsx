@@ -1,9 +1,10 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { NO_VERSION } from '../../base/no-version.js';
+import type { Consequence, Forecast } from '../../control/consequences.js';
 import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { BehindDialogs, useEditing } from '../editing.js';
-import { ConflictError, messageOf, RequestError } from '../requests.js';
+import { ConflictError, ConsentError, messageOf, RequestError } from '../requests.js';
 import { amountIn, shownAmount } from '../values/amounts.js';
 import { rowsOf } from '../values/definitions.js';
 import { FieldError, placeErrors } from '../values/field-errors.js';
@@ -18,8 +19,13 @@ export type Values = Readonly<Record<string, string>>;
 interface FormProps {
   /** The label of the submit button. */
   readonly action: string;
-  /** A sentence that it returns is announced as the confirmation. A change of stored settings passes `ifMatch` to its call. */
-  readonly onSubmit: (values: Values, ifMatch: string | undefined) => unknown;
+  /**
+   * A sentence that it returns is announced as the confirmation. A change of stored settings passes `ifMatch` and `accept`
+   * to its call. The form then shows the consequences that the node names, and the next submission accepts them.
+   */
+  readonly onSubmit: (values: Values, ifMatch: string | undefined, accept: string) => unknown;
+  /** Makes a dry run, so that its warnings are shown before the change too. */
+  readonly preview?: (values: Values) => Promise<Forecast & { readonly details?: ComponentChildren }>;
   /** The version of the stored settings that the form shows. A form that adds settings has `NO_VERSION`. */
   readonly version?: string | undefined;
   /** The warning of a form that adds settings, if they exist already. */
@@ -49,7 +55,38 @@ interface FormState {
   readonly warning?: ComponentChildren;
   readonly tested?: ComponentChildren;
   /** The version of somebody else's change, of which the operator has been warned. */
-  readonly otherVersion?: string;
+  readonly otherVersion?: string | undefined;
+  /** The consequences of which the operator has been warned. */
+  readonly consequences?: readonly Consequence[] | undefined;
+}
+
+export function idsOf(consequences: readonly Consequence[] = []): string {
+  return consequences.map(({ id }) => id).join();
+}
+
+export function Consequences({ consequences = [], warnings = [] }: Forecast): VNode | null {
+  const texts = [...consequences.map(({ text }) => text), ...warnings];
+  if (texts.length === 0) return null;
+  return (
+    <ul class="consequences">
+      {texts.map(text => (
+        <li key={text}>{visible(text)}</li>
+      ))}
+    </ul>
+  );
+}
+
+async function previewed({ preview, warningFor }: FormProps, values: Values): Promise<FormState> {
+  const {
+    consequences = [],
+    warnings = [],
+    details = await warningFor?.(values),
+  } = (await preview?.(values)) ?? {};
+  const hasList = consequences.length + warnings.length > 0;
+  return {
+    consequences,
+    warning: hasList ? [<Consequences key="list" {...{ consequences, warnings }} />, details] : details,
+  };
 }
 
 function conflictText({ version, existsText }: FormProps, present: string): string {
@@ -62,6 +99,8 @@ function stateAfter(error: unknown, names: readonly string[], values: Values, pr
   const { mainField } = props;
   if (error instanceof ConflictError)
     return { warning: conflictText(props, error.version), otherVersion: error.version };
+  if (error instanceof ConsentError)
+    return { warning: <Consequences consequences={error.consequences} />, consequences: error.consequences };
   if (error instanceof FieldError && names.includes(error.field))
     return { errors: { [error.field]: error.message } };
   if (!(error instanceof RequestError) || error.status !== 400) return { error: messageOf(error) };
@@ -94,9 +133,13 @@ function useForm(props: FormProps) {
     // The operator may have typed further values while the warning was on its way.
     const isWarned = state.warning && submitted.current === JSON.stringify(values);
     submitted.current = JSON.stringify(values);
-    const warning = !isWarned && (await props.warningFor?.(values));
-    if (warning) return { warning };
-    const confirmation = await props.onSubmit(values, state.otherVersion ?? props.version);
+    const warned = isWarned ? state : await previewed(props, values);
+    if (!isWarned && warned.warning) return warned;
+    const confirmation = await props.onSubmit(
+      values,
+      state.otherVersion ?? props.version,
+      idsOf(warned.consequences),
+    );
     if (typeof confirmation === 'string') announce(confirmation);
     return {};
   };
@@ -106,11 +149,15 @@ function useForm(props: FormProps) {
     const names = fieldNamesOf(form.current!);
     const { values, errors } = readForm(form.current!, questioned);
     const isTest = event.submitter?.dataset.test !== undefined;
+    const accepted = { otherVersion: state.otherVersion, consequences: state.consequences };
     setState({ isBusy: true });
     const next =
       Object.keys(errors).length > 0
         ? { errors }
-        : await act(values, isTest).catch(error => stateAfter(error, names, values, props));
+        : await act(values, isTest).catch(error => ({
+            ...accepted,
+            ...stateAfter(error, names, values, props),
+          }));
     setState(next);
     setOutcome(next);
   };
@@ -147,7 +194,8 @@ export function Form(props: FormProps): VNode {
           class={props.isDangerous || state.warning ? 'danger' : 'primary'}
         >
           {state.warning
-            ? (props.warnedAction ?? (props.isDangerous ? `${props.action} anyway` : 'Replace'))
+            ? (props.warnedAction ??
+              (props.isDangerous || state.consequences?.length ? `${props.action} anyway` : 'Replace'))
             : props.action}
         </button>
         {props.buttons}
@@ -314,8 +362,8 @@ export function Dialog({
   useLayoutEffect(() => onToggle?.(isOpen), [isOpen]);
   useEditing(isOpen);
   const close = () => dialog.current?.close();
-  const submit = async (values: Values, ifMatch: string | undefined) => {
-    const confirmation = await form.onSubmit(values, ifMatch);
+  const submit: FormProps['onSubmit'] = async (...submission) => {
+    const confirmation = await form.onSubmit(...submission);
     close();
     return confirmation;
   };

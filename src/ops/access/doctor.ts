@@ -6,6 +6,7 @@ import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { deniesUnmatched, RULE_LIST, USER } from '../../records/access.js';
 import { prefixOf, type Records } from '../../records/records.js';
+import { listsWith } from './rule-differences.js';
 
 /** The sources of the chains that consult stored records, each with the key that takes it. */
 const SOURCES = { users: { key: 'login', kind: USER }, rules: { key: 'rights', kind: RULE_LIST } } as const;
@@ -63,14 +64,11 @@ export function accessFindings(config: Config, records: Records): Finding[] {
   return [...unusedRecords(config, records), ...(tenants.length > 0 ? [unrestrictedTenants(tenants)] : [])];
 }
 
-/** It searches the texts, because parsing all lists for each status would keep the main thread busy. */
 export function tenantsWithAllowRules(records: Records, isWanted: (tenant: string) => boolean): string[] {
-  const hasAllow = (key: string) => records.stored.get(key)!.text.includes('"permission":"allow"');
   return [...records.usageByPrefix.keys()].flatMap(prefix => {
     const tenant = prefix.slice(prefixOf(RULE_LIST).length, -1);
-    if (!prefix.startsWith(prefixOf(RULE_LIST)) || !isWanted(tenant)) return [];
-    for (const key of records.keys(prefix)) if (hasAllow(key)) return tenant;
-    return [];
+    const isConcerned = prefix.startsWith(prefixOf(RULE_LIST)) && isWanted(tenant);
+    return isConcerned && !listsWith(records, 'allow', `${tenant}/`).next().done ? tenant : [];
   });
 }
 

@@ -1,18 +1,43 @@
 /** Users, rules, bans and API keys. They are records, which the mqtt threads and the API's gate enforce. */
+import { z } from 'zod';
 import { isAdminExposed } from '../../config/cluster.js';
-import { feature } from '../../control/control.js';
+import { authSettingsOf } from '../../config/listeners.js';
+import { type FeatureContext, feature } from '../../control/control.js';
 import { note } from '../../control/finding.js';
-import { NOTHING, nodeRequest } from '../../control/nodes.js';
+import { NOTHING, nodeRequest, objectOf } from '../../control/nodes.js';
+import type { Records } from '../../records/records.js';
+import { clientsFeature } from '../clients/feature.js';
 import { withStoredChains } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
 import { ApiKeys } from './keys.js';
-import { serveLockOuts } from './lock-outs.js';
-import type { AccessSources, RuleSources } from './routes.js';
+import type { AccessSources, RuleSources } from './settings.js';
+import { FIND_LOCK_OUTS, type LockOuts, type LockOutTrial, type RuleRole } from './thread.js';
 
 const UNENCRYPTED = note(
   'The administration port of this node is open beyond loopback without TLS, so its token, API keys and sessions cross the network unencrypted.',
   'Set admin.tls.certFile and admin.tls.keyFile, or bind admin.host to 127.0.0.1.',
 );
+
+const DEADLINE_MS = 10_000;
+
+function serveLockOuts({ nodes, threads, config }: FeatureContext, records: Records) {
+  return nodes.serve('access', {
+    tryRules: nodeRequest({
+      request: objectOf<LockOutTrial>(),
+      response: z.array(objectOf<LockOuts>()),
+      deadlineMs: DEADLINE_MS,
+      handle(trial) {
+        const roles = new Map<string, RuleRole>();
+        for (const [name, auth] of authSettingsOf(withStoredChains(config, records)).byListener)
+          if (auth.rights.some(({ kind }) => kind === 'rules')) roles.set(name, 'source');
+          else if (auth.rightsSection === 'auth') roles.set(name, 'denials');
+        return Promise.all(
+          threads.mqtt.map(one => threads.request(one, FIND_LOCK_OUTS, { ...trial, roles }, DEADLINE_MS)),
+        );
+      },
+    }),
+  }).tryRules;
+}
 
 export const accessFeature = feature({
   name: 'access',
@@ -22,13 +47,9 @@ export const accessFeature = feature({
     context.nodes.serve('all-tenants', {
       supports: nodeRequest({ request: NOTHING, response: NOTHING, handle: () => ({}) }),
     });
-    return {
-      records,
-      keys: new ApiKeys(records),
-      forecastLockOuts: serveLockOuts(context, records),
-    };
+    return { records, keys: new ApiKeys(records), lockOuts: serveLockOuts(context, records) };
   },
-  async routes({ records, keys, forecastLockOuts }, context) {
+  async routes({ records, keys, lockOuts }, context) {
     const { config, env } = context;
     const { unusedSource, usesRulesByDefault } = await import('./doctor.js');
     const sources: AccessSources = {
@@ -37,15 +58,17 @@ export const accessFeature = feature({
       unusedSource: source => unusedSource(withStoredChains(config, records), source),
     };
     const { userRoutes, ruleRoutes } = await import('./routes.js');
+    const { forecastRules } = await import('./lock-outs.js');
     const ruleSources: RuleSources = {
       ...sources,
-      forecastLockOuts,
+      forecast: (changes, isThorough) =>
+        forecastRules(context, trial => lockOuts.requestAll(trial), changes, isThorough),
       usesRulesByDefault: () => usesRulesByDefault(withStoredChains(config, records)),
     };
     return [
       ...(await import('./key-routes.js')).keyRoutes(keys, env),
       ...(await import('./ban-routes.js')).banRoutes(sources),
-      ...userRoutes(sources),
+      ...userRoutes({ ...sources, clients: context.use(clientsFeature).clients }),
       (await import('./import-route.js')).importRoute(sources),
       ...ruleRoutes(ruleSources),
       ...(await import('./unmatched-routes.js')).unmatchedRoutes(ruleSources),

@@ -6,6 +6,7 @@
  * A tenant's key may not import, because a hash decides how much CPU and memory each login costs.
  */
 
+import pMap from 'p-map';
 import { z } from 'zod';
 import { parseScram } from '../../auth/credentials.js';
 import { isUserHash } from '../../auth/foreign-hashes.js';
@@ -18,7 +19,7 @@ import { newUserError, USER, type User, userId } from '../../records/access.js';
 import { RECORDS_MAX } from '../../records/budgets.js';
 import { type Records, RecordsError } from '../../records/records.js';
 import { nextChangeMs, VersionConflict } from '../../records/versions.js';
-import { type AccessSources, warningsOf } from './routes.js';
+import { type AccessSources, warningsOf } from './settings.js';
 
 const BODY_BYTES_MAX = 64 * 2 ** 20;
 /** A user is one element with up to six fields. One user too many gets the error that names the maximum. */
@@ -152,9 +153,8 @@ async function store(
       failure ??= error.message;
     }
   };
-  for (let at = 0; at < users.length && failure === undefined; at += WRITES_MAX)
-    await Promise.all(
-      users.slice(at, at + WRITES_MAX).map((user, offset) => storeOne(user, conditions[at + offset]!)),
-    );
+  await pMap(users, (user, at) => (failure === undefined ? storeOne(user, conditions[at]!) : undefined), {
+    concurrency: WRITES_MAX,
+  });
   return { ...counts, failure };
 }

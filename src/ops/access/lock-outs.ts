@@ -1,99 +1,186 @@
-/** Says whom a tenant's first `allow` would lock out, because the tenant then denies the topics that no rule allows. */
-import { z } from 'zod';
-import type { Clients } from '../../clients/clients.js';
+import type { ClientKey } from '../../clients/scan.js';
 import { counted } from '../../clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { type Effect, namesText } from '../../control/consequences.js';
 import type { FeatureContext } from '../../control/control.js';
-import { clean, list } from '../../control/finding.js';
-import { nodeRequest, objectOf } from '../../control/nodes.js';
+import { list } from '../../control/finding.js';
+import type { Responses } from '../../control/nodes.js';
+import { type Change, ofTenant, recordKeyOf } from '../../control/setting.js';
 import { ALL_TENANTS } from '../../plugin/login-name.js';
-import { deniesUnmatched, RULE_LIST, type RuleList } from '../../records/access.js';
-import { prefixOf, type Records } from '../../records/records.js';
+import { deniesUnmatched, RULE_LIST, type RuleList, ruleListId } from '../../records/access.js';
+import type { RecordChange, Records } from '../../records/records.js';
+import { overlaps } from '../../topic/topic.js';
 import { clientsFeature } from '../clients/feature.js';
+import { walk } from '../clients/walk.js';
 import { devicesFeature } from '../devices/feature.js';
+import { recordsFeature } from '../records/feature.js';
+import {
+  addedRules,
+  isDenial,
+  liftedDenials,
+  listsWith,
+  widestFilter,
+  withdrawnPermissions,
+} from './rule-differences.js';
 import { findSleeper } from './sleepers.js';
-import { FIND_LOCK_OUTS, type LockOuts, nameIn } from './thread.js';
+import { type LockOuts, type LockOutTrial, nameIn } from './thread.js';
 
-const DEADLINE_MS = 10_000;
-const SESSIONS_PER_PAGE = 100;
+type ListChange = Change<RuleList>;
 
-export interface LockOutForecast {
-  /** False if every listener has a source of rights, so that nothing would change. */
-  readonly isAffected: boolean;
-  /** Describes the clients that would or might be locked out. It is undefined if there are none. */
-  readonly lockOut?: string | undefined;
+/** The ways in which clients may lose topics. A tenant may be `ALL_TENANTS`. */
+interface Narrowing {
+  readonly scopes: readonly string[];
+  /** The tenants that begin to deny unmatched topics. */
+  readonly beginning: readonly string[];
+  /** The changed lists, with only the permissions that they lose, or the denials that they gain. */
+  readonly withdrawn: readonly RuleList[];
+  readonly denied: readonly RuleList[];
 }
 
-/** Answers the other nodes from now on, and returns the function that asks all nodes about a tenant with new lists. */
-export function serveLockOuts(
-  { nodes, threads, use }: FeatureContext,
-  records: Records,
-): (scope: string, lists: readonly RuleList[]) => Promise<LockOutForecast> {
-  const { lockOuts } = nodes.serve('access', {
-    lockOuts: nodeRequest({
-      request: objectOf<{ scope: string; lists: readonly RuleList[] }>(),
-      response: z.array(objectOf<LockOuts>()),
-      deadlineMs: DEADLINE_MS,
-      handle({ scope, lists }) {
-        const trial = { tenant: scope, lists: listsWith(records, scope, lists) };
-        return Promise.all(
-          threads.mqtt.map(thread => threads.request(thread, FIND_LOCK_OUTS, trial, DEADLINE_MS)),
-        );
-      },
-    }),
+export async function forecastRules(
+  context: FeatureContext,
+  askNodes: (trial: LockOutTrial) => Promise<Responses<readonly LockOuts[]>>,
+  changes: readonly Change[],
+  isThorough: boolean,
+): Promise<Effect[]> {
+  const { records } = context.use(recordsFeature);
+  const lists = changes.filter(({ setting }) => setting.record === RULE_LIST) as ListChange[];
+  const marks = changes.filter(({ setting }) => setting.record !== RULE_LIST);
+  const marked = marks.flatMap(({ tenant, after }) =>
+    after && !deniesUnmatched(records, tenant) ? tenant : [],
+  );
+  if (!isThorough && marked.length === 0) return [];
+  const lifted = [
+    ...liftedDenials(records, lists),
+    ...marks.filter(one => one.before && !one.after).map(openingOf),
+  ];
+  const withOnly = (rulesOf: (one: ListChange) => RuleList['rules']) =>
+    lists
+      .map(one => ({ ...(one.after ?? one.before)!, rules: rulesOf(one) }))
+      .filter(({ rules }) => rules.length > 0);
+  const [lost, denied] = [withOnly(withdrawnPermissions), withOnly(one => addedRules(one).filter(isDenial))];
+  const scopes = [...new Set([...marked, ...[...lost, ...denied].map(({ tenant }) => tenant)])].sort();
+  if (scopes.length === 0) return lifted;
+
+  const { responses, missing } = await askNodes({
+    scopes,
+    changes: changes.map((one): RecordChange => [recordKeyOf(one), JSON.stringify(one.after)]),
+    denials: denied,
   });
-  return async (scope, lists) => {
-    const { responses, missing } = await lockOuts.requestAll({ scope, lists });
-    const ofThreads = responses.flatMap(({ value }) => value);
-    if (ofThreads.length > 0 && !ofThreads.some(({ isAffected }) => isAffected)) return { isAffected: false };
-    const count = ofThreads.reduce((sum, thread) => sum + thread.count, 0);
-    const examples = list(ofThreads.find(thread => thread.count > 0)?.clientIds ?? []);
-    const absent = await absentClient(use(clientsFeature).clients, records, scope);
-    const added = Map.groupBy(lists, ({ tenant }) => tenant);
-    const sleeper = await findSleeper(await use(devicesFeature).survey(), {
-      scope,
-      listsOf: tenant => [...records.list(RULE_LIST, `${tenant}/`), ...(added.get(tenant) ?? [])],
-      isConcerned: tenant => !deniesUnmatched(records, tenant),
+  const ofThreads = responses.flatMap(({ value }) => value);
+  const roles = new Set(ofThreads.length === 0 ? ['alone'] : ofThreads.flatMap(one => one.roles));
+  const decides = (tenant: string) =>
+    roles.has('source') || (roles.has('alone') && deniesUnmatched(records, tenant));
+  const beginning = roles.has('alone') ? marked : [];
+  const withdrawn = lost.filter(
+    ({ tenant }) => decides(tenant) || (tenant === ALL_TENANTS && roles.has('alone')),
+  );
+  const count = ofThreads.reduce((sum, thread) => sum + thread.count, 0);
+  const examples = ofThreads.flatMap(({ clientIds }) => clientIds);
+  const found = Object.entries({
+    connectedClients:
+      count > 0 && `That would lock out ${counted(count, 'connected client')}${namesText({ examples })}.`,
+    ...(roles.size > 0 && (await absentLockOuts(context, lists, { scopes, beginning, withdrawn, denied }))),
+    uncheckedClients: missing.length > 0 && `The clients of ${list(missing)} could not be checked.`,
+  }).filter(([, text]) => text);
+  const needsForce = beginning.length > 0;
+  const who = beginning.includes(ALL_TENANTS) ? 'Each tenant' : `The tenant ${list(beginning)}`;
+  const lockOuts = found.map(
+    ([what, text], at): Effect => ({
+      kind: 'locks-out',
+      what,
+      subject: scopes.join('/'),
+      text: `${needsForce && at === 0 ? `${who} would begin to deny every topic that no rule allows. ` : ''}${text}`,
+      needsForce,
+      ...(what === 'connectedClients' && { count, examples }),
+    }),
+  );
+  const losing = new Set(withdrawn.map(({ tenant }) => tenant).filter(decides));
+  return [...closedTenants(records, lists, losing), ...lockOuts, ...lifted];
+}
+
+function openingOf({ tenant, title }: Change): Effect {
+  const text = `Every client${ofTenant(tenant)} may then use the topics that no rule matches.`;
+  return { kind: 'lifts', what: 'unmatchedTopics', subject: title, text };
+}
+
+/** Finds the scopes that lose their last allow rule. */
+function closedTenants(
+  records: Records,
+  lists: readonly ListChange[],
+  losing: ReadonlySet<string>,
+): Effect[] {
+  const replaced = new Set(lists.map(({ setting, ...key }) => setting.idOf(key)));
+  const allowing = new Set(
+    lists.flatMap(({ tenant, after }) => (after?.rules.every(isDenial) === false ? tenant : [])),
+  );
+  const allows = (scope: string) =>
+    allowing.has(scope) ||
+    listsWith(records, 'allow', `${scope}/`).some(one => !replaced.has(ruleListId(one)));
+  return [...losing]
+    .filter(scope => !allows(scope) && !allows(ALL_TENANTS))
+    .map(scope => {
+      const where =
+        scope === ALL_TENANTS
+          ? ' in each tenant without allow rules of its own, also in later ones'
+          : ofTenant(scope);
+      const text = `No allow rule remains, so the stored rules let no client publish or subscribe${where}.`;
+      return { kind: 'locks-out', what: 'allClients', subject: scope, text };
     });
-    const sentences = [
-      count > 0 && `That would lock out ${counted(count, 'connected client')}, such as ${examples}.`,
-      absent !== undefined &&
-        `Absent clients such as ${absent} cannot be checked, and lose the queued messages that no rule allows them.`,
-      sleeper !== undefined &&
-        `Absent publishers such as ${nameIn(scope, sleeper)} have no rule of their own, and would lose the messages that no rule allows.`,
-      missing.length > 0 && `The clients of ${list(missing)} could not be checked.`,
-    ].filter(Boolean);
-    const intro =
-      scope === ALL_TENANTS
-        ? 'Each tenant would begin to deny every topic that no rule allows.'
-        : `The tenant ${scope} would begin to deny every topic that no rule allows.`;
-    return {
-      isAffected: true,
-      lockOut: sentences.length === 0 ? undefined : clean([intro, ...sentences].join(' ')),
-    };
+}
+
+/** Returns a function that finds the rules of these lists that may apply to a client. Without `user`, that is any user. */
+function finderIn(lists: readonly RuleList[]) {
+  const byTenant = Map.groupBy(lists, ({ tenant }) => tenant);
+  return ({ tenant, clientId }: ClientKey, user?: string) =>
+    [tenant, ALL_TENANTS]
+      .flatMap(scope => byTenant.get(scope) ?? [])
+      .flatMap(({ kind, name, rules }) =>
+        name === { all: '', client: clientId, user: user ?? name }[kind] ? rules : [],
+      );
+}
+
+/** An absent client has no login by which it could be judged. No rules apply to the broker's own sessions. */
+async function absentLockOuts(
+  { use }: FeatureContext,
+  lists: readonly ListChange[],
+  { scopes, beginning, withdrawn, denied }: Narrowing,
+) {
+  const [{ records }, { clients }] = [use(recordsFeature), use(clientsFeature)];
+  const marked = new Set(beginning);
+  const begins = (tenant: string) =>
+    (marked.has(tenant) || marked.has(ALL_TENANTS)) && !deniesUnmatched(records, tenant);
+  const [narrowedFor, withdrawnFrom] = [finderIn([...withdrawn, ...denied]), finderIn(withdrawn)];
+  const scope = scopes.length === 1 ? scopes[0]! : ALL_TENANTS;
+  let absent: string | undefined;
+  const isComplete = await walk(
+    async page =>
+      absent ? { items: [], missing: [] } : clients.subscriptions({ ...page, tenant: scope || undefined }),
+    one => {
+      if (absent || one.connected || one.clientId.startsWith(BRIDGE_ID_PREFIX)) return;
+      const filter = one.group === undefined ? one.filter : one.filter.split('/').slice(2).join('/');
+      const isNarrowed = narrowedFor(one).some(
+        rule => rule.action !== 'publish' && overlaps(widestFilter(rule), filter),
+      );
+      if (isNarrowed || begins(one.tenant)) absent = nameIn(scopes, one);
+    },
+  );
+  const changed = Map.groupBy(lists, ({ tenant }) => tenant);
+  const listsOf = (tenant: string) => [
+    ...records.list(RULE_LIST, `${tenant}/`),
+    ...(changed.get(tenant) ?? []).map(({ before, after }) => after ?? { ...before!, rules: [] }),
+  ];
+  const loses = (client: ClientKey, user?: string) =>
+    withdrawnFrom(client, user).some(({ action }) => action !== 'subscribe');
+  const sleeper =
+    beginning.length + withdrawn.length > 0 &&
+    (await findSleeper(await use(devicesFeature).survey(), { scope, listsOf, begins, loses }));
+  return {
+    absentClients: absent
+      ? `Absent clients such as ${absent} cannot be checked, and lose the queued messages that the rules deny them.`
+      : !isComplete && 'Not all absent clients could be checked.',
+    absentPublishers:
+      sleeper &&
+      `Absent publishers such as ${nameIn(scopes, sleeper)} cannot be checked, and lose the messages that no rule allows them.`,
   };
-}
-
-function listsWith(records: Records, scope: string, added: readonly RuleList[]): string[] {
-  const prefixes = scope === ALL_TENANTS ? [''] : [`${ALL_TENANTS}/`, `${scope}/`];
-  const keys = prefixes.flatMap(prefix => [...records.keys(prefixOf(RULE_LIST) + prefix)]);
-  return [...keys.map(key => records.stored.get(key)!.text), ...added.map(one => JSON.stringify(one))];
-}
-
-/** Names a client that is away, and has subscriptions. No rules apply to the broker's own sessions. */
-async function absentClient(clients: Clients, records: Records, scope: string): Promise<string | undefined> {
-  const tenant = scope === ALL_TENANTS ? undefined : scope;
-  let cursor: string | undefined;
-  do {
-    const page = await clients.list({ tenant, connected: false, limit: SESSIONS_PER_PAGE, cursor });
-    const found = page.items.find(
-      one =>
-        one.subscriptionCount > 0 &&
-        !one.clientId.startsWith(BRIDGE_ID_PREFIX) &&
-        !deniesUnmatched(records, one.tenant),
-    );
-    if (found !== undefined) return nameIn(scope, found);
-    cursor = page.cursor;
-  } while (cursor !== undefined);
-  return undefined;
 }

@@ -13,25 +13,29 @@ const CHECKED_MAX = 20_000;
 const QOS_LEVELS = [0, 1, 2];
 
 export interface SleeperTrial {
-  /** The tenant that would begin to deny unmatched topics, or `ALL_TENANTS`. */
+  /** A tenant, or `ALL_TENANTS`. */
   readonly scope: string;
   /** Returns the lists of a tenant or of `ALL_TENANTS`. A later list replaces an earlier one of its subject. */
   listsOf(scope: string): readonly RuleList[];
-  /** Returns false for a tenant that denies them already. */
-  isConcerned(tenant: string): boolean;
+  /** Returns whether a tenant would begin to deny unmatched topics. */
+  begins(tenant: string): boolean;
+  /** Returns whether a permission to publish is withdrawn from a client. Without `user`, that is any user. */
+  loses(client: ClientKey, user?: string): boolean;
 }
 
 export async function findSleeper(
   survey: Pick<Survey, 'scan' | 'lookUp'>,
-  { scope, listsOf, isConcerned }: SleeperTrial,
+  { scope, listsOf, begins, loses }: SleeperTrial,
 ): Promise<ClientKey | undefined> {
   const rights = new PublishRights(listsOf);
+  const isAtRisk = (client: ClientKey, user?: string) =>
+    loses(client, user) || (begins(client.tenant) && !rights.provideFor(client, user ?? ''));
   const keys: string[] = [];
   const visit = (key: string, { outcome, publishedAtMs }: Summary) => {
     if (outcome === OUTCOME.CONNECTED || publishedAtMs === 0 || keys.length > CHECKED_MAX) return;
     const client = clientOfKey(key);
-    if (client.clientId.startsWith(BRIDGE_ID_PREFIX) || !isConcerned(client.tenant)) return;
-    if (!rights.provideFor(client, '')) keys.push(key);
+    if (client.clientId.startsWith(BRIDGE_ID_PREFIX)) return;
+    if (isAtRisk(client)) keys.push(key);
   };
   await survey.scan(scope === ALL_TENANTS ? '' : byteString(`${scope}\0`), {
     device: (key, summary, folded) => folded === undefined && visit(key, summary),
@@ -40,19 +44,24 @@ export async function findSleeper(
   const unchecked = keys.splice(CHECKED_MAX)[0];
   for (let at = 0; at < keys.length; at += LOOKED_UP_MAX) {
     const devices = await survey.lookUp(keys.slice(at, at + LOOKED_UP_MAX));
-    const found = devices.find(device => device !== undefined && isAtRisk(device, rights));
+    const found = devices.find(
+      device =>
+        device !== undefined &&
+        !isTestByHand(device) &&
+        isAtRisk(clientOfKey(device.key), lastUserOf(device)),
+    );
     if (found !== undefined) return clientOfKey(found.key);
   }
   return unchecked === undefined ? undefined : clientOfKey(unchecked);
 }
 
-function isAtRisk({ key, summary, connections }: KnownDevice, rights: PublishRights): boolean {
-  const { user } = connections.reduce((one, other) =>
-    one.connectedAtMs > other.connectedAtMs ? one : other,
-  );
-  // A client with neither a user name nor an id of its own is usually a test by hand.
-  if (summary.outcome === OUTCOME.UNLISTED && user === '') return false;
-  return !rights.provideFor(clientOfKey(key), user);
+function lastUserOf({ connections }: KnownDevice): string {
+  return connections.reduce((one, other) => (one.connectedAtMs > other.connectedAtMs ? one : other)).user;
+}
+
+/** A client with neither a user name nor an id of its own is usually a test by hand. */
+function isTestByHand(device: KnownDevice): boolean {
+  return device.summary.outcome === OUTCOME.UNLISTED && lastUserOf(device) === '';
 }
 
 class PublishRights {

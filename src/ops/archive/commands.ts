@@ -1,23 +1,20 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { z } from 'zod';
 import type { ArchiveSettings, FolderStatus, Retention } from '../../archive/archive.js';
 import { DELETED_EARLY } from '../../archive/archive.js';
-import {
-  type Count,
-  countText,
-  isLower,
-  type NodeState,
-  needsConsent,
-  uncountedText,
-} from '../../archive/changes.js';
-import { bytesText } from '../../base/units.js';
+import { type Count, isLower, type NodeState, uncountedText } from '../../archive/changes.js';
+import type { Data } from '../../base/data.js';
 import { quote } from '../../clients/words.js';
+import { archiveKeys } from '../../config/archive.js';
+import { changedKeys } from '../../config/defaults.js';
+import { deletes } from '../../control/consequences.js';
 import type { FeatureContext } from '../../control/control.js';
 import { clean, type Finding, list, note, wrong } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
-import { ok, type Response, refusal } from '../../control/response.js';
-import type { Records } from '../../records/records.js';
+import { type Draft, eachAlone, type Setting } from '../../control/setting.js';
+import { type Records, RecordsError } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
-import { requireVersion, versionOf } from '../../records/versions.js';
+import { versionOf } from '../../records/versions.js';
 import { tenantIn } from '../clients/request-context.js';
 import { ARCHIVE, type ArchiveRecord, settingsInFile } from './record.js';
 import type { ArchiveService, NodeStatus } from './service.js';
@@ -123,69 +120,65 @@ function defaultsOf({ config: { archive } }: FeatureContext): ArchiveSettings {
   return { filters: [], keepDays: archive.keepDays, bytesMax: archive.bytesMax };
 }
 
-export interface SettingsChange {
-  readonly filters?: readonly string[] | undefined;
-  readonly keepDays?: number | undefined;
-  readonly bytesMax?: number | undefined;
-  /** Accepts that the limits delete messages. */
-  readonly force?: boolean | undefined;
-}
+export const archiveValue = z.strictObject({
+  filters: archiveKeys.filters.optional().describe('An empty list ends the recording, and keeps the files.'),
+  keepDays: archiveKeys.keepDays.optional(),
+  bytesMax: archiveKeys.bytesMax.optional().describe('The limit on each node.'),
+});
 
-export interface ChangeRequest {
-  /** A caller that is bound to its tenant cannot take more of the shared disks. */
-  readonly isBound: boolean;
-  readonly ifMatch: string | undefined;
-  readonly isDryRun: boolean;
-  countLoss(limits: Retention): Promise<Response<Count>>;
-}
-
-/** Changes the given settings. */
-export async function changeSettings(
+/** The record also holds deletions, so it stays. The defaults count as no settings. */
+export function archiveSetting(
   sources: ArchiveSources,
-  tenant: string,
-  change: SettingsChange,
-  { isBound, ifMatch, isDryRun, countLoss }: ChangeRequest,
-): Promise<Response<TenantReport & Pending>> {
-  const { context, records, stored } = sources;
-  if (settingsInFile(context.config).has(tenant))
-    return refusal(
-      409,
-      `the configuration file sets the archive of tenant ${quote(tenant)}; change it there, and reload`,
-    );
-  if (records.get(TENANT, tenant)?.state === 'deleting')
-    return refusal(409, `tenant ${quote(tenant)} is being deleted`);
-  const allowedBytes = Math.max(context.config.archive.bytesMax, stored.get(tenant)?.settings?.bytesMax ?? 0);
-  if (isBound && (change.bytesMax ?? 0) > allowedBytes)
-    return refusal(403, `only a key for all tenants can raise bytesMax above ${bytesText(allowedBytes)}`);
-  if (isDryRun) return ok({ ...(await reportArchive(sources, tenant)).items[0]!, pending: [] });
-  if (!change.force) {
-    const present = settingsOf(sources, tenant);
-    const { keepDays = present.keepDays, bytesMax = present.bytesMax } = change;
+  countLoss: (tenant: string, limits: Retention) => Promise<Count>,
+): Setting<ArchiveRecord, Data<typeof archiveValue>> {
+  const { context, records } = sources;
+  const resolve = (value: Data<typeof archiveValue>, { tenant, before }: Draft<ArchiveRecord>) => {
+    if (records.get(TENANT, tenant)?.state === 'deleting')
+      throw new RecordsError('conflict', `tenant ${quote(tenant)} is being deleted`);
+    const { keepDays = context.config.archive.keepDays, bytesMax = context.config.archive.bytesMax } = value;
+    return updated(context, tenant, before, {
+      settings: { filters: [...new Set(value.filters)], keepDays, bytesMax },
+    });
+  };
+  return {
+    records,
+    record: ARCHIVE,
+    noun: 'archives',
+    schema: archiveValue,
+    idOf: ({ tenant }) => tenant,
+    keyOf: ({ tenant }) => ({ tenant, name: '' }),
+    titleOf: ({ tenant }) => `archive of the tenant ${quote(tenant)}`,
+    exported({ settings = defaultsOf(context) }) {
+      const keys = changedKeys({ ...defaultsOf(context) }, { ...settings }) as (keyof ArchiveSettings)[];
+      const own = Object.fromEntries(keys.map(key => [key, settings[key]]));
+      return keys.length === 0 ? undefined : { filters: [], ...own };
+    },
+    configured() {
+      const inFile = settingsInFile(context.config);
+      return ({ tenant }) =>
+        inFile.has(tenant)
+          ? `the configuration file sets the archive of tenant ${quote(tenant)}; change it there, and reload`
+          : undefined;
+    },
+    resolve,
+    remains: draft => resolve({}, draft),
     // Even unchanged limits can delete files that a node has kept under those of its configuration.
-    const { status, body: loss } = await countLoss({ keepDays, bytesMax });
-    if ('error' in loss) return refusal(status, loss.error);
-    if (needsConsent(loss, isLower(change, present))) {
-      requireVersion(ARCHIVE, await records.getLatest(ARCHIVE, tenant), ifMatch);
-      return refusal(
-        409,
-        `nothing was changed, because these limits would delete ${countText(loss)}.${uncountedText(loss)} Raise them, or accept that with "shoalmq archive on --yes" ("force": true)`,
-      );
-    }
-  }
-  const changedAtMs = await update(
-    sources,
-    tenant,
-    ({ settings = defaultsOf(context) }) => ({
-      settings: {
-        filters: [...new Set(change.filters ?? settings.filters)],
-        keepDays: change.keepDays ?? settings.keepDays,
-        bytesMax: change.bytesMax ?? settings.bytesMax,
-      },
+    forecast: eachAlone(async ({ tenant, title, after, warnings }) => {
+      const { keepDays, bytesMax } = after!.settings!;
+      const loss = await countLoss(tenant, { keepDays, bytesMax });
+      const isComplete = loss.isComplete || !isLower({ keepDays, bytesMax }, settingsOf(sources, tenant));
+      if (!isComplete) warnings.push(uncountedText(loss).trim());
+      return [
+        {
+          ...deletes(`tenant ${quote(tenant)}`, 'archivedMessages', loss.messages, { isComplete }),
+          subject: title,
+        },
+      ];
     }),
-    ifMatch,
-  );
-  const pending = await awaitNodes(sources, tenant, status => status.appliedAtMs >= changedAtMs);
-  return ok({ ...(await reportArchive(sources, tenant)).items[0]!, pending });
+    finish: async ({ tenant, after }) => ({
+      pending: await awaitNodes(sources, tenant, status => status.appliedAtMs >= after!.changedAtMs),
+    }),
+  };
 }
 
 /** Deletes the messages before a date on all nodes. A node that is down deletes them when it returns. */
@@ -237,20 +230,29 @@ export async function eraseTenant(sources: ArchiveSources, tenant: string): Prom
 async function update(
   { records, context }: ArchiveSources,
   tenant: string,
-  changeOf: (present: ArchiveRecord) => Partial<ArchiveRecord>,
-  ifMatch?: string,
+  changeOf: (present: Partial<ArchiveRecord>) => Partial<ArchiveRecord>,
 ): Promise<number> {
   let changedAtMs = 0;
-  await records.update(
-    ARCHIVE,
-    tenant,
-    (present = { tenant, changedAtMs: 0 }) => {
-      changedAtMs = Math.max(context.time.nowMs(), present.changedAtMs + 1);
-      return { ...present, ...changeOf(present), changedAtMs };
-    },
-    ifMatch,
-  );
+  await records.update(ARCHIVE, tenant, present => {
+    const record = updated(context, tenant, present, changeOf(present ?? {}));
+    changedAtMs = record.changedAtMs;
+    return record;
+  });
   return changedAtMs;
+}
+
+function updated(
+  { time }: FeatureContext,
+  tenant: string,
+  present: ArchiveRecord | undefined,
+  changes: Partial<ArchiveRecord>,
+): ArchiveRecord {
+  return {
+    tenant,
+    ...present,
+    ...changes,
+    changedAtMs: Math.max(time.nowMs(), (present?.changedAtMs ?? 0) + 1),
+  };
 }
 
 /** Waits until all answering nodes are done, and returns the names of the others. */

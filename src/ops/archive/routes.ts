@@ -3,17 +3,23 @@ import type { Completeness } from '../../archive/pages.js';
 import { stepsOf } from '../../archive/payload-paths.js';
 import type { PageQuery } from '../../archive/slices.js';
 import { missing, model, texts, time, version } from '../../base/data.js';
+import { bytesText } from '../../base/units.js';
+import { ClientsError } from '../../clients/clients.js';
 import { whole } from '../../clients/schemas.js';
 import { archiveKeys } from '../../config/archive.js';
 import { joinRaw, RAW_TYPE } from '../../control/raw-body.js';
 import { ok } from '../../control/response.js';
 import { type ApiRequest, route, scopeOf } from '../../control/route.js';
+import { wish } from '../../control/setting.js';
+import { force, settingRoute } from '../../control/setting-route.js';
+import { RecordsError } from '../../records/records.js';
 import { checkTopicName, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import { checkText, demand } from '../clients/checks.js';
 import { tenantIn } from '../clients/request-context.js';
 import {
   type ArchiveSources,
-  changeSettings,
+  archiveSetting,
+  archiveValue,
   dateNow,
   deleteBefore,
   known,
@@ -77,6 +83,14 @@ export function archiveRoutes(sources: ArchiveSources) {
 }
 
 function settingsRoutes(sources: ArchiveSources, turns: QueryTurns) {
+  const { service, context } = sources;
+  const setting = archiveSetting(sources, async (tenant, limits) => {
+    const { signal } = new AbortController();
+    const all = { fromMs: 0, toMs: DATE_MAX, ...known(sources, tenant), limits };
+    const { body } = await turns.run(tenant, signal, () => countMessages(service, context, all, signal));
+    if ('error' in body) throw new RecordsError('unavailable', body.error);
+    return body;
+  });
   return [
     route({
       ...VIEWING,
@@ -92,43 +106,31 @@ function settingsRoutes(sources: ArchiveSources, turns: QueryTurns) {
       }),
       handle: async ({ tenant }) => ok(await reportArchive(sources, tenant)),
     }),
-    route({
-      ...CHANGING,
+    settingRoute({
+      setting,
+      scope: 'tenant',
       method: 'PUT',
       path: '/api/v1/archive',
       summary:
         'Change which topics are recorded in the archive, whose files are neither replicated nor backed up',
-      body: z.strictObject({
-        filters: archiveKeys.filters
-          .optional()
-          .describe('An empty list ends the recording, and keeps the files.'),
-        keepDays: archiveKeys.keepDays.optional(),
-        bytesMax: archiveKeys.bytesMax.optional().describe('The limit on each node.'),
-        force: z
-          .boolean()
-          .optional()
-          .describe('Accept that the limits delete messages. Otherwise status 409 counts them.'),
-      }),
-      query: z.object({
-        dryRun: z
-          .stringbool()
-          .default(false)
-          .describe('Only check the settings, and return the present ones.'),
-      }),
+      body: archiveValue.extend({ force }),
       response: tenantReport.extend({ pending }),
-      isVersioned: true,
-      handle({ body, query, tenant, caller, ifMatch, signal }) {
-        const all = { fromMs: 0, toMs: DATE_MAX, ...known(sources, tenant) };
-        return changeSettings(sources, all.tenant, body, {
-          isBound: caller?.tenant !== undefined,
-          ifMatch,
-          isDryRun: query.dryRun,
-          countLoss: limits =>
-            turns.run(all.tenant, signal, () =>
-              countMessages(sources.service, sources.context, { ...all, limits }, signal),
-            ),
-        });
-      },
+      wishes: ({ body, tenant, caller }) =>
+        wish(setting, { tenant: tenantIn({ tenant }), name: '' }, before => {
+          // A caller that is bound to its tenant cannot take more of the shared disks.
+          const allowed = Math.max(context.config.archive.bytesMax, before?.settings?.bytesMax ?? 0);
+          if (caller?.tenant !== undefined && (body.bytesMax ?? 0) > allowed)
+            throw new ClientsError(
+              'forbidden',
+              `only a key for all tenants can raise bytesMax above ${bytesText(allowed)}`,
+            );
+          return { ...before?.settings, ...body };
+        }),
+      respond: async ({ tenant, fields }) => ({
+        ...(await reportArchive(sources, tenant)).items[0],
+        pending: [],
+        ...fields,
+      }),
     }),
     route({
       ...CHANGING,

@@ -1,3 +1,4 @@
+import pMap from 'p-map';
 import { type Client, type Clients, ClientsError, PAGE_ITEMS_MAX } from '../../clients/clients.js';
 import { type ClientKey, compareClients } from '../../clients/scan.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
@@ -56,10 +57,7 @@ export async function endBridgeSessions(
   const unlessGone = (error: unknown) => {
     if (!(error instanceof ClientsError) || error.kind !== 'not-found') throw error;
   };
-  for (let at = 0; at < sessions.length; at += BATCH)
-    await Promise.all(
-      sessions
-        .slice(at, at + BATCH)
-        .map(({ tenant, clientId }) => clients.endSession({ tenant, clientId }).catch(unlessGone)),
-    );
+  await pMap(sessions, ({ tenant, clientId }) => clients.endSession({ tenant, clientId }).catch(unlessGone), {
+    concurrency: BATCH,
+  });
 }

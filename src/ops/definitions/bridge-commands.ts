@@ -1,6 +1,8 @@
-/** Stores, tests and deletes bridges. Each command throws a RecordsError to refuse, and answers when its change is in force. */
+/** Defines the stored bridges, and tests and pauses them. A change answers when it is in force. */
 
+import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
+import { recordOf } from '../../base/data.js';
 import { ShoalError } from '../../base/errors.js';
 import { PLAIN_ERRORS } from '../../base/schema-errors.js';
 import { recordTopicOf } from '../../bridge/sync-record.js';
@@ -9,40 +11,40 @@ import { counted } from '../../clients/words.js';
 import { tenantOfBridge } from '../../config/bridge-tenants.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import { BRIDGES_MAX, type BridgeSettings, bridgeSchema } from '../../config/bridges.js';
-import { changedKeys, withoutDefaults } from '../../config/defaults.js';
+import { withoutDefaults } from '../../config/defaults.js';
 import { withReadFields } from '../../config/readings.js';
 import { readSecrets } from '../../connector/io/secrets.js';
 import { BIRTHS_ID_PREFIX, shownUrl, type TestResult } from '../../contract/bridges.js';
+import { deletes } from '../../control/consequences.js';
 import { tenantId } from '../../control/invoke.js';
+import { type Change, change, eachAlone, type Setting, wish } from '../../control/setting.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import {
   BRIDGE,
+  type BridgeRecord,
   isPausedByRestore,
   RESTORE_PAUSE,
   RESTORE_PAUSE_ID,
   type Settings,
   SINK_PERIODS,
 } from '../../records/definitions.js';
-import { prefixOf, RecordsError, readRecord } from '../../records/records.js';
-import { nextChangeMs, requireVersion } from '../../records/versions.js';
+import { prefixOf, RecordsError } from '../../records/records.js';
+import { nextChangeMs } from '../../records/versions.js';
 import { covers } from '../../topic/topic.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { allBridgeSessions, endBridgeSessions } from '../bridges/sessions.js';
 import { clientsFeature } from '../clients/feature.js';
 import { reportLetters } from '../dead-letters/report.js';
 import type { Definitions } from './feature.js';
-import {
-  nodesWith,
-  requireEnabled,
-  requireSupport,
-  type States,
-  servingNodes,
-  settle,
-} from './preconditions.js';
+import { nodesWith, requireEnabled, requireSupport, servingNodes, settle } from './preconditions.js';
 import { type BridgeDefinition, describeBridge } from './report.js';
 import { endRestorePause, exceptFromRestorePause } from './restore-pause.js';
-import { droppedSecrets, hiddenKeyError, withKeptSecrets } from './secrets.js';
+import { droppedSecrets, hiddenKeyError, withKeptSecrets, withoutSecrets } from './secrets.js';
 import { checkBridge, storedBridgeNames } from './stored.js';
+
+export const NO_SUCH_BRIDGE = 'no such bridge is stored; "shoalmq bridges" lists the bridges';
+const KEYS_MAX = 64;
 
 type Saved = BridgeDefinition & { readonly warnings: readonly string[] };
 
@@ -64,85 +66,79 @@ async function resolve(
   return { written, settings };
 }
 
-function requireNotInFile(states: States, name: string): void {
-  const nodes = nodesWith(states, ({ configuredBridges }) => configuredBridges.includes(name));
-  if (nodes !== '')
-    throw new RecordsError(
-      'conflict',
-      `the configuration of ${nodes} defines this bridge; change bridges.${name} there, and reload`,
-    );
-}
+export const bridgeValue = recordOf(z.unknown(), KEYS_MAX).meta({
+  examples: [{ url: 'http://127.0.0.1:1/ingest', topics: [{ filter: 'devices/#' }] }],
+});
 
-function noSuchBridge(name: string): RecordsError {
-  return new RecordsError('not-found', `no bridge ${name} is stored; "shoalmq bridges" lists the bridges`);
-}
-
-async function requirePossible(
-  definitions: Definitions,
-  name: string,
-  stored: Settings | undefined,
-  settings: BridgeSettings,
-): Promise<void> {
-  const before = checkBridge(name, stored);
-  if (typeof before !== 'string') await requireKeptBacklog(definitions, name, before, settings);
-}
-
-/** Returns the keys to which an edit gives another meaning. It refuses what `setBridge` would refuse. */
-export async function compareBridge(
-  definitions: Definitions,
-  name: string,
-  edit: Settings,
-): Promise<string[]> {
-  const stored = (await definitions.records.getLatest(BRIDGE, name))?.settings;
-  const { written, settings } = await resolve(name, edit, stored);
-  const keys = changedKeys(
-    withoutDefaults(bridgeSchema, stored ?? {}),
-    withoutDefaults(bridgeSchema, written),
-  );
-  if (keys.length === 0) return keys;
-  requireNotInFile(requireEnabled(await requireSupport(definitions, [prefixOf(BRIDGE) + name])), name);
-  await requirePossible(definitions, name, stored, settings);
-  return keys;
-}
-
-/** Stores the settings that `editOf` returns for the present ones. */
-export async function setBridge(
-  definitions: Definitions,
-  name: string,
-  editOf: (stored: Settings | undefined) => Settings,
-  ifMatch?: string,
-): Promise<Saved> {
-  const { records, context } = definitions;
-  requireNotInFile(requireEnabled(await requireSupport(definitions, [prefixOf(BRIDGE) + name])), name);
-  const present = await records.getLatest(BRIDGE, name);
-  requireVersion(BRIDGE, present, ifMatch);
-  const edit = editOf(present?.settings);
-  const { written, settings } = await resolve(name, edit, present?.settings);
-  await requirePossible(definitions, name, present?.settings, settings);
-  // A bridge that the operator adds is none of the restored ones.
-  if (present === undefined) await exceptFromRestorePause(records, name);
-  await records.update(
-    BRIDGE,
-    name,
-    latest => {
-      if (JSON.stringify(latest) !== JSON.stringify(present))
-        throw new RecordsError(
-          'conflict',
-          'another request has just changed this bridge; look at it, and try again',
-        );
-      if (storedBridgeNames(records).filter(other => other !== name).length >= BRIDGES_MAX && !latest)
-        throw new RecordsError('full', `${BRIDGES_MAX} bridges are stored already; delete one first`);
-      return { settings: written, changedAtMs: nextChangeMs(context.env.clock.wallMs(), latest) };
-    },
-    ifMatch,
-  );
-  const { states, warnings } = await settle(definitions, nodes =>
-    nodes.some(({ running }) => running[name] === true),
-  );
+export function bridgeSetting(definitions: Definitions): Setting<BridgeRecord, Settings> {
+  const { records, requests, context } = definitions;
+  /** The backlog of a bridge that is being deleted, as it was counted while the bridge ran. */
+  const backlogs = new WeakMap<object, Backlog | undefined>();
+  const exported = ({ settings }: Pick<BridgeRecord, 'settings'>) => withoutDefaults(bridgeSchema, settings);
   return {
-    ...describeBridge(records, states, name),
-    warnings: [...warnings, ...droppedSecrets(edit, written, present?.settings)],
+    records,
+    record: BRIDGE,
+    noun: 'bridges',
+    schema: bridgeValue,
+    takesAllTenants: true,
+    limits: { countMax: BRIDGES_MAX },
+    idOf: ({ name }) => name,
+    keyOf: ({ settings }, name) => ({ tenant: tenantOf(settings) ?? ALL_TENANTS, name }),
+    titleOf: ({ name }) => `bridge ${name}`,
+    exported,
+    withoutSecrets,
+    problemOf: (stored, name) => [checkBridge(name, stored?.settings)].find(one => typeof one === 'string'),
+    async configured() {
+      const states = await requests.state.requestAll({});
+      return ({ name }) => {
+        const nodes = nodesWith(states, ({ configuredBridges }) => configuredBridges.includes(name));
+        return nodes
+          ? `the configuration of ${nodes} defines this bridge; change bridges.${name} there, and reload`
+          : undefined;
+      };
+    },
+    async resolve(edit, { name, before, warnings }) {
+      const { written, settings } = await resolve(name, edit, before?.settings);
+      const old = checkBridge(name, before?.settings);
+      if (typeof old !== 'string' && isDeepStrictEqual(exported(before!), exported({ settings: written })))
+        return before;
+      requireEnabled(await requireSupport(definitions, [prefixOf(BRIDGE) + name]));
+      if (typeof old !== 'string') await requireKeptBacklog(definitions, name, old, settings);
+      warnings.push(...droppedSecrets(edit, written, before?.settings));
+      return { settings: written, changedAtMs: nextChangeMs(context.env.clock.wallMs(), before) };
+    },
+    forecast: eachAlone(async change => {
+      if (!change.isDeletion) return [];
+      const count = (await backlogOf(definitions, change))?.messages ?? 0;
+      const text = `Deleting the ${change.title} drops ${counted(count, 'message')}.`;
+      return [{ ...deletes(change.title, 'messages', count), text }];
+    }),
+    async prepare(change) {
+      if (change.isDeletion) backlogs.set(change, await backlogOf(definitions, change));
+      // A bridge that the operator adds is none of the restored ones.
+      else if (change.before === undefined) await exceptFromRestorePause(records, change.name);
+    },
+    async finish(change) {
+      const { name, isDeletion, warnings } = change;
+      const backlog = backlogs.get(change);
+      // A runner that has not learnt of a deletion would open a new session.
+      const settled = await settle(definitions, nodes =>
+        isDeletion
+          ? !backlog || nodes.every(({ running }) => !(name in running))
+          : nodes.some(({ running }) => running[name] === true),
+      );
+      warnings.unshift(...settled.warnings);
+      if (!isDeletion) return { warnings };
+      if (backlog) await deleteData(definitions, change, backlog);
+      await endUnusedRestorePause(definitions);
+      return { dropped: backlog?.messages ?? 0, warnings };
+    },
   };
+}
+
+/** Returns undefined for a sink of all tenants. */
+function tenantOf(settings: Settings | undefined): string | undefined {
+  return settings?.allTenants === true ? undefined : String(settings?.tenant ?? DEFAULT_TENANT);
 }
 
 /** A bridge of a configuration file can be resumed only from the pause after a restore. */
@@ -161,10 +157,12 @@ export async function pauseBridge(definitions: Definitions, name: string, isPaus
       return { ...describeBridge(records, states, name), warnings };
     }
   }
-  return setBridge(definitions, name, stored => {
-    if (stored === undefined) throw noSuchBridge(name);
-    return { ...stored, paused: isPaused || null };
+  const edit = wish(bridgeSetting(definitions), { tenant: ALL_TENANTS, name }, stored => {
+    if (stored === undefined) throw new RecordsError('not-found', NO_SUCH_BRIDGE);
+    return { ...stored.settings, paused: isPaused || null };
   });
+  const { warnings } = await change([edit]);
+  return { ...describeBridge(records, await requests.state.requestAll({}), name), warnings };
 }
 
 /**
@@ -238,61 +236,55 @@ export async function testBridge(
   ];
 }
 
-/** Deletes a bridge with its backlog, and returns the size of that. A bridge of the same name in a file keeps the backlog. */
-export async function deleteBridge(
-  definitions: Definitions,
-  name: string,
-  isDryRun: boolean,
-  ifMatch?: string,
-): Promise<{ dropped: number; warnings?: string[] }> {
-  const { records, requests, context } = definitions;
-  const { clients } = context.use(clientsFeature);
-  const key = prefixOf(BRIDGE) + name;
-  const states = await requests.state.requestAll({});
-  if ((await records.authority.read(key)) === undefined) {
-    requireNotInFile(states, name);
-    throw noSuchBridge(name);
-  }
-  const isInFile = describeBridge(records, states, name).source === 'file';
-  const settings = (await records.getLatest(BRIDGE, name))?.settings;
-  const tenant = settings?.allTenants === true ? undefined : String(settings?.tenant ?? DEFAULT_TENANT);
+interface Backlog {
+  readonly messages: number;
+  readonly hasBirths: boolean;
+}
+
+/** Returns undefined if a deletion leaves all data, because no bridge is stored, or a file has one of the same name. */
+async function backlogOf(
+  { records, requests, context }: Definitions,
+  { name, before, text }: Change<BridgeRecord>,
+): Promise<Backlog | undefined> {
+  if (
+    text === undefined ||
+    describeBridge(records, await requests.state.requestAll({}), name).source === 'file'
+  )
+    return undefined;
+  const tenant = tenantOf(before?.settings);
   const row = (await context.use(bridgesFeature).report(tenant)).items.find(one => one.name === name);
-  const queued = async () =>
-    (await allBridgeSessions(clients, [name], tenant)).reduce((sum, one) => sum + one.queuedMessages, 0);
-  const dropped = isInFile ? 0 : (row?.backlog?.messages ?? (await queued()));
-  if (isDryRun) return { dropped };
-  await records.updateText(key, text => void requireVersion(BRIDGE, readRecord(BRIDGE, text), ifMatch));
-  // A runner that has not learnt of the deletion would open a new session.
-  const { warnings } = await settle(
-    definitions,
-    nodes => isInFile || nodes.every(({ running }) => !(name in running)),
+  const sessions = row?.backlog
+    ? []
+    : await allBridgeSessions(context.use(clientsFeature).clients, [name], tenant);
+  const messages = row?.backlog?.messages ?? sessions.reduce((sum, one) => sum + one.queuedMessages, 0);
+  return { messages, hasBirths: row?.missingBirths !== undefined };
+}
+
+async function deleteData(
+  { records, context }: Definitions,
+  { name, before, warnings }: Change<BridgeRecord>,
+  { hasBirths }: Backlog,
+): Promise<void> {
+  const { clients, access } = context.use(clientsFeature);
+  const tenant = tenantOf(before?.settings);
+  const orWarn = (textOf?: (cause: string) => string) => (error: unknown) => {
+    if (!(error instanceof ClientsError)) throw error;
+    if (textOf) warnings.push(textOf(error.message));
+  };
+  if (records.get(SINK_PERIODS, name)) await records.update(SINK_PERIODS, name, () => undefined);
+  await endBridgeSessions(clients, name, tenant).catch(
+    orWarn(cause => `The backlog remains, because ${cause}. "shoalmq bridges" says how to discard it.`),
   );
-  if (!isInFile && records.get(SINK_PERIODS, name)) await records.update(SINK_PERIODS, name, () => undefined);
-  if (!isInFile)
-    await endBridgeSessions(clients, name, tenant).catch(error => {
-      if (!(error instanceof ClientsError)) throw error;
-      warnings.push(
-        `The backlog remains, because ${error.message}. "shoalmq bridges" says how to discard it.`,
-      );
-    });
   // A later sink of this name must begin with the certificates. Births that remain expire by themselves.
-  if (!isInFile && row?.missingBirths !== undefined)
-    await clients.endSession({ tenant, clientId: BIRTHS_ID_PREFIX + name }).catch(error => {
-      if (!(error instanceof ClientsError)) throw error;
-    });
-  if (!isInFile)
-    await clients
-      .deleteRetained({ tenant, filter: recordTopicOf(name), ignoresDenials: true })
-      .catch(error => {
-        if (!(error instanceof ClientsError)) throw error;
-        warnings.push(`The retained message ${recordTopicOf(name)} remains, because ${error.message}.`);
-      });
-  const { items: sources } = await reportLetters(context.use(clientsFeature).access, tenant);
+  if (hasBirths) await clients.endSession({ tenant, clientId: BIRTHS_ID_PREFIX + name }).catch(orWarn());
+  const filter = recordTopicOf(name);
+  await clients
+    .deleteRetained({ tenant, filter, ignoresDenials: true })
+    .catch(orWarn(cause => `The retained message ${filter} remains, because ${cause}.`));
+  const { items: sources } = await reportLetters(access, tenant);
   const letters = sources.reduce((sum, one) => sum + (one.source === name ? one.messages : 0), 0);
-  if (!isInFile && letters > 0)
+  if (letters > 0)
     warnings.push(
       `The broker keeps its ${counted(letters, 'dead letter')}, which you can send to another bridge or sink, or delete, in the dashboard or with "shoalmq dead-letters".`,
     );
-  await endUnusedRestorePause(definitions);
-  return { dropped, warnings };
 }

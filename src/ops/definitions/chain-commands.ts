@@ -1,13 +1,20 @@
-/** Stores, tries and deletes chains. Each command throws a RecordsError to refuse, and answers when its change is in force. */
+/** Defines the stored chains, and tries them. A change answers when it is in force. */
 
 import { isDeepStrictEqual } from 'node:util';
+import { z } from 'zod';
+import { recordOf } from '../../base/data.js';
+import { SOURCES_MAX } from '../../config/auth-sources.js';
 import { changedKeys, withoutDefaults } from '../../config/defaults.js';
 import { withReadFields } from '../../config/readings.js';
-import type { ChainName, StoredChains } from '../../config/stored-chains.js';
-import { clean } from '../../control/finding.js';
-import { CHAIN, type Chain, type Settings } from '../../records/definitions.js';
-import { prefixOf, RecordsError, readRecord } from '../../records/records.js';
-import { nextChangeMs, requireVersion } from '../../records/versions.js';
+import { CHAIN_NAMES, type ChainName, type StoredChains } from '../../config/stored-chains.js';
+import type { Effect } from '../../control/consequences.js';
+import { clean, list } from '../../control/finding.js';
+import { type Change, type Draft, eachAlone, type Key, type Setting } from '../../control/setting.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
+import { CHAIN, type Chain, type ChainRecord, type Settings } from '../../records/definitions.js';
+import { prefixOf, type Records, RecordsError } from '../../records/records.js';
+import { nextChangeMs } from '../../records/versions.js';
+import { listsWith } from '../access/rule-differences.js';
 import { failureText } from '../servers/words.js';
 import type { Definitions } from './feature.js';
 import {
@@ -18,8 +25,14 @@ import {
   servingNodes,
   settle,
 } from './preconditions.js';
-import { type ChainDefinition, describeChain, failuresOf } from './report.js';
-import { droppedSourceSecrets, hiddenKeyError, withKeptSourceSecrets } from './secrets.js';
+import { failuresOf } from './report.js';
+import {
+  droppedSourceSecrets,
+  hiddenKeyError,
+  SECRETS,
+  withKeptSourceSecrets,
+  withoutSecrets,
+} from './secrets.js';
 import { checkChain, SOURCE_SCHEMAS } from './stored.js';
 import type {
   ChainTrial,
@@ -28,9 +41,12 @@ import type {
   TrialClient,
   TrialResult,
 } from './thread-messages.js';
-import { effectText } from './words.js';
+import { effectText, rightsEffectText, WITHOUT_CHAIN } from './words.js';
 
-type Saved = ChainDefinition & { readonly warnings: readonly string[] };
+const KEYS_MAX = 64;
+const STORED_RULES = 'the stored rules';
+
+type Trial = Tried & { readonly hasBrokenSource: boolean };
 type Tried = Omit<TrialResult, 'problem' | 'failures'> & {
   readonly failures: ReturnType<typeof failuresOf>;
   readonly missing: readonly string[];
@@ -64,13 +80,11 @@ function withStoredForms(name: ChainName, link: Settings, at: number, stored: re
   return { ...link, ...Object.fromEntries(kept) };
 }
 
-function requireNotInFile(states: States, name: ChainName): void {
-  const nodes = nodesWith(states, ({ configured }) => configured[name].length > 0);
-  if (nodes !== '')
-    throw new RecordsError(
-      'conflict',
-      `the configuration of ${nodes} defines this chain; change its section auth, and reload`,
-    );
+function inFile(states: States, name: string): string | undefined {
+  const nodes = nodesWith(states, ({ configured }) => configured[name as ChainName]?.length > 0);
+  return nodes
+    ? `the configuration of ${nodes} defines this chain; change its section auth, and reload`
+    : undefined;
 }
 
 /** Opens a chain on all nodes beside the one in force, and probes its servers. One node tries the client. */
@@ -80,8 +94,9 @@ async function tryOn(
   name: ChainName,
   chain: Chain,
   { client, countsSubscriptions }: Omit<ChainTrial, 'chains'> = {},
-): Promise<Tried & { readonly hasBrokenSource: boolean }> {
-  requireNotInFile(requireEnabled(states), name);
+): Promise<Trial> {
+  const conflict = inFile(requireEnabled(states), name);
+  if (conflict !== undefined) throw new RecordsError('conflict', conflict);
   const chains: StoredChains = { [name]: checkChain(name, chain) };
   const ofNodes = servingNodes(states).map(async (node, at) => {
     const result = await requests.tryChains.request(node.id, {
@@ -116,12 +131,13 @@ async function tryOn(
 function subscriptionsOf(results: readonly TrialResult[]): SubscriptionCounts | undefined {
   const all = results.flatMap(({ subscriptions }) => subscriptions ?? []);
   if (all.length < results.length) return undefined;
-  const sum = (key: keyof SubscriptionCounts) => all.reduce((total, counts) => total + counts[key], 0);
+  const sum = (key: keyof SubscriptionCounts) => all.reduce((total, counts) => total + (counts[key] ?? 0), 0);
   return {
     checked: sum('checked'),
     denied: sum('denied'),
     queuedMessages: sum('queuedMessages'),
     unchecked: sum('unchecked'),
+    publishers: sum('publishers'),
   };
 }
 
@@ -130,7 +146,7 @@ export async function tryChain(
   name: ChainName,
   edit: Chain,
   client: TrialClient | undefined,
-): Promise<Tried & Pick<Saved, 'warnings'>> {
+): Promise<Tried & { readonly warnings: readonly string[] }> {
   const present = definitions.records.get(CHAIN, name);
   const chain = resolve(name, edit, present);
   const states = await definitions.requests.state.requestAll({});
@@ -139,133 +155,191 @@ export async function tryChain(
   return { ...tried, warnings: droppedSourceSecrets(edit.links, chain.links, present?.links) };
 }
 
-type Edit = Chain & { readonly force?: boolean | undefined };
+export const chainValue = z
+  .strictObject({
+    links: z
+      .array(recordOf(z.unknown(), KEYS_MAX))
+      .max(SOURCES_MAX)
+      .describe(`The sources, as in auth.login or auth.rights. ${SECRETS}`),
+    anonymous: z.boolean().optional().describe('Also admit clients that send no user name.'),
+  })
+  .meta({
+    examples: [
+      { links: [{ kind: 'users' }] },
+      { links: [{ kind: 'users' }], anonymous: true },
+      { links: [{ kind: 'rules' }] },
+    ],
+  });
 
-/**
- * An edit needs `force` if it brings a broken source into the chain of connected clients. Any other failing server gets a
- * warning, because a script may store a chain before it starts the server.
- */
-async function tryEdit(
-  definitions: Definitions,
-  states: States,
-  name: ChainName,
-  edit: Edit,
-  present: Chain | undefined,
-) {
-  const chain = resolve(name, edit, present);
-  const tried = await tryOn(definitions, states, name, chain);
-  const { connected, failures, hasBrokenSource } = tried;
-  const warnings = [
-    ...failures.map(failure => clean(failureText(failure))),
-    ...droppedSourceSecrets(edit.links, chain.links, present?.links),
-  ];
-  const onlyAppends = (present?.links ?? []).every((source, at) =>
-    isDeepStrictEqual(source, chain.links[at]),
-  );
-  if (hasBrokenSource && connected > 0 && !onlyAppends && !edit.force)
+/** The trial on which a change was based. */
+const trials = new WeakMap<object, Trial>();
+
+/** Neither the value `undo` nor a deletion waits for absent nodes, because they are the way out of a mistake. */
+export function chainSetting(definitions: Definitions): Setting<ChainRecord, Chain | 'undo'> {
+  const { records, requests } = definitions;
+  return {
+    records,
+    record: CHAIN,
+    noun: 'chains',
+    schema: chainValue,
+    takesAllTenants: true,
+    idOf: ({ name }) => name,
+    keyOf: (_, name) => ({ tenant: ALL_TENANTS, name }),
+    titleOf: ({ name }) => `chain ${name}`,
+    exported: ({ links, anonymous }, { name }) => ({
+      links: links.map(link => withoutDefaults(SOURCE_SCHEMAS[name as ChainName].element, link)),
+      anonymous: anonymous || undefined,
+    }),
+    withoutSecrets: chain => ({ ...chain, links: (chain.links as Settings[]).map(withoutSecrets) }),
+    problemOf: (stored, name) => checkChain(name as ChainName, stored).problem,
+    configured: () =>
+      requests.state.requestAll({}).then(
+        states =>
+          ({ name }: Key) =>
+            inFile(states, name),
+      ),
+    resolve: (edit, draft) => resolveEdit(definitions, edit, draft),
+    forecast: eachAlone(async (change, isThorough) => {
+      if (change.after === change.before && !change.isDeletion) return [];
+      const broken = brokenSource(change, trials.get(change));
+      return isThorough
+        ? [
+            ...broken,
+            ...(await lockOuts(definitions, change, trials.get(change))),
+            ...liftedBy(records, change),
+          ]
+        : broken;
+    }),
+    async finish({ name, warnings }) {
+      const { states, warnings: late } = await settle(definitions);
+      const ofNodes = name === 'login' ? states.responses.flatMap(({ value }) => value.warnings ?? []) : [];
+      warnings.push(...late, ...ofNodes.map(({ what, remedy }) => clean(`${what} ${remedy}`)));
+      return { warnings };
+    },
+  };
+}
+
+async function resolveEdit(definitions: Definitions, edit: Chain | 'undo', draft: Draft<ChainRecord>) {
+  const { before, warnings } = draft;
+  const name = CHAIN_NAMES.find(one => one === draft.name);
+  if (name === undefined) throw new RecordsError('invalid', `the chains are ${CHAIN_NAMES.join(' and ')}`);
+  const following = {
+    previous: before && chainOf(before),
+    changedAtMs: nextChangeMs(definitions.context.env.clock.wallMs(), before),
+  };
+  if (edit === 'undo') {
+    if (before !== undefined || draft.text === undefined)
+      return before?.previous && { ...before.previous, ...following };
     throw new RecordsError(
       'conflict',
-      `the chain would lock clients out. ${warnings.join(' ')} Correct the source, or store it anyway with --force ("force": true)`,
+      'the record of this chain is unreadable; set the chain again, or delete it',
     );
-  return { chain, tried, warnings };
-}
-
-/** Says whether an edit means something else than the stored chain. It refuses what `setChain` would refuse. */
-export async function compareChain(
-  definitions: Definitions,
-  name: ChainName,
-  edit: Edit,
-): Promise<{ isChanged: boolean; warnings?: string[] }> {
-  const { records, requests } = definitions;
-  const present = await records.getLatest(CHAIN, name);
-  const [before, after] = [present, resolve(name, edit, present)].map(chain => checkChain(name, chain));
-  // A configuration that requires logins overrides a stored `anonymous`, and the report shows that.
-  const shown = describeChain(records, await requests.state.requestAll({}), name);
-  if (
-    isDeepStrictEqual(before!.links, after!.links) &&
-    [before!.anonymous, shown.anonymous].includes(after!.anonymous)
-  )
-    return { isChanged: false };
-  const states = await requireSupport(definitions, [prefixOf(CHAIN) + name]);
-  const { tried, warnings } = await tryEdit(definitions, states, name, edit, present);
-  return { isChanged: true, warnings: tried.disconnected > 0 ? [...warnings, effectText(tried)] : warnings };
-}
-
-export async function setChain(
-  definitions: Definitions,
-  name: ChainName,
-  edit: Edit,
-  ifMatch?: string,
-): Promise<Saved> {
-  const { records, context } = definitions;
-  const states = await requireSupport(definitions, [prefixOf(CHAIN) + name]);
-  const present = await records.getLatest(CHAIN, name);
-  requireVersion(CHAIN, present, ifMatch);
-  const { chain, warnings } = await tryEdit(definitions, states, name, edit, present);
-  await records.update(
-    CHAIN,
+  }
+  const chain = resolve(name, edit, before);
+  // A repeated request must not take the place of the chain to which an undo returns.
+  if (isDeepStrictEqual(checkChain(name, before), checkChain(name, chain))) return before;
+  const tried = await tryOn(
+    definitions,
+    await requireSupport(definitions, [prefixOf(CHAIN) + name]),
     name,
-    latest => {
-      if (!isDeepStrictEqual(latest, present))
-        throw new RecordsError(
-          'conflict',
-          'another request has just changed this chain; look at it, and try again',
-        );
-      const previous = latest && chainOf(latest);
-      // A repeated request must not take the place of the chain to which an undo returns.
-      return isDeepStrictEqual(previous, chain)
-        ? latest
-        : { ...chain, previous, changedAtMs: nextChangeMs(context.env.clock.wallMs(), latest) };
-    },
-    ifMatch,
+    chain,
   );
-  return settled(definitions, name, warnings);
-}
-
-/**
- * Deletes a chain, or with `undo` exchanges it for its predecessor if it has one. Neither waits for absent nodes, because this
- * is the way out of a mistake.
- */
-export async function removeChain(
-  definitions: Definitions,
-  name: ChainName,
-  mode: 'undo' | 'delete',
-  ifMatch?: string,
-): Promise<Saved> {
-  const { records, context } = definitions;
-  await records.updateText(prefixOf(CHAIN) + name, text => {
-    const present = readRecord(CHAIN, text);
-    requireVersion(CHAIN, present, ifMatch);
-    if (text === undefined)
-      throw new RecordsError('not-found', `no chain ${name} is stored; "shoalmq chains" shows the chains`);
-    if (mode === 'delete') return undefined;
-    if (present === undefined)
-      throw new RecordsError(
-        'conflict',
-        'the record of this chain is unreadable; set the chain again, or delete it',
-      );
-    const changedAtMs = nextChangeMs(context.env.clock.wallMs(), present);
-    return (
-      present.previous && JSON.stringify({ ...present.previous, previous: chainOf(present), changedAtMs })
-    );
-  });
-  return settled(definitions, name);
+  trials.set(draft, tried);
+  warnings.push(
+    ...tried.failures.map(failure => clean(failureText(failure))),
+    ...droppedSourceSecrets(edit.links, chain.links, before?.links),
+  );
+  return { ...chain, ...following };
 }
 
 function chainOf({ links, anonymous }: Chain): Chain {
   return { links, anonymous };
 }
 
-async function settled(
+/**
+ * An edit needs force if it brings a broken source into the chain of connected clients. Any other failing server gets a
+ * warning, because a script may store a chain before it starts the server.
+ */
+function brokenSource(
+  { title, before, after, warnings }: Change<ChainRecord>,
+  tried: Trial | undefined,
+): Effect[] {
+  const onlyAppends = (before?.links ?? []).every((source, at) =>
+    isDeepStrictEqual(source, after?.links[at]),
+  );
+  if (!tried?.hasBrokenSource || tried.connected === 0 || onlyAppends) return [];
+  const text = `The chain would lock clients out. ${warnings.join(' ')}`;
+  return [{ kind: 'locks-out', what: 'brokenSources', subject: title, text, needsForce: true }];
+}
+
+async function lockOuts(
   definitions: Definitions,
-  name: ChainName,
-  earlier: readonly string[] = [],
-): Promise<Saved> {
-  const { states, warnings } = await settle(definitions);
-  const ofNodes = name === 'login' ? states.responses.flatMap(({ value }) => value.warnings ?? []) : [];
-  const texts = new Set(ofNodes.map(({ what, remedy }) => clean(`${what} ${remedy}`)));
-  return {
-    ...describeChain(definitions.records, states, name),
-    warnings: [...warnings, ...earlier, ...texts],
-  };
+  { title, after, ...change }: Change<ChainRecord>,
+  known: Trial | undefined,
+): Promise<Effect[]> {
+  if (after === undefined) return [];
+  const name = change.name as ChainName;
+  const effect = { kind: 'locks-out', what: 'connectedClients', subject: title } as const;
+  try {
+    const states = await definitions.requests.state.requestAll({});
+    const tried =
+      (name === 'login' && known) ||
+      (await tryOn(definitions, states, name, after, { countsSubscriptions: name === 'rights' }));
+    const { subscriptions: rights, missing } = tried;
+    const isComplete = missing.length === 0 && !rights?.unchecked;
+    if (name === 'login')
+      return [{ ...effect, count: tried.disconnected, isComplete, text: effectText(tried) }];
+    return [
+      {
+        ...effect,
+        what: 'topics',
+        count: rights && rights.denied + rights.publishers!,
+        isComplete,
+        text: rightsEffectText(rights),
+      },
+    ];
+  } catch (error) {
+    if (known !== undefined || !(error instanceof RecordsError)) throw error;
+    return [{ ...effect, text: `The connected clients could not be checked, because ${error.message}.` }];
+  }
+}
+
+/** A source's denials are lifted if it goes, or if another source comes to stand before it. */
+function liftedBy(records: Records, { name, title, before, after, text }: Change<ChainRecord>): Effect[] {
+  const lifts = (what: string, text: string, names: string[] = []): Effect[] => [
+    { kind: 'lifts', what, subject: title, names, text },
+  ];
+  if (text === undefined && after === undefined) return [];
+  if (after === undefined)
+    return lifts(
+      'checks',
+      `Without the ${title} or a source in the configuration, ${WITHOUT_CHAIN[name as ChainName]}.`,
+    );
+  if (name === 'login')
+    return before && after.anonymous && !before.anonymous
+      ? lifts('logins', 'Clients without a user name are admitted.')
+      : [];
+  const [old, next] = [before, after].map(chain =>
+    (chain?.links ?? [])
+      .map(withoutSecrets)
+      .map(({ kind, url }) => (kind === 'rules' ? STORED_RULES : `the source ${kind} at ${url}`)),
+  ) as [string[], string[]];
+  // The stored denials come first in a chain that does not name the stored rules.
+  const ahead = (chain: string[], source: string) => chain.slice(0, Math.max(0, chain.indexOf(source)));
+  const denying = [
+    ...(listsWith(records, 'deny').next().done ? [] : [STORED_RULES]),
+    ...old.filter(one => one !== STORED_RULES),
+  ];
+  const names = denying.filter(
+    one =>
+      (one !== STORED_RULES && !next.includes(one)) ||
+      ahead(next, one).some(other => !ahead(old, one).includes(other)),
+  );
+  return names.length === 0
+    ? []
+    : lifts(
+        'denials',
+        `The denials of ${list(names)} no longer apply to what another source allows first, even those for all tenants.`,
+        names,
+      );
 }

@@ -1,39 +1,39 @@
 import { z } from 'zod';
-import { recordOf, warnings } from '../../base/data.js';
-import { SOURCES_MAX } from '../../config/auth-sources.js';
-import { CHAIN_NAMES } from '../../config/stored-chains.js';
+import { warnings } from '../../base/data.js';
+import { CHAIN_NAMES, type ChainName } from '../../config/stored-chains.js';
 import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
+import { change, changedKeysOf, type Key, wish } from '../../control/setting.js';
+import { force, settingRoute } from '../../control/setting-route.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
+import type { Chain, Settings } from '../../records/definitions.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
-import { compareBridge, deleteBridge, pauseBridge, setBridge, testBridge } from './bridge-commands.js';
-import { compareChain, removeChain, setChain, tryChain } from './chain-commands.js';
+import { bridgeSetting, bridgeValue, NO_SUCH_BRIDGE, pauseBridge, testBridge } from './bridge-commands.js';
+import { chainSetting, chainValue, tryChain } from './chain-commands.js';
 import type { Definitions } from './feature.js';
 import { allFields, fieldsSchema } from './fields.js';
 import { settle } from './preconditions.js';
-import { bridgeRow, chainRow, failuresSchema, reportDefinitions, reportSchema } from './report.js';
+import {
+  bridgeRow,
+  chainRow,
+  describeBridge,
+  describeChain,
+  failuresSchema,
+  reportDefinitions,
+  reportSchema,
+} from './report.js';
 import { beginRestorePause, endRestorePause } from './restore-pause.js';
+import { SECRETS } from './secrets.js';
 import { BRIDGE_NAME, BRIDGE_NAME_ERROR } from './stored.js';
 
 const ACCESS = { role: 'administrator', scope: 'cluster' } as const;
-const KEYS_MAX = 64;
+const CHECKING = { method: 'POST', isReadOnly: true, hasSecretBody: true } as const;
 const EXCEPTIONS_MAX = 1_024;
-const SECRETS =
-  'A secret that is left out or is "(not shown)" is kept while the target stays the same; null removes it.';
 
-const settings = recordOf(z.unknown(), KEYS_MAX);
 const bridge = z.strictObject({
-  settings: settings.describe(`The keys of bridges.NAME in the configuration. ${SECRETS}`),
+  settings: bridgeValue.describe(`The keys of bridges.NAME in the configuration. ${SECRETS}`),
 });
-const chain = z.strictObject({
-  links: z
-    .array(settings)
-    .max(SOURCES_MAX)
-    .describe(`The sources, as in auth.login or auth.rights. ${SECRETS}`),
-  anonymous: z.boolean().optional().describe('Also admit clients that send no user name.'),
-});
-const chainEdit = chain.extend({
-  force: z.boolean().optional().describe('Store it although a failing source replaces a working one.'),
-});
+const chainEdit = chainValue.extend({ force });
 const client = z.strictObject({
   clientId: z.string().default('test'),
   username: z.string().optional(),
@@ -43,6 +43,14 @@ const client = z.strictObject({
     .refine(text => parseFilter(text, PROTOCOL_TOPIC_LIMITS).kind === 'plain', 'must be a topic or a filter')
     .optional()
     .describe('A topic or filter for which the rights are tried too.'),
+});
+
+const result = z.object({
+  node: z.string(),
+  url: z.string(),
+  isOk: z.boolean(),
+  response: z.string(),
+  remedy: z.string().optional(),
 });
 
 const trial = z.object({
@@ -61,6 +69,10 @@ const trial = z.object({
       checked: z.int(),
       denied: z.int().describe('Those of them that the chain does not allow as a whole.'),
       queuedMessages: z.int().describe('The messages that wait in memory for the clients of those.'),
+      publishers: z
+        .int()
+        .optional()
+        .describe('The clients that could no longer publish to their last topic.'),
       unchecked: z.int().describe('The further ones for which no answer came in time.'),
     })
     .optional()
@@ -91,7 +103,6 @@ export function definitionRoutes(definitions: Definitions) {
     ...bridgeRoutes(definitions),
     ...restorePauseRoutes(definitions),
     ...chainRoutes(definitions),
-    ...checkRoutes(definitions),
   ];
 }
 
@@ -100,25 +111,35 @@ function bridgeRoutes(definitions: Definitions) {
   const name = z.string().regex(BRIDGE_NAME, BRIDGE_NAME_ERROR);
   const common = { ...ACCESS, params: z.object({ name }) };
   const response = bridgeRow.extend({ warnings });
-  const result = z.object({
-    node: z.string(),
-    url: z.string(),
-    isOk: z.boolean(),
-    response: z.string(),
-    remedy: z.string().optional(),
-  });
+  const setting = bridgeSetting(definitions);
+  const wishFor = (name: string, settings?: Settings) =>
+    wish(setting, { tenant: ALL_TENANTS, name }, settings && (() => settings));
   return [
-    route({
+    settingRoute({
       ...common,
+      setting,
       method: 'PUT',
       path,
       summary: 'Add a bridge or a sink, or replace its settings and keep its backlog',
       body: bridge,
       hasSecretBody: true,
-      isVersioned: true,
       response,
-      handle: async ({ params, body, ifMatch }) =>
-        ok(await setBridge(definitions, params.name, () => body.settings, ifMatch)),
+      wishes: ({ params, body }) => wishFor(params.name, body.settings),
+      respond: async ({ name }) =>
+        describeBridge(definitions.records, await definitions.requests.state.requestAll({}), name),
+    }),
+    route({
+      ...common,
+      ...CHECKING,
+      path: `${path}/check`,
+      summary: 'Say which keys of a bridge these settings would change, and store nothing',
+      body: bridge,
+      response: z.object({ changedKeys: z.array(z.string()) }),
+      handle: async ({ params, body }) =>
+        ok({
+          changedKeys:
+            changedKeysOf(await change([wishFor(params.name, body.settings)], { dryRun: true })) ?? [],
+        }),
     }),
     route({
       ...common,
@@ -140,44 +161,16 @@ function bridgeRoutes(definitions: Definitions) {
       response,
       handle: async ({ params, body }) => ok(await pauseBridge(definitions, params.name, body.paused)),
     }),
-    route({
+    settingRoute({
       ...common,
+      setting,
       method: 'DELETE',
       path,
       summary: 'Delete a stored bridge with its backlog',
-      query: z.object({
-        dryRun: z.stringbool().default(false).describe('Only count the messages that would be dropped.'),
-      }),
-      response: z.object({ dropped: z.int(), warnings }),
-      isVersioned: true,
-      handle: async ({ params, query, ifMatch }) =>
-        ok(await deleteBridge(definitions, params.name, query.dryRun, ifMatch)),
-    }),
-  ];
-}
-
-/** No route shows a secret, so only the node can say whether an edit changes one. These routes refuse what the PUT would. */
-function checkRoutes(definitions: Definitions) {
-  const common = { ...ACCESS, method: 'POST', isReadOnly: true, hasSecretBody: true } as const;
-  return [
-    route({
-      ...common,
-      path: '/api/v1/definitions/bridges/:name/check',
-      summary: 'Say which keys of a bridge these settings would change, and store nothing',
-      params: z.object({ name: z.string().regex(BRIDGE_NAME, BRIDGE_NAME_ERROR) }),
-      body: bridge,
-      response: z.object({ changedKeys: z.array(z.string()) }),
-      handle: async ({ params, body }) =>
-        ok({ changedKeys: await compareBridge(definitions, params.name, body.settings) }),
-    }),
-    route({
-      ...common,
-      path: '/api/v1/definitions/chains/:name/check',
-      summary: 'Say whether these sources would change a chain, and store nothing',
-      params: z.object({ name: z.enum(CHAIN_NAMES) }),
-      body: chainEdit,
-      response: z.object({ isChanged: z.boolean(), warnings }),
-      handle: async ({ params, body }) => ok(await compareChain(definitions, params.name, body)),
+      response: z.object({ dropped: z.int() }),
+      missing: NO_SUCH_BRIDGE,
+      wishes: ({ params }) => wishFor(params.name),
+      respond: ({ fields: { wouldDelete } }) => wouldDelete && { dropped: wouldDelete.messages },
     }),
   ];
 }
@@ -214,49 +207,66 @@ function restorePauseRoutes(definitions: Definitions) {
 
 function chainRoutes(definitions: Definitions) {
   const path = '/api/v1/definitions/chains/:name';
+  const setting = chainSetting(definitions);
   const common = { ...ACCESS, params: z.object({ name: z.enum(CHAIN_NAMES) }) };
-  const response = chainRow.extend({ warnings });
+  const changing = {
+    ...common,
+    setting,
+    response: chainRow,
+    respond: async ({ name }: Key) =>
+      describeChain(definitions.records, await definitions.requests.state.requestAll({}), name as ChainName),
+  };
+  const missing = 'no such chain is stored; "shoalmq chains" shows the chains';
+  const wishFor = (name: string, value?: Chain | 'undo') =>
+    wish(setting, { tenant: ALL_TENANTS, name }, value && (() => value));
   return [
-    route({
-      ...common,
+    settingRoute({
+      ...changing,
       method: 'PUT',
       path,
       summary: 'Store the chain of logins or of rights, and check the connected clients against it',
       body: chainEdit,
       hasSecretBody: true,
-      response,
-      isVersioned: true,
-      handle: async ({ params, body, ifMatch }) =>
-        ok(await setChain(definitions, params.name, body, ifMatch)),
+      wishes: ({ params, body }) => wishFor(params.name, body),
     }),
     route({
       ...common,
       method: 'POST',
       path: `${path}/test`,
       summary: 'Try a login against a chain, count the clients that it would disconnect, and store nothing',
-      body: chain.extend({ client: client.optional() }),
+      body: chainValue.extend({ client: client.optional() }),
       hasSecretBody: true,
       response: trial,
       handle: async ({ params, body }) => ok(await tryChain(definitions, params.name, body, body.client)),
     }),
     route({
       ...common,
+      ...CHECKING,
+      path: `${path}/check`,
+      summary: 'Say whether these sources would change a chain, and store nothing',
+      body: chainEdit,
+      response: z.object({ isChanged: z.boolean(), warnings }),
+      async handle({ params, body }) {
+        const outcome = await change([wishFor(params.name, body)], { dryRun: true });
+        const warnings = [...outcome.warnings, ...outcome.fields.consequences!.map(({ text }) => text)];
+        return ok({ isChanged: changedKeysOf(outcome) !== undefined, warnings });
+      },
+    }),
+    settingRoute({
+      ...changing,
       method: 'POST',
       path: `${path}/undo`,
       summary: 'Return to the chain before the last change, or to none',
-      response,
-      isVersioned: true,
-      handle: async ({ params, ifMatch }) => ok(await removeChain(definitions, params.name, 'undo', ifMatch)),
+      missing,
+      wishes: ({ params }) => wishFor(params.name, 'undo'),
     }),
-    route({
-      ...common,
+    settingRoute({
+      ...changing,
       method: 'DELETE',
       path,
       summary: 'Delete a stored chain, so that only the configuration decides',
-      response,
-      isVersioned: true,
-      handle: async ({ params, ifMatch }) =>
-        ok(await removeChain(definitions, params.name, 'delete', ifMatch)),
+      missing,
+      wishes: ({ params }) => wishFor(params.name),
     }),
   ];
 }

@@ -18,6 +18,9 @@ function mapValues(fields: Settings, change: (value: unknown, key: string) => un
   return Object.fromEntries(Object.entries(fields).map(([key, value]) => [key, change(value, key)]));
 }
 
+export const SECRETS =
+  'A secret that is left out or is "(not shown)" is kept while the target stays the same; null removes it.';
+
 export function withoutSecrets(settings: Settings): Settings {
   return mapValues(settings, (value, key) => {
     if (URL_KEYS.includes(key)) return Array.isArray(value) ? value.map(hiddenUrl) : hiddenUrl(value);

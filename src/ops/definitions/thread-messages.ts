@@ -50,6 +50,8 @@ export interface SubscriptionCounts {
   queuedMessages: number;
   /** The subscriptions for which no answer came in time. */
   unchecked: number;
+  /** The clients that may publish to their last topic now, and could not afterwards. */
+  publishers?: number | undefined;
 }
 
 export interface Verdict {

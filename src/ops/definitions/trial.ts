@@ -111,15 +111,23 @@ export async function countSubscriptions(
     const isExempt = session === null || session.ended || hooks === undefined || socket.bridge;
     return isExempt
       ? []
-      : { session, authorizer: withCertificateRights(hooks.authorizer, access.isSparkplugAware) };
+      : {
+          session,
+          present: access.versions.hooks.authorizer,
+          authorizer: withCertificateRights(hooks.authorizer, access.isSparkplugAware),
+        };
   });
   const total = sessions.reduce((sum, { session }) => sum + session.subscriptions.size, 0);
-  const counts = { checked: 0, denied: 0, queuedMessages: 0 };
+  const counts = { checked: 0, denied: 0, queuedMessages: 0, publishers: 0 };
   let isOver = false;
   const work = async (): Promise<void> => {
     let steps = 0;
     for (let next = sessions.pop(); next !== undefined; next = sessions.pop()) {
-      const { session, authorizer } = next;
+      const { session, present, authorizer } = next;
+      const topic = session.published?.last?.topicBytes.toString();
+      const mayPublish = (rights: Authorizer) =>
+        topic === undefined || rights.mayPublish(session.identity, topic, QOS, false);
+      if (mayPublish(present) && !mayPublish(authorizer)) counts.publishers++;
       const context = { access: { authorizer }, io: session.io };
       let { queuedCount } = session.queue;
       for (const { filter: text, group, qos } of session.subscriptions.where(() => true)) {

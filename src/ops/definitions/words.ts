@@ -20,10 +20,11 @@ export function rightsEffectText(counts: Readonly<SubscriptionCounts> | undefine
   const general =
     'Queued messages that the rules deny are dropped, also those of absent clients when they return.';
   if (counts === undefined) return general;
-  const { checked, denied, queuedMessages, unchecked } = counts;
+  const { checked, denied, queuedMessages, unchecked, publishers = 0 } = counts;
   const sentences = [
     `${denied} of ${counted(checked, 'subscription')} of connected clients would be denied in whole or in part.`,
     unchecked > 0 && `${unchecked} more could not be checked.`,
+    publishers > 0 && `${counted(publishers, 'client')} could no longer publish to their last topic.`,
     queuedMessages > 0 && `Their clients have at least ${counted(queuedMessages, 'queued message')}.`,
     general,
   ];

@@ -31,7 +31,7 @@ export const overdueFeature = feature({
 export class OverdueRules implements Hooks {
   readonly records: Records;
   /** The stored rules, by the keys of their records. */
-  readonly stored = new Map<string, DeclaredRule>();
+  private readonly stored = new Map<string, DeclaredRule>();
   private readonly context: FeatureContext;
   readonly devices: Devices;
   private readonly watch: Watch;
@@ -61,6 +61,10 @@ export class OverdueRules implements Hooks {
       if (rule?.periodSeconds !== undefined) counts.set(rule, counts.get(rule)! + 1);
     }
     return counts;
+  }
+
+  isInFile(tenant: string, prefix: string): boolean {
+    return this.context.config.devices.rules.some(rule => rule.tenant === tenant && rule.prefix === prefix);
   }
 
   open(): void {

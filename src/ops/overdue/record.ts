@@ -10,7 +10,9 @@ export function ruleId({ tenant, prefix }: Rule): string {
 const stored = overdueRule.strip();
 
 /** A rule that was set by the API. */
-export const OVERDUE_RULE: RecordKind<Rule & { readonly exempt?: boolean | undefined }> = {
+export type StoredRule = Rule & { readonly exempt?: boolean | undefined };
+
+export const OVERDUE_RULE: RecordKind<StoredRule> = {
   name: 'overdue',
   versionedPart: ({ periodSeconds }) => ({ periodSeconds }),
   read: json => stored.safeParse(json).data,

@@ -10,14 +10,16 @@ import {
   PERIOD_OR_EXEMPT,
   TENANT_OVERDUE_RULES_MAX,
 } from '../../config/devices.js';
-import { ok, type Refusal, refusal } from '../../control/response.js';
-import { NO_CONTENT, route } from '../../control/route.js';
+import { ok } from '../../control/response.js';
+import { route } from '../../control/route.js';
+import { ofTenant, type Setting, wish } from '../../control/setting.js';
+import { settingRoute } from '../../control/setting-route.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { RecordsError } from '../../records/records.js';
 import { versionOf } from '../../records/versions.js';
 import type { Rule } from '../devices/rules.js';
-import type { OverdueRules } from './feature.js';
-import { OVERDUE_RULE, ruleId } from './record.js';
+import type { DeclaredRule, OverdueRules } from './feature.js';
+import { OVERDUE_RULE, ruleId, type StoredRule } from './record.js';
 
 const ruleRow = model('OverdueRule', {
   tenant: z.string(),
@@ -31,33 +33,13 @@ const ruleRow = model('OverdueRule', {
 
 export type RuleRow = Data<typeof ruleRow>;
 
+function rowOf({ tenant, prefix, periodSeconds, source }: DeclaredRule, overdue = 0): RuleRow {
+  const version = versionOf(OVERDUE_RULE, source === 'api' ? { tenant, prefix, periodSeconds } : undefined);
+  return { tenant, prefix, periodSeconds, exempt: periodSeconds === undefined, source, overdue, version };
+}
+
 function rowsOf(rules: OverdueRules): RuleRow[] {
-  return Array.from(rules.counts(), ([{ tenant, prefix, periodSeconds, source }, overdue]) => ({
-    tenant,
-    prefix,
-    periodSeconds,
-    exempt: periodSeconds === undefined,
-    source,
-    overdue,
-    version: versionOf(OVERDUE_RULE, source === 'api' ? { tenant, prefix, periodSeconds } : undefined),
-  }));
-}
-
-function rowOf(rules: OverdueRules, { tenant, prefix }: Rule): RuleRow | undefined {
-  return rowsOf(rules).find(row => row.tenant === tenant && row.prefix === prefix);
-}
-
-function inFile(): Refusal {
-  return refusal(409, 'the configuration file has this rule; change devices.rules there, and reload');
-}
-
-function assertRoom({ stored }: OverdueRules, tenant: string): void {
-  const own = [...stored.values()].filter(rule => rule.tenant === tenant);
-  if (stored.size < OVERDUE_RULES_MAX && own.length < TENANT_OVERDUE_RULES_MAX) return;
-  throw new RecordsError(
-    'invalid',
-    `a tenant has at most ${TENANT_OVERDUE_RULES_MAX} rules, and a cluster ${OVERDUE_RULES_MAX}; delete some first`,
-  );
+  return Array.from(rules.counts(), ([rule, overdue]) => rowOf(rule, overdue));
 }
 
 /** Says why a rule may not report its devices. */
@@ -73,19 +55,43 @@ function warningsOf({ devices }: OverdueRules, { prefix, periodSeconds = 0 }: Ru
   ].filter(warning => warning !== false);
 }
 
-function listed(texts: readonly string[]): readonly string[] | undefined {
-  return texts.length > 0 ? texts : undefined;
-}
-
 /** A client id may contain the wildcards of MQTT and SQL, so a prefix may end with one if a known id begins with it. */
 async function hasWildcard({ devices }: OverdueRules, { tenant, prefix }: Rule): Promise<boolean> {
   if (prefix.includes('*')) return true;
   return /[#+%]$/.test(prefix) && !(await (await devices.survey()).knowsPrefix(tenant, prefix));
 }
 
-const CHANGING = { role: 'administrator', isVersioned: true } as const;
+const value = z.strictObject(overdueRuleKeys).omit({ prefix: true });
+
+/** The name of a rule is its prefix. */
+function overdueSetting(rules: OverdueRules): Setting<StoredRule, z.output<typeof value>> {
+  return {
+    records: rules.records,
+    record: OVERDUE_RULE,
+    noun: 'rules',
+    schema: value,
+    limits: { countMax: OVERDUE_RULES_MAX, tenantCountMax: TENANT_OVERDUE_RULES_MAX },
+    idOf: ({ tenant, name }) => ruleId({ tenant, prefix: name }),
+    keyOf: ({ tenant, prefix }) => ({ tenant, name: prefix }),
+    titleOf: ({ tenant, name }) => `overdue rule for the prefix ${quote(name)}${ofTenant(tenant)}`,
+    exported: ({ periodSeconds }) => (periodSeconds === undefined ? { exempt: true } : { periodSeconds }),
+    configured: () => key =>
+      rules.isInFile(key.tenant, key.name)
+        ? 'the configuration file has this rule; change devices.rules there, and reload'
+        : undefined,
+    async resolve(period, { tenant, name: prefix, before, warnings }) {
+      const rule = { ...period, prefix, tenant };
+      if (!hasPeriodOrIsExempt(rule)) throw new RecordsError('invalid', `the rule ${PERIOD_OR_EXEMPT}`);
+      if (before === undefined && (await hasWildcard(rules, rule)))
+        throw new RecordsError('invalid', `prefix: ${NO_WILDCARDS}`);
+      warnings.push(...warningsOf(rules, rule));
+      return rule;
+    },
+  };
+}
 
 export function overdueRoutes(rules: OverdueRules) {
+  const setting = overdueSetting(rules);
   const common = { path: '/api/v1/overdue-rules', scope: 'tenant' } as const;
   return [
     route({
@@ -96,61 +102,33 @@ export function overdueRoutes(rules: OverdueRules) {
       response: z.object({ items: z.array(ruleRow), warnings }),
       handle({ tenant }) {
         const items = rowsOf(rules).filter(row => (tenant ?? row.tenant) === row.tenant);
-        return ok({ items, warnings: listed(items.flatMap(rule => warningsOf(rules, rule))) });
+        const all = items.flatMap(rule => warningsOf(rules, rule));
+        return ok({ items, warnings: all.length > 0 ? all : undefined });
       },
     }),
-    route({
+    settingRoute({
       ...common,
+      setting,
       method: 'PUT',
       summary: 'Set the period of the devices with a prefix, or exempt them',
-      ...CHANGING,
       body: z.strictObject(overdueRuleKeys),
-      response: z.object({ ...ruleRow.shape, warnings }),
-      query: z.object({ dryRun: z.stringbool().default(false).describe('Only check the rule.') }),
-      async handle({ body, query, tenant = DEFAULT_TENANT, ifMatch }) {
-        const rule = { ...body, tenant };
-        if (!hasPeriodOrIsExempt(rule)) return refusal(400, `the rule ${PERIOD_OR_EXEMPT}`);
-        if (rowOf(rules, rule)?.source === 'file') return inFile();
-        if (rowOf(rules, rule) === undefined && (await hasWildcard(rules, rule)))
-          return refusal(400, `prefix: ${NO_WILDCARDS}`);
-        if (!query.dryRun)
-          await rules.records.update(
-            OVERDUE_RULE,
-            ruleId(rule),
-            present => {
-              if (present === undefined) assertRoom(rules, tenant);
-              return rule;
-            },
-            ifMatch,
-          );
-        const overdue = rowOf(rules, rule)?.overdue ?? 0;
-        return ok({
-          ...rule,
-          exempt: rule.exempt === true,
-          source: 'api',
-          overdue,
-          version: versionOf(OVERDUE_RULE, rule),
-          warnings: listed(warningsOf(rules, rule)),
-        } as const);
-      },
+      response: ruleRow,
+      wishes: ({ body: { prefix, ...period }, tenant = DEFAULT_TENANT }) =>
+        wish(setting, { tenant, name: prefix }, () => period),
+      respond: ({ after }) =>
+        rowOf(
+          { ...after!, source: 'api' },
+          rowsOf(rules).find(row => ruleId(row) === ruleId(after!))?.overdue,
+        ),
     }),
-    route({
+    settingRoute({
       ...common,
+      setting,
       method: 'DELETE',
       summary: 'Delete the rule for a prefix',
-      ...CHANGING,
       query: z.object({ prefix: overdueRuleKeys.prefix }),
-      async handle({ query: { prefix }, tenant = DEFAULT_TENANT, ifMatch }) {
-        const previous = await rules.records.update(
-          OVERDUE_RULE,
-          ruleId({ tenant, prefix }),
-          () => undefined,
-          ifMatch,
-        );
-        if (previous !== undefined) return NO_CONTENT;
-        if (rowOf(rules, { tenant, prefix })?.source === 'file') return inFile();
-        return refusal(404, `tenant ${quote(tenant)} has no rule for the prefix ${quote(prefix)}`);
-      },
+      missing: 'this tenant has no rule for this prefix',
+      wishes: ({ query, tenant = DEFAULT_TENANT }) => wish(setting, { tenant, name: query.prefix }),
     }),
   ];
 }

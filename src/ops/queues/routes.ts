@@ -3,14 +3,16 @@ import { model, version } from '../../base/data.js';
 import { WHEN_FULL } from '../../base/queue-limits.js';
 import { DEAD_LETTER_TOPIC_PREFIX, queueKeys } from '../../config/queues.js';
 import { QUEUE_COUNTS, QUEUE_STATES, WORKER_PROBLEMS } from '../../contract/queues.js';
-import { ok, type Response } from '../../control/response.js';
-import { type ApiRequest, NO_CONTENT, route, scopeOf } from '../../control/route.js';
+import { ok } from '../../control/response.js';
+import { type ApiRequest, route, scopeOf } from '../../control/route.js';
+import { wish } from '../../control/setting.js';
+import { settingRoute } from '../../control/setting-route.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { versionOf } from '../../records/versions.js';
 import { TopicRights } from '../clients/topic-rights.js';
-import { declareQueue, deleteQueue, getQueue, type QueueSources } from './commands.js';
+import { getQueue, type QueueSources, queueSetting } from './commands.js';
 import { QUEUE, queueName } from './record.js';
-import { type QueueRow, reportQueues } from './report.js';
+import { type QueueRow, reportQueues, rowOf } from './report.js';
 
 const depth = z
   .object({ messages: z.number(), bytes: z.number(), dropped: z.number() })
@@ -56,23 +58,14 @@ const queue = model('Queue', {
     .describe('The events since the queue started on its present node.'),
 });
 
-function rightsOf({ records }: QueueSources, request: ApiRequest): TopicRights {
-  return new TopicRights(records, scopeOf(request));
-}
-
-function viewOf(row: QueueRow, rights: TopicRights) {
-  return {
-    ...row,
-    oldest: row.oldest && rights.mayRead(row.oldest.topic) ? row.oldest : undefined,
-    version: versionOf(QUEUE, row.source === 'api' ? row : undefined),
-  };
-}
-
-function shown({ status, body }: Response<QueueRow>, rights: TopicRights) {
-  return 'error' in body ? { status, body } : ok(viewOf(body, rights));
+function viewOf(row: QueueRow, { records }: QueueSources, request: ApiRequest) {
+  const isShown = row.oldest && new TopicRights(records, scopeOf(request)).mayRead(row.oldest.topic);
+  const version = versionOf(QUEUE, row.source === 'api' ? row : undefined);
+  return { ...row, oldest: isShown ? row.oldest : undefined, version };
 }
 
 export function queueRoutes(sources: QueueSources) {
+  const setting = queueSetting(sources);
   const one = {
     path: '/api/v1/queues/:name',
     scope: 'tenant',
@@ -94,7 +87,7 @@ export function queueRoutes(sources: QueueSources) {
       }),
       handle: async request => {
         const report = await reportQueues(sources, request.tenant);
-        return ok({ ...report, items: report.items.map(row => viewOf(row, rightsOf(sources, request))) });
+        return ok({ ...report, items: report.items.map(row => viewOf(row, sources, request)) });
       },
     }),
     route({
@@ -105,33 +98,33 @@ export function queueRoutes(sources: QueueSources) {
       response: queue,
       async handle(request) {
         const { params, tenant = DEFAULT_TENANT } = request;
-        return shown(await getQueue(sources, { tenant, ...params }), rightsOf(sources, request));
+        return ok(viewOf(await getQueue(sources, { tenant, ...params }), sources, request));
       },
     }),
-    route({
+    settingRoute({
       ...one,
+      setting,
       method: 'PUT',
       summary: 'Declare a queue, or replace its settings',
-      role: 'administrator',
       body: z.strictObject(queueKeys),
       response: queue,
-      isVersioned: true,
-      async handle(request) {
-        const { params, body, tenant = DEFAULT_TENANT, ifMatch } = request;
-        const [rights, topic] = [rightsOf(sources, request), body.deadLetterTopic];
+      wishes({ params, body, ...request }) {
+        const topic = body.deadLetterTopic;
         if (topic !== undefined && topic !== DEAD_LETTER_TOPIC_PREFIX + params.name)
-          rights.require({ action: 'publish', topic });
-        return shown(await declareQueue(sources, { tenant, ...params }, () => body, ifMatch), rights);
+          new TopicRights(sources.records, scopeOf(request)).require({ action: 'publish', topic });
+        return wish(setting, { tenant: request.tenant ?? DEFAULT_TENANT, ...params }, () => body);
+      },
+      async respond({ after, isDryRun }, request) {
+        const row = isDryRun ? rowOf({ queue: after!, source: 'api' }, '') : await getQueue(sources, after!);
+        return viewOf(row, sources, request);
       },
     }),
-    route({
+    settingRoute({
       ...one,
+      setting,
       method: 'DELETE',
       summary: 'Delete a queue with its jobs',
-      role: 'administrator',
-      isVersioned: true,
-      handle: async ({ params: { name }, tenant = DEFAULT_TENANT, ifMatch }) =>
-        (await deleteQueue(sources, { tenant, name }, ifMatch)) ?? NO_CONTENT,
+      wishes: ({ params, tenant = DEFAULT_TENANT }) => wish(setting, { tenant, ...params }),
     }),
   ];
 }

@@ -12,6 +12,8 @@ const REVOKED =
   'Give the device a new certificate. If you have revoked this one because it was stolen, nothing needs to be done.';
 const WEAK_CERTIFICATE =
   "Give the device a certificate with an RSA key of at least 2,048 bits or an elliptic curve, signed with SHA-256. Until then, lower OpenSSL's security level in the listener's key ciphers: DEFAULT:@SECLEVEL=1 admits keys of 1,024 bits, and DEFAULT:@SECLEVEL=0 also SHA-1.";
+const DENIED =
+  'Correct the topic in the client, or change the rules. If a deny rule is for all tenants, no allow rule of a tenant overrides it.';
 const ELSEWHERE = 'Let the client connect to another node.';
 
 /** These causes share their reason code with others, or have none. A detail in parentheses is not searched. */
@@ -114,7 +116,8 @@ export function remedyOf({
   reasonCode,
   cause,
   tenant,
-}: Pick<RefusalGroup, 'kind' | 'reasonCode' | 'cause' | 'tenant'>): string {
+  clients = [],
+}: Pick<RefusalGroup, 'kind' | 'reasonCode' | 'cause' | 'tenant'> & Partial<RefusalGroup>): string {
   if (cause.endsWith('is not accepted (CERT_REVOKED)')) return REVOKED;
   if (/is not accepted \(.*too (weak|small)\)$/.test(cause)) return WEAK_CERTIFICATE;
   // Node.js keeps only this code if it has closed the socket itself.
@@ -125,7 +128,10 @@ export function remedyOf({
   if (special !== undefined) return special[1];
   if (reasonCode === undefined)
     return "Check that the client's port, scheme and path are those of the listener.";
-  if (reasonCode === REASON.notAuthorized) return NOT_AUTHORIZED[kind];
+  if (reasonCode === REASON.notAuthorized)
+    return clients.some(({ detail }) => detail?.startsWith('the rule "deny '))
+      ? DENIED
+      : NOT_AUTHORIZED[kind];
   const remedy = BY_CODE[reasonCode] ?? SEE_STATUS;
   // Only a client that has logged in has a tenant, so its port and its transport are right.
   return remedy === BAD_PACKET && tenant !== undefined ? BAD_PACKET_IN_SESSION : remedy;

@@ -1,3 +1,4 @@
+import pMap from 'p-map';
 import { type Clients, ClientsError } from '../../clients/clients.js';
 import { queueKey } from '../../contract/queues.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
@@ -9,8 +10,8 @@ import {
   USER,
 } from '../../records/access.js';
 import { BAN, banIdPrefix } from '../../records/bans.js';
-import { BRIDGE, type BridgeRecord } from '../../records/definitions.js';
-import { prefixOf, type Records } from '../../records/records.js';
+import { BRIDGE } from '../../records/definitions.js';
+import { prefixOf, type RecordKind, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import type { ApiKeys } from '../access/keys.js';
 import { storedBridgeNames } from '../definitions/stored.js';
@@ -53,26 +54,36 @@ export async function deleteTenant(sources: DeletionSources, tenant: string): Pr
   await records.update(TENANT, tenant, () => undefined);
 }
 
-/** Deletes the tenant's API keys, queues, stored bridges, users, access rules, bans and rules for overdue devices. */
-async function deleteAccess({ records, keys }: DeletionSources, tenant: string): Promise<void> {
-  for (const key of keys.stored()) if (key.tenant === tenant) await keys.delete(key.name);
-  for (const queue of [...records.list(QUEUE, `${tenant}/`)])
-    if (queue.tenant === tenant) await records.update(QUEUE, queueKey(queue), () => undefined);
-  const isOwn = (bridge: BridgeRecord | undefined) =>
-    !bridge?.settings.allTenants && (bridge?.settings.tenant ?? DEFAULT_TENANT) === tenant;
-  for (const name of storedBridgeNames(records))
-    await records.update(BRIDGE, name, bridge => (isOwn(bridge) ? undefined : bridge));
-  const prefixes = [
-    prefixOf(BAN) + banIdPrefix(tenant),
-    prefixOf(OVERDUE_RULE) + ruleId({ tenant, prefix: '' }),
+/** Returns the names of a tenant's API keys, queues and stored bridges, and the keys of its other records. */
+export function recordsOf({ records, keys }: DeletionSources, tenant: string) {
+  const own = (all: Iterable<{ readonly tenant?: string | undefined; readonly name: string }>) =>
+    [...all].flatMap(one => (one.tenant === tenant ? one.name : []));
+  const ofAccess = (kind: RecordKind<unknown>) =>
+    tenantError(tenant) ? [] : [...records.keys(`${prefixOf(kind)}${tenant}/`)];
+  return {
+    apiKeys: own(keys.stored()),
+    queues: own(records.list(QUEUE, `${tenant}/`)),
+    bridges: storedBridgeNames(records).filter(name => {
+      const { allTenants, tenant: stated = DEFAULT_TENANT } = records.get(BRIDGE, name)?.settings ?? {};
+      return !allTenants && stated === tenant;
+    }),
+    bans: [...records.keys(prefixOf(BAN) + banIdPrefix(tenant))],
+    overdueRules: [...records.keys(prefixOf(OVERDUE_RULE) + ruleId({ tenant, prefix: '' }))],
+    users: ofAccess(USER),
+    lists: ofAccess(RULE_LIST),
+  };
+}
+
+async function deleteAccess(sources: DeletionSources, tenant: string): Promise<void> {
+  const { apiKeys, queues, bridges, ...others } = recordsOf(sources, tenant);
+  for (const name of apiKeys) await sources.keys.delete(name);
+  const named = [
+    ...queues.map(name => prefixOf(QUEUE) + queueKey({ tenant, name })),
+    ...bridges.map(name => prefixOf(BRIDGE) + name),
   ];
-  if (tenantError(tenant) === undefined)
-    prefixes.push(...[USER, RULE_LIST].map(kind => `${prefixOf(kind)}${tenant}/`));
-  const found = prefixes.flatMap(prefix => [...records.keys(prefix)]);
-  for (let at = 0; at < found.length; at += BATCH)
-    await Promise.all(found.slice(at, at + BATCH).map(key => records.updateText(key, () => undefined)));
-  for (const kind of [UNMATCHED_PERMISSION, UNMATCHED_DENIAL])
-    await records.update(kind, tenant, () => undefined);
+  const marks = [UNMATCHED_PERMISSION, UNMATCHED_DENIAL].map(kind => prefixOf(kind) + tenant);
+  for (const keys of [named, ...Object.values(others), marks])
+    await pMap(keys, key => sources.records.updateText(key, () => undefined), { concurrency: BATCH });
 }
 
 /** Deletes the tenant's sessions, delayed messages and retained messages, and returns how many it found. */

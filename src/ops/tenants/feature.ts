@@ -8,7 +8,6 @@ import { prefixOf } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import { type NodeReport, UsageExchange } from '../../tenants/exchange.js';
 import { accessFeature } from '../access/feature.js';
-import { archiveFeature } from '../archive/feature.js';
 import { clientsFeature } from '../clients/feature.js';
 import { devicesFeature } from '../devices/feature.js';
 import { recordsFeature } from '../records/feature.js';
@@ -43,16 +42,14 @@ export const tenantsFeature = feature({
     publishQueueQuotas(context);
     return new TenantUsage(context);
   },
-  routes: async ({ exchange }, { env, use }) => [
+  routes: async ({ exchange }, context, { use } = context) => [
     ...(await import('./routes.js')).tenantRoutes({
-      env,
+      context,
       timers: TIMERS,
       usage: exchange,
       records: use(recordsFeature).records,
       keys: use(accessFeature).keys,
       clients: use(clientsFeature).clients,
-      eraseArchive: async tenant =>
-        (await import('../archive/commands.js')).eraseTenant(use(archiveFeature), tenant),
     }),
     (await import('./device-route.js')).deviceTenantRoute(
       use(devicesFeature).service,

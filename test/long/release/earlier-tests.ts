@@ -50,4 +50,16 @@ export const EXCEPTIONS: readonly Exception[] = [
     is: "all.filter(({ route }) => route.role !== 'public' && !/^GET .*unmatched$/.test(nameOf(route)))",
     reason: 'A viewer, who may read the rules, may now also read whether unmatched topics are denied.',
   },
+  {
+    file: 'e2e/careful-commands.test.ts',
+    was: "'queues delete crew', 'bridges",
+    is: "'queues delete crew --yes', 'bridges",
+    reason: 'The deletion of jobs needs consent.',
+  },
+  {
+    file: 'e2e/definitions.test.ts',
+    was: '}}`)).stdout',
+    is: "}}`, '--yes')).stdout",
+    reason: 'A chain that disconnects clients needs consent.',
+  },
 ];

@@ -5,7 +5,8 @@ import { openAuth } from '../../../src/auth/io/open-auth.js';
 import { loadConfig } from '../../../src/config/config.js';
 import { authSettingsOf } from '../../../src/config/listeners.js';
 import { accessFindings } from '../../../src/ops/access/doctor.js';
-import { type RuleSources, ruleRoutes } from '../../../src/ops/access/routes.js';
+import { ruleRoutes } from '../../../src/ops/access/routes.js';
+import type { RuleSources } from '../../../src/ops/access/settings.js';
 import { unmatchedRoutes } from '../../../src/ops/access/unmatched-routes.js';
 import { type Identity, permitAll } from '../../../src/plugin/plugin.js';
 import { applyAccess } from '../../../src/records/access.js';
@@ -105,7 +106,15 @@ describe('without a source of rights', () => {
   });
 
   it('a lock-out needs force, and a dry run stores nothing', async () => {
-    const node = await start({}, { forecastLockOuts: async () => ({ isAffected: true, lockOut: 'Out.' }) });
+    const lockOut = {
+      kind: 'locks-out',
+      what: 'clients',
+      subject: '',
+      text: 'Out.',
+      needsForce: true,
+    } as const;
+    // The second change is the beginning of the denial.
+    const node = await start({}, { forecast: async changes => (changes.length > 1 ? [lockOut] : []) });
     expect((await node.set(['allow all public'])).status).toBe(409);
     expect((await node.set(['allow all public'], true, { dryRun: 'true' })).status).toBe(200);
     expect(await node.allowed()).toEqual(TOPICS);

@@ -1,13 +1,14 @@
-import type { RuleSources } from '../../../src/ops/access/routes.js';
+import type { RuleSources, UserSources } from '../../../src/ops/access/settings.js';
 import type { Records } from '../../../src/records/records.js';
 
 /** Returns the sources of a node whose chain names the stored rules. */
-export function ruleSources(records: Records, changes: Partial<RuleSources> = {}): RuleSources {
+export function ruleSources(records: Records, changes: Partial<RuleSources> = {}): RuleSources & UserSources {
   return {
     records,
     env: { clock: { wallMs: () => 0, monotonicMs: () => 0 } },
     unusedSource: () => undefined,
-    forecastLockOuts: async () => ({ isAffected: false }),
+    forecast: async () => [],
+    clients: { list: async () => ({ items: [], missing: [] }) },
     usesRulesByDefault: () => false,
     ...changes,
   };

@@ -1,0 +1,123 @@
+/** Compares lists of rules without any client. In doubt, a permission counts as withdrawn, and a denial as lifted. */
+import { isDeepStrictEqual } from 'node:util';
+import { ruleLine } from '../../auth/chain/rule-lines.js';
+import { type Effect, namesText } from '../../control/consequences.js';
+import type { Change } from '../../control/setting.js';
+import { ALL_TENANTS } from '../../plugin/login-name.js';
+import type { TopicRule } from '../../plugin/plugin.js';
+import { RULE_LIST, type RuleList } from '../../records/access.js';
+import { prefixOf, type Records, readRecord } from '../../records/records.js';
+import { covers, overlaps } from '../../topic/topic.js';
+
+const QOS_LEVELS = [0, 1, 2];
+
+export const isDenial = ({ permission }: TopicRule): boolean => permission === 'deny';
+const isIn = (rules: readonly TopicRule[], rule: TopicRule) =>
+  rules.some(one => isDeepStrictEqual(one, rule));
+
+/** Returns the most that a rule can match. A name may be empty or odd, which widens a denial (auth/chain/topic-rules.ts). */
+export function widestFilter({ permission, topic = '#' }: TopicRule): string {
+  if (topic.startsWith('eq ')) return topic.slice(3);
+  return permission === 'deny' ? topic.replace(/[^/]*\$\{.*/s, '#') : topic.replace(/[^/]*\$\{[^/]*/g, '+');
+}
+
+function meet(one: TopicRule, other: TopicRule): boolean {
+  return (
+    (one.action === other.action || one.action === 'all' || other.action === 'all') &&
+    QOS_LEVELS.some(qos => one.qos?.includes(qos) !== false && other.qos?.includes(qos) !== false) &&
+    overlaps(widestFilter(one), widestFilter(other))
+  );
+}
+
+/** Returns whether `wide` matches every request that `narrow` matches. */
+function includes(wide: TopicRule, narrow: TopicRule): boolean {
+  const isPlain = !/^eq |\$\{/.test(wide.topic ?? '');
+  return (
+    (wide.action === 'all' || wide.action === narrow.action) &&
+    (narrow.qos ?? QOS_LEVELS).every(qos => wide.qos?.includes(qos) !== false) &&
+    (wide.retain ?? narrow.retain) === narrow.retain &&
+    (wide.topic === narrow.topic ||
+      (isPlain && covers(widestFilter(wide).split('/'), widestFilter(narrow).split('/'))))
+  );
+}
+
+/** Returns whether a list denies all that `rule` matches, but for the `exceptions`. */
+function deniesWhole(
+  rules: readonly TopicRule[],
+  rule: TopicRule,
+  exceptions: readonly TopicRule[] = [],
+): boolean {
+  const first = rules.find(one =>
+    isDenial(one) ? includes(one, rule) : meet(one, rule) && !isIn(exceptions, one),
+  );
+  return first !== undefined && isDenial(first);
+}
+
+/** Returns the rules of a change that its list did not have before. */
+export function addedRules({ before, after }: Change<RuleList>): TopicRule[] {
+  return (after?.rules ?? []).filter(rule => !isIn(before?.rules ?? [], rule));
+}
+
+export function withdrawnPermissions({ before, after }: Change<RuleList>): TopicRule[] {
+  const isKept = (rule: TopicRule) => after?.rules.some(one => !isDenial(one) && includes(one, rule));
+  return before?.rules.filter(rule => !isDenial(rule) && !isKept(rule)) ?? [];
+}
+
+/** Returns the permissions of a tenant's list that the rules for all clients of all tenants deny wholly. */
+export function voidPermissions(records: Records, { tenant, rules }: RuleList): TopicRule[] {
+  const common = tenant === ALL_TENANTS ? [] : (records.get(RULE_LIST, `${ALL_TENANTS}/all/`)?.rules ?? []);
+  return rules.filter(rule => !isDenial(rule) && deniesWhole(common, rule));
+}
+
+/** Yields the lists that have a rule with this permission. It searches the texts, because parsing all would take long. */
+export function* listsWith(
+  records: Records,
+  permission: TopicRule['permission'],
+  idPrefix = '',
+): Generator<RuleList> {
+  for (const key of records.keys(prefixOf(RULE_LIST) + idPrefix)) {
+    const { text } = records.stored.get(key)!;
+    const list = text.includes(`"permission":"${permission}"`) ? readRecord(RULE_LIST, text) : undefined;
+    if (list !== undefined) yield list;
+  }
+}
+
+/** Finds the denials that a list loses, and those of the later lists of its tenant that its new permissions override. */
+export function liftedDenials(records: Records, changes: readonly Change<RuleList>[]): Effect[] {
+  const known = new Map<string, TopicRule[]>();
+  const denialsIn = (idPrefix: string) =>
+    known.getOrInsertComputed(idPrefix, () => {
+      const all = [...listsWith(records, 'deny', idPrefix)].flatMap(({ rules }) => rules.filter(isDenial));
+      return [...new Map(all.map(rule => [ruleLine(rule), rule])).values()];
+    });
+  return changes.flatMap((change): Effect[] => {
+    const { tenant, title, before, after } = change;
+    const [old, next] = [before?.rules ?? [], after?.rules ?? []];
+    const keepsWholeName = after?.wholeNameTenant === (before?.wholeNameTenant ?? after?.wholeNameTenant);
+    const lost = old.filter(
+      (rule, at) => isDenial(rule) && !(keepsWholeName && deniesWhole(next, rule, old.slice(0, at))),
+    );
+    // Each list for all tenants denies by itself, so no other list overrides it.
+    const later =
+      tenant === ALL_TENANTS ? [] : { client: ['user', 'all'], user: ['all'], all: [] }[after?.kind ?? 'all'];
+    const permissions = addedRules(change).filter(rule => !isDenial(rule));
+    const overridden = (permissions.length === 0 ? [] : later)
+      .flatMap(kind => denialsIn(`${tenant}/${kind}/`))
+      .filter(denial => permissions.some(rule => meet(rule, denial)) && !deniesWhole(next, denial));
+    const effect = (what: string, rules: TopicRule[], words: string) => {
+      const names = [...new Set(rules.map(ruleLine))];
+      return {
+        kind: 'lifts',
+        what,
+        subject: title,
+        count: names.length,
+        names,
+        text: `The ${title} ${words}${namesText({ names })}.`,
+      } as const;
+    };
+    return [
+      effect('denials', lost, 'no longer deny all of this'),
+      effect('otherDenials', overridden, 'override these denials of other lists'),
+    ];
+  });
+}

@@ -1,0 +1,70 @@
+/**
+ * Lets one `apply` run at a time, so that two files are never mixed. The lock is a record with a lease. The node renews it while
+ * the request is open, so a command that is killed releases it at once, and a node that dies within `LEASE_MS`.
+ */
+import { randomUUID } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { z } from 'zod';
+import type { FeatureContext } from '../../control/control.js';
+import { route } from '../../control/route.js';
+import { type RecordKind, RecordsError } from '../../records/records.js';
+import { recordsFeature } from '../records/feature.js';
+
+const LEASE_MS = 15_000;
+const RENEWAL_MS = 3_000;
+const POLL_MS = 200;
+
+interface Lease {
+  readonly id: string;
+  readonly holder: string;
+  readonly renewedAtMs: number;
+}
+
+const LOCK: RecordKind<Lease> = { name: 'lock', read: json => json as Lease };
+const LOCK_ID = 'setup';
+
+export function lockRoute(context: FeatureContext) {
+  /** Yields the holder while it is somebody else, and then nothing. It ends when the lock is lost. */
+  async function* hold(holder: string, signal: AbortSignal): AsyncIterable<{ readonly holder?: string }> {
+    const { records } = context.use(recordsFeature);
+    const id = randomUUID();
+    let isHeld = false;
+    try {
+      while (!signal.aborted) {
+        const renewedAtMs = context.time.nowMs();
+        const isFree = (lease: Lease | undefined) =>
+          lease?.id === id ||
+          (!isHeld && Math.abs(renewedAtMs - (lease?.renewedAtMs ?? -LEASE_MS)) >= LEASE_MS);
+        const previous = await records.update(LOCK, LOCK_ID, lease =>
+          isFree(lease) ? { id, holder, renewedAtMs } : lease,
+        );
+        if (isHeld && !isFree(previous)) return;
+        isHeld = isFree(previous);
+        yield isHeld ? {} : { holder: previous!.holder };
+        await sleep(isHeld ? RENEWAL_MS : POLL_MS, undefined, { signal }).catch(() => undefined);
+      }
+    } catch (error) {
+      if (!(error instanceof RecordsError)) throw error;
+    } finally {
+      await records
+        .update(LOCK, LOCK_ID, lease => (lease?.id === id ? undefined : lease))
+        .catch(() => undefined);
+    }
+  }
+  return route({
+    method: 'POST',
+    path: '/api/v1/setup/lock',
+    summary: 'Keep other runs of "shoalmq apply" waiting while this request is open',
+    role: 'administrator',
+    scope: 'cluster',
+    isReadOnly: true,
+    isStream: true,
+    response: z.object({
+      holder: z.string().optional().describe('The caller who has the lock. It is absent once you have it.'),
+    }),
+    handle: ({ caller, address, signal }) => ({
+      status: 200,
+      items: hold(`${caller!.name} at ${address}`, signal),
+    }),
+  });
+}

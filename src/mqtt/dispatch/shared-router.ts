@@ -118,7 +118,7 @@ export class SharedRouter {
       if (member === undefined) return;
       const { subscriber } = member;
       let count = Math.min(slices.left, subscriber.sharedBatchMax(member));
-      if (subscriber.storedQueue !== null) count = Math.min(count, slices.qos === 1 ? BATCH_MESSAGES_MAX : 1);
+      if (subscriber.storedQueue !== null) count = Math.min(count, BATCH_MESSAGES_MAX);
       if (take !== TAKE.FOR_SOURCE) count = local.extendTurn(count);
       slices.nextOrWhole(count, slice => this.deliverToMember(slice, publisher, member));
     }

@@ -214,7 +214,6 @@ export function lastPartOn(batch: Publication, topic: Topic): Publication | unde
 
 /** Cuts a batch into slices, in order. The batch waits for each slice, and takes over its failures. */
 export class Slices {
-  readonly qos: number;
   /** The number of messages that have been cut off. */
   index = 0;
   private start: number;
@@ -222,7 +221,6 @@ export class Slices {
 
   constructor(batch: Publication) {
     this.batch = batch;
-    this.qos = batch.qos;
     this.start = batch.passStart;
   }
 

@@ -124,8 +124,9 @@ function mayMix({ topics, hooks, connection }: Session): boolean {
 }
 
 /** Returns whether a QoS 2 message has its own mark in the store, or its own reply from the thread of a persistent member. */
-function isStoredSingly({ queue }: Session, { receivers }: Topic): boolean {
-  return queue.isStored || receivers.groups.some(group => group.isStored);
+function isStoredSingly({ queue, router: { links } }: Session, { receivers }: Topic): boolean {
+  const self = links.shards[links.shard]!;
+  return queue.isStored || receivers.groups.some(group => group.isStored && group.hasMembersBeside(self));
 }
 
 /** Returns whether a live message may go to another node. The batches between nodes have neither QoS 2 nor an expiry. */

@@ -170,9 +170,9 @@ it('a request whose tenant is split before it is applied is stored once, and in 
   for (const backend of backends) expect(backend.receive()).toEqual(range(6).map(String));
 });
 
-it('a QoS 2 batch of a clean publisher is one request', () => {
+it.each(['t/+', '$share/g/t/+'])('a QoS 2 batch of a clean publisher to %s stays in one piece', filter => {
   open();
-  const backend = subscriber('backend', 't/+', QOS2);
+  const backend = subscriber('backend', filter, QOS2);
   const device = broker.connect();
   route('t/0');
   const packetOf = (at: number) =>
@@ -180,10 +180,10 @@ it('a QoS 2 batch of a clean publisher is one request', () => {
       { cmd: 'publish', topic: `t/${at}`, payload: `${at}`, qos: 2, messageId: at + 1 },
       { protocolVersion: 5 },
     );
-  const send = vi.spyOn(broker.shards[0].dispatcher.inserts, 'send');
+  const dispatch = vi.spyOn(broker.shards[0].dispatcher, 'dispatch');
   device.socket.send(Buffer.concat(range(5).map(packetOf)));
   broker.pump();
-  expect(send).toHaveBeenCalledTimes(1);
+  expect(dispatch).toHaveBeenCalledTimes(1);
   for (const at of range(5)) device.take('pubrec', { messageId: at + 1 });
   expect(backend.messages().map(({ qos, topic }) => [qos, topic])).toEqual(
     range(5).map(at => [2, `t/${at}`]),

@@ -62,6 +62,8 @@ export class Shard {
   /** Null on a standalone node. */
   readonly cluster: Cluster | null;
   readonly broker: BrokerPublisher;
+  /** Publishes the events `delivered` and `undelivered`, which wait for a store that has no majority. */
+  readonly receipts: BrokerPublisher;
   readonly io: Io;
   readonly hooks: ThreadHooks;
   readonly tenants: ShardTenants;
@@ -113,6 +115,7 @@ export class Shard {
     const flusher = new Flusher(dispatcher, cluster, monotonicMs);
     this.cluster = cluster;
     this.broker = new BrokerPublisher(dispatcher);
+    this.receipts = new BrokerPublisher(dispatcher, '', false);
     this.slowMembers = new SlowMembers(router);
 
     const pressure = new Backpressure(this.wire, cluster?.egress ?? null);
@@ -373,7 +376,7 @@ export class Shard {
       this.caller.waitingCount === this.sessions.flusher.abandonedCalls &&
       !this.io.workLimits.endings.hasWaiters &&
       !this.sessions.hasLeaving &&
-      this.broker.pendingCount === 0 &&
+      this.broker.pendingCount + this.receipts.pendingCount === 0 &&
       this.sessions.memoryQueues.moves.count === 0 &&
       this.sessions.willRights.pendingCount === 0
     );

@@ -1,7 +1,7 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { type HostRoute, readMatch, writeMatched } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
-import { isLocal, isReserved } from '../topic/topic.js';
+import { isLocal, isUnstored } from '../topic/topic.js';
 import { ClassTable } from './classes.js';
 import { HostFilters } from './host-filters.js';
 import type { Origin } from './origin.js';
@@ -32,7 +32,7 @@ export class RouteIndex {
 
   /**
    * Reads a ROUTES_MATCH, and writes the signature and the receivers of its topic. They hold for all topics of the tenant
-   * that have this signature and are equally reserved and local.
+   * that have this signature and are equally stored and local.
    */
   match(request: ByteReader, reply: ByteWriter): void {
     const { tenant, topic } = readMatch(request);
@@ -40,7 +40,7 @@ export class RouteIndex {
     const routes = this.routes.match(tenant, signature);
     const hosts: HostRoute[] = [];
     if (!isLocal(topic)) this.hosts.match(tenant, signature, hosts);
-    if (!isReserved(topic)) this.stored.match(tenant, signature, hosts);
+    if (!isUnstored(topic)) this.stored.match(tenant, signature, hosts);
     writeMatched(reply, { signature, routes, hosts, unknownStores: this.stored.unknownStoresOf(tenant) });
   }
 

@@ -323,6 +323,16 @@ export function isLocal(topic: string): boolean {
   return isReserved(topic) && !topic.startsWith(EVENT_TOPICS);
 }
 
+/** Returns whether a topic is that of the event `delivered` or `undelivered`. */
+export function isReceipt(topic: string): boolean {
+  return topic.startsWith(EVENT_TOPICS) && (topic.endsWith('/delivered') || topic.endsWith('/undelivered'));
+}
+
+/** Returns whether no store gets a topic's messages. That holds for all reserved topics but those of receipts. */
+export function isUnstored(topic: string): boolean {
+  return isReserved(topic) && !isReceipt(topic);
+}
+
 /** True when every topic that matches `filter` (a topic, too, is a filter) also matches `rule`. */
 export function covers(rule: readonly string[], filter: readonly string[]): boolean {
   const isDollar = filter[0]!.startsWith('$');

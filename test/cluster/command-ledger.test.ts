@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import type { Command, EventPage } from '../../src/archive/timeline.js';
 import { recordingSince } from '../archive/traffic.js';
 import { ApiClient } from '../e2e/api-client.js';
-import { connect, sleep } from '../e2e/client/client.js';
+import { type Client, connect, sleep } from '../e2e/client/client.js';
 import {
   BACKEND,
   ClusterHost,
@@ -50,7 +50,7 @@ class Fleet {
     return this.random.u32() % count;
   }
 
-  private get broker() {
+  get broker() {
     return this.serving[this.pick(this.serving.length)].broker;
   }
 
@@ -232,6 +232,52 @@ describe('a ledger of commands', () => {
     expect(received).toEqual(expect.arrayContaining(waiting.map(([topic]) => topic)));
     await eventually(async () => expect(countsOf(await fleet.check()).waiting).toBeUndefined());
   }
+
+  it('tells a backend every fate, through its own restarts and a rolling restart', {
+    tags: 'long',
+  }, async () => {
+    const fleet = await start(Array(3).fill({ 'events.sys': true }), 5);
+    await expectReplicated(hosts);
+    const fates = new Map<string, Set<string>>();
+    const resume = () =>
+      connect(fleet.broker, { version: 5, clientId: 'ledger', clean: false, expiry: 3600 });
+    const read = async (backend: Client) => {
+      await backend.ping();
+      while (backend.unread.some(({ cmd }) => cmd === 'publish')) {
+        const packet = await backend.expect('publish');
+        const { topic, event, reason = event } = JSON.parse(String(packet.payload));
+        fates.set(topic, (fates.get(topic) ?? new Set<string>()).add(reason));
+        await backend.acknowledge(packet);
+      }
+      await backend.disconnect();
+    };
+    const first = await resume();
+    await first.subscribe('$SYS/brokers/#', { qos: 1 });
+    await first.disconnect();
+    await fleet.round();
+    for (const host of hosts) {
+      await interrupt(fleet, host, () => host.broker.stop());
+      await read(await resume());
+    }
+    for (const device of fleet.devices) await fleet.wake(device, 'works');
+    await eventually(async () => {
+      await read(await resume());
+      const isKnown = ([topic, { isAccepted, acknowledgement }]: [string, Line]) =>
+        acknowledgement === 'confirmed'
+          ? fates.get(topic)?.has('delivered')
+          : !isAccepted || fates.has(topic);
+      expect([...fleet.ledger].filter(line => !isKnown(line))).toEqual([]);
+    });
+    for (const [topic, line] of fleet.ledger)
+      for (const fate of fates.get(topic) ?? []) {
+        const mayBe = {
+          delivered: line.acknowledgement,
+          expired: line.expires,
+          session_gone: line.mayHaveEnded,
+        };
+        expect(Reflect.get(mayBe, fate), `${fate}: ${JSON.stringify(line)}`).toBeTruthy();
+      }
+  });
 
   it('holds through a kill', () => run(5, 0, 1));
 

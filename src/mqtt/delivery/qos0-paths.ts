@@ -133,8 +133,8 @@ export class Qos0Paths {
   take(publication: Publication, subscription: Subscription): boolean {
     if (!this.isMoving) return false;
     const { session } = this;
-    // No store gets the broker's own topics.
-    if (publication.topic!.isReserved) return session.ended;
+    // No store gets the broker's own messages at QoS 0.
+    if (publication.topic!.isReserved && publication.qos === 0) return session.ended;
     // A shared group sends a message either live or to the inbox.
     const discards = this.state.name === 'catching-up' || this.state.name === 'noting';
     if (discards && subscription.group === null) return true;

@@ -170,7 +170,7 @@ export class Dispatcher {
     if (hosts.length > 0 && !topic.isLocal) this.cluster!.egress.forward(publication, source);
     const awaitsGroups = topic.mayHaveGroups && this.toGroupsWhenKnown(publication, source);
     if (retainsNow && threadFilters === null) this.retain(publication, source);
-    if (topic.isReserved) return;
+    if (topic.isUnstored) return;
     if (publication.retain && publication.stamp !== null) this.statuses.onPublished(publication);
     const isFenced = this.cluster !== null && isRetainedWill(publication);
     // A will whose retained store had no majority is queued when its source repeats it.
@@ -185,7 +185,7 @@ export class Dispatcher {
     }
     if (spans !== null && publication.qos === 0 && topic.tenant.queuesQos0)
       this.qos0Inserts.insert(publication, source);
-    if (publication.receivers === 0 && spans === null && !awaitsGroups)
+    if (publication.receivers === 0 && spans === null && !awaitsGroups && !topic.isReserved)
       this.drops.drop('no_receiver', publication, source);
   }
 

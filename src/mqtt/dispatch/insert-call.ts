@@ -113,7 +113,9 @@ export class InsertCall extends AckCall implements DeferredInsert {
 
   send(): void {
     const hasReceivers = this.spans !== null || this.targets.length > 0;
-    if (hasReceivers && !this.isCounted && this.tenant.account?.hasCapacityFor(AMOUNT.QUEUED_BYTES) === false)
+    // A receipt may report that the quota is reached. It then gets only the guaranteed room of a queue.
+    const isExempt = this.isCounted || this.publication.topic!.isReserved;
+    if (hasReceivers && !isExempt && this.tenant.account?.hasCapacityFor(AMOUNT.QUEUED_BYTES) === false)
       this.dropReceivers();
     this.sender.send(this);
   }

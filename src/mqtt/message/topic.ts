@@ -1,7 +1,7 @@
 import { CERTIFICATES, isBirth, parseTopic } from '../../sparkplug/topics.js';
 import { DELAYED_PREFIX } from '../../topic/delay.js';
 import { DOLLAR } from '../../topic/level-key.js';
-import { isLocal, isReserved, type TopicLimits } from '../../topic/topic.js';
+import { isLocal, isReserved, isUnstored, type TopicLimits } from '../../topic/topic.js';
 import { NO_RECEIVERS, type Receivers } from './receivers.js';
 import { NOBODY } from './subscription.js';
 import type { Tenant } from './tenant.js';
@@ -40,6 +40,8 @@ export class Topic {
   readonly isSpecial: boolean;
   /** True if the topic's messages stay on this node. */
   readonly isLocal: boolean;
+  /** True if no store gets the topic's messages. */
+  readonly isUnstored: boolean;
   private text: string | null = null;
   /** The limits within which the name was last found valid. */
   validWithin: TopicLimits | null = null;
@@ -65,16 +67,17 @@ export class Topic {
         ? this.isReserved || this.name.startsWith(DELAYED_PREFIX) || this.name.startsWith(CERTIFICATES)
         : this.isBirth;
     this.isLocal = this.isReserved && isLocal(this.name);
+    this.isUnstored = this.isReserved && isUnstored(this.name);
   }
 
   get name(): string {
     return (this.text ??= this.topicBytes.toString('utf8'));
   }
 
-  /** False if `receivers` may lack a shared group, or the offline members of one. No store gets a reserved topic. */
+  /** False if `receivers` may lack a shared group, or the offline members of one. */
   get hasAllGroups(): boolean {
     const { unknownStores } = this.receivers;
-    return unknownStores.length === 0 || this.isReserved || !unknownStores.includes(this.tenant.retainStore);
+    return unknownStores.length === 0 || this.isUnstored || !unknownStores.includes(this.tenant.retainStore);
   }
 
   /** True if a shared group may take the topic's messages. */

@@ -5,6 +5,7 @@ import { REASON, type SubscriptionRequest } from '../../codec/codec.js';
 import type { DropReason } from '../../contract/drops.js';
 import { type ClientEvent, type EventSettings, topicOf, wantedEvents } from '../../contract/events.js';
 import { Message } from '../../contract/message.js';
+import { isReceipt } from '../../topic/topic.js';
 import type { Io } from '../connection/connection-output.js';
 import { SILENCE_MS_PER_SECOND } from '../connection/keep-alive.js';
 import { Publication } from '../message/publication.js';
@@ -21,6 +22,7 @@ export interface EventParts {
   readonly io: Io;
   readonly router: Router;
   readonly broker: BrokerPublisher;
+  readonly receipts: BrokerPublisher;
 }
 
 /** Takes the events for the archive. It ignores those of a tenant whose events are not recorded. */
@@ -39,6 +41,9 @@ export interface ClientEventOptions {
 
 /** Further `$SYS` events are lost while this many of the broker's messages wait for their receivers to be found. */
 const PENDING_MAX = 50_000;
+/** Further receipts are lost while this much of them waits for a store, or the smaller size if memory is short. */
+const RECEIPTS_BYTES_MAX = 64 * 2 ** 20;
+const SHORT_RECEIPTS_BYTES_MAX = 4 * 2 ** 20;
 /** The drops of one client for one reason become one event per period. */
 const DROP_PERIOD_MS = 1_000;
 const DROPS_PER_PERIOD_MAX = 1_000;
@@ -207,20 +212,24 @@ export class ClientEvents {
     if (options.settings.sys) this.publish(waiting);
   }
 
-  /** Publishes events at QoS 0, each in the tenant of its client. */
+  /** Publishes events in the tenant of their client. Receipts have QoS 1, so that persistent sessions keep them. */
   publish(events: readonly ClientEvent[]): void {
     const { message } = this;
-    const { broker, router, io } = this.thread;
-    const { counters } = io;
+    const { broker, receipts, router, io } = this.thread;
+    const { counters, pressure } = io;
+    const bytesMax = pressure.mayReadAhead ? RECEIPTS_BYTES_MAX : SHORT_RECEIPTS_BYTES_MAX;
     for (const event of events) {
-      if (broker.pendingCount >= PENDING_MAX) {
+      const topic = topicOf(event);
+      const isDurable = isReceipt(topic);
+      if (isDurable ? receipts.pendingBytes >= bytesMax : broker.pendingCount >= PENDING_MAX) {
         counters.values[EVENTS_LOST + EVENT_LOSS.SYS_BACKLOG]! += 1;
         continue;
       }
-      message.topic = Buffer.from(topicOf(event));
+      message.topic = Buffer.from(topic);
+      message.qos = isDurable ? 1 : 0;
       message.payload = Buffer.from(JSON.stringify(event));
       message.publishedAtMs = io.turns.clusterMs();
-      broker.publish(router.tenant(event.tenant), Publication.of(message));
+      (isDurable ? receipts : broker).publish(router.tenant(event.tenant), Publication.of(message));
     }
   }
 }

@@ -13,7 +13,7 @@ import { NO_CAPACITY } from '../../contract/message.js';
 import { queueEntryBytes } from '../../contract/queue-entry.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { AMOUNT } from '../../tenants/tenants.js';
-import { isReserved, matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+import { isReceipt, isUnstored, matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import type { ListenerAccess } from '../connection/listener-access.js';
 import { sentLength } from '../connection/sender.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
@@ -216,9 +216,13 @@ export class Forecaster {
     return this.shard.tenants.reserves(this.account.name, this.probe.topic);
   }
 
-  /** The broker publishes its own topics at QoS 0. */
+  /** The broker publishes receipts at QoS 1, and its other topics at QoS 0. */
+  private get publishedQos(): number {
+    return this.isOfBroker ? Number(isReceipt(this.probe.topic)) : this.probe.qos;
+  }
+
   private qosOf({ qos }: Copy): number {
-    return this.isOfBroker ? 0 : Math.min(qos, this.probe.qos);
+    return Math.min(qos, this.publishedQos);
   }
 
   private forecastOf(copy: Copy, rivals: number): Forecast {
@@ -243,10 +247,10 @@ export class Forecaster {
 
   private awayAtQos0(copy: Copy, rivals: number): Forecast {
     const { topic, queue } = this.probe;
-    const qos = this.isOfBroker ? 0 : this.probe.qos;
+    const qos = this.publishedQos;
     const isOn = this.account.policy.features.queueQos0;
     // A message of a higher QoS goes to the store whatever the setting is.
-    if (queue?.qos0 === undefined || isReserved(topic) || (qos === 0 && !isOn))
+    if (queue?.qos0 === undefined || isUnstored(topic) || (qos === 0 && !isOn))
       return refused(
         'not-connected',
         'the client is not connected, and messages at QoS 0 are not queued',
@@ -266,7 +270,7 @@ export class Forecaster {
   }
 
   private atQos0(copy: Copy, { connection, queue }: Session): Forecast {
-    if (queue.qos0Paths?.isMoving && !isReserved(this.probe.topic))
+    if (queue.qos0Paths?.isMoving && !isUnstored(this.probe.topic))
       return (
         this.tooLarge(copy) ??
         maybe(
@@ -285,7 +289,7 @@ export class Forecaster {
   /** Returns undefined if the queue of a persistent session would simply take the copy. */
   private inStore(copy: Copy, rivals: number): Forecast | undefined {
     const { queue, payloadBytes } = this.probe;
-    if (!this.account.hasCapacityFor(AMOUNT.QUEUED_BYTES))
+    if (!this.account.hasCapacityFor(AMOUNT.QUEUED_BYTES) && !isReceipt(this.probe.topic))
       return dropped('queue_quota', DROP_TEXTS.queue_quota, RAISE_QUOTA);
     if (queue === undefined || queue.isUnavailable)
       return maybe(

@@ -217,8 +217,8 @@ export class RouteCache {
 }
 
 /** Returns a number for the kinds of receivers that a topic can have at all. */
-function scopeOf({ isReserved, isLocal }: Topic): number {
-  return isLocal ? 2 : isReserved ? 1 : 0;
+function scopeOf({ isUnstored, isLocal }: Topic): number {
+  return isLocal ? 2 : isUnstored ? 1 : 0;
 }
 
 function withMatchingGroups(receivers: Receivers, { topicBytes }: Topic): Receivers {

@@ -1,11 +1,14 @@
 /** The parts that mqtt threads and stores share to report followed messages (contract/deliveries.ts). */
 import { findCorrelationData } from '../../clients/message-view.js';
 import type { FollowedMessage } from '../../contract/deliveries.js';
-import { matchesBytes } from '../../topic/topic.js';
+import { EVENT_TOPICS, matchesBytes } from '../../topic/topic.js';
 
 /** Each receiver's events repeat the Correlation Data, so they leave out one that is longer, or that takes long to find. */
 const CORRELATION_BYTES_MAX = 512;
 const USER_PROPERTIES_MAX = 100;
+
+/** A receipt has no receipts, which would never end. */
+const EVENTS = `${EVENT_TOPICS}#`;
 
 export function isFollowed(
   filters: readonly string[],
@@ -13,7 +16,8 @@ export function isFollowed(
   start: number,
   end: number,
 ): boolean {
-  for (let at = 0; at < filters.length; at++) if (matchesBytes(filters[at]!, bytes, start, end)) return true;
+  for (let at = 0; at < filters.length; at++)
+    if (matchesBytes(filters[at]!, bytes, start, end)) return !matchesBytes(EVENTS, bytes, start, end);
   return false;
 }
 

@@ -99,6 +99,7 @@ export function addClientCommands(program: Command): void {
   addPassSessionsCommand(clients);
   requests
     .command(clients, 'kick <id>', 'disconnect a client')
+    .addHelpText('after', '\nTo disconnect all clients of a user, run "shoalmq ban add user NAME --for 90s".')
     .addOption(
       new Option('--end-session', 'delete its session too, connected or not').conflicts([
         'serverReference',

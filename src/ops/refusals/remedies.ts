@@ -119,6 +119,8 @@ export function remedyOf({
   clients = [],
 }: Pick<RefusalGroup, 'kind' | 'reasonCode' | 'cause' | 'tenant'> & Partial<RefusalGroup>): string {
   if (cause.endsWith('is not accepted (CERT_REVOKED)')) return REVOKED;
+  if (cause.endsWith('the token has expired)'))
+    return 'Let the client fetch a new token for each connection.';
   if (/is not accepted \(.*too (weak|small)\)$/.test(cause)) return WEAK_CERTIFICATE;
   // Node.js keeps only this code if it has closed the socket itself.
   if (cause.endsWith('is not accepted (UNSPECIFIED)'))

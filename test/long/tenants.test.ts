@@ -334,6 +334,17 @@ const CASES: Record<string, [value: unknown, check: Check, limits?: object]> = {
       expect([(await client.receive()).properties?.subscriptionIdentifier].flat().sort()).toEqual([1, 2]);
     },
   ],
+  'features.deviceHistory': [
+    false,
+    async tenant => {
+      const usual = new Tenant();
+      const goneOf = async ({ name }: Tenant) =>
+        (await api().send(`GET /api/v1/devices?view=gone&tenant=${name}`)).body.items;
+      for (const each of [tenant, usual]) await (await each.connect(B, { clientId: 'tab' })).disconnect();
+      await eventually(async () => expect(await goneOf(usual)).toHaveLength(1));
+      expect(await goneOf(tenant)).toEqual([]);
+    },
+  ],
   'features.takeoverByOtherUsers': [
     true,
     async tenant => {

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import type { Command, EventPage } from '../../src/archive/timeline.js';
 import { recordingSince } from '../archive/traffic.js';
 import { ApiClient } from '../e2e/api-client.js';
-import { type Client, connect, sleep } from '../e2e/client/client.js';
+import { connect, sleep, type TestClient } from '../e2e/client/client.js';
 import {
   BACKEND,
   ClusterHost,
@@ -241,7 +241,7 @@ describe('a ledger of commands', () => {
     const fates = new Map<string, Set<string>>();
     const resume = () =>
       connect(fleet.broker, { version: 5, clientId: 'ledger', clean: false, expiry: 3600 });
-    const read = async (backend: Client) => {
+    const read = async (backend: TestClient) => {
       await backend.ping();
       while (backend.unread.some(({ cmd }) => cmd === 'publish')) {
         const packet = await backend.expect('publish');

@@ -334,6 +334,18 @@ const CASES: Record<string, [value: unknown, check: Check, limits?: object]> = {
       expect([(await client.receive()).properties?.subscriptionIdentifier].flat().sort()).toEqual([1, 2]);
     },
   ],
+  'features.conflatedTopics': [
+    ['t'],
+    async tenant => {
+      const [viewer, publisher] = [await tenant.connect(B), await tenant.connect(C)];
+      await viewer.subscribe('t');
+      viewer.wire.pause();
+      await until('a message is replaced', async () => {
+        for (let left = 10; left > 0; left--) publisher.post('t', Buffer.alloc(16_384));
+        return (await hosts[B].broker.metric('shoalmq_conflated_total')) > 0;
+      });
+    },
+  ],
   'features.deviceHistory': [
     false,
     async tenant => {

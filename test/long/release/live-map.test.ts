@@ -30,10 +30,10 @@ const PAGE = 'docs/live-map.md';
 const KEY = 'f'.repeat(64);
 const PICTURES = process.env.SHOALMQ_SCREENSHOTS;
 
-const sign = (claims: object, life: string) =>
+const sign = (claims: object, expiry: string) =>
   new SignJWT({ ...claims })
     .setProtectedHeader({ alg: 'HS256' })
-    .setExpirationTime(life)
+    .setExpirationTime(expiry)
     .sign(Buffer.from(KEY));
 
 /** Passes each connection to the port that `choose` names. */
@@ -133,10 +133,10 @@ describe.skipIf(lacksProgram('chromium'))('the live map', { tags: 'smoke' }, () 
     );
 
   /** Answers the page's requests for tokens, and returns the list of those that it has got. */
-  async function issueTokens(life: string, seconds: number): Promise<string[]> {
+  async function issueTokens(expiry: string, seconds: number): Promise<string[]> {
     const tokens: string[] = [];
     await page.route('**/token', async route => {
-      tokens.push(await sign({ sub: 'viewer' }, life));
+      tokens.push(await sign({ sub: 'viewer' }, expiry));
       await route.fulfill({ json: { token: tokens.at(-1), seconds } });
     });
     await page.reload();

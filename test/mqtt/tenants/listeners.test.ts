@@ -6,6 +6,7 @@ import { describeSources } from '../../../src/mqtt/operator/setting-sources.js';
 import type { Overrides } from '../../../src/mqtt/policy/policy.js';
 import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
 import { Broker } from '../harness.js';
+import { runLinks, SlowClient } from '../slow-link.js';
 
 const STORED = { clientId: 'tab', clean: false, expiry: 600 };
 const PLAIN = { shard: 1 };
@@ -118,4 +119,20 @@ it('applies a reload to connected clients, and disconnects them only if it takes
   const { properties } = viewer.take('disconnect', { reasonCode: 0x98 });
   expect(properties.reasonString).toBe("the listener's settings have changed; reconnect");
   expect(device.closed).toBe(false);
+});
+
+it('conflates topics only for its own clients', () => {
+  start({ features: { conflatedTopics: ['v/#'] } });
+  const clients = [new SlowClient(broker, 0, {}), new SlowClient(broker, 0, PLAIN)];
+  for (const { client } of clients) client.sendSubscribe('v/#');
+  const publisher = broker.connect(PLAIN);
+  let sent = 0;
+  runLinks(broker, clients, 5, () => {
+    for (let left = 20; left > 0; left--) publisher.sendPublish('v/1', `${++sent}`.padEnd(120));
+  });
+  for (const client of clients) client.bytesPerSecond = 1e9;
+  runLinks(broker, clients, 3);
+  const [viewer, backend] = clients.map(({ messages }) => messages.map(({ payload }) => Number(payload)));
+  expect([viewer.at(-1), backend.length]).toEqual([sent, sent]);
+  expect(viewer.length).toBeLessThan(sent / 2);
 });

@@ -35,8 +35,16 @@ export class SendWindow extends InflightOut {
 
   /** Counts a message that the client has finished with. */
   protected countAcknowledged(clock: { monotonicMs(): number }): void {
-    if (this.widest === 0 || ++this.acknowledged % ACKS_PER_CHECK !== 0) return;
-    const nowMs = clock.monotonicMs() & CLOCK_MASK;
+    if (this.widest > 0 && ++this.acknowledged % ACKS_PER_CHECK === 0) this.fit(clock.monotonicMs());
+  }
+
+  /** Narrows the window if the acknowledgements have become rare. Call it about once a second. */
+  checkWindow(monotonicMs: number): void {
+    if (this.widest > 0 && this.inflightMax > WINDOW_MIN) this.fit(monotonicMs);
+  }
+
+  private fit(monotonicMs: number): void {
+    const nowMs = monotonicMs & CLOCK_MASK;
     const elapsedMs = (nowMs - this.countedSinceMs) & CLOCK_MASK;
     if (elapsedMs < WINDOW_MS) return;
     const fitting = Math.floor((this.acknowledged * WINDOW_MS) / elapsedMs);

@@ -185,6 +185,7 @@ export class Server implements Sweeper<ClientConnection> {
   check(connection: ClientConnection, nowMs: number): number {
     this.checkTimeoutsAndRights(connection, nowMs);
     const { session } = connection;
+    session?.queue.checkWindow(nowMs);
     if (
       session === null ||
       connection.stopped ||

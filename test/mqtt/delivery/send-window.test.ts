@@ -83,3 +83,16 @@ it('the window narrows when the client has slowed down, and when it has been idl
   publish(1000);
   expect(subscriber.socket.packets.length).toBe(256);
 });
+
+it('the window narrows while the client sends other packets, but gets few messages', () => {
+  const { subscriber, publish, round, widest } = withBacklog();
+  publish(9000);
+  expect(widest(6, 10)).toBeGreaterThan(600);
+  while (subscriber.socket.packets.length > 0) round(5);
+  for (let second = 0; second < 4; second++) {
+    subscriber.publish('other', '');
+    broker.advance(1000);
+  }
+  publish(1000);
+  expect(subscriber.socket.packets.length).toBe(256);
+});

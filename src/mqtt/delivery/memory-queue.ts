@@ -1,7 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { admissionOf, exceedsStrictLimit } from '../../base/queue-limits.js';
 import { PUBLISH } from '../../codec/codec.js';
-import type { MessageHead } from '../../contract/message.js';
 import { takesUnchanged } from '../connection/sender.js';
 import { BATCH_BYTES_MAX } from '../message/batch.js';
 import { packetMemoryMax } from '../message/copy-memory.js';
@@ -17,8 +16,9 @@ import type { QueueBudget } from './queue-budget.js';
 import { countQueueDrop } from './queue-drop.js';
 import { QueuedBatch } from './queued-batch.js';
 import { countDenied } from './read-acl.js';
-import { type Entry, QueuedMessage, SendQueue, SharedInFlight, takeShared } from './send-queue.js';
+import { QueuedMessage, SendQueue } from './send-queue.js';
 import { type QueueOwner, SessionQueue } from './session-queue.js';
+import { SharedInFlight, takeShared } from './shared-in-flight.js';
 
 /** Up to this many receivers may each get their own copy of a payload, or their own encoding of a message. */
 const FEW_RECEIVERS = 8; // @tiny 1 2
@@ -218,21 +218,27 @@ export class MemoryQueue extends SessionQueue {
       return false;
     const countMax = Math.min(batch.count, this.inflightMax - this.inflightCount);
     const flags = (PUBLISH << 4) | (qos << 1) | batch.retain;
-    let [count, payloadBytes] = [0, 0];
-    packets.hold();
+    const shared = this.sharedFor(batch.subscription);
+    const state = firstAckOf(qos);
+    let count = 0;
+    let payloadBytes = 0;
+    let costBytes = 0;
     for (; count < countMax; count++) {
       const packet = batch.locate(batch.start);
       if (!session.takesBytes(buffer, packet)) break;
-      const id = this.takeId(firstAckOf(qos));
+      const id = this.takeId(state);
       buffer[batch.start] = flags;
       buffer[packet.topicEnd] = id >> 8;
       buffer[packet.topicEnd + 1] = id;
       payloadBytes += packet.payloadEnd - packet.payloadStart;
-      this.onSentFrom(batch, packet, id);
+      shared?.add(id, batch, packet.payloadEnd - batch.start);
+      costBytes += batch.pass(packet);
     }
-    if (count > 0) io.sender.sendCopy(buffer, start, batch.start, connection, count, payloadBytes);
-    packets.release();
-    return count > 0;
+    if (count === 0) return false;
+    io.sender.sendCopy(buffer, start, batch.start, connection, count, payloadBytes);
+    this.waiting!.onPassed(batch, count, costBytes);
+    this.narrowIfHeavy();
+    return true;
   }
 
   /** Encodes the next message of a batch from its packet. Returns false if the message needs an object. */
@@ -247,13 +253,10 @@ export class MemoryQueue extends SessionQueue {
       this.lastPacketId = lastPacketId;
       return false;
     }
-    this.onSentFrom(batch, packet, id);
+    this.sharedFor(batch.subscription)?.add(id, batch, packet.payloadEnd - batch.start);
+    this.waiting!.onPassed(batch, 1, batch.pass(packet));
+    this.narrowIfHeavy();
     return true;
-  }
-
-  private onSentFrom(batch: QueuedBatch, packet: MessageHead, packetId: number): void {
-    if (batch.subscription.group !== null) this.keepShared(packetId, batch, packet.payloadEnd - batch.start);
-    this.waiting!.shiftFrom(batch, packet);
   }
 
   private transmit(publication: Publication, subscription: Subscription, qos: number, retain: number): void {
@@ -266,11 +269,16 @@ export class MemoryQueue extends SessionQueue {
     deliveries?.sent(this, publication, 0, id, subscription.group !== null);
     if (subscription.group === null) return;
     const queued = new QueuedMessage(publication.compactCopy(), subscription, qos, retain);
-    this.keepShared(id, queued, queued.costBytes);
+    this.sharedFor(subscription)!.add(id, queued, queued.costBytes);
+    this.narrowIfHeavy();
   }
 
-  private keepShared(packetId: number, message: Entry, bytes: number): void {
-    (this.sharedInFlight ??= new SharedInFlight()).add(packetId, message, bytes);
+  /** Returns null unless a subscription's messages must be kept while they are in flight. */
+  private sharedFor({ group }: Subscription): SharedInFlight | null {
+    return group === null ? null : (this.sharedInFlight ??= new SharedInFlight());
+  }
+
+  private narrowIfHeavy(): void {
     if (this.holdsTooMuch) this.narrow();
   }
 

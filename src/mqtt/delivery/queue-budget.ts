@@ -80,9 +80,9 @@ export class QueueBudget {
     if (queue.count === 0) this.queues.delete(queue);
   }
 
-  /** Counts a message that has left a batch in a queue. */
-  removePart(): void {
-    this.usedBytes -= ENTRY_BYTES;
+  /** Counts messages that have left a batch in a queue. */
+  removeParts(count: number): void {
+    this.usedBytes -= count * ENTRY_BYTES;
   }
 
   /** Returns whether any queue may take so much memory, without a look at the other queues and threads. */

@@ -1,4 +1,3 @@
-import type { MessageHead } from '../../contract/message.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import type { QueueBudget } from './queue-budget.js';
@@ -129,7 +128,7 @@ export class SendQueue {
   /** Removes and returns the oldest message. The queue must not be empty. */
   shift(): QueuedMessage {
     const { oldest, first } = this;
-    if (oldest instanceof QueuedBatch) this.shiftFrom(oldest, oldest.locate(oldest.start));
+    if (oldest instanceof QueuedBatch) this.onPassed(oldest, 1, oldest.pass(oldest.locate(oldest.start)));
     else this.shiftEntry();
     return first;
   }
@@ -146,11 +145,11 @@ export class SendQueue {
     return live;
   }
 
-  /** Removes the next message of the oldest entry, a batch. The message has these offsets. */
-  shiftFrom(batch: QueuedBatch, packet: MessageHead): void {
-    this.count--;
-    this.bytes -= batch.pass(packet);
-    this.budget?.removePart();
+  /** Must be called when the oldest entry, a batch, has passed messages with this sum of `costBytes`. */
+  onPassed(batch: QueuedBatch, count: number, costBytes: number): void {
+    this.count -= count;
+    this.bytes -= costBytes;
+    this.budget?.removeParts(count);
     if (batch.count === 0) this.dropOldest();
     else if (this.budget !== null) this.takenAtTick = this.budget.ticks;
   }
@@ -227,83 +226,4 @@ function messagesOf(entry: Entry): QueuedMessage[] {
   for (let start = entry.start; start < entry.packets.end; start = entry.locate(start).payloadEnd)
     messages.push(QueuedMessage.of(entry, start));
   return messages;
-}
-
-/**
- * A member's unacknowledged shared messages, oldest first. Acknowledgements come in that order [MQTT-4.6.0-2], so the
- * search nearly always ends at the first entry. A Map would allocate a new table whenever it became empty.
- */
-export class SharedInFlight {
-  /** The sum of `sizes`. */
-  bytes = 0;
-  private readonly ids: number[] = [];
-  private readonly sizes: number[] = [];
-  private readonly messages: (Entry | null)[] = [];
-  /** The offset of each message that lies in a batch. */
-  private readonly starts: number[] = [];
-  private head = 0;
-  private end = 0;
-
-  /** Adds a message, or the next message of a batch. */
-  add(packetId: number, message: Entry, bytes: number): void {
-    if (message instanceof QueuedBatch) message.packets.hold();
-    this.bytes += this.sizes[this.end] = bytes;
-    this.ids[this.end] = packetId;
-    this.starts[this.end] = message instanceof QueuedBatch ? message.start : 0;
-    this.messages[this.end++] = message;
-  }
-
-  delete(packetId: number): void {
-    const { ids, sizes, messages, starts } = this;
-    let at = this.head;
-    while (at < this.end && ids[at] !== packetId) at++;
-    if (at === this.end) return;
-    const message = messages[at];
-    this.bytes -= sizes[at]!;
-    if (message instanceof QueuedBatch) message.packets.release();
-    for (; at > this.head; at--) {
-      ids[at] = ids[at - 1]!;
-      sizes[at] = sizes[at - 1]!;
-      starts[at] = starts[at - 1]!;
-      messages[at] = messages[at - 1]!;
-    }
-    messages[this.head++] = null;
-    if (this.head * 2 >= this.end) this.moveToFront();
-  }
-
-  private moveToFront(): void {
-    const { ids, sizes, messages, starts, head, end } = this;
-    for (let at = head; at < end; at++) {
-      ids[at - head] = ids[at]!;
-      sizes[at - head] = sizes[at]!;
-      starts[at - head] = starts[at]!;
-      messages[at - head] = messages[at]!;
-      messages[at] = null;
-    }
-    this.head = 0;
-    this.end = end - head;
-  }
-
-  /** Returns the packet ids of the messages that `takeShared` takes. */
-  movableIds(): number[] {
-    return this.ids.filter((_, at) => this.messages[at]?.qos === 1);
-  }
-
-  values(): QueuedMessage[] {
-    return this.messages.flatMap((one, at) =>
-      one instanceof QueuedBatch ? QueuedMessage.of(one, this.starts[at]) : (one ?? []),
-    );
-  }
-}
-
-/**
- * Takes a member's unacknowledged shared messages, in order. QoS 2 messages already sent are not redelivered
- * [MQTT-4.8.2-5].
- */
-export function takeShared(inFlight: SharedInFlight | null, backlog: SendQueue | null): QueuedMessage[] {
-  const taken = inFlight?.values().filter(({ qos }) => qos < 2) ?? [];
-  while (backlog !== null && backlog.count > 0)
-    if (backlog.oldest!.subscription.group === null) backlog.dropOldest();
-    else taken.push(backlog.shift());
-  return taken;
 }

@@ -32,6 +32,10 @@ export class SlowClient {
     });
   }
 
+  get bytesOnLink(): number {
+    return this.inKernel.length;
+  }
+
   get messages(): AnyPacket[] {
     return this.arrived.filter(({ cmd }) => cmd === 'publish');
   }

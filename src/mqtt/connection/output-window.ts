@@ -1,7 +1,11 @@
 import type { ClientSocket } from '../../transport/transport.js';
 
 /** This is about TCP's initial window, so a burst on a fast link starts no slower than it would anyway. */
-export const WINDOW_BYTES_MIN = 16 * 1024;
+const WINDOW_BYTES_MIN = 16 * 1024;
+/** The window may shrink to this once the link has been the limit for a whole period. */
+const SLOW_WINDOW_BYTES_MIN = 4 * 1024;
+/** Messages that are due their share of the link may exceed the window up to this factor. */
+const OVERDRAFT = 2;
 /** The window holds what the client receives in two such periods. */
 const PERIOD_MS = 500;
 
@@ -30,6 +34,8 @@ export class OutputWindow {
   private periodBeganMs: number;
   private periodBeganAtBytes: number;
   private lastPeriodBytes = 0;
+  /** The number of periods in a row, each closely measured, at whose end output was still on its way. */
+  private busyPeriods = 0;
 
   /** No event tells that a full window has room again, so `onFull` must arrange calls of `measure`. */
   constructor(writer: Writer, onFull: () => void) {
@@ -50,6 +56,10 @@ export class OutputWindow {
     return Math.max(0, freeBytes);
   }
 
+  get allowsShare(): boolean {
+    return this.freeBytes(OVERDRAFT) > 0;
+  }
+
   /** Returns whether the client has received more since the last call. */
   measure(): boolean {
     const { socket, turns, writtenBytes } = this.writer;
@@ -59,11 +69,14 @@ export class OutputWindow {
     this.deliveredBytes = Math.max(before, writtenBytes - (socket.undeliveredBytes?.() ?? 0));
     if (elapsedMs >= PERIOD_MS) {
       this.lastPeriodBytes = ((this.deliveredBytes - this.periodBeganAtBytes) * PERIOD_MS) / elapsedMs;
+      const isBusy = writtenBytes - this.deliveredBytes >= SLOW_WINDOW_BYTES_MIN / 2;
+      this.busyPeriods = isBusy && elapsedMs < 3 * PERIOD_MS ? this.busyPeriods + 1 : 0;
       this.periodBeganMs += elapsedMs;
       this.periodBeganAtBytes = this.deliveredBytes;
     }
     const periodBytes = Math.max(this.lastPeriodBytes, this.deliveredBytes - this.periodBeganAtBytes);
-    this.bytes = Math.max(WINDOW_BYTES_MIN, Math.ceil(2 * periodBytes));
+    const bytesMin = this.busyPeriods > 1 ? SLOW_WINDOW_BYTES_MIN : WINDOW_BYTES_MIN;
+    this.bytes = Math.max(bytesMin, Math.ceil(2 * periodBytes));
     return this.deliveredBytes > before;
   }
 }

@@ -122,7 +122,8 @@ export class ConflatedOutput implements Viewer {
     const { connection } = session;
     const isFree = session.canWrite() && connection.overflow === null;
     if (isFree && this.window.freeBytes(isSlow ? WINDOW_SHARE : 1) > 0) return true;
-    return this.creditBytes > 0 && connection.openSocket !== null && !connection.throttle?.holdsOutput;
+    const isOpen = connection.openSocket !== null && !connection.throttle?.holdsOutput;
+    return isOpen && this.creditBytes > 0 && this.window.allowsShare;
   }
 
   private send(change: Change): void {

@@ -115,7 +115,7 @@ export class RetainedFeed implements PageReader {
   private starts: WeakMap<Subscription, Start> | null = null;
   /** The subscriptions whose lookups have been inherited, by their heirs. */
   private origins: WeakMap<Subscription, Subscription> | null = null;
-  /** The connection's written bytes, and its messages of QoS 1 and 2, at which the next page is due without capacity. */
+  /** The bytes that the client has taken, and its messages of QoS 1 and 2, at which the next page is due without capacity. */
   private dueAtBytes = 0;
   private dueAtMessages = 0;
 
@@ -276,10 +276,10 @@ export class RetainedFeed implements PageReader {
     if (!session.queue.canSendNow(qos) && !this.isShareDue(qos)) return;
     this.state = { name: 'looking-up' };
     const { tenant, connection } = session;
-    // Powers of two let sessions with similar windows share their lookups.
+    // A page takes at most half of a window. Powers of two let sessions with similar windows share their lookups.
     const bytesMax = Math.min(
       PAGE_BYTES,
-      2 ** Math.floor(Math.log2(connection.window?.bytes ?? PAGE_BYTES * 2)),
+      2 ** Math.floor(Math.log2((connection.window?.bytes ?? Infinity) / 2)),
     );
     const { messagesMax } = this;
     const { cursor } = current[0]!;
@@ -287,19 +287,25 @@ export class RetainedFeed implements PageReader {
     lookups.request({ filters: filtersOf(current), messagesMax, bytesMax, cursor }, this);
   }
 
+  private get takenBytes(): number {
+    const { window, writtenBytes } = this.session.connection;
+    return window?.deliveredBytes ?? writtenBytes;
+  }
+
   private awaitShare(page: readonly Found[]): void {
-    const { writtenBytes, sentQos1, sentQos2 } = this.session.connection;
+    const { sentQos1, sentQos2 } = this.session.connection;
     let bytes = 0;
     for (const { publication } of page)
       bytes += HEAD_BYTES + publication.topicBytes.length + publication.payloadBytes;
-    this.dueAtBytes = writtenBytes + 2 * Math.max(bytes, SHARED_PAGE_BYTES_MIN);
+    this.dueAtBytes = this.takenBytes + 2 * Math.max(bytes, SHARED_PAGE_BYTES_MIN);
     this.dueAtMessages = sentQos1 + sentQos2 + 2 * Math.max(1, page.filter(found => qosOf(found) > 0).length);
   }
 
   /** Messages of QoS 1 and 2 wait in the queue, which must therefore have moved as well, unless it is empty. */
   private isShareDue(qos: number): boolean {
     const { connection, queue } = this.session;
-    if (connection.writtenBytes < this.dueAtBytes || connection.throttle?.holdsOutput) return false;
+    if (this.takenBytes < this.dueAtBytes || connection.throttle?.holdsOutput) return false;
+    if (connection.window?.allowsShare === false) return false;
     const isQueueFree = queue.nextPublishedAtMs === undefined && !queue.isWindowFull;
     return qos === 0 || isQueueFree || connection.sentQos1 + connection.sentQos2 >= this.dueAtMessages;
   }

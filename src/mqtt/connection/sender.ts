@@ -50,6 +50,14 @@ export interface SendOptions {
   readonly ids: readonly number[] | null;
 }
 
+/** Adjacent PUBLISH packets at QoS 0, whose bytes never change. */
+export interface Packets {
+  readonly bytes: Buffer;
+  readonly count: number;
+  readonly payloadBytes: number;
+  readonly largestBytes: number;
+}
+
 /** Passes the output of connections on to the traces. */
 export interface OutputMonitor {
   publishSent(
@@ -221,6 +229,28 @@ export class Sender {
     const buffer = this.reservedFor(end - start);
     this.outbox.append(receiver, buffer, at, at + packets.copy(buffer, at, start, end));
     this.count(receiver, (packets[start]! >> 1) & 3, end - start, count, payloadBytes);
+  }
+
+  /** Encodes messages without an expiry as a SUBSCRIBE at QoS 0 gets them, for any number of receivers. */
+  encodeRetained(messages: readonly Publication[], isV5: boolean): Packets {
+    const { outgoing } = this;
+    const lengths = messages.map(message => publishLength(this.describe(message, isV5, 0, null, 0, -1)));
+    const bytes = Buffer.allocUnsafeSlow(lengths.reduce((sum, length) => sum + length));
+    let [at, payloadBytes] = [0, 0];
+    outgoing.dup = 0;
+    outgoing.retain = 1;
+    for (const message of messages) {
+      at = writePublish(this.describe(message, isV5, 0, null, 0, -1), bytes, at);
+      payloadBytes += message.payloadBytes;
+    }
+    outgoing.topic = outgoing.properties = outgoing.payload = NO_BYTES;
+    return { bytes, count: messages.length, payloadBytes, largestBytes: Math.max(...lengths) };
+  }
+
+  sendPackets({ bytes, count, payloadBytes }: Packets, receiver: Receiver): void {
+    this.outbox.freeCapacity();
+    this.outbox.append(receiver, bytes, 0, bytes.length);
+    this.count(receiver, 0, bytes.length, count, payloadBytes);
   }
 
   /** Transports may write from the turn's input memory, which spares large output a second copy. */

@@ -47,6 +47,10 @@ export class ConflatedOutput implements Viewer {
     return this.position !== null || (connection.window !== null && connection.isBehind);
   }
 
+  get hasWaiting(): boolean {
+    return this.position !== null;
+  }
+
   /** True while a new subscription's SUBACK and retained messages come first. */
   private get isHeld(): boolean {
     const { outputOrder } = this.session;

@@ -15,6 +15,8 @@ export interface OrderedSession extends QueueOwner {
   retainedFeed: RetainedFeed | null;
   outputOrder: OutputOrder | null;
   readonly conflated: ConflatedOutput | null;
+  /** True if the session's messages with RETAIN must be seen one by one, because of its device statuses or its missed messages. */
+  readonly watchesRetained: boolean;
   onControl(step: OrderedStep): void;
   /** Is called for each page of retained messages that may lack earlier writes. */
   onPartialLookup(filters: readonly string[]): void;

@@ -12,9 +12,10 @@ import { type PageProgress, RetainedProgress } from '../delivery/retained-progre
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Tenant } from '../message/tenant.js';
+import type { FilterPage } from './filter-page.js';
 import type { OrderedSession, OrderedStep } from './output-order.js';
 import { type InsertOutcome, RetainedInserts } from './retained-inserts.js';
-import { type FilterPage, PAGE_BYTES, type PageReader, RetainedLookups } from './retained-lookups.js';
+import { PAGE_BYTES, type PageReader, RetainedLookups } from './retained-lookups.js';
 import { isLookedUp, markAsLookedUp, NO_TURN, RetainedRequest, type Start } from './retained-request.js';
 import { keyOf, SeenMessages } from './seen-messages.js';
 import { stateOfTenant } from './tenant-state.js';
@@ -33,6 +34,8 @@ const TIES_MAX = 4096;
 /** The bytes of a PUBLISH beside its topic and payload, and the least bytes that a page counts as. */
 const HEAD_BYTES = 8;
 const SHARED_PAGE_BYTES_MIN = 1024;
+/** After the drop of a live message, the feed takes only its share for this long. */
+const YIELD_MS = 500;
 const NO_IDS: readonly number[] = [];
 
 /** A retained message that a lookup has found for a subscription. */
@@ -118,6 +121,7 @@ export class RetainedFeed implements PageReader {
   /** The bytes that the client has taken, and its messages of QoS 1 and 2, at which the next page is due without capacity. */
   private dueAtBytes = 0;
   private dueAtMessages = 0;
+  private yieldsUntilMs = 0;
 
   constructor(session: OrderedSession) {
     this.session = session;
@@ -273,7 +277,8 @@ export class RetainedFeed implements PageReader {
       return;
     }
     const { qos } = current[0]!.subscription;
-    if (!session.queue.canSendNow(qos) && !this.isShareDue(qos)) return;
+    const hasCapacity = session.queue.canSendNow(qos) && session.turns.clusterMs() >= this.yieldsUntilMs;
+    if (!hasCapacity && !this.isShareDue(qos)) return;
     this.state = { name: 'looking-up' };
     const { tenant, connection } = session;
     // A page takes at most half of a window. Powers of two let sessions with similar windows share their lookups.
@@ -287,14 +292,19 @@ export class RetainedFeed implements PageReader {
     lookups.request({ filters: filtersOf(current), messagesMax, bytesMax, cursor }, this);
   }
 
+  /** Limits the feed to its share for a while, because it may take the room of the live messages. */
+  onLiveDropped(): void {
+    this.yieldsUntilMs = this.session.turns.clusterMs() + YIELD_MS;
+  }
+
   private get takenBytes(): number {
     const { window, writtenBytes } = this.session.connection;
     return window?.deliveredBytes ?? writtenBytes;
   }
 
-  private awaitShare(page: readonly Found[]): void {
+  private awaitShare(page: readonly Found[], sentBytes = 0): void {
     const { sentQos1, sentQos2 } = this.session.connection;
-    let bytes = 0;
+    let bytes = sentBytes;
     for (const { publication } of page)
       bytes += HEAD_BYTES + publication.topicBytes.length + publication.payloadBytes;
     this.dueAtBytes = this.takenBytes + 2 * Math.max(bytes, SHARED_PAGE_BYTES_MIN);
@@ -366,11 +376,18 @@ export class RetainedFeed implements PageReader {
     this.mayBeOutdated ||= isPartial;
     if (isPartial) session.onPartialLookup(filtersOf(current));
     const page: Found[] = [];
-    for (const [at, { messages }] of pages.entries()) {
+    const freshMs = session.turns.clusterMs() - FRESH_MS;
+    let sentBytes = 0;
+    for (const [at, one] of pages.entries()) {
       const start = current[at]!;
-      start.request.onFound(messages.length);
-      for (const publication of messages) page.push({ publication, start });
+      const isPlain = page.length === 0 && one.newestMs <= freshMs && this.needsNoChecks(start);
+      const bytes = isPlain ? one.sendTo(session) : 0;
+      sentBytes += bytes;
+      if (bytes > 0) continue;
+      start.request.onFound(one.messages.length);
+      for (const message of one.messages) page.push({ publication: message.cloneForRepublish(), start });
     }
+    if (sentBytes > 0) this.awaitShare([], sentBytes);
     let done = status === STATUS.OK ? pages.length : current.length;
     const next = pages.at(-1)?.cursor;
     const goesOn = next !== undefined && this.isWanted(current[done - 1]!);
@@ -380,7 +397,6 @@ export class RetainedFeed implements PageReader {
     this.current = current.slice(done);
     if (status === STATUS.OK)
       this.reached = progressOf(current.slice(0, done), goesOn ? current[done] : undefined);
-    const freshMs = session.turns.clusterMs() - FRESH_MS;
     const fresh = page.filter(({ publication }) => publication.publishedAtMs > freshMs);
     const proceed = (): void => {
       if (this.mayOvertakeInbox(fresh) || this.repeatsInserted(page)) this.awaitQueue(page);
@@ -389,6 +405,16 @@ export class RetainedFeed implements PageReader {
     if (fresh.length === 0) return proceed();
     this.state = { name: 'flushing' };
     session.flusher.cluster(proceed);
+  }
+
+  /** Returns whether a subscription takes older messages now, at QoS 0, and `admit` would pass them all. */
+  private needsNoChecks(start: Start): boolean {
+    const { session } = this;
+    const { subscription, request, tie } = start;
+    if (subscription.qos > 0 || subscription.ids !== null || tie !== undefined) return false;
+    if (!request.step.hasResponded || !this.seen.isEmpty || this.mayBeOutdated) return false;
+    if (session.queue.isStored || session.watchesRetained || session.conflated?.hasWaiting) return false;
+    return (session.readAcl?.extentOf(subscription.filter) ?? 'all') === 'all' && this.isWanted(start);
   }
 
   /** Takes a page when the session has been sent all that its queue has now. */

@@ -9,6 +9,7 @@ import { assertSameTenant, type Tenant } from '../message/tenant.js';
 import { callback } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
 import type { Turns } from '../thread/turns.js';
+import { FilterPage } from './filter-page.js';
 import { intern } from './interned-bytes.js';
 
 /** A page is large enough to keep a socket busy, and small enough to wait in memory. */
@@ -28,15 +29,9 @@ export interface Lookup {
   readonly cursor: Buffer;
 }
 
-/** The messages of one filter, and the cursor if it has more. */
-export interface FilterPage {
-  readonly messages: readonly Publication[];
-  readonly cursor: Buffer | undefined;
-}
-
 export interface PageReader {
   readonly tenant: Tenant;
-  /** Takes the pages of the first filters, whose publications are its own. There are none unless the status is OK. */
+  /** Takes the pages of the first filters, which it shares with other readers. There are none unless the status is OK. */
   onPage(status: Status, pages: readonly FilterPage[], isPartial: boolean): void;
   onLost(): void;
 }
@@ -78,7 +73,7 @@ export class RetainedLookups {
         if (key !== null) this.sendWaiting(lookup, key);
         for (const reader of readers) {
           assertSameTenant(tenant, reader.tenant);
-          reader.onPage(status, readers.length === 1 ? pages : pages.map(clonePage), isPartial);
+          reader.onPage(status, pages, isPartial);
         }
       },
       () => {
@@ -105,10 +100,6 @@ export class RetainedLookups {
   }
 }
 
-function clonePage({ messages, cursor }: FilterPage): FilterPage {
-  return { messages: messages.map(message => message.cloneForRepublish()), cursor };
-}
-
 /** Copies one filter's messages out of a reply, which lies in a ring. */
 function readFilterPage(reply: ByteReader): FilterPage {
   const messages: Publication[] = [];
@@ -123,7 +114,7 @@ function readFilterPage(reply: ByteReader): FilterPage {
     copyMessages(reply, start, (copiedEnd = reply.position), messages);
   }
   copyMessages(reply, copiedEnd, reply.position, messages);
-  return { messages, cursor: readPageEnd(reply) };
+  return new FilterPage(messages, readPageEnd(reply));
 }
 
 /** Adds the messages in the range [start, end) of the reply to `messages`. They share one buffer. */

@@ -36,6 +36,11 @@ export class SeenMessages {
   /** The keys of the messages that the session has published to its own subscriptions, oldest first. */
   private own: Set<string> | null = null;
 
+  /** True if no message has been noted. */
+  get isEmpty(): boolean {
+    return this.latest === null && this.own === null;
+  }
+
   get topics(): Iterable<string> {
     return this.latest?.keys() ?? [];
   }

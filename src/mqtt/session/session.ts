@@ -456,6 +456,7 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   onMissed(publication: Publication, place: DropPlace, lookedUpFor?: Subscription): void {
+    if (lookedUpFor === undefined) this.retainedFeed?.onLiveDropped();
     const isState = publication.retain || lookedUpFor !== undefined || this.missed?.isSuccessor(publication);
     if (!isState || this.ended || this.connection.socket.bridge !== undefined) return;
     (this.missed ??= new MissedMessages(this, this.sessions.missed)).note(publication, place, lookedUpFor);
@@ -556,6 +557,10 @@ export class Session extends Publisher implements WatchedSession {
   onRetainedSent(publication: Publication, ids: readonly number[] | null, mayBeDiscarded = false): void {
     if (publication.mayBeStatus !== false)
       this.sessions.statuses.onSent(this, publication, ids, mayBeDiscarded);
+  }
+
+  get watchesRetained(): boolean {
+    return this.missed !== null || this.sessions.statuses.watchesSession(this);
   }
 
   onPartialLookup(filters: readonly string[]): void {

@@ -149,6 +149,11 @@ export class Statuses implements StatusListener {
     return this.prefixes?.mayHaveStatus(session.tenant.name, bytes, start, end) === false;
   }
 
+  /** Returns whether `onSent` may do more for this session than for any other, given a message from a complete lookup. */
+  watchesSession(session: WatchedSession): boolean {
+    return session.statusWatch !== null || this.scans.has(session);
+  }
+
   /** Notes a message that was published or sent with RETAIN. A client may discard one that is resent at QoS 2. */
   onSent(
     session: WatchedSession,

@@ -132,7 +132,7 @@ describe('a viewer with 12 kB/s whose topics need 27', { tags: 'slow' }, () => {
   });
 
   it('still gets positions if other topics alone would fill its link', () => {
-    open();
+    open({ limits: { burstBytesMax: 64 * 1024 } });
     const viewer = view(12_000, ['v/#', 'log']);
     run(15, tick => {
       drive(tick);

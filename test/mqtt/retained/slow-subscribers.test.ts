@@ -39,7 +39,7 @@ describe('on a link that live messages overload', { tags: 'slow' }, () => {
     broker.advance(2000);
     const viewer = new SlowClient(broker, 24_000, { expiry, properties: { receiveMaximum: 32 } }, 4096);
     viewer.client.sendSubscribe(['v/#', 'm/#'], { qos });
-    runLinks(broker, [viewer], 14, () => {
+    runLinks(broker, [viewer], liveQos < qos ? 20 : 14, () => {
       for (const at of range(30)) send(`v/${at}`, at, { qos: liveQos });
     });
     expect(metersOf(viewer).size).toBe(600);

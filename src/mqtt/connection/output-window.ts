@@ -33,7 +33,8 @@ export class OutputWindow {
   private measuredAtBytes = 0;
   private periodBeganMs: number;
   private periodBeganAtBytes: number;
-  private lastPeriodBytes = 0;
+  /** The moving average of the bytes that the client receives in a period. */
+  private periodBytes = 0;
   /** The number of periods in a row, each closely measured, at whose end output was still on its way. */
   private busyPeriods = 0;
 
@@ -68,15 +69,21 @@ export class OutputWindow {
     this.measuredAtBytes = writtenBytes;
     this.deliveredBytes = Math.max(before, writtenBytes - (socket.undeliveredBytes?.() ?? 0));
     if (elapsedMs >= PERIOD_MS) {
-      this.lastPeriodBytes = ((this.deliveredBytes - this.periodBeganAtBytes) * PERIOD_MS) / elapsedMs;
+      const receivedBytes = ((this.deliveredBytes - this.periodBeganAtBytes) * PERIOD_MS) / elapsedMs;
+      const weight = 2 ** (-elapsedMs / PERIOD_MS);
+      this.periodBytes = this.periodBytes * weight + receivedBytes * (1 - weight);
       const isBusy = writtenBytes - this.deliveredBytes >= SLOW_WINDOW_BYTES_MIN / 2;
       this.busyPeriods = isBusy && elapsedMs < 3 * PERIOD_MS ? this.busyPeriods + 1 : 0;
       this.periodBeganMs += elapsedMs;
       this.periodBeganAtBytes = this.deliveredBytes;
     }
-    const periodBytes = Math.max(this.lastPeriodBytes, this.deliveredBytes - this.periodBeganAtBytes);
     const bytesMin = this.busyPeriods > 1 ? SLOW_WINDOW_BYTES_MIN : WINDOW_BYTES_MIN;
-    this.bytes = Math.max(bytesMin, Math.ceil(2 * periodBytes));
+    // The present period lets the window of a fast client double with each round trip.
+    this.bytes = Math.max(
+      bytesMin,
+      Math.ceil(2 * this.periodBytes),
+      this.deliveredBytes - this.periodBeganAtBytes,
+    );
     return this.deliveredBytes > before;
   }
 }

@@ -1,3 +1,4 @@
+import { matches } from '../../topic/topic.js';
 import { OutputWindow } from '../connection/output-window.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
@@ -47,6 +48,11 @@ export class ConflatedOutput implements Viewer {
     return this.position !== null || (connection.window !== null && connection.isBehind);
   }
 
+  /** True if the session gets only the latest message of each topic. */
+  get isSlow(): boolean {
+    return this.position?.isSlow === true;
+  }
+
   get hasWaiting(): boolean {
     return this.position !== null;
   }
@@ -55,6 +61,12 @@ export class ConflatedOutput implements Viewer {
   private get isHeld(): boolean {
     const { outputOrder } = this.session;
     return outputOrder?.isBusy === true && !outputOrder.held.isIdle;
+  }
+
+  /** Returns whether a message at QoS 0 on this topic would wait for its turn. */
+  wouldKeep(topic: string): boolean {
+    const filters = this.position?.latest.filters ?? this.session.connection.policy.features.conflatedTopics;
+    return this.isBehind && filters.some(filter => matches(filter, topic));
   }
 
   /** Takes a live message at QoS 0. Returns false if the caller must deliver it. */
@@ -177,8 +189,10 @@ export class ConflatedOutput implements Viewer {
     const { turns } = this.session;
     if (!turns.windowPoll.isOn) return;
     turns.windowPoll.after(() => {
-      if (this.resume() && --this.quickPolls > 0) this.pollSoon();
-      else this.quickPolls = 0;
+      const waits = this.resume();
+      if (!waits) this.conflation.polled.delete(this);
+      this.quickPolls = waits ? this.quickPolls - 1 : 0;
+      if (this.quickPolls > 0) this.pollSoon();
     });
   }
 

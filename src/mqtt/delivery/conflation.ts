@@ -10,6 +10,7 @@
  *
  * Nothing is kept while no session is behind.
  */
+import { PRESSURE } from '../../base/memory-pressure.js';
 import { CONFLATED } from '../../base/metrics.js';
 import { REASON } from '../../codec/codec.js';
 import type { Io } from '../connection/connection-output.js';
@@ -23,8 +24,9 @@ import type { Tenant } from '../message/tenant.js';
 import { type Change, isConflated, LatestMessages, Position } from './latest-messages.js';
 import type { QueueOwner } from './session-queue.js';
 
-/** The memory of all `LatestMessages` of a thread. */
+/** The memory of all `LatestMessages` of a thread, and the same while the node is short of memory. */
 const BYTES_MAX = 64 * 1024 * 1024;
+const PRESSED_BYTES_MAX = 4 * 1024 * 1024;
 const TICKS_PER_SECOND = 10;
 const TOO_FAR_BEHIND =
   'more conflated messages wait for this client than the node keeps; make it read faster, or narrow features.conflatedTopics';
@@ -139,7 +141,8 @@ export class Conflation implements ReceiverFilter {
         bytes += group.latest.bytes;
         if (group.latest.bytes > (largest?.latest.bytes ?? 0)) largest = group;
       }
-    if (bytes > BYTES_MAX) this.shrink(largest!);
+    const isPressed = this.io.pressure.memoryPressure >= PRESSURE.NO_BUFFERING;
+    if (bytes > (isPressed ? PRESSED_BYTES_MAX : BYTES_MAX)) this.shrink(largest!);
   }
 
   /** Disconnects the sessions that need the older half of a group's topics, because they could not end with the true state. */
@@ -147,7 +150,7 @@ export class Conflation implements ReceiverFilter {
     const seqs = Float64Array.from(latest.slots, slot => slot.latest.seq).sort();
     const middleSeq = seqs[seqs.length >> 1] ?? latest.seq;
     for (const [{ connection }, { passedSeq }] of positions) {
-      if (passedSeq >= middleSeq) continue;
+      if (passedSeq >= middleSeq || connection.openSocket === null) continue;
       this.io.clientLog.rejected(connection, { reasonCode: REASON.quotaExceeded }, TOO_FAR_BEHIND);
       connection.disconnect(REASON.quotaExceeded, TOO_FAR_BEHIND, 'keep-will');
     }

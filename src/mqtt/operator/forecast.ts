@@ -269,7 +269,16 @@ export class Forecaster {
     return this.inStore(copy, rivals) ?? this.waiting(this.passedOn(0));
   }
 
-  private atQos0(copy: Copy, { connection, queue }: Session): Forecast {
+  private atQos0(copy: Copy, { connection, queue, conflated }: Session): Forecast {
+    if (conflated?.wouldKeep(this.probe.topic))
+      return (
+        this.tooLarge(copy) ??
+        maybe(
+          'slow-subscriber',
+          'the client is behind, so a newer message on the topic may replace this one (features.conflatedTopics)',
+          'Let the client read faster, or use QoS 1 if it needs every message.',
+        )
+      );
     if (queue.qos0Paths?.isMoving && !isUnstored(this.probe.topic))
       return (
         this.tooLarge(copy) ??

@@ -36,6 +36,9 @@ const HEAD_BYTES = 8;
 const SHARED_PAGE_BYTES_MIN = 1024;
 /** After the drop of a live message, the feed takes only its share for this long. */
 const YIELD_MS = 500;
+/** The feed's share of a link that live messages fill. Beside conflated ones it is smaller, so that their values stay fresh. */
+const SHARE_DIVISOR = 2;
+const CONFLATED_SHARE_DIVISOR = 4;
 const NO_IDS: readonly number[] = [];
 
 /** A retained message that a lookup has found for a subscription. */
@@ -122,6 +125,8 @@ export class RetainedFeed implements PageReader {
   private dueAtBytes = 0;
   private dueAtMessages = 0;
   private yieldsUntilMs = 0;
+  /** True while the feed only makes up for dropped messages. */
+  private isRepeat = false;
 
   constructor(session: OrderedSession) {
     this.session = session;
@@ -139,6 +144,7 @@ export class RetainedFeed implements PageReader {
   /** Registers a SUBSCRIBE. `add` must follow when it is in effect. */
   begin(step: OrderedStep): RetainedRequest {
     const request = new RetainedRequest(step);
+    this.isRepeat = false;
     this.subscribing.push(request);
     return request;
   }
@@ -196,6 +202,7 @@ export class RetainedFeed implements PageReader {
     const request = new RetainedRequest(NO_TURN);
     const start = { request, liveCount: seen.liveCount, firstSeq: seen.lastSeq + 1, cursor: NO_BYTES };
     const subscriptions = filters.flatMap(filter => session.subscriptions.get(filter) ?? []);
+    this.isRepeat = true;
     this.subscribing.push(request);
     this.add(
       request,
@@ -276,15 +283,14 @@ export class RetainedFeed implements PageReader {
       else if (session.outputOrder === null) this.takeTies();
       return;
     }
-    const { qos } = current[0]!.subscription;
-    const hasCapacity = session.queue.canSendNow(qos) && session.turns.clusterMs() >= this.yieldsUntilMs;
-    if (!hasCapacity && !this.isShareDue(qos)) return;
+    if (!this.hasTurn(current[0]!.subscription.qos)) return;
     this.state = { name: 'looking-up' };
     const { tenant, connection } = session;
-    // A page takes at most half of a window. Powers of two let sessions with similar windows share their lookups.
+    // A page leaves room for live messages. Powers of two let sessions with similar windows share their lookups.
+    const bufferBytes = this.isRepeat ? connection.policy.limits.connectionBufferBytesMax : Infinity;
     const bytesMax = Math.min(
       PAGE_BYTES,
-      2 ** Math.floor(Math.log2((connection.window?.bytes ?? Infinity) / 2)),
+      2 ** Math.floor(Math.log2((connection.window?.bytes ?? bufferBytes) / 4)),
     );
     const { messagesMax } = this;
     const { cursor } = current[0]!;
@@ -297,18 +303,34 @@ export class RetainedFeed implements PageReader {
     this.yieldsUntilMs = this.session.turns.clusterMs() + YIELD_MS;
   }
 
+  /** Returns whether the next page may be requested. */
+  private hasTurn(qos: number): boolean {
+    const { connection, queue, conflated, turns } = this.session;
+    // A repeat that took the room of live messages would cause the next one.
+    if (this.isRepeat) {
+      connection.starved = true;
+      return connection.overflow === null && connection.unsentBytes === 0 && queue.canSendNow(qos);
+    }
+    const mustYield = conflated?.isSlow || turns.clusterMs() < this.yieldsUntilMs;
+    return (queue.canSendNow(qos) && !mustYield) || this.isShareDue(qos);
+  }
+
   private get takenBytes(): number {
     const { window, writtenBytes } = this.session.connection;
     return window?.deliveredBytes ?? writtenBytes;
   }
 
   private awaitShare(page: readonly Found[], sentBytes = 0): void {
-    const { sentQos1, sentQos2 } = this.session.connection;
-    let bytes = sentBytes;
-    for (const { publication } of page)
-      bytes += HEAD_BYTES + publication.topicBytes.length + publication.payloadBytes;
-    this.dueAtBytes = this.takenBytes + 2 * Math.max(bytes, SHARED_PAGE_BYTES_MIN);
-    this.dueAtMessages = sentQos1 + sentQos2 + 2 * Math.max(1, page.filter(found => qosOf(found) > 0).length);
+    const { connection, conflated } = this.session;
+    let [bytes, acknowledged] = [sentBytes, 0];
+    for (const found of page) {
+      bytes += HEAD_BYTES + found.publication.topicBytes.length + found.publication.payloadBytes;
+      if (qosOf(found) > 0) acknowledged++;
+    }
+    const divisor = conflated?.isSlow ? CONFLATED_SHARE_DIVISOR : SHARE_DIVISOR;
+    this.dueAtBytes = this.takenBytes + divisor * Math.max(bytes, SHARED_PAGE_BYTES_MIN);
+    this.dueAtMessages =
+      connection.sentQos1 + connection.sentQos2 + SHARE_DIVISOR * Math.max(1, acknowledged);
   }
 
   /** Messages of QoS 1 and 2 wait in the queue, which must therefore have moved as well, unless it is empty. */
@@ -316,8 +338,11 @@ export class RetainedFeed implements PageReader {
     const { connection, queue } = this.session;
     if (this.takenBytes < this.dueAtBytes || connection.throttle?.holdsOutput) return false;
     if (connection.window?.allowsShare === false) return false;
-    const isQueueFree = queue.nextPublishedAtMs === undefined && !queue.isWindowFull;
-    return qos === 0 || isQueueFree || connection.sentQos1 + connection.sentQos2 >= this.dueAtMessages;
+    if (qos === 0 || (queue.nextPublishedAtMs === undefined && !queue.isWindowFull)) return true;
+    // A stored queue that is at its limit would lose the page for good.
+    const { strictLimits, queueDropPolicy } = connection.policy.limits;
+    if (queue.isStored && (strictLimits !== 0 || queueDropPolicy === 'oldest')) return false;
+    return connection.sentQos1 + connection.sentQos2 >= this.dueAtMessages;
   }
 
   /** Takes the next subscriptions that can be looked up together. */

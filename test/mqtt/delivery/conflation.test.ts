@@ -91,7 +91,7 @@ describe('a viewer with 12 kB/s whose topics need 27', { tags: 'slow' }, () => {
     for (const at of range(400)) send(`m/${at}`, 'ok', { retain: true });
     run(2);
     const viewer = view(12_000, ['v/#', 'm/#']);
-    run(13, tick => {
+    run(22, tick => {
       drive(tick);
       // The retained messages must not pile up on the link either.
       if (tick > 50) expect(viewer.bytesOnLink).toBeLessThan(20_000);

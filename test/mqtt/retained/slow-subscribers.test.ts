@@ -115,3 +115,19 @@ it('a displaced message is not repeated after a newer one that has stayed in the
   const values = viewer.messages.map(({ payload }) => Number(payload));
   expect(values).toEqual([...range(16), ...range(200).slice(100)]);
 });
+
+it('a repeat of all retained messages takes only the room that live messages leave', { tags: 'slow' }, () => {
+  open(BUFFER);
+  const viewer = new SlowClient(broker, 0, {}, 4096);
+  viewer.client.sendSubscribe('m/#');
+  broker.pump();
+  for (const at of range(600)) send(`m/${at}`, 0, { retain: true });
+  viewer.bytesPerSecond = 24_000;
+  let dropped = 0;
+  runLinks(broker, [viewer], 30, tick => {
+    // The live messages need two thirds of the link.
+    for (const at of range(12)) send(`m/${(tick * 12 + at) % 100}`, tick, { retain: true });
+    if (tick === 200) dropped = broker.drops(DROP.SLOW_CONSUMER);
+  });
+  expect([metersOf(viewer).size, broker.drops(DROP.SLOW_CONSUMER)]).toEqual([600, dropped]);
+});

@@ -4,7 +4,7 @@ import type { HashTask } from '../src/node/threads/helper-threads.js';
 import { unpinThread } from '../src/rings/io/pin.js';
 
 // A thread inherits the CPU of the mqtt thread that starts it, and would compete with that thread alone.
-if (workerData.isPinned) await unpinThread();
+if (workerData.isPinned) unpinThread();
 
 /** The Piscina task of a hash thread, which checks one password. */
 export default ({ hash, password }: HashTask): boolean => isPasswordOfSync(hash, password);

@@ -3,7 +3,7 @@ import { unpinThread } from '../src/rings/io/pin.js';
 import { runSinkTask } from '../src/sink/io/targets.js';
 
 // A thread inherits the CPU of the mqtt thread that starts it, and would compete with that thread alone.
-if (workerData.isPinned) await unpinThread();
+if (workerData.isPinned) unpinThread();
 
 /** The Piscina task of a sink thread, which writes one batch to Kafka, PostgreSQL or an HTTP server. */
 export default runSinkTask;

@@ -1,4 +1,5 @@
 import { once } from 'node:events';
+import { resolve } from 'node:path';
 import { Worker } from 'node:worker_threads';
 import { afterEach, describe, expect, it } from 'vitest';
 import { AsyncBell } from '../../src/rings/io/async-bell.js';
@@ -169,5 +170,17 @@ describe('pinning', () => {
       expect(result.threadId).toBeGreaterThan(0);
     } else expect(result.reason).not.toBe('');
     expect(await pinThread(100_000)).toMatchObject({ kind: 'not-pinned' });
+  });
+
+  it.runIf(process.platform === 'linux')('binds only the calling thread, until it is unpinned', async () => {
+    const program = `
+      const { pinThread, unpinThread } = require(${JSON.stringify(resolve('dist/src/rings/io/pin.js'))});
+      const cpus = of => /Cpus_allowed_list:\\s*(\\S+)/.exec(require('node:fs').readFileSync(\`/proc/\${of}/status\`))[1];
+      const all = cpus('self');
+      pinThread(parseInt(all));
+      const pinned = [cpus('thread-self') === String(parseInt(all)), cpus('self') === all];
+      unpinThread();
+      require('node:worker_threads').parentPort.postMessage([...pinned, cpus('thread-self') === all]);`;
+    expect(await once(new Worker(program, { eval: true }), 'message')).toEqual([[true, true, true]]);
   });
 });

@@ -6,8 +6,14 @@ import { withoutWarnings } from './without-warnings.js';
 
 /** The request for the bytes that a TCP socket has not sent, or that its peer has not acknowledged. */
 const SIOCOUTQ = 0x5411n;
+const POSIX_FADV_RANDOM = 1;
+/** A mask of this size has room for 8,192 CPUs, the most that Linux supports. */
+const CPU_MASK_BYTES = 1024;
 
 const SIGNATURES = {
+  posix_fadvise: { arguments: ['i32', 'i64', 'i64', 'i32'], return: 'i32' },
+  sched_getaffinity: { arguments: ['i32', 'u64', 'pointer'], return: 'i32' },
+  sched_setaffinity: { arguments: ['i32', 'u64', 'pointer'], return: 'i32' },
   malloc_trim: { arguments: ['u64'], return: 'i32' },
   ioctl: { arguments: ['i32', 'u64', 'pointer'], return: 'i32' },
 } as const;
@@ -27,6 +33,7 @@ function load(name: keyof typeof SIGNATURES): Call {
 const fail = (): number => -1;
 
 let trim: Call | undefined;
+let advise: Call | undefined;
 let ioctl: Call | undefined;
 const count = Buffer.alloc(4);
 
@@ -38,4 +45,18 @@ export function trimMalloc(): void {
 /** Returns the output of a socket that the kernel has taken and the peer has not acknowledged, or 0 if that is unknown. */
 export function sendQueueBytes(fd: number): number {
   return (ioctl ??= load('ioctl'))(fd, SIOCOUTQ, count) === 0 ? count.readInt32LE() : 0;
+}
+
+/** Keeps the kernel from enlarging the reads through a descriptor. Returns false if that has failed. */
+export function adviseRandom(fd: number): boolean {
+  return (advise ??= load('posix_fadvise'))(fd, 0n, 0n, POSIX_FADV_RANDOM) === 0;
+}
+
+/** Binds the calling thread to one CPU, or to those of the main thread. Returns false if that has failed. */
+export function setAffinity(cpu: number | 'main'): boolean {
+  const mask = Buffer.alloc(CPU_MASK_BYTES);
+  const size = BigInt(mask.length);
+  if (cpu !== 'main') mask[cpu >> 3] = 1 << (cpu & 7);
+  else if (load('sched_getaffinity')(process.pid, size, mask) !== 0) return false;
+  return load('sched_setaffinity')(0, size, mask) === 0;
 }

@@ -36,7 +36,7 @@ const POLL_FRAMES_MAX = 1024; // @tiny 1 8
  * violated. The thread must then be restarted, and receives all routes again.
  */
 export async function runMatchWorker(input: StoreWorkerInput): Promise<void> {
-  await pinToCpu(input);
+  pinToCpu(input);
   const scope = new Scope();
   try {
     const linkPort = input.remote && scope.own(await listenForLinks(input.config));

@@ -138,7 +138,7 @@ const EVENT_LOOP = {
 export async function runMqttWorker(input: MqttWorkerInput, embedder?: Embedder): Promise<void> {
   const log = createLog(input.config.log, `mqtt-${input.links.shard}`);
   if (input.cpu >= 0) {
-    const pinned = await pinThread(input.cpu);
+    const pinned = pinThread(input.cpu);
     if (pinned.kind === 'not-pinned') log.warn(pinned, 'an mqtt thread is not pinned');
   }
   const time = new SteadyClock(input.origin);

@@ -131,9 +131,9 @@ export function randomU32(): number {
 }
 
 /** Binds the thread to its CPU, if it has one. */
-export async function pinToCpu({ port, cpu }: StoreWorkerInput): Promise<void> {
+export function pinToCpu({ port, cpu }: StoreWorkerInput): void {
   if (cpu < 0) return;
-  const outcome = await pinThread(cpu);
+  const outcome = pinThread(cpu);
   if (outcome.kind === 'not-pinned') report(port, 'warn', outcome, 'a thread is not pinned');
 }
 

@@ -87,7 +87,7 @@ import { measureStore } from './store-statistics.js';
  * corrupt, and with an assertion if an invariant is violated. The thread must then be restarted.
  */
 export async function runStoreWorker(input: StoreWorkerInput): Promise<void> {
-  await pinToCpu(input);
+  pinToCpu(input);
   if (!input.hasWork) return idle(input);
   // The next task may run in this same thread, so everything is closed even after a partial start.
   const scope = new Scope();

@@ -1,12 +1,9 @@
-import { execFile } from 'node:child_process';
-import { readFileSync, readlinkSync } from 'node:fs';
+import { readlinkSync } from 'node:fs';
+import { setAffinity } from '../../base/io/libc.js';
 
 export type PinResult =
   | { readonly kind: 'pinned'; readonly cpu: number; readonly threadId: number }
   | { readonly kind: 'not-pinned'; readonly reason: string };
-
-/** How long `taskset` may take. */
-const TIMEOUT_MS = 5000;
 
 /** The calling thread's number, as `top -H` shows it; 0 where the kernel does not tell. */
 export function kernelThreadId(): number {
@@ -18,32 +15,16 @@ export function kernelThreadId(): number {
   }
 }
 
-/**
- * Binds the calling thread to one CPU (0 is the first), by `taskset` of util-linux; Linux only. Never throws: a
- * thread that is not pinned works as well, only less evenly. Pin only where there are more cores than threads.
- */
-export function pinThread(cpu: number): Promise<PinResult> {
-  const threadId = kernelThreadId();
-  if (threadId === 0) return Promise.resolve({ kind: 'not-pinned', reason: 'no /proc/thread-self' });
-  return new Promise(resolve => {
-    execFile(
-      'taskset',
-      ['-pc', String(cpu), String(threadId)],
-      { timeout: TIMEOUT_MS },
-      (error, _stdout, stderr) => {
-        if (error === null) resolve({ kind: 'pinned', cpu, threadId });
-        else resolve({ kind: 'not-pinned', reason: stderr.trim() || error.message });
-      },
-    );
-  });
+/** Binds the calling thread to one CPU (0 is the first). A thread that is not pinned works as well, only less evenly. */
+export function pinThread(cpu: number): PinResult {
+  if (setAffinity(cpu)) return { kind: 'pinned', cpu, threadId: kernelThreadId() };
+  return {
+    kind: 'not-pinned',
+    reason: `pinning needs Linux, FFI in Node.js, and the right to use CPU ${cpu}`,
+  };
 }
 
 /** Lets the calling thread run on all CPUs of the main thread, which is never pinned. A failure leaves it pinned. */
-export function unpinThread(): Promise<void> {
-  const threadId = kernelThreadId();
-  if (threadId === 0) return Promise.resolve();
-  const [, cpus = ''] = /^Cpus_allowed_list:\s*(\S+)$/m.exec(readFileSync('/proc/self/status', 'utf8')) ?? [];
-  return new Promise(resolve => {
-    execFile('taskset', ['-pc', cpus, String(threadId)], { timeout: TIMEOUT_MS }, () => resolve());
-  });
+export function unpinThread(): void {
+  setAffinity('main');
 }

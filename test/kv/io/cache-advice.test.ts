@@ -3,7 +3,6 @@ import { expect, it } from 'vitest';
 
 const MODULE = new URL('../../../dist/src/kv/io/cache-advice.js', import.meta.url).href;
 
-/** WASI is given the data file as its standard streams. If it closed them when it is collected, the store would lose its file. */
 it('leaves the descriptor open, and prints no warning', () => {
   const program = `
     import { fstatSync, openSync } from 'node:fs';

@@ -13,6 +13,8 @@ import type { QueueOwner } from './session-queue.js';
 const WINDOW_SHARE = 3 / 4;
 /** They are written in parts of this share, so that the window empties and refills evenly. */
 const WRITE_SHARE = 1 / 4;
+/** A session is parked after this many waiting messages. Time would not do, because their cost could hold up the ticks. */
+const PARKED_FROM = 16;
 /** A window that has just filled is measured this many times between the ticks, so that a burst on a fast link flows on. */
 const QUICK_POLLS = 50;
 /** A client that has received nothing for this many ticks is polled only once in as many. */
@@ -33,6 +35,8 @@ export class ConflatedOutput implements Viewer {
   /** Half of what the client receives may be conflated messages, even if other messages keep its window full. */
   private creditBytes = 0;
   private creditedAtBytes = 0;
+  /** The messages that `take` has taken since the session fell behind. */
+  private taken = 0;
   private quickPolls = 0;
   private idleTicks = 0;
 
@@ -79,12 +83,14 @@ export class ConflatedOutput implements Viewer {
       if (session.ended || !isConflated(conflatedTopics, publication)) return false;
       this.position = this.conflation.join(session, conflatedTopics, publication);
       this.joinedSeq = this.position.passedSeq;
+      this.taken = 0;
       this.creditedAtBytes = this.window.deliveredBytes;
       this.waitingSinceMs = session.turns.clusterMs();
       connection.starved = true;
       this.watch();
     } else if (!isConflated(this.position.latest.filters, publication)) return false;
     this.position.latest.record(publication).waiting++;
+    if (++this.taken === PARKED_FROM) this.conflation.park(session, this.position);
     if (isOwn) this.noteOwn(publication);
     return true;
   }

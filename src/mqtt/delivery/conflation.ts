@@ -2,13 +2,14 @@
  * Conflation (`features.conflatedTopics`): while a clean session is behind, a newer message replaces the one of its topic
  * that waits for it at QoS 0.
  *
- * | the session | gets its conflated messages | costs for each message |
- * | --- | --- | --- |
- * | has room in its `OutputWindow` | at once, like any other | a look at the window |
- * | has been behind for less than a second | all, in order, from `LatestMessages` | a count |
- * | has been behind for longer: it is *parked* | the latest of each topic, in rounds | nothing, because it is left out of the lists of receivers |
+ * | the session | gets its conflated messages |
+ * | --- | --- |
+ * | has room in its `OutputWindow` | at once, like any other |
+ * | has been behind for less than a second | all, in order, from `LatestMessages` |
+ * | has been behind for longer | the latest of each topic, in rounds |
  *
- * Nothing is kept while no session is behind.
+ * After a few messages, a session that is behind is *parked*: the lists of receivers leave it out, so that further messages
+ * cost nothing for it. Nothing is kept while no session is behind.
  */
 import { PRESSURE } from '../../base/memory-pressure.js';
 import { CONFLATED } from '../../base/metrics.js';
@@ -48,10 +49,10 @@ interface Group {
 /** The groups of one tenant, by their filters. */
 class TenantGroups extends Map<string, Group> {
   /** The receivers that stand for each list of subscriptions, for messages of QoS 0 and for the others. */
-  lists: readonly WeakMap<readonly Subscription[], readonly Subscription[]>[] = [];
+  readonly lists: WeakMap<readonly Subscription[], readonly Subscription[]>[] = [];
 
   onChanged(): void {
-    this.lists = [new WeakMap(), new WeakMap()];
+    this.lists.length = 0;
   }
 }
 
@@ -87,6 +88,12 @@ export class Conflation implements ReceiverFilter {
     return position;
   }
 
+  park(session: QueueOwner, { latest }: Position): void {
+    const groups = this.tenants.get(session.tenant.name)!;
+    groups.get(keyOf(latest.filters))!.parked.add(session);
+    groups.onChanged();
+  }
+
   leave(session: QueueOwner, { latest }: Position): void {
     const groups = this.tenants.get(session.tenant.name)!;
     const { positions, parked } = groups.get(keyOf(latest.filters))!;
@@ -113,7 +120,7 @@ export class Conflation implements ReceiverFilter {
     const groups = this.tenants.get(topic!.tenant.name);
     if (groups === undefined) return subscriptions;
     this.source = source;
-    const lists = groups.lists[qos === 0 ? 0 : 1]!;
+    const lists = (groups.lists[qos === 0 ? 0 : 1] ??= new WeakMap());
     let receivers = lists.get(subscriptions);
     if (receivers !== undefined) return receivers;
     receivers = subscriptions;
@@ -137,7 +144,7 @@ export class Conflation implements ReceiverFilter {
     for (const groups of this.tenants.values())
       for (const group of groups.values()) {
         group.latest.tick();
-        if (isDue && tidy(group)) groups.onChanged();
+        if (isDue) removePassed(group);
         bytes += group.latest.bytes;
         if (group.latest.bytes > (largest?.latest.bytes ?? 0)) largest = group;
       }
@@ -161,16 +168,11 @@ export class Conflation implements ReceiverFilter {
 /** No filter contains this character. */
 const keyOf = (filters: readonly string[]): string => filters.join('\0');
 
-/** Removes the changes that all sessions have passed, and parks the slow sessions. Returns whether it has parked any. */
-function tidy({ latest, positions, parked }: Group): boolean {
-  const { size } = parked;
-  let passedSeq = latest.seq;
-  for (const [session, position] of positions) {
-    passedSeq = Math.min(passedSeq, position.passedSeq);
-    if (position.isSlow) parked.add(session);
-  }
-  latest.removeUpTo(passedSeq);
-  return parked.size > size;
+/** Removes the changes that all sessions have passed. */
+function removePassed({ latest, positions }: Group): void {
+  let seq = latest.seq;
+  for (const { passedSeq } of positions.values()) seq = Math.min(seq, passedSeq);
+  latest.removeUpTo(seq);
 }
 
 /** The part of a subscriber that the delivery to ordinary subscriptions uses. */

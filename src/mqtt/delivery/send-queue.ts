@@ -1,3 +1,4 @@
+import { isLookedUp } from '../message/looked-up.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import type { QueueBudget } from './queue-budget.js';
@@ -28,9 +29,8 @@ export class QueuedMessage {
     return queued;
   }
 
-  /** True for a retained message that a lookup has found (retained/retained-request.ts). */
   get isLookedUp(): boolean {
-    return this.retain === 1 && !this.publication.retain;
+    return isLookedUp(this.publication, this.retain);
   }
 
   get count(): number {

@@ -1,8 +1,8 @@
 import type { Packets, Sender } from '../connection/sender.js';
+import type { QueueOwner } from '../delivery/session-queue.js';
+import { markAsLookedUp } from '../message/looked-up.js';
 import type { Publication } from '../message/publication.js';
 import { SHARED_BYTES_MIN } from '../output/output-memory.js';
-import type { OrderedSession } from './output-order.js';
-import { markAsLookedUp } from './retained-request.js';
 
 /** The messages that a lookup has found for one filter. All its readers share them, and their packets at QoS 0. */
 export class FilterPage {
@@ -33,7 +33,7 @@ export class FilterPage {
    * Sends all messages at QoS 0 in one piece, and returns their bytes. Returns 0 if the connection needs other packets.
    * The caller has made sure that none of them needs a check.
    */
-  sendTo(session: OrderedSession): number {
+  sendTo(session: QueueOwner): number {
     const { connection } = session;
     const { sender } = connection.io;
     if (!this.isEncodable || connection.overflow !== null || connection.aliases !== null) return 0;
@@ -41,7 +41,7 @@ export class FilterPage {
     const packets = this.packetsFor(sender, connection.version === 5);
     if (packets.largestBytes > connection.packetBytesMax) return 0;
     sender.sendPackets(packets, connection);
-    // What the thread notes about such messages is the same for all these sessions.
+    // The thread's notes on such messages are the same for all these sessions.
     if (!this.isNoted)
       for (const message of this.messages) {
         markAsLookedUp(message);

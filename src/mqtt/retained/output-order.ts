@@ -3,11 +3,11 @@ import type { ConflatedOutput } from '../delivery/conflated-output.js';
 import type { InboxQueue } from '../delivery/inbox-queue.js';
 import type { QueueOwner } from '../delivery/session-queue.js';
 import type { StoredDelivery, Verdict } from '../delivery/stored-delivery.js';
+import { isLookedUp } from '../message/looked-up.js';
 import type { Publication } from '../message/publication.js';
 import { Step } from '../publish/step.js';
 import { HeldMessages } from './held-messages.js';
 import type { RetainedFeed } from './retained-feed.js';
-import { isLookedUp } from './retained-request.js';
 
 /** A session whose output is kept in order. */
 export interface OrderedSession extends QueueOwner {

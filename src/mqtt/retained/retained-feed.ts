@@ -9,6 +9,7 @@ import { exchangeCursors, markQueueEnd, type QueueMark } from '../delivery/inbox
 import { MemoryQueue } from '../delivery/memory-queue.js';
 import { countDenied } from '../delivery/read-acl.js';
 import { type PageProgress, RetainedProgress } from '../delivery/retained-progress.js';
+import { isLookedUp, markAsLookedUp } from '../message/looked-up.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Tenant } from '../message/tenant.js';
@@ -16,7 +17,7 @@ import type { FilterPage } from './filter-page.js';
 import type { OrderedSession, OrderedStep } from './output-order.js';
 import { type InsertOutcome, RetainedInserts } from './retained-inserts.js';
 import { PAGE_BYTES, type PageReader, RetainedLookups } from './retained-lookups.js';
-import { isLookedUp, markAsLookedUp, NO_TURN, RetainedRequest, type Start } from './retained-request.js';
+import { NO_TURN, RetainedRequest, type Start } from './retained-request.js';
 import { keyOf, SeenMessages } from './seen-messages.js';
 import { stateOfTenant } from './tenant-state.js';
 

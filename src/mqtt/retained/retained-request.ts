@@ -1,5 +1,4 @@
 import { assert } from '../../base/assert.js';
-import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import type { OrderedStep } from './output-order.js';
 
@@ -25,16 +24,6 @@ export type Turn = Pick<OrderedStep, 'isOrdered' | 'hasResponded' | 'dueMs'>;
 
 /** The turn of a lookup that no SUBSCRIBE of this connection awaits. */
 export const NO_TURN: Turn = { isOrdered: false, hasResponded: true, dueMs: 0 };
-
-/** Marks a message that a lookup has found, so that any queue can tell it from a live one. It is sent with RETAIN all the same. */
-export function markAsLookedUp(publication: Publication): void {
-  publication.retain = false;
-}
-
-/** Returns whether a queued message, which is to be sent with the flag `retain`, has that mark. */
-export function isLookedUp(publication: Publication, retain: number): boolean {
-  return retain === 1 && !publication.retain;
-}
 
 let requests = 0;
 

@@ -163,7 +163,6 @@ describe('a stalled viewer', () => {
     open();
     const viewer = stalled(['v/+/x', 'other']);
     const fast = view(FAST, ['v/+/x']);
-    run(3);
     const deliver = vi.spyOn(Session.prototype, 'deliver');
     for (const at of range(100)) send(`v/${at % 2}/x`, at);
     send('other', 'kept');

@@ -55,12 +55,12 @@ export async function choosePath(
       : log.info(fields, `${what}: node.internalBindings is false`);
   const hasHandles = isTls(settings) ? settings.pskFile === undefined : settings.kind !== 'unix';
   const handlesWork = hasHandles && internalBindings && (await probe(settings));
-  // At the exit of a worker, Node would close the duplicated descriptors again, when they mean other files.
+  // A worker that embeds the broker may be terminated before a listener owns a duplicate, which would keep the port bound.
   const socket = internalBindings && isMainThread ? await openSocket(settings) : undefined;
   const isUnshared = socket === undefined && threads > 1;
   const reusePort = isUnshared && HAS_REUSE_PORT && settings.kind !== 'unix';
   if (reusePort) await assertFree(settings);
-  const unshared = 'no descriptor can be passed between threads, which needs a writable TMPDIR';
+  const unshared = 'no descriptor can be passed between threads, which needs FFI in Node.js';
   if (hasHandles && (!handlesWork || reusePort))
     logSlower(
       'connections take the slower path through node:net',

@@ -90,9 +90,8 @@ export class NodeListeners implements Closable {
       const entry = this.entries.get(name)!;
       const { shared, socket, isOnOneThread } = entry;
       if (isOnOneThread && thread !== this.threads.mqtt[0]) continue;
-      const duplicates = socket ? Array.from({ length: this.batchFds }, () => socket.descriptor()) : [];
-      const batchFds = await Promise.all(duplicates);
-      const listener = { ...shared, fd: (await socket?.descriptor()) ?? shared.fd, batchFds };
+      const batchFds = socket ? Array.from({ length: this.batchFds }, () => socket.descriptor()) : [];
+      const listener = { ...shared, fd: socket?.descriptor() ?? shared.fd, batchFds };
       const { port } = await this.threads.request(thread, LISTEN, listener);
       if (!shared.isBound) entry.shared = { ...shared, port, isBound: true };
     }

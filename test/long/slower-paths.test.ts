@@ -78,6 +78,10 @@ it('a Node.js that refuses its bindings serves all the same', async () => {
   expect(log).toMatch(/"level":40.*"listener":"tls".*slower path through node:net/);
 });
 
+it('a Node.js without FFI serves all the same', async () => {
+  expect(await serve({}, withOption('--no-experimental-ffi'))).toMatch(/"level":40.*needs FFI in Node.js/);
+});
+
 it('--no-deprecation keeps the fast paths', async () => {
   expect(await serve({}, withOption('--no-deprecation'))).not.toMatch(/slower|more slowly|one mqtt thread/);
 });

@@ -595,7 +595,7 @@ export function transportContract(name: string, harness: TransportHarness): void
     it.runIf(harness.sharesDescriptor)('shares a port, each listener with its own descriptor', async () => {
       const shared = (await openSharedPort('test', '127.0.0.1', 0))!;
       try {
-        const fds = [await shared.descriptor(), await shared.descriptor()];
+        const fds = [shared.descriptor(), shared.descriptor()];
         expect(new Set(fds).size).toBe(2);
         const first = await listen({ port: shared.port, fd: fds[0] });
         const second = await listen({ port: shared.port, fd: fds[1] });

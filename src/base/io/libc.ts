@@ -1,16 +1,19 @@
 /**
- * All calls of `node:ffi`. That module is experimental, the permissions of the process may forbid it, and the calls are
- * those of Linux. Each function therefore has a fallback, which costs only speed or memory.
+ * All calls of `node:ffi`. That module is experimental, the permissions of the process may forbid it, and most calls
+ * are those of Linux. Each function therefore has a fallback, which costs only speed or memory.
  */
 import { withoutWarnings } from './without-warnings.js';
 
 /** The request for the bytes that a TCP socket has not sent, or that its peer has not acknowledged. */
 const SIOCOUTQ = 0x5411n;
+/** The request that keeps a descriptor from child processes. */
+const FIOCLEX = 0x5451n;
 const POSIX_FADV_RANDOM = 1;
 /** A mask of this size has room for 8,192 CPUs, the most that Linux supports. */
 const CPU_MASK_BYTES = 1024;
 
 const SIGNATURES = {
+  dup: { arguments: ['i32'], return: 'i32' },
   posix_fadvise: { arguments: ['i32', 'i64', 'i64', 'i32'], return: 'i32' },
   sched_getaffinity: { arguments: ['i32', 'u64', 'pointer'], return: 'i32' },
   sched_setaffinity: { arguments: ['i32', 'u64', 'pointer'], return: 'i32' },
@@ -21,7 +24,7 @@ const SIGNATURES = {
 type Call = (...parameters: unknown[]) => number;
 
 function load(name: keyof typeof SIGNATURES): Call {
-  if (process.platform !== 'linux') return fail;
+  if (process.platform !== 'linux' && name !== 'dup') return fail;
   try {
     const ffi = withoutWarnings(() => process.getBuiltinModule('node:ffi'));
     return ffi.dlopen(null, { [name]: SIGNATURES[name] }).functions[name] as unknown as Call;
@@ -33,6 +36,7 @@ function load(name: keyof typeof SIGNATURES): Call {
 const fail = (): number => -1;
 
 let trim: Call | undefined;
+let dup: Call | undefined;
 let advise: Call | undefined;
 let ioctl: Call | undefined;
 const count = Buffer.alloc(4);
@@ -59,4 +63,11 @@ export function setAffinity(cpu: number | 'main'): boolean {
   if (cpu !== 'main') mask[cpu >> 3] = 1 << (cpu & 7);
   else if (load('sched_getaffinity')(process.pid, size, mask) !== 0) return false;
   return load('sched_setaffinity')(0, size, mask) === 0;
+}
+
+/** Returns a further descriptor of a file, or -1. */
+export function duplicate(fd: number): number {
+  const copy = (dup ??= load('dup'))(fd);
+  if (copy >= 0) (ioctl ??= load('ioctl'))(copy, FIOCLEX, null);
+  return copy;
 }

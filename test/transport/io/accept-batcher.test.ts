@@ -16,7 +16,7 @@ describe.each(['handle', 'net', 'unix'] as const)('a listener with three duplica
     const shared = await (kind === 'unix'
       ? openSharedSocket('unix', { path: join(folder, 'socket'), mode: 0o600 })
       : openSharedPort('tcp', '127.0.0.1', 0));
-    const [fd, ...batchFds] = await Promise.all([0, 1, 2, 3].map(() => shared.descriptor()));
+    const [fd, ...batchFds] = [0, 1, 2, 3].map(() => shared.descriptor());
     const options = { ...tcpOptions(), fd, batchFds };
     const listener = await listenTcp(options, () => HANDLER, kind === 'handle' ? kind : 'net');
     onTestFinished(async () => {

@@ -19,7 +19,7 @@ describe.each(['handle', 'net'] as const)(
     ])('leaves new ones in the kernel, and takes them itself $when', async ({ isAboveShare, pauseMs }) => {
       const shared = (await openSharedPort('tcp', '127.0.0.1', 0))!;
       const slots = { take: () => 1, release: () => undefined, isAboveShare: true };
-      const options = { ...tcpOptions(), slots, fd: await shared.descriptor() };
+      const options = { ...tcpOptions(), slots, fd: shared.descriptor() };
       const listener = await listenTcp(options, () => HANDLER, implementation);
       vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
       const clients = await Promise.all([1, 2, 3].map(() => connectBytes({ port: shared.port })));
@@ -39,7 +39,7 @@ describe.each(['handle', 'net'] as const)(
 it('a spare thread leaves new connections in the kernel until the others need it', async () => {
   const shared = (await openSharedPort('tcp', '127.0.0.1', 0))!;
   const slots = { take: () => 1, release: () => undefined, isSpare: vi.fn(() => true) };
-  const listener = await listenTcp({ ...tcpOptions(), slots, fd: await shared.descriptor() }, () => HANDLER);
+  const listener = await listenTcp({ ...tcpOptions(), slots, fd: shared.descriptor() }, () => HANDLER);
   // A thread asks at most once in each pause.
   await sleep(25);
   const clients = await Promise.all([1, 2, 3].map(() => connectBytes({ port: shared.port })));
@@ -55,7 +55,7 @@ it('a spare thread leaves new connections in the kernel until the others need it
 it('a thread in which many CONNECTs wait leaves new connections in the kernel', async () => {
   const shared = (await openSharedPort('tcp', '127.0.0.1', 0))!;
   const slots = { take: () => 1, release: () => undefined, isBusy: true, isSpare: vi.fn(() => false) };
-  const listener = await listenTcp({ ...tcpOptions(), slots, fd: await shared.descriptor() }, () => HANDLER);
+  const listener = await listenTcp({ ...tcpOptions(), slots, fd: shared.descriptor() }, () => HANDLER);
   const clients = await Promise.all([1, 2, 3].map(() => connectBytes({ port: shared.port })));
   await until(() => slots.isSpare.mock.calls.length >= 2, 'two checks during the pause');
   expect(listener.connections).toBe(1);

@@ -20,7 +20,7 @@ afterEach(async () => {
 });
 
 async function start(name: string, implementation: 'handle' | 'net'): Promise<Worker> {
-  const fd = await shared!.descriptor();
+  const fd = shared!.descriptor();
   const { slots: _, handshakeTimeoutMs: __, ...options } = tcpOptions();
   const worker = new Worker(WORKER, { workerData: { fd, name, options, implementation } });
   workers.push(worker);
@@ -40,7 +40,7 @@ async function greet(): Promise<string> {
 describe('a shared port', () => {
   it('gives descriptors of its own to each', async () => {
     shared = (await openSharedPort('tcp', '127.0.0.1', 0))!;
-    const fds = [await shared.descriptor(), await shared.descriptor(), await shared.descriptor()];
+    const fds = [shared.descriptor(), shared.descriptor(), shared.descriptor()];
     expect(new Set(fds).size).toBe(3);
     expect(new Set(fds.map(fd => fstatSync(fd).ino)).size).toBe(1);
     for (const fd of fds) closeSync(fd);

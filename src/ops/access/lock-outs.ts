@@ -1,3 +1,4 @@
+import { intersects } from '../../auth/acl.js';
 import type { ClientKey } from '../../clients/scan.js';
 import { counted } from '../../clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
@@ -7,9 +8,9 @@ import { list } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
 import { type Change, ofTenant, recordKeyOf } from '../../control/setting.js';
 import { ALL_TENANTS } from '../../plugin/login-name.js';
+import type { TopicRule } from '../../plugin/plugin.js';
 import { deniesUnmatched, RULE_LIST, type RuleList, ruleListId } from '../../records/access.js';
 import type { RecordChange, Records } from '../../records/records.js';
-import { overlaps } from '../../topic/topic.js';
 import { clientsFeature } from '../clients/feature.js';
 import { walk } from '../clients/walk.js';
 import { devicesFeature } from '../devices/feature.js';
@@ -129,15 +130,21 @@ function closedTenants(
     });
 }
 
-/** Returns a function that finds the rules of these lists that may apply to a client. Without `user`, that is any user. */
-function finderIn(lists: readonly RuleList[]) {
-  const byTenant = Map.groupBy(lists, ({ tenant }) => tenant);
-  return ({ tenant, clientId }: ClientKey, user?: string) =>
+/** Returns a function that tests the rules of these lists that may apply to a client. Without `user`, that is any user. */
+function testerOf(lists: readonly RuleList[]) {
+  const byId = Map.groupBy(lists, ruleListId);
+  const ofUsers = Map.groupBy(
+    lists.filter(({ kind }) => kind === 'user'),
+    ({ tenant }) => tenant,
+  );
+  return (test: (rule: TopicRule) => boolean, { tenant, clientId }: ClientKey, user?: string) =>
     [tenant, ALL_TENANTS]
-      .flatMap(scope => byTenant.get(scope) ?? [])
-      .flatMap(({ kind, name, rules }) =>
-        name === { all: '', client: clientId, user: user ?? name }[kind] ? rules : [],
-      );
+      .flatMap(scope => [
+        byId.get(`${scope}/all/`),
+        byId.get(`${scope}/client/${clientId}`),
+        user === undefined ? ofUsers.get(scope) : byId.get(`${scope}/user/${user}`),
+      ])
+      .some(own => own?.some(({ rules }) => rules.some(test)));
 }
 
 /** An absent client has no login by which it could be judged. No rules apply to the broker's own sessions. */
@@ -150,7 +157,7 @@ async function absentLockOuts(
   const marked = new Set(beginning);
   const begins = (tenant: string) =>
     (marked.has(tenant) || marked.has(ALL_TENANTS)) && !deniesUnmatched(records, tenant);
-  const [narrowedFor, withdrawnFrom] = [finderIn([...withdrawn, ...denied]), finderIn(withdrawn)];
+  const [narrows, withdraws] = [testerOf([...withdrawn, ...denied]), testerOf(withdrawn)];
   const scope = scopes.length === 1 ? scopes[0]! : ALL_TENANTS;
   let absent: string | undefined;
   const isComplete = await walk(
@@ -158,9 +165,10 @@ async function absentLockOuts(
       absent ? { items: [], missing: [] } : clients.subscriptions({ ...page, tenant: scope || undefined }),
     one => {
       if (absent || one.connected || one.clientId.startsWith(BRIDGE_ID_PREFIX)) return;
-      const filter = one.group === undefined ? one.filter : one.filter.split('/').slice(2).join('/');
-      const isNarrowed = narrowedFor(one).some(
-        rule => rule.action !== 'publish' && overlaps(widestFilter(rule), filter),
+      const filter = one.filter.split('/').slice(one.group === undefined ? 0 : 2);
+      const isNarrowed = narrows(
+        rule => rule.action !== 'publish' && intersects(widestFilter(rule), filter),
+        one,
       );
       if (isNarrowed || begins(one.tenant)) absent = nameIn(scopes, one);
     },
@@ -171,7 +179,7 @@ async function absentLockOuts(
     ...(changed.get(tenant) ?? []).map(({ before, after }) => after ?? { ...before!, rules: [] }),
   ];
   const loses = (client: ClientKey, user?: string) =>
-    withdrawnFrom(client, user).some(({ action }) => action !== 'subscribe');
+    withdraws(({ action }) => action !== 'subscribe', client, user);
   const sleeper =
     beginning.length + withdrawn.length > 0 &&
     (await findSleeper(await use(devicesFeature).survey(), { scope, listsOf, begins, loses }));

@@ -1,5 +1,5 @@
 /** Compares lists of rules without any client. In doubt, a permission counts as withdrawn, and a denial as lifted. */
-import { isDeepStrictEqual } from 'node:util';
+import { intersects } from '../../auth/acl.js';
 import { ruleLine } from '../../auth/chain/rule-lines.js';
 import { type Effect, namesText } from '../../control/consequences.js';
 import type { Change } from '../../control/setting.js';
@@ -7,55 +7,62 @@ import { ALL_TENANTS } from '../../plugin/login-name.js';
 import type { TopicRule } from '../../plugin/plugin.js';
 import { RULE_LIST, type RuleList } from '../../records/access.js';
 import { prefixOf, type Records, readRecord } from '../../records/records.js';
-import { covers, overlaps } from '../../topic/topic.js';
+import { covers } from '../../topic/topic.js';
 
 const QOS_LEVELS = [0, 1, 2];
 
 export const isDenial = ({ permission }: TopicRule): boolean => permission === 'deny';
-const isIn = (rules: readonly TopicRule[], rule: TopicRule) =>
-  rules.some(one => isDeepStrictEqual(one, rule));
+/** A tenant chooses its rules, so their comparison must not keep the main thread busy. Beyond this number of pairs, all meet. */
+const PAIRS_MAX = 1_000_000;
+const filters = new WeakMap<TopicRule, readonly string[]>();
 
 /** Returns the most that a rule can match. A name may be empty or odd, which widens a denial (auth/chain/topic-rules.ts). */
-export function widestFilter({ permission, topic = '#' }: TopicRule): string {
-  if (topic.startsWith('eq ')) return topic.slice(3);
-  return permission === 'deny' ? topic.replace(/[^/]*\$\{.*/s, '#') : topic.replace(/[^/]*\$\{[^/]*/g, '+');
+export function widestFilter(rule: TopicRule): readonly string[] {
+  return filters.getOrInsertComputed(rule, ({ permission, topic = '#' }) => {
+    if (topic.startsWith('eq ')) return topic.slice(3).split('/');
+    const levels = topic.split('/').map(level => (level.includes('${') ? undefined : level));
+    const first = levels.indexOf(undefined);
+    return (permission === 'deny' && first >= 0 ? [...levels.slice(0, first), '#'] : levels).map(
+      level => level ?? '+',
+    );
+  });
 }
 
 function meet(one: TopicRule, other: TopicRule): boolean {
   return (
     (one.action === other.action || one.action === 'all' || other.action === 'all') &&
     QOS_LEVELS.some(qos => one.qos?.includes(qos) !== false && other.qos?.includes(qos) !== false) &&
-    overlaps(widestFilter(one), widestFilter(other))
+    intersects(widestFilter(one), widestFilter(other))
   );
 }
 
 /** Returns whether `wide` matches every request that `narrow` matches. */
 function includes(wide: TopicRule, narrow: TopicRule): boolean {
-  const isPlain = !/^eq |\$\{/.test(wide.topic ?? '');
   return (
     (wide.action === 'all' || wide.action === narrow.action) &&
     (narrow.qos ?? QOS_LEVELS).every(qos => wide.qos?.includes(qos) !== false) &&
     (wide.retain ?? narrow.retain) === narrow.retain &&
     (wide.topic === narrow.topic ||
-      (isPlain && covers(widestFilter(wide).split('/'), widestFilter(narrow).split('/'))))
+      (covers(widestFilter(wide), widestFilter(narrow)) && widestFilter(wide).join('/') === wide.topic))
   );
 }
 
-/** Returns whether a list denies all that `rule` matches, but for the `exceptions`. */
+/** Returns whether a list denies all that `rule` matches, but for the exceptions. */
 function deniesWhole(
   rules: readonly TopicRule[],
   rule: TopicRule,
-  exceptions: readonly TopicRule[] = [],
+  isException = (_: TopicRule) => false,
 ): boolean {
   const first = rules.find(one =>
-    isDenial(one) ? includes(one, rule) : meet(one, rule) && !isIn(exceptions, one),
+    isDenial(one) ? includes(one, rule) : meet(one, rule) && !isException(one),
   );
   return first !== undefined && isDenial(first);
 }
 
 /** Returns the rules of a change that its list did not have before. */
 export function addedRules({ before, after }: Change<RuleList>): TopicRule[] {
-  return (after?.rules ?? []).filter(rule => !isIn(before?.rules ?? [], rule));
+  const old = new Set(before?.rules.map(ruleLine));
+  return (after?.rules ?? []).filter(rule => !old.has(ruleLine(rule)));
 }
 
 export function withdrawnPermissions({ before, after }: Change<RuleList>): TopicRule[] {
@@ -93,17 +100,22 @@ export function liftedDenials(records: Records, changes: readonly Change<RuleLis
   return changes.flatMap((change): Effect[] => {
     const { tenant, title, before, after } = change;
     const [old, next] = [before?.rules ?? [], after?.rules ?? []];
+    const places = new Map(old.map((rule, at) => [ruleLine(rule), at] as const).reverse());
+    const oldPlaces = new Map(next.map(rule => [rule, places.get(ruleLine(rule)) ?? Infinity]));
     const keepsWholeName = after?.wholeNameTenant === (before?.wholeNameTenant ?? after?.wholeNameTenant);
     const lost = old.filter(
-      (rule, at) => isDenial(rule) && !(keepsWholeName && deniesWhole(next, rule, old.slice(0, at))),
+      (rule, at) =>
+        isDenial(rule) && !(keepsWholeName && deniesWhole(next, rule, one => oldPlaces.get(one)! < at)),
     );
     // Each list for all tenants denies by itself, so no other list overrides it.
     const later =
       tenant === ALL_TENANTS ? [] : { client: ['user', 'all'], user: ['all'], all: [] }[after?.kind ?? 'all'];
     const permissions = addedRules(change).filter(rule => !isDenial(rule));
-    const overridden = (permissions.length === 0 ? [] : later)
-      .flatMap(kind => denialsIn(`${tenant}/${kind}/`))
-      .filter(denial => permissions.some(rule => meet(rule, denial)) && !deniesWhole(next, denial));
+    const others = (permissions.length === 0 ? [] : later).flatMap(kind => denialsIn(`${tenant}/${kind}/`));
+    const overridden =
+      others.length * next.length > PAIRS_MAX
+        ? others
+        : others.filter(denial => permissions.some(rule => meet(rule, denial)) && !deniesWhole(next, denial));
     const effect = (what: string, rules: TopicRule[], words: string) => {
       const names = [...new Set(rules.map(ruleLine))];
       return {

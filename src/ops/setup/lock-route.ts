@@ -2,8 +2,10 @@
  * Lets one `apply` run at a time, so that two files are never mixed. The lock is a record with a lease. The node renews it while
  * the request is open, so a command that is killed releases it at once, and a node that dies within `LEASE_MS`.
  */
+
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import type { FeatureContext } from '../../control/control.js';
 import { route } from '../../control/route.js';
@@ -32,22 +34,26 @@ export function lockRoute(context: FeatureContext) {
     try {
       while (!signal.aborted) {
         const renewedAtMs = context.time.nowMs();
+        // The release of the previous run follows its changes, so a copy that has the one has the others.
         const isFree = (lease: Lease | undefined) =>
-          lease?.id === id ||
-          (!isHeld && Math.abs(renewedAtMs - (lease?.renewedAtMs ?? -LEASE_MS)) >= LEASE_MS);
+          isHeld
+            ? lease?.id === id
+            : isDeepStrictEqual(lease, records.get(LOCK, LOCK_ID)) &&
+              Math.abs(renewedAtMs - (lease?.renewedAtMs ?? 0)) >= LEASE_MS;
+        let isTaken = false;
         const previous = await records.update(LOCK, LOCK_ID, lease =>
-          isFree(lease) ? { id, holder, renewedAtMs } : lease,
+          (isTaken = isFree(lease)) ? { id, holder, renewedAtMs } : lease,
         );
-        if (isHeld && !isFree(previous)) return;
-        isHeld = isFree(previous);
-        yield isHeld ? {} : { holder: previous!.holder };
+        if (isHeld && !isTaken) return;
+        isHeld = isTaken;
+        yield isHeld ? {} : { holder: previous?.holder ?? '' };
         await sleep(isHeld ? RENEWAL_MS : POLL_MS, undefined, { signal }).catch(() => undefined);
       }
     } catch (error) {
       if (!(error instanceof RecordsError)) throw error;
     } finally {
       await records
-        .update(LOCK, LOCK_ID, lease => (lease?.id === id ? undefined : lease))
+        .update(LOCK, LOCK_ID, lease => (lease?.id === id ? { ...lease, renewedAtMs: 0 } : lease))
         .catch(() => undefined);
     }
   }

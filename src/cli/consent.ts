@@ -7,12 +7,7 @@ import { type Consequence, countText, type Forecast } from '../control/consequen
 import { clean } from '../control/finding.js';
 import { agrees, type NodeRequestOptions, portOf, printReport } from './node-requests.js';
 
-export interface ConsentOptions {
-  readonly dryRun?: true | undefined;
-  readonly yes?: true | undefined;
-  readonly force?: true | undefined;
-  readonly json?: true;
-}
+type ConsentOptions = Pick<NodeRequestOptions, 'json' | 'force'> & { readonly yes?: true | undefined };
 
 export const DRY_RUN = ['--dry-run', 'say what would be lost, and change nothing'] as const;
 /** A count reads all nodes, and a change waits for them. */
@@ -63,7 +58,7 @@ export async function requireConsent(
 
 /** Makes a change with the operator's consent, and prints the response with `textOf`. It returns nothing in a dry run. */
 export async function changeSetting<Name extends RouteName>(
-  options: NodeRequestOptions & ConsentOptions & { readonly tenant?: string | undefined },
+  options: NodeRequestOptions,
   name: Name,
   input: InputOf<Name>,
   textOf?: (result: ResultOf<Name>) => string,
@@ -86,4 +81,21 @@ export async function changeSetting<Name extends RouteName>(
       process.stderr.write(consequencesText(accepted));
       await requireConsent(accepted, { ...options, yes: options.yes ?? options.force });
     }
+}
+
+/** Throws unless the operator accepts a deletion, at a terminal or with `--yes`. `count` runs only for the question. */
+export async function confirmDeletion(
+  effect: string,
+  { yes }: ConsentOptions,
+  count?: () => Promise<number>,
+): Promise<void> {
+  if (
+    yes ||
+    (process.stdin.isTTY &&
+      (await agrees(`${effect}${count ? ` (${await count()} now)` : ''}; go on? [y/N] `)))
+  )
+    return;
+  throw new ShoalError('SHOAL_ADMIN_REFUSED', `nothing was deleted: ${effect}`, {
+    remedy: 'To accept that, add --yes.',
+  });
 }

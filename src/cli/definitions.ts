@@ -4,7 +4,6 @@ import { UNREAD_REMEDY, withoutEmptyLines, writtenText } from '../base/written-t
 import { yaml } from '../config/yaml-syntax.js';
 import { clean } from '../control/finding.js';
 import { readAll } from './arguments.js';
-import { agrees } from './node-requests.js';
 
 /** Holds what the commands for stored settings share. */
 
@@ -27,12 +26,4 @@ export async function readText(file: string, bytesMax: number): Promise<string> 
 
 export function settingsText(settings: object): string {
   return yaml().stringify(settings, { lineWidth: 0 }).trimEnd().split('\n').map(clean).join('\n');
-}
-
-/** Throws unless the operator accepts an effect, at a terminal or with `--yes`. */
-export async function confirmDeletion(effect: string, { yes }: { readonly yes?: true }): Promise<void> {
-  if (yes || (process.stdin.isTTY && (await agrees(`${effect}; go on? [y/N] `)))) return;
-  throw new ShoalError('SHOAL_ADMIN_REFUSED', `nothing was deleted: ${effect}`, {
-    remedy: 'To accept that, add --yes.',
-  });
 }

@@ -2,6 +2,7 @@ import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { createInterface } from 'node:readline/promises';
 import { type Command, Option } from 'commander';
+import type { InputOf, ResultOf, RouteName } from '../api/calls.js';
 import { type AdminPort, call, findAdmin } from '../api/io/client.js';
 import { ShoalError } from '../base/errors.js';
 import { type Config, loadConfig } from '../config/config.js';
@@ -11,12 +12,18 @@ import { DEFAULT_TENANT } from '../plugin/plugin.js';
 
 /** Holds the options and helpers that are shared by all commands that query a running node. */
 
+/** The options that many commands have. Each command defines only those that it needs. */
 export interface NodeRequestOptions {
   config?: string;
   set: string[];
   url?: string;
   tokenFile?: string;
   group?: string;
+  tenant?: string;
+  json?: true;
+  dryRun?: true;
+  yes?: true;
+  force?: true;
 }
 
 export type ConfigOptions = Pick<NodeRequestOptions, 'config' | 'set'>;
@@ -52,6 +59,21 @@ export function withNodeOptions(command: Command): Command {
     );
 }
 
+/** Adds a command that asks a node. `help` follows its options. */
+export function nodeCommand(parent: Command, usage: string, description: string, help?: string): Command {
+  const command = withNodeOptions(parent.command(usage).description(description));
+  return help === undefined ? command : command.addHelpText('after', help);
+}
+
+/** Adds a group of such commands with one help. Returns a function that adds a command to it, and the group. */
+export function commandGroup(parent: Command, name: string, about: string, help: string) {
+  const group = parent.command(name).description(about).addHelpText('after', help);
+  return [
+    (usage: string, description: string) => nodeCommand(group, usage, description, help),
+    group,
+  ] as const;
+}
+
 /** Returns the administration port that the options select. */
 export function portOf(options: NodeRequestOptions): AdminPort {
   const port = findAdmin(configOf(options), options, unloadedFileHint(options.config));
@@ -59,9 +81,7 @@ export function portOf(options: NodeRequestOptions): AdminPort {
 }
 
 /** Returns the tenant that the options name, or else the one to which the command's key is bound. */
-export async function tenantOf(
-  options: NodeRequestOptions & { readonly tenant?: string },
-): Promise<string | undefined> {
+export async function tenantOf(options: NodeRequestOptions): Promise<string | undefined> {
   return options.tenant ?? (await call(portOf(options), 'GET /api/v1/session')).tenant;
 }
 
@@ -93,6 +113,16 @@ export function printReport<Report>(
   for (const text of (report as { warnings?: readonly string[] }).warnings ?? []) warn(text);
 }
 
+/** Calls a route, and prints its response. */
+export async function printCall<Name extends RouteName>(
+  options: NodeRequestOptions,
+  name: Name,
+  input: InputOf<Name>,
+  textOf: (result: ResultOf<Name>) => string,
+): Promise<void> {
+  printReport(options, await call(portOf(options), name, input), textOf);
+}
+
 export function warn(text: string): void {
   process.stderr.write(`warning: ${clean(text)}\n`);
 }
@@ -101,9 +131,7 @@ export function warn(text: string): void {
  * Warns if `--tenant` names a tenant of which the cluster knows nothing, because the first data for a misspelt name
  * creates that tenant. A failure is left to the command, which meets it too.
  */
-export async function warnOfNewTenant(
-  options: NodeRequestOptions & { readonly tenant?: string },
-): Promise<void> {
+export async function warnOfNewTenant(options: NodeRequestOptions): Promise<void> {
   const { tenant } = options;
   if (tenant === undefined || tenant === DEFAULT_TENANT) return;
   try {

@@ -9,7 +9,7 @@ import { complain } from './report.js';
 
 /** Holds the options and requests that the commands for clients and messages share. */
 
-export type TenantOptions = NodeRequestOptions & { readonly tenant?: string; readonly json?: true };
+export type TenantOptions = NodeRequestOptions;
 export type PageOptions = TenantOptions & { readonly limit?: number; readonly cursor?: string };
 
 export const LIMIT_DEFAULT = 100;

@@ -53,7 +53,9 @@ it.skipIf(lacksProgram('script'))(
     await retainAndAge('counted');
     const line = `"${process.execPath}" "${COMMAND}" retained delete '#' --older-than 1s`;
     const command = new RunningCommand('script', ['-qec', line, '/dev/null'], broker.dataDir);
-    await command.waitFor(/Delete all retained messages older than 1 s that match # \(1 now\)\? \[y\/N\] /);
+    await command.waitFor(
+      /deletes all retained messages older than 1 s that match # \(1 now\); go on\? \[y\/N\] /,
+    );
     await retainAndAge('later');
     command.child.stdin.write('y\r');
     expect(await command.outcome()).toMatchObject({ code: 0 });

@@ -3,7 +3,14 @@ import { call, prefixOf } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import { ROLES, type Role } from '../../control/route.js';
 import { DRY_RUN, printDryRun } from '../consent.js';
-import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
+import {
+  commandGroup,
+  type NodeRequestOptions,
+  nodeCommand,
+  portOf,
+  print,
+  printCall,
+} from '../node-requests.js';
 import { complain } from '../report.js';
 import { keysText } from '../tables/access.js';
 
@@ -19,20 +26,13 @@ const KEYS_HELP = `
 A viewer may only read, a publisher may only publish, and an administrator may do everything. A key with a tenant sees
 nothing of other tenants or of the cluster. Commands use a key if --token-file names a file with KEY:SECRET.`;
 
-type Options = NodeRequestOptions & { dryRun?: true; json?: true; role: Role; tenant?: string };
+type Options = NodeRequestOptions & { role: Role };
 
 export function addAccessCommands(program: Command): void {
-  const keys = program
-    .command('keys')
-    .description('manage the keys of the HTTP API')
-    .addHelpText('after', KEYS_HELP);
-  const define = (usage: string, description: string) =>
-    withNodeOptions(keys.command(usage).description(description)).addHelpText('after', KEYS_HELP);
+  const [define] = commandGroup(program, 'keys', 'manage the keys of the HTTP API', KEYS_HELP);
   define('list', 'list the keys, without their secrets')
     .option('--json', 'print JSON instead of a table')
-    .action(async (options: Options) => {
-      printReport(options, await call(portOf(options), 'GET /api/v1/keys'), ({ items }) => keysText(items));
-    });
+    .action((options: Options) => printCall(options, 'GET /api/v1/keys', {}, ({ items }) => keysText(items)));
   define('create <name>', 'create a key, and print it as KEY:SECRET')
     .addOption(new Option('--role <role>', 'what the key may do').choices(ROLES).default('viewer'))
     .option('--tenant <tenant>', 'bind the key to this tenant')
@@ -55,7 +55,7 @@ export function addAccessCommands(program: Command): void {
       await call(portOf(options), 'DELETE /api/v1/keys/:name', { name });
       print(`the key ${clean(name)} is deleted`);
     });
-  withNodeOptions(program.command('dashboard').description('print a link that logs in to the dashboard once'))
+  nodeCommand(program, 'dashboard', 'print a link that logs in to the dashboard once')
     .option('--json', 'print JSON')
     .action(async (options: Options) => {
       const port = portOf(options);

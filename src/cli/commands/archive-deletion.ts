@@ -8,8 +8,7 @@ import { nodesText, pendingText } from '../../archive/words.js';
 import { localText } from '../../base/io/date-text.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { DRY_RUN, printDryRun } from '../consent.js';
-import { confirmDeletion } from '../definitions.js';
+import { confirmDeletion, DRY_RUN, printDryRun } from '../consent.js';
 import { printReport, tenantOf } from '../node-requests.js';
 import { complain } from '../report.js';
 import { PROGRESS_INTERVAL_MS } from '../state/progress.js';
@@ -21,7 +20,7 @@ import { presentOf, timeIn, withQuotingAdvice } from './archive-range.js';
 const ROUTE_WAIT_MS = 15_000;
 const POLL_MS = 1000;
 
-export type DeletingOptions = TenantOptions & { readonly yes?: true; readonly dryRun?: true };
+export type DeletingOptions = TenantOptions;
 
 export function addArchiveDeletion(archive: Command, requests: TenantRequests): void {
   withQuotingAdvice(

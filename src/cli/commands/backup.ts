@@ -3,7 +3,7 @@ import { type Command, InvalidArgumentError, Option } from 'commander';
 import { type AdminPort, call } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
 import { clean } from '../../control/finding.js';
-import { configOf, type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
+import { configOf, type NodeRequestOptions, nodeCommand, portOf, print } from '../node-requests.js';
 import { complain } from '../report.js';
 import { BackupWriter, FILE_RECORD } from '../state/backup-file.js';
 import { ClusterReader } from '../state/cluster-reader.js';
@@ -47,12 +47,12 @@ interface BackupOptions extends NodeRequestOptions {
 }
 
 export function addBackupCommand(program: Command): void {
-  withNodeOptions(
-    program
-      .command('backup <file>')
-      .description('write everything that the running cluster stores into one file'),
+  nodeCommand(
+    program,
+    'backup <file>',
+    'write everything that the running cluster stores into one file',
+    HELP,
   )
-    .addHelpText('after', HELP)
     .option(
       '--partial',
       'leave out and list the keys of which no running node has a replica, and any unreadable record',

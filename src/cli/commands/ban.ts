@@ -5,11 +5,12 @@ import { durationSeconds } from '../arguments.js';
 import { DRY_RUN, printDryRun } from '../consent.js';
 import {
   type NodeRequestOptions,
+  nodeCommand,
   portOf,
   print,
+  printCall,
   printReport,
   tenantOf,
-  withNodeOptions,
 } from '../node-requests.js';
 import { bansText, banText, targetText } from '../tables/access.js';
 
@@ -31,9 +32,6 @@ const KINDS = { client: 'clientId', user: 'user', address: 'address' } as const 
 
 type Kind = keyof typeof KINDS;
 type Options = NodeRequestOptions & {
-  dryRun?: true;
-  json?: true;
-  tenant?: string;
   for?: number;
   reason?: string;
 };
@@ -44,9 +42,10 @@ export function addBanCommands(program: Command): void {
     .description('ban client ids, users and addresses')
     .addHelpText('after', HELP);
   const define = (name: string, description: string) =>
-    withNodeOptions(ban.command(name).description(description))
-      .option('--tenant <tenant>', 'for this tenant only; default: for all tenants')
-      .addHelpText('after', HELP);
+    nodeCommand(ban, name, description, HELP).option(
+      '--tenant <tenant>',
+      'for this tenant only; default: for all tenants',
+    );
   const targeted = (command: Command) =>
     command.addArgument(new Argument('<kind>').choices(Object.keys(KINDS))).argument('<who>');
   targeted(define('add', 'ban a client id, a user, an address or a range of addresses'))
@@ -60,7 +59,7 @@ export function addBanCommands(program: Command): void {
     .action(async (kind: Kind, who: string, options: Options) => {
       const { tenant, reason, for: seconds } = options;
       const body = { kind: KINDS[kind], who, seconds, reason };
-      printReport(options, await call(portOf(options), 'POST /api/v1/bans', { tenant, body }), banText);
+      await printCall(options, 'POST /api/v1/bans', { tenant, body }, banText);
     });
   define('list', 'list the bans that are in force; with --tenant, those that apply to it')
     .option('--json', 'print JSON instead of a table')

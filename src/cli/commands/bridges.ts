@@ -4,7 +4,7 @@ import { counted } from '../../clients/words.js';
 import { type BridgesReport, droppedOf } from '../../contract/bridges.js';
 import { bridgeFindings } from '../../ops/bridges/report.js';
 import { withCount } from '../counting.js';
-import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
+import { type NodeRequestOptions, nodeCommand, portOf, print, printCall } from '../node-requests.js';
 import { complain } from '../report.js';
 import { alignedTable } from '../tables/cluster.js';
 import { addStoredBridgeCommands } from './stored-bridges.js';
@@ -16,27 +16,19 @@ const NUMBER_COLUMNS = new Set([5, 6, 7, 8]);
 const CELL_MAX = 80;
 
 export function addBridgesCommand(program: Command): void {
-  const bridges = withNodeOptions(
-    program.command('bridges').description('show the state of bridges and sinks, or change them'),
-  )
+  const bridges = nodeCommand(program, 'bridges', 'show the state of bridges and sinks, or change them')
     .option('--tenant <tenant>', 'for this tenant only; default: for all tenants')
     .option('--json', 'print JSON instead of a table')
-    .action(async (options: NodeRequestOptions & { json?: true; tenant?: string }) => {
-      const report = await call(portOf(options), 'GET /api/v1/bridges', { tenant: options.tenant });
-      printReport(options, report, bridgesText);
-    });
-  withNodeOptions(bridges.command('hand-over <name> <sink>'))
-    .description('give the backlog of a renamed or removed bridge to a sink')
+    .action((options: NodeRequestOptions) =>
+      printCall(options, 'GET /api/v1/bridges', { tenant: options.tenant }, bridgesText),
+    );
+  nodeCommand(bridges, 'hand-over <name> <sink>', 'give the backlog of a renamed or removed bridge to a sink')
     .option('--tenant <tenant>', 'default: the default tenant')
     .action(handOver);
   addStoredBridgeCommands(bridges);
 }
 
-async function handOver(
-  name: string,
-  to: string,
-  options: NodeRequestOptions & { tenant?: string },
-): Promise<void> {
+async function handOver(name: string, to: string, options: NodeRequestOptions): Promise<void> {
   const request = { name, tenant: options.tenant, body: { to } };
   let count = 0;
   await withCount('handed over', 'message', async onCount => {

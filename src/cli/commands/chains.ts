@@ -30,10 +30,6 @@ const PATH = '/api/v1/definitions/chains/:name';
 const SOURCES = { stored: 'stored in the cluster', file: 'defined by the configuration', none: 'not set' };
 
 type Options = NodeRequestOptions & {
-  dryRun?: true;
-  json?: true;
-  yes?: true;
-  force?: true;
   file?: string;
   anonymous?: true;
   user?: string;

@@ -5,8 +5,7 @@ import { counted, quote } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { byteCount } from '../arguments.js';
-import { DRY_RUN, printDryRun } from '../consent.js';
-import { confirmDeletion } from '../definitions.js';
+import { confirmDeletion, DRY_RUN, printDryRun } from '../consent.js';
 import { inTenantOf } from '../device-tenant.js';
 import { printReport, tenantOf, warn, warnOfNewTenant } from '../node-requests.js';
 import { complain } from '../report.js';
@@ -69,13 +68,10 @@ interface ListOptions extends PageOptions {
 
 interface ForgetOptions extends TenantOptions {
   readonly prefix?: true;
-  readonly yes?: true;
-  readonly dryRun?: true;
 }
 
 interface KickOptions extends TenantOptions {
   readonly endSession?: true;
-  readonly dryRun?: true;
   readonly serverReference?: string;
   readonly reason?: string;
 }

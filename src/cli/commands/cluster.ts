@@ -38,9 +38,7 @@ export function addClusterCommands(program: Command): void {
     .action((options: MembersOptions) => members(portOf(options), options));
   define(cluster.command('doctor').description('explain what looks wrong; exit with 1 if anything does'))
     .option('--json', 'as JSON')
-    .action((options: NodeRequestOptions & { json?: true }) =>
-      doctor(portOf(options), options.json === true),
-    );
+    .action((options: NodeRequestOptions) => doctor(portOf(options), options.json === true));
   define(
     cluster
       .command('evict <host>')
@@ -49,7 +47,7 @@ export function addClusterCommands(program: Command): void {
       ),
   )
     .option('-y, --yes', 'do not ask for confirmation')
-    .action((host: string, options: NodeRequestOptions & { yes?: true }) => {
+    .action((host: string, options: NodeRequestOptions) => {
       return evict(portOf(options), host, options.yes === true);
     });
   define(
@@ -61,7 +59,7 @@ export function addClusterCommands(program: Command): void {
 
 // -- members -----------------------------------------------------------------------------------------------
 
-type MembersOptions = NodeRequestOptions & { watch?: true; json?: true };
+type MembersOptions = NodeRequestOptions & { watch?: true };
 
 async function members(port: AdminPort, { watch, json }: MembersOptions): Promise<void> {
   const fetchText = async () => {

@@ -1,7 +1,6 @@
 import type { Command } from 'commander';
 import { countAll, countItems } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
-import { ShoalError } from '../../base/errors.js';
 import type { Page } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import { clean, list } from '../../control/finding.js';
@@ -9,9 +8,8 @@ import type { LetterView } from '../../ops/dead-letters/commands.js';
 import type { LettersReport } from '../../ops/dead-letters/report.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { wholeNumber } from '../arguments.js';
-import { DRY_RUN, printDryRun } from '../consent.js';
+import { confirmDeletion, DRY_RUN, printDryRun } from '../consent.js';
 import { withCount } from '../counting.js';
-import { agrees } from '../node-requests.js';
 import { complain } from '../report.js';
 import { previewOf } from '../tables/clients.js';
 import { alignedTable } from '../tables/cluster.js';
@@ -32,7 +30,7 @@ const CELL_MAX = 300;
 const NONE = 'There are no dead letters.';
 const ONE = ['[number]', 'one dead letter; default: all', wholeNumber] as const;
 
-type Options = TenantOptions & { readonly to?: string; readonly yes?: true; readonly dryRun?: true };
+type Options = TenantOptions & { readonly to?: string };
 
 export function addDeadLetterCommands(program: Command): void {
   const requests = new TenantRequests(
@@ -73,16 +71,11 @@ function addChanges(letters: Command, requests: TenantRequests): void {
     .argument(...ONE)
     .option('--to <source>', 'send them to another bridge, sink or queue')
     .action(async (source: string, number: number | undefined, options: Options) => {
-      const count = await withCount('sent', 'dead letter', onCount =>
-        countAll(
-          cursor =>
-            requests.request(options, 'POST /api/v1/dead-letters/resend', {
-              body: { source, number, to: options.to, cursor },
-            }),
-          onCount,
-        ),
+      const count = await inSteps('sent', requests, source, options, cursor =>
+        requests.request(options, 'POST /api/v1/dead-letters/resend', {
+          body: { source, number, to: options.to, cursor },
+        }),
       );
-      if (count === 0) await hintAtOthers(requests, source, options);
       printResult(options, { count }, () => `sent ${counted(count, 'dead letter')} again`);
     });
   requests
@@ -93,15 +86,11 @@ function addChanges(letters: Command, requests: TenantRequests): void {
     .action(async (source: string, number: number | undefined, options: Options) => {
       const present = () => countLetters(requests, source, number, options);
       if (options.dryRun) return printDryRun(options, { deadLetters: await present() });
-      if (number === undefined && !options.yes) await confirmDeletion(source, present);
-      const count = await withCount('deleted', 'dead letter', onCount =>
-        countAll(
-          cursor =>
-            requests.request(options, 'DELETE /api/v1/dead-letters/messages', { source, number, cursor }),
-          onCount,
-        ),
+      if (number === undefined)
+        await confirmDeletion(`this deletes all dead letters of ${clean(source)}`, options, present);
+      const count = await inSteps('deleted', requests, source, options, cursor =>
+        requests.request(options, 'DELETE /api/v1/dead-letters/messages', { source, number, cursor }),
       );
-      if (count === 0) await hintAtOthers(requests, source, options);
       printResult(options, { count }, () => `deleted ${counted(count, 'dead letter')}`);
     });
 }
@@ -120,9 +109,17 @@ async function noneText(requests: TenantRequests, source: string, options: Optio
   return `There are no dead letters under the name ${clean(source)}, but under ${list(others)}.`;
 }
 
-async function hintAtOthers(requests: TenantRequests, source: string, options: Options): Promise<void> {
-  const text = await noneText(requests, source, options);
-  if (text !== NONE) complain(text);
+async function inSteps(
+  verb: string,
+  requests: TenantRequests,
+  source: string,
+  options: Options,
+  step: Parameters<typeof countAll>[0],
+): Promise<number> {
+  const count = await withCount(verb, 'dead letter', onCount => countAll(step, onCount));
+  const hint = count === 0 ? await noneText(requests, source, options) : NONE;
+  if (hint !== NONE) complain(hint);
+  return count;
 }
 
 function countLetters(
@@ -144,15 +141,6 @@ function countLetters(
       onCount,
     ),
   );
-}
-
-async function confirmDeletion(source: string, count: () => Promise<number>): Promise<void> {
-  if (
-    process.stdin.isTTY &&
-    (await agrees(`Delete all dead letters of ${clean(source)} (${await count()} now)? [y/N] `))
-  )
-    return;
-  throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', { remedy: 'To delete all, add --yes.' });
 }
 
 function sourcesText({ items }: LettersReport): string {

@@ -9,7 +9,7 @@ import { clean, list } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { wholeNumber } from '../arguments.js';
 import { withCount } from '../counting.js';
-import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
+import { type NodeRequestOptions, nodeCommand, portOf, printReport } from '../node-requests.js';
 import type { ImportOptions } from '../user-files/user-files.js';
 
 const HELP = `
@@ -26,8 +26,12 @@ the password from the file.`;
 type Outcome = ResultOf<'POST /api/v1/users/import'>;
 
 export function addUserImportCommand(users: Command): void {
-  withNodeOptions(users.command('import <file>'))
-    .description("add users with their passwords or hashes, from a password file, CSV, JSON or EMQX's export")
+  nodeCommand(
+    users,
+    'import <file>',
+    "add users with their passwords or hashes, from a password file, CSV, JSON or EMQX's export",
+    HELP,
+  )
     .option('--tenant <tenant>', 'the tenant of all users; default: that of each row, or "default"')
     .addOption(
       new Option('--hash <algorithm>', 'the algorithm, unless the file names it').choices(HASH_ALGORITHMS),
@@ -37,7 +41,6 @@ export function addUserImportCommand(users: Command): void {
     )
     .option('--iterations <number>', 'the iterations of PBKDF2', wholeNumber)
     .option('--json', 'as JSON')
-    .addHelpText('after', HELP)
     .action(importUsers);
 }
 

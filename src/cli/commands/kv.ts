@@ -49,7 +49,6 @@ const BALANCERS_HELP = `
 
 type Report = Extract<RouteName, `GET /kv/${string}`>;
 type Order = `POST /kv/${'transfer' | 'split' | 'merge' | 'move'}`;
-type Options = NodeRequestOptions & { json?: true };
 
 export function addKvCommands(program: Command): void {
   const kv = program
@@ -66,7 +65,7 @@ export function addKvCommands(program: Command): void {
   ) =>
     define(command, help)
       .option('--json', 'as JSON')
-      .action(async (options: Options) =>
+      .action(async (options: NodeRequestOptions) =>
         printReport(options, (await call<Report>(portOf(options), name)) as ResultOf<Name>, text),
       );
   show(
@@ -89,7 +88,7 @@ export function addKvCommands(program: Command): void {
   for (const [word, running] of Object.entries({ stop: false, start: true }))
     define(balancers.command(`${word} <name>`), BALANCERS_HELP)
       .description(`${word} a balancer on all nodes`)
-      .action(async (name: string, options: Options) => {
+      .action(async (name: string, options: NodeRequestOptions) => {
         await call(portOf(options), 'POST /kv/balancers', { body: { name, running } });
         print(`${name} is ${running ? 'started' : 'stopped'} on all nodes`);
       });
@@ -103,16 +102,16 @@ export function addKvCommands(program: Command): void {
 }
 
 function addRules(set: Command, unset: Command): void {
-  const change = async (body: InputOf<'POST /kv/rules'>['body'], options: Options) =>
+  const change = async (body: InputOf<'POST /kv/rules'>['body'], options: NodeRequestOptions) =>
     print(rulesText(await call(portOf(options), 'POST /kv/rules', { body })));
   set
     .description('change rules on all nodes')
     .addArgument(new Argument('<rule=number...>', 'names as in "shoalmq kv rules"').argParser(addRule))
-    .action((rules: Record<string, number>, options: Options) => change({ set: rules }, options));
+    .action((rules: Record<string, number>, options: NodeRequestOptions) => change({ set: rules }, options));
   unset
     .description('reset rules to their defaults')
     .argument('<rules...>')
-    .action((rules: string[], options: Options) => change({ unset: rules }, options));
+    .action((rules: string[], options: NodeRequestOptions) => change({ unset: rules }, options));
 }
 
 // -- Orders --------------------------------------------------------------------------------------------------
@@ -123,25 +122,26 @@ function addRangeOrders(kv: Command): void {
   const give = async <Name extends Order>(
     name: Name,
     input: InputOf<Name>,
-    options: Options,
+    options: NodeRequestOptions,
     done: string,
   ) => {
     const { state } = await call<Order>(portOf(options), name, input);
     print(state === 'done' ? done : NOT_FINISHED);
   };
   steer('transfer <range> <store>', 'make another voter the leader of a range').action(
-    (range: string, to: string, options: Options) =>
+    (range: string, to: string, options: NodeRequestOptions) =>
       give('POST /kv/transfer', { body: { range, to } }, options, `${to} leads range ${range}`),
   );
   steer('split <range> [key]', 'split a range in two').action(
-    (range: string, key: string | undefined, options: Options) =>
+    (range: string, key: string | undefined, options: NodeRequestOptions) =>
       give('POST /kv/split', { body: { range, key } }, options, `range ${range} is split`),
   );
-  steer('merge <range>', 'merge a range with the next one').action((range: string, options: Options) =>
-    give('POST /kv/merge', { body: { range } }, options, `range ${range} is merged with the next one`),
+  steer('merge <range>', 'merge a range with the next one').action(
+    (range: string, options: NodeRequestOptions) =>
+      give('POST /kv/merge', { body: { range } }, options, `range ${range} is merged with the next one`),
   );
   steer('move <range> <from> <to>', 'move a replica of a range to another store').action(
-    (range: string, from: string, to: string, options: Options) =>
+    (range: string, from: string, to: string, options: NodeRequestOptions) =>
       give(
         'POST /kv/move',
         { body: { range, from, to } },

@@ -5,7 +5,7 @@ import { MAP_VALUE_BYTES_MAX } from '../../kv/map/map-codec.js';
 import { LISTED_MAX, type MapFound, type MapOutcome, TIMEOUT_MS } from '../../ops/map/commands.js';
 import { millisecondCount, readAll, wholeNumber } from '../arguments.js';
 import { DRY_RUN, printDryRun } from '../consent.js';
-import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
+import { type NodeRequestOptions, nodeCommand, portOf, print } from '../node-requests.js';
 import { complain } from '../report.js';
 import { listedText } from '../tables/kv.js';
 
@@ -30,8 +30,6 @@ because a node died meanwhile. Read the key, or repeat the command: with --expec
 const EXIT_UNKNOWN = 2;
 
 type Options = NodeRequestOptions & {
-  dryRun?: true;
-  json?: true;
   expect?: number;
   timeout: number;
   limit: number;
@@ -40,14 +38,12 @@ type Options = NodeRequestOptions & {
 
 export function addMapCommands(kv: Command): void {
   const one = (usage: string, description: string) =>
-    withNodeOptions(kv.command(usage).description(description))
-      .option(
-        '--timeout <ms>',
-        'give up after so many milliseconds, or a time such as 5s',
-        millisecondCount,
-        TIMEOUT_MS,
-      )
-      .addHelpText('after', MAP_HELP);
+    nodeCommand(kv, usage, description, MAP_HELP).option(
+      '--timeout <ms>',
+      'give up after so many milliseconds, or a time such as 5s',
+      millisecondCount,
+      TIMEOUT_MS,
+    );
 
   const expecting = (command: Command) =>
     command.option(

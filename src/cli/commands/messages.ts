@@ -1,14 +1,13 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { countItems, deleteInSteps, type InputOf } from '../../api/calls.js';
-import { ShoalError } from '../../base/errors.js';
 import { amountText } from '../../base/units.js';
 import { type MessageView, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { durationSeconds, readAll, secondCount } from '../arguments.js';
-import { DRY_RUN, printDryRun } from '../consent.js';
+import { confirmDeletion, DRY_RUN, printDryRun } from '../consent.js';
 import { withCount } from '../counting.js';
-import { agrees, print, warnOfNewTenant } from '../node-requests.js';
+import { print, warnOfNewTenant } from '../node-requests.js';
 import { delayedText, payloadText, retainedText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
@@ -84,9 +83,10 @@ interface RequestOptions extends Omit<PublishOptions, 'retain' | 'expiry' | 'cor
   readonly ignoreRetained?: true;
 }
 
-interface DeleteOptions extends TenantOptions {
-  readonly yes?: true;
-  readonly dryRun?: true;
+interface Deletion {
+  readonly messages?: string;
+  readonly count: () => Promise<number>;
+  readonly step: Parameters<typeof deleteInSteps>[0];
 }
 
 interface AgeOption {
@@ -232,16 +232,9 @@ function addRetained(program: Command, requests: TenantRequests): void {
     .option('-y, --yes', 'do not ask before deleting by a wildcard')
     .option(...DRY_RUN)
     .option(...OLDER_THAN)
-    .action(async (filter: string, options: DeleteOptions & AgeOption) => {
-      const { messages, count, step } = await retainedDeletion(requests, filter, options);
-      if (options.dryRun) return printDryRun(options, { retainedMessages: await count() });
-      if (!options.yes) await confirmDeletion(messages, filter, count);
-      printResult(
-        options,
-        await deleteMessages('retained', step),
-        ({ deleted }) => `deleted ${counted(deleted, 'retained message')}`,
-      );
-    });
+    .action(async (filter: string, options: TenantOptions & AgeOption) =>
+      deleteMessages('retained', filter, options, await retainedDeletion(requests, filter, options)),
+    );
 }
 
 /** An age is fixed as a time first, so that the deletion takes no message that was too young for the count. */
@@ -253,7 +246,6 @@ async function retainedDeletion(
   const olderThanSeconds = options.olderThan;
   if (olderThanSeconds === undefined)
     return {
-      messages: 'retained messages',
       count: () => countMessages(requests, 'retained', filter, options),
       step: (cursor: string) => requests.request(options, 'DELETE /api/v1/retained', { filter, cursor }),
     };
@@ -293,22 +285,19 @@ function addDelayed(program: Command, requests: TenantRequests): void {
     .option('--filter <filter>', 'a topic or a topic filter, in place of the id')
     .option('-y, --yes', 'do not ask before deleting by a wildcard')
     .option(...DRY_RUN)
-    .action(async (id: string | undefined, options: DeleteOptions & { readonly filter?: string }) => {
-      const { filter, yes } = options;
+    .action(async (id: string | undefined, options: TenantOptions & { readonly filter?: string }) => {
+      const { filter } = options;
       if ((id === undefined) === (filter === undefined))
         deleting.error('error: give either an id or --filter');
-      const count = () =>
-        filter === undefined
-          ? requests.request(options, 'GET /api/v1/delayed/:id', { id: id! }).then(() => 1)
-          : countMessages(requests, 'delayed', filter, options);
-      if (options.dryRun) return printDryRun(options, { delayedMessages: await count() });
-      if (filter !== undefined && !yes) await confirmDeletion('delayed messages', filter, count);
-      const response = await (filter === undefined
-        ? requests.request(options, 'DELETE /api/v1/delayed/:id', { id: id! })
-        : deleteMessages('delayed', cursor =>
-            requests.request(options, 'DELETE /api/v1/delayed', { filter, cursor }),
-          ));
-      printResult(options, response, ({ deleted }) => `deleted ${counted(deleted, 'delayed message')}`);
+      if (filter === undefined)
+        return deleteMessages('delayed', '', options, {
+          count: () => requests.request(options, 'GET /api/v1/delayed/:id', { id: id! }).then(() => 1),
+          step: () => requests.request(options, 'DELETE /api/v1/delayed/:id', { id: id! }),
+        });
+      await deleteMessages('delayed', filter, options, {
+        count: () => countMessages(requests, 'delayed', filter, options),
+        step: cursor => requests.request(options, 'DELETE /api/v1/delayed', { filter, cursor }),
+      });
     });
 }
 
@@ -333,26 +322,16 @@ function countMessages(
   );
 }
 
+/** Asks before a filter with a wildcard deletes anything. */
 async function deleteMessages(
   kind: 'retained' | 'delayed',
-  step: Parameters<typeof deleteInSteps>[0],
-): Promise<{ deleted: number }> {
-  return { deleted: await withCount('deleted', `${kind} message`, onCount => deleteInSteps(step, onCount)) };
-}
-
-/** Throws unless the filter has no wildcard, or the operator agrees. */
-async function confirmDeletion(
-  messages: string,
   filter: string,
-  count: () => Promise<number>,
+  options: TenantOptions,
+  { messages = `${kind} messages`, count, step }: Deletion,
 ): Promise<void> {
-  if (!/[+#]/.test(filter)) return;
-  if (
-    process.stdin.isTTY &&
-    (await agrees(`Delete all ${messages} that match ${clean(filter)} (${await count()} now)? [y/N] `))
-  )
-    return;
-  throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', {
-    remedy: 'To delete by a wildcard, add --yes. --dry-run counts the messages.',
-  });
+  if (options.dryRun) return printDryRun(options, { [`${kind}Messages`]: await count() });
+  if (/[+#]/.test(filter))
+    await confirmDeletion(`this deletes all ${messages} that match ${clean(filter)}`, options, count);
+  const deleted = await withCount('deleted', `${kind} message`, onCount => deleteInSteps(step, onCount));
+  printResult(options, { deleted }, () => `deleted ${counted(deleted, `${kind} message`)}`);
 }

@@ -5,7 +5,7 @@ import { ShoalError } from '../../base/errors.js';
 import { clean } from '../../control/finding.js';
 import type { NodeRow } from '../../ops/maintenance/commands.js';
 import { secondCount, wholeNumber } from '../arguments.js';
-import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
+import { commandGroup, type NodeRequestOptions, portOf, print } from '../node-requests.js';
 import { drainedText, drainingText, givingText, heldText, spreadText } from '../tables/node.js';
 import { warnOfLeavingArchive } from './archive.js';
 
@@ -31,15 +31,15 @@ const POLL_MS = 500;
 const RATE = 500;
 const NOTICE_SECONDS = 10;
 
-type Options = NodeRequestOptions & { rate: number; notice: number; forGood?: true; force?: true };
+type Options = NodeRequestOptions & { rate: number; notice: number; forGood?: true };
 
 export function addNodeCommands(program: Command): void {
-  const node = program
-    .command('node')
-    .description('empty a node before it is stopped, and spread clients over all of them')
-    .addHelpText('after', NODE_HELP);
-  const define = (usage: string, description: string) =>
-    withNodeOptions(node.command(usage).description(description)).addHelpText('after', NODE_HELP);
+  const [define] = commandGroup(
+    program,
+    'node',
+    'empty a node before it is stopped, and spread clients over all of them',
+    NODE_HELP,
+  );
   const paced = (command: Command) =>
     command.option('--rate <clients>', 'how many clients each node sends away a second', wholeNumber, RATE);
   paced(

@@ -5,7 +5,7 @@ import { ShoalError } from '../../base/errors.js';
 import { DEFAULT_GROUP } from '../../config/services.js';
 import { clean } from '../../control/finding.js';
 import { groupWords } from '../../ops/places/places.js';
-import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
+import { type NodeRequestOptions, portOf, print, printCall, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { copiedText, placesText } from '../tables/services.js';
 
@@ -26,22 +26,18 @@ it. If the command is interrupted, the move continues. "shoalmq traffic set" pla
 const POLL_MS = 100;
 const PROGRESS_INTERVAL_MS = 5_000;
 
-type Options = NodeRequestOptions & { json?: true };
-
 export function addPlaceCommands(traffic: Command): void {
   const define = (command: Command) => withNodeOptions(command).addHelpText('after', HELP);
   define(
     traffic
       .command('place <tenant> <group>')
       .description('move the sessions and retained messages of a tenant to a group of stores'),
-  ).action((tenant: string, group: string, options: Options) =>
+  ).action((tenant: string, group: string, options: NodeRequestOptions) =>
     place(portOf(options), tenant, group === DEFAULT_GROUP ? '' : group),
   );
   define(traffic.command('places').description('list the tenants that are placed in a group'))
     .option('--json', 'as JSON')
-    .action(async (options: Options) =>
-      printReport(options, await call(portOf(options), 'GET /traffic/places'), placesText),
-    );
+    .action((options: NodeRequestOptions) => printCall(options, 'GET /traffic/places', {}, placesText));
 }
 
 async function place(port: AdminPort, tenant: string, group: string): Promise<void> {

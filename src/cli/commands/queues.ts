@@ -10,6 +10,7 @@ import { changeSetting, DRY_RUN, withConsent } from '../consent.js';
 import {
   type NodeRequestOptions,
   portOf,
+  printCall,
   printReport,
   warnOfNewTenant,
   withNodeOptions,
@@ -49,10 +50,6 @@ const CELL_MAX = 60;
 const JOBS_SHOWN = 10;
 
 type Options = NodeRequestOptions & {
-  dryRun?: true;
-  json?: true;
-  yes?: true;
-  tenant?: string;
   messages?: number;
   bytes?: number;
   whenFull?: string;
@@ -91,10 +88,9 @@ export function addQueueCommands(program: Command): void {
   )
     .option('--tenant <tenant>', 'for this tenant only; default: for all tenants')
     .option('--json', 'print JSON instead of a table')
-    .action(async (options: Options) => {
-      const report = await call(portOf(options), 'GET /api/v1/queues', { tenant: options.tenant });
-      printReport(options, report, queuesText);
-    });
+    .action((options: Options) =>
+      printCall(options, 'GET /api/v1/queues', { tenant: options.tenant }, queuesText),
+    );
   ofOneTenant(queues.command('show <name>'))
     .description('show the settings and the oldest jobs of a queue, without taking any')
     .option('--json', 'print JSON instead of a table')

@@ -37,8 +37,6 @@ If the lost nodes still have their disks, start them again instead: then nothing
 
 export const NOT_FINISHED = 'started, not finished yet; "shoalmq kv ranges" shows the progress';
 
-type Options = NodeRequestOptions & { yes?: true; force?: true };
-
 export function addRecoveryCommands(kv: Command): void {
   const confirmed = (usage: string, description: string, help: string) =>
     withStoreOptions(kv.command(usage))
@@ -51,24 +49,31 @@ export function addRecoveryCommands(kv: Command): void {
     RECOVER_HELP,
   )
     .option('--force', 'even if the range has a leader, or could elect one')
-    .action((range: string, store: string, options: Options) =>
+    .action((range: string, store: string, options: NodeRequestOptions) =>
       recover(portOf(options), range, store, options),
     );
   confirmed(
     'recreate <service> <store>',
     'LOSES DATA: create empty ranges in place of those that have lost all their replicas',
     RECREATE_HELP,
-  ).action((service: string, store: string, options: Options) =>
+  ).action((service: string, store: string, options: NodeRequestOptions) =>
     recreate(portOf(options), service, store, options.yes === true),
   );
   confirmed(
     'forget <store>',
     'remove a lost store from the lists, because it is gone for good',
     FORGET_HELP,
-  ).action((store: string, options: Options) => forget(portOf(options), store, options.yes === true));
+  ).action((store: string, options: NodeRequestOptions) =>
+    forget(portOf(options), store, options.yes === true),
+  );
 }
 
-async function recover(port: AdminPort, range: string, store: string, options: Options): Promise<void> {
+async function recover(
+  port: AdminPort,
+  range: string,
+  store: string,
+  options: NodeRequestOptions,
+): Promise<void> {
   const { ranges } = await call(port, 'GET /kv/ranges');
   const found = ranges.find(({ id }) => id === range);
   const others = (found?.members ?? []).filter(({ name, id }) => name !== store && id !== store);

@@ -1,7 +1,6 @@
 import { type Command, Option } from 'commander';
-import { call } from '../../api/io/client.js';
 import { type RefusalKind, refusalKind } from '../../clients/refusals.js';
-import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
+import { type NodeRequestOptions, nodeCommand, printCall } from '../node-requests.js';
 import { refusalsText } from '../tables/refusals.js';
 
 /** Defines the command `shoalmq refusals`. */
@@ -13,22 +12,16 @@ const HELP = `
 
 The list covers the last day on all running nodes. Each cause shows its latest clients; search to find earlier ones.`;
 
-type Options = NodeRequestOptions & { json?: true; tenant?: string; kind?: RefusalKind };
+type Options = NodeRequestOptions & { kind?: RefusalKind };
 
 export function addRefusalsCommand(program: Command): void {
-  withNodeOptions(program.command('refusals'))
-    .description('list the refused connections, subscriptions and messages')
+  nodeCommand(program, 'refusals', 'list the refused connections, subscriptions and messages', HELP)
     .argument('[text]', 'a part of the client id, user, address or topic')
     .addOption(new Option('--kind <kind>', 'only refusals of this kind').choices(refusalKind.options))
     .option('--tenant <tenant>', 'only this tenant, and clients that have not logged in; default: all')
     .option('--json', 'print JSON')
-    .addHelpText('after', HELP)
     .action(async (contains: string | undefined, options: Options) => {
       const { tenant, kind } = options;
-      printReport(
-        options,
-        await call(portOf(options), 'GET /api/v1/refusals', { tenant, kind, contains }),
-        refusalsText,
-      );
+      await printCall(options, 'GET /api/v1/refusals', { tenant, kind, contains }, refusalsText);
     });
 }

@@ -6,7 +6,7 @@ import { ShoalError } from '../../base/errors.js';
 import { quote } from '../../clients/words.js';
 import { isAgreedAtConnect } from '../../config/agreed.js';
 import { clean } from '../../control/finding.js';
-import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
+import { type NodeRequestOptions, nodeCommand, portOf, printReport } from '../node-requests.js';
 
 const HELP = `
   $ shoalmq reload --config shoalmq.yaml
@@ -17,13 +17,10 @@ If lower limits of the archive would delete messages, the node counts them, and 
 
 /** Defines the command `shoalmq reload`. */
 export function addReloadCommand(program: Command): void {
-  withNodeOptions(
-    program.command('reload').description("apply the changes of a running node's configuration file"),
-  )
+  nodeCommand(program, 'reload', "apply the changes of a running node's configuration file", HELP)
     .option('--force', 'accept that lower limits of the archive delete messages')
     .option('--json', 'print JSON')
-    .addHelpText('after', HELP)
-    .action(async (options: NodeRequestOptions & { json?: true; force?: true }) => {
+    .action(async (options: NodeRequestOptions) => {
       const { force } = options;
       const report = await call(portOf(options), 'POST /api/v1/config/reload', { force });
       printReport(options, report, () => reportText(report, force));

@@ -4,7 +4,7 @@ import { call } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import type { TrafficReport } from '../../ops/members/traffic.js';
 import type { Directive } from '../../rpc/traffic.js';
-import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
+import { type NodeRequestOptions, portOf, print, printCall, withNodeOptions } from '../node-requests.js';
 import { addWeight, servicesText, trafficText } from '../tables/services.js';
 import { addPlaceCommands } from './places.js';
 
@@ -27,16 +27,14 @@ steer the calls between nodes: each of those calls is addressed to one particula
   $ shoalmq traffic get
   $ shoalmq traffic unset acme`;
 
-type Options = NodeRequestOptions & { json?: true; service?: string };
+type Options = NodeRequestOptions & { service?: string };
 
 export function addServiceCommands(program: Command): void {
   const define = (command: Command, help: string) => withNodeOptions(command).addHelpText('after', help);
   define(program.command('services'), SERVICES_HELP)
     .description('list the services that nodes offer each other, and the state of their servers')
     .option('--json', 'as JSON')
-    .action(async (options: Options) =>
-      printReport(options, await call(portOf(options), 'GET /services'), servicesText),
-    );
+    .action((options: Options) => printCall(options, 'GET /services', {}, servicesText));
   const traffic = program
     .command('traffic')
     .description('show and change which group of stores keeps the data of which tenants')

@@ -5,7 +5,7 @@ import { counted } from '../../clients/words.js';
 import { list } from '../../control/finding.js';
 import { consequencesText, requireConsent } from '../consent.js';
 import { readText } from '../definitions.js';
-import { type NodeRequestOptions, portOf, print, warn, withNodeOptions } from '../node-requests.js';
+import { type NodeRequestOptions, nodeCommand, portOf, print, warn } from '../node-requests.js';
 import { complain } from '../report.js';
 import type { Plan } from '../setup/plan.js';
 
@@ -24,21 +24,18 @@ const FILE_BYTES_MAX = 64 * 2 ** 20;
 const DIFFERENCES_CODE = 2;
 
 interface Options extends NodeRequestOptions {
-  readonly tenant?: string;
   readonly users?: true;
-  readonly dryRun?: true;
   readonly check?: true;
   readonly prune?: true;
-  readonly force?: true;
-  readonly yes?: true;
   readonly startBridges?: true;
 }
 
 export function addSetupCommands(program: Command): void {
   const define = (usage: string, description: string) =>
-    withNodeOptions(program.command(usage).description(description))
-      .option('--tenant <tenant>', 'only the settings of this tenant')
-      .addHelpText('after', HELP);
+    nodeCommand(program, usage, description, HELP).option(
+      '--tenant <tenant>',
+      'only the settings of this tenant',
+    );
   define('export', "print the cluster's stored settings as YAML, without secrets")
     .option('--users', 'include the users with the hashes of their passwords')
     .action(runExport);

@@ -3,17 +3,15 @@ import type { Command } from 'commander';
 import { call } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import type { Status } from '../../ops/health/routes.js';
-import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
+import { type NodeRequestOptions, nodeCommand, portOf, printReport } from '../node-requests.js';
 import { alignedTable, findingsText } from '../tables/cluster.js';
 
 const CELL_MAX = 100;
 
 export function addStatusCommand(program: Command): void {
-  withNodeOptions(
-    program.command('status').description('show the health of all nodes; exit with 1 if anything is wrong'),
-  )
+  nodeCommand(program, 'status', 'show the health of all nodes; exit with 1 if anything is wrong')
     .option('--json', 'print JSON instead of a table')
-    .action(async (options: NodeRequestOptions & { json?: true }) => {
+    .action(async (options: NodeRequestOptions) => {
       const status = await call(portOf(options), 'GET /api/v1/status');
       printReport(options, status, statusText);
       if (status.health === 'red') process.exitCode = 1;

@@ -7,7 +7,7 @@ import { clean } from '../../control/finding.js';
 import type { Settings } from '../../records/definitions.js';
 import { changeSetting, DRY_RUN, withConsent } from '../consent.js';
 import { readInput, settingsText } from '../definitions.js';
-import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
+import { type NodeRequestOptions, nodeCommand, portOf, printCall, printReport } from '../node-requests.js';
 
 /** Defines the commands of `shoalmq bridges` for the bridges that are stored in the cluster. */
 
@@ -25,16 +25,13 @@ const PATH = '/api/v1/definitions/bridges/:name';
 
 type Options = NodeRequestOptions & {
   all?: true;
-  dryRun?: true;
-  json?: true;
-  yes?: true;
   topic?: string[];
   read?: string[];
 };
 
 export function addStoredBridgeCommands(bridges: Command): void {
   const define = (usage: string, description: string) =>
-    withNodeOptions(bridges.command(usage).description(description)).option('--json', 'print JSON');
+    nodeCommand(bridges, usage, description).option('--json', 'print JSON');
   const repeated = (entry: string, all: string[] = []) => [...all, entry];
   const withSettings = (command: Command) =>
     command
@@ -137,8 +134,12 @@ async function test(name: string, assignments: string[], options: Options): Prom
 }
 
 async function pause(name: string, paused: boolean, options: Options): Promise<void> {
-  const bridge = await call(portOf(options), `POST ${PATH}/pause`, { name, body: { paused } });
-  printReport(options, bridge, () => `the bridge is ${paused ? 'paused' : 'resumed'}`);
+  await printCall(
+    options,
+    `POST ${PATH}/pause`,
+    { name, body: { paused } },
+    () => `the bridge is ${paused ? 'paused' : 'resumed'}`,
+  );
 }
 
 async function resumeAll(options: Options): Promise<void> {

@@ -11,7 +11,7 @@ import {
   valueOfText,
 } from '../../tenants/settings.js';
 import { changeSetting, DRY_RUN, STATED, withConsent } from '../consent.js';
-import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
+import { commandGroup, type NodeRequestOptions, portOf, print, printReport } from '../node-requests.js';
 import { complain } from '../report.js';
 import { tenantsText, tenantText } from '../tables/tenants.js';
 
@@ -31,33 +31,28 @@ const KEYS_HELP = `\nThe keys are:${SECTIONS.flatMap(section =>
   Object.keys(SETTINGS[section]).map(key => `\n  ${section}.${key}`),
 ).join('')}`;
 
-type Options = NodeRequestOptions & { dryRun?: true; json?: true; yes?: true };
 type Changes = Pick<InputOf<'PUT /api/v1/tenants/:name'>['body'], Section>;
 
 export function addTenantCommands(program: Command): void {
-  const tenants = program
-    .command('tenants')
-    .description('list, limit, suspend and delete tenants')
-    .addHelpText('after', HELP);
-  const define = (usage: string, description: string) =>
-    withNodeOptions(tenants.command(usage).description(description)).addHelpText('after', HELP);
+  const [define] = commandGroup(program, 'tenants', 'list, limit, suspend and delete tenants', HELP);
   const reporting = (usage: string, description: string) =>
     define(usage, description).option('--json', 'print JSON');
-  const show = (name: string, options: Options) =>
+  const show = (name: string, options: NodeRequestOptions) =>
     call(portOf(options), 'GET /api/v1/tenants/:name', { name });
-  const change = async (name: string, body: Changes & { suspended?: boolean }, options: Options) =>
+  const change = async (name: string, body: Changes & { suspended?: boolean }, options: NodeRequestOptions) =>
     void (await changeSetting(options, 'PUT /api/v1/tenants/:name', { name, body }, tenantText));
-  const setSuspended = (suspended: boolean) => async (name: string, options: Options) => {
+  const setSuspended = (suspended: boolean) => async (name: string, options: NodeRequestOptions) => {
     // A misspelt name must fail, instead of creating a tenant.
     await show(name, options);
     await change(name, { suspended }, { ...options, ...STATED });
   };
-  reporting('list', 'list the tenants with their usage').action(async (options: Options) => {
+  reporting('list', 'list the tenants with their usage').action(async (options: NodeRequestOptions) => {
     const { items } = await callPages(portOf(options), 'GET /api/v1/tenants', {});
     printReport(options, { items }, () => tenantsText(items));
   });
   reporting('show <name>', "show a tenant's usage, quotas and settings").action(
-    async (name: string, options: Options) => printReport(options, await show(name, options), tenantText),
+    async (name: string, options: NodeRequestOptions) =>
+      printReport(options, await show(name, options), tenantText),
   );
   withConsent(reporting('set <name>', 'create a tenant, or change its settings'))
     .argument('[settings...]', 'settings such as quotas.connectionsMax=1000', withSetting, {})
@@ -68,7 +63,7 @@ export function addTenantCommands(program: Command): void {
     .action(setSuspended(true));
   reporting('resume <name>', "admit a suspended tenant's clients again").action(setSuspended(false));
   withConsent(define('delete <name>', 'delete a tenant with all its messages and settings')).action(
-    async (name: string, options: Options) => {
+    async (name: string, options: NodeRequestOptions) => {
       const route = 'DELETE /api/v1/tenants/:name';
       const first = await changeSetting(options, route, {
         name,

@@ -7,11 +7,11 @@ import { ALL_TENANTS, DEFAULT_TENANT } from '../../plugin/login-name.js';
 import { changeSetting, DRY_RUN, STATED, withConsent } from '../consent.js';
 import {
   type NodeRequestOptions,
+  nodeCommand,
   portOf,
   printReport,
   tenantOf,
   warnOfNewTenant,
-  withNodeOptions,
 } from '../node-requests.js';
 import { askTwice, readLine } from '../prompt.js';
 import { complain } from '../report.js';
@@ -49,13 +49,8 @@ at once. From its first allow rule on, a tenant denies every topic that no rule 
 A deny for all tenants is final, and an allow for all tenants applies where the tenant's own rules do not match.`;
 
 type Options = NodeRequestOptions & {
-  dryRun?: true;
-  yes?: true;
-  json?: true;
-  tenant?: string;
   allTenants?: true;
   stdin?: true;
-  force?: true;
   scram?: true;
   user?: string;
   client?: string;
@@ -169,13 +164,11 @@ async function setUnmatched(permission: 'allow' | 'deny', options: Options): Pro
 function group(parent: Command, help: string) {
   parent.addHelpText('after', help);
   return (usage: string, description: string): Command =>
-    withNodeOptions(parent.command(usage).description(description))
-      .option(
-        '--tenant <tenant>',
-        usage === 'list' ? 'only this tenant' : 'the tenant; default: "default"',
-        named,
-      )
-      .addHelpText('after', help);
+    nodeCommand(parent, usage, description, help).option(
+      '--tenant <tenant>',
+      usage === 'list' ? 'only this tenant' : 'the tenant; default: "default"',
+      named,
+    );
 }
 
 /** An empty variable in a script must not turn the rules of one user into rules for all. */

@@ -56,7 +56,7 @@ export interface Setting<Stored = unknown, Value = unknown> {
   /** Says why a record cannot be exported. */
   problemOf?(stored: Stored | undefined, id: string): string | undefined;
   /** Returns a function that gives the refusal for a setting of the configuration file, which wins over a stored one. */
-  configured?(): Awaitable<(key: Key) => string | undefined>;
+  configured?(tenant?: string): Awaitable<(key: Key) => string | undefined>;
   /** Returns the record for a value, or `before` to change nothing. @throws RecordsError to refuse it. */
   resolve(value: Value, draft: Draft<Stored>): Awaitable<Stored | undefined>;
   /** Returns the record that a deletion leaves behind. */
@@ -207,7 +207,7 @@ export async function change(wishes: readonly Wish[], conditions: Conditions = {
   const changes: Change[] = [];
   for (const one of wishes) {
     const { records, record } = one.setting;
-    const inFile = (await one.setting.configured?.())?.(one);
+    const inFile = (await one.setting.configured?.(one.tenant))?.(one);
     const text = await records.authority.read(recordKeyOf(one));
     if (changes.length === 0) requireVersion(record, readRecord(record, text), ifMatch);
     changes.push(await plan(one, text, inFile));

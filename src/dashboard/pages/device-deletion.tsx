@@ -28,8 +28,8 @@ async function countLoss(selection: Selection, signal: AbortSignal): Promise<Los
   return { ...gone, overdue };
 }
 
-async function forget({ tenant, prefix }: Selection, loss: Loss | undefined): Promise<string> {
-  const tenants = tenant === undefined ? loss?.recordedTenants : [tenant];
+async function forget({ tenant, prefix }: Selection, loss: Loss): Promise<string> {
+  const tenants = tenant === undefined ? loss.recordedTenants : [tenant];
   if (tenants === undefined) throw new Error('Nothing was forgotten. Choose one tenant, or try again.');
   let total = 0;
   const silent = new Set<string>();

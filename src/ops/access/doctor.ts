@@ -4,7 +4,7 @@ import { configuredSources } from '../../config/stored-chains.js';
 import { clean, type Finding, list, note } from '../../control/finding.js';
 import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { deniesUnmatched, RULE_LIST, USER } from '../../records/access.js';
+import { deniesUnmatched, RULE_LIST, UNMATCHED_DENIAL, USER } from '../../records/access.js';
 import { prefixOf, type Records } from '../../records/records.js';
 import { listsWith } from './rule-differences.js';
 
@@ -58,10 +58,21 @@ export function unrestrictedTenants(tenants: readonly string[]): Finding {
 }
 
 export function accessFindings(config: Config, records: Records): Finding[] {
-  const tenants = usesRulesByDefault(config)
-    ? tenantsWithAllowRules(records, one => !deniesUnmatched(records, one))
-    : [];
-  return [...unusedRecords(config, records), ...(tenants.length > 0 ? [unrestrictedTenants(tenants)] : [])];
+  if (!usesRulesByDefault(config)) return unusedRecords(config, records);
+  const open = tenantsWithAllowRules(records, one => !deniesUnmatched(records, one));
+  const allows = (idPrefix: string) => !listsWith(records, 'allow', idPrefix).next().done;
+  const marks = prefixOf(UNMATCHED_DENIAL);
+  const closed = (
+    allows(`${ALL_TENANTS}/`) ? [] : Array.from(records.keys(marks), key => key.slice(marks.length))
+  ).filter(tenant => !allows(tenant && `${tenant}/`));
+  const what = `No client can publish or subscribe, because no rule allows anything, in: ${clean(list(closed.map(one => one || 'all tenants')))}.`;
+  return [
+    ...unusedRecords(config, records),
+    ...(open.length > 0 ? [unrestrictedTenants(open)] : []),
+    ...(closed.length > 0
+      ? [note(what, `Add an allow rule, or run ${unmatchedCommand('allow', closed[0]!)}.`)]
+      : []),
+  ];
 }
 
 export function tenantsWithAllowRules(records: Records, isWanted: (tenant: string) => boolean): string[] {

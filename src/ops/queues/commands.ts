@@ -13,7 +13,7 @@ import {
 } from '../../config/queues.js';
 import { DEAD_LETTERS_ID_PREFIX, QUEUE_SOURCE_PREFIX } from '../../contract/dead-letters.js';
 import { QUEUE_ID_PREFIX, type Queue, type QueueName, queueKey } from '../../contract/queues.js';
-import { deletes, type Effect } from '../../control/consequences.js';
+import { countText, deletes, type Effect } from '../../control/consequences.js';
 import { type Change, eachAlone, ofTenant, type Setting } from '../../control/setting.js';
 import { type Records, RecordsError } from '../../records/records.js';
 import type { Timers } from '../storage/ranges-commands.js';
@@ -61,8 +61,8 @@ export function queueSetting(sources: QueueSources): Setting<Queue, QueueSetting
       const deadLetterTopic = topic === DEAD_LETTER_TOPIC_PREFIX + queue.name ? undefined : topic;
       return withoutDefaults(schema, { ...queue, deadLetterTopic });
     },
-    async configured() {
-      const all = (await sources.requestAll(undefined)).responses.flatMap(({ value }) => value);
+    async configured(tenant) {
+      const all = (await sources.requestAll(tenant)).responses.flatMap(({ value }) => value);
       const keys = new Set(all.flatMap(({ source, queue }) => (source === 'file' ? queueKey(queue) : [])));
       return key =>
         keys.has(queueKey(key))
@@ -77,7 +77,15 @@ export function queueSetting(sources: QueueSources): Setting<Queue, QueueSetting
       const error = `the queue has the filter ${before.filter}, which cannot change; delete the queue first`;
       throw new RecordsError('conflict', error);
     },
-    forecast: eachAlone(async change => (change.isDeletion ? lossOf(sources, change) : [])),
+    forecast: eachAlone(async (change, isThorough) => {
+      const [before, after] = [change.before, change.after].map(one => one?.ageSecondsMax ?? Infinity);
+      if (change.isDeletion) return lossOf(sources, change);
+      if (!isThorough || change.before === undefined || after! >= before!) return [];
+      return (await lossOf(sources, change)).slice(0, 1).map(jobs => ({
+        ...jobs,
+        text: `Up to ${countText('jobs', jobs.count!)} of the ${change.title} become dead letters once they are ${after} s old.`,
+      }));
+    }),
     async finish(change) {
       if (change.after === undefined) return void (await endSessions(sources, change));
       const declared = declarationOf(change.after);

@@ -77,7 +77,10 @@ describe('without a source of rights', () => {
     await node.set(['allow all public']);
     expect([await node.allowed(), await node.allowed({ tenant: 'acme' })]).toEqual([['public'], TOPICS]);
     await node.remove();
-    expect([await node.allowed(), node.findings()]).toEqual([[], []]);
+    expect([await node.allowed(), node.findings()]).toEqual([
+      [],
+      [expect.stringContaining('No client can publish')],
+    ]);
   });
 
   it('an inherited allow restricts nobody, even if it is stored again, until that is forced', async () => {
@@ -151,7 +154,10 @@ describe('rules for all tenants', () => {
     await node.setFor('all', ['deny all public', 'allow all other'], BOUND);
     expect([await node.allowed(), await node.allowed(ACME)]).toEqual([['public'], ['other']]);
     await node.send(`DELETE /api/v1/access-rules/${ALL}`);
-    expect([await node.allowed(), node.findings()]).toEqual([[], []]);
+    expect([await node.allowed(), node.findings()]).toEqual([
+      [],
+      [expect.stringContaining('No client can publish')],
+    ]);
   });
 
   it('deny whatever a tenant allows, and whatever names it gives its users', async () => {

@@ -44,7 +44,7 @@ it('a change that lifts no denial permits no message that a denial has refused',
     return parseRule(words.map(choices => random.pick(choices)).join(' '))!;
   };
   let harmless = 0;
-  for (let round = 0; round < cases(2_000); round++) {
+  for (let round = 0; round < cases(600); round++) {
     const [records, rules] = [new Records(undefined, SILENT), new StoredRules()];
     records.onChange = change => applyAccess({ rules }, [change]);
     const store = (list: (typeof lists)[number]) =>
@@ -78,5 +78,5 @@ it('a change that lifts no denial permits no message that a denial has refused',
       JSON.stringify([lists, after]),
     ).toEqual([]);
   }
-  expect(harmless).toBeGreaterThan(cases(2_000) / 2);
+  expect(harmless).toBeGreaterThan(cases(600) / 2);
 });

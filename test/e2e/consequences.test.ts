@@ -75,6 +75,8 @@ async function dataOf(): Promise<Record<string, number>> {
   };
 }
 
+let jobCount = 0;
+
 /** Restores the setup, adds data, and connects two clients. Each has subscribed and published to its topic. */
 async function prepare() {
   cutAllClients();
@@ -83,10 +85,13 @@ async function prepare() {
   const sleeper = await eventually(() => logIn('ann', 'sleeper', { clean: false, expiry: 3_600 }));
   await sleeper.subscribe('a/sleeper', { qos: 1 });
   await sleeper.disconnect();
-  const before = await dataOf();
-  for (const topic of ['data', 'a/sleeper', '$delayed/3600/later']) await publish(topic);
+  const payload = `job ${jobCount++}`;
+  for (const topic of ['data', 'a/sleeper', '$delayed/3600/later']) await publish(topic, { payload });
   await publish('kept', { retain: true });
-  await eventually(async () => expect((await dataOf()).archivedMessages).toBe(before.archivedMessages + 1));
+  // The archive records in order, so it then has the messages of earlier tests too.
+  await eventually(async () =>
+    expect(JSON.stringify(await get('archive/messages?tenant=acme&filter=data'))).toContain(btoa(payload)),
+  );
   const pairs = [
     ['ann', 'lamp', 'a/1'],
     ['bob', 'pump', 'b/1'],

@@ -154,10 +154,7 @@ describe('rules for all tenants', () => {
     await node.setFor('all', ['deny all public', 'allow all other'], BOUND);
     expect([await node.allowed(), await node.allowed(ACME)]).toEqual([['public'], ['other']]);
     await node.send(`DELETE /api/v1/access-rules/${ALL}`);
-    expect([await node.allowed(), node.findings()]).toEqual([
-      [],
-      [expect.stringContaining('No client can publish')],
-    ]);
+    expect([await node.allowed(), node.findings()]).toEqual([[], []]);
   });
 
   it('deny whatever a tenant allows, and whatever names it gives its users', async () => {

@@ -142,7 +142,12 @@ export class YamlSyntax {
   private addErrors({ errors, warnings }: Document.Parsed): void {
     // The library would drop an unknown tag, and with it a password that begins with "!".
     for (const { code, pos } of [...errors, ...warnings.filter(({ code }) => code === 'TAG_RESOLVE_FAILED')])
-      this.addFault(pos[0], this.isAtBraces(pos[0]) ? BRACE_HINT : (FAULT_TEXTS[code] ?? ANY_FAULT));
+      this.addFault(pos[0], this.faultText(code, pos[0]));
+  }
+
+  private faultText(code: ErrorCode, offset: number): string {
+    if (this.text.startsWith('```', offset)) return 'The line is a code fence of Markdown. Remove it';
+    return this.isAtBraces(offset) ? BRACE_HINT : (FAULT_TEXTS[code] ?? ANY_FAULT);
   }
 
   private isAtBraces(offset: number): boolean {

@@ -78,6 +78,7 @@ describe.each([
     [source('timeoutMs: 1.000 s'), /timeoutMs/],
     [source('body: { key: a,HUSH }'), /line 3: A comma ends the value/],
     ['archive:\n  filters: [allow all qos=0,1 a]', /line 2: A comma ends the value/],
+    ['```yaml\narchive: {}\n```', /line 1: The line is a code fence/],
     ['archive: {}\n---\nauth: {}', /line 3: A second document/],
     ['archive:\n\tkeepDays: 1', /line 2: The line is indented with a tab/],
     ['archive: &a { tenants: [*a] }', /An alias has no anchor/],

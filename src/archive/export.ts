@@ -94,12 +94,8 @@ export function rowOf(message: ArchivedMessage): ExportRow {
 }
 
 function textOf(payloadBase64: string): string | undefined {
-  const binary = atob(payloadBase64);
-  if (!/[\x80-\xff]/.test(binary)) return binary;
-  const bytes = new Uint8Array(binary.length);
-  for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
   try {
-    return UTF8.decode(bytes);
+    return UTF8.decode(Uint8Array.fromBase64(payloadBase64));
   } catch {
     return undefined;
   }

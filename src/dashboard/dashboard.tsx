@@ -28,6 +28,7 @@
  * - A page that is hidden asks the node for nothing, except for a trace that runs.
  * - Every list that grows has a bound, and every empty list says what to do next.
  */
+import 'temporal-polyfill/global';
 import { render, type VNode } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import type { Caller } from '../control/route.js';

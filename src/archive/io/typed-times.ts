@@ -1,10 +1,9 @@
 /** Reads the times that an operator types, for the command and the dashboard. This file also runs in a browser. */
-import { Temporal } from 'temporal-polyfill';
 import { parseAmount } from '../../base/units.js';
 import type { TypedTime } from '../ranges.js';
 
 const EXAMPLES = 'a date such as 2027-01-03 or 2027-01-03 22:00, an age such as 30min, 12h or 7d, or now';
-/** This only splits a date, so that other programs' forms become ISO 8601. The library judges the parts. */
+/** This only splits a date, so that other programs' forms become ISO 8601. Temporal judges the parts. */
 const DATE = /^(\d{4}-?\d\d-?\d\d)(?:(?:T| +)(\d[\d:.,]*) *(Z|UTC|[+-][\d:]+)?)?$/i;
 const LENGTH_MAX = 64;
 

@@ -10,7 +10,7 @@ export function payloadOf(message: {
   readonly payloadBase64?: string | undefined;
   readonly payloadBytes?: number | undefined;
 }): PayloadBytes {
-  const bytes = Uint8Array.from(atob(message.payloadBase64 ?? ''), character => character.charCodeAt(0));
+  const bytes = Uint8Array.fromBase64(message.payloadBase64 ?? '');
   return { bytes, length: message.payloadBytes ?? bytes.length };
 }
 
@@ -45,6 +45,5 @@ export function hexOf(bytes: Uint8Array): string {
 /** Converts pairs of hexadecimal digits to Base64. Returns undefined if the text is anything else. */
 export function base64OfHex(text: string): string | undefined {
   if (!/^\s*([\da-f]{2}\s*)*$/i.test(text)) return undefined;
-  const pairs = text.match(/[\da-f]{2}/gi) ?? [];
-  return btoa(pairs.map(pair => String.fromCharCode(Number.parseInt(pair, 16))).join(''));
+  return Uint8Array.fromHex(text.replace(/\s/g, '')).toBase64();
 }

@@ -82,6 +82,10 @@ it('a stored sink collects for present and later tenants, and shows a tenant not
   expect((await run('dead-letters list all --tenant early --json')).stdout).toContain(
     "the broker's log has the cause",
   );
+  const [{ id, reason }] = (await api.send('GET /api/v1/dead-letters/messages?source=all&tenant=early')).body
+    .items;
+  expect(reason).toMatch(new RegExp(`^[^4]*under the id ${id}$`));
+  await eventually(async () => expect(broker.log()).toMatch(new RegExp(`early.*${id}.*answered with 400`)));
   target.statusOf = () => 200;
   expect((await run('dead-letters resend all --tenant early')).code).toBe(0);
 

@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { crc32 } from 'node:zlib';
+import type { LimitedLog } from '../../base/limited-log.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX, expirySecondsFor, wrapLetter } from '../../contract/dead-letters.js';
@@ -10,7 +11,7 @@ import type { Shard } from '../../mqtt/shard.js';
 import { birthFilterOf } from '../../sparkplug/topics.js';
 import { letterBytesMaxOf } from '../../tenants/queue-quota.js';
 import { LetterWriter, type OnNoRoom } from '../letter-writer.js';
-import { isStoredNumber, type Numbered, recordIdOf } from '../sink-record.js';
+import { isStoredNumber, type Numbered, recordIdOf, uuidOf } from '../sink-record.js';
 import { LetterPublisher } from './letter-publisher.js';
 
 export interface DeadLettersOptions {
@@ -19,9 +20,12 @@ export interface DeadLettersOptions {
   /** The client id of the bridge, the sink or the queue. */
   readonly clientId: string;
   readonly topic: string;
+  /** Takes the reasons instead of the letters. A tenant can read those, and a reason may describe a target for all tenants. */
+  readonly reasonLog?: LimitedLog | undefined;
 }
 
 const REASON_LENGTH_MAX = 500;
+const HIDDEN_REASON = "the sink could not write the message; the broker's log has the cause";
 const RETRY_MS = 1_000;
 
 /** Keeps and publishes the messages that a bridge, a sink or a queue has given up. */
@@ -67,15 +71,21 @@ export class DeadLetters {
     done: () => void,
     onNoRoom?: OnNoRoom,
   ): void {
-    const { shard, tenant } = this.options;
+    const { shard, tenant, reasonLog } = this.options;
+    const message = publication.toMessage(new Message());
+    const id = earlierId ?? recordIdOf(message, number, this.source, tenant, crc32);
     // MQTT forbids U+0000 in a string, and a target may quote it.
-    const reason = detail.slice(0, REASON_LENGTH_MAX).replaceAll('\0', ' ');
+    const cause = detail.slice(0, REASON_LENGTH_MAX).replaceAll('\0', ' ');
+    reasonLog?.write(
+      () => ({ bridge: this.source, tenant, id: uuidOf(id), reason: cause }),
+      'the cause of a dead letter',
+    );
+    const reason = reasonLog ? `${HIDDEN_REASON} under the id ${uuidOf(id)}` : cause;
     const parts = new WaitGroup(done);
     if (this.bytesMax > 0) {
-      const message = publication.toMessage(new Message());
       this.writer.keep({
         message: wrapLetter({ message, reason, givenUpAtMs: shard.turns.clusterMs() }),
-        id: earlierId ?? recordIdOf(message, number, this.source, tenant, crc32),
+        id,
         isStored: isStoredNumber(number),
         onNoRoom,
         done: parts.add(),

@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClusterEnv } from '../../base/env.js';
+import { LimitedLog } from '../../base/limited-log.js';
 import { ownLimits } from '../../base/queue-limits.js';
 import { tenantOfBridge } from '../../config/bridge-tenants.js';
 import type { BridgeSettings } from '../../config/bridges.js';
@@ -20,8 +21,7 @@ import type { SinkThread, TargetHandle } from './sink-thread.js';
 import { SparkplugInput } from './sparkplug-input.js';
 import { type KnownTenants, type SessionState, TenantSessions } from './tenant-sessions.js';
 
-/** A tenant can read its dead letters, and the answer of a target for all tenants may describe that target. */
-const HIDDEN_REASON = "the sink could not write the message; the broker's log has the cause";
+const REASONS_PER_SECOND_MAX = 100;
 
 export interface SinkBridgeOptions {
   readonly name: string;
@@ -95,10 +95,11 @@ export class SinkBridge {
     const clientId = BRIDGE_ID_PREFIX + name;
     this.shard = shard;
     this.target = thread.open(name, settings);
+    const reasonLog = settings.allTenants ? reasonLogOf(env) : undefined;
     const lettersOf = (tenant: string) =>
       this.deadLetters.getOrInsertComputed(
         tenant,
-        () => new DeadLetters({ shard, tenant, clientId, topic: deadLetterTopic }),
+        () => new DeadLetters({ shard, tenant, clientId, topic: deadLetterTopic, reasonLog }),
       );
     this.qos0Filters = qos0FiltersOf(settings);
     this.sink = new Sink({
@@ -115,12 +116,7 @@ export class SinkBridge {
           if (settings.allTenants) this.session?.resume();
         }),
       deadLetter: (_, reason, done, numbered, onNoRoom) =>
-        lettersOf(numbered.tenant ?? tenant).send(
-          numbered,
-          settings.allTenants ? HIDDEN_REASON : reason,
-          done,
-          onNoRoom,
-        ),
+        lettersOf(numbered.tenant ?? tenant).send(numbered, reason, done, onNoRoom),
       flushSoon: () => setImmediate(() => this.isClosed || this.sink.flush()),
       onStateChanged,
     });
@@ -256,4 +252,12 @@ export class SinkBridge {
       this.qos0Filters.some(filter => matchesBytes(filter, topicBytes)) && !isReserved(topicBytes.toString())
     );
   }
+}
+
+function reasonLogOf({ log, clock }: ClusterEnv): LimitedLog {
+  return new LimitedLog(
+    (fields, message) => log.warn(fields, message),
+    REASONS_PER_SECOND_MAX,
+    () => clock.monotonicMs(),
+  );
 }

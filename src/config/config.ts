@@ -40,6 +40,7 @@ import type { KeyFacts } from './values.js';
  * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |
  * | yaml-syntax.ts, yaml-file.ts | parse the YAML of this file and of a setup; resolve its aliases and merge keys |
  * | secret-texts.ts | finds unresolved references and final line ends in secrets |
+ * | variables.ts | reads and writes the references of a setup to environment variables |
  * | readings.ts | reads amounts such as `2GiB`, and the fields inside lists |
  * | redaction.ts | quotes keys and values in errors without the secrets that they may contain |
  * | listeners.ts | the listeners as a list, and the access settings that apply to each |

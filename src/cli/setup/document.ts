@@ -16,6 +16,7 @@ import {
   withoutLineEnd,
 } from '../../config/secret-texts.js';
 import { readingsOf } from '../../config/sources.js';
+import { withoutReferences, withVariables } from '../../config/variables.js';
 import { YamlFile, type YamlNode } from '../../config/yaml-file.js';
 import {
   LITERAL_TAG,
@@ -26,7 +27,6 @@ import {
 } from '../../config/yaml-syntax.js';
 import { clean } from '../../control/finding.js';
 import { warn } from '../node-requests.js';
-import { withoutReferences, withVariables } from './variables.js';
 
 const FAULTS_SHOWN_MAX = 20;
 const LARGE_LENGTH = 4 * 2 ** 20;

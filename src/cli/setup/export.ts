@@ -2,10 +2,10 @@ import { isObject } from '../../base/json.js';
 import { withUnit } from '../../base/units.js';
 import { HIDDEN, HIDDEN_NUMBER } from '../../config/redaction.js';
 import { freePartOf } from '../../config/secret-texts.js';
+import { escaped, newVariable } from '../../config/variables.js';
 import { NUMBER_TAG, yaml } from '../../config/yaml-syntax.js';
 import { kindsOf } from './kinds.js';
 import { type Context, compareTexts, type Entry, type Fields, type Path, readStored } from './setup.js';
-import { escaped, newVariable } from './variables.js';
 
 export interface Export {
   readonly text: string;

@@ -8,7 +8,6 @@
  * | tenants.ts, rules.ts, users.ts, definitions.ts, queues.ts, overdue.ts, archive.ts | each kind's section of the file |
  * | kinds.ts | the kinds in the order in which they are applied, and the schema of the file |
  * | document.ts | reads the YAML, and finds the line of each fault |
- * | variables.ts | the references to environment variables |
  * | export.ts, plan.ts, apply.ts | writes the file; finds the differences; makes them |
  *
  * Invariants

@@ -1,5 +1,5 @@
-/** A file refers to an environment variable as `${NAME}`, in capitals. The placeholders of rules and sources are in lower case. */
-import { withoutLineEnd } from '../../config/secret-texts.js';
+/** A setup refers to an environment variable as `${NAME}`, in capitals. The placeholders of rules and sources are in lower case. */
+import { withoutLineEnd } from './secret-texts.js';
 
 /** A further `$` before a reference makes it literal. */
 const REFERENCE = /\$(\$*)\{([A-Z_][A-Z\d_]*)\}/g;

@@ -30,9 +30,9 @@ const expectation = model('DeviceExpectation', {
   periodSeconds: z.int().describe('The longest time that the device may go without publishing.'),
   dueAtMs: time.describe('The device is overdue after this time, which includes any grace period.'),
   status: z
-    .enum(['on-time', 'overdue', 'grace', 'unknown'])
+    .enum(['on-time', 'overdue', 'grace', 'unknown', 'folded'])
     .describe(
-      "A late device is in `grace` until it has had one period to return after the broker's downtime. It is `unknown` if it may have published to a missing node.",
+      "A late device is in `grace` until it has had one period to return after the broker's downtime. It is `unknown` if it may have published to a missing node. Changing ids may be several devices, so they are `folded` instead of `on-time`.",
     ),
 });
 
@@ -54,6 +54,10 @@ const device = model('Device', {
   folded: model('FoldedIds', { ids: z.int(), prefix: z.string() })
     .optional()
     .describe('The number and the common beginning of the changing ids that this item stands for.'),
+  possiblyReplacedBy: z
+    .string()
+    .optional()
+    .describe('A later client id of the same look, user and address, which may be the same device.'),
   reconnects: z.int().describe('The connects after a loss or a takeover, in about the last hour.'),
   sharedBy: texts.optional().describe('The addresses of the devices that appear to share this client id.'),
   traffic: recentTraffic,

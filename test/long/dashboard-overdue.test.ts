@@ -7,6 +7,7 @@ import { type Browser, chromium, type Locator, type Page } from 'playwright-core
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker } from '../e2e/broker.js';
+import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, startAll } from '../e2e/cluster-host.js';
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { findProgram, lacksProgram } from '../requirements.js';
@@ -238,8 +239,30 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('a mixed fleet on %i node
     await visit(`client?id=${(await api().send('GET /api/v1/devices?prefix=plug-')).body.items[0].clientId}`);
     await sees(/This is one of \d+ changing ids/);
     await picture('changing-id');
+    const [plug] = (await api().send('GET /api/v1/devices?prefix=plug-&view=reconnecting&fold=true')).body
+      .items;
+    expect(plug.expected.status).toBe('folded');
+    await sees('If the ids belong to several devices, another may be overdue.');
     await expectOverdue(BROKEN);
   });
+
+  if (nodeCount === 1)
+    it('says that an overdue gateway may have a new id', async () => {
+      expect(await api().status('PUT /api/v1/overdue-rules', { prefix: 'gw-', periodSeconds: 10 })).toBe(200);
+      const first = await connect(brokers[0], { version: 5, clientId: 'gw-8f3a91' });
+      await first.publish('gw', 'up', { qos: 1 });
+      await first.disconnect();
+      await connect(brokers[0], { version: 5, clientId: 'gw-07c2d4' });
+      await eventually(async () =>
+        expect((await api().send('GET /api/v1/devices/gw-8f3a91')).body.expected.status).toBe('overdue'),
+      );
+      await visit('clients?view=overdue&prefix=gw-');
+      await sees('may be gw-07c2d4 now');
+      await picture('gateway');
+      await click('gw-8f3a91');
+      await sees('unless it has the id gw-07c2d4 now');
+      await picture('gateway-page');
+    });
 
   it('shows a viewer the devices and the rules without buttons', async () => {
     const { secret } = (await api().send('POST /api/v1/keys', { name: 'support', role: 'viewer' })).body;

@@ -78,14 +78,15 @@ function columnsOf(view: DeviceView, total: Device['traffic']): Columns<Device> 
   };
 }
 
-function overdueText({ expected }: Device): string | undefined {
+function overdueText({ expected, possiblyReplacedBy }: Device): string | undefined {
   if (expected === undefined) return undefined;
   const { status, dueAtMs } = expected;
   return {
     'on-time': 'no',
-    overdue: `for ${duration(Date.now() - dueAtMs)}`,
+    overdue: `for ${duration(Date.now() - dueAtMs)}${possiblyReplacedBy ? `, unless it is ${possiblyReplacedBy} now` : ''}`,
     grace: `in ${duration(dueAtMs - Date.now())}, because the broker was down`,
     unknown: 'unknown',
+    folded: 'unknown, because the ids may be several devices',
   }[status];
 }
 

@@ -87,7 +87,7 @@ function RuleLink({
 
 /** Says whether the device publishes as often as expected, and where that expectation comes from. */
 function Expectation(props: { readonly device: Device }): VNode | null {
-  const { tenant, expected, exemptBy } = props.device;
+  const { tenant, expected, exemptBy, possiblyReplacedBy: later } = props.device;
   if (exemptBy !== undefined)
     return (
       <p>
@@ -99,9 +99,21 @@ function Expectation(props: { readonly device: Device }): VNode | null {
   const due = <When atMs={dueAtMs} />;
   const verdict = {
     'on-time': 'This device is on time.',
-    overdue: <>This device became overdue {due}.</>,
+    overdue: (
+      <>
+        This device became overdue {due}
+        {later && (
+          <>
+            , unless it has the id <Name text={later} /> now
+          </>
+        )}
+        .
+      </>
+    ),
     grace: <>After the broker's downtime, this device becomes overdue {due}.</>,
     unknown: 'This device is overdue, unless it is on a node that does not answer.',
+    folded:
+      'The latest id has published in time. If the ids belong to several devices, another may be overdue.',
   }[status];
   return (
     <Notice tone={STATUSES[status][0]}>

@@ -174,11 +174,16 @@ export function DeviceTable({
 }
 
 function DeviceName({ device }: { readonly device: Device }): VNode {
-  const { clientId, tenant, folded, connections } = device;
+  const { clientId, tenant, folded, possiblyReplacedBy, connections } = device;
   const { user } = connections[0]!;
   return (
     <>
       <ClientLink clientId={clientId} tenant={tenant} />
+      {possiblyReplacedBy && (
+        <div class="muted">
+          may be <ClientLink clientId={possiblyReplacedBy} tenant={tenant} /> now
+        </div>
+      )}
       {folded && (
         <div class="muted">
           latest of {foldedText(folded)}

@@ -26,6 +26,7 @@ export const STATUSES: Readonly<Record<Expectation['status'], readonly [Tone, st
   overdue: ['bad', 'overdue'],
   grace: ['warn', 'grace period'],
   unknown: ['warn', 'possibly overdue'],
+  folded: ['plain', 'latest id reports'],
 };
 
 export function isOverdue({ expected }: Device): boolean {
@@ -36,7 +37,9 @@ export function isOverdue({ expected }: Device): boolean {
 export function DeviceState({ device }: { readonly device: Device }): VNode {
   const [tone, text] = STATES[device.state];
   const misleads =
-    tone === 'bad' ? device.expected?.status === 'on-time' : tone === 'good' && isOverdue(device);
+    tone === 'bad'
+      ? /on-time|folded/.test(device.expected?.status ?? '')
+      : tone === 'good' && isOverdue(device);
   return <Badge tone={misleads ? 'plain' : tone}>{text}</Badge>;
 }
 

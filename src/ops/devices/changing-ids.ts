@@ -19,7 +19,7 @@ import {
   type Summary,
 } from '../../clients/device-record.js';
 import type { Outage } from './downtime.js';
-import { ALIKE_IDS_MIN, ChainSample, chainsOf, type SingleId } from './id-chains.js';
+import { ALIKE_IDS_MIN, ChainSample, chainsOf, endOf, type SingleId, startOf } from './id-chains.js';
 import { handoversOf } from './id-handovers.js';
 import { mayBeDrawnAlike, mayBeRandom, stemOf, TailShape, wordOf } from './id-shapes.js';
 import type { Rules } from './rules.js';
@@ -47,8 +47,8 @@ export interface FoldedDevice {
 }
 
 export interface DeviceVisitor {
-  /** Is called once for each device. `folded` is undefined if the device has a fixed id. */
-  device(key: string, summary: Summary, folded: FoldedDevice | undefined): void;
+  /** Is called once for each device. `folded` is undefined if the device has a fixed id, or has too few ids so far. */
+  device(key: string, summary: Summary, folded: FoldedDevice | undefined, successorKey?: string): void;
   /** Is called for each changing id, before its device is complete. */
   changingId(key: string, summary: Summary, folded: FoldedDevice): void;
 }
@@ -113,6 +113,7 @@ class StemGroup {
   judge(isPart: boolean): void {
     const { singles, families } = this;
     const folded = new Set<SingleId>();
+    const latestOf = new Map<SingleId, SingleId>();
     const mayFold = families.size > 0 || singles.length > 1;
     if (
       mayFold &&
@@ -125,8 +126,11 @@ class StemGroup {
         for (const [word, some] of groupBy(ids, ({ key }) => wordOf(key.slice(this.stem.length, -1))))
           if (word !== '') this.fold(this.stem + word, origin, some, folded, isPart);
         this.fold(this.stem, origin, ids, folded, isPart);
+        const latest = ids.reduce((one, other) => (startOf(other) > startOf(one) ? other : one));
+        for (const id of ids) if (!folded.has(id) && this.mayReplace(latest, id)) latestOf.set(id, latest);
       }
-    for (const id of singles) if (!folded.has(id)) this.visitor.device(id.key, id.summary, undefined);
+    for (const id of singles)
+      if (!folded.has(id)) this.visitor.device(id.key, id.summary, undefined, latestOf.get(id)?.key);
     this.singles = [];
     this.returned = [];
   }
@@ -135,6 +139,12 @@ class StemGroup {
     this.judge(false);
     for (const { devices } of [...this.families.values()].flat())
       for (const { device } of devices) this.visitor.device(device.key, device.summary, device);
+  }
+
+  private mayReplace(later: SingleId, id: SingleId): boolean {
+    if (later === id || startOf(later) < endOf(id)) return false;
+    const [tail, laterTail] = [id, later].map(({ key }) => key.slice(this.stem.length, -1));
+    return mayBeRandom(tail!) && mayBeRandom(laterTail!) && mayBeDrawnAlike(tail!, laterTail!, false);
   }
 
   /** Finds the chains among ids that begin with `stem`, and adds their ids to `folded`. */

@@ -44,6 +44,12 @@ export class Expectations {
     return { source: rule ? 'rule' : 'estimate', prefix: rule?.prefix, periodSeconds, dueAtMs, status };
   }
 
+  /** Changing ids may belong to several devices, of which only one is known to report. */
+  ofFolded(key: string, summary: Summary): Expectation | undefined {
+    const expected = this.of(key, summary);
+    return expected?.status === 'on-time' ? { ...expected, status: 'folded' } : expected;
+  }
+
   private statusOfLate(summary: Summary, periodMs: number, dueAtMs: number): Expectation['status'] {
     const { nowMs } = this;
     const hasStayed =

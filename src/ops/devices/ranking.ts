@@ -40,6 +40,8 @@ export interface Ranked {
   readonly folded: FoldedDevice | undefined;
   /** True if the item is only one of a device's ids, of which nothing is expected. */
   readonly isPart: boolean;
+  /** A later id that may belong to the same device. */
+  readonly successorKey: string | undefined;
 }
 
 function highestFirst(one: Ranked, other: Ranked): number {
@@ -81,13 +83,13 @@ export class Ranking implements DeviceVisitor {
     this.silentUntilMs = this.nowMs - settings.silentSeconds * 1000;
   }
 
-  device(key: string, summary: Summary, folded: FoldedDevice | undefined): void {
+  device(key: string, summary: Summary, folded: FoldedDevice | undefined, successorKey?: string): void {
     const isWhole = folded === undefined || this.settings.fold === true;
     this.countOverdue(this.expectations.of(key, summary));
     if (folded === undefined) this.countRecord(key, summary);
     if (isWhole) this.count(key, summary);
     if (this.settings.view === 'changing-ids') return;
-    if (isWhole || this.isOfLateDevices) this.rank(key, summary, folded, false);
+    if (isWhole || this.isOfLateDevices) this.rank(key, summary, folded, false, successorKey);
   }
 
   changingId(key: string, summary: Summary): void {
@@ -145,11 +147,17 @@ export class Ranking implements DeviceVisitor {
     return this.settings.view === 'overdue' || this.settings.view === 'grace';
   }
 
-  private rank(key: string, summary: Summary, folded: FoldedDevice | undefined, isPart: boolean): void {
+  private rank(
+    key: string,
+    summary: Summary,
+    folded: FoldedDevice | undefined,
+    isPart: boolean,
+    successorKey?: string,
+  ): void {
     const score = this.scoreOf(key, summary);
     if (score === undefined) return;
     this.total++;
-    const ranked = { key, score, folded, isPart };
+    const ranked = { key, score, folded, isPart, successorKey };
     if (this.lowest !== undefined && highestFirst(ranked, this.lowest) > 0) return;
     if (this.top.push(ranked) === 2 * this.settings.limit) this.lowest = this.cut().at(-1);
   }
@@ -230,6 +238,7 @@ export function describeDevice(
   known: KnownDevice,
   expectations: Expectations,
   folded?: FoldedDevice,
+  successorKey?: string,
 ): Device {
   const { nowMs, isWhole } = expectations;
   const { key } = known;
@@ -247,9 +256,10 @@ export function describeDevice(
     ...clientOfKey(key),
     state: isConnected(summary, nowMs) ? 'connected' : absence,
     lastPublishAtMs: summary.publishedAtMs || undefined,
-    expected: expectations.of(key, summary),
+    expected: folded ? expectations.ofFolded(key, summary) : expectations.of(key, summary),
     exemptBy: rule?.periodSeconds === undefined ? rule?.prefix : undefined,
     folded: folded && { ids: folded.ids, prefix: folded.prefix },
+    possiblyReplacedBy: successorKey && clientOfKey(successorKey).clientId,
     reconnects,
     sharedBy: reconnects >= RECONNECTS_MIN ? sharersOf(connections) : undefined,
     traffic: roundedTraffic(summary, trafficWeight(nowMs - summary.atMs)),

@@ -124,11 +124,11 @@ export class Survey {
 
   private async describe(top: readonly Ranked[], ranking: Ranking): Promise<Device[]> {
     const found = await this.lookUp(top.map(({ key }) => key));
-    return top.flatMap(({ key, folded, isPart }, at) => {
+    return top.flatMap(({ key, folded, isPart, successorKey }, at) => {
       const known = found[at];
       // The sources were read at different times, so a device that has just moved may have seemed to be gone.
       if (known === undefined || ranking.scoreOf(key, (folded ?? known).summary) === undefined) return [];
-      const device = describeDevice(known, this.expectations, folded);
+      const device = describeDevice(known, this.expectations, folded, successorKey);
       return isPart ? { ...device, expected: undefined } : device;
     });
   }
@@ -142,21 +142,26 @@ export class Survey {
   async foldOf(
     client: ClientKey,
     fixed?: FixedIds,
-  ): Promise<Pick<Device, 'expected' | 'folded'> | undefined> {
+  ): Promise<Pick<Device, 'expected' | 'folded' | 'possiblyReplacedBy'> | undefined> {
     const wanted = deviceKey(client);
     if (fixed?.has(wanted, this.nowMs)) return undefined;
     let device: FoldedDevice | undefined;
+    let successor: string | undefined;
     let scannedIds = 0;
     await this.scan(stemOf(wanted.slice(0, -1)), {
-      device: () => scannedIds++,
+      device(key, _summary, _folded, successorKey) {
+        scannedIds++;
+        if (key === wanted) successor = successorKey;
+      },
       changingId(key, _, folded) {
         scannedIds++;
         if (key === wanted) device = folded;
       },
     });
+    if (successor !== undefined) return { possiblyReplacedBy: clientOfKey(successor).clientId };
     if (device === undefined) return void fixed?.add(wanted, this.nowMs, scannedIds);
     const { key, summary, ids, prefix } = device;
-    return { expected: this.expectations.of(key, summary), folded: { ids, prefix } };
+    return { expected: this.expectations.ofFolded(key, summary), folded: { ids, prefix } };
   }
 
   /** Forgets the devices of a tenant whose ids have a prefix, and returns how many had a past connection. */
@@ -249,8 +254,9 @@ function onlyWithPrefix(idPrefix: string, visitor: DeviceVisitor): DeviceVisitor
   const matches = (key: string) => key.startsWith(idPrefix, key.indexOf('\0') + 1);
   const matching = new WeakSet<FoldedDevice>();
   return {
-    device(key, summary, folded) {
-      if (folded === undefined ? matches(key) : matching.has(folded)) visitor.device(key, summary, folded);
+    device(key, summary, folded, successorKey) {
+      if (folded === undefined ? matches(key) : matching.has(folded))
+        visitor.device(key, summary, folded, successorKey);
     },
     changingId(key, summary, folded) {
       if (!matches(key)) return;

@@ -205,7 +205,7 @@ describe('a device with changing ids', () => {
     const fleet = new Fleet(1, 2 ** 19);
     wake(fleet, 'plug-', 0, 2_500);
     expect(await fleet.rank({ view: 'gone', fold: true })).toMatchObject({
-      items: [{ clientId: `plug-${hashOf(2_499)}`, folded: { ids: 2_500 }, expected: { status: 'on-time' } }],
+      items: [{ clientId: `plug-${hashOf(2_499)}`, folded: { ids: 2_500 }, expected: { status: 'folded' } }],
     });
   });
 });
@@ -346,5 +346,25 @@ describe('generated fleets', () => {
         if (END_MS - lastMs < PERIOD_MS_MAX) expect(rowsIn(overdue), what).toEqual([]);
       }
     }
+  });
+});
+
+it('too few changing ids stay overdue, and name the id that may have replaced them', async () => {
+  const fleet = new Fleet(1);
+  fleet.setRules({ '': 60 });
+  const beside = fleet.connect(`gateway-${hashOf(7)}`);
+  fleet.publish(beside);
+  fleet.visit('gateway-cellar');
+  fleet.visit(`gateway-${hashOf(8)}`, 0, '10.0.0.2');
+  wake(fleet, 'gateway-', 1, 3);
+  fleet.nowMs += HOUR;
+  fleet.publish(fleet.connect(`gateway-${hashOf(3)}`));
+  const { items } = await fleet.rank({ fold: true });
+  expect(Object.fromEntries(items.map(one => [one.clientId, one.possiblyReplacedBy]))).toStrictEqual({
+    [`gateway-${hashOf(1)}`]: `gateway-${hashOf(3)}`,
+    [`gateway-${hashOf(2)}`]: `gateway-${hashOf(3)}`,
+    [`gateway-${hashOf(7)}`]: undefined,
+    [`gateway-${hashOf(8)}`]: undefined,
+    'gateway-cellar': undefined,
   });
 });

@@ -29,9 +29,9 @@ it('folds an id once its chain is long enough, and always judges its device anew
   const idOf = (turn: number) => `plug-${((turn * 2_654_435_761) % 2 ** 24).toString(16).padStart(6, '0')}`;
   for (let turn = 0; turn < 40; turn++, fleet.nowMs += MINUTE) {
     fleet.visit(idOf(turn));
-    if (turn === 5) expect((await open(idOf(3))).fold).toBeUndefined();
+    if (turn === 5) expect((await open(idOf(3))).fold).toEqual({ possiblyReplacedBy: idOf(5) });
   }
-  expect((await open(idOf(3))).fold).toMatchObject({ expected: { status: 'on-time' } });
+  expect((await open(idOf(3))).fold).toMatchObject({ expected: { status: 'folded' } });
   expect((await open(idOf(3))).hasScanned).toBe(true);
   fleet.nowMs += HOUR;
   expect((await open(idOf(3))).fold).toMatchObject({ expected: { status: 'overdue' } });

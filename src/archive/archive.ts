@@ -116,7 +116,11 @@ export interface Selection extends TimeRange {
   readonly clientId?: string | undefined;
 }
 
-/** A message in an answer. Its fields are those of a sink's record. */
+/** The broker publishes a will and a delayed message in a client's name. Records store the position in this list. */
+export const MESSAGE_KINDS = ['publish', 'will', 'delayed'] as const;
+export type MessageKind = (typeof MESSAGE_KINDS)[number];
+
+/** A message in an answer. Except for `kind`, its fields are those of a sink's record. */
 export interface ArchivedMessage {
   readonly id: string;
   readonly topic: string;
@@ -125,6 +129,8 @@ export interface ArchivedMessage {
   readonly timestamp: number;
   readonly qos: number;
   readonly retain: boolean;
+  /** It is undefined if an earlier release has recorded the message. */
+  readonly kind?: MessageKind | undefined;
   readonly properties: MessageProperties;
   readonly payloadBytes: number;
   readonly payloadBase64: string;

@@ -5,18 +5,21 @@
  *     u32 payload length, topic, client id, user, properties, payload
  *
  * The lengths are little-endian. The id (base/uuid.ts) has the timestamp, a counter and the random number of the recording
- * thread. The properties are an MQTT 5 property block, in which the Message Expiry Interval comes first.
+ * thread. The properties are an MQTT 5 property block, in which the Message Expiry Interval comes first. The flags are the QoS
+ * (two bits), RETAIN, and the kind (two bits). Earlier releases write 0 for the kind, and ignore it.
  */
 import { UUID_BYTES, uuidText } from '../base/uuid.js';
 import type { MessageProperties } from '../clients/clients.js';
 import { decodeProperties, encodeProperties } from '../clients/message-view.js';
-import type { ArchivedMessage } from './archive.js';
+import { type ArchivedMessage, MESSAGE_KINDS, type MessageKind } from './archive.js';
 
 export const HEAD_BYTES = UUID_BYTES + 15;
 export const EXPIRY_BYTES = 5;
 export const NO_PROPERTIES = '{}';
 const EXPIRY_PROPERTY = 0x02;
 const RETAIN_FLAG = 4;
+const KIND_SHIFT = 3;
+const KINDS = [undefined, ...MESSAGE_KINDS];
 
 export function writeExpiry(bytes: Buffer, at: number, seconds: number): number {
   bytes[at] = EXPIRY_PROPERTY;
@@ -37,7 +40,7 @@ export function blockOf(properties: MessageProperties): Buffer {
 }
 
 export function recordOf(message: ArchivedMessage): Buffer {
-  const { id, topic, clientid, username, qos, retain, properties, payloadBase64 } = message;
+  const { id, topic, clientid, username, qos, retain, kind, properties, payloadBase64 } = message;
   const names = [topic, clientid, username].map(name => Buffer.from(name ?? ''));
   const parts = [
     Buffer.alloc(HEAD_BYTES),
@@ -53,6 +56,7 @@ export function recordOf(message: ArchivedMessage): Buffer {
   Object.assign(view, {
     qos,
     retain,
+    kind,
     clientStart,
     userStart,
     propertiesStart,
@@ -70,6 +74,7 @@ export class RecordView {
   start = 0;
   qos = 0;
   retain = false;
+  kind: MessageKind | undefined = undefined;
   clientStart = 0;
   userStart = 0;
   propertiesStart = 0;
@@ -110,6 +115,7 @@ export class RecordView {
     this.start = start;
     this.qos = flags & 3;
     this.retain = (flags & RETAIN_FLAG) !== 0;
+    this.kind = KINDS[(flags >> KIND_SHIFT) & 3];
     this.clientStart = start + HEAD_BYTES + words.getUint16(at + 1, true);
     this.userStart = this.clientStart + words.getUint16(at + 3, true);
     this.propertiesStart = this.userStart + words.getUint16(at + 5, true);
@@ -122,7 +128,7 @@ export class RecordView {
   writeHead(): void {
     const { words } = this;
     const at = this.start + UUID_BYTES;
-    words.setUint8(at, this.qos | (this.retain ? RETAIN_FLAG : 0));
+    words.setUint8(at, this.qos | (this.retain ? RETAIN_FLAG : 0) | (KINDS.indexOf(this.kind) << KIND_SHIFT));
     words.setUint16(at + 1, this.clientStart - this.topicStart, true);
     words.setUint16(at + 3, this.userStart - this.clientStart, true);
     words.setUint16(at + 5, this.propertiesStart - this.userStart, true);
@@ -163,6 +169,7 @@ export class RecordView {
       timestamp: this.timestamp,
       qos: this.qos,
       retain: this.retain,
+      kind: this.kind,
       properties: propertiesOf(bytes.subarray(propertiesStart, payloadStart)),
       payloadBytes,
       payloadBase64: bytes.toString('base64', payloadStart, end),

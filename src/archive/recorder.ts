@@ -8,11 +8,12 @@ import { decodeOrigin, USER_LENGTH_MAX } from '../contract/origin.js';
 import type { MessageRecorder } from '../mqtt/dispatch/dispatcher.js';
 import { BatchParts } from '../mqtt/message/batch.js';
 import { DeduplicationIds } from '../mqtt/message/deduplication-ids.js';
+import { KIND } from '../mqtt/message/kind.js';
 import { Publication } from '../mqtt/message/publication.js';
 import type { Source } from '../mqtt/message/source.js';
 import type { EventRecorder } from '../mqtt/monitor/client-events.js';
 import { matchesBytes } from '../topic/topic.js';
-import { type GapReason, MESSAGE_BYTES_MAX } from './archive.js';
+import { type GapReason, MESSAGE_BYTES_MAX, type MessageKind } from './archive.js';
 import { EXPIRY_BYTES, HEAD_BYTES, RecordView, writeExpiry } from './record.js';
 
 /** The size of a batch, unless a single message needs more. */
@@ -132,8 +133,9 @@ export class Recorder implements MessageRecorder, EventRecorder {
     if (filters === undefined || isReserved || !(isMixed || matchesAny(filters, topicBytes))) return;
     if (this.repeats.isRepeated(publication.deduplicationId)) return;
     const { clientId, user } = publication.origin === null ? source.origin : decodeOrigin(publication.origin);
+    const kind = publication.kind.isWill ? 'will' : publication.kind === KIND.DUE ? 'delayed' : 'publish';
     for (let part = this.parts.first(publication); part !== null; part = this.parts.next())
-      if (!isMixed || matchesAny(filters, part.topicBytes)) this.add(tenant.name, part, clientId, user);
+      if (!isMixed || matchesAny(filters, part.topicBytes)) this.add(tenant.name, part, kind, clientId, user);
   }
 
   recordsEvents(tenant: string): boolean {
@@ -146,7 +148,7 @@ export class Recorder implements MessageRecorder, EventRecorder {
     const message = new Message();
     message.topic = Buffer.from(topicOf(event));
     message.payload = Buffer.from(JSON.stringify(event));
-    this.add(event.tenant, Publication.of(message), event.clientid, '');
+    this.add(event.tenant, Publication.of(message), 'publish', event.clientid, '');
   }
 
   loseEvents(tenant: string, count: number): void {
@@ -159,7 +161,7 @@ export class Recorder implements MessageRecorder, EventRecorder {
       if (this.recordsEvents(tenant)) this.lose(tenant, 'crash', 0, fromMs);
   }
 
-  private add(tenant: string, message: Publication, clientId: string, user: string): void {
+  private add(tenant: string, message: Publication, kind: MessageKind, clientId: string, user: string): void {
     const { topicBytes, propertiesStart, propertiesEnd, payloadStart, payloadEnd, expirySeconds } = message;
     const contentBytes = topicBytes.length + (propertiesEnd - propertiesStart) + (payloadEnd - payloadStart);
     if (contentBytes > MESSAGE_BYTES_MAX) return this.lose(tenant, 'too-large');
@@ -173,6 +175,7 @@ export class Recorder implements MessageRecorder, EventRecorder {
     view.start = view.end;
     view.qos = message.qos;
     view.retain = message.retain;
+    view.kind = kind;
     writeUuid(view.words, view.start, this.dateMs(), ++this.count, this.thread);
     bytes.set(topicBytes, view.topicStart);
     view.clientStart = view.topicStart + topicBytes.length;

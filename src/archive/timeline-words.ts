@@ -3,9 +3,23 @@ import { duration } from '../base/duration.js';
 import { localText } from '../base/io/date-text.js';
 import { counted } from '../clients/words.js';
 import { UNDELIVERED_TEXTS } from '../contract/deliveries.js';
-import { COMMAND_STATES, type Command, type Disconnected, type Timeline } from './timeline.js';
+import {
+  COMMAND_STATES,
+  type Command,
+  type Disconnected,
+  ENDING_MS,
+  type Sent,
+  type Timeline,
+} from './timeline.js';
 import type { Silence } from './timeline-summary.js';
 import { gapLine } from './words.js';
+
+export const SENT_LABELS: Readonly<Record<Sent['kind'], string>> = {
+  sent: 'sent',
+  will: 'last will',
+  delayed: 'delayed message',
+  'sent-or-will': 'sent, or last will',
+};
 
 export function disconnectText({ atMs, connectedAtMs, detail }: Disconnected): string {
   return `after ${duration(atMs - connectedAtMs)}, because ${detail}`;
@@ -19,27 +33,53 @@ export function outcomeText({ state, publishedAtMs, endedAtMs = 0, reason, gaps 
   return state === 'delivered' ? time : `${time}, because ${UNDELIVERED_TEXTS[reason!] ?? reason}`;
 }
 
-export function silenceText({ fromMs, toMs, end, gaps }: Silence, timeline: Timeline): string {
-  const until = toMs === timeline.toMs ? 'the end of this timeline' : localText(toMs);
-  const time = `The longest silence lasted ${duration(toMs - fromMs)}, from ${localText(fromMs)} to ${until}.`;
-  const cause = end && `The connection ended at ${localText(end.atMs)}, because ${end.detail}.`;
-  const doubt = gaps[0] && `A part of it is unknown, because of the gap ${gapLine(gaps[0], localText)}.`;
-  return [time, cause, doubt, !cause && !doubt && 'The device was connected.'].filter(Boolean).join(' ');
+function silenceText(silence: Silence, timeline: Timeline): string {
+  const { fromMs, toMs, gaps, doubtAtMs } = silence;
+  const length = duration(toMs - fromMs);
+  return [
+    toMs === timeline.toMs
+      ? `At the end of this timeline, the device has been silent for ${length}, since ${localText(fromMs)}.`
+      : `The longest silence lasted ${length}, from ${localText(fromMs)} to ${localText(toMs)}.`,
+    causeText(silence),
+    gaps[0] && `A part of it is unknown, because of the gap ${gapLine(gaps[0], localText)}.`,
+    doubtAtMs !== undefined &&
+      `An earlier release has not recorded whether the message at ${localText(doubtAtMs)} is a will. If it is none, the silence was shorter.`,
+  ]
+    .filter(Boolean)
+    .join(' ');
 }
 
-/** Returns undefined if the timeline has no command. */
-export function commandsText({ entries }: Timeline): string | undefined {
+/** Only a keep-alive explains the part of a silence before the end of the connection. */
+function causeText({ fromMs, end, gaps }: Silence): string | undefined {
+  if (end === undefined)
+    return gaps.length > 0 ? undefined : 'The device was connected, and sent nothing on the recorded topics.';
+  const cause = `connection ended at ${localText(end.atMs)}, because ${end.detail}.`;
+  return end.reason === 'keepalive_timeout' || end.atMs - fromMs <= ENDING_MS
+    ? `The ${cause}`
+    : `For the first ${duration(end.atMs - fromMs)}, the device was connected, and sent nothing on the recorded topics. Then the ${cause}`;
+}
+
+/** Returns the sentences that answer an operator's question, the most important first. */
+export function summaryOf(timeline: Timeline, silences: readonly Silence[]): string[] {
+  if (timeline.entries.every(({ kind }) => kind === 'gap'))
+    return ['Nothing is recorded of this client id in this time.'];
+  return [...silences.map(silence => silenceText(silence, timeline)), ...commandsText(timeline)];
+}
+
+function commandsText({ entries }: Timeline): string[] {
   const states = entries.flatMap(entry => (entry.kind === 'command' ? entry.state : []));
   const counts = COMMAND_STATES.toReversed().flatMap(state => {
     const { length } = states.filter(one => one === state);
     return length === 0 ? [] : `${length} ${state}`;
   });
-  return states.length === 0 ? undefined : `${counted(states.length, 'command')}: ${counts.join(', ')}.`;
+  return states.length === 0 ? [] : [`${counted(states.length, 'command')}: ${counts.join(', ')}.`];
 }
 
 /** Says what a timeline leaves out. `filters` are those that the tenant records besides its events. */
 export function omissionsOf(timeline: Timeline, filters: readonly string[]): string[] {
   const { fromMs, messagesFromMs, deliveryTopics } = timeline;
+  const firstMs = timeline.entries.find(({ kind }) => kind !== 'gap')?.atMs ?? timeline.toMs;
+  const unrecorded = filters.length === 0 ? [] : timeline.unrecorded.filter(({ toMs }) => toMs > firstMs);
   return [
     deliveryTopics.length === 0
       ? 'Commands are not shown until events.deliveryTopics in the configuration names their topics.'
@@ -47,6 +87,10 @@ export function omissionsOf(timeline: Timeline, filters: readonly string[]): str
     filters.length === 0
       ? "The device's messages are not shown until the archive records their topics."
       : `The device's messages are recorded on ${filters.join(', ')}.`,
+    ...unrecorded.map(
+      range =>
+        `None were recorded from ${localText(Math.max(range.fromMs, firstMs))} to ${localText(range.toMs)}.`,
+    ),
     ...(messagesFromMs > fromMs ? [`Its messages before ${localText(messagesFromMs)} are left out.`] : []),
   ];
 }

@@ -52,7 +52,8 @@ export interface EventPage extends Completeness {
 }
 
 export interface Sent {
-  readonly kind: 'sent';
+  /** Only `sent` is a sign of life. Without a recorded kind, a message near the end of a connection is `sent-or-will`. */
+  readonly kind: 'sent' | 'will' | 'delayed' | 'sent-or-will';
   readonly atMs: number;
   readonly topic: string;
   readonly payloadBytes: number;
@@ -72,6 +73,8 @@ export interface Timeline extends TimeRange {
   readonly entries: readonly Entry[];
   /** The device's earlier messages were left out. */
   readonly messagesFromMs: number;
+  /** The times in which no messages of clients were recorded. */
+  readonly unrecorded: readonly TimeRange[];
   readonly missing: readonly string[];
   readonly deliveryTopics: readonly string[];
 }
@@ -86,7 +89,18 @@ const PAGE_ENTRIES = 500;
 /** Each message of a device may lie in another file, so a short first page shows the newest ones sooner. */
 const FIRST_MESSAGES = 10;
 /** The order of entries with the same time. */
-const RANKS = { gap: 0, connected: 1, command: 2, sent: 3, disconnected: 4 };
+const RANKS = {
+  gap: 0,
+  connected: 1,
+  command: 2,
+  sent: 3,
+  'sent-or-will': 3,
+  disconnected: 4,
+  will: 5,
+  delayed: 5,
+};
+/** The end of a connection is recorded within this time of its will and of its last message. */
+export const ENDING_MS = 5000;
 
 /**
  * Reads the newest `limit` events of a range, and as many messages, so that a device which sends much does not hide its own
@@ -98,8 +112,9 @@ export async function* readTimeline(
   limit: number,
 ): AsyncGenerator<Timeline> {
   const events: EventEntry[] = [];
-  const sent: Sent[] = [];
+  const sent: ArchivedMessage[] = [];
   let gaps: ClusterGap[] = [];
+  let unrecorded: ClusterGap[] = [];
   const missing = new Set<string>();
   const note = (found: Completeness) => {
     // Hardly any tenant records all topics, so the command and the dashboard name the recorded ones instead.
@@ -114,8 +129,13 @@ export async function* readTimeline(
     const soFar = (): Timeline => ({
       fromMs,
       toMs: range.toMs,
-      entries: ordered([...joinCommands(events), ...sent, ...unknownTimes(gaps, { ...range, fromMs })]),
+      entries: ordered([
+        ...joinCommands(events),
+        ...sentOf(sent, events),
+        ...unknownTimes(gaps, { ...range, fromMs }),
+      ]),
       messagesFromMs,
+      unrecorded: unrecorded.map(({ fromMs, toMs }) => ({ fromMs, toMs })),
       missing: [...missing].sort(),
       deliveryTopics: page.deliveryTopics,
     });
@@ -132,8 +152,10 @@ export async function* readTimeline(
     ) {
       const pageLimit = sent.length === 0 ? FIRST_MESSAGES : PAGE_ENTRIES;
       const found = await read({ limit: Math.min(limit - sent.length, pageLimit), cursor: next });
-      note(found);
-      sent.unshift(...found.items.map(sentOf).reverse());
+      // The search for events has such a gap too, unless only the messages were not recorded.
+      note({ ...found, gaps: found.gaps.filter(gap => !isUnrecorded(gap)) });
+      unrecorded = joinGaps([...unrecorded, ...found.gaps.filter(isUnrecorded)], range);
+      sent.unshift(...found.items.toReversed());
       messagesFromMs = found.reachedMs ?? fromMs;
       next = found.cursor;
       yield soFar();
@@ -141,8 +163,25 @@ export async function* readTimeline(
   } while (cursor !== undefined && events.length < limit);
 }
 
-function sentOf({ timestamp: atMs, topic, payloadBytes, payloadBase64 }: ArchivedMessage): Sent {
-  return { kind: 'sent', atMs, topic, payloadBytes, payloadBase64 };
+function isUnrecorded({ reason }: ClusterGap): boolean {
+  return reason === 'not-recording';
+}
+
+/** `messages` begins with the oldest. */
+function sentOf(messages: readonly ArchivedMessage[], events: readonly EventEntry[]): Sent[] {
+  const changes = ordered(events.filter(({ kind }) => kind !== 'command'));
+  const mayHaveWill = (change: Entry | undefined) =>
+    change?.kind === 'disconnected' && change.reason !== 'normal';
+  let next = 0;
+  return messages.map(({ timestamp: atMs, kind, topic, payloadBytes, payloadBase64 }, at) => {
+    while (next < changes.length && changes[next]!.atMs < atMs) next++;
+    const endMs = mayHaveWill(changes[next]) ? changes[next]!.atMs : Number.POSITIVE_INFINITY;
+    const isLast =
+      endMs - atMs <= ENDING_MS && (messages[at + 1]?.timestamp ?? Number.POSITIVE_INFINITY) > endMs;
+    const isDoubtful = kind === undefined && (isLast || mayHaveWill(changes[next - 1]));
+    const shownKind = kind === 'will' || kind === 'delayed' ? kind : isDoubtful ? 'sent-or-will' : 'sent';
+    return { kind: shownKind, atMs, topic, payloadBytes, payloadBase64 };
+  });
 }
 
 function unknownTimes(gaps: readonly ClusterGap[], range: TimeRange): Unknown[] {

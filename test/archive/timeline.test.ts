@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { ArchivedMessage, ClusterGap } from '../../src/archive/archive.js';
+import type { ArchivedMessage, ClusterGap, MessageKind } from '../../src/archive/archive.js';
 import { positionOf, timestampOf } from '../../src/archive/slices.js';
 import {
   type Command,
@@ -7,7 +7,8 @@ import {
   type Timeline,
   type TimelineReader,
 } from '../../src/archive/timeline.js';
-import { foldRoutine, longestSilence } from '../../src/archive/timeline-summary.js';
+import { foldRoutine, silencesOf } from '../../src/archive/timeline-summary.js';
+import { summaryOf } from '../../src/archive/timeline-words.js';
 import { findTimeline, type TimelineSources } from '../../src/ops/archive/timeline.js';
 
 const NOW_MS = 1_000_000;
@@ -17,6 +18,9 @@ interface World {
   /** Each has another time. */
   readonly events: { readonly ts: number }[];
   readonly sentAtMs?: readonly number[];
+  /** The messages that are no ordinary ones, by their times. An earlier release has recorded no kind. */
+  readonly kinds?: Readonly<Record<number, MessageKind | undefined>>;
+  readonly messageGaps?: readonly ClusterGap[];
   readonly gaps?: readonly ClusterGap[];
   readonly queue?: readonly Command[];
   readonly onSleep?: () => void;
@@ -35,16 +39,24 @@ const connection = (fromMs: number, toMs: number, reason = 'normal') => [
   { ts: toMs, event: 'disconnected', connected_at: fromMs - 1, reason },
 ];
 
-function pageOf(all: readonly { ts: number }[], query: Parameters<TimelineSources['findEvents']>[0]) {
+function pageOf(
+  all: readonly { ts: number; kind?: MessageKind }[],
+  query: Parameters<TimelineSources['findEvents']>[0],
+) {
   const sign = query.order === 'oldest' ? 1 : -1;
   const isBehindCursor = (ts: number) =>
     query.cursor === undefined || sign * (ts - timestampOf(query.cursor)) > 0;
   const rest = all
     .filter(({ ts }) => ts >= query.fromMs && ts < query.toMs && isBehindCursor(ts))
     .sort((one, other) => sign * (one.ts - other.ts));
-  const items = rest
-    .slice(0, query.limit)
-    .map(event => ({ timestamp: event.ts, payloadBase64: btoa(JSON.stringify(event)) }) as ArchivedMessage);
+  const items = rest.slice(0, query.limit).map(
+    event =>
+      ({
+        timestamp: event.ts,
+        kind: event.kind,
+        payloadBase64: btoa(JSON.stringify(event)),
+      }) as ArchivedMessage,
+  );
   const reachedMs = rest.length > items.length ? items.at(-1)!.timestamp : undefined;
   return {
     items,
@@ -77,14 +89,14 @@ async function timelineOf(
   world: World,
   { toMs = NOW_MS, limit = 1000, perPage = 1000 } = {},
 ): Promise<Timeline> {
-  const { sentAtMs = [] } = world;
+  const { sentAtMs = [], kinds = {}, messageGaps: gaps = [] } = world;
   const sources = sourcesOf(world);
   const range = { fromMs: 0, toMs };
-  const sent = sentAtMs.map(ts => ({ ts }));
+  const sent = sentAtMs.map(ts => ({ ts, kind: ts in kinds ? kinds[ts] : ('publish' as const) }));
   const pages = readTimeline(
     {
       events: page => findTimeline(sources, { ...range, ...page, limit: Math.min(page.limit, perPage) }),
-      messages: part => async page => ({ ...pageOf(sent, { ...part, ...page, order: 'newest' }), gaps: [] }),
+      messages: part => async page => ({ ...pageOf(sent, { ...part, ...page, order: 'newest' }), gaps }),
     },
     range,
     limit,
@@ -274,13 +286,17 @@ it('names the gaps and the missing nodes of all pages of both searches', async (
 });
 
 describe('the longest silence', () => {
+  const longestSilence = (timeline: Timeline) => silencesOf(timeline).at(-1);
   const wakeUps = Array.from({ length: 18 }, (_, at) =>
     connection(800_000 + at * 10_000, 801_000 + at * 10_000),
   ).flat();
   const events = [...connection(1000, 100_000, 'keepalive_timeout'), ...wakeUps];
 
   it('begins with the last message before a time-out, although a will and many wake-ups follow', async () => {
-    const timeline = await timelineOf({ events, sentAtMs: [10_000, 100_002] }, { perPage: 7 });
+    const timeline = await timelineOf(
+      { events, sentAtMs: [10_000, 100_002], kinds: { 100002: 'will' } },
+      { perPage: 7 },
+    );
     const silence = longestSilence(timeline);
     expect(silence).toMatchObject({
       fromMs: 10_000,
@@ -289,8 +305,10 @@ describe('the longest silence', () => {
       gaps: [],
     });
     expect(
-      foldRoutine(timeline.entries, silence).map(row => (Array.isArray(row) ? row.length : row.kind)),
-    ).toEqual(['connected', 'sent', 'disconnected', 'sent', 35, 'disconnected']);
+      foldRoutine(timeline.entries, silencesOf(timeline)).map(row =>
+        Array.isArray(row) ? row.length : row.kind,
+      ),
+    ).toEqual(['connected', 'sent', 'disconnected', 'will', 'connected', 33, 'connected', 'disconnected']);
   });
 
   it('counts no time whose messages were left out', async () => {
@@ -313,5 +331,64 @@ describe('the longest silence', () => {
   it('names the gap that hides the end of a connection', async () => {
     const timeline = await timelineOf({ events: [events[0], ...wakeUps], gaps: [CRASH] });
     expect(longestSilence(timeline)).toMatchObject({ end: undefined, gaps: [CRASH] });
+  });
+});
+
+describe('the summary', () => {
+  const summary = async (world: World) => {
+    const timeline = await timelineOf(world);
+    return summaryOf(timeline, silencesOf(timeline));
+  };
+  const ended = (fromMs: number, toMs: number, reason: string) =>
+    connection(fromMs, toMs, reason).map(event => ({ ...event, detail: reason }));
+  const back = [...ended(900_000, 940_001, 'keepalive_timeout'), connection(955_000, 0)[0]];
+  const tracker = { events: back, sentAtMs: [910_000, 940_000, 990_000] };
+
+  it.each(['will', 'delayed'] as const)('takes no message of the kind %s for a sign of life', async kind =>
+    expect(await summary({ ...tracker, kinds: { 940000: kind } })).toEqual([
+      expect.stringMatching(
+        /^The longest silence lasted 45 s.*\. The connection ended .* keepalive_timeout\.$/,
+      ),
+    ]),
+  );
+
+  it('takes a message for a sign of life, even if the connection ends right after it', async () =>
+    expect(await summary(tracker)).toEqual([expect.stringMatching(/^The longest silence lasted 35 s/)]));
+
+  it('says that it cannot tell a will from a message that an earlier release has recorded', async () => {
+    const world = { ...tracker, kinds: { 910000: undefined, 940000: undefined, 990000: undefined } };
+    const kinds = (await timelineOf(world)).entries.map(({ kind }) => kind);
+    expect(kinds).toEqual(['connected', 'sent', 'sent-or-will', 'disconnected', 'connected', 'sent']);
+    expect(await summary(world)).toEqual([expect.stringMatching(/45 s.* whether the message .* is a will/)]);
+  });
+
+  it('names the present silence and its cause before a longer sleep', async () => {
+    const events = [...ended(1000, 2000, 'normal'), ...ended(900_000, 990_000, 'keepalive_timeout')];
+    expect(await summary({ events, sentAtMs: [960_000] })).toEqual([
+      expect.stringMatching(/^At the end of this timeline, .* silent for 40 s.* keepalive_timeout\.$/),
+      expect.stringMatching(/^The longest silence lasted .* normal\.$/),
+    ]);
+  });
+
+  it('does not blame a shutdown for the silence before it', async () =>
+    expect(await summary({ events: ended(600_000, 990_000, 'shutdown'), sentAtMs: [690_000] })).toEqual([
+      expect.stringMatching(/For the first 5 min, the device was connected.* Then .* shutdown\.$/),
+    ]));
+
+  it('counts only absences while no topics are recorded', async () => {
+    const gap = {
+      ...CRASH,
+      fromMs: 0,
+      toMs: NOW_MS,
+      reason: 'not-recording',
+    } as const;
+    const events = [connection(1000, 0)[0]];
+    expect(await summary({ events, messageGaps: [gap] })).toEqual([]);
+    expect(await summary({ events: back, messageGaps: [gap] })).toEqual([
+      expect.stringMatching(/lasted 15 s/),
+    ]);
+    expect(await summary({ events, sentAtMs: [950_000], messageGaps: [{ ...gap, toMs: 900_000 }] })).toEqual([
+      expect.stringMatching(/silent for 50 s/),
+    ]);
   });
 });

@@ -1,5 +1,6 @@
 /** The events of commands and the timeline on one real node. test/cluster/command-ledger.test.ts adds failures. */
 import { expect, it } from 'vitest';
+import { findAll } from '../archive/traffic.js';
 import { ApiClient } from './api-client.js';
 import { freePort, useBroker } from './broker.js';
 import { connect, sleep } from './client/client.js';
@@ -53,6 +54,52 @@ it('tells a backend, and only the own tenant, what became of commands, also acro
   expect(JSON.stringify((await api.send('PUT /api/v1/archive', { filters: ['$SYS/#'] })).body)).toContain(
     '$SYS/brokers/#',
   );
+});
+
+it('records which messages the broker has published for a client, also in the files after a restart', async () => {
+  const willOf = (payload: string) => ({ topic: 'up/state', payload: Buffer.from(payload), qos: 1 as const });
+  expect((await new ApiClient(broker).run('archive', 'on', '--events', 'up/#')).code).toBe(0);
+  for (const clientId of ['clean', 'stored']) {
+    const client = await connect(broker, {
+      version: 4,
+      clientId,
+      clean: clientId === 'clean',
+      will: willOf('gone'),
+    });
+    await client.publish('$delayed/1/up/state', 'later', { qos: 1 });
+    await client.publish('up/state', 'here', { qos: 1 });
+    client.drop();
+  }
+  const expectKinds = async () => {
+    const { items } = await findAll(new ApiClient(broker), { filter: 'up/state' });
+    for (const clientId of ['clean', 'stored'])
+      expect(
+        items
+          .filter(({ clientid }) => clientid === clientId)
+          .map(one => `${atob(one.payloadBase64)} ${one.kind}`)
+          .sort(),
+      ).toEqual(['gone will', 'here publish', 'later delayed']);
+  };
+  await eventually(expectKinds);
+  await broker.stop();
+  await broker.launch();
+  await eventually(expectKinds);
+  const { stdout } = await new ApiClient(broker).run('clients', 'timeline', 'clean');
+  expect(stdout).toMatch(/last will +up\/state +gone.*At the end of this timeline.* connection ended/s);
+});
+
+it('says nothing of the silence of a connected device while only events are recorded', async () => {
+  const api = new ApiClient(broker);
+  expect(await api.status('PUT /api/v1/archive?tenant=default', { filters: ['$SYS/brokers/#'] })).toBe(200);
+  await eventually(async () => {
+    const { gaps } = await findAll(api, { filter: 'up/#', fromMs: Date.now() - 1 });
+    expect(gaps.map(({ reason }) => reason)).toContain('not-recording');
+  });
+  await (await connect(broker, { version: 5, clientId: 'busy' })).publish('up/state', 'here', { qos: 1 });
+  await eventually(async () => {
+    const { stdout } = await api.run('clients', 'timeline', 'busy');
+    expect([/connected +from/.test(stdout), /silen/.test(stdout)], stdout).toEqual([true, false]);
+  });
 });
 
 it('follows the topics that a reload adds, and names a gap for those that it removes', {

@@ -3,7 +3,7 @@ import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync }
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach } from 'vitest';
-import { type ArchivedMessage, GAP_REASONS } from '../../src/archive/archive.js';
+import { type ArchivedMessage, GAP_REASONS, MESSAGE_KINDS } from '../../src/archive/archive.js';
 import type { Peer } from '../../src/archive/gaps.js';
 import { CheckedReader, CheckedWriter } from '../../src/archive/io/checked-file.js';
 import { clientFilterOf, mayHaveClient } from '../../src/archive/io/client-filter.js';
@@ -56,6 +56,7 @@ function writeMessage(dir: string, message: Omit<ArchivedMessage, 'id'>): void {
   writeUuid(view.words, 0, message.timestamp, 2 ** 30 + 5, 0x0a0b0c0d);
   view.qos = message.qos;
   view.retain = message.retain;
+  view.kind = message.kind;
   view.clientStart = append(message.topic, view.topicStart);
   view.userStart = append(message.clientid, view.clientStart);
   view.propertiesStart = append(message.username, view.userStart);
@@ -83,6 +84,20 @@ golden.format('block of a log', file('log', writeMessage, readMessage), {
   payloadBytes: 11,
   payloadBase64: btoa('the payload'),
 });
+
+for (const kind of MESSAGE_KINDS)
+  golden.format(`block of a log with the kind ${kind}`, file('log', writeMessage, readMessage), {
+    topic: 'plant/1',
+    clientid: 'the device',
+    username: 'user',
+    timestamp: NOW_MS,
+    qos: 1,
+    retain: false,
+    kind,
+    properties: {},
+    payloadBytes: 11,
+    payloadBase64: btoa('the payload'),
+  });
 
 function writeChecked(dir: string, { content, footer }: Record<string, Buffer>): void {
   const fd = openSync(join(dir, 'checked'), 'w');

@@ -104,7 +104,11 @@ describe.skipIf(lacksProgram('chromium'))("a tracker's timeline", () => {
 
   it('answers the question with one search and one click, and in the command', async () => {
     const report = '{"lat":52.5163,"lon":13.3777,"volts":3.41}';
-    const evening = await connect(broker, { ...TRACKER, keepalive: 60 });
+    const evening = await connect(broker, {
+      ...TRACKER,
+      keepalive: 60,
+      will: { topic: 'devices/tracker-17/up/state', payload: Buffer.from('offline') },
+    });
     await evening.publish('devices/tracker-17/up/position', report, { qos: 1 });
     await eventually(async () => {
       clocks.advance(MINUTE_MS / 2);
@@ -120,7 +124,7 @@ describe.skipIf(lacksProgram('chromium'))("a tracker's timeline", () => {
     for (let wakeUps = 0; wakeUps < 18; wakeUps++) {
       const tracker = await connect(broker, TRACKER);
       if (wakeUps === 0) await tracker.receiveTexts(1);
-      await tracker.publish('devices/tracker-17/up/position', wakeUps === 17 ? HOSTILE : report, { qos: 1 });
+      await tracker.publish('devices/tracker-17/up/position', wakeUps === 16 ? HOSTILE : report, { qos: 1 });
       await tracker.disconnect();
       clocks.advance(10 * MINUTE_MS);
     }
@@ -130,6 +134,8 @@ describe.skipIf(lacksProgram('chromium'))("a tracker's timeline", () => {
     await findTracker();
     await timeline().getByText('3 commands: 1 delivered, 1 undelivered, 1 waiting.').waitFor();
     const answers = [
+      /At the end of this timeline, the device has been silent for 10 min.*The longest silence/s,
+      /last will\s*devices\/tracker-17\/up\/state\s*offline/,
       /The longest silence lasted 9 h.*because no packet arrived within one and a half times the keep-alive/,
       /down\/unlock\s*undelivered at .* because it expired/,
       /down\/interval\s*delivered at/,
@@ -140,7 +146,7 @@ describe.skipIf(lacksProgram('chromium'))("a tracker's timeline", () => {
       for (const text of [await timeline().textContent(), printed]) expect(text).toMatch(answer);
     await picture('timeline');
     await timeline()
-      .getByText(/17 normal connections and 18 messages/)
+      .getByText(/17 normal connections and 17 messages/)
       .click();
     await timeline().getByText(HOSTILE).waitFor();
     expect((await api().run('clients', 'history', 'tracker-17')).stdout).toMatch(

@@ -34,6 +34,7 @@ const COLUMNS: readonly SchemaElement[] = [
   { name: 'retain', type: 'BOOLEAN', repetition_type: 'REQUIRED' },
   textColumn('properties', 'REQUIRED'),
   { name: 'payload', type: 'BYTE_ARRAY', repetition_type: 'REQUIRED' },
+  textColumn('kind', 'OPTIONAL'),
 ];
 
 /** Each method returns the next bytes of the file, which are valid until the next call. */
@@ -87,6 +88,7 @@ function columnsOf(
   const [topics, clients, users] = [new NameColumn(view), new NameColumn(view), new NameColumn(view)];
   const [ids, payloads]: [Uint8Array[], Uint8Array[]] = [[], []];
   const [timestamps, qos, retain, properties]: [bigint[], number[], boolean[], string[]] = [[], [], [], []];
+  const kinds: (string | null)[] = [];
   for (const start of starts) {
     const { topicStart, clientStart, userStart, propertiesStart, payloadStart, end } = view.read(start);
     ids.push(part(start, start + UUID_BYTES));
@@ -98,6 +100,7 @@ function columnsOf(
     retain.push(view.retain);
     properties.push(view.propertiesJson);
     payloads.push(part(payloadStart, end));
+    kinds.push(view.kind ?? null);
   }
   const columns: ColumnSource[] = [
     { name: 'id', data: ids, encoding: 'PLAIN' },
@@ -110,6 +113,7 @@ function columnsOf(
     { name: 'retain', data: retain },
     { name: 'properties', data: properties, encoding: 'RLE_DICTIONARY' },
     { name: 'payload', data: payloads, encoding: 'PLAIN' },
+    { name: 'kind', data: kinds, encoding: kinds.some(Boolean) ? 'RLE_DICTIONARY' : 'PLAIN' },
   ];
   return columns.map(source => ({ ...source, offsetIndex: false }));
 }

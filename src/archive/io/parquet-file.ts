@@ -14,6 +14,7 @@ import { DEFAULT_PARSERS } from 'hyparquet/src/convert.js';
 import { NO_BYTES } from '../../base/bytes.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import { matchesBytes } from '../../topic/topic.js';
+import { MESSAGE_KINDS, type MessageKind } from '../archive.js';
 import { blockOf, NO_PROPERTIES, type RecordView } from '../record.js';
 import { CheckedReader, CheckedWriter, PART_BYTES_MAX } from './checked-file.js';
 import { clientFilterOf, mayHaveClient } from './client-filter.js';
@@ -128,6 +129,7 @@ function copyRows(
   const [ids, properties, payloads] = [column('id'), column('properties'), column('payload')];
   const users = column<Uint8Array | null>('username');
   const [qos, retain] = [column<number>('qos'), column<boolean>('retain')];
+  const kinds = column<Uint8Array | null>('kind');
   const append = (part: Uint8Array, at: number) => {
     view.bytes.set(part, at);
     return at + part.length;
@@ -139,6 +141,7 @@ function copyRows(
     append(ids[row]!, (view.start = view.end));
     view.qos = qos[row]!;
     view.retain = retain[row]!;
+    view.kind = kindOf(kinds[row]);
     view.clientStart = append(topics[row]!, view.topicStart);
     view.userStart = append(clients[row] ?? NO_BYTES, view.clientStart);
     view.propertiesStart = append(users[row] ?? NO_BYTES, view.userStart);
@@ -147,6 +150,12 @@ function copyRows(
     view.writeHead();
     visit();
   }
+}
+
+const KIND_NAMES = MESSAGE_KINDS.map(kind => Buffer.from(kind));
+
+function kindOf(name: Uint8Array | null | undefined): MessageKind | undefined {
+  return name ? MESSAGE_KINDS[KIND_NAMES.findIndex(one => one.equals(name))] : undefined;
 }
 
 /** Lets texts and ids stay bytes. */
@@ -197,10 +206,12 @@ class ParquetReader {
     return bloom === undefined || sbbfContains(bloom.blocks, this.clientHash!);
   }
 
+  /** Returns no values for the column `kind` of a file that an earlier release has written. */
   column<Value>(group: RowGroup, name: string): Value[] {
-    const chunk = chunkOf(group, name);
     const root = parquetSchema(this.metadata);
     const leaf = root.children.find(({ element }) => element.name === name)!;
+    if (leaf === undefined && name === 'kind') return [];
+    const chunk = chunkOf(group, name);
     const rows = Number(group.num_rows);
     const start = Number(chunk.dictionary_page_offset ?? chunk.data_page_offset);
     const { data } = readColumn(

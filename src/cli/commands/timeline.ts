@@ -1,13 +1,13 @@
 /** Defines the command `shoalmq clients timeline`. */
 import type { Command } from 'commander';
 import { type Entry, readTimeline, type Timeline, type TimelineReader } from '../../archive/timeline.js';
-import { longestSilence } from '../../archive/timeline-summary.js';
+import { silencesOf } from '../../archive/timeline-summary.js';
 import {
-  commandsText,
   disconnectText,
   omissionsOf,
   outcomeText,
-  silenceText,
+  SENT_LABELS,
+  summaryOf,
 } from '../../archive/timeline-words.js';
 import { gapLine } from '../../archive/words.js';
 import { ShoalError } from '../../base/errors.js';
@@ -99,10 +99,7 @@ function timelineText(timeline: Timeline): string {
     ...cellsOf(entry),
   ]);
   const table = alignedTable([['TIME', 'EVENT', 'DETAILS'], ...rows], new Set(), Number.POSITIVE_INFINITY);
-  const silence = longestSilence(timeline);
-  const summary = timeline.entries.every(({ kind }) => kind === 'gap')
-    ? ['Nothing is recorded of this client id in this time.']
-    : [silence && silenceText(silence, timeline), commandsText(timeline)].flatMap(line => line ?? []);
+  const summary = summaryOf(timeline, silencesOf(timeline));
   return [...(rows.length === 0 ? [] : [table]), summary.map(clean).join('\n')].join('\n\n').trimEnd();
 }
 
@@ -112,11 +109,11 @@ function cellsOf(entry: Entry): [event: string, details: string] {
       return ['connected', `from ${entry.address} to node ${entry.node}`];
     case 'disconnected':
       return ['disconnected', disconnectText(entry)];
-    case 'sent':
-      return ['sent', `${entry.topic}  ${previewOf(entry)}`];
     case 'command':
       return ['command', `${entry.topic}  ${entry.state} ${outcomeText(entry)}`];
     case 'gap':
       return ['unknown', `gap ${gapLine(entry, localText)}`];
+    default:
+      return [SENT_LABELS[entry.kind], `${entry.topic}  ${previewOf(entry)}`];
   }
 }

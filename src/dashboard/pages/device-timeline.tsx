@@ -2,13 +2,13 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { type Entry, readTimeline, type Timeline, type TimelineReader } from '../../archive/timeline.js';
-import { foldRoutine, longestSilence } from '../../archive/timeline-summary.js';
+import { foldRoutine, silencesOf } from '../../archive/timeline-summary.js';
 import {
-  commandsText,
   disconnectText,
   omissionsOf,
   outcomeText,
-  silenceText,
+  SENT_LABELS,
+  summaryOf,
 } from '../../archive/timeline-words.js';
 import { gapLine } from '../../archive/words.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
@@ -119,20 +119,19 @@ function useTimeline(search: Loaded<FixedSearch>, limit: number) {
 }
 
 function Entries({ timeline, isDone }: { readonly timeline: Timeline; readonly isDone: boolean }): VNode {
-  const silence = longestSilence(timeline);
-  const commands = commandsText(timeline);
-  const isEmpty = timeline.entries.every(({ kind }) => kind === 'gap');
+  const silences = silencesOf(timeline);
+  const summary = isDone ? summaryOf(timeline, silences) : [];
   return (
     <>
-      {isDone && isEmpty && <p class="muted">Nothing is recorded of this client id in this time.</p>}
-      {isDone && !isEmpty && (
+      {summary.length > 0 && (
         <div class="notice plain" role="status">
-          {silence && <p>{visible(silenceText(silence, timeline))}</p>}
-          {commands && <p>{commands}</p>}
+          {summary.map(text => (
+            <p key={text}>{visible(text)}</p>
+          ))}
         </div>
       )}
       <ol class="timeline">
-        {foldRoutine(timeline.entries, silence)
+        {foldRoutine(timeline.entries, silences)
           .reverse()
           .map((row, at) =>
             Array.isArray(row) ? <Routine key={at} entries={row} /> : <Row key={at} entry={row} />,
@@ -188,8 +187,6 @@ function partsOf(entry: Entry, namesNodes: boolean): [Tone, string, ComponentChi
       return ['plain', 'connected', `from ${entry.address}${namesNodes ? ` to node ${entry.node}` : ''}`];
     case 'disconnected':
       return [entry.reason === 'normal' ? 'plain' : 'bad', 'disconnected', visible(disconnectText(entry))];
-    case 'sent':
-      return ['plain', 'sent', aboutTopic(entry.topic, <PayloadPreview payload={payloadOf(entry)} />)];
     case 'command': {
       const outcome = <p class="muted">{visible(`${entry.state} ${outcomeText(entry)}`)}</p>;
       return [STATE_TONES[entry.state], `command ${entry.state}`, aboutTopic(entry.topic, outcome)];
@@ -199,5 +196,11 @@ function partsOf(entry: Entry, namesNodes: boolean): [Tone, string, ComponentChi
       const gap = isExpected ? { ...entry, nodes: [] } : entry;
       return [isExpected ? 'plain' : 'warn', 'unknown', visible(`gap ${gapLine(gap, localText)}`)];
     }
+    default:
+      return [
+        'plain',
+        SENT_LABELS[entry.kind],
+        aboutTopic(entry.topic, <PayloadPreview payload={payloadOf(entry)} />),
+      ];
   }
 }

@@ -1,6 +1,6 @@
 /** The schemas that the routes of the archive share. */
 import { z } from 'zod';
-import { GAP_REASONS, MESSAGE_BYTES_MAX } from '../../archive/archive.js';
+import { GAP_REASONS, MESSAGE_BYTES_MAX, MESSAGE_KINDS } from '../../archive/archive.js';
 import { ORDERS } from '../../archive/slices.js';
 import { missing, model, texts, time } from '../../base/data.js';
 import { properties, whole } from '../../clients/schemas.js';
@@ -30,6 +30,10 @@ const archivedMessage = model('ArchivedMessage', {
   timestamp: time,
   qos: z.int(),
   retain: z.boolean(),
+  kind: z
+    .enum(MESSAGE_KINDS)
+    .optional()
+    .describe('It is absent if an earlier release has recorded the message.'),
   properties,
   payloadBytes: z.int().describe('The length of the whole payload.'),
   payloadBase64: z.string(),

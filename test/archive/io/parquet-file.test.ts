@@ -50,6 +50,8 @@ beforeAll(async () => {
     writeUuid(view.words, (view.start = view.end), 1_800_000_000_000 + (row >> 2), row, 7);
     view.qos = row % 3;
     view.retain = row % 2 === 0;
+    // Some row groups have no kind at all.
+    view.kind = topic >= 'a' && topic < 'b' ? undefined : (['publish', 'will', 'delayed'] as const)[row % 4];
     view.clientStart = append(topic, view.topicStart);
     // Some row groups have no client id at all.
     view.userStart = append(topic >= 'a' && topic < 'b' ? '' : `${name()}${row % 400}`, view.clientStart);

@@ -1,4 +1,5 @@
 /** Runs the archive of one node in the test's own thread, on a real directory, and with clocks that only the test moves. */
+
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { cpSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
@@ -15,6 +16,7 @@ import { NodeArchive } from '../../../src/archive/io/node-archive.js';
 import { Search } from '../../../src/archive/io/search.js';
 import { Recorder } from '../../../src/archive/recorder.js';
 import { messagesIn, type PageQuery } from '../../../src/archive/slices.js';
+import { KIND } from '../../../src/mqtt/message/kind.js';
 import { randomFor } from '../../seed.js';
 import { type Entry, faultsOf, textOf } from '../ledger.js';
 
@@ -210,6 +212,7 @@ export class TestNode {
       propertiesEnd: 0,
       qos: 1,
       retain: false,
+      kind: KIND.CLIENT,
       expirySeconds: -1,
       deduplicationId: 0,
       origin: null,

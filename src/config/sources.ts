@@ -68,6 +68,12 @@ export function readYaml(name: string, text: string, errors: string[], warnings:
   return given;
 }
 
+/** Returns a key's value for the YAML library, so that `readYaml` reads the written file as that value. */
+export function writableValue(key: string, value: unknown): unknown {
+  if (typeof value !== 'string' || !isUnresolved(value, key.split('.'))) return value;
+  return Object.assign(new (yaml().Scalar)(value), { tag: LITERAL_TAG });
+}
+
 function plainValue(node: YamlNode, path: Path, read: (scalar: YamlScalar, path: Path) => unknown): unknown {
   if (node.kind === 'scalar') return read(node, path);
   if (node.kind === 'list') return node.items.map((item, at) => plainValue(item, [...path, at], read));

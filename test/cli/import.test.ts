@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import mqtt from 'mqtt';
 import { afterEach, beforeEach, expect, it } from 'vitest';
+import { loadConfig } from '../../src/config/config.js';
 import { eventually } from '../e2e/deadline.js';
 import { COMMAND, RunningCommand } from './command.js';
 import { runInProcess } from './in-process.js';
@@ -154,4 +155,14 @@ it('overwrites nothing, and says what it cannot read', async () => {
   expect(readFileSync(join(directory, 'shoalmq.yaml'), 'utf8')).toBe('mine');
   expect((await run('import', 'none.conf').outcome()).stderr).toContain('cannot read none.conf');
   expect(existsSync(join(directory, 'data'))).toBe(false);
+});
+
+it("keeps a bridge's password that looks like a reference", async () => {
+  const bridge =
+    'connection up\naddress example.com\ntopic # out\nremote_username a\nremote_password $UPER_1\n';
+  writeFileSync(join(directory, 'mosquitto.conf'), bridge);
+  const { stdout, stderr } = await runInProcess(['import', 'mosquitto.conf'], directory);
+  const file = join(directory, 'shoalmq.yaml');
+  writeFileSync(file, stdout);
+  expect(loadConfig({ file, set: [], env: {} }).bridges.up?.password, stderr).toBe('$UPER_1');
 });

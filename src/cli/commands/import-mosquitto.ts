@@ -14,6 +14,7 @@ import { type Translation, translate } from '../../config/mosquitto.js';
 import { type ConfFile, isSessionOf, parseMosquittoConf } from '../../config/mosquitto-conf.js';
 import type { DynamicSecurity } from '../../config/mosquitto-dynsec.js';
 import { assertSecure } from '../../config/security.js';
+import { writableValue } from '../../config/sources.js';
 import { yaml } from '../../config/yaml-syntax.js';
 import { createLog } from '../../node/process/log.js';
 import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../offline/mosquitto-db.js';
@@ -207,7 +208,7 @@ async function checkStart(
 }
 
 function yamlOf(file: string, settings: ReadonlyMap<string, unknown>, findings: Findings): string {
-  const values = new Map([...settings].map(([key, value]) => [key, { value }] as const));
+  const values = new Map([...settings].map(([key, value]) => [key, { value: writableValue(key, value) }]));
   const head = [`Made from ${JSON.stringify(resolve(file))} by "shoalmq import".`, ...linesOf(findings)];
   return `${head.map(line => `# ${line}\n`).join('')}\n${yaml().stringify(nest(values))}`;
 }

@@ -161,8 +161,7 @@ it("keeps a bridge's password that looks like a reference", async () => {
   const bridge =
     'connection up\naddress example.com\ntopic # out\nremote_username a\nremote_password $UPER_1\n';
   writeFileSync(join(directory, 'mosquitto.conf'), bridge);
-  const { stdout, stderr } = await runInProcess(['import', 'mosquitto.conf'], directory);
+  const { stderr } = await runInProcess(['import', 'mosquitto.conf'], directory);
   const file = join(directory, 'shoalmq.yaml');
-  writeFileSync(file, stdout);
   expect(loadConfig({ file, set: [], env: {} }).bridges.up?.password, stderr).toBe('$UPER_1');
 });

@@ -20,7 +20,11 @@ const ENTRIES = {
 };
 
 const { dependencies, peerDependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
-const external = Object.keys({ ...dependencies, ...peerDependencies }).filter(name => name !== 'zod');
+// The codecs of the Kafka client have an entry of their own, and must share its classes.
+const external = [
+  ...Object.keys({ ...dependencies, ...peerDependencies }),
+  '@platformatic/kafka/apis',
+].filter(name => name !== 'zod');
 const licence = `/*! Of zod, which is part of this file:\n\n${readFileSync('node_modules/zod/LICENSE', 'utf8')}*/`;
 const hasZod = ({ moduleIds }) => moduleIds?.some(id => /node_modules.zod/.test(id));
 

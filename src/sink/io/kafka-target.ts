@@ -5,10 +5,10 @@ import {
   type Connection,
   murmur2,
   ProtocolError,
-  produceV7,
   ResponseError,
   Writer,
 } from '@platformatic/kafka';
+import { produceV7 } from '@platformatic/kafka/apis';
 import { hostOf, textOf } from '../../base/io/remote-host.js';
 import { certificateRemedy } from '../../connector/io/secrets.js';
 import type { SinkRecord } from '../../connector/sink-record.js';

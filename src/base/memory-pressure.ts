@@ -36,9 +36,10 @@ const FULL_USE_SHARE_MIN = 2 / 3;
 const SOCKET_SHARE_MIN = 1 / 32;
 
 /** A broadcast of twenty messages takes this much for each client. Secure connections have promised more (`promisedBytes`). */
-const BROADCAST_BYTES = { tcp: 1024, ws: 2560, persistent: 1536 };
-/** A store bounds its part of that by itself, at about this share of the limit. */
-const STORED_BROADCAST_SHARE_MAX = 1 / 16;
+const BROADCAST_BYTES = { tcp: 1024, ws: 2560, persistent: 3072 };
+/** The part for persistent sessions is mostly the buffers of the stores, which stop growing at these bytes and this share. */
+const STORE_BUFFER_BYTES = 24 * 1024 * 1024;
+const STORE_BUFFER_SHARE = 1 / 16;
 
 /** Returns the memory that a broadcast would add. A client with a persistent session also counts for its transport. */
 export function broadcastBytesOf(
@@ -47,7 +48,7 @@ export function broadcastBytesOf(
 ): number {
   const storedBytes = Math.min(
     persistent * BROADCAST_BYTES.persistent,
-    limitBytes * STORED_BROADCAST_SHARE_MAX,
+    STORE_BUFFER_BYTES + limitBytes * STORE_BUFFER_SHARE,
   );
   return tcp * BROADCAST_BYTES.tcp + ws * BROADCAST_BYTES.ws + storedBytes;
 }

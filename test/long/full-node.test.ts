@@ -13,8 +13,6 @@ import { lacks } from '../requirements.js';
 const MESSAGES = 20;
 const STRANGERS = 2000;
 const AT_ONCE = 50;
-/** In 256 MiB, TCP clients would use up the 20,000 descriptors of some hosts first. */
-const mibFor = (transport: Transport) => (transport === 'tcp' ? 176 : 256);
 /** All but the last byte of a CONNECT that is nearly as large as the default allows. */
 const UNFINISHED = generate({
   cmd: 'connect',
@@ -24,7 +22,8 @@ const UNFINISHED = generate({
 }).subarray(0, -1);
 
 async function startNode(transport: Transport, isPersistent = false) {
-  const group = new MemoryGroup(mibFor(transport), tmpdir());
+  // In 256 MiB, clean TCP clients would use up the 20,000 descriptors of some hosts first.
+  const group = new MemoryGroup(transport === 'tcp' && !isPersistent ? 168 : 256, tmpdir());
   const broker = new Broker({
     transports: [...new Set(['tcp', transport] as const)],
     launcher: group.launcher,

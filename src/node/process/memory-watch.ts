@@ -315,6 +315,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
     if (!hasGrown && !holdsPages && (this.pressure === PRESSURE.NONE || nowMs < this.collectAtMs)) return;
     if (this.earnedAtMs - nowMs > FORCED_BURST_MS / FORCED_TIME_SHARE) return;
     collectGarbage(isTight);
+    // A container counts what malloc keeps, and one thread cannot reuse that of another.
+    if (this.verdict?.isFull) trimMalloc();
     this.hasReleasedPages = isTight;
     const tookMs = monotonicMs() - nowMs;
     this.earnedAtMs = Math.max(this.earnedAtMs, nowMs) + tookMs / FORCED_TIME_SHARE;

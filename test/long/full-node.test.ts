@@ -22,8 +22,8 @@ const UNFINISHED = generate({
 }).subarray(0, -1);
 
 async function startNode(transport: Transport, isPersistent = false) {
-  // In 256 MiB, clean TCP clients would use up the 20,000 descriptors of some hosts first.
-  const group = new MemoryGroup(transport === 'tcp' && !isPersistent ? 168 : 256, tmpdir());
+  // In 256 MiB, TCP clients would use up the 20,000 descriptors of some hosts first.
+  const group = new MemoryGroup(transport !== 'tcp' ? 256 : isPersistent ? 224 : 168, tmpdir());
   const broker = new Broker({
     transports: [...new Set(['tcp', transport] as const)],
     launcher: group.launcher,

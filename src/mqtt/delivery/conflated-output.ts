@@ -52,9 +52,9 @@ export class ConflatedOutput implements Viewer {
     return this.position !== null || (connection.window !== null && connection.isBehind);
   }
 
-  /** True if the session gets only the latest message of each topic. */
+  /** True if the session is being sent only the latest message of each topic. */
   get isSlow(): boolean {
-    return this.position?.isSlow === true;
+    return this.position?.isSlow === true && !this.isHeld;
   }
 
   get hasWaiting(): boolean {

@@ -23,6 +23,8 @@ import { stateOfTenant } from './tenant-state.js';
 
 /** A page is large enough to keep a socket busy, and small enough to wait in memory. */
 const PAGE_MESSAGES = 128; // @tiny 1 4
+/** The size after a page that was sent in shared packets, which enter no queue. */
+const PLAIN_PAGE_MESSAGES = 2048; // @tiny 2 8
 /** A page holds at most `queueMessagesMax` divided by this number. */
 const QUEUE_DIVISOR = 4;
 /** One lookup holds at most this many filters, and ends once they exceed this many characters. */
@@ -128,6 +130,8 @@ export class RetainedFeed implements PageReader {
   private yieldsUntilMs = 0;
   /** True while the feed only makes up for dropped messages. */
   private isRepeat = false;
+  /** True if the last page was sent in packets that other sessions share. */
+  private wasPlain = false;
 
   constructor(session: OrderedSession) {
     this.session = session;
@@ -284,16 +288,19 @@ export class RetainedFeed implements PageReader {
       else if (session.outputOrder === null) this.takeTies();
       return;
     }
-    if (!this.hasTurn(current[0]!.subscription.qos)) return;
+    const { qos } = current[0]!.subscription;
+    if (!this.hasTurn(qos)) return;
     this.state = { name: 'looking-up' };
     const { tenant, connection } = session;
     // A page leaves room for live messages. Powers of two let sessions with similar windows share their lookups.
-    const bufferBytes = this.isRepeat ? connection.policy.limits.connectionBufferBytesMax : Infinity;
+    const { connectionBufferBytesMax } = connection.policy.limits;
+    const isPlain = this.wasPlain && qos === 0 && connectionBufferBytesMax >= 4 * PAGE_BYTES;
+    const bufferBytes = this.isRepeat ? connectionBufferBytesMax : Infinity;
     const bytesMax = Math.min(
       PAGE_BYTES,
       2 ** Math.floor(Math.log2((connection.window?.bytes ?? bufferBytes) / 4)),
     );
-    const { messagesMax } = this;
+    const messagesMax = isPlain ? PLAIN_PAGE_MESSAGES : this.messagesMax;
     const { cursor } = current[0]!;
     const lookups = (stateOfTenant(tenant).retainedLookups ??= new RetainedLookups(session));
     lookups.request({ filters: filtersOf(current), messagesMax, bytesMax, cursor }, this);
@@ -414,6 +421,7 @@ export class RetainedFeed implements PageReader {
       for (const message of one.messages) page.push({ publication: message.cloneForRepublish(), start });
     }
     if (sentBytes > 0) this.awaitShare([], sentBytes);
+    this.wasPlain = sentBytes > 0 && page.length === 0;
     let done = status === STATUS.OK ? pages.length : current.length;
     const next = pages.at(-1)?.cursor;
     const goesOn = next !== undefined && this.isWanted(current[done - 1]!);

@@ -33,7 +33,7 @@ function subscribeAll(all: readonly (ConnectOptions & SubscribeOptions)[], prope
   return clients.map(client => client.messages().sort((one, other) => (one.topic < other.topic ? -1 : 1)));
 }
 
-it('encodes three pages less often than they have subscribers', () => {
+it('encodes its pages less often than they have subscribers', () => {
   const [encode, send] = [vi.spyOn(Sender.prototype, 'encodeRetained'), vi.spyOn(Sender.prototype, 'send')];
   const versions = Array.from({ length: 12 }, (_, at) => ({ version: at % 2 === 0 ? 4 : 5 }) as const);
   for (const [at, messages] of subscribeAll(versions, { userProperties: USER_PROPERTIES }).entries()) {

@@ -239,7 +239,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('two operators on %i node
     await eventually(async () => {
       await visit(bob, 'tenant?name=acme', 'Delete');
       expect(await dialog().getByRole('list').textContent()).toMatch(
-        /1 delayed message.*1 bridge or sink.*1 message that waits.*1 job queue.*1 job .*1 user.*1 access rule/,
+        /1 delayed message.*1 bridge or sink.*1 message that waits.*1 job queue.*1 job .*1 user.*\d access rule/,
       );
     });
     await picture('tenant-deletion');

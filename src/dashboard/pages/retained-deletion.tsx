@@ -52,7 +52,7 @@ function remove({ olderThanSeconds, ...topics }: Selection, loss: Loss, cursor: 
 }
 
 export function RetainedDeletion(
-  props: Omit<Selection, 'tenant'> & { readonly action: string },
+  props: Omit<Selection, 'tenant'> & { readonly action: string; readonly onDeleted?: () => void },
 ): VNode | null {
   const { action, filter, olderThanSeconds } = props;
   const tenant = useOneTenant();
@@ -65,6 +65,7 @@ export function RetainedDeletion(
       cursor => remove(selection, loss, cursor),
       count => onProgress(`Deleted ${plural(count, 'retained message')} so far…`),
     );
+    props.onDeleted?.();
     return `Deleted ${plural(deleted, 'retained message')} of the tenant ${tenant}.`;
   };
   return (

@@ -3,6 +3,7 @@ import { useState } from 'preact/hooks';
 import type { ItemOf } from '../../api/calls.js';
 import { amountText } from '../../base/units.js';
 import { NEVER, type Paged, usePages } from '../loading.js';
+import { refine } from '../location.js';
 import { DEFAULT_TENANT, type PageProps, useOneTenant, useSession } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
 import { size } from '../values/format.js';
@@ -59,6 +60,7 @@ export function RetainedPage({ params: { filter = '#', olderThan = '' } }: PageP
             action="Delete all that match"
             filter={typed.filter}
             olderThanSeconds={secondsOf(typed.olderThan)}
+            onDeleted={() => refine(typed)}
           />
         )}
       </Heading>

@@ -14,11 +14,10 @@ export class QueryTurns {
 
   async run<Body>(tenant: string, signal: AbortSignal, query: () => Promise<Body>): Promise<Response<Body>> {
     const { all, byTenant } = this;
-    const own = byTenant.get(tenant) ?? {
+    const own = byTenant.getOrInsertComputed(tenant, () => ({
       places: new Semaphore(TENANT_RUNNING_MAX, TENANT_WAITING_MAX),
       queries: 0,
-    };
-    byTenant.set(tenant, own);
+    }));
     own.queries++;
     try {
       return await inPlace(own.places, signal, () => inPlace(all, signal, async () => ok(await query())));

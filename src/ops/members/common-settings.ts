@@ -58,8 +58,7 @@ export class CommonSettings {
 
   /** Describes a file by its contents, because its path may differ between machines. */
   private describe(path: string): Promise<string> {
-    const file = this.files.get(path) ?? new DescribedFile(path);
-    this.files.set(path, file);
+    const file = this.files.getOrInsertComputed(path, () => new DescribedFile(path));
     return file.describe();
   }
 }

@@ -21,8 +21,7 @@ export function settingFindings({
   for (const { id, name } of report.members) {
     const response = contacts.get(id)?.answer;
     for (const { key, value } of response?.kind === 'ok' ? response.value.settings : []) {
-      const values: Values = byKey.get(key) ?? new Map();
-      byKey.set(key, values.set(value, [...(values.get(value) ?? []), name]));
+      byKey.getOrInsert(key, new Map()).getOrInsert(value, []).push(name);
     }
   }
   const differing = [...byKey].filter(([, values]) => values.size > 1);

@@ -77,7 +77,7 @@ export class Check {
     for (const prefix of keyPrefixes.length > SCANS_MAX ? [''] : keyPrefixes)
       await survey.scan(prefix, {
         changingId: (key, _, folded) => {
-          if (unseen.delete(key)) reportedIds.set(folded, [...(reportedIds.get(folded) ?? []), key]);
+          if (unseen.delete(key)) reportedIds.getOrInsert(folded, []).push(key);
         },
         device: (key, summary, folded) => {
           this.devices += folded?.ids ?? 1;

@@ -38,8 +38,7 @@ export const queuesInThread: ThreadFeature = ({ main, shard, env }) => {
 
 function filtersOf(queues: readonly Queue[]): QueueFilters {
   const byTenant = new Map<string, Map<string, string>>();
-  for (const { tenant, name, filter } of queues)
-    byTenant.set(tenant, (byTenant.get(tenant) ?? new Map()).set(name, filter));
+  for (const { tenant, name, filter } of queues) byTenant.getOrInsert(tenant, new Map()).set(name, filter);
   return byTenant;
 }
 

@@ -61,7 +61,7 @@ function crowded(view: ClusterView): Finding[] {
     const zones = storesOf(replica.members, MEMBER.VOTER).map(store => domains.zoneOf(store));
     const zone = zones.find(one => 2 * zones.filter(other => other === one).length > zones.length);
     if (typeof zone !== 'string' || zones.length === 1 || replica.changing) continue;
-    byZone.set(zone, [...(byZone.get(zone) ?? []), formatRange(replica.range)]);
+    byZone.getOrInsert(zone, []).push(formatRange(replica.range));
   }
   return [...byZone].map(([zone, ranges]) =>
     note(

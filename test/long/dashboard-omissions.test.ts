@@ -86,6 +86,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the dashboard on %i node
   it('says that a live chart lacks the ends of long messages, and those of a pause', async () => {
     const device = await connect(brokers.at(-1), { version: 5 });
     await visit('topics?filter=press&topic=press');
+    await page.reload();
     await page.getByText('live', { exact: true }).waitFor();
     for (const payload of ['{"bar":2}', JSON.stringify({ log: 'x'.repeat(9000), bar: 99 })])
       await device.publish('press', payload, { qos: 1 });
@@ -174,7 +175,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the dashboard on %i node
 
   it('preselects no deleted receiver for dead letters', async () => {
     await api.send('PUT /api/v1/definitions/bridges/hook', {
-      settings: { url: `http://127.0.0.1:${await rejectingPort()}/`, topics: [{ filter: 'hook' }] },
+      settings: { url: `http://127.0.0.1:${await rejectingPort()}/`, attemptsMax: 1, topics: [{ filter: 'hook' }] },
     });
     await eventually(async () => {
       await api.send('POST /api/v1/publish', { topic: 'hook', payload: 'x', qos: 1 });

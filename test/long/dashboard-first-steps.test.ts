@@ -85,7 +85,10 @@ it.skipIf(lacksProgram('chromium', 'openssl', 'mosquitto_sub'))(
     await page.locator('.toast p').waitFor({ state: 'detached' });
     await linesAfter(1);
     await page.getByText('Start each node with auth.requireLogins').waitFor();
+    await terminal.run(`mosquitto_sub -p ${ports[2]} -c -i trial -q 1 -t demo -E`);
     await press('Add this rule');
+    await steps.getByText('trial').waitFor();
+    await press('Add this rule anyway');
     expect(String(await linesAfter(2))).not.toContain('openssl');
 
     await steps.getByLabel('Name or address').fill('mqtts://localhost:8883');

@@ -175,7 +175,11 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the dashboard on %i node
 
   it('preselects no deleted receiver for dead letters', async () => {
     await api.send('PUT /api/v1/definitions/bridges/hook', {
-      settings: { url: `http://127.0.0.1:${await rejectingPort()}/`, attemptsMax: 1, topics: [{ filter: 'hook' }] },
+      settings: {
+        url: `http://127.0.0.1:${await rejectingPort()}/`,
+        attemptsMax: 1,
+        topics: [{ filter: 'hook' }],
+      },
     });
     await eventually(async () => {
       await api.send('POST /api/v1/publish', { topic: 'hook', payload: 'x', qos: 1 });

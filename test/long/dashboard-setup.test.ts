@@ -95,7 +95,7 @@ describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPo
       removeCertificates(certificates);
     });
 
-    it('adds a user, and takes the offer to require authentication', async () => {
+    it('adds a user, and is told how to require authentication', async () => {
       const [stranger] = await Promise.all([connect(broker, { version: 5 }), connect(broker, ANN)]);
       await open('Users');
       await press('Add user', page);
@@ -103,10 +103,8 @@ describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPo
       await submit('Add user');
       await sees('1 of 2 connected clients would be refused');
       await picture('offer');
-      await press('Require authentication', page);
-      // The forecast moves the buttons, so a click at that moment could miss.
-      await sees('1 of 2 connected clients would be refused', dialog());
-      await submit('Require authentication');
+      await sees('start each node with auth.requireLogins: true');
+      await api.send('PUT /api/v1/definitions/chains/login', { links: [{ kind: 'users' }] });
       await stranger.expect('disconnect', { reasonCode: 0x87 });
       expect([await loginCode(broker, ANN), await loginCode(broker, { ...ANN, password: 'wrong' })]).toEqual([
         0, 0x86,

@@ -159,7 +159,9 @@ export async function offerLogins(port: AdminPort): Promise<void> {
       name: 'login',
       body: { links: [{ kind: 'users' }] },
     });
-    process.stderr.write(`To require logins, run "shoalmq chains set login users". ${effectText(counts)}\n`);
+    process.stderr.write(
+      `To require logins, start each node with auth.requireLogins: true. ${effectText(counts)}\n`,
+    );
   } catch (error) {
     // A tenant's key and a site with only files get no offer.
     if (!(error instanceof ShoalError)) throw error;

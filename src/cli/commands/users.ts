@@ -28,7 +28,7 @@ const USERS_HELP = `
   $ shoalmq users list
   $ shoalmq users delete alice
 
-The users can log in where auth.login has the link { kind: users }, or after "shoalmq chains set login users".
+The users can log in on nodes that are started with --set auth.requireLogins=true.
 A new password disconnects the user's clients.`;
 
 const ACL_HELP = `

@@ -168,48 +168,23 @@ function linkItem({ kind, jwksUrl, url = jwksUrl, query }: Settings, at: number)
 const STORED_USERS = { name: 'login', body: { links: [{ kind: 'users' }] } } as const;
 
 /**
- * Returns the offer to put the stored users in force while the broker has no chain of logins, or null if there are no users
- * yet. It returns undefined if the caller cannot take such an offer.
+ * Returns the advice on how to put the stored users in force while the broker has no chain of logins, or null if there are
+ * no users yet. It returns undefined if the caller cannot see the chains.
  */
-export function useLoginOffer(recordCount: number): VNode | null | undefined {
+export function useLoginAdvice(recordCount: number): VNode | null | undefined {
   const { data, error } = useDefinitions();
   const { caller } = useSession();
   const isLoading = administersCluster(caller) && !data && !error;
   if (isLoading) return null;
   const chain = data?.chains.find(one => one.name === 'login');
-  if (!data?.isEnabled || chain === undefined || !isOpen(chain)) return undefined;
+  if (chain === undefined || !isOpen(chain)) return undefined;
   if (recordCount === 0) return null;
-  const anonymous = anonymousListenersOf(chain);
-  const onDone = ({ notes }: ChainDefinition) => {
-    return [anonymous ? 'Passwords are checked now.' : 'Authentication is required now.', ...notes].join(' ');
-  };
   return (
     <Notice tone="warn">
-      <div class="row">
-        <div class="offer">
-          <strong>Authentication is not required, so a client with a wrong password is admitted too.</strong>
-          <Forecast key={recordCount} />
-        </div>
-        <SettingChange
-          action="Require authentication"
-          title="Require authentication?"
-          route={`PUT ${CHAIN_PATH}`}
-          input={STORED_USERS}
-          onDone={onDone}
-          version={chain.version}
-          isPrimary
-        >
-          {anonymous ? (
-            <Notice tone="warn">
-              Passwords will be checked, but these listeners will still admit every client that sends no user
-              name: {anonymous}. To refuse those, replace <code>auth.anonymous</code> with{' '}
-              <code>auth.requireLogins</code> in the configuration of each node.
-            </Notice>
-          ) : (
-            <p>All nodes will admit only the stored users.</p>
-          )}
-        </SettingChange>
-      </div>
+      <strong>Authentication is not required, so a client with a wrong password is admitted too.</strong> To
+      require it, start each node with <code>auth.requireLogins: true</code>, and without{' '}
+      <code>auth.anonymous</code>.
+      <Forecast key={recordCount} />
     </Notice>
   );
 }

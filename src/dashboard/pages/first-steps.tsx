@@ -141,12 +141,8 @@ function UserStep(): VNode {
 function TopicsStep({ lists }: { readonly lists: readonly RuleList[] }): VNode {
   const list = lists.find(({ tenant, kind }) => tenant === ALL_TENANTS && kind === 'all');
   const rules = parseRules([...(list?.rules ?? []).map(ruleLine), DEVICE_RULE].join('\n'));
-  const put = (dryRun: boolean) =>
-    call('PUT /api/v1/access-rules/all-tenants/all', {
-      body: { rules, force: !dryRun },
-      dryRun,
-      ifMatch: list?.version ?? NO_VERSION,
-    });
+  const add = (_: Values, ifMatch: string | undefined, accept: string) =>
+    call('PUT /api/v1/access-rules/all-tenants/all', { body: { rules }, ifMatch, accept });
   return (
     <>
       <p>
@@ -154,12 +150,7 @@ function TopicsStep({ lists }: { readonly lists: readonly RuleList[] }): VNode {
         <code>devices/ann/</code>, in any tenant. All other topics are denied from then on, so give a backend
         its own rules under <Link to="users">Users</Link>.
       </p>
-      <Form
-        action="Add this rule"
-        warningFor={async () => (await put(true)).lockOut}
-        warnedAction="Add it anyway"
-        onSubmit={() => put(false)}
-      />
+      <Form action="Add this rule" version={list?.version ?? NO_VERSION} onSubmit={add} isStacked />
     </>
   );
 }

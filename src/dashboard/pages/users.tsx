@@ -4,15 +4,15 @@ import type { ItemOf } from '../../api/calls.js';
 import { NO_VERSION } from '../../base/no-version.js';
 import { joinLogin } from '../../plugin/login-name.js';
 import { usePages } from '../loading.js';
-import { goTo } from '../location.js';
 import { call } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { SettingChange } from '../widgets/deletion.js';
-import { Checkbox, Dialog, Form, Input, type Values } from '../widgets/forms.js';
+import { Checkbox, Dialog, Input, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Name, When } from '../widgets/layout.js';
+import { Search } from '../widgets/search.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
-import { useLoginOffer } from './chains.js';
+import { useLoginAdvice } from './chains.js';
 import { Rules } from './rules.js';
 
 type User = ItemOf<'GET /api/v1/users'>;
@@ -21,6 +21,7 @@ const PER_PAGE = 20;
 
 export function UsersPage({ params: { text } }: PageProps): VNode {
   const rules = useRef<HTMLDivElement>(null);
+  const field = <Input label="Find users and rules" name="text" placeholder="a part of a name" />;
   return (
     <>
       <Heading
@@ -31,15 +32,12 @@ export function UsersPage({ params: { text } }: PageProps): VNode {
           Go to the rules
         </button>
       </Heading>
-      <Card>
-        <Form action="Search" onSubmit={values => goTo('users', values)}>
-          <Input label="Find users and rules" name="text" value={text} placeholder="a part of a name" />
-        </Form>
-      </Card>
-      <Users nameContains={text} />
-      <div ref={rules}>
-        <Rules nameContains={text} />
-      </div>
+      <Search values={{ text }} fields={field} isCard>
+        <Users nameContains={text} />
+        <div ref={rules}>
+          <Rules nameContains={text} />
+        </div>
+      </Search>
     </>
   );
 }
@@ -116,7 +114,7 @@ function UserActions({ user: { tenant, name, version, scram }, set }: ActionProp
 function Users({ nameContains }: { readonly nameContains: string | undefined }): VNode {
   const { tenant, mayChange } = useSession();
   const paged = usePages('GET /api/v1/users', { tenant, nameContains }, PER_PAGE);
-  const offer = useLoginOffer(paged.data?.items.length ?? 0);
+  const advice = useLoginAdvice(paged.data?.items.length ?? 0);
   const set = async (
     { tenant, name = '', password = '', scram }: Values,
     ifMatch: string | undefined,
@@ -131,7 +129,7 @@ function Users({ nameContains }: { readonly nameContains: string | undefined }):
     <Card title="Users" aside={mayChange && <NewUser onSubmit={(values, ifMatch) => set(values, ifMatch)} />}>
       <PagedTable<User>
         paged={paged}
-        notice={offer}
+        notice={advice}
         keyOf={user => `${user.tenant}/${user.name}`}
         columns={[
           { title: 'User', cell: ({ name }) => <Name text={name} /> },

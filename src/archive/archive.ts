@@ -13,6 +13,7 @@
  * | slices.ts, series.ts | the merging of pages, and the downsampling of charts |
  * | payload-paths.ts, readings.ts | the numbers in payloads |
  * | pages.ts, export.ts, changes.ts | shared by the command and the dashboard: paging, CSV and NDJSON, deletions |
+ * | io/parquet-rows.ts | the columns of the files, and the dashboard's export as Parquet |
  * | ranges.ts, io/typed-times.ts | also shared: the range of a search, and the reading of times |
  * | space.ts, io/disk-share.ts | how much of its disk the archive may use, and which tenant gives way |
  * | file-guard.ts | the files of which the archive thread has died |

@@ -7,6 +7,15 @@ import type { ArchivedMessage } from './archive.js';
 export const TEXT_FORMATS = ['csv', 'ndjson'] as const;
 export type TextFormat = (typeof TEXT_FORMATS)[number];
 
+export const EXPORT_FORMATS = [...TEXT_FORMATS, 'parquet'] as const;
+export type ExportFormat = (typeof EXPORT_FORMATS)[number];
+
+/** Each method returns the next part of a file. */
+export interface FileEncoder {
+  add(messages: readonly ArchivedMessage[]): Promise<string | Uint8Array<ArrayBuffer>>;
+  end(): Promise<string | Uint8Array<ArrayBuffer>>;
+}
+
 export interface ExportRow extends Omit<ArchivedMessage, 'properties' | 'payloadBytes'> {
   readonly propertiesJson: string;
   /** It is undefined if the payload is not valid UTF-8. */
@@ -49,6 +58,13 @@ export function formatterOf(
   const tenantText = format === 'csv' ? nameCellOf(tenant) : JSON.stringify(tenant);
   if (format === 'ndjson') return { header: '', tenantText, lineOf: jsonLines(tenantText) };
   return { header: CSV_HEADER, tenantText, lineOf: csvLines(tenantText, utcText) };
+}
+
+export function textEncoderOf({ header, lineOf }: Formatter): FileEncoder {
+  const pending = [header];
+  const add = async (messages: readonly ArchivedMessage[]) =>
+    [...pending.splice(0), ...messages.map(rowOf).map(lineOf)].join('');
+  return { add, end: () => add([]) };
 }
 
 function jsonLines(tenantJson: string): Formatter['lineOf'] {

@@ -101,7 +101,14 @@ async function bundleDashboard(dir) {
   for (const name of ['page.html', 'icon.svg']) copyFileSync(`src/dashboard/${name}`, `${dir}/${name}`);
   const styles = ['node_modules/uplot/dist/uPlot.min.css', 'src/dashboard/style.css'];
   writeFileSync(`${dir}/style.css`, styles.map(text).join('\n'));
-  const licences = ['preact/LICENSE', 'uplot/LICENSE', 'temporal-polyfill/LICENSE', 'mqtt/LICENSE.md'];
+  const licences = [
+    'preact/LICENSE',
+    'uplot/LICENSE',
+    'temporal-polyfill/LICENSE',
+    'mqtt/LICENSE.md',
+    'hyparquet/LICENSE',
+    'hyparquet-writer/LICENSE',
+  ];
   writeFileSync(
     `${dir}/licences.txt`,
     licences.map(path => `${path}\n\n${text(`node_modules/${path}`)}`).join('\n\n'),

@@ -4,6 +4,9 @@
  */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { gunzipSync } from 'node:zlib';
+import { parquetReadObjects } from 'hyparquet';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import type { RangesReport } from '../../src/ops/storage/ranges.js';
@@ -250,6 +253,22 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the archive of a fleet o
     await picture('hostile');
   });
 
+  it('exports the same Parquet rows as the command', async () => {
+    const rowsOf = (path: string) =>
+      parquetReadObjects({
+        file: Uint8Array.from(readFileSync(path)).buffer,
+        utf8: false,
+        compressors: { GZIP: bytes => gunzipSync(bytes) },
+      });
+    await visit('archive?filter=plant/%23&order=oldest');
+    const [file] = await Promise.all([page.waitForEvent('download'), button('Export Parquet').click()]);
+    const output = `${await file.path()}.parquet`;
+    expect((await api().run('archive', 'export', 'plant/#', '--output', output)).code).toBe(0);
+    const rows = await rowsOf(await file.path());
+    expect(rows).toHaveLength(STEPS * (SENSORS.length + 1) + HOSTILE_PAYLOADS.length);
+    expect(isDeepStrictEqual(rows, await rowsOf(output))).toBe(true);
+  });
+
   it('pages through all messages, and ends an export on request and when the operator leaves', async () => {
     await visit('archive?filter=plant/%2B/level&order=oldest');
     await button('Next').click();
@@ -324,6 +343,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the archive of a fleet o
       'Refresh',
       'Export CSV',
       'Export NDJSON',
+      'Export Parquet',
       'Previous',
       'Next',
     ]);

@@ -1,41 +1,15 @@
 /** Encodes records as Parquet, for the files of the archive and for an export. */
+
 import { gzipSync } from 'node:zlib';
-import { ByteWriter, type ColumnSource, ParquetWriter, type SchemaElement } from 'hyparquet-writer';
+import { ByteWriter, type ColumnSource, ParquetWriter } from 'hyparquet-writer';
 import { bufferOf, NO_BYTES } from '../../base/bytes.js';
 import { UUID_BYTES } from '../../base/uuid.js';
 import type { RecordView } from '../record.js';
+import { SCHEMA } from './parquet-rows.js';
 
 const OUTPUT_BYTES = 256 * 1024;
 /** Longer topics are cut in the statistics. */
 const STATISTICS_BYTES_MAX = 256;
-
-export const textColumn = (name: string, repetition_type: 'REQUIRED' | 'OPTIONAL'): SchemaElement => ({
-  name,
-  type: 'BYTE_ARRAY',
-  converted_type: 'UTF8',
-  repetition_type,
-});
-
-const COLUMNS: readonly SchemaElement[] = [
-  // Spark refuses a file that has the logical type UUID.
-  { name: 'id', type: 'FIXED_LEN_BYTE_ARRAY', type_length: UUID_BYTES, repetition_type: 'REQUIRED' },
-  textColumn('tenant', 'REQUIRED'),
-  textColumn('topic', 'REQUIRED'),
-  textColumn('clientid', 'OPTIONAL'),
-  textColumn('username', 'OPTIONAL'),
-  {
-    name: 'timestamp',
-    type: 'INT64',
-    converted_type: 'TIMESTAMP_MILLIS',
-    logical_type: { type: 'TIMESTAMP', isAdjustedToUTC: true, unit: 'MILLIS' },
-    repetition_type: 'REQUIRED',
-  },
-  { name: 'qos', type: 'INT32', repetition_type: 'REQUIRED' },
-  { name: 'retain', type: 'BOOLEAN', repetition_type: 'REQUIRED' },
-  textColumn('properties', 'REQUIRED'),
-  { name: 'payload', type: 'BYTE_ARRAY', repetition_type: 'REQUIRED' },
-  textColumn('kind', 'OPTIONAL'),
-];
 
 /** Each method returns the next bytes of the file, which are valid until the next call. */
 export class ParquetEncoder {
@@ -44,7 +18,7 @@ export class ParquetEncoder {
   private readonly output = new ByteWriter(OUTPUT_BYTES);
   private readonly writer = new ParquetWriter({
     writer: this.output,
-    schema: [{ name: 'root', num_children: COLUMNS.length }, ...COLUMNS],
+    schema: SCHEMA,
     codec: 'GZIP',
     compressors: { GZIP: bytes => gzipSync(bytes, { level: 1 }) },
     statistics: false,

@@ -5,6 +5,7 @@
  *
  * The reader uses the parts of hyparquet that return bytes. Its queries decode texts, which would drop a leading U+FEFF.
  */
+
 import { closeSync, fsyncSync, openSync } from 'node:fs';
 import { constants, gunzipSync } from 'node:zlib';
 import { type FileMetaData, parquetMetadata, parquetSchema, type RowGroup } from 'hyparquet';
@@ -18,7 +19,8 @@ import { MESSAGE_KINDS, type MessageKind } from '../archive.js';
 import { blockOf, NO_PROPERTIES, type RecordView } from '../record.js';
 import { CheckedReader, CheckedWriter, PART_BYTES_MAX } from './checked-file.js';
 import { clientFilterOf, mayHaveClient } from './client-filter.js';
-import { ParquetEncoder, textColumn } from './parquet-encoder.js';
+import { ParquetEncoder } from './parquet-encoder.js';
+import { textColumn } from './parquet-rows.js';
 import { pause } from './pause.js';
 
 const GROUP_ROWS_MAX = 2048;

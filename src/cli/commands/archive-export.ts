@@ -1,4 +1,5 @@
 /** Writes the file of `shoalmq archive export`. */
+
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { open, rename, rm } from 'node:fs/promises';
@@ -6,6 +7,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { type Command, Option } from 'commander';
 import { callWithBytes } from '../../api/io/client.js';
 import type { Selection } from '../../archive/archive.js';
+import { EXPORT_FORMATS, type ExportFormat } from '../../archive/export.js';
 import { followPages, type PageReader, type SearchOutcome, shareRead } from '../../archive/pages.js';
 import { RecordView } from '../../archive/record.js';
 import { type Order, startsIn } from '../../archive/slices.js';
@@ -20,12 +22,7 @@ import { complain } from '../report.js';
 import { PROGRESS_INTERVAL_MS } from '../state/progress.js';
 import { gapLines } from '../tables/archive.js';
 import type { TenantOptions, TenantRequests } from '../tenant-requests.js';
-import {
-  EXPORT_FORMATS,
-  type ExportFormat,
-  pageWriterOf,
-  type Write,
-} from '../user-files/archive-formats.js';
+import { pageWriterOf, type Write } from '../user-files/archive-formats.js';
 
 export interface ExportOptions extends TenantOptions {
   readonly output?: string;

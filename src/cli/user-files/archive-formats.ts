@@ -1,11 +1,8 @@
 /** Encodes the pages of an export. A million messages pass through here, so they stay bytes for as long as possible. */
-import { TEXT_FORMATS, type TextFormat } from '../../archive/export.js';
+import type { ExportFormat, TextFormat } from '../../archive/export.js';
 import { RecordView } from '../../archive/record.js';
 import { startsIn } from '../../archive/slices.js';
 import { LineBuffer } from './archive-lines.js';
-
-export const EXPORT_FORMATS = [...TEXT_FORMATS, 'parquet'] as const;
-export type ExportFormat = (typeof EXPORT_FORMATS)[number];
 
 /** The bytes may be overwritten once the promise has resolved. */
 export type Write = (content: Buffer) => Promise<unknown>;

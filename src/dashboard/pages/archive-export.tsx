@@ -1,7 +1,7 @@
 /** Exports the messages of a search into a file, page by page. */
 import type { VNode } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
-import { formatterOf, rowOf, TEXT_FORMATS, type TextFormat } from '../../archive/export.js';
+import { EXPORT_FORMATS, type ExportFormat, formatterOf, textEncoderOf } from '../../archive/export.js';
 import { followPages, type SearchOutcome, shareRead } from '../../archive/pages.js';
 import { isLoss } from '../../archive/words.js';
 import { localText, utcText } from '../../base/io/date-text.js';
@@ -23,18 +23,21 @@ type ExportState =
 
 async function exportFile(
   search: FixedSearch,
-  format: TextFormat,
+  format: ExportFormat,
   signal: AbortSignal,
   onProgress: (state: ExportState) => void,
 ): Promise<SearchOutcome> {
   const { tenant, filter, clientId, order = 'newest', range } = search;
-  const { header, lineOf } = formatterOf(format, tenant, utcText);
-  const parts = [new Blob([header])];
+  const encoder =
+    format === 'parquet'
+      ? (await import('../../archive/io/parquet-rows.js')).parquetEncoderOf(tenant)
+      : textEncoderOf(formatterOf(format, tenant, utcText));
+  const parts: Blob[] = [];
   let bytes = 0;
   const read = readerOf({ tenant, filter, clientId, order, ...range }, signal);
-  const outcome = await followPages(read, {}, (items, soFar) => {
+  const outcome = await followPages(read, {}, async (items, soFar) => {
     signal.throwIfAborted();
-    parts.push(new Blob([items.map(rowOf).map(lineOf).join('')]));
+    parts.push(new Blob([await encoder.add(items)]));
     bytes += parts.at(-1)!.size;
     if (bytes > EXPORT_BYTES_MAX)
       throw new Error(
@@ -43,7 +46,9 @@ async function exportFile(
     onProgress({ kind: 'running', messages: soFar.messages, share: shareRead(soFar, range, order) });
   });
   const link = document.createElement('a');
-  link.href = URL.createObjectURL(new Blob(parts, { type: 'application/octet-stream' }));
+  link.href = URL.createObjectURL(
+    new Blob([...parts, await encoder.end()], { type: 'application/octet-stream' }),
+  );
   link.download = `messages-${localText(range.toMs).replace(/[ :]/g, '-')}.${format}`;
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), DOWNLOAD_START_MS);
@@ -52,7 +57,7 @@ async function exportFile(
 
 /** An export ends when this component leaves the page. */
 export function Export({ search }: { readonly search: FixedSearch }): VNode {
-  const [order, setOrder] = useState<{ readonly format: TextFormat } | undefined>(undefined);
+  const [order, setOrder] = useState<{ readonly format: ExportFormat } | undefined>(undefined);
   const [state, setState] = useState<ExportState | undefined>(undefined);
   useEffect(() => {
     setState(order && { kind: 'running', messages: 0, share: 0 });
@@ -78,9 +83,9 @@ export function Export({ search }: { readonly search: FixedSearch }): VNode {
   return (
     <>
       <div class="row">
-        {TEXT_FORMATS.map(format => (
+        {EXPORT_FORMATS.map(format => (
           <button key={format} type="button" class="small" onClick={() => setOrder({ format })}>
-            Export {format.toUpperCase()}
+            Export {format === 'parquet' ? 'Parquet' : format.toUpperCase()}
           </button>
         ))}
         <span class="muted" role="status">

@@ -21,9 +21,14 @@ const UNFINISHED = generate({
   password: Buffer.alloc(65_000),
 }).subarray(0, -1);
 
+/** In 256 MiB, plain connections would use up the 20,000 descriptors of some hosts first. */
+function mibFor(transport: Transport, isPersistent: boolean): number {
+  if (transport === 'tcp') return isPersistent ? 224 : 168;
+  return transport === 'ws' && !isPersistent ? 184 : 256;
+}
+
 async function startNode(transport: Transport, isPersistent = false) {
-  // In 256 MiB, TCP clients would use up the 20,000 descriptors of some hosts first.
-  const group = new MemoryGroup(transport !== 'tcp' ? 256 : isPersistent ? 224 : 168, tmpdir());
+  const group = new MemoryGroup(mibFor(transport, isPersistent), tmpdir());
   const broker = new Broker({
     transports: [...new Set(['tcp', transport] as const)],
     launcher: group.launcher,

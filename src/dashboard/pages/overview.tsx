@@ -6,7 +6,7 @@ import { linkWith } from '../location.js';
 import { NO_RESPONSE } from '../requests.js';
 import { type PageProps, useSession } from '../session.js';
 import { subscribeCommand } from '../values/first-steps.js';
-import { compact, count, percent, plural, size, visible } from '../values/format.js';
+import { compact, count, percent, plural, size } from '../values/format.js';
 import { Chart, RED, TEAL, VIOLET } from '../widgets/chart.js';
 import { DeviceCounts } from '../widgets/devices.js';
 import { Tabs } from '../widgets/forms.js';
@@ -209,14 +209,15 @@ function Nodes({ report: { nodes, missing } }: { readonly report: Stats }): VNod
   });
   const states = useSession().health.data?.nodes ?? [];
   const absent = [...missing, ...states.filter(({ state }) => state === 'lost').map(({ name }) => name)];
-  const nameCell = (name: string) => (
-    <>
-      <strong>{name}</strong> {absent.includes(name) && <Badge tone="bad">no answer</Badge>}
-      <div class="warn text prose">
-        {visible(states.find(one => one.name === name)?.reasons.join('; ') ?? '')}
-      </div>
-    </>
-  );
+  const nameCell = (name: string) => {
+    const [reason] = states.find(one => one.name === name)?.reasons ?? [];
+    return (
+      <>
+        <strong>{name}</strong> {absent.includes(name) && <Badge tone="bad">no answer</Badge>}
+        {reason && <Badge tone="warn">{reason.includes('drained') ? 'drained' : 'not ready'}</Badge>}
+      </>
+    );
+  };
   return (
     <Card title="Nodes" aside={<Link to="cluster">Cluster</Link>}>
       <Table

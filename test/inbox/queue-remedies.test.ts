@@ -106,7 +106,13 @@ function explain() {
     queue: stored && inbox.queueOf(stored, false),
   };
   const session = shard.sessions.get({ tenant: 'default', clientId: 'c' });
-  const forecaster = new Forecaster(shard, 'default', probe, { clientId: 'c', session, login: undefined });
+  const { policy } = shard.tenants.accountOf('default');
+  const forecaster = new Forecaster(shard, 'default', probe, {
+    clientId: 'c',
+    session,
+    login: undefined,
+    policy,
+  });
   return { ...forecaster.copies()[0].forecast, bound: forecaster.queueForecast()!.describe() };
 }
 

@@ -270,7 +270,7 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
     for (const tenant of ['default', 'works'])
       await api.send('POST /api/v1/publish', { tenant, topic: 'counted', payload: '', qos: 1 });
     for (const [address, opener, counts] of [
-      ['queues?tenant=works', 'Delete', '1 job and 0 dead letters'],
+      ['queues?tenant=works', 'Delete', 'Deletes 1 job of the queue'],
       ['client?id=absent', 'End session', '1 subscription and 1 queued message'],
       ['tenant?name=works', 'Delete', '1 user'],
     ]) {
@@ -355,7 +355,9 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
       .getByRole('button', { name: 'Change' })
       .click();
     await picture();
-    await save('Change', { [rules]: 'deny all private' });
+    await submit('Change', { [rules]: 'deny all private' });
+    await form.getByRole('button', { name: 'anyway' }).click();
+    await form.waitFor({ state: 'detached' });
     expect((await get('access-rules')).items[0]).toMatchObject({ tenant: '', rules: [{ topic: 'private' }] });
   });
 

@@ -363,6 +363,8 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
 
   it('that returns a tenant to allowing unmatched topics, and the one that ends it', async () => {
     const rules = [{ permission: 'allow', action: 'all', topic: 'home/#' }];
+    // An earlier case has made this tenant deny unmatched topics too.
+    await api.send('DELETE /api/v1/tenants/typos');
     await api.send('PUT /api/v1/access-rules/all?tenant=acme', { rules });
     await page.reload();
     await visit('users', 'Cancel');

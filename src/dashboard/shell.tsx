@@ -9,7 +9,7 @@ import { logOut } from './requests.js';
 import { SessionContext, seesCluster, useSession } from './session.js';
 import { forgetAccount } from './sign-on.js';
 import { HealthBadge } from './widgets/health.js';
-import { Empty, Link } from './widgets/layout.js';
+import { Empty, Link, SmallButton } from './widgets/layout.js';
 import { TenantChoice } from './widgets/tenant-choice.js';
 import { Toast } from './widgets/toast.js';
 
@@ -99,9 +99,7 @@ function Sidebar({ current }: { readonly current: MenuEntry | undefined }): VNod
         </p>
         <div class="row">
           <ThemeButton />
-          <button type="button" class="small" onClick={() => logOut().then(forgetAccount)}>
-            Log out
-          </button>
+          <SmallButton onClick={() => logOut().then(forgetAccount)}>Log out</SmallButton>
         </div>
       </div>
     </aside>
@@ -120,8 +118,8 @@ function ThemeButton(): VNode {
     localStorage.setItem(THEME, chosen);
   }, [chosen]);
   return (
-    <button type="button" class="small" onClick={() => setChosen(isDark ? 'light' : 'dark')}>
+    <SmallButton onClick={() => setChosen(isDark ? 'light' : 'dark')}>
       {isDark ? 'Light' : 'Dark'}
-    </button>
+    </SmallButton>
   );
 }

@@ -14,7 +14,7 @@ import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { ArchivedMessages } from '../widgets/archive.js';
 import { ArchiveChart } from '../widgets/archive-chart.js';
 import { Input, Select } from '../widgets/forms.js';
-import { Await, Card, Empty, Heading, Name, ReadAt } from '../widgets/layout.js';
+import { Await, Card, EmptyCard, Heading, Name, ReadAt } from '../widgets/layout.js';
 import { Search } from '../widgets/search.js';
 import { Export } from './archive-export.js';
 import { Recording, Settings } from './archive-settings.js';
@@ -50,12 +50,10 @@ export function ArchivePage({ params: { of, filter, clientId, from, to, order } 
         {useSession().mayChange && archive && archive.source !== 'file' && <Settings archive={archive} />}
       </Heading>
       {archive && !isInUse(archive) && (
-        <Card>
-          <Empty title="The archive is off">
-            After an administrator has started the recording, this page finds past messages by topic, client
-            id and time.
-          </Empty>
-        </Card>
+        <EmptyCard title="The archive is off">
+          After an administrator has started the recording, this page finds past messages by topic, client id
+          and time.
+        </EmptyCard>
       )}
       {archive && isInUse(archive) && (
         <Search

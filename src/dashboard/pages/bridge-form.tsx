@@ -13,7 +13,7 @@ import { plural, visible } from '../values/format.js';
 import { type FieldsByKind, SettingsFields } from '../widgets/definitions.js';
 import { SettingChange } from '../widgets/deletion.js';
 import { Dialog, Input, Select, type Values } from '../widgets/forms.js';
-import { Name, Notice } from '../widgets/layout.js';
+import { Button, Name, Notice, SmallButton } from '../widgets/layout.js';
 
 const PATH = '/api/v1/definitions/bridges/:name';
 const KINDS: Values = { mqtt: 'MQTT broker', postgres: 'PostgreSQL', kafka: 'Kafka', http: 'HTTP server' };
@@ -25,25 +25,23 @@ const MAIN_FIELDS: Readonly<Record<string, Values>> = {
   http: { url: 'https://example.com/ingest', headers: 'Authorization: Bearer …', format: '', tenant: '' },
 };
 
-export interface Editing {
+interface BridgeProps {
   readonly fields: FieldsByKind;
+  readonly bridge?: BridgeDefinition | undefined;
 }
 
 const kindOf = (settings: Settings | undefined) => sinkKindOf(textOf(settings?.url)) ?? 'mqtt';
 const topicsOf = (settings: Settings | undefined) => (settings?.topics ?? [{}]) as readonly Settings[];
 
 /** Renders the button that changes a bridge, or without `bridge` the one that adds a bridge. */
-export function BridgeDialog({ fields, bridge }: Editing & { readonly bridge?: BridgeDefinition }): VNode {
+export function BridgeDialog({ fields, bridge }: BridgeProps): VNode {
   const stored = bridge?.settings;
   const requestOf = (values: Values) => {
     const kind = values.kind ?? kindOf(stored);
     if (!stored && kindOf(values) !== kind)
       throw new FieldError('url', `it must be a URL such as ${MAIN_FIELDS[kind]!.url}`);
     const topics = rowsOf(values).map(([id, row]) => {
-      const entries = Object.entries({ ...topicsOf(stored)[id], ...row, qos: Number(row.qos) }) as [
-        string,
-        unknown,
-      ][];
+      const entries = Object.entries<unknown>({ ...topicsOf(stored)[id], ...row, qos: Number(row.qos) });
       return Object.fromEntries(entries.filter(([key, value]) => value !== '' || key === 'filter'));
     });
     const scope = values.tenant === ALL_TENANTS && { allTenants: true };
@@ -82,13 +80,7 @@ export function BridgeDialog({ fields, bridge }: Editing & { readonly bridge?: B
   );
 }
 
-function BridgeFields({
-  fields,
-  bridge,
-}: {
-  readonly fields: FieldsByKind;
-  readonly bridge: BridgeDefinition | undefined;
-}): VNode {
+function BridgeFields({ fields, bridge }: BridgeProps): VNode {
   const { tenant } = useSession();
   const stored = bridge?.settings;
   const [kind, setKind] = useState<string>(kindOf(stored));
@@ -146,11 +138,7 @@ function Topics({
         <Select label="QoS" {...field('qos', '1')} options={{ 0: '0', 1: '1', 2: '2' }} />
         {!isSink && <Input label="Prefix here" {...field('localPrefix')} />}
         {!isSink && <Input label="Prefix there" {...field('remotePrefix')} />}
-        {ids.length > 1 && (
-          <button type="button" onClick={() => setIds(ids.filter(other => other !== id))}>
-            Remove
-          </button>
-        )}
+        {ids.length > 1 && <Button onClick={() => setIds(ids.filter(other => other !== id))}>Remove</Button>}
       </div>
     );
   };
@@ -158,19 +146,15 @@ function Topics({
     <fieldset class="group" aria-label="Topics">
       {ids.map(row)}
       <div>
-        <button
-          type="button"
-          class="small"
-          onClick={() => setIds([...ids, Math.max(stored.length, ...ids) + 1])}
-        >
+        <SmallButton onClick={() => setIds([...ids, Math.max(stored.length, ...ids) + 1])}>
           Add topic
-        </button>
+        </SmallButton>
       </div>
     </fieldset>
   );
 }
 
-export function BridgeActions(props: Editing & { readonly bridge: BridgeDefinition }): VNode {
+export function BridgeActions(props: BridgeProps & { readonly bridge: BridgeDefinition }): VNode {
   const { name, settings } = props.bridge;
   const paused = !settings?.paused && !props.bridge.isPausedByRestore;
   const verb = paused ? 'Pause' : 'Resume';

@@ -4,7 +4,6 @@ import { duration } from '../../base/duration.js';
 import { servesTenant } from '../../config/bridge-tenants.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import { BRIDGE_ID_PREFIX, type Leftover } from '../../contract/bridges.js';
-import type { BridgeDefinition } from '../../ops/definitions/report.js';
 import { ALL_TENANTS } from '../../plugin/login-name.js';
 import { useLoad } from '../loading.js';
 import { call } from '../requests.js';
@@ -18,7 +17,7 @@ import {
   Badge,
   Card,
   ClientLink,
-  Empty,
+  EmptyCard,
   Facts,
   Heading,
   Link,
@@ -27,10 +26,11 @@ import {
   type Tone,
   When,
 } from '../widgets/layout.js';
-import { BridgeActions, BridgeDialog, type Editing } from './bridge-form.js';
+import { BridgeActions, BridgeDialog } from './bridge-form.js';
 import { KeptLetters } from './dead-letters.js';
 
 type Bridge = ItemOf<'GET /api/v1/bridges'>;
+type Parts = Readonly<Record<'letters' | 'footer', ComponentChildren>>;
 
 const QUEUE_FULL = 'outgoing, queue full';
 const TONES: Readonly<Record<Bridge['state'], Tone>> = {
@@ -42,25 +42,37 @@ const TONES: Readonly<Record<Bridge['state'], Tone>> = {
   unassigned: 'bad',
 };
 
+function ReadOnly(): VNode {
+  return (
+    <footer class="muted">
+      <Badge tone="plain">read-only</Badge> A configuration file defines this bridge.
+    </footer>
+  );
+}
+
 export function BridgesPage(): VNode {
   const { tenant } = useSession();
   const loaded = useLoad('GET /api/v1/bridges', { tenant });
   const letters = useLoad('GET /api/v1/dead-letters', { tenant }).data?.items;
   const definitions = useDefinitions();
   const fields = useFields(definitions)?.bridge;
-  const editing = fields && { fields };
   const { bridges = [], isEnabled } = definitions.data ?? {};
   const broken = bridges.filter(({ problem }) => problem !== undefined);
-  const footerOf = (name: string) => (
-    <Footer bridge={bridges.find(one => one.name === name)} editing={editing} />
-  );
+  const footerOf = (name: string) => {
+    const bridge = bridges.find(one => one.name === name);
+    return bridge?.source === 'file' ? (
+      <ReadOnly />
+    ) : (
+      bridge && fields && <BridgeActions fields={fields} bridge={bridge} />
+    );
+  };
   return (
     <>
       <Heading
         title="Bridges"
         about="A bridge passes messages to and from another broker, or writes them to Kafka, PostgreSQL or HTTP."
       >
-        {editing && <BridgeDialog {...editing} />}
+        {fields && <BridgeDialog fields={fields} />}
       </Heading>
       {isEnabled === false && <FilesOnly />}
       {broken.map(({ name, problem }) => (
@@ -72,11 +84,9 @@ export function BridgesPage(): VNode {
       <Await loaded={loaded}>
         {({ items, leftovers = [] }) =>
           items.length + leftovers.length === 0 ? (
-            <Card>
-              <Empty title="There are no bridges">
-                An administrator adds them here, or in the section <code>bridges</code> of the configuration.
-              </Empty>
-            </Card>
+            <EmptyCard title="There are no bridges">
+              An administrator adds them here, or in the section <code>bridges</code> of the configuration.
+            </EmptyCard>
           ) : (
             <div class="columns">
               {items.map(bridge => (
@@ -111,21 +121,6 @@ export function dropsOf(bridge: Bridge): (readonly [reason: string, messages: nu
   ].filter(([, messages]) => messages > 0);
 }
 
-function Footer({
-  bridge,
-  editing,
-}: {
-  readonly bridge: BridgeDefinition | undefined;
-  readonly editing: Editing | undefined;
-}): ComponentChildren {
-  if (bridge?.source !== 'file') return bridge && editing && <BridgeActions {...editing} bridge={bridge} />;
-  return (
-    <footer class="muted">
-      <Badge tone="plain">read-only</Badge> A configuration file defines this bridge.
-    </footer>
-  );
-}
-
 function topicLine({
   filter,
   direction,
@@ -153,7 +148,7 @@ function topicLine({
   );
 }
 
-function BridgeCard(props: { readonly bridge: Bridge; readonly letters: VNode; readonly footer: VNode }) {
+function BridgeCard(props: Parts & { readonly bridge: Bridge }) {
   const { bridge, letters, footer } = props;
   const { name, state, problem, remedy, backlog, rejectionLagMs, missingBirths } = bridge;
   // Only the backlog and the dead letters of a sink for all tenants are counted for each tenant.

@@ -10,7 +10,7 @@ import { rowsOf, settingsOf } from '../values/definitions.js';
 import { visible } from '../values/format.js';
 import { type FieldsByKind, SettingsFields } from '../widgets/definitions.js';
 import { Checkbox, Dialog, Input, type Values } from '../widgets/forms.js';
-import { Notice } from '../widgets/layout.js';
+import { Notice, Notices, SmallButton } from '../widgets/layout.js';
 
 export const CHAIN_PATH = '/api/v1/definitions/chains/:name';
 /** The kind of link that uses the records of the page Users. */
@@ -107,21 +107,14 @@ export function ChainDialog({ chain, fields }: ChainProps): VNode {
     }),
     anonymous: values.anonymous !== undefined,
   });
-  const save = async (values: Values, ifMatch: string | undefined, accept: string) => {
-    const { warnings = [] } = await call(`PUT ${CHAIN_PATH}`, {
-      name,
-      body: chainOf(values),
-      ifMatch,
-      accept,
-    });
-    return warnings.join(' ') || 'The chain is in force.';
-  };
+  const put = (
+    values: Values,
+    conditions: { ifMatch?: string | undefined; accept?: string; dryRun?: true },
+  ) => call(`PUT ${CHAIN_PATH}`, { name, body: chainOf(values), ...conditions });
+  const save = async (values: Values, ifMatch: string | undefined, accept: string) =>
+    (await put(values, { ifMatch, accept })).warnings?.join(' ') || 'The chain is in force.';
   const preview = async (values: Values) => {
-    const { consequences, warnings } = await call(`PUT ${CHAIN_PATH}`, {
-      name,
-      body: chainOf(values),
-      dryRun: true,
-    });
+    const { consequences, warnings } = await put(values, { dryRun: true });
     return { consequences, warnings: warnings?.map(withPositions) };
   };
   return (
@@ -165,11 +158,7 @@ async function testChain(name: ChainName, chain: Chain, values: Values): Promise
           {visible(withPositions(reason))}.
         </Notice>
       ))}
-      {problemsOf(result).map(text => (
-        <Notice key={text} tone="bad">
-          {text}
-        </Notice>
-      ))}
+      <Notices tone="bad" texts={problemsOf(result)} />
       <p class="muted">{name === 'login' ? effectText(result) : rightsEffectText(result.subscriptions)}</p>
     </>
   );
@@ -199,9 +188,9 @@ function Links({ chain, fields }: ChainProps): VNode {
     setLinks([...links, { id, settings: { kind, ...PRESETS[chain.name][kind] } }]);
   };
   const button = (label: string, onClick: () => void) => (
-    <button key={label} type="button" class="small" onClick={onClick}>
+    <SmallButton key={label} onClick={onClick}>
       {label}
-    </button>
+    </SmallButton>
   );
   return (
     <>

@@ -16,6 +16,7 @@ import {
   Await,
   Card,
   Empty,
+  EmptyCard,
   Facts,
   Heading,
   Link,
@@ -79,11 +80,9 @@ export function ClientPage({ params: { id = '', of } }: PageProps): VNode {
       {!timelines && <DeviceMessages {...name} loaded={archive} />}
       <Explain {...name} />
       {loaded.error?.status === 404 ? (
-        <Card>
-          <Empty title="The client has no connection and no stored session">
-            {visible(messageOf(loaded.error))}
-          </Empty>
-        </Card>
+        <EmptyCard title="The client has no connection and no stored session">
+          {visible(messageOf(loaded.error))}
+        </EmptyCard>
       ) : (
         <Await loaded={loaded}>
           {details => (
@@ -201,10 +200,8 @@ function Explain(name: ClientProps): VNode {
 }
 
 function trafficText({ messages, bytes, dropped }: Traffic): string {
-  const text = `${plural(
-    messages.reduce((sum, one) => sum + one),
-    'message',
-  )}, ${size(bytes)}`;
+  const total = messages.reduce((sum, one) => sum + one);
+  const text = `${plural(total, 'message')}, ${size(bytes)}`;
   return dropped === 0 ? text : `${text}, ${count(dropped)} dropped`;
 }
 

@@ -12,7 +12,7 @@ import { Select, Tabs } from '../widgets/forms.js';
 import { Await, Card, ClientLink, Empty, Heading, Link, Name, ReadAt, When } from '../widgets/layout.js';
 import { queryOf, SearchBy } from '../widgets/search.js';
 import { ClientState } from '../widgets/subscriptions.js';
-import { type Column, PagedTable, Table, useTenantColumn } from '../widgets/table.js';
+import { type Column, LoadedTable, PagedTable, useTenantColumn } from '../widgets/table.js';
 import { DeviceList, DeviceTable, tabOf } from './devices.js';
 
 type Client = ItemOf<'GET /api/v1/clients'>;
@@ -249,16 +249,12 @@ function Ranking({ isByDelay }: { readonly isByDelay: boolean }): VNode {
       title={`Up to ${PER_PAGE} clients ${isByDelay ? 'whose messages have waited longest' : 'with the most queued messages'}`}
       aside={<ReadAt loaded={loaded} />}
     >
-      <Await loaded={loaded}>
-        {({ items }) => (
-          <Table
-            rows={items}
-            columns={columns}
-            keyOf={keyOf}
-            empty={<Empty title="No messages are waiting">Clients appear here when they fall behind.</Empty>}
-          />
-        )}
-      </Await>
+      <LoadedTable
+        loaded={loaded}
+        columns={columns}
+        keyOf={keyOf}
+        empty={<Empty title="No messages are waiting">Clients appear here when they fall behind.</Empty>}
+      />
     </Card>
   );
 }

@@ -14,6 +14,7 @@ import {
   Badge,
   Card,
   Empty,
+  EmptyCard,
   Facts,
   Heading,
   Name,
@@ -46,11 +47,9 @@ export function ClusterPage(): VNode {
     <>
       <Heading title="Cluster" about="The nodes, and the ranges of stored data that they replicate." />
       {members.error?.status === NO_CLUSTER ? (
-        <Card>
-          <Empty title="This node runs alone">
-            To form a cluster, start each node with <code>cluster.seeds</code> set to the address of another.
-          </Empty>
-        </Card>
+        <EmptyCard title="This node runs alone">
+          To form a cluster, start each node with <code>cluster.seeds</code> set to the address of another.
+        </EmptyCard>
       ) : (
         <Await loaded={members}>
           {report => (

@@ -10,10 +10,10 @@ import { FieldError } from '../values/field-errors.js';
 import { count, plural, size, visible } from '../values/format.js';
 import { Deletion } from '../widgets/deletion.js';
 import { Dialog, Select, type Values } from '../widgets/forms.js';
-import { Await, Badge, Card, Empty, Facts, Heading, Link, Name, When } from '../widgets/layout.js';
+import { Await, Badge, Card, Empty, Facts, Heading, Link, Name, NameLink, When } from '../widgets/layout.js';
 import { Message } from '../widgets/message.js';
 import { PayloadPreview } from '../widgets/payload.js';
-import { PagedTable, Table, useTenantColumn } from '../widgets/table.js';
+import { LoadedTable, PagedTable, useTenantColumn } from '../widgets/table.js';
 import { announce } from '../widgets/toast.js';
 
 type Source = Pick<ItemOf<'GET /api/v1/dead-letters'>, 'tenant' | 'source'>;
@@ -52,9 +52,7 @@ function Sources(): VNode {
   const loaded = useLoad('GET /api/v1/dead-letters', { tenant: useSession().tenant });
   const tenantColumn = useTenantColumn();
   const link = ({ source, tenant }: Source) => (
-    <Link to={PAGE} params={{ source, of: tenant }}>
-      <Name text={source} />
-    </Link>
+    <NameLink to={PAGE} params={{ source, of: tenant }} text={source} />
   );
   return (
     <>
@@ -63,30 +61,26 @@ function Sources(): VNode {
         about="Bridges, sinks and queues keep the messages that they have given up. Repair the cause, and send them again."
       />
       <Card>
-        <Await loaded={loaded}>
-          {({ items }) => (
-            <Table
-              rows={items}
-              keyOf={({ tenant, source }) => `${tenant}/${source}`}
-              columns={[
-                { title: 'Bridge, sink or queue', cell: link },
-                tenantColumn,
-                { title: 'Dead letters', cell: ({ messages }) => count(messages), isNumber: true },
-                {
-                  title: 'Size',
-                  cell: ({ bytes, bytesMax, isFull }) => (
-                    <>
-                      {isFull && <Badge tone="bad">full</Badge>} {size(bytes)} of {size(bytesMax)}
-                    </>
-                  ),
-                  isNumber: true,
-                },
-                { title: '', cell: row => <Actions {...row} /> },
-              ]}
-              empty={<NoLetters />}
-            />
-          )}
-        </Await>
+        <LoadedTable
+          loaded={loaded}
+          keyOf={({ tenant, source }) => `${tenant}/${source}`}
+          columns={[
+            { title: 'Bridge, sink or queue', cell: link },
+            tenantColumn,
+            { title: 'Dead letters', cell: ({ messages }) => count(messages), isNumber: true },
+            {
+              title: 'Size',
+              cell: ({ bytes, bytesMax, isFull }) => (
+                <>
+                  {isFull && <Badge tone="bad">full</Badge>} {size(bytes)} of {size(bytesMax)}
+                </>
+              ),
+              isNumber: true,
+            },
+            { title: '', cell: row => <Actions {...row} /> },
+          ]}
+          empty={<NoLetters />}
+        />
       </Card>
     </>
   );
@@ -103,9 +97,7 @@ function NoLetters(): VNode {
 function Letters({ tenant, source }: Source): VNode {
   const paged = usePages('GET /api/v1/dead-letters/messages', { tenant, source }, PER_PAGE);
   const link = ({ number, topic }: { readonly number: number; readonly topic: string }) => (
-    <Link to={PAGE} params={{ source, of: tenant, number: String(number) }}>
-      <Name text={topic} />
-    </Link>
+    <NameLink to={PAGE} params={{ source, of: tenant, number: String(number) }} text={topic} />
   );
   return (
     <>

@@ -28,7 +28,7 @@ import { read } from '../requests.js';
 import { useHasSeveralNodes, useSession } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
 import { plural, visible } from '../values/format.js';
-import { Await, Badge, Card, Link, Name, ReadAt, type Tone } from '../widgets/layout.js';
+import { Await, Badge, Card, Link, Name, ReadAt, SmallButton, type Tone } from '../widgets/layout.js';
 import { PayloadPreview } from '../widgets/payload.js';
 
 const LIMIT = 1000;
@@ -88,9 +88,9 @@ export function DeviceTimeline({
                 {isDone ? visible(omissionsOf(timeline, recorded).join(' ')) : 'Searching…'}
               </p>
               {isDone && hasMore(timeline) && (
-                <button type="button" class="small" onClick={() => refine({ entries: String(2 * limit) })}>
+                <SmallButton onClick={() => refine({ entries: String(2 * limit) })}>
                   Show earlier entries
-                </button>
+                </SmallButton>
               )}
             </div>
           </>
@@ -153,7 +153,7 @@ function Routine({ entries }: { readonly entries: readonly Entry[] }): VNode {
   return (
     <li>
       <details onToggle={event => setOpen(event.currentTarget.open)}>
-        <summary class="timeline-fold">
+        <summary class="muted">
           {counts.filter(Boolean).join(' and ')}, from {localText(entries[0]!.atMs)} to{' '}
           {localText(entries.at(-1)!.atMs)}
         </summary>

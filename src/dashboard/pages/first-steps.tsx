@@ -28,7 +28,7 @@ import { plural } from '../values/format.js';
 import { parseRules } from '../values/rules.js';
 import { CopyButton } from '../widgets/copy.js';
 import { Form, Input, type Values } from '../widgets/forms.js';
-import { Badge, Card, Link } from '../widgets/layout.js';
+import { Badge, Button, Card, Link } from '../widgets/layout.js';
 
 const LISTS_MAX = 100;
 const EXAMPLE_HOST = 'broker.example.com';
@@ -58,9 +58,9 @@ export function useFirstSteps(nodes: Nodes | undefined): {
   return {
     card: isShown && <FirstSteps nodes={nodes} />,
     button: (
-      <button type="button" onClick={() => choose(isShown ? 'hidden' : 'shown')}>
+      <Button onClick={() => choose(isShown ? 'hidden' : 'shown')}>
         {isShown ? 'Hide first steps' : 'First steps'}
-      </button>
+      </Button>
     ),
   };
 }

@@ -6,8 +6,8 @@ import { call } from '../requests.js';
 import { useSession } from '../session.js';
 import { CopyButton } from '../widgets/copy.js';
 import { Dialog, Input, Select, type Values } from '../widgets/forms.js';
-import { Await, Card, Empty, Heading, Name, Notice, When } from '../widgets/layout.js';
-import { type Column, Table } from '../widgets/table.js';
+import { Card, Empty, Heading, Name, Notice, When } from '../widgets/layout.js';
+import { type Column, LoadedTable } from '../widgets/table.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
 
 type KeyRow = ItemOf<'GET /api/v1/keys'>;
@@ -76,20 +76,16 @@ export function KeysPage(): VNode {
         </Notice>
       )}
       <Card>
-        <Await loaded={loaded}>
-          {({ items }) => (
-            <Table
-              rows={items}
-              keyOf={({ name, source }) => `${source} ${name}`}
-              columns={[...COLUMNS, { title: '', cell: deletion }]}
-              empty={
-                <Empty title="There are no keys yet">
-                  Create one for each program or person that needs access.
-                </Empty>
-              }
-            />
-          )}
-        </Await>
+        <LoadedTable
+          loaded={loaded}
+          keyOf={({ name, source }) => `${source} ${name}`}
+          columns={[...COLUMNS, { title: '', cell: deletion }]}
+          empty={
+            <Empty title="There are no keys yet">
+              Create one for each program or person that needs access.
+            </Empty>
+          }
+        />
       </Card>
     </>
   );

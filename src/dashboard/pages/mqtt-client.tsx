@@ -7,7 +7,7 @@ import type { PayloadBytes } from '../values/bytes.js';
 import { FieldError } from '../values/field-errors.js';
 import { timeOfDay } from '../values/format.js';
 import { Checkbox, Form, Input, QosSelect, type Values } from '../widgets/forms.js';
-import { Badge, Card, Empty, Heading, Name, Notice } from '../widgets/layout.js';
+import { Badge, Button, Card, Empty, Heading, Name, Notice } from '../widgets/layout.js';
 import { PayloadPreview } from '../widgets/payload.js';
 import { Table } from '../widgets/table.js';
 
@@ -103,11 +103,7 @@ export function MqttClientPage(): VNode {
         about="A real MQTT 5 client over WebSocket, whose credentials decide its tenant and its permissions. It disconnects when you leave this page."
       >
         {client && <Badge tone="good">connected as {client.options.clientId}</Badge>}
-        {client && (
-          <button type="button" onClick={() => setClient(undefined)}>
-            Disconnect
-          </button>
-        )}
+        {client && <Button onClick={() => setClient(undefined)}>Disconnect</Button>}
       </Heading>
       {ending && <Notice tone="warn">{ending}</Notice>}
       {listeners.data && !listener && (

@@ -11,8 +11,8 @@ import { call } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
 import { amountOf } from '../values/amounts.js';
 import { Amount, Dialog, Input, Select, type Values } from '../widgets/forms.js';
-import { Await, Card, Empty, Link, Name } from '../widgets/layout.js';
-import { Table, useTenantColumn } from '../widgets/table.js';
+import { Card, Empty, Link, Name } from '../widgets/layout.js';
+import { LoadedTable, useTenantColumn } from '../widgets/table.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
 
 type Rule = ResultOf<'GET /api/v1/overdue-rules'>['items'][number];
@@ -51,11 +51,12 @@ export function OverdueRules(): VNode {
   );
   return (
     <Card title="Rules" aside={mayChange && <NewRule opener="Add rule" draft={draft} />}>
-      <Await loaded={loaded}>
-        {({ items }) => (
-          <Table rows={items} keyOf={one => `${one.tenant}\0${one.prefix}`} columns={columns} empty={empty} />
-        )}
-      </Await>
+      <LoadedTable
+        loaded={loaded}
+        keyOf={one => `${one.tenant}\0${one.prefix}`}
+        columns={columns}
+        empty={empty}
+      />
     </Card>
   );
 }
@@ -88,7 +89,7 @@ function NewRule(props: { readonly opener: string; readonly draft: Draft }): VNo
       title="New rule"
       version={NO_VERSION}
       existsText="There is already a rule for exactly these client ids."
-      onSubmit={(values, ifMatch) => save(values, ifMatch)}
+      onSubmit={save}
     >
       <TenantSelect value={draft.tenant} />
       <Input

@@ -16,7 +16,7 @@ import {
   Await,
   Badge,
   Card,
-  Empty,
+  EmptyCard,
   Facts,
   Heading,
   Link,
@@ -49,11 +49,9 @@ export function QueuesPage(): VNode {
       <Await loaded={loaded}>
         {({ items }) =>
           items.length === 0 ? (
-            <Card>
-              <Empty title="There are no queues">
-                An administrator can add one here, or in the section <code>queues</code> of the configuration.
-              </Empty>
-            </Card>
+            <EmptyCard title="There are no queues">
+              An administrator can add one here, or in the section <code>queues</code> of the configuration.
+            </EmptyCard>
           ) : (
             <div class="columns">
               {items.map(queue => (
@@ -71,11 +69,6 @@ export function QueuesPage(): VNode {
   );
 }
 
-interface CardProps {
-  readonly queue: Queue;
-  readonly letters: VNode;
-}
-
 function limitsText({ messagesMax, bytesMax, ageSecondsMax }: Queue): string {
   const limits = [
     messagesMax && plural(messagesMax, 'job'),
@@ -85,7 +78,7 @@ function limitsText({ messagesMax, bytesMax, ageSecondsMax }: Queue): string {
   return limits.filter(Boolean).join(', ');
 }
 
-function QueueCard({ queue, letters }: CardProps): VNode {
+function QueueCard({ queue, letters }: { readonly queue: Queue; readonly letters: VNode }): VNode {
   const { name, tenant, state, problem, depth, oldest, counts } = queue;
   const { mayChange } = useSession();
   return (
@@ -134,7 +127,7 @@ function QueueCard({ queue, letters }: CardProps): VNode {
   );
 }
 
-function QueueActions({ queue }: Omit<CardProps, 'letters'>): VNode {
+function QueueActions({ queue }: { readonly queue: Queue }): VNode {
   const { name, tenant } = queue;
   const edit = async (values: Values, ifMatch: string | undefined) => {
     const body = { ...declarationOf(queue), ...settingsOf(values) };

@@ -5,7 +5,7 @@ import { linkWith } from '../location.js';
 import { type PageProps, useHasSeveralNodes, useSession } from '../session.js';
 import { count, plural, visible } from '../values/format.js';
 import { Input, Tabs } from '../widgets/forms.js';
-import { Await, Badge, Card, ClientLink, Empty, Heading, Name, When } from '../widgets/layout.js';
+import { Await, Badge, Card, ClientLink, EmptyCard, Heading, Name, When } from '../widgets/layout.js';
 import { Search } from '../widgets/search.js';
 import { type Column, Table } from '../widgets/table.js';
 
@@ -24,11 +24,9 @@ export function RefusalsPage({ params: { kind: chosen = '', text = '' } }: PageP
   const loaded = useLoad('GET /api/v1/refusals', { tenant, kind, contains: text });
   const about = `The causes of the last day, on all running nodes.${caller.tenant === undefined ? '' : " A client that fails to authenticate has no tenant, so only the broker's operators see it."}`;
   const empty = (
-    <Card>
-      <Empty title={text === '' && kind === undefined ? 'Nothing was refused' : 'No refusal matches'}>
-        If a device is neither here nor among the clients, check its host, its port and the firewall.
-      </Empty>
-    </Card>
+    <EmptyCard title={text === '' && kind === undefined ? 'Nothing was refused' : 'No refusal matches'}>
+      If a device is neither here nor among the clients, check its host, its port and the firewall.
+    </EmptyCard>
   );
   // Causes that keep occurring would swap places at each refresh if their latest times decided.
   const cards = (items: readonly Refusal[]) =>

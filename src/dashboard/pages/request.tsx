@@ -3,10 +3,10 @@ import { useState } from 'preact/hooks';
 import { usePages } from '../loading.js';
 import { call } from '../requests.js';
 import { type PageProps, useOneTenant } from '../session.js';
-import { Checkbox, Form, Input, Select, TextArea, type Values } from '../widgets/forms.js';
+import { Checkbox, Form, Input, Select, type Values } from '../widgets/forms.js';
 import { Card, ClientLink, Empty, Heading, Name } from '../widgets/layout.js';
 import { Message, type StoredMessage } from '../widgets/message.js';
-import { payloadIn } from './topic.js';
+import { MessageFields, payloadIn } from './topic.js';
 
 const DEVICES = {
   properties: 'MQTT 5, by Response Topic and Correlation Data',
@@ -49,15 +49,7 @@ export function RequestPage({ params }: PageProps): VNode {
       <Card title="Request" aside={where}>
         {params.id !== undefined && <Filters clientId={params.id} tenant={tenant} />}
         <Form action="Send" onSubmit={send} isStacked>
-          <Input
-            label="Topic"
-            name="topic"
-            blanks="ask"
-            value={params.topic}
-            placeholder="devices/lamp/get"
-            required
-          />
-          <TextArea label="Payload" name="payload" rows={3} />
+          <MessageFields topic={params.topic} example="devices/lamp/get" />
           <div class="inline">
             <Select label="Format" name="format" options={{ text: 'Text', json: 'JSON', hex: 'Hex' }} />
             <Select label="Timeout" name="timeout" value="10" options={TIMEOUTS} />

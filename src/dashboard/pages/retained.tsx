@@ -8,7 +8,7 @@ import { DEFAULT_TENANT, type PageProps, useOneTenant, useSession } from '../ses
 import { payloadOf } from '../values/bytes.js';
 import { size } from '../values/format.js';
 import { Input, Select, type Values } from '../widgets/forms.js';
-import { Card, Empty, Heading, Link, Name, When } from '../widgets/layout.js';
+import { Card, Empty, Heading, Link, NameLink, When } from '../widgets/layout.js';
 import { PayloadPreview } from '../widgets/payload.js';
 import { Search } from '../widgets/search.js';
 import { PagedTable } from '../widgets/table.js';
@@ -18,9 +18,7 @@ const PER_PAGE = 50;
 const AGES_SECONDS = [3_600, ...[1, 7, 30, 90, 365].map(days => days * 86_400)];
 
 const topicCell = ({ topic }: { readonly topic: string }) => (
-  <Link to="topics" params={{ topic }}>
-    <Name text={topic} />
-  </Link>
+  <NameLink to="topics" params={{ topic }} text={topic} />
 );
 
 /** The address may name another age than the usual ones. */

@@ -128,18 +128,6 @@ function useSaving() {
   });
 }
 
-function Addition({ saving }: { readonly saving: ReturnType<typeof useSaving> }): VNode {
-  const firstTenant = useOneTenant();
-  return (
-    <Dialog action="Add rules" title="New rules" {...saving(subjectOf, true)} isPrimary>
-      <TenantSelect value={firstTenant} allowsAll />
-      <Select label="For" name="kind" options={SUBJECTS} />
-      <Input label="Name" name="name" blanks="ask" />
-      <RulesField />
-    </Dialog>
-  );
-}
-
 export function Rules({ nameContains }: { readonly nameContains: string | undefined }): VNode {
   const { tenant, mayChange } = useSession();
   const paged = usePages('GET /api/v1/access-rules', { tenant, nameContains }, PER_PAGE);
@@ -171,7 +159,15 @@ export function Rules({ nameContains }: { readonly nameContains: string | undefi
       </SettingChange>
     </>
   );
-  const addition = mayChange && <Addition saving={saving} />;
+  const firstTenant = useOneTenant();
+  const addition = mayChange && (
+    <Dialog action="Add rules" title="New rules" {...saving(subjectOf, true)} isPrimary>
+      <TenantSelect value={firstTenant} allowsAll />
+      <Select label="For" name="kind" options={SUBJECTS} />
+      <Input label="Name" name="name" blanks="ask" />
+      <RulesField />
+    </Dialog>
+  );
   const isClosed = !nameContains && unmatched.data?.isInEffect && unmatched.data.tenants.length > 0;
   return (
     <Card title="Access rules" aside={addition}>

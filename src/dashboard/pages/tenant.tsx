@@ -13,7 +13,7 @@ import { LABELS, parseSetting, settingText } from '../values/settings.js';
 import { SettingChange } from '../widgets/deletion.js';
 import { Labelled } from '../widgets/field.js';
 import { Form, type Values } from '../widgets/forms.js';
-import { Await, Badge, Card, Heading, Link, Name } from '../widgets/layout.js';
+import { Await, Badge, Button, Card, Heading, Link, Name } from '../widgets/layout.js';
 
 export type Tenant = ResultOf<'GET /api/v1/tenants/:name'>;
 type Changes = InputOf<'PUT /api/v1/tenants/:name'>['body'];
@@ -187,9 +187,7 @@ function SettingsForm({ row, change, edits, setEdits }: TenantProps & EditProps)
   ));
   if (!mayManage) return <div class="stack">{cards}</div>;
   const discard = edited > 0 && (
-    <button type="button" onClick={() => setEdits(() => ({}))}>
-      Discard {plural(edited, 'edit')}
-    </button>
+    <Button onClick={() => setEdits(() => ({}))}>Discard {plural(edited, 'edit')}</Button>
   );
   return (
     <div class="long-form">

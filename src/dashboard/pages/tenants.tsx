@@ -5,7 +5,7 @@ import { call } from '../requests.js';
 import { FieldError } from '../values/field-errors.js';
 import { count } from '../values/format.js';
 import { Dialog, Input, type Values } from '../widgets/forms.js';
-import { Card, Empty, Heading, Link, Name } from '../widgets/layout.js';
+import { Card, Empty, Heading, NameLink } from '../widgets/layout.js';
 import { PagedTable } from '../widgets/table.js';
 import { type Tenant, TenantState, useMayManage } from './tenant.js';
 
@@ -30,11 +30,7 @@ export function TenantsPage(): VNode {
     await call('PUT /api/v1/tenants/:name', { name, body: {} });
     goTo('tenant', { name });
   };
-  const link = ({ name }: Tenant) => (
-    <Link to="tenant" params={{ name }}>
-      <Name text={name} />
-    </Link>
-  );
+  const link = ({ name }: Tenant) => <NameLink to="tenant" params={{ name }} text={name} />;
   const usageColumns = LISTED.map(([resource, title], at) => ({
     title,
     cell: ({ usage, quotas }: Tenant) => {

@@ -10,7 +10,7 @@ import { count, plural } from '../values/format.js';
 import { type LiveLevel, type LiveTree, sortedNames, type TreeOrder } from '../values/live-tree.js';
 import { Labelled } from '../widgets/field.js';
 import { Select } from '../widgets/forms.js';
-import { Await, Empty, Link, Name, ReadAt } from '../widgets/layout.js';
+import { Await, Empty, Link, Name, ReadAt, SmallButton } from '../widgets/layout.js';
 import { MessagePreview } from '../widgets/sparkplug.js';
 
 const LEVELS_PER_PAGE = 100;
@@ -143,11 +143,7 @@ function Levels({
   const shownLive = (props.order === 'name' ? liveNames : sorted(liveNames)).slice(0, liveMax);
   const names = sorted([...retained.keys(), ...shownLive]);
   const more = (label: string, onClick: (() => void) | undefined | false) =>
-    onClick && (
-      <button type="button" class="small" onClick={onClick}>
-        {label}
-      </button>
-    );
+    onClick && <SmallButton onClick={onClick}>{label}</SmallButton>;
   if (names.length === 0)
     return (
       <Await loaded={paged}>

@@ -15,7 +15,7 @@ import { matches } from '../values/live-tree.js';
 import { Chart, TEAL } from '../widgets/chart.js';
 import { CopyButton } from '../widgets/copy.js';
 import { Checkbox, Form, Input, QosSelect, Select, TextArea, type Values } from '../widgets/forms.js';
-import { Await, Card, ClientLink, Empty, Name, Notice } from '../widgets/layout.js';
+import { Await, Button, Card, ClientLink, Empty, Name, Notice, SmallButton } from '../widgets/layout.js';
 import { Message } from '../widgets/message.js';
 import { Payload } from '../widgets/payload.js';
 import { MessagePreview, Metrics, type SparkplugView } from '../widgets/sparkplug.js';
@@ -111,11 +111,7 @@ function LiveValues({ values }: Pick<TopicProps, 'values'>): VNode {
             , from <ClientLink clientId={shown.clientId} tenant={shown.tenant} />
           </>
         )}{' '}
-        {pinned && (
-          <button type="button" class="small" onClick={() => pin(undefined)}>
-            Show the latest
-          </button>
-        )}
+        {pinned && <SmallButton onClick={() => pin(undefined)}>Show the latest</SmallButton>}
       </p>
       {shown.sparkplug && <Metrics view={shown.sparkplug} />}
       {(!shown.sparkplug || shown.sparkplug.error) && (
@@ -127,9 +123,7 @@ function LiveValues({ values }: Pick<TopicProps, 'values'>): VNode {
         {values.slice(-listedMax).reverse().map(row)}
         {values.length > listedMax && (
           <li>
-            <button type="button" onClick={() => setListedMax(listedMax + VALUES_PER_STEP)}>
-              Show older values
-            </button>
+            <Button onClick={() => setListedMax(listedMax + VALUES_PER_STEP)}>Show older values</Button>
           </li>
         )}
       </ol>
@@ -141,18 +135,16 @@ const numbersByMessage = new WeakMap<TraceEvent, ReadonlyMap<string, number>>();
 const cutMessages = new WeakSet<TraceEvent>();
 
 function numbersOf(message: TraceEvent): ReadonlyMap<string, number> {
-  if (!numbersByMessage.has(message)) {
-    const payload = payloadOf(message);
-    const { sparkplug } = message;
-    if (!sparkplug && isCut(payload)) cutMessages.add(message);
-    numbersByMessage.set(
-      message,
-      sparkplug
-        ? numbersOfMetrics(sparkplug)
-        : numbersIn(new TextDecoder().decode(payload.bytes), isCut(payload)),
-    );
-  }
-  return numbersByMessage.get(message)!;
+  const numbers = numbersByMessage.get(message) ?? readNumbers(message);
+  numbersByMessage.set(message, numbers);
+  return numbers;
+}
+
+function readNumbers(message: TraceEvent): ReadonlyMap<string, number> {
+  if (message.sparkplug) return numbersOfMetrics(message.sparkplug);
+  const payload = payloadOf(message);
+  if (isCut(payload)) cutMessages.add(message);
+  return numbersIn(new TextDecoder().decode(payload.bytes), isCut(payload));
 }
 
 /** The chart has the times of arrival, so it leaves historical values out. */
@@ -242,6 +234,19 @@ export function payloadIn({ payload = '', format }: Values): { payload: string }
   return { payloadBase64 };
 }
 
+export function MessageFields(props: {
+  readonly topic: string | undefined;
+  readonly example: string;
+}): VNode {
+  const { topic, example } = props;
+  return (
+    <>
+      <Input label="Topic" name="topic" blanks="ask" value={topic} placeholder={example} required />
+      <TextArea label="Payload" name="payload" rows={3} />
+    </>
+  );
+}
+
 export function Publish(props: {
   readonly topic: string;
   readonly onPublished?: (topic: string) => void;
@@ -272,15 +277,7 @@ export function Publish(props: {
         warningFor={warningFor}
         warnedAction="Delete the retained message"
       >
-        <Input
-          label="Topic"
-          name="topic"
-          blanks="ask"
-          value={props.topic}
-          placeholder="home/lamp/set"
-          required
-        />
-        <TextArea label="Payload" name="payload" rows={3} />
+        <MessageFields topic={props.topic} example="home/lamp/set" />
         <Select label="Format" name="format" options={{ text: 'Text', json: 'JSON', hex: 'Hex' }} />
         <QosSelect />
         <Checkbox label="Retain" name="retain" />

@@ -7,7 +7,7 @@ import { type TraceEvent, type Tracing, useTrace } from '../tracing.js';
 import { count, plural, visible } from '../values/format.js';
 import { LEVELS_MAX, LiveTree } from '../values/live-tree.js';
 import { Input } from '../widgets/forms.js';
-import { Badge, Card, Empty, Heading, Notice } from '../widgets/layout.js';
+import { Badge, Button, Card, EmptyCard, Heading, Notice } from '../widgets/layout.js';
 import { Search } from '../widgets/search.js';
 import { useDecoding } from '../widgets/sparkplug.js';
 import { Publish, TopicDetails } from './topic.js';
@@ -123,9 +123,7 @@ function LiveControl({ live: { state, restart, stop } }: { readonly live: Tracin
   return (
     <>
       <Badge tone={state === 'running' ? 'good' : 'plain'}>{state === 'running' ? 'live' : state}</Badge>
-      <button type="button" onClick={isStopped ? restart : stop}>
-        {isStopped ? 'Resume' : 'Pause'}
-      </button>
+      <Button onClick={isStopped ? restart : stop}>{isStopped ? 'Resume' : 'Pause'}</Button>
     </>
   );
 }
@@ -133,11 +131,9 @@ function LiveControl({ live: { state, restart, stop } }: { readonly live: Tracin
 function NoTopic(): VNode {
   return (
     <>
-      <Card>
-        <Empty title="No topic is selected">
-          Choose one to see its last values, a chart of their numbers, and its receivers.
-        </Empty>
-      </Card>
+      <EmptyCard title="No topic is selected">
+        Choose one to see its last values, a chart of their numbers, and its receivers.
+      </EmptyCard>
       {useSession().mayChange && <Publish topic="" onPublished={topic => refine({ topic })} />}
     </>
   );

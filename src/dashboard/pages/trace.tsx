@@ -3,7 +3,17 @@ import { useEffect, useState } from 'preact/hooks';
 import { DEFAULT_TENANT, type PageProps, useHasSeveralNodes, useSession } from '../session.js';
 import { type TraceEvent, useTrace } from '../tracing.js';
 import { timeOfDay, visible } from '../values/format.js';
-import { Badge, Card, ClientLink, Empty, Heading, Name, Notice, type Tone } from '../widgets/layout.js';
+import {
+  Badge,
+  Button,
+  Card,
+  ClientLink,
+  Empty,
+  Heading,
+  Name,
+  Notice,
+  type Tone,
+} from '../widgets/layout.js';
 import { queryOf, SearchBy } from '../widgets/search.js';
 import { MessagePreview, OpenablePreview, useDecoding } from '../widgets/sparkplug.js';
 import { type Column, Table } from '../widgets/table.js';
@@ -47,7 +57,7 @@ function messageCell(row: Row): VNode | false {
       <div>
         <Name text={row.topic} />
         {row.sparkplug !== undefined ? (
-          <OpenablePreview message={row} view={row.sparkplug} />
+          <OpenablePreview message={row} />
         ) : (
           row.payloadBase64 !== undefined && <MessagePreview message={row} />
         )}
@@ -84,11 +94,7 @@ export function TracePage({ params: { by = 'clientId', text = '' } }: PageProps)
     trace.restart();
   };
   const isRunning = trace.state !== 'stopped';
-  const stop = isRunning && (
-    <button type="button" onClick={trace.stop}>
-      Stop
-    </button>
-  );
+  const stop = isRunning && <Button onClick={trace.stop}>Stop</Button>;
   return (
     <>
       <Heading

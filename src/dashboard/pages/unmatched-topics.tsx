@@ -17,7 +17,7 @@ function placeOf(scopes: readonly string[]): string {
   return `in the ${scopes.length === 1 ? 'tenant' : 'tenants'} ${scopes.slice(0, NAMED_MAX).map(nameOf).join(', ')}${more}`;
 }
 
-function ScopeSelect({ scopes }: { readonly scopes: readonly string[] }): VNode {
+function ScopeSelect({ scopes }: ChangeProps): VNode {
   return (
     <Select label="Tenant" name="scope" options={scopes.map(scope => [scope, nameOf(scope)] as const)} />
   );

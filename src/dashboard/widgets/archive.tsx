@@ -11,7 +11,7 @@ import { FIXED, usePagesWith } from '../loading.js';
 import { useHasSeveralNodes } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
 import { visible } from '../values/format.js';
-import { ClientLink, Empty, Facts, Link, Name } from './layout.js';
+import { ClientLink, Empty, Facts, Link, Name, NameLink } from './layout.js';
 import { Payload, PayloadPreview } from './payload.js';
 import { PagedTable } from './table.js';
 
@@ -62,9 +62,7 @@ export function ArchivedMessages(props: { readonly search: FixedSearch; readonly
     return collectPages(readerOf(query, signal), { limit: perPage, cursor });
   });
   const topicCell = ({ topic }: ArchivedMessage) => (
-    <Link {...placeOf({ ...conditionsOf(search), filter: topic })}>
-      <Name text={topic} />
-    </Link>
+    <NameLink {...placeOf({ ...conditionsOf(search), filter: topic })} text={topic} />
   );
   const clientCell = ({ clientid }: ArchivedMessage) =>
     clientid === null ? <span class="muted">API</span> : <ClientLink clientId={clientid} tenant={tenant} />;

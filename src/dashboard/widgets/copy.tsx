@@ -1,4 +1,5 @@
 import type { VNode } from 'preact';
+import { SmallButton } from './layout.js';
 import { announce } from './toast.js';
 
 /** A page that came over plain HTTP from another machine has no `navigator.clipboard`. */
@@ -20,9 +21,5 @@ export function CopyButton({ label, text }: { readonly label: string; readonly t
       () => announce('Copied.'),
       () => announce('The browser refused to copy. Select the text instead.'),
     );
-  return (
-    <button type="button" class="small" onClick={click}>
-      {label}
-    </button>
-  );
+  return <SmallButton onClick={click}>{label}</SmallButton>;
 }

@@ -10,7 +10,7 @@ import { rowsOf } from '../values/definitions.js';
 import { FieldError, placeErrors } from '../values/field-errors.js';
 import { visible } from '../values/format.js';
 import { FieldErrors, type FieldProps, fieldNamesOf, Labelled, readForm, revealErrors } from './field.js';
-import { Name, Notice } from './layout.js';
+import { Button, Name, Notice } from './layout.js';
 import { announce } from './toast.js';
 
 /** The values of a form's fields by name. A checkbox that is not checked is absent. */
@@ -367,11 +367,7 @@ export function Dialog({
     close();
     return confirmation;
   };
-  const cancel = (
-    <button type="button" onClick={close}>
-      Cancel
-    </button>
-  );
+  const cancel = <Button onClick={close}>Cancel</Button>;
   return (
     <>
       <button type="button" class={isPrimary ? 'primary' : undefined} onClick={() => setOpen(true)}>

@@ -53,12 +53,45 @@ export function Empty({ title, children }: Parent & { readonly title: string }):
   );
 }
 
+export function EmptyCard(props: Parent & { readonly title: string }): VNode {
+  return (
+    <Card>
+      <Empty {...props} />
+    </Card>
+  );
+}
+
 export function Notice({ tone, children }: Parent & { readonly tone: Tone }): VNode {
   return (
     <div class={`notice ${tone}`} role={tone === 'bad' ? 'alert' : 'status'}>
       {children}
     </div>
   );
+}
+
+export function Notices({
+  tone,
+  texts,
+}: {
+  readonly tone: Tone;
+  readonly texts: readonly string[];
+}): VNode[] {
+  return texts.map(text => (
+    <Notice key={text} tone={tone}>
+      {visible(text)}
+    </Notice>
+  ));
+}
+
+type ButtonProps = Parent & { readonly onClick: () => unknown };
+
+/** Renders a button that submits no form. */
+export function Button(props: ButtonProps): VNode {
+  return <button type="button" {...props} />;
+}
+
+export function SmallButton(props: ButtonProps): VNode {
+  return <button type="button" class="small" {...props} />;
 }
 
 export function Badge({ tone, children }: Parent & { readonly tone: Tone }): VNode {
@@ -70,10 +103,10 @@ export function Name({ text }: { readonly text: string }): VNode {
   return <bdi class="name">{visible(text)}</bdi>;
 }
 
+type LinkTarget = { readonly to: string; readonly params?: Params };
+
 /** Renders a link to a page. It keeps the chosen tenant, which only the operator changes. */
-export function Link(
-  props: Parent & { readonly to: string; readonly params?: Params; readonly class?: string },
-): VNode {
+export function Link(props: Parent & LinkTarget & { readonly class?: string }): VNode {
   const { tenant } = useSession();
   return (
     <a class={props.class} href={linkTo(props.to, { tenant, ...props.params })}>
@@ -82,15 +115,19 @@ export function Link(
   );
 }
 
+export function NameLink({ text, ...target }: LinkTarget & { readonly text: string }): VNode {
+  return (
+    <Link {...target}>
+      <Name text={text} />
+    </Link>
+  );
+}
+
 export function ClientLink(props: {
   readonly clientId: string;
   readonly tenant?: string | undefined;
 }): VNode {
-  return (
-    <Link to="client" params={{ id: props.clientId, of: props.tenant }}>
-      <Name text={props.clientId} />
-    </Link>
-  );
+  return <NameLink to="client" params={{ id: props.clientId, of: props.tenant }} text={props.clientId} />;
 }
 
 /** Renders a time relative to now, with the exact time as its tooltip. */
@@ -120,9 +157,7 @@ export function ReadAt({
           {what} at {localText(loaded.atMs)}
         </span>
       )}
-      <button type="button" class="small" onClick={loaded.reload}>
-        Refresh
-      </button>
+      <SmallButton onClick={loaded.reload}>Refresh</SmallButton>
     </span>
   );
 }
@@ -164,12 +199,7 @@ export function Await<T extends object>(props: {
         <Notice tone="warn">This is incomplete, because {missing.join(', ')} did not answer.</Notice>
       )}
       {props.notice}
-      {props.notice === undefined &&
-        warnings.map(warning => (
-          <Notice key={warning} tone="warn">
-            {visible(warning)}
-          </Notice>
-        ))}
+      {props.notice === undefined && <Notices tone="warn" texts={warnings} />}
       {data === undefined ? (
         !error && <p class="empty muted">Loading…</p>
       ) : (

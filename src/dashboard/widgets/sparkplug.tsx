@@ -61,13 +61,7 @@ export function MessagePreview({ message }: { readonly message: MaybeDecoded }):
 }
 
 /** The lines are rendered only when they are opened, because a birth has thousands. */
-export function OpenablePreview({
-  message,
-  view,
-}: {
-  readonly message: MaybeDecoded;
-  readonly view: SparkplugView;
-}): VNode {
+export function OpenablePreview({ message }: { readonly message: MaybeDecoded }): VNode {
   const [isOpen, setOpen] = useState(false);
   return (
     <details class="decoded" onToggle={event => setOpen(event.currentTarget.open)}>
@@ -76,7 +70,7 @@ export function OpenablePreview({
       </summary>
       {isOpen && (
         <pre>
-          {metricLines(view, VALUE_LENGTH_MAX).map((line, at) => (
+          {metricLines(message.sparkplug!, VALUE_LENGTH_MAX).map((line, at) => (
             <bdi key={at}>
               {visible(line)}
               {'\n'}

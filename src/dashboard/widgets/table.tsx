@@ -1,6 +1,6 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { ALL_TENANTS } from '../../plugin/login-name.js';
-import type { Paged } from '../loading.js';
+import type { Loaded, Paged } from '../loading.js';
 import { DEFAULT_TENANT, useSession } from '../session.js';
 import { count } from '../values/format.js';
 import { Await, Name, ReadAt } from './layout.js';
@@ -66,18 +66,20 @@ export function Table<Row>(props: TableProps<Row> & { readonly rows: readonly Ro
   );
 }
 
-export function PagedTable<Row>({
-  paged,
-  notice,
-  ...table
-}: TableProps<Row> & { readonly paged: Paged<Row>; readonly notice?: ComponentChildren }): VNode {
+type ListProps<Row> = TableProps<Row> & { readonly notice?: ComponentChildren };
+
+export function LoadedTable<Row>(
+  props: ListProps<Row> & { readonly loaded: Loaded<{ readonly items: readonly Row[] }> },
+): VNode {
+  return <Await {...props}>{({ items }) => <Table {...props} rows={items} />}</Await>;
+}
+
+export function PagedTable<Row>({ paged, ...table }: ListProps<Row> & { readonly paged: Paged<Row> }): VNode {
   const { next, previous, skipped, data } = paged;
   const end = skipped + (data?.items.length ?? 0);
   return (
     <>
-      <Await loaded={paged} notice={notice}>
-        {({ items }) => <Table {...table} rows={items} />}
-      </Await>
+      <LoadedTable {...table} loaded={paged} />
       <footer class="row pager">
         <ReadAt loaded={paged} />
         {(next || previous) && (

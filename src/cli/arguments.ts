@@ -1,6 +1,6 @@
 import { InvalidArgumentError } from 'commander';
-import { ShoalError } from '../base/errors.js';
 import { EXAMPLES, parseAmount, type Unit, unitOf } from '../base/units.js';
+import { refused } from './report.js';
 
 /** Parses the arguments and the standard input of commands. */
 
@@ -63,9 +63,7 @@ export async function readAll(input: AsyncIterable<Uint8Array>, bytesMax: number
   for await (const chunk of input) {
     size += chunk.length;
     if (size > bytesMax)
-      throw new ShoalError('SHOAL_ADMIN_REFUSED', `standard input has more than ${bytesMax} bytes`, {
-        remedy: 'Use a smaller value.',
-      });
+      throw refused(`standard input has more than ${bytesMax} bytes`, 'Use a smaller value.');
     chunks.push(chunk);
   }
   return Buffer.concat(chunks);

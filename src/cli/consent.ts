@@ -6,6 +6,7 @@ import { ShoalError } from '../base/errors.js';
 import { type Consequence, countText, type Forecast } from '../control/consequences.js';
 import { clean } from '../control/finding.js';
 import { agrees, type NodeRequestOptions, portOf, printReport } from './node-requests.js';
+import { refused } from './report.js';
 
 type ConsentOptions = Pick<NodeRequestOptions, 'json' | 'force'> & { readonly yes?: true | undefined };
 
@@ -51,9 +52,10 @@ export async function requireConsent(
   if (open.length === 0) return false;
   if (process.stdin.isTTY && (await agrees('Go on? [y/N] '))) return true;
   const options = new Set(open.map(({ needsForce }) => (needsForce ? '--force' : '--yes')));
-  throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was changed, because of the consequences above', {
-    remedy: `To accept them, add ${[...options].join(' and ')}.`,
-  });
+  throw refused(
+    'nothing was changed, because of the consequences above',
+    `To accept them, add ${[...options].join(' and ')}.`,
+  );
 }
 
 /** Makes a change with the operator's consent, and prints the response with `textOf`. It returns nothing in a dry run. */
@@ -95,7 +97,19 @@ export async function confirmDeletion(
       (await agrees(`${effect}${count ? ` (${await count()} now)` : ''}; go on? [y/N] `)))
   )
     return;
-  throw new ShoalError('SHOAL_ADMIN_REFUSED', `nothing was deleted: ${effect}`, {
-    remedy: 'To accept that, add --yes.',
-  });
+  throw refused(`nothing was deleted: ${effect}`, 'To accept that, add --yes.');
+}
+
+/** Asks for confirmation. Without a terminal, the command must be given `--yes`. */
+export async function isConfirmed(isSure: boolean, request: string): Promise<boolean> {
+  if (isSure) return true;
+  if (!process.stdin.isTTY)
+    throw refused(
+      'this needs a confirmation, and standard input is not a terminal',
+      'If you are sure, add --yes.',
+    );
+  if (await agrees(request)) return true;
+  process.stderr.write('nothing was done\n');
+  process.exitCode = 1;
+  return false;
 }

@@ -1,10 +1,10 @@
 /** Finds the tenant of the device that a command names. */
 import { call } from '../api/io/client.js';
-import { ShoalError } from '../base/errors.js';
 import { quote, silenceOf } from '../clients/words.js';
 import { clean } from '../control/finding.js';
 import { DEFAULT_TENANT } from '../plugin/login-name.js';
 import { portOf, warn } from './node-requests.js';
+import { isRefusal, refused } from './report.js';
 import type { TenantOptions } from './tenant-requests.js';
 
 /**
@@ -21,23 +21,21 @@ export async function inTenantOf<Options extends TenantOptions>(
   const found = await call(portOf(options), 'GET /api/v1/devices/:id/tenants', { id }).catch(unlessRefused);
   const [tenant, other] = found?.items ?? [];
   if (other !== undefined)
-    throw new ShoalError(
-      'SHOAL_ADMIN_REFUSED',
+    throw refused(
       clean(`several tenants have the client id ${quote(id)}: ${found!.items.map(quote).join(', ')}`),
-      { remedy: 'Name one of them with --tenant.' },
+      'Name one of them with --tenant.',
     );
   if (tenant === undefined || tenant === DEFAULT_TENANT) return options;
   if (found!.missing.length > 0) {
     const doubt = `the tenant ${quote(tenant)} has the client id ${quote(id)}, and others may have it too, because ${silenceOf(found!.missing)}`;
     if (effect === 'reads') warn(doubt);
-    else
-      throw new ShoalError('SHOAL_ADMIN_REFUSED', clean(doubt), { remedy: 'Name the tenant with --tenant.' });
+    else throw refused(clean(doubt), 'Name the tenant with --tenant.');
   }
   return { ...options, tenant };
 }
 
 /** A refusal, such as that of a wrong key or id, is left to the command, which has the better remedy. */
 function unlessRefused(error: unknown): undefined {
-  if (!(error instanceof ShoalError) || error.code !== 'SHOAL_ADMIN_REFUSED') throw error;
+  if (!isRefusal(error)) throw error;
   return undefined;
 }

@@ -5,7 +5,7 @@ import { ShoalError } from '../base/errors.js';
 import { clean } from '../control/finding.js';
 import { wholeNumber } from './arguments.js';
 import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from './node-requests.js';
-import { complain } from './report.js';
+import { complain, isRefusal } from './report.js';
 
 /** Holds the options and requests that the commands for clients and messages share. */
 
@@ -50,6 +50,11 @@ export class TenantRequests {
     );
   }
 
+  /** Adds a group of commands with this help. */
+  group(parent: Command, name: string, description: string): Command {
+    return parent.command(name).description(description).addHelpText('after', this.help);
+  }
+
   list<Name extends ListName>(
     options: PageOptions,
     name: Name,
@@ -60,7 +65,7 @@ export class TenantRequests {
   }
 
   readonly addRemedy = (error: unknown): never => {
-    if (!(error instanceof ShoalError) || error.code !== 'SHOAL_ADMIN_REFUSED') throw error;
+    if (!isRefusal(error)) throw error;
     throw new ShoalError(error.code, clean(error.message), { remedy: this.remedy });
   };
 }

@@ -18,7 +18,7 @@ import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { portOf, printReport, tenantOf } from '../node-requests.js';
-import { complain } from '../report.js';
+import { complain, refused } from '../report.js';
 import { PROGRESS_INTERVAL_MS } from '../state/progress.js';
 import { gapLines } from '../tables/archive.js';
 import type { TenantOptions, TenantRequests } from '../tenant-requests.js';
@@ -83,7 +83,7 @@ export async function exportMessages(
 
 function formatOf({ output, format }: ExportOptions): ExportFormat {
   const refuse = (message: string, remedy: string): never => {
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', message, { remedy });
+    throw refused(message, remedy);
   };
   if (output === undefined) {
     if (format === 'parquet' && process.stdout.isTTY)
@@ -135,9 +135,7 @@ async function writeOutput(content: Buffer): Promise<void> {
 /** The file gets its name only when it is complete, so that nobody takes an interrupted export for a whole one. */
 async function intoFile<Result>(path: string, fill: (write: Write) => Promise<Result>): Promise<Result> {
   if (existsSync(path))
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', `${path} exists already`, {
-      remedy: 'Choose another name, or delete the file first.',
-    });
+    throw refused(`${path} exists already`, 'Choose another name, or delete the file first.');
   const partial = `${path}.${process.pid}.part`;
   const refuse = (cause: NodeJS.ErrnoException): never => {
     throw new ShoalError('SHOAL_ADMIN_REFUSED', `${path} cannot be written (${cause.code})`, {

@@ -8,6 +8,7 @@ import { quote } from '../../clients/words.js';
 import { clean, list } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { tenantOf } from '../node-requests.js';
+import { refused } from '../report.js';
 import type { TenantReport } from '../tables/archive.js';
 import type { TenantOptions, TenantRequests } from '../tenant-requests.js';
 
@@ -29,9 +30,10 @@ export function withQuotingAdvice(command: Command): Command {
     const day = [from, to, before].find(text => /^\d{4}-?\d\d-?\d\d$/.test(text ?? ''));
     const time = command.args.find(word => /^\d\d?:\d\d[\d:.,+Z-]*$/.test(word));
     if (day !== undefined && time !== undefined)
-      throw new ShoalError('SHOAL_ADMIN_REFUSED', `the shell has separated the time ${time} from its date`, {
-        remedy: `Put both in quotes, as in "${day} ${time}", or join them, as in ${day}T${time}.`,
-      });
+      throw refused(
+        `the shell has separated the time ${time} from its date`,
+        `Put both in quotes, as in "${day} ${time}", or join them, as in ${day}T${time}.`,
+      );
     if (command.args.length > command.registeredArguments.length)
       command.error(`error: too many arguments for '${command.name()}'`);
   });
@@ -60,9 +62,10 @@ export async function rangeOf(
   const range = fixRange(from, to, { nowMs, nodes: report?.nodes ?? [] });
   if (range.fromMs < range.toMs) return range;
   const end = range.toMs < nowMs ? '--to' : `now, which is ${localText(nowMs)} on the node`;
-  throw new ShoalError('SHOAL_ADMIN_REFUSED', `--from is not earlier than ${end}`, {
-    remedy: 'Give the earlier time first, as in --from 12h --to 6h.',
-  });
+  throw refused(
+    `--from is not earlier than ${end}`,
+    'Give the earlier time first, as in --from 12h --to 6h.',
+  );
 }
 
 /** Returns the node's date, and the report of the command's tenant if that has an archive. */
@@ -76,8 +79,9 @@ export async function presentOf(
     .filter(({ filters, nodes }) => filters.length > 0 || nodes.some(({ files }) => files > 0))
     .map(one => one.tenant);
   if (used.length > 0 && !used.includes(tenant))
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', `the tenant ${tenant} records nothing`, {
-      remedy: clean(`Name one of the tenants that have an archive with --tenant: ${list(used)}.`),
-    });
+    throw refused(
+      `the tenant ${tenant} records nothing`,
+      clean(`Name one of the tenants that have an archive with --tenant: ${list(used)}.`),
+    );
   return { nowMs, report: items.find(one => one.tenant === tenant) };
 }

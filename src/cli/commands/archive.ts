@@ -13,7 +13,7 @@ import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { byteCount } from '../arguments.js';
 import { changeSetting, DRY_RUN } from '../consent.js';
 import { printReport, tenantOf, warn, warnOfNewTenant } from '../node-requests.js';
-import { complain } from '../report.js';
+import { complain, refused } from '../report.js';
 import { archiveText, settingsText, type TenantReport } from '../tables/archive.js';
 import { type TenantOptions, TenantRequests } from '../tenant-requests.js';
 import { addArchiveDeletion, awaitNodes, type DeletingOptions } from './archive-deletion.js';
@@ -41,10 +41,11 @@ type SettingsOptions = DeletingOptions & EventsOption & { readonly days?: number
 
 export function addArchiveCommands(program: Command): void {
   const requests = new TenantRequests(HELP, '"shoalmq archive --help" has examples.');
-  const archive = program
-    .command('archive')
-    .description('record messages, and find or export what was published in the past')
-    .addHelpText('after', HELP);
+  const archive = requests.group(
+    program,
+    'archive',
+    'record messages, and find or export what was published in the past',
+  );
   requests
     .command(archive, 'status', 'show what is recorded, and the size on each node', { isDefault: true })
     .action(async (options: TenantOptions) => {
@@ -106,14 +107,16 @@ async function turnOn(requests: TenantRequests, added: string[], options: Settin
     present.filters.includes(filter) ? [] : (doubtAbout(filter) ?? []),
   );
   if (doubt !== undefined && !options.yes)
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', clean(doubt), {
-      remedy: `Write each filter as an argument of its own, such as 'plant/#'. If your topics do have this name, add --yes.`,
-    });
+    throw refused(
+      clean(doubt),
+      `Write each filter as an argument of its own, such as 'plant/#'. If your topics do have this name, add --yes.`,
+    );
   const filters = [...new Set([...present.filters, ...added])];
   if (filters.length === 0)
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', 'no topic filter is given', {
-      remedy: `Name the topics to record, as in "shoalmq archive on 'plant/#'".`,
-    });
+    throw refused(
+      'no topic filter is given',
+      `Name the topics to record, as in "shoalmq archive on 'plant/#'".`,
+    );
   await change(requests, options, present, { filters, keepDays: options.days, bytesMax: options.size });
   warn(`${NOT_REPLICATED} docs/sinks.md describes sinks.`);
 }
@@ -122,12 +125,9 @@ async function turnOff(requests: TenantRequests, removed: string[], options: Ten
   const report = await reportOf(requests, options);
   const unknown = removed.find(filter => !report.filters.includes(filter));
   if (unknown !== undefined)
-    throw new ShoalError(
-      'SHOAL_ADMIN_REFUSED',
+    throw refused(
       clean(`${quote(unknown)} is not one of the recorded filters`),
-      {
-        remedy: '"shoalmq archive" lists them. Nothing was changed.',
-      },
+      '"shoalmq archive" lists them. Nothing was changed.',
     );
   if (report.source === undefined) return printReport(options, { ...report, pending: [] }, settingsText);
   const filters = removed.length === 0 ? [] : report.filters.filter(filter => !removed.includes(filter));

@@ -4,8 +4,8 @@ import { type BanKind, canonicalRange } from '../../records/bans.js';
 import { durationSeconds } from '../arguments.js';
 import { DRY_RUN, printDryRun } from '../consent.js';
 import {
+  commandGroup,
   type NodeRequestOptions,
-  nodeCommand,
   portOf,
   print,
   printCall,
@@ -37,15 +37,9 @@ type Options = NodeRequestOptions & {
 };
 
 export function addBanCommands(program: Command): void {
-  const ban = program
-    .command('ban')
-    .description('ban client ids, users and addresses')
-    .addHelpText('after', HELP);
+  const [inGroup] = commandGroup(program, 'ban', 'ban client ids, users and addresses', HELP);
   const define = (name: string, description: string) =>
-    nodeCommand(ban, name, description, HELP).option(
-      '--tenant <tenant>',
-      'for this tenant only; default: for all tenants',
-    );
+    inGroup(name, description).option('--tenant <tenant>', 'for this tenant only; default: for all tenants');
   const targeted = (command: Command) =>
     command.addArgument(new Argument('<kind>').choices(Object.keys(KINDS))).argument('<who>');
   targeted(define('add', 'ban a client id, a user, an address or a range of addresses'))

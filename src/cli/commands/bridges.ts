@@ -6,13 +6,22 @@ import { bridgeFindings } from '../../ops/bridges/report.js';
 import { withCount } from '../counting.js';
 import { type NodeRequestOptions, nodeCommand, portOf, print, printCall } from '../node-requests.js';
 import { complain } from '../report.js';
-import { alignedTable } from '../tables/cluster.js';
+import { type Columns, tableOf } from '../tables/table.js';
 import { addStoredBridgeCommands } from './stored-bridges.js';
 
 /** Defines the commands `shoalmq bridges …`. */
 
-const HEADINGS = ['BRIDGE', 'TENANT', 'URL', 'NODE', 'STATE', 'BACKLOG', 'OUT', 'IN', 'DROPPED'];
-const NUMBER_COLUMNS = new Set([5, 6, 7, 8]);
+const COLUMNS: Columns<BridgesReport['items'][number]> = {
+  BRIDGE: ({ name }) => name,
+  TENANT: ({ tenant }) => tenant || '(all)',
+  URL: ({ url }) => url,
+  NODE: ({ durable, node }) => (durable === false ? '(all)' : node),
+  STATE: ({ state }) => state,
+  BACKLOG: { right: ({ backlog }) => backlog?.messages },
+  OUT: row => row.out.forwarded,
+  IN: row => row.in.forwarded,
+  DROPPED: row => droppedOf(row.in) + droppedOf(row.out) + (row.backlog?.dropped ?? 0),
+};
 const CELL_MAX = 80;
 
 export function addBridgesCommand(program: Command): void {
@@ -46,22 +55,10 @@ async function handOver(name: string, to: string, options: NodeRequestOptions): 
 
 function bridgesText(report: BridgesReport): string {
   const { items, missing } = report;
-  const rows = items.map(row => {
-    const dropped = droppedOf(row.in) + droppedOf(row.out) + (row.backlog?.dropped ?? 0);
-    const statistics = [row.backlog?.messages ?? '-', row.out.forwarded, row.in.forwarded, dropped];
-    return [
-      row.name,
-      row.tenant || '(all)',
-      row.url,
-      row.durable === false ? '(all)' : (row.node ?? '-'),
-      row.state,
-      ...statistics.map(String),
-    ];
-  });
   return [
-    rows.length === 0
+    items.length === 0
       ? 'There are no bridges. The section "bridges" of the configuration adds them, and so does "shoalmq bridges set".'
-      : alignedTable([HEADINGS, ...rows], NUMBER_COLUMNS, CELL_MAX),
+      : tableOf(items, COLUMNS, CELL_MAX),
     ...bridgeFindings(report, Date.now()).map(({ what, remedy }) => `${what}\n${remedy}`),
     ...(missing.length === 0 ? [] : [`This is incomplete, because ${missing.join(', ')} did not answer.`]),
   ].join('\n\n');

@@ -13,6 +13,7 @@ import { changeSetting, withConsent } from '../consent.js';
 import { readInput, settingsText } from '../definitions.js';
 import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
 import { askPassword, readLine } from '../prompt.js';
+import { refused } from '../report.js';
 
 /** Defines the commands `shoalmq chains …`. */
 
@@ -131,13 +132,9 @@ async function test(name: ChainName, sources: string[], options: Options): Promi
   const effect = name === 'login' ? effectText(result) : rightsEffectText(result.subscriptions);
   printReport(options, result, () => [...lines, ...failures.map(failureText).map(clean), effect].join('\n'));
   if (failures.length > 0)
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', 'the server of a source cannot be used', {
-      remedy: 'Start that server, or correct the source.',
-    });
+    throw refused('the server of a source cannot be used', 'Start that server, or correct the source.');
   if (result.verdicts[0]?.isAllowed === false)
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', 'the login is refused', {
-      remedy: 'Correct the login or the chain.',
-    });
+    throw refused('the login is refused', 'Correct the login or the chain.');
 }
 
 async function passwordOf({ user, stdin }: Options): Promise<string | undefined> {

@@ -78,8 +78,7 @@ interface KickOptions extends TenantOptions {
 
 export function addClientCommands(program: Command): void {
   const requests = new TenantRequests(HELP, REMEDY);
-  const clients = program.command('clients').description('list, inspect and kick clients and their sessions');
-  clients.addHelpText('after', HELP);
+  const clients = requests.group(program, 'clients', 'list, inspect and kick clients and their sessions');
   addList(clients, requests);
   requests
     .command(clients, 'show <id>', 'show a client with its counters, subscriptions and queue')
@@ -199,23 +198,14 @@ function addViewOptions(list: Command, excluded: readonly string[]): void {
   );
 }
 
-function viewOf({
-  overdue,
-  gone,
-  changingIds,
-  silent,
-  neverPublished,
-  reconnecting,
-  loudest,
-  by,
-}: ListOptions): DeviceView | undefined {
-  if (overdue) return 'overdue';
-  if (gone) return 'gone';
-  if (changingIds) return 'changing-ids';
-  if (silent) return 'silent';
-  if (neverPublished) return 'never-published';
-  if (reconnecting) return 'reconnecting';
-  return loudest && (by ?? 'messages-in');
+function viewOf(options: ListOptions): DeviceView | undefined {
+  if (options.overdue) return 'overdue';
+  if (options.gone) return 'gone';
+  if (options.changingIds) return 'changing-ids';
+  if (options.silent) return 'silent';
+  if (options.neverPublished) return 'never-published';
+  if (options.reconnecting) return 'reconnecting';
+  return options.loudest && (options.by ?? 'messages-in');
 }
 
 async function listDevices(
@@ -233,16 +223,12 @@ async function listDevices(
   const { items, total, counts } = ranking;
   if (total === 0) await warnOfNewTenant(options);
   printReport(options, ranking, () => rankingText(view, ranking));
-  if (total > items.length && !options.json)
+  if (options.json) return;
+  if (total > items.length)
     complain(`these are the first ${items.length} of ${total}: raise --limit, or give a prefix`);
-  if (view === 'overdue' && counts.inGrace > 0 && !options.json)
+  if (view === 'overdue' && counts.inGrace > 0)
     complain(`${counted(counts.inGrace, 'late device')} may still return after the broker's downtime`);
-  if (
-    view !== 'changing-ids' &&
-    (view === 'overdue' || options.fold) &&
-    counts.changingIds > 0 &&
-    !options.json
-  )
+  if (view !== 'changing-ids' && (view === 'overdue' || options.fold) && counts.changingIds > 0)
     complain(`${foldingText(counts.changingIds)}: --changing-ids lists them`);
 }
 

@@ -1,10 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
 import { type AdminPort, call } from '../../api/io/client.js';
-import { ShoalError } from '../../base/errors.js';
 import type { HostName } from '../../ops/members/report.js';
-import { agrees, type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
-import { report } from '../report.js';
+import { isConfirmed } from '../consent.js';
+import { commandGroup, type NodeRequestOptions, portOf, print } from '../node-requests.js';
+import { refused, report } from '../report.js';
 import { findingsText, membersText } from '../tables/cluster.js';
 
 /** The commands `shoalmq cluster …`. They ask a running node through its administration port. */
@@ -27,34 +27,30 @@ const WATCH_MS = 1_000;
 const CLEAR_SCREEN = '\u001b[H\u001b[2J\u001b[3J';
 
 export function addClusterCommands(program: Command): void {
-  const cluster = program
-    .command('cluster')
-    .description('show and change the cluster that a running node is in')
-    .addHelpText('after', CLUSTER_HELP);
-  const define = (command: Command) => withNodeOptions(command).addHelpText('after', CLUSTER_HELP);
-  define(cluster.command('members').description('list the hosts that the node sees, including lost ones'))
+  const [define] = commandGroup(
+    program,
+    'cluster',
+    'show and change the cluster that a running node is in',
+    CLUSTER_HELP,
+  );
+  define('members', 'list the hosts that the node sees, including lost ones')
     .option('-w, --watch', 'repeat every second until Ctrl-C')
     .option('--json', 'as JSON, one line each time')
     .action((options: MembersOptions) => members(portOf(options), options));
-  define(cluster.command('doctor').description('explain what looks wrong; exit with 1 if anything does'))
+  define('doctor', 'explain what looks wrong; exit with 1 if anything does')
     .option('--json', 'as JSON')
     .action((options: NodeRequestOptions) => doctor(portOf(options), options.json === true));
   define(
-    cluster
-      .command('evict <host>')
-      .description(
-        'remove a running or lost host, by name or id, from the cluster until its process starts again',
-      ),
+    'evict <host>',
+    'remove a running or lost host, by name or id, from the cluster until its process starts again',
   )
     .option('-y, --yes', 'do not ask for confirmation')
-    .action((host: string, options: NodeRequestOptions) => {
-      return evict(portOf(options), host, options.yes === true);
-    });
-  define(
-    cluster
-      .command('leave')
-      .description('let the node leave the cluster; it continues to serve its clients alone'),
-  ).action((options: NodeRequestOptions) => leave(portOf(options)));
+    .action((host: string, options: NodeRequestOptions) =>
+      evict(portOf(options), host, options.yes === true),
+    );
+  define('leave', 'let the node leave the cluster; it continues to serve its clients alone').action(
+    (options: NodeRequestOptions) => leave(portOf(options)),
+  );
 }
 
 // -- members -----------------------------------------------------------------------------------------------
@@ -95,15 +91,9 @@ async function evict(port: AdminPort, wanted: string, isSure: boolean): Promise<
   const lostOnly = lost.filter(({ name }) => !running.some(one => one.name === name));
   const host = theHost([...running, ...lostOnly], wanted);
   const words = `${host.name} (${host.address}, id ${host.id})`;
-  if (!isSure && process.stdin.isTTY) {
-    const own = host.id === self.id ? ' It is the asked node itself.' : '';
-    const request = `Evict ${words}?${own} It stays out until its process starts again. [y/N] `;
-    if (!(await agrees(request))) {
-      process.stderr.write('nothing was done\n');
-      process.exitCode = 1;
-      return;
-    }
-  }
+  const own = host.id === self.id ? ' It is the asked node itself.' : '';
+  const request = `Evict ${words}?${own} It stays out until its process starts again. [y/N] `;
+  if (!(await isConfirmed(isSure || !process.stdin.isTTY, request))) return;
   await call(port, 'POST /cluster/evict', { body: { id: host.id } });
   print(`evicted ${words}`);
 }
@@ -114,12 +104,12 @@ function theHost(all: readonly HostName[], wanted: string): HostName {
   if (host === undefined) {
     const names = all.map(({ name }) => name).join(', ');
     const message = `no host of the cluster is called ${JSON.stringify(wanted)}; there are ${names}`;
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', message);
+    throw refused(message);
   }
   if (others.length > 0) {
     const list = named.map(({ id, address }) => `${id} (${address})`).join(', ');
     const message = `${named.length} hosts are called ${wanted}, name one by its id: ${list}`;
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', message);
+    throw refused(message);
   }
   return host;
 }

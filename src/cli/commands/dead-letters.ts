@@ -12,7 +12,7 @@ import { confirmDeletion, DRY_RUN, printDryRun } from '../consent.js';
 import { withCount } from '../counting.js';
 import { complain } from '../report.js';
 import { previewOf } from '../tables/clients.js';
-import { alignedTable } from '../tables/cluster.js';
+import { alignedTable, type Columns, tableOf } from '../tables/table.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
 import { printPayload } from './messages.js';
 
@@ -37,10 +37,11 @@ export function addDeadLetterCommands(program: Command): void {
     HELP,
     '"shoalmq dead-letters" lists the sources that have dead letters.',
   );
-  const letters = program
-    .command('dead-letters')
-    .description('list, resend or delete the messages that bridges, sinks and queues have given up')
-    .addHelpText('after', HELP);
+  const letters = requests.group(
+    program,
+    'dead-letters',
+    'list, resend or delete the messages that bridges, sinks and queues have given up',
+  );
   requests
     .command(letters, 'count', 'count the dead letters of each source', { isDefault: true })
     .action(async (options: Options) =>
@@ -150,17 +151,13 @@ function sourcesText({ items }: LettersReport): string {
 }
 
 function lettersText({ items }: Page<LetterView>): string {
-  const rows = items.map(one => [
-    String(one.number),
-    duration(Date.now() - one.publishedAtMs),
-    one.topic,
-    one.clientId ?? '-',
-    previewOf(one),
-    one.reason,
-  ]);
-  return alignedTable(
-    [['NUMBER', 'AGE', 'TOPIC', 'FROM', 'PAYLOAD', 'REASON'], ...rows],
-    new Set([0, 1]),
-    CELL_MAX,
-  );
+  const columns: Columns<LetterView> = {
+    NUMBER: ({ number }) => number,
+    AGE: { right: ({ publishedAtMs }) => duration(Date.now() - publishedAtMs) },
+    TOPIC: ({ topic }) => topic,
+    FROM: ({ clientId }) => clientId,
+    PAYLOAD: previewOf,
+    REASON: ({ reason }) => reason,
+  };
+  return tableOf(items, columns, CELL_MAX);
 }

@@ -10,6 +10,7 @@ import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { wholeNumber } from '../arguments.js';
 import { withCount } from '../counting.js';
 import { type NodeRequestOptions, nodeCommand, portOf, printReport } from '../node-requests.js';
+import { refused } from '../report.js';
 import type { ImportOptions } from '../user-files/user-files.js';
 
 const HELP = `
@@ -84,9 +85,7 @@ async function importUsers(
   const { added, replaced, unchanged, failure } = outcome;
   if (failure !== undefined) {
     const stopped = `the import stopped after ${added + replaced + unchanged} of ${users.length} users: ${failure}`;
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', stopped, {
-      remedy: 'Import the file again to add the rest.',
-    });
+    throw refused(stopped, 'Import the file again to add the rest.');
   }
   const report = { ...outcome, warnings: [...warnings, ...ofTenants, ...(outcome.warnings ?? [])] };
   printReport(options, report, () => `users: ${added} added, ${replaced} replaced, ${unchanged} unchanged`);

@@ -111,18 +111,9 @@ export function addMessageCommands(program: Command): void {
     .action((topic: string, payload: string, options: PublishOptions) =>
       publish(requests, topic, payload, options),
     );
-  addRequest(
-    program,
-    new TenantRequests(
-      REQUEST_HELP,
-      '"shoalmq trace CLIENT_ID" shows what a device gets and sends, and --help has examples.',
-    ),
-  );
-  addRetained(
-    program,
-    new TenantRequests(RETAINED_HELP, '"shoalmq retained list" shows the retained topics.'),
-  );
-  addDelayed(program, new TenantRequests(DELAYED_HELP, '"shoalmq delayed list" shows the ids.'));
+  addRequest(program);
+  addRetained(program);
+  addDelayed(program);
 }
 
 function addProperty(entry: string, all: readonly string[][] = []): string[][] {
@@ -166,7 +157,11 @@ async function readPayload(argument: string): Promise<Buffer> {
   return argument === '-' ? readAll(process.stdin, PAYLOAD_BYTES_MAX) : Buffer.from(argument);
 }
 
-function addRequest(program: Command, requests: TenantRequests): void {
+function addRequest(program: Command): void {
+  const requests = new TenantRequests(
+    REQUEST_HELP,
+    '"shoalmq trace CLIENT_ID" shows what a device gets and sends, and --help has examples.',
+  );
   requests
     .command(
       program,
@@ -205,9 +200,9 @@ function addRequest(program: Command, requests: TenantRequests): void {
     });
 }
 
-function addRetained(program: Command, requests: TenantRequests): void {
-  const retained = program.command('retained').description('list, read and delete retained messages');
-  retained.addHelpText('after', RETAINED_HELP);
+function addRetained(program: Command): void {
+  const requests = new TenantRequests(RETAINED_HELP, '"shoalmq retained list" shows the retained topics.');
+  const retained = requests.group(program, 'retained', 'list, read and delete retained messages');
   requests
     .listCommand(retained, 'list [filter]', 'list the retained messages, or those that match a filter')
     .option(...OLDER_THAN)
@@ -263,9 +258,9 @@ async function retainedDeletion(
   };
 }
 
-function addDelayed(program: Command, requests: TenantRequests): void {
-  const delayed = program.command('delayed').description('list, read and delete delayed messages');
-  delayed.addHelpText('after', DELAYED_HELP);
+function addDelayed(program: Command): void {
+  const requests = new TenantRequests(DELAYED_HELP, '"shoalmq delayed list" shows the ids.');
+  const delayed = requests.group(program, 'delayed', 'list, read and delete delayed messages');
   requests
     .listCommand(delayed, 'list [filter]', 'list the delayed messages, or those that match a filter')
     .action(async (filter: string | undefined, options: PageOptions) =>

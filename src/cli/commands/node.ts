@@ -1,11 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
 import { type AdminPort, call } from '../../api/io/client.js';
-import { ShoalError } from '../../base/errors.js';
 import { clean } from '../../control/finding.js';
 import type { NodeRow } from '../../ops/maintenance/commands.js';
 import { secondCount, wholeNumber } from '../arguments.js';
 import { commandGroup, type NodeRequestOptions, portOf, print } from '../node-requests.js';
+import { refused } from '../report.js';
 import { drainedText, drainingText, givingText, heldText, spreadText } from '../tables/node.js';
 import { warnOfLeavingArchive } from './archive.js';
 
@@ -77,8 +77,7 @@ async function drain(port: AdminPort, name: string | undefined, options: Options
     const text = drainingText(row);
     if (text !== printed) process.stderr.write(`${text}\n`);
     printed = text;
-    if (forGood && row.phase === 'ranges' && row.votesHeld > 0)
-      throw new ShoalError('SHOAL_ADMIN_REFUSED', heldText(row));
+    if (forGood && row.phase === 'ranges' && row.votesHeld > 0) throw refused(heldText(row));
     await sleep(POLL_MS);
   }
   print(drainedText(row, forGood));
@@ -89,10 +88,8 @@ async function refreshRow(port: AdminPort, before: NodeRow): Promise<NodeRow> {
   const { nodes } = await call(port, 'GET /node/maintenance');
   const row = nodes.find(({ id }) => id === before.id);
   const name = clean(before.name);
-  if (row === undefined)
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', `${name} has gone before it was drained`);
-  if (row.phase === 'serving')
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', `${name} serves again: somebody has undrained it`);
+  if (row === undefined) throw refused(`${name} has gone before it was drained`);
+  if (row.phase === 'serving') throw refused(`${name} serves again: somebody has undrained it`);
   // If the node does not answer this time, its previous state stands.
   return row.phase === null ? before : row;
 }

@@ -28,8 +28,7 @@ interface SetOptions extends TenantOptions {
 
 export function addOverdueRuleCommands(clients: Command): void {
   const requests = new TenantRequests(HELP, REMEDY);
-  const rules = clients.command('rules').description('say how long devices may go without publishing');
-  rules.addHelpText('after', HELP);
+  const rules = requests.group(clients, 'rules', 'say how long devices may go without publishing');
   requests
     .command(rules, 'list', 'list the rules, each with the number of its overdue devices')
     .action(async (options: TenantOptions) =>

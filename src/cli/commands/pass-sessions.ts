@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
-import { ShoalError } from '../../base/errors.js';
 import type { Passed } from '../../clients/clients.js';
 import { counted, quote, silenceOf } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { printReport } from '../node-requests.js';
+import { refused } from '../report.js';
 import { type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
 /** Defines the command `shoalmq clients pass-sessions`. */
@@ -49,15 +49,10 @@ function passedText(passed: number, to: string): string {
 
 function requireComplete({ passed, missing }: Passed, { to, tenant = DEFAULT_TENANT }: PassOptions): void {
   if (missing.length > 0)
-    throw new ShoalError(
-      'SHOAL_ADMIN_REFUSED',
-      `${passedText(passed, to)}, but ${clean(silenceOf(missing))}`,
-      {
-        remedy: REMEDY,
-      },
-    );
+    throw refused(`${passedText(passed, to)}, but ${clean(silenceOf(missing))}`, REMEDY);
   if (passed === 0)
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', clean(`the tenant ${tenant} has no such session`), {
-      remedy: 'Name users without their tenant, and give the tenant with --tenant.',
-    });
+    throw refused(
+      clean(`the tenant ${tenant} has no such session`),
+      'Name users without their tenant, and give the tenant with --tenant.',
+    );
 }

@@ -1,12 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
 import { type AdminPort, call } from '../../api/io/client.js';
-import { ShoalError } from '../../base/errors.js';
 import { DEFAULT_GROUP } from '../../config/services.js';
 import { clean } from '../../control/finding.js';
 import { groupWords } from '../../ops/places/places.js';
-import { type NodeRequestOptions, portOf, print, printCall, withNodeOptions } from '../node-requests.js';
-import { complain } from '../report.js';
+import { type NodeRequestOptions, nodeCommand, portOf, print, printCall } from '../node-requests.js';
+import { complain, refused } from '../report.js';
 import { copiedText, placesText } from '../tables/services.js';
 
 /** Defines the commands `shoalmq traffic place` and `places`, which assign tenants to store groups. */
@@ -27,15 +26,14 @@ const POLL_MS = 100;
 const PROGRESS_INTERVAL_MS = 5_000;
 
 export function addPlaceCommands(traffic: Command): void {
-  const define = (command: Command) => withNodeOptions(command).addHelpText('after', HELP);
+  const define = (usage: string, description: string) => nodeCommand(traffic, usage, description, HELP);
   define(
-    traffic
-      .command('place <tenant> <group>')
-      .description('move the sessions and retained messages of a tenant to a group of stores'),
+    'place <tenant> <group>',
+    'move the sessions and retained messages of a tenant to a group of stores',
   ).action((tenant: string, group: string, options: NodeRequestOptions) =>
     place(portOf(options), tenant, group === DEFAULT_GROUP ? '' : group),
   );
-  define(traffic.command('places').description('list the tenants that are placed in a group'))
+  define('places', 'list the tenants that are placed in a group')
     .option('--json', 'as JSON')
     .action((options: NodeRequestOptions) => printCall(options, 'GET /traffic/places', {}, placesText));
 }
@@ -46,8 +44,7 @@ async function place(port: AdminPort, tenant: string, group: string): Promise<vo
     const { places } = await call(port, 'GET /traffic/places');
     const { group: now = '', to, ...progress } = places.find(one => one.tenant === tenant) ?? {};
     if (to === undefined && now === group) break;
-    if (to !== group)
-      throw new ShoalError('SHOAL_ADMIN_REFUSED', `${clean(tenant)} was placed elsewhere meanwhile`);
+    if (to !== group) throw refused(`${clean(tenant)} was placed elsewhere meanwhile`);
     if (performance.now() - printedMs < PROGRESS_INTERVAL_MS) continue;
     printedMs = performance.now();
     complain(copiedText(progress));

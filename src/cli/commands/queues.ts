@@ -8,6 +8,7 @@ import { type QueueRow, type QueuesReport, queueFindings } from '../../ops/queue
 import { byteCount, durationSeconds, wholeNumber } from '../arguments.js';
 import { changeSetting, DRY_RUN, withConsent } from '../consent.js';
 import {
+  commandGroup,
   type NodeRequestOptions,
   portOf,
   printCall,
@@ -17,7 +18,7 @@ import {
 } from '../node-requests.js';
 import { complain } from '../report.js';
 import { retainedText } from '../tables/clients.js';
-import { alignedTable } from '../tables/cluster.js';
+import { alignedTable, type Columns, tableOf } from '../tables/table.js';
 
 /** Defines the commands `shoalmq queues …`. */
 
@@ -32,20 +33,19 @@ Workers read the queue crew by subscribing to $share/crew/jobs/# at QoS 1.
 $queue/crew is short for that, but some client libraries acknowledge its jobs unseen.
 "set" gives the options that are left out their defaults, and "update" keeps them.`;
 
-const HEADINGS = [
-  'QUEUE',
-  'TENANT',
-  'FILTER',
-  'NODE',
-  'STATE',
-  'MEMBERS',
-  'DEPTH',
-  'IN FLIGHT',
-  'OLDEST',
-  'DONE',
-  'DEAD',
-];
-const NUMBER_COLUMNS = new Set([5, 6, 7, 8, 9, 10]);
+const COLUMNS: Columns<QueueRow> = {
+  QUEUE: ({ name }) => name,
+  TENANT: ({ tenant }) => tenant,
+  FILTER: ({ filter }) => filter,
+  NODE: ({ node }) => node,
+  STATE: ({ state }) => state,
+  MEMBERS: ({ members }) => members,
+  DEPTH: { right: ({ depth }) => depth?.messages },
+  'IN FLIGHT': ({ inflight }) => inflight,
+  OLDEST: { right: ({ oldest }) => oldest && duration(Date.now() - oldest.publishedAtMs) },
+  DONE: ({ counts }) => counts.acknowledged,
+  DEAD: ({ counts }) => counts.deadLettered,
+};
 const CELL_MAX = 60;
 const JOBS_SHOWN = 10;
 
@@ -73,14 +73,14 @@ const SETTINGS = [
 ] as const;
 
 export function addQueueCommands(program: Command): void {
-  const queues = program
-    .command('queues')
-    .description('show, declare and delete queues for workers')
-    .addHelpText('after', HELP);
-  const ofOneTenant = (command: Command) =>
-    withNodeOptions(command)
-      .option('--tenant <tenant>', 'default: the default tenant')
-      .addHelpText('after', HELP);
+  const [define, queues] = commandGroup(
+    program,
+    'queues',
+    'show, declare and delete queues for workers',
+    HELP,
+  );
+  const ofOneTenant = (usage: string, description: string) =>
+    define(usage, description).option('--tenant <tenant>', 'default: the default tenant');
   withNodeOptions(
     queues
       .command('list', { isDefault: true })
@@ -91,22 +91,21 @@ export function addQueueCommands(program: Command): void {
     .action((options: Options) =>
       printCall(options, 'GET /api/v1/queues', { tenant: options.tenant }, queuesText),
     );
-  ofOneTenant(queues.command('show <name>'))
-    .description('show the settings and the oldest jobs of a queue, without taking any')
+  ofOneTenant('show <name>', 'show the settings and the oldest jobs of a queue, without taking any')
     .option('--json', 'print JSON instead of a table')
     .action(showQueue);
-  withSettings(ofOneTenant(queues.command('set <name> <filter>')))
-    .description('declare a queue, or replace its settings')
-    .action(setQueue);
-  withSettings(ofOneTenant(queues.command('update <name>')))
-    .description('change the given settings of a queue, and keep the others')
-    .action(updateQueue);
-  withConsent(ofOneTenant(queues.command('delete <name>')))
-    .description('delete a queue with its jobs and dead letters')
-    .action(async (name: string, options: Options) => {
+  withSettings(ofOneTenant('set <name> <filter>', 'declare a queue, or replace its settings')).action(
+    setQueue,
+  );
+  withSettings(
+    ofOneTenant('update <name>', 'change the given settings of a queue, and keep the others'),
+  ).action(updateQueue);
+  withConsent(ofOneTenant('delete <name>', 'delete a queue with its jobs and dead letters')).action(
+    async (name: string, options: Options) => {
       const input = { name, tenant: options.tenant };
       await changeSetting(options, 'DELETE /api/v1/queues/:name', input, () => 'the queue is deleted');
-    });
+    },
+  );
 }
 
 function withSettings(command: Command): Command {
@@ -200,32 +199,8 @@ function queuesText(report: QueuesReport): string {
   return [
     items.length === 0
       ? 'There are no queues. "shoalmq queues set" and the section "queues" of the configuration add them.'
-      : alignedTable([HEADINGS, ...items.map(cellsOf)], NUMBER_COLUMNS, CELL_MAX),
+      : tableOf(items, COLUMNS, CELL_MAX),
     ...queueFindings(report).map(({ what, remedy }) => `${what}\n${remedy}`),
     ...(missing.length === 0 ? [] : [`This is incomplete, because ${missing.join(', ')} did not answer.`]),
   ].join('\n\n');
-}
-
-function cellsOf({
-  name,
-  tenant,
-  filter,
-  node = '-',
-  state,
-  members,
-  depth,
-  inflight,
-  oldest,
-  counts,
-}: QueueRow): string[] {
-  const age = oldest === undefined ? '-' : duration(Date.now() - oldest.publishedAtMs);
-  const statistics = [
-    members,
-    depth?.messages ?? '-',
-    inflight,
-    age,
-    counts.acknowledged,
-    counts.deadLettered,
-  ];
-  return [name, tenant, filter, node, state, ...statistics.map(String)];
 }

@@ -1,10 +1,11 @@
 import type { Command } from 'commander';
 import { type AdminPort, call } from '../../api/io/client.js';
-import { ShoalError } from '../../base/errors.js';
 import { clean, list } from '../../control/finding.js';
 import { affectedWords, holeWords } from '../../ops/storage/holes.js';
 import type { AffectedReport } from '../../ops/storage/recovery-commands.js';
-import { agrees, type NodeRequestOptions, portOf, print, withStoreOptions } from '../node-requests.js';
+import { isConfirmed } from '../consent.js';
+import { type NodeRequestOptions, portOf, print, withStoreOptions } from '../node-requests.js';
+import { isRefusal, refused } from '../report.js';
 
 /** Defines the commands `shoalmq kv recover`, `recreate` and `forget`, which give up data after a loss. */
 
@@ -106,7 +107,7 @@ async function affectedBy(
   try {
     return await call(port, 'POST /kv/affected', { body: { range, store } });
   } catch (error) {
-    if (error instanceof ShoalError && error.code === 'SHOAL_ADMIN_REFUSED') return undefined;
+    if (isRefusal(error)) return undefined;
     throw error;
   }
 }
@@ -126,10 +127,10 @@ async function recreate(port: AdminPort, service: string, store: string, isSure:
   const { holes = [] } = await call(port, 'GET /kv/ranges');
   const lost = holes.filter(hole => hole.service === service);
   if (lost.length === 0)
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', `no keys of ${clean(service)} have lost all their replicas`, {
-      remedy:
-        'The services are sessions, retained and map. "shoalmq cluster doctor" says what is wrong, and what helps.',
-    });
+    throw refused(
+      `no keys of ${clean(service)} have lost all their replicas`,
+      'The services are sessions, retained and map. "shoalmq cluster doctor" says what is wrong, and what helps.',
+    );
   const stores = [...new Set(lost.flatMap(hole => hole.stores))];
   const request = [
     'THIS LOSES DATA. Empty ranges take the place of',
@@ -157,21 +158,4 @@ async function forget(port: AdminPort, store: string, isSure: boolean): Promise<
   if (!(await isConfirmed(isSure, request))) return;
   await call(port, 'POST /kv/forget', { body: { store } });
   print(`${store} is forgotten`);
-}
-
-/** Asks for confirmation. Without a terminal, the command must be given `--yes`. */
-async function isConfirmed(isSure: boolean, request: string): Promise<boolean> {
-  if (isSure) return true;
-  if (!process.stdin.isTTY)
-    throw new ShoalError(
-      'SHOAL_ADMIN_REFUSED',
-      'this needs a confirmation, and standard input is not a terminal',
-      {
-        remedy: 'If you are sure, add --yes.',
-      },
-    );
-  if (await agrees(request)) return true;
-  process.stderr.write('nothing was done\n');
-  process.exitCode = 1;
-  return false;
 }

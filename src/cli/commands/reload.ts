@@ -2,11 +2,11 @@ import type { Command } from 'commander';
 import type { ResultOf } from '../../api/calls.js';
 import { call } from '../../api/io/client.js';
 import { countText } from '../../archive/changes.js';
-import { ShoalError } from '../../base/errors.js';
 import { quote } from '../../clients/words.js';
 import { isAgreedAtConnect } from '../../config/agreed.js';
 import { clean } from '../../control/finding.js';
 import { type NodeRequestOptions, nodeCommand, portOf, printReport } from '../node-requests.js';
+import { refused } from '../report.js';
 
 const HELP = `
   $ shoalmq reload --config shoalmq.yaml
@@ -25,9 +25,10 @@ export function addReloadCommand(program: Command): void {
       const report = await call(portOf(options), 'POST /api/v1/config/reload', { force });
       printReport(options, report, () => reportText(report, force));
       if (force || report.archiveLosses === undefined) return;
-      throw new ShoalError('SHOAL_ADMIN_REFUSED', 'the archive keeps its earlier limits', {
-        remedy: 'To delete these messages, add --force. To keep them, raise the limits in the file again.',
-      });
+      throw refused(
+        'the archive keeps its earlier limits',
+        'To delete these messages, add --force. To keep them, raise the limits in the file again.',
+      );
     });
 }
 

@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
 import type { AdminPort } from '../../api/io/client.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { ShoalError } from '../../base/errors.js';
 import { RECORD, type StateRecord } from '../../contract/state.js';
 import { readSessionExport, writeSessionExport } from '../../inbox/format/import-commands.js';
 import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
+import { refused } from '../report.js';
 import { readBackup } from '../state/backup-file.js';
 import { countsText } from '../state/contents.js';
 import {
@@ -84,12 +84,8 @@ function withoutPacketIds(record: StateRecord): StateRecord {
 /** Refuses to restore into a cluster that has data, unless an interrupted restore of the same backup put it there. */
 function refuseFilled(file: string, { earlier, held }: Target): void {
   if (earlier === 'interrupted' || held.sessions + held.retained === 0) return;
-  throw new ShoalError(
-    'SHOAL_ADMIN_REFUSED',
+  throw refused(
     `${file} is not restored: the cluster has ${countsText(held)} already`,
-    {
-      remedy:
-        'Restore it to nodes with new data directories (node.dataDir). Start them without queues and bridges, whose sessions count too, and add those with a reload afterwards.',
-    },
+    'Restore it to nodes with new data directories (node.dataDir). Start them without queues and bridges, whose sessions count too, and add those with a reload afterwards.',
   );
 }

@@ -4,7 +4,14 @@ import { call } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import type { TrafficReport } from '../../ops/members/traffic.js';
 import type { Directive } from '../../rpc/traffic.js';
-import { type NodeRequestOptions, portOf, print, printCall, withNodeOptions } from '../node-requests.js';
+import {
+  commandGroup,
+  type NodeRequestOptions,
+  nodeCommand,
+  portOf,
+  print,
+  printCall,
+} from '../node-requests.js';
 import { addWeight, servicesText, trafficText } from '../tables/services.js';
 import { addPlaceCommands } from './places.js';
 
@@ -30,39 +37,34 @@ steer the calls between nodes: each of those calls is addressed to one particula
 type Options = NodeRequestOptions & { service?: string };
 
 export function addServiceCommands(program: Command): void {
-  const define = (command: Command, help: string) => withNodeOptions(command).addHelpText('after', help);
-  define(program.command('services'), SERVICES_HELP)
-    .description('list the services that nodes offer each other, and the state of their servers')
+  nodeCommand(
+    program,
+    'services',
+    'list the services that nodes offer each other, and the state of their servers',
+    SERVICES_HELP,
+  )
     .option('--json', 'as JSON')
     .action((options: Options) => printCall(options, 'GET /services', {}, servicesText));
-  const traffic = program
-    .command('traffic')
-    .description('show and change which group of stores keeps the data of which tenants')
-    .addHelpText('after', TRAFFIC_HELP);
-  const one = (command: Command) =>
-    define(command, TRAFFIC_HELP).option(
+  const about = 'show and change which group of stores keeps the data of which tenants';
+  const [define, traffic] = commandGroup(program, 'traffic', about, TRAFFIC_HELP);
+  const one = (usage: string, description: string) =>
+    define(usage, description).option(
       '--service <name>',
       'only for this service; default: all that the node knows',
     );
   addPlaceCommands(traffic);
-  one(traffic.command('set').description('make or replace a directive'))
+  one('set', 'make or replace a directive')
     .argument('<prefix>', 'how the tenant ids begin')
     .addArgument(new Argument('<group=weight...>', 'weight of each group').argParser(addWeight))
     .action(async (prefix: string, weights: Directive['weights'], options: Options) => {
       const body = { prefix, weights, service: options.service };
       printChange(await call(portOf(options), 'POST /traffic/set', { body }));
     });
-  one(traffic.command('unset <prefix>').description('remove a directive')).action(
-    async (prefix: string, options: Options) => {
-      const body = { prefix, service: options.service };
-      printChange(await call(portOf(options), 'POST /traffic/unset', { body }));
-    },
-  );
-  one(
-    traffic
-      .command('get [prefix]')
-      .description('list the directives, or those whose prefix begins like this one'),
-  )
+  one('unset <prefix>', 'remove a directive').action(async (prefix: string, options: Options) => {
+    const body = { prefix, service: options.service };
+    printChange(await call(portOf(options), 'POST /traffic/unset', { body }));
+  });
+  one('get [prefix]', 'list the directives, or those whose prefix begins like this one')
     .option('--json', 'as JSON')
     .action(async (prefix: string | undefined, options: Options) => {
       const all = await call(portOf(options), 'GET /traffic');

@@ -1,12 +1,11 @@
 import type { Command } from 'commander';
 import { call } from '../../api/io/client.js';
-import { ShoalError } from '../../base/errors.js';
 import { counted } from '../../clients/words.js';
 import { list } from '../../control/finding.js';
 import { consequencesText, requireConsent } from '../consent.js';
 import { readText } from '../definitions.js';
 import { type NodeRequestOptions, nodeCommand, portOf, print, warn } from '../node-requests.js';
-import { complain } from '../report.js';
+import { complain, refused } from '../report.js';
 import type { Plan } from '../setup/plan.js';
 
 /** Defines the commands `shoalmq export` and `shoalmq apply`. */
@@ -63,9 +62,10 @@ async function runExport(options: Options): Promise<void> {
   if (variables.length > 0)
     complain(`"shoalmq apply" needs the secrets in these environment variables: ${variables.join(', ')}`);
   if (omissions.length > 0)
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', `the export is incomplete: ${list(omissions)}`, {
-      remedy: 'Store these settings again, or delete them.',
-    });
+    throw refused(
+      `the export is incomplete: ${list(omissions)}`,
+      'Store these settings again, or delete them.',
+    );
 }
 
 async function runApply(name: string, options: Options): Promise<void> {

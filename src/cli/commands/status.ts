@@ -4,7 +4,8 @@ import { call } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import type { Status } from '../../ops/health/routes.js';
 import { type NodeRequestOptions, nodeCommand, portOf, printReport } from '../node-requests.js';
-import { alignedTable, findingsText } from '../tables/cluster.js';
+import { findingsText } from '../tables/cluster.js';
+import { alignedTable } from '../tables/table.js';
 
 const CELL_MAX = 100;
 

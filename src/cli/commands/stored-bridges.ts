@@ -8,6 +8,7 @@ import type { Settings } from '../../records/definitions.js';
 import { changeSetting, DRY_RUN, withConsent } from '../consent.js';
 import { readInput, settingsText } from '../definitions.js';
 import { type NodeRequestOptions, nodeCommand, portOf, printCall, printReport } from '../node-requests.js';
+import { refused } from '../report.js';
 
 /** Defines the commands of `shoalmq bridges` for the bridges that are stored in the cluster. */
 
@@ -83,9 +84,7 @@ async function find(port: AdminPort, name: string) {
 async function show(name: string, options: Options): Promise<void> {
   const bridge = await find(portOf(options), name);
   if (bridge === undefined)
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', `there is no bridge ${clean(name)}`, {
-      remedy: '"shoalmq bridges" lists the bridges.',
-    });
+    throw refused(`there is no bridge ${clean(name)}`, '"shoalmq bridges" lists the bridges.');
   printReport(options, bridge, ({ settings, problem = 'A configuration file defines this bridge.' }) =>
     settings === undefined ? clean(problem) : settingsText(settings),
   );
@@ -128,9 +127,10 @@ async function test(name: string, assignments: string[], options: Options): Prom
   );
   const failed = report.results.find(({ isOk }) => !isOk);
   if (failed !== undefined)
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', 'the test has failed', {
-      remedy: clean(failed.remedy ?? 'Check the url, the network and the server.'),
-    });
+    throw refused(
+      'the test has failed',
+      clean(failed.remedy ?? 'Check the url, the network and the server.'),
+    );
 }
 
 async function pause(name: string, paused: boolean, options: Options): Promise<void> {
@@ -143,10 +143,6 @@ async function pause(name: string, paused: boolean, options: Options): Promise<v
 }
 
 async function resumeAll(options: Options): Promise<void> {
-  const result = await call(portOf(options), 'DELETE /api/v1/definitions/restore-pause');
-  printReport(
-    options,
-    result,
-    () => 'no bridge or sink is paused by a restore; "shoalmq bridges" shows their states',
-  );
+  const text = 'no bridge or sink is paused by a restore; "shoalmq bridges" shows their states';
+  await printCall(options, 'DELETE /api/v1/definitions/restore-pause', {}, () => text);
 }

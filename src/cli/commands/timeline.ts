@@ -10,7 +10,6 @@ import {
   summaryOf,
 } from '../../archive/timeline-words.js';
 import { gapLine } from '../../archive/words.js';
-import { ShoalError } from '../../base/errors.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
 import { localText, utcText } from '../../base/io/date-text.js';
 import { quote, silenceOf } from '../../clients/words.js';
@@ -18,9 +17,9 @@ import { clean } from '../../control/finding.js';
 import { wholeNumber } from '../arguments.js';
 import { inTenantOf } from '../device-tenant.js';
 import { printReport } from '../node-requests.js';
-import { complain } from '../report.js';
+import { complain, refused } from '../report.js';
 import { previewOf } from '../tables/clients.js';
-import { alignedTable } from '../tables/cluster.js';
+import { alignedTable } from '../tables/table.js';
 import { type TenantOptions, TenantRequests } from '../tenant-requests.js';
 import { presentOf, rangeOf, type TimeOptions, withTimeOptions } from './archive-range.js';
 
@@ -58,9 +57,10 @@ async function printTimeline(requests: TenantRequests, clientId: string, options
   const tenant = options.tenant === undefined ? '' : ` --tenant ${quote(options.tenant)}`;
   const turnOn = `"shoalmq archive on --events${tenant}" begins the recording.`;
   if (items.every(({ filters, nodes }) => filters.length === 0 && nodes.every(({ files }) => files === 0)))
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', 'the archive is off, so no device has a timeline', {
-      remedy: clean(`${turnOn} "shoalmq clients history" shows the last connections without it.`),
-    });
+    throw refused(
+      'the archive is off, so no device has a timeline',
+      clean(`${turnOn} "shoalmq clients history" shows the last connections without it.`),
+    );
   const range = await rangeOf(requests, options);
   const { filters = [] } = (await presentOf(requests, options)).report ?? {};
   const payloadBytesMax = options.json ? undefined : PREVIEW_BYTES;

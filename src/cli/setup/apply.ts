@@ -8,7 +8,7 @@ import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { consequencesIn, FORECAST_WAIT_MS } from '../consent.js';
 import { print, warn } from '../node-requests.js';
-import { complain } from '../report.js';
+import { complain, refused } from '../report.js';
 import { type Change, keyOf, type Plan, REQUESTS_MAX } from './plan.js';
 import type { Context } from './setup.js';
 
@@ -37,7 +37,7 @@ export async function takeLock(port: AdminPort, signal: AbortSignal): Promise<Ab
       else if (holder !== known)
         complain(clean(`waiting for the end of another run, by ${(known = holder)}`));
     }
-    throw new ShoalError('SHOAL_ADMIN_REFUSED', 'the node cannot store the lock that keeps other runs out');
+    throw refused('the node cannot store the lock that keeps other runs out');
   };
   follow()
     .catch(taken.reject)

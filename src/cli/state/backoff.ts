@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { backoffMs } from '../../base/backoff.js';
-import { ShoalError } from '../../base/errors.js';
+import { refused } from '../report.js';
 
 const PAUSE_MS = 10;
 const PAUSE_MS_MAX = 250;
@@ -23,7 +23,7 @@ export class Backoff {
   async wait(what: string, remedy = STALL_REMEDY): Promise<void> {
     this.sinceMs ??= performance.now();
     if (performance.now() - this.sinceMs > STALL_MS_MAX)
-      throw new ShoalError('SHOAL_ADMIN_REFUSED', `${what} for ${STALL_MS_MAX / 1000} s`, { remedy });
+      throw refused(`${what} for ${STALL_MS_MAX / 1000} s`, remedy);
     await sleep(backoffMs(PAUSE_MS, PAUSE_MS_MAX, this.waits++));
   }
 }

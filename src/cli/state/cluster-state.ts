@@ -2,7 +2,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { InputOf } from '../../api/calls.js';
 import { type AdminPort, call, callWithBytes } from '../../api/io/client.js';
 import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
-import { ShoalError } from '../../base/errors.js';
 import {
   RECORD,
   RECORD_START_BYTES,
@@ -15,6 +14,7 @@ import { holeWords } from '../../ops/storage/holes.js';
 import type { HoleRow } from '../../ops/storage/ranges.js';
 import { isCleanWill } from '../../store/transfer/clean-wills.js';
 import { ofGroup } from '../node-requests.js';
+import { isRefusal } from '../report.js';
 import { Backoff } from './backoff.js';
 import { type Counts, FILE_RECORD, readJson } from './backup-file.js';
 import { count, noCounts, type RecordStream } from './contents.js';
@@ -250,7 +250,7 @@ async function setRules(port: AdminPort, wanted: Record<string, number>, remark:
   try {
     await call(port, 'POST /kv/rules', { body: { set } });
   } catch (error) {
-    if (!(error instanceof ShoalError) || error.code !== 'SHOAL_ADMIN_REFUSED') throw error;
+    if (!isRefusal(error)) throw error;
     remark(`the rules are left as they are: ${error.message}`);
   }
 }

@@ -1,9 +1,10 @@
 import { type AdminPort, call } from '../../api/io/client.js';
 import { ByteReader } from '../../base/bytes.js';
-import { ShoalError } from '../../base/errors.js';
+import type { ShoalError } from '../../base/errors.js';
 import type { StateRecord } from '../../contract/state.js';
 import { clean } from '../../control/finding.js';
 import type { PlacesReport } from '../../ops/places/places.js';
+import { refused } from '../report.js';
 
 /** A snapshot of which store group has each tenant, for a command during which no tenant may be moved. */
 export class PlacementSnapshot {
@@ -54,8 +55,8 @@ export class PlacementSnapshot {
 }
 
 function disturbed(reason: string): ShoalError {
-  return new ShoalError('SHOAL_ADMIN_REFUSED', reason, {
-    remedy:
-      'Start again when "shoalmq traffic places" shows no move; a restore needs an empty cluster for that.',
-  });
+  return refused(
+    reason,
+    'Start again when "shoalmq traffic places" shows no move; a restore needs an empty cluster for that.',
+  );
 }

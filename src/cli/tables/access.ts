@@ -2,7 +2,7 @@ import { clean } from '../../control/finding.js';
 import type { KeyRow } from '../../ops/access/key-routes.js';
 import type { RuleRow, UserRow } from '../../ops/access/routes.js';
 import type { Ban, BanTarget } from '../../records/bans.js';
-import { alignedTable } from './cluster.js';
+import { alignedTable } from './table.js';
 
 /** Formats API keys, bans, and the stored users and rules. */
 

@@ -8,7 +8,7 @@ import { bytesText } from '../../base/units.js';
 import { counted, quote, silenceOf } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { previewOf } from './clients.js';
-import { alignedTable } from './cluster.js';
+import { alignedTable } from './table.js';
 
 type ArchiveReport = ResultOf<'GET /api/v1/archive'>;
 export type TenantReport = ArchiveReport['items'][number];

@@ -15,7 +15,7 @@ import { escapedText } from '../../clients/payload-text.js';
 import { counted, optionsOf, stateName } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { alignedTable } from './cluster.js';
+import { alignedTable, type Columns, tableOf } from './table.js';
 
 /** Formats clients, subscriptions, messages and explanations. All text from clients passes through `clean`. */
 
@@ -39,37 +39,19 @@ export function clientsText(clients: readonly Client[], none: string): string {
   if (clients.length === 0) return none;
   const hasTenants = clients.some(({ tenant }) => tenant !== DEFAULT_TENANT);
   const hasDelays = clients.some(({ connection }) => (connection?.delayMs ?? 0) > 0);
-  const header = [
-    'TENANT',
-    'CLIENT',
-    'STATE',
-    'NODE',
-    'USER',
-    'ADDRESS',
-    'SESSION',
-    'SUBSCRIPTIONS',
-    'QUEUED',
-    'DELAY',
-  ];
-  const rows = clients.map(client => {
-    const { node = '-', user = '', address = '-', delayMs = 0 } = client.connection ?? {};
-    const counts = [client.subscriptionCount, client.queuedMessages].map(String);
-    const session = client.persistent ? 'persistent' : 'clean';
-    return [
-      client.tenant,
-      client.clientId,
-      stateOf(client),
-      node,
-      user || '-',
-      address,
-      session,
-      ...counts,
-      delayText(delayMs),
-    ];
-  });
-  const first = hasTenants ? 0 : 1;
-  const shown = [header, ...rows].map(row => row.slice(first, hasDelays ? undefined : -1));
-  return alignedTable(shown, new Set([7, 8, 9].map(column => column - first)), NAME_MAX);
+  const columns: Columns<Client> = {
+    ...(hasTenants && { TENANT: ({ tenant }) => tenant }),
+    CLIENT: ({ clientId }) => clientId,
+    STATE: stateOf,
+    NODE: ({ connection }) => connection?.node,
+    USER: ({ connection }) => connection?.user || undefined,
+    ADDRESS: ({ connection }) => connection?.address,
+    SESSION: ({ persistent }) => (persistent ? 'persistent' : 'clean'),
+    SUBSCRIPTIONS: ({ subscriptionCount }) => subscriptionCount,
+    QUEUED: ({ queuedMessages }) => queuedMessages,
+    ...(hasDelays && { DELAY: { right: ({ connection }) => delayText(connection?.delayMs ?? 0) } }),
+  };
+  return tableOf(clients, columns, NAME_MAX);
 }
 
 function delayText(ms: number): string {
@@ -147,19 +129,15 @@ function subscriptionsText({ subscriptions, subscriptionCount }: ClientDetails):
 
 export function receiversText({ items }: Page<SubscriptionView>): string {
   if (items.length === 0) return 'No client would receive the topic.';
-  const rows = items.map(one => [
-    one.clientId,
-    stateName(one),
-    one.node ?? '-',
-    one.filter,
-    String(one.qos),
-    optionsOf(one) || '-',
-  ]);
-  return alignedTable(
-    [['CLIENT', 'STATE', 'NODE', 'SUBSCRIPTION', 'QOS', 'OPTIONS'], ...rows],
-    new Set(),
-    NAME_MAX,
-  );
+  const columns: Columns<SubscriptionView> = {
+    CLIENT: ({ clientId }) => clientId,
+    STATE: stateName,
+    NODE: ({ node }) => node,
+    SUBSCRIPTION: ({ filter }) => filter,
+    QOS: ({ qos }) => String(qos),
+    OPTIONS: one => optionsOf(one) || undefined,
+  };
+  return tableOf(items, columns, NAME_MAX);
 }
 
 export function explanationText({

@@ -14,22 +14,11 @@ import type { Device, DeviceRanking } from '../../clients/devices.js';
 import { counted, quote } from '../../clients/words.js';
 import type { RuleRow } from '../../ops/overdue/routes.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { alignedTable } from './cluster.js';
+import { alignedTable, type Columns, tableOf } from './table.js';
 
 const CELL_MAX = 160;
 
-/** A column whose cells are numbers is aligned to the right. */
-type Columns<Row> = Readonly<Record<string, (row: Row) => string | number | undefined>>;
-
-function tableOf<Row>(items: readonly Row[], columns: Columns<Row>): string {
-  const rows = items.map(item => Object.values(columns).map(cell => cell(item) ?? '-'));
-  const numbers = rows[0]!.flatMap((cell, at) => (typeof cell === 'number' ? at : []));
-  return alignedTable(
-    [Object.keys(columns), ...rows.map(row => row.map(String))],
-    new Set(numbers),
-    CELL_MAX,
-  );
-}
+const wideTable = <Row>(items: readonly Row[], columns: Columns<Row>) => tableOf(items, columns, CELL_MAX);
 
 function ago(atMs: number | undefined): string | undefined {
   return atMs === undefined ? undefined : `${duration(Date.now() - atMs)} ago`;
@@ -39,7 +28,7 @@ export function rankingText(view: DeviceView, { items, traffic }: DeviceRanking)
   if (items.length === 0) return `${noDeviceText(view)}.`;
   const hasTenants = items.some(({ tenant }) => tenant !== DEFAULT_TENANT);
   const hasNodes = new Set(items.map(({ connections }) => connections[0]!.node)).size > 1;
-  return tableOf(items, {
+  return wideTable(items, {
     ...(hasTenants && { TENANT: ({ tenant }) => tenant }),
     CLIENT: ({ clientId }) => clientId,
     ...(items.some(({ folded }) => folded) && { IDS: ({ folded }) => folded?.ids ?? 1 }),
@@ -93,7 +82,7 @@ function overdueText({ expected, possiblyReplacedBy }: Device): string | undefin
 export function rulesText(rules: readonly RuleRow[]): string {
   if (rules.length === 0)
     return 'There is no rule, so overdue devices are estimated, and nobody is notified.';
-  return tableOf(rules, {
+  return wideTable(rules, {
     ...(rules.some(({ tenant }) => tenant !== DEFAULT_TENANT) && { TENANT: ({ tenant }) => tenant }),
     PREFIX: ({ prefix }) => prefix || '(all)',
     PERIOD: ({ periodSeconds }) => (periodSeconds === undefined ? 'exempt' : exactDuration(periodSeconds)),
@@ -132,7 +121,7 @@ export function historyText(device: Device): string {
     ['from client', `${counted(messagesIn, 'message')}, ${bytesIn} bytes in about 5 min`],
     ['to client', `${counted(messagesOut, 'message')}, ${bytesOut} bytes in about 5 min`],
   ];
-  const connections = tableOf(device.connections, {
+  const connections = wideTable(device.connections, {
     CONNECTED: ({ connectedAtMs }) => localText(connectedAtMs),
     FOR: ({ connectedAtMs, endedAtMs = Date.now() }) => duration(endedAtMs - connectedAtMs),
     NODE: ({ node }) => node,

@@ -7,34 +7,33 @@ import { holeWords } from '../../ops/storage/holes.js';
 import { lagWords } from '../../ops/storage/lag-words.js';
 import type { MemberRow, RangeRow, RangesReport, StoresReport } from '../../ops/storage/ranges.js';
 import type { BalancersReport, RulesReport } from '../../ops/storage/ranges-commands.js';
-import { alignedTable } from './cluster.js';
+import { alignedTable, type Columns, tableOf } from './table.js';
 
 /** Formats the reports on the replicated storage as tables. */
 
 const NONE = '-';
 
-const RANGE_HEADER = [
-  'RANGE',
-  'SERVICE',
-  'FROM',
-  'TO',
-  'STATE',
-  'LEADER',
-  'VOTERS',
-  'EPOCH',
-  'SIZE',
-  'WRITES',
-  'READS',
-  'SESSIONS',
-  'BUSY',
-];
-const RANGE_NUMBERS: ReadonlySet<number> = new Set([7, 8, 9, 10, 11, 12]);
+const RANGE_COLUMNS: Columns<RangeRow> = {
+  RANGE: ({ id }) => id,
+  SERVICE: ({ service }) => service,
+  FROM: ({ from }) => from || NONE,
+  TO: ({ to }) => to || NONE,
+  STATE: ({ state }) => state.replace('-', ' '),
+  LEADER: ({ leader }) => leader?.name,
+  VOTERS: votersText,
+  EPOCH: ({ epoch }) => epoch,
+  SIZE: { right: ({ bytes }) => bytesText(bytes) },
+  WRITES: { right: ({ writesPerSecond }) => rateText(writesPerSecond) },
+  READS: { right: ({ queriesPerSecond }) => rateText(queriesPerSecond) },
+  SESSIONS: { right: ({ sessions }) => sessions || NONE },
+  BUSY: { right: ({ applyShare }) => (applyShare ? `${(applyShare * 100).toFixed(1)}%` : NONE) },
+};
 
 /** A line for each range, with a summary below them. */
 export function rangesText({ ranges, holes = [] }: RangesReport): string {
   if (ranges.length + holes.length === 0)
     return 'No store has reported its ranges yet; try again in a moment.';
-  const table = alignedTable([RANGE_HEADER, ...ranges.map(rangeCells)], RANGE_NUMBERS);
+  const table = tableOf(ranges, RANGE_COLUMNS);
   const unhealthy = ranges.filter(({ state }) => state === 'no-leader' || state === 'no-quorum').length;
   const trouble =
     unhealthy === 0 ? '' : `\n${unhealthy} cannot be read or written: "shoalmq cluster doctor" says why.`;
@@ -45,28 +44,10 @@ export function rangesText({ ranges, holes = [] }: RangesReport): string {
   return `${table}\n${counted(ranges.length, 'range')}.${behind}${missing}${trouble}`;
 }
 
-function rangeCells(row: RangeRow): string[] {
-  const { id, service, from, to, state, leader, members, epoch, bytes } = row;
-  const learners = members.filter(({ role }) => role === 'learner');
-  const voters = members
-    .filter(({ role }) => role === 'voter')
-    .map(memberText)
-    .join(' ');
-  return [
-    id,
-    service,
-    from === '' ? NONE : from,
-    to === '' ? NONE : to,
-    state.replace('-', ' '),
-    leader?.name ?? NONE,
-    [voters, ...learners.map(member => `+${memberText(member)}`)].join(' '),
-    String(epoch),
-    bytesText(bytes),
-    rateText(row.writesPerSecond),
-    rateText(row.queriesPerSecond),
-    row.sessions ? String(row.sessions) : NONE,
-    row.applyShare ? `${(row.applyShare * 100).toFixed(1)}%` : NONE,
-  ];
+function votersText({ members }: RangeRow): string {
+  const voters = members.filter(({ role }) => role === 'voter').map(memberText);
+  const learners = members.filter(({ role }) => role === 'learner').map(member => `+${memberText(member)}`);
+  return [voters.join(' '), ...learners].join(' ');
 }
 
 function memberText({ name, alive, lag }: MemberRow): string {
@@ -74,62 +55,43 @@ function memberText({ name, alive, lag }: MemberRow): string {
   return alive ? name : `${name}(lost)`;
 }
 
-const STORE_HEADER = [
-  '',
-  'STORE',
-  'ID',
-  'STATE',
-  'FOR',
-  'TAKES',
-  'LEADS',
-  'REPLICAS',
-  'SIZE',
-  'CORES',
-  'SESSIONS',
-  'ZONE',
-];
-const STORE_NUMBERS: ReadonlySet<number> = new Set([4, 6, 7, 8, 9, 10]);
+const STORE_COLUMNS: Columns<StoresReport['stores'][number]> = {
+  '': ({ isOwn }) => (isOwn ? '*' : ''),
+  STORE: ({ name }) => name,
+  ID: ({ id }) => id,
+  STATE: ({ state }) => state,
+  FOR: { right: ({ sinceMs }) => duration(sinceMs) },
+  TAKES: ({ services }) => services.join(', ') || NONE,
+  LEADS: ({ leads }) => leads,
+  REPLICAS: ({ replicas }) => replicas,
+  SIZE: { right: ({ bytes }) => bytesText(bytes) },
+  CORES: ({ cores }) => cores,
+  SESSIONS: { right: ({ sessions }) => sessions || NONE },
+  ZONE: ({ zone }) => zone || NONE,
+};
 
 export function storesText({ stores }: StoresReport): string {
   if (stores.length === 0) return 'No store has reported yet; try again in a moment.';
-  const rows = stores.map(row => [
-    row.isOwn ? '*' : '',
-    row.name,
-    row.id,
-    row.state,
-    duration(row.sinceMs),
-    row.services.join(', ') || NONE,
-    String(row.leads),
-    String(row.replicas),
-    bytesText(row.bytes),
-    String(row.cores),
-    row.sessions ? String(row.sessions) : NONE,
-    row.zone || NONE,
-  ]);
   const lost = stores.filter(({ state }) => state === 'lost').length;
   const words = lost === 0 ? '' : `, ${lost} lost`;
-  const table = alignedTable([STORE_HEADER, ...rows], STORE_NUMBERS);
+  const table = tableOf(stores, STORE_COLUMNS);
   return `${table}\n${counted(stores.length, 'store')}${words}; * are those of the asked node.`;
 }
 
-const BALANCER_HEADER = ['BALANCER', 'STATE', 'COMMANDS', 'FAILED', 'LAST'];
+const BALANCER_COLUMNS: Columns<BalancersReport['balancers'][number]> = {
+  BALANCER: ({ name }) => name,
+  STATE: ({ running, resting }) =>
+    running ? `running${resting.length > 0 ? `, backing off at ${resting.join(' ')}` : ''}` : 'stopped',
+  COMMANDS: ({ commands }) => commands,
+  FAILED: ({ failures }) => failures,
+  LAST: ({ last: [latest] }) =>
+    latest && `${latest.command} (${latest.store}, ${duration(latest.agoMs)} ago)`,
+};
 
 export function balancersText({ balancers, silent }: BalancersReport): string {
-  const rows = balancers.map(({ name, running, commands, failures, last, resting }) => {
-    const [latest] = last;
-    const rests = running && resting.length > 0 ? `, backing off at ${resting.join(' ')}` : '';
-    const words = latest && `${latest.command} (${latest.store}, ${duration(latest.agoMs)} ago)`;
-    return [
-      name,
-      (running ? 'running' : 'stopped') + rests,
-      String(commands),
-      String(failures),
-      words ?? NONE,
-    ];
-  });
   const quiet =
     silent.length === 0 ? '' : `\nDid not answer, and are not counted: ${clean(silent.join(', '))}.`;
-  return `${alignedTable([BALANCER_HEADER, ...rows], new Set([2, 3]), LAST_MAX)}${quiet}`;
+  return `${tableOf(balancers, BALANCER_COLUMNS, LAST_MAX)}${quiet}`;
 }
 
 /** The widest cell for a balancer's last command, which may name several stores. */

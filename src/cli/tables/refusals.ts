@@ -3,7 +3,7 @@ import type { RefusalsReport, RefusedClient } from '../../clients/refusals.js';
 import { counted, quote, silenceOf } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { alignedTable } from './cluster.js';
+import { alignedTable } from './table.js';
 
 const CELL_MAX = 160;
 

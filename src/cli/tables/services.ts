@@ -6,30 +6,36 @@ import type { ServiceRow, ServiceServer, ServicesReport } from '../../ops/member
 import type { TrafficReport } from '../../ops/members/traffic.js';
 import { groupWords, type PlacesReport, type TenantPlace } from '../../ops/places/places.js';
 import { type Directive, GROUP_WEIGHT_MAX, UNTAGGED } from '../../rpc/traffic.js';
-import { alignedTable, loadText } from './cluster.js';
+import { loadText } from './cluster.js';
+import { alignedTable, type Columns, tableOf } from './table.js';
 
 /** Formats the reports on services, traffic directives and tenant placements. */
 
-const HEADER = [
-  'SERVICE',
-  'NODE',
-  'ADDRESS',
-  'GROUPS',
-  'STATE',
-  'UNDER WAY',
-  'CALLS',
-  'FAILED',
-  'HEALTH',
-  'LOAD',
-];
-const NUMBERS: ReadonlySet<number> = new Set([5, 6, 7, 8, 9]);
+/** A service without a server has one line, which says so as its state. */
+type ServerLine = Partial<Omit<ServiceServer, 'state'>> & {
+  readonly service: string;
+  readonly state: string;
+};
+
+const COLUMNS: Columns<ServerLine> = {
+  SERVICE: ({ service }) => service,
+  NODE: ({ host }) => host,
+  ADDRESS: ({ address }) => address,
+  GROUPS: ({ groups }) => groups?.join(', ') || undefined,
+  STATE: ({ state }) => state,
+  'UNDER WAY': { right: ({ underWay }) => underWay },
+  CALLS: { right: ({ begun }) => begun },
+  FAILED: { right: ({ failed }) => failed },
+  HEALTH: { right: ({ health }) => health ?? undefined },
+  LOAD: { right: ({ load = null }) => loadText(load) },
+};
 
 /** Formats one line per server. The counts are those of the queried node's own calls. */
 export function servicesText({ services, self, standing }: ServicesReport): string {
   const name = clean(self.name);
   if (standing !== 'member')
     return `${name} is in no cluster any more (${standing}), so it knows no services.`;
-  const table = alignedTable([HEADER, ...services.flatMap(serviceCells)], NUMBERS);
+  const table = tableOf(services.flatMap(linesOf), COLUMNS);
   const servers = services.reduce((sum, row) => sum + row.servers.length, 0);
   const directives = services.reduce((sum, row) => sum + row.traffic.length, 0);
   const traffic =
@@ -40,27 +46,9 @@ export function servicesText({ services, self, standing }: ServicesReport): stri
   return `${table}\n${summary}; the calls are those of ${name}, which was asked.${traffic}`;
 }
 
-function serviceCells(service: ServiceRow): string[][] {
-  const { name, servers, hosts, isFollowed } = service;
-  if (servers.length > 0) return servers.map(server => serverCells(name, server));
-  const known = hosts.join(', ') || '-';
-  return [[name, known, '-', '-', isFollowed ? 'no server' : 'not known here', '-', '-', '-', '-', '-']];
-}
-
-function serverCells(service: string, server: ServiceServer): string[] {
-  const { host, address, groups, state, underWay, begun, failed, health, load } = server;
-  return [
-    service,
-    host,
-    address,
-    groups.length === 0 ? '-' : groups.join(', '),
-    state,
-    String(underWay),
-    String(begun),
-    String(failed),
-    health === null ? '-' : String(health),
-    loadText(load),
-  ];
+function linesOf({ name: service, servers, hosts, isFollowed }: ServiceRow): ServerLine[] {
+  if (servers.length > 0) return servers.map(server => ({ ...server, service }));
+  return [{ service, host: hosts.join(', ') || '-', state: isFollowed ? 'no server' : 'not known here' }];
 }
 
 /** Formats the directives whose prefix begins with `prefix`, with the weights as an operator types them. */

@@ -2,7 +2,7 @@ import { clean } from '../../control/finding.js';
 import type { TenantRow } from '../../ops/tenants/routes.js';
 import { textOfValue } from '../../tenants/settings.js';
 import { RESOURCES, type Resource } from '../../tenants/tenants.js';
-import { alignedTable } from './cluster.js';
+import { alignedTable } from './table.js';
 
 /** Formats tenants with their usage and settings. */
 

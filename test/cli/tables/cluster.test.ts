@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { alignedTable, findingsText, membersText } from '../../../src/cli/tables/cluster.js';
+import { findingsText, membersText } from '../../../src/cli/tables/cluster.js';
+import { alignedTable } from '../../../src/cli/tables/table.js';
 import { LOAD, member, NOW_MS, report } from '../../ops/members/member-rows.js';
 
 describe('alignedTable', () => {

@@ -5,6 +5,7 @@ import { ok, refusal } from '../control/response.js';
 import { route } from '../control/route.js';
 import type { Archive } from '../ops/archive/feature.js';
 import { settleLimits } from '../ops/archive/unconfirmed-limits.js';
+import { CHANGING_CLUSTER } from '../ops/route-kinds.js';
 
 export type Reload = () => Promise<ReloadReport>;
 
@@ -12,11 +13,9 @@ export type Reload = () => Promise<ReloadReport>;
 export function reloadRoutes(reload: Reload, archive: Archive) {
   return [
     route({
-      method: 'POST',
+      ...CHANGING_CLUSTER,
       path: '/api/v1/config/reload',
       summary: 'Reload the configuration of the asked node',
-      role: 'administrator',
-      scope: 'cluster',
       query: z.object({
         force: z
           .stringbool()

@@ -1,11 +1,13 @@
+import pMap from 'p-map';
 import { z } from 'zod';
 import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { addBan, type BanSources, listBans, removeBan } from '../../ops/access/ban-commands.js';
 import { banNote, banned } from '../../ops/access/ban-routes.js';
+import { CHANGING, VIEWING } from '../../ops/route-kinds.js';
 import { type Ban, banIdPrefix } from '../../records/bans.js';
 import { timeIn, timeText } from '../io/rfc3339.js';
-import { CHANGING, pageOf, paging, slicePage, VIEWING } from './conventions.js';
+import { pageOf, paging, slicePage } from './conventions.js';
 
 /** EMQX's `clientid_re` and `username_re` are refused, because a regular expression could stall an mqtt thread. */
 const KINDS = {
@@ -83,9 +85,7 @@ export function emqxBanRoutes(sources: BanSources) {
       method: 'DELETE',
       summary: 'Remove all bans, as EMQX does',
       handle: async ({ tenant }) => {
-        const bans = bansOf(tenant);
-        while (bans.length > 0)
-          await Promise.all(bans.splice(0, REMOVED_AT_ONCE).map(ban => removeBan(sources, ban)));
+        await pMap(bansOf(tenant), ban => removeBan(sources, ban), { concurrency: REMOVED_AT_ONCE });
         return NO_CONTENT;
       },
     }),

@@ -1,3 +1,4 @@
+import pMap from 'p-map';
 import { z } from 'zod';
 import {
   type Client,
@@ -9,17 +10,9 @@ import {
 import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { refuseBridge } from '../../ops/clients/node-topics.js';
+import { CHANGING, VIEWING } from '../../ops/route-kinds.js';
 import { timeIn, timeText } from '../io/rfc3339.js';
-import {
-  CHANGING,
-  clientRefusalFor,
-  pageOf,
-  paging,
-  readPage,
-  repeatable,
-  tenantOf,
-  VIEWING,
-} from './conventions.js';
+import { clientRefusalFor, pageOf, paging, readPage, repeatable, tenantOf } from './conventions.js';
 
 export const clientParams = z.object({ clientid: z.string() });
 
@@ -128,7 +121,6 @@ export function emqxClientRoutes(clients: Clients) {
     }),
     route({
       ...CHANGING,
-      method: 'POST',
       path: '/api/v5/clients/kickout/bulk',
       summary: 'Disconnect several clients and end their sessions, as EMQX does',
       body: z.array(z.string()).max(KICKED_MAX),
@@ -148,9 +140,7 @@ async function endSessions(
     clients.endSession({ tenant, clientId }).catch(error => {
       if (!(error instanceof ClientsError) || error.kind !== 'not-found') throw error;
     });
-  const distinct = [...new Set(clientIds)];
-  for (let at = 0; at < distinct.length; at += KICKED_AT_ONCE)
-    await Promise.all(distinct.slice(at, at + KICKED_AT_ONCE).map(end));
+  await pMap(new Set(clientIds), end, { concurrency: KICKED_AT_ONCE });
 }
 
 function filterOf(query: z.infer<typeof clientQuery>): ClientFilter {

@@ -16,9 +16,6 @@ import { DEFAULT_TENANT } from '../../plugin/plugin.js';
  * This file has the conventions that they share: paging by number, times, and errors.
  */
 
-export const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
-export const CHANGING = { role: 'administrator', scope: 'tenant' } as const;
-
 /** EMQX's objects have no tenant, so even a list covers only one: otherwise its client ids would be ambiguous. */
 export function tenantOf(request: { readonly tenant: string | undefined }): string {
   return request.tenant ?? DEFAULT_TENANT;

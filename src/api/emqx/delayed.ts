@@ -3,8 +3,9 @@ import { type Clients, ClientsError, type DelayedView } from '../../clients/clie
 import type { FeatureContext } from '../../control/control.js';
 import { ok } from '../../control/response.js';
 import { NO_CONTENT, route, scopeOf } from '../../control/route.js';
+import { CHANGING, VIEWING } from '../../ops/route-kinds.js';
 import { timeText } from '../io/rfc3339.js';
-import { CHANGING, pageOf, paging, readPage, VIEWING } from './conventions.js';
+import { pageOf, paging, readPage } from './conventions.js';
 
 const PATH = '/api/v5/mqtt/delayed/messages';
 

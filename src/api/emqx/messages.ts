@@ -5,16 +5,17 @@ import {
   type Clients,
   type MessageView,
   type NewMessage,
-  PUBLISH_BODY_BYTES_MAX,
   type PublishResult,
   REQUEST_ITEMS_MAX,
 } from '../../clients/clients.js';
 import { ok, refusal } from '../../control/response.js';
 import { NO_CONTENT, route, scopeOf } from '../../control/route.js';
 import { demand } from '../../ops/clients/checks.js';
+import { PUBLISHING } from '../../ops/clients/message-routes.js';
 import { refuseNodeTopic } from '../../ops/clients/node-topics.js';
+import { CHANGING, VIEWING } from '../../ops/route-kinds.js';
 import { timeText } from '../io/rfc3339.js';
-import { CHANGING, flag, pageOf, paging, readPage, VIEWING } from './conventions.js';
+import { flag, pageOf, paging, readPage } from './conventions.js';
 
 const PAYLOAD_BYTES_MAX = 1024 * 1024;
 
@@ -54,12 +55,6 @@ const FAILURES = {
 } as const;
 
 export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>) {
-  const publishing = {
-    method: 'POST',
-    role: 'publisher',
-    scope: 'tenant',
-    bodyBytesMax: PUBLISH_BODY_BYTES_MAX,
-  } as const;
   // Messages have no ids, so a random one stands in for EMQX's.
   const newId = () => Array.from({ length: 4 }, () => hex(env.random.u32(), 8)).join('');
   const responseOf = (result: PublishResult) =>
@@ -68,7 +63,7 @@ export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>) {
       : FAILURES[result];
   return [
     route({
-      ...publishing,
+      ...PUBLISHING,
       path: '/api/v5/publish',
       summary: 'Publish a message, as EMQX does',
       body: newMessage,
@@ -79,7 +74,7 @@ export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>) {
           .then(([result]) => responseOf(result!)),
     }),
     route({
-      ...publishing,
+      ...PUBLISHING,
       path: '/api/v5/publish/bulk',
       summary: 'Publish several messages, as EMQX does',
       body: z.array(newMessage).max(REQUEST_ITEMS_MAX),

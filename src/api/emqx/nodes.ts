@@ -2,8 +2,7 @@ import { z } from 'zod';
 import { ok, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import type { NodeStats, StatsSource } from '../../ops/monitor/monitor.js';
-
-const VIEWING = { method: 'GET', role: 'viewer', scope: 'cluster' } as const;
+import { VIEWING_CLUSTER } from '../../ops/route-kinds.js';
 
 const node = z.object({
   node: z.string(),
@@ -30,14 +29,14 @@ const statistics = z.record(z.string(), z.union([z.number(), z.string()]));
 export function emqxNodeRoutes(source: StatsSource) {
   return [
     route({
-      ...VIEWING,
+      ...VIEWING_CLUSTER,
       path: '/api/v5/nodes',
       summary: 'List the nodes, as EMQX does',
       response: z.array(node),
       handle: async () => ok(await rowsOf(source)),
     }),
     route({
-      ...VIEWING,
+      ...VIEWING_CLUSTER,
       path: '/api/v5/nodes/:node',
       summary: 'Get a node, as EMQX does',
       params: z.object({ node: z.string() }),
@@ -53,7 +52,7 @@ export function emqxNodeRoutes(source: StatsSource) {
       'Get the numbers of clients, subscriptions and retained messages, as EMQX does',
     ),
     route({
-      ...VIEWING,
+      ...VIEWING_CLUSTER,
       path: '/api/v5/monitor_current',
       summary: "Get the cluster's present amounts and message rates, as EMQX does",
       response: current,
@@ -118,7 +117,7 @@ function rowOf(name: string, stats: NodeStats | undefined): z.infer<typeof node>
 
 function statisticsRoute<Kind extends 'stats' | 'metrics'>(source: StatsSource, kind: Kind, summary: string) {
   return route({
-    ...VIEWING,
+    ...VIEWING_CLUSTER,
     path: `/api/v5/${kind}`,
     summary,
     query: z.object({ aggregate: z.stringbool().default(false) }),

@@ -7,8 +7,9 @@ import { change, LimitError, wish } from '../../control/setting.js';
 import { getQueue, noSuchQueue, type QueueSources, queueSetting } from '../../ops/queues/commands.js';
 import { queueName } from '../../ops/queues/record.js';
 import { reportQueues } from '../../ops/queues/report.js';
+import { CHANGING, VIEWING } from '../../ops/route-kinds.js';
 import { RecordsError } from '../../records/records.js';
-import { CHANGING, tenantOf, VIEWING } from './conventions.js';
+import { tenantOf } from './conventions.js';
 
 /** The paths of EMQX 6 for queues. Queues that keep only the last value of a key do not exist here. */
 
@@ -70,7 +71,6 @@ export function emqxQueueRoutes(sources: QueueSources) {
     }),
     route({
       ...CHANGING,
-      method: 'POST',
       path: '/api/v5/queues',
       summary: 'Declare a queue, as EMQX does',
       body: settings.extend({ name: queueName, topic_filter: queueKeys.filter }),

@@ -11,17 +11,9 @@ import {
 import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { refuseBridge } from '../../ops/clients/node-topics.js';
+import { CHANGING, VIEWING } from '../../ops/route-kinds.js';
 import { clientParams } from './clients.js';
-import {
-  CHANGING,
-  clientRefusalFor,
-  flag,
-  pageOf,
-  paging,
-  readPage,
-  tenantOf,
-  VIEWING,
-} from './conventions.js';
+import { clientRefusalFor, flag, pageOf, paging, readPage, tenantOf } from './conventions.js';
 
 const FIRST_REFUSAL = 0x80;
 
@@ -91,7 +83,7 @@ function listingRoutes(clients: Clients) {
 }
 
 function changingRoutes(clients: Clients) {
-  const change = { ...CHANGING, method: 'POST', params: clientParams } as const;
+  const change = { ...CHANGING, params: clientParams } as const;
   const nameOf = (request: { tenant: string | undefined; params: { clientid: string } }) => ({
     tenant: request.tenant,
     clientId: request.params.clientid,

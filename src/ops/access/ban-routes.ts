@@ -4,6 +4,7 @@ import { pageOf, paging, readPage } from '../../control/paging.js';
 import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { BAN_KINDS, type Ban, banId, banIdPrefix } from '../../records/bans.js';
+import { CHANGING, VIEWING } from '../route-kinds.js';
 import { addBan, type BanSources, listBans, removeBan } from './ban-commands.js';
 
 const SECONDS_MAX = 100 * 365 * 86_400;
@@ -29,11 +30,9 @@ const ban = model('Ban', {
 export function banRoutes(sources: BanSources) {
   return [
     route({
-      method: 'GET',
+      ...VIEWING,
       path: '/api/v1/bans',
       summary: 'List the bans that are in force',
-      role: 'viewer',
-      scope: 'tenant',
       query: z.object(paging),
       response: pageOf(ban),
       handle: ({ tenant, query, caller }) => {
@@ -47,12 +46,9 @@ export function banRoutes(sources: BanSources) {
       },
     }),
     route({
-      method: 'POST',
+      ...CHANGING,
       path: '/api/v1/bans',
       summary: 'Ban a client id, a user or a range of addresses',
-      role: 'administrator',
-      scope: 'tenant',
-
       body: z.strictObject({
         ...target.shape,
         seconds: z
@@ -71,11 +67,10 @@ export function banRoutes(sources: BanSources) {
       },
     }),
     route({
+      ...CHANGING,
       method: 'DELETE',
       path: '/api/v1/bans/:kind/:who',
       summary: 'Remove a ban',
-      role: 'administrator',
-      scope: 'tenant',
       params: target,
       handle: async ({ params, tenant }) => (await removeBan(sources, { ...params, tenant })) ?? NO_CONTENT,
     }),

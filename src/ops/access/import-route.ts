@@ -19,6 +19,7 @@ import { newUserError, USER, type User, userId } from '../../records/access.js';
 import { RECORDS_MAX } from '../../records/budgets.js';
 import { type Records, RecordsError } from '../../records/records.js';
 import { nextChangeMs, VersionConflict } from '../../records/versions.js';
+import { CHANGING_CLUSTER } from '../route-kinds.js';
 import { type AccessSources, warningsOf } from './settings.js';
 
 const BODY_BYTES_MAX = 64 * 2 ** 20;
@@ -41,11 +42,9 @@ const outcome = model('UserImport', {
 
 export function importRoute(sources: AccessSources) {
   return route({
-    method: 'POST',
+    ...CHANGING_CLUSTER,
     path: '/api/v1/users/import',
     summary: 'Add or replace users with their password hashes; one line follows when all are stored',
-    role: 'administrator',
-    scope: 'cluster',
     bodyBytesMax: BODY_BYTES_MAX,
     bodyValuesMax: BODY_VALUES_MAX,
     body: z.strictObject({

@@ -30,6 +30,7 @@ import { bytesOf } from '../../records/budgets.js';
 import { prefixOf, type RecordKind, type Records, RecordsError } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import { versionOf } from '../../records/versions.js';
+import { VIEWING } from '../route-kinds.js';
 import { unrestrictedTenants } from './doctor.js';
 import {
   keyOfList,
@@ -121,11 +122,9 @@ export function userRoutes(sources: UserSources) {
   });
   return [
     route({
-      method: 'GET',
+      ...VIEWING,
       path: '/api/v1/users',
       summary: 'List the stored users',
-      role: 'viewer',
-      scope: 'tenant',
       query: z.object({ ...paging, nameContains }),
       response: pageOf(user),
       handle: request => {
@@ -183,11 +182,9 @@ export function ruleRoutes(sources: RuleSources) {
   const named = z.object({ name });
   return [
     route({
-      method: 'GET',
+      ...VIEWING,
       path: '/api/v1/access-rules',
       summary: 'List the stored access rules',
-      role: 'viewer',
-      scope: 'tenant',
       query: z.object({ ...paging, nameContains }),
       response: pageOf(ruleList),
       handle: request => {

@@ -17,6 +17,7 @@ import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { deniesUnmatched, type Mark, UNMATCHED_DENIAL, UNMATCHED_PERMISSION } from '../../records/access.js';
 import { RECORDS_MAX } from '../../records/budgets.js';
 import { prefixOf, type RecordKind } from '../../records/records.js';
+import { CHANGING_CLUSTER, VIEWING } from '../route-kinds.js';
 import { lockOutIn } from './routes.js';
 import { keyOfList, listValue, type RuleSources, ruleSetting, unmatchedSetting } from './settings.js';
 
@@ -43,11 +44,9 @@ export function unmatchedRoutes(sources: RuleSources) {
   return [
     listRoute(sources),
     route({
-      method: 'POST',
+      ...CHANGING_CLUSTER,
       path: `${PATH}/check`,
       summary: 'Say whom a tenant would lock out if it denied unmatched topics, and store nothing',
-      role: 'administrator',
-      scope: 'cluster',
       isReadOnly: true,
       bodyBytesMax: TRIAL_BYTES_MAX,
       bodyValuesMax: TRIAL_VALUES_MAX,
@@ -83,11 +82,9 @@ export function unmatchedRoutes(sources: RuleSources) {
 
 function listRoute({ records, usesRulesByDefault }: RuleSources) {
   return route({
-    method: 'GET',
+    ...VIEWING,
     path: PATH,
     summary: 'List the tenants that deny the topics which no rule allows',
-    role: 'viewer',
-    scope: 'tenant',
     response: z.object({
       tenants: texts.describe('An empty name stands for all tenants.'),
       allowing: texts.describe('The tenants that have been told to allow these topics.'),

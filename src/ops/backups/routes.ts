@@ -7,6 +7,7 @@ import { NO_CONTENT, route } from '../../control/route.js';
 import { diskBytesOf } from '../../inbox/state/backlog-capacity.js';
 import type { Records } from '../../records/records.js';
 import { AMOUNT, STATISTIC } from '../../tenants/tenants.js';
+import { CHANGING_CLUSTER, VIEWING_CLUSTER } from '../route-kinds.js';
 import { rowsOf, type StoreSources, storeRoute } from '../storage/store-route.js';
 import { tenantsFeature } from '../tenants/feature.js';
 import {
@@ -30,11 +31,9 @@ export function backupRoutes(sources: BackupSources, context: FeatureContext) {
   return [
     ...rowsOf(STATE_ROUTES, sources),
     route({
-      method: 'GET',
+      ...VIEWING_CLUSTER,
       path: '/api/v1/backups',
       summary: 'Show the last backup and its age',
-      role: 'viewer',
-      scope: 'cluster',
       response: backupsSchema,
       handle: () =>
         ok({
@@ -44,11 +43,10 @@ export function backupRoutes(sources: BackupSources, context: FeatureContext) {
         }),
     }),
     route({
+      ...CHANGING_CLUSTER,
       method: 'PUT',
       path: '/api/v1/backups/last',
       summary: 'Record that a backup has been written and checked',
-      role: 'administrator',
-      scope: 'cluster',
       body: backupFileSchema,
       async handle({ body }) {
         await recordBackup(sources.records, context, body);
@@ -56,11 +54,9 @@ export function backupRoutes(sources: BackupSources, context: FeatureContext) {
       },
     }),
     route({
-      method: 'POST',
+      ...CHANGING_CLUSTER,
       path: '/api/v1/backups/wills',
       summary: 'Read the next wills of clean sessions for a backup',
-      role: 'administrator',
-      scope: 'cluster',
       isReadOnly: true,
       body: z.object({ from: willsPosition.optional() }),
       response: willsPage,

@@ -1,8 +1,10 @@
 import { within } from '../../base/io/timeout.js';
 import { BRIDGE_DROPS, type BridgeRow } from '../../contract/bridges.js';
-import type { CollectedMetric } from '../../control/metrics.js';
-import { collected, type Values } from '../../control/metrics.js';
+import type { CollectedMetric, Values } from '../../control/metrics.js';
+import { metricFamilies } from '../metric-families.js';
 import type { BridgeControl } from './feature.js';
+
+const { family } = metricFamilies('shoalmq_bridge_');
 
 /** A scrape waits this long for the stores, and then leaves the backlogs out. */
 const BACKLOG_MS_MAX = 2_000;
@@ -32,57 +34,40 @@ export function bridgeMetrics(bridges: BridgeControl): CollectedMetric[] {
     });
     return reading;
   };
-  const family = <Label extends string = never>(
-    type: 'counter' | 'gauge',
+  const ofBridges = (
     short: string,
     help: string,
-    ownLabels: readonly Label[],
-    of: (row: BridgeRow) => Values<NoInfer<Label>>,
-  ): CollectedMetric => {
-    const name = `shoalmq_bridge_${short}`;
-    const labelNames = ['bridge' as const, ...ownLabels];
-    const named = (row: BridgeRow): Values<Label | 'bridge'> =>
-      of(row).map(([labels, value]) => [{ bridge: row.name, ...labels }, value]);
-    const get = async () => {
-      const rows = await read();
-      return collected(type, name, help, labelNames, () => rows.flatMap(named)).get();
-    };
-    return { name, help, type, labelNames, get };
-  };
+    ownLabels: string[],
+    of: (row: BridgeRow) => Values<string>,
+  ) =>
+    family(short, help, ['bridge', ...ownLabels], async () =>
+      (await read()).flatMap(row =>
+        of(row).map(([labels, value]) => [{ bridge: row.name, ...labels }, value] as const),
+      ),
+    );
+  const figure = (short: string, help: string, of: (row: BridgeRow) => number | undefined) =>
+    ofBridges(short, help, [], row => one(of(row)));
   return [
-    family('gauge', 'connected', '1 while the bridge is connected.', [], row =>
-      one(Number(row.state === 'connected')),
-    ),
-    family('counter', 'connects_total', 'Connections to the target.', [], row => one(row.connects)),
-    family('counter', 'messages_total', 'Messages forwarded.', ['direction'], row =>
+    figure('connected', '1 while the bridge is connected.', row => Number(row.state === 'connected')),
+    figure('connects_total', 'Connections to the target.', row => row.connects),
+    ofBridges('messages_total', 'Messages forwarded.', ['direction'], row =>
       DIRECTIONS.map(direction => [{ direction }, row[direction].forwarded]),
     ),
-    family('counter', 'drops_total', 'Messages dropped.', ['direction', 'reason'], dropsOf),
-    family(
-      'gauge',
+    ofBridges('drops_total', 'Messages dropped.', ['direction', 'reason'], dropsOf),
+    figure(
       'rejection_lag_seconds',
       'How far a sink has fallen behind because its target rejects messages, or 0.',
-      [],
-      row => one((row.rejectionLagMs ?? 0) / 1_000),
+      row => (row.rejectionLagMs ?? 0) / 1_000,
     ),
-    family(
-      'gauge',
+    figure(
       'missing_births',
       'Sparkplug edge nodes whose data a sink writes without names or types.',
-      [],
-      row => one(row.missingBirths?.count),
+      row => row.missingBirths?.count,
     ),
-    collected(
-      'gauge',
-      'shoalmq_bridge_leftover_messages',
-      'Messages in the queue of a removed bridge.',
-      ['tenant', 'bridge'],
-      () =>
-        bridges.leftovers.map(({ tenant, name, backlog }) => [{ tenant, bridge: name }, backlog.messages]),
+    family('leftover_messages', 'Messages in the queue of a removed bridge.', ['tenant', 'bridge'], () =>
+      bridges.leftovers.map(({ tenant, name, backlog }) => [{ tenant, bridge: name }, backlog.messages]),
     ),
-    family('gauge', 'backlog_messages', 'Messages in the outgoing queue.', [], row =>
-      one(row.backlog?.messages),
-    ),
-    family('gauge', 'backlog_bytes', 'Bytes in the outgoing queue.', [], row => one(row.backlog?.bytes)),
+    figure('backlog_messages', 'Messages in the outgoing queue.', row => row.backlog?.messages),
+    figure('backlog_bytes', 'Bytes in the outgoing queue.', row => row.backlog?.bytes),
   ];
 }

@@ -5,6 +5,7 @@ import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { refuseBridge } from '../clients/node-topics.js';
+import { CHANGING, VIEWING } from '../route-kinds.js';
 import type { BridgeControl } from './feature.js';
 
 const flow = z
@@ -76,11 +77,9 @@ const bridge = z.object({
 export function bridgeRoutes(bridges: BridgeControl, context: Pick<FeatureContext, 'time'>) {
   return [
     route({
-      method: 'GET',
+      ...VIEWING,
       path: '/api/v1/bridges',
       summary: 'List the bridges with their state and backlog',
-      role: 'viewer',
-      scope: 'tenant',
       response: z.object({
         items: z.array(bridge),
         leftovers: z
@@ -98,11 +97,9 @@ export function bridgeRoutes(bridges: BridgeControl, context: Pick<FeatureContex
       },
     }),
     route({
-      method: 'POST',
+      ...CHANGING,
       path: '/api/v1/bridges/:name/hand-over',
       summary: 'Give the backlog of a renamed or removed bridge to a sink',
-      role: 'administrator',
-      scope: 'tenant',
       params: z.object({ name: z.string() }),
       body: z.strictObject({ to: z.string().describe('A sink of the same tenant.') }),
       response: z.object({

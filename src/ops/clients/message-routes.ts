@@ -18,10 +18,10 @@ import { clusterPageOf, paging } from '../../control/paging.js';
 import { ok, refusal } from '../../control/response.js';
 import { route, scopeOf } from '../../control/route.js';
 import { DELAYED_PREFIX } from '../../topic/delay.js';
+import { CHANGING, VIEWING } from '../route-kinds.js';
 import { refuseNodeTopic } from './node-topics.js';
 
-const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
-const PUBLISHING = {
+export const PUBLISHING = {
   method: 'POST',
   role: 'publisher',
   scope: 'tenant',
@@ -98,8 +98,7 @@ function publishRoutes(clients: Clients) {
       handle: ({ body, ...request }) =>
         clients
           .publish({ ...scopeOf(request), messages: body.messages.map(messageOf) })
-          .then(results => ({ results }))
-          .then(ok),
+          .then(results => ok({ results })),
     }),
     route({
       ...VIEWING,
@@ -160,11 +159,10 @@ function retainedRoutes(clients: Clients) {
           .then(ok),
     }),
     route({
+      ...CHANGING,
       method: 'DELETE',
       path: '/api/v1/retained',
       summary: 'Delete retained messages, without telling subscribers',
-      role: 'administrator',
-      scope: 'tenant',
       query: z.object({ filter: z.string().describe('A topic, or a topic filter.'), cursor }),
       response: deletion,
       handle: ({ query: { cursor, ...query }, ...request }) =>
@@ -203,11 +201,10 @@ function staleRoutes(clients: Clients) {
         clients.staleRetained({ ...query, ...scopeOf(request) }).then(ok),
     }),
     route({
+      ...CHANGING,
       method: 'DELETE',
       path,
       summary: 'Delete the retained messages that are older than an age, without telling subscribers',
-      role: 'administrator',
-      scope: 'tenant',
       query: z.object({ ...age, filter: z.string().describe('A topic, or a topic filter.'), cursor }),
       response: deletion,
       handle: ({ query: { cursor, ...query }, ...request }) =>
@@ -220,12 +217,7 @@ function staleRoutes(clients: Clients) {
 
 function delayedRoutes(clients: Clients) {
   const one = { path: '/api/v1/delayed/:id', params: z.object({ id: z.string() }) } as const;
-  const deleting = {
-    method: 'DELETE',
-    role: 'administrator',
-    scope: 'tenant',
-    response: z.object({ deleted: z.number() }),
-  } as const;
+  const deleting = { ...CHANGING, method: 'DELETE', response: z.object({ deleted: z.number() }) } as const;
   const response = (deleted: number) => ok({ deleted });
   return [
     route({

@@ -19,11 +19,10 @@ import { quote, silenceOf } from '../../clients/words.js';
 import { clusterPageOf, paging } from '../../control/paging.js';
 import { ok, refusal } from '../../control/response.js';
 import { type Caller, NO_CONTENT, route, scopeOf } from '../../control/route.js';
+import { CHANGING, VIEWING } from '../route-kinds.js';
 import { refuseBridge } from './node-topics.js';
 import { tenantIn } from './request-context.js';
 
-const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
-const STEERING = { method: 'POST', role: 'administrator', scope: 'tenant' } as const;
 const params = z.object({ id: z.string().describe('The client id, percent-encoded.') });
 
 export function clientRoutes(clients: Clients) {
@@ -162,7 +161,7 @@ const kickFilter = z
 function kickRoutes(clients: Clients) {
   return [
     route({
-      ...STEERING,
+      ...CHANGING,
       path: '/api/v1/clients/:id/kick',
       summary: 'Disconnect a client',
       params,
@@ -172,7 +171,7 @@ function kickRoutes(clients: Clients) {
         refuseBridge(caller, params.id) ?? kickOne(clients, nameOf(params, tenant, caller), body),
     }),
     route({
-      ...STEERING,
+      ...CHANGING,
       path: '/api/v1/kick',
       summary: 'Disconnect all clients that match',
       body: kickOptions.extend({ filter: kickFilter }),
@@ -196,11 +195,11 @@ async function kickOne(clients: Clients, name: ClientName, options: KickOptions)
 }
 
 function sessionRoutes(clients: Clients) {
-  const changing = { ...STEERING, params, response: z.object({ results: z.array(filterResult) }) };
+  const changing = { ...CHANGING, params, response: z.object({ results: z.array(filterResult) }) };
   const withResults = <T>(change: Promise<T>) => change.then(results => ({ results })).then(ok);
   return [
     route({
-      ...STEERING,
+      ...CHANGING,
       method: 'DELETE',
       path: '/api/v1/clients/:id/session',
       summary: 'Disconnect a client and delete its session',
@@ -210,7 +209,7 @@ function sessionRoutes(clients: Clients) {
         clients.endSession(nameOf(params, tenant, caller)).then(() => NO_CONTENT),
     }),
     route({
-      ...STEERING,
+      ...CHANGING,
       path: '/api/v1/pass-sessions',
       summary: "Pass a user's persistent sessions to another user, with their queues",
       body: sessionPass.extend({

@@ -8,6 +8,7 @@ import { ok, type Refusal } from '../../control/response.js';
 import { type Caller, route, scopeOf } from '../../control/route.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { refuseBridge } from '../clients/node-topics.js';
+import { CHANGING, VIEWING } from '../route-kinds.js';
 import { getLetter, type LetterSources, listLetters, removeLetters, resendLetters } from './commands.js';
 import { reportLetters } from './report.js';
 
@@ -46,10 +47,8 @@ const letter = model('DeadLetter', {
   ...message.shape,
 });
 
-const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
-const CHANGING = {
-  role: 'administrator',
-  scope: 'tenant',
+const IN_STEPS = {
+  ...CHANGING,
   response: model('DeadLetterProgress', {
     count: z.int(),
     cursor: cursor.describe('Present if more remain. Repeat the request with it.'),
@@ -90,8 +89,7 @@ export function deadLetterRoutes(sources: LetterSources) {
         getLetter(sources, { ...query, ...scopeOf({ tenant, caller }) }).then(ok),
     }),
     route({
-      ...CHANGING,
-      method: 'POST',
+      ...IN_STEPS,
       path: '/api/v1/dead-letters/resend',
       summary: 'Send dead letters again to their bridge, sink or queue',
       body: z.strictObject({
@@ -106,7 +104,7 @@ export function deadLetterRoutes(sources: LetterSources) {
         refuseSinks(caller, source, to) ?? resendLetters(sources, { ...which, source, tenant }, to).then(ok),
     }),
     route({
-      ...CHANGING,
+      ...IN_STEPS,
       method: 'DELETE',
       path: '/api/v1/dead-letters/messages',
       summary: 'Delete dead letters',

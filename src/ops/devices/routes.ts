@@ -13,10 +13,10 @@ import { ok, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { checkText } from '../clients/checks.js';
 import { tenantIn } from '../clients/request-context.js';
+import { VIEWING } from '../route-kinds.js';
 import type { Devices } from './feature.js';
 import { FixedIds } from './fixed-ids.js';
 
-const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
 /** A ranking holds slices of all threads of all nodes, so only a few run at a time. */
 const RANKINGS_RUNNING_MAX = 2;
 const RANKINGS_WAITING_MAX = 64;

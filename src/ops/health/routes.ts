@@ -3,9 +3,8 @@ import type { Data } from '../../base/data.js';
 import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { isMildAlarm } from '../monitor/merge.js';
+import { VIEWING_CLUSTER } from '../route-kinds.js';
 import type { Health } from './feature.js';
-
-const VIEWING = { method: 'GET', role: 'viewer', scope: 'cluster' } as const;
 
 const finding = z.object({
   severity: z.enum(['wrong', 'note']),
@@ -45,14 +44,14 @@ export type Status = Data<typeof status>;
 export function healthRoutes(health: Pick<Health, 'status' | 'examine'>) {
   return [
     route({
-      ...VIEWING,
+      ...VIEWING_CLUSTER,
       path: '/api/v1/status',
       summary: 'Get the health of the cluster: the state of each node, and all findings',
       response: status,
       handle: async () => ok(await health.status()),
     }),
     route({
-      ...VIEWING,
+      ...VIEWING_CLUSTER,
       path: '/api/v1/alarms',
       summary: 'List the findings that need an operator, oldest first',
       response: z.object({
@@ -71,7 +70,7 @@ export function healthRoutes(health: Pick<Health, 'status' | 'examine'>) {
       },
     }),
     route({
-      ...VIEWING,
+      ...VIEWING_CLUSTER,
       path: '/cluster/doctor',
       summary: 'Probe the ports of all nodes and the stores now, and list all findings',
       response: status.pick({ self: true, findings: true }),

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { type Data, model, texts } from '../../base/data.js';
 import { clean, NAMES_MAX } from '../../control/finding.js';
 import type { NodeName } from '../../control/nodes.js';
-import { type Refusal, type Response, refusal } from '../../control/response.js';
+import { ok, type Refusal, type Response, refusal } from '../../control/response.js';
 import type { RpcFailure, RpcResult } from '../../rpc/failure.js';
 import { lagWords } from '../storage/lag-words.js';
 import { type LagRow, lagSchema } from '../storage/lags.js';
@@ -77,14 +77,17 @@ function rowOf(source: MaintenanceSource, node: NodeName, response: RpcResult<Ma
 
 // -- Drain ---------------------------------------------------------------------------------------------------
 
-export interface DrainRequest {
-  /** The name or id of the node. The default is this node. */
-  readonly node?: string | undefined;
-  readonly noticeSeconds: number;
-  readonly clientsPerSecond: number;
-  readonly forGood: boolean;
-  readonly forced: boolean;
-}
+const SECONDS_MAX = 3_600;
+const RATE_MAX = 1_000_000;
+
+export const drainSchema = z.object({
+  node: z.string().optional().describe('The name or id of a node. The default is the asked node.'),
+  clientsPerSecond: z.int().min(1).max(RATE_MAX),
+  noticeSeconds: z.number().min(0).max(SECONDS_MAX).default(0),
+  forGood: z.boolean().default(false),
+  forced: z.boolean().default(false),
+});
+export type DrainRequest = Data<typeof drainSchema>;
 
 export async function drain(source: MaintenanceSource, request: DrainRequest): Promise<Response<NodeRow>> {
   const { noticeSeconds, clientsPerSecond, forGood, forced } = request;
@@ -99,7 +102,7 @@ export async function drain(source: MaintenanceSource, request: DrainRequest): P
     const behind = source.lags().slice(0, NAMES_MAX).map(lagWords).join(' ');
     return refusal(409, clean(response.value.refusal) + (behind && `. ${behind}`));
   }
-  return { status: 200, body: rowOf(source, node, { kind: 'ok', value: response.value.report }) };
+  return ok(rowOf(source, node, { kind: 'ok', value: response.value.report }));
 }
 
 export async function undrain(
@@ -132,9 +135,7 @@ async function sendOrder(
   order: MaintenanceOrder,
 ): Promise<Response<NodeRow>> {
   const response = await source.request(node.id, order);
-  return response.kind === 'ok'
-    ? { status: 200, body: rowOf(source, node, response) }
-    : pending(node, response);
+  return response.kind === 'ok' ? ok(rowOf(source, node, response)) : pending(node, response);
 }
 
 function pending(node: NodeName, response: RpcFailure): Refusal {
@@ -167,6 +168,5 @@ export async function rebalance(
     }),
   );
   const clients = serving.reduce((sum, node) => sum + node.clients, 0);
-  const body: RebalanceReport = { share: Math.ceil(clients / serving.length), giving: giving.flat() };
-  return { status: 200, body };
+  return ok({ share: Math.ceil(clients / serving.length), giving: giving.flat() });
 }

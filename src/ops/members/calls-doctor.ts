@@ -7,7 +7,7 @@ import type { MemberRow, MembersReport } from './report.js';
 
 /** Produces the doctor's findings about RPC between nodes, and relays the findings of other nodes. */
 
-interface DoctorInput {
+export interface DoctorInput {
   readonly report: MembersReport;
   readonly reached: ReadonlyMap<Address, Reached>;
   readonly contacts: NodeContacts;
@@ -78,9 +78,7 @@ export function elsewhere({ report, contacts }: DoctorInput, own: readonly Findi
     for (const what of response.value.findings) {
       const key = keyOf(what);
       if (known.has(key)) continue;
-      const row = found.get(key) ?? { what, names: [] };
-      row.names.push(clean(member.name));
-      found.set(key, row);
+      found.getOrInsert(key, { what, names: [] }).names.push(clean(member.name));
     }
   }
   return [...found.values()].slice(0, ELSEWHERE_MAX).map(({ what, names }) => {

@@ -1,5 +1,5 @@
 import { isTooOld, TOO_OLD_REMEDY } from '../../contract/host-ports.js';
-import type { BrokenLink, LinkHealth } from '../../control/cluster.js';
+import type { LinkHealth } from '../../control/cluster.js';
 import { clean, type Finding, list, since, wrong } from '../../control/finding.js';
 import type { MembersReport } from './report.js';
 
@@ -12,13 +12,8 @@ interface DoctorInput {
 
 /** Reports each host that local threads cannot reach. Its clients miss the messages that are published here. */
 export function linkFindings({ report, links }: DoctorInput & Pick<LinkHealth, 'links'>): Finding[] {
-  const byHost = new Map<string, BrokenLink[]>();
-  for (const link of links) {
-    if (report.atMs - link.sinceMs < GRACE_MS) continue;
-    const others = byHost.get(link.host);
-    if (others === undefined) byHost.set(link.host, [link]);
-    else others.push(link);
-  }
+  const lasting = links.filter(({ sinceMs }) => report.atMs - sinceMs >= GRACE_MS);
+  const byHost = Map.groupBy(lasting, ({ host }) => host);
   return [...byHost].map(([host, broken]) => {
     const sinceMs = Math.min(...broken.map(link => link.sinceMs));
     const whys = [...new Set(broken.map(({ why }) => clean(why)).filter(reason => reason !== ''))];

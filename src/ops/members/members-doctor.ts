@@ -354,7 +354,7 @@ function clocks({ report }: DoctorInput): Finding[] {
 }
 
 function names({ members }: MembersReport): Finding[] {
-  const byName = grouped(members, ({ name }) => name);
+  const byName = Map.groupBy(members, ({ name }) => name);
   return [...byName.values()]
     .filter(same => same.length > 1)
     .slice(0, NAMES_MAX)
@@ -367,7 +367,7 @@ function names({ members }: MembersReport): Finding[] {
 }
 
 function versions({ members }: MembersReport): Finding[] {
-  const byVersion = grouped(members, ({ version }) => version);
+  const byVersion = Map.groupBy(members, ({ version }) => version);
   if (byVersion.size < 2) return [];
   const words = [...byVersion].map(([version, hosts]) => `${clean(version)} on ${list(hosts.map(nameOf))}`);
   return [
@@ -376,15 +376,6 @@ function versions({ members }: MembersReport): Finding[] {
       'This is normal during an upgrade. Bring all to the same version afterwards.',
     ),
   ];
-}
-
-function grouped(
-  members: readonly MemberRow[],
-  key: (member: MemberRow) => string,
-): Map<string, MemberRow[]> {
-  const groups = new Map<string, MemberRow[]>();
-  for (const member of members) groups.set(key(member), [...(groups.get(key(member)) ?? []), member]);
-  return groups;
 }
 
 function alone({ report, seeds: resolutions }: DoctorInput): Finding[] {

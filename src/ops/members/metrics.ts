@@ -1,6 +1,9 @@
 import type { ClusterState } from '../../control/cluster.js';
-import { type CollectedMetric, collected, type Values } from '../../control/metrics.js';
+import { type CollectedMetric, collected } from '../../control/metrics.js';
+import { metricFamilies } from '../metric-families.js';
 import { fingerprint, hostsInView } from './report.js';
+
+const { family, single, labelled } = metricFamilies('shoalmq_cluster_');
 
 /** Returns the `shoalmq_cluster_*` metrics. They all come from the main thread and have no `thread` label. */
 export function clusterMetrics(sources: ClusterState): CollectedMetric[] {
@@ -12,16 +15,6 @@ export function clusterMetrics(sources: ClusterState): CollectedMetric[] {
     ...connectionMetrics(sources),
     indexMetric(sources),
   ];
-}
-
-function family<Label extends string = never>(
-  type: 'counter' | 'gauge',
-  short: string,
-  help: string,
-  labelNames: readonly Label[],
-  read: () => Values<NoInfer<Label>>,
-): CollectedMetric {
-  return collected(type, `shoalmq_cluster_${short}`, help, labelNames, read);
 }
 
 /** Reports the nodes whose subscription index lacks some of this node's subscriptions. */
@@ -36,115 +29,102 @@ function indexMetric({ links }: ClusterState): CollectedMetric {
 function viewMetrics(cluster: ClusterState): CollectedMetric[] {
   const { machine, events } = cluster;
   return [
-    family(
-      'gauge',
-      'member',
-      '1 while this node is in the cluster, and 0 after it has left or was evicted.',
-      [],
-      () => [[{}, cluster.standing === 'member' ? 1 : 0]],
+    single('member', '1 while this node is in the cluster, and 0 after it has left or was evicted.', () =>
+      cluster.standing === 'member' ? 1 : 0,
     ),
-    family(
-      'gauge',
+    labelled(
       'hosts',
       'Hosts by state as this node sees them, including itself. The node keeps trying to contact the hosts that it has lost.',
-      ['state'],
+      'state',
       () => {
         const hosts = hostsInView(machine, cluster.standing);
         const suspects = hosts.filter(({ state }) => state === 'suspect').length;
-        return [
-          [{ state: 'alive' }, hosts.length - suspects],
-          [{ state: 'suspect' }, suspects],
-          [{ state: 'lost' }, cluster.standing === 'member' ? machine.lostHosts().length : 0],
-        ];
+        return {
+          alive: hosts.length - suspects,
+          suspect: suspects,
+          lost: cluster.standing === 'member' ? machine.lostHosts().length : 0,
+        };
       },
     ),
-    family(
-      'gauge',
+    single(
       'view_fingerprint',
       'Fingerprint of the list of hosts that this node sees. It is equal on all nodes once they agree on that list.',
-      [],
-      () => [[{}, fingerprint(hostsInView(machine, cluster.standing).map(({ record }) => record.id))]],
+      () => fingerprint(hostsInView(machine, cluster.standing).map(({ record }) => record.id)),
     ),
-    family('gauge', 'health_score', 'Local health multiplier: 0 is healthy, 8 the worst.', [], () => [
-      [{}, machine.healthScore()],
-    ]),
-    family(
-      'gauge',
+    single('health_score', 'Local health multiplier: 0 is healthy, 8 the worst.', () =>
+      machine.healthScore(),
+    ),
+    single(
       'incarnation',
       'Incarnation number: how often this host has had to reissue its membership record.',
-      [],
-      () => [[{}, machine.self.incarnation]],
+      () => machine.self.incarnation,
     ),
-    family(
-      'counter',
+    labelled(
       'events_total',
       'Changes of the cluster membership that this node has seen since it started.',
-      ['event'],
-      () => [...events].map(([event, count]) => [{ event }, count] as const),
+      'event',
+      () => Object.fromEntries(events),
     ),
   ];
 }
 
 function seedMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
   return [
-    family(
-      'gauge',
+    labelled(
       'seeds',
       'Seeds by state: addresses that have answered, addresses that have never answered, and names that do not resolve.',
-      ['state'],
+      'state',
       () => {
         const states = machine.seedStates();
         const responded = states.filter(({ answeredMs }) => answeredMs > 0).length;
-        return [
-          [{ state: 'answered' }, responded],
-          [{ state: 'unanswered' }, states.length - responded],
-          [{ state: 'unresolved' }, driver.seeds().filter(({ error }) => error !== '').length],
-        ];
+        return {
+          answered: responded,
+          unanswered: states.length - responded,
+          unresolved: driver.seeds().filter(({ error }) => error !== '').length,
+        };
       },
     ),
   ];
 }
 
 function protocolMetrics({ machine: { counters } }: ClusterState): CollectedMetric[] {
-  const count = (short: string, help: string, read: () => number) =>
-    family('counter', short, help, [], () => [[{}, read()]]);
   return [
-    count('probes_total', 'Probes started.', () => counters.probes),
-    count('probe_failures_total', 'Probes without any answer.', () => counters.probeFailures),
-    count(
+    single('probes_total', 'Probes started.', () => counters.probes),
+    single('probe_failures_total', 'Probes without any answer.', () => counters.probeFailures),
+    single(
       'indirect_probes_total',
       'Probes that other hosts were asked to relay.',
       () => counters.indirectProbes,
     ),
-    count('suspicions_total', 'Times that a host was suspected of having failed.', () => counters.suspicions),
-    count(
+    single(
+      'suspicions_total',
+      'Times that a host was suspected of having failed.',
+      () => counters.suspicions,
+    ),
+    single(
       'refutations_total',
       'Times that this host refuted a gossip message about itself.',
       () => counters.refutations,
     ),
-    count('failures_total', 'Hosts that were declared failed.', () => counters.failures),
-    count('heals_total', 'Lost hosts that were found again.', () => counters.heals),
-    family(
-      'counter',
+    single('failures_total', 'Hosts that were declared failed.', () => counters.failures),
+    single('heals_total', 'Lost hosts that were found again.', () => counters.heals),
+    labelled(
       'rumours_total',
       'Gossip messages about hosts that were sent and received.',
-      ['direction'],
-      () => [
-        [{ direction: 'out' }, counters.rumoursSent],
-        [{ direction: 'in' }, counters.rumoursHeard],
-      ],
+      'direction',
+      () => ({ out: counters.rumoursSent, in: counters.rumoursHeard }),
     ),
-    family('counter', 'joins_total', 'Join requests sent and received.', ['direction'], () => [
-      [{ direction: 'out' }, counters.joinsSent],
-      [{ direction: 'in' }, counters.joinsHeard],
-    ]),
-    count(
+    labelled('joins_total', 'Join requests sent and received.', 'direction', () => ({
+      out: counters.joinsSent,
+      in: counters.joinsHeard,
+    })),
+    single(
       'map_repairs_total',
       'Times that a comparison found a difference between the host maps of two nodes.',
       () => counters.mapRepairs,
     ),
-    count('map_resends_total', 'Changes of the host map sent again.', () => counters.mapResends),
-    count('map_malformed_total', 'Malformed messages about the host map.', () => counters.mapMalformed),
+    single('map_resends_total', 'Changes of the host map sent again.', () => counters.mapResends),
+    single('map_malformed_total', 'Malformed messages about the host map.', () => counters.mapMalformed),
   ];
 }
 
@@ -152,7 +132,6 @@ function networkMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
   const { counters } = driver;
   return [
     family(
-      'counter',
       'packets_total',
       'Cluster packets sent and received. The path "datagram" is UDP, and "stream" is TCP.',
       ['path', 'direction'],
@@ -164,7 +143,6 @@ function networkMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
       ],
     ),
     family(
-      'counter',
       'packet_bytes_total',
       'Bytes of cluster packets, without IP, UDP and TCP headers.',
       ['path', 'direction'],
@@ -175,14 +153,13 @@ function networkMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
         [{ path: 'stream', direction: 'out' }, counters.streamBytesOut],
       ],
     ),
-    family('counter', 'refused_packets_total', 'Packets that were dropped unread.', ['reason'], () => [
-      [{ reason: 'key' }, counters.refusedKey],
-      [{ reason: 'replay' }, counters.refusedReplay],
-      [{ reason: 'stale' }, counters.refusedStale],
-      [{ reason: 'malformed' }, counters.refusedMalformed + counters.undecodable],
-    ]),
+    labelled('refused_packets_total', 'Packets that were dropped unread.', 'reason', () => ({
+      key: counters.refusedKey,
+      replay: counters.refusedReplay,
+      stale: counters.refusedStale,
+      malformed: counters.refusedMalformed + counters.undecodable,
+    })),
     family(
-      'gauge',
       'refused_senders',
       'Addresses whose packets were refused; only the last 256 are counted.',
       ['reason'],
@@ -193,65 +170,45 @@ function networkMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
         );
       },
     ),
-    family(
-      'counter',
-      'unreachable_total',
-      'Packets that the network reported as undeliverable.',
-      ['path'],
-      () => [
-        [{ path: 'datagram' }, counters.unreachableDatagram],
-        [{ path: 'stream' }, counters.unreachableStream],
-      ],
-    ),
-    family(
-      'counter',
+    labelled('unreachable_total', 'Packets that the network reported as undeliverable.', 'path', () => ({
+      datagram: counters.unreachableDatagram,
+      stream: counters.unreachableStream,
+    })),
+    labelled(
       'oversize_total',
       'Messages that were too large for a UDP datagram. They were sent over TCP instead, or dropped if they were too large for that too.',
-      ['outcome'],
-      () => [
-        [{ outcome: 'promoted' }, counters.promoted],
-        [{ outcome: 'dropped' }, counters.tooLarge],
-      ],
+      'outcome',
+      () => ({ promoted: counters.promoted, dropped: counters.tooLarge }),
     ),
   ];
 }
 
 function connectionMetrics({ driver }: ClusterState): CollectedMetric[] {
   return [
-    family(
-      'counter',
-      'refused_connections_total',
-      'Incoming connections that were refused.',
-      ['reason'],
-      () => {
-        const stats = driver.stats();
-        return [
-          [{ reason: 'tls' }, stats?.tlsFailed ?? 0],
-          [{ reason: 'crowded' }, stats?.inboundCrowdedOut ?? 0],
-          [{ reason: 'no_packet' }, stats?.inboundDropped ?? 0],
-        ];
-      },
-    ),
-    family(
-      'counter',
+    labelled('refused_connections_total', 'Incoming connections that were refused.', 'reason', () => {
+      const stats = driver.stats();
+      return {
+        tls: stats?.tlsFailed ?? 0,
+        crowded: stats?.inboundCrowdedOut ?? 0,
+        no_packet: stats?.inboundDropped ?? 0,
+      };
+    }),
+    labelled(
       'send_failures_total',
       'Packets that could not be sent, and names that did not resolve.',
-      ['reason'],
+      'reason',
       () => {
         const stats = driver.stats();
-        return [
-          [{ reason: 'datagram' }, stats?.datagramErrors ?? 0],
-          [{ reason: 'stream' }, stats?.streamPacketsLost ?? 0],
-          [{ reason: 'name' }, stats?.namesFailed ?? 0],
-        ];
+        return {
+          datagram: stats?.datagramErrors ?? 0,
+          stream: stats?.streamPacketsLost ?? 0,
+          name: stats?.namesFailed ?? 0,
+        };
       },
     ),
-    family('gauge', 'streams', 'Open connections of the cluster.', ['direction'], () => {
+    labelled('streams', 'Open connections of the cluster.', 'direction', () => {
       const stats = driver.stats();
-      return [
-        [{ direction: 'in' }, stats?.inboundNow ?? 0],
-        [{ direction: 'out' }, stats?.outboundNow ?? 0],
-      ];
+      return { in: stats?.inboundNow ?? 0, out: stats?.outboundNow ?? 0 };
     }),
   ];
 }

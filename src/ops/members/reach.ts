@@ -1,4 +1,5 @@
 import { connect } from 'node:net';
+import pMap from 'p-map';
 import { parseAddress } from '../../underlay/io/address.js';
 import type { Address } from '../../underlay/message.js';
 import type { LocalKnowledge } from './members-doctor.js';
@@ -26,14 +27,8 @@ export function worthReaching(
 
 /** Opens a TCP connection to each address, sends nothing, and closes the connection again. */
 export async function reach(addresses: readonly Address[]): Promise<ReadonlyMap<Address, Reached>> {
-  const found = new Map<Address, Reached>();
-  const waiting = [...addresses];
-  const work = async () => {
-    for (let next = waiting.pop(); next !== undefined; next = waiting.pop())
-      found.set(next, await tryOne(next));
-  };
-  await Promise.all(Array.from({ length: AT_ONCE_MAX }, work));
-  return found;
+  const probe = async (address: Address) => [address, await tryOne(address)] as const;
+  return new Map(await pMap(addresses, probe, { concurrency: AT_ONCE_MAX }));
 }
 
 function tryOne(address: Address): Promise<Reached> {

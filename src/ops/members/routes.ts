@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { clean } from '../../control/finding.js';
 import { ok, type Response, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
+import { CHANGING_CLUSTER, VIEWING_CLUSTER } from '../route-kinds.js';
 import type { Members } from './members.js';
 import { type HostName, hostSchema, membersSchema, type WantedHost } from './report.js';
 
@@ -17,30 +18,24 @@ export function clusterRoutes(cluster: Members | undefined) {
   const none = refusal(409, NO_CLUSTER);
   return [
     route({
-      method: 'GET',
+      ...VIEWING_CLUSTER,
       path: '/cluster/members',
       summary: 'List the nodes of the cluster with their health and load',
-      role: 'viewer',
-      scope: 'cluster',
       response: membersSchema,
       handle: async () => (cluster === undefined ? none : ok(await cluster.members())),
     }),
     route({
-      method: 'POST',
+      ...CHANGING_CLUSTER,
       path: '/cluster/evict',
       summary: 'Remove a node from the cluster',
-      role: 'administrator',
-      scope: 'cluster',
       body: wantedHost,
       response: z.object({ evicted: hostSchema }),
       handle: ({ body }) => (cluster === undefined ? none : evict(cluster, body)),
     }),
     route({
-      method: 'POST',
+      ...CHANGING_CLUSTER,
       path: '/cluster/leave',
       summary: 'Make the asked node leave its cluster',
-      role: 'administrator',
-      scope: 'cluster',
       response: z.object({ left: hostSchema }),
       handle: async () => {
         if (cluster === undefined) return none;

@@ -1,48 +1,31 @@
-import type { CollectedMetric } from '../../control/metrics.js';
-import { collected, type Values } from '../../control/metrics.js';
+import type { CollectedMetric, Values } from '../../control/metrics.js';
 import type { Overlay } from '../../overlay/overlay.js';
 import type { RpcHost } from '../../rpc/io/rpc-host.js';
+import { metricFamilies } from '../metric-families.js';
 import { SERVER_STATES, serverState } from './services.js';
 
 /** Returns the `shoalmq_rpc_*` metrics of calls between nodes. They are 0 until the RPC port opens. */
 export function rpcMetrics(hostOf: () => RpcHost | undefined): CollectedMetric[] {
-  const server = (
-    type: 'counter' | 'gauge',
-    short: string,
-    help: string,
-    read: (server: RpcHost['server']) => number,
-  ) =>
-    collected(type, `shoalmq_rpc_${short}`, help, [], () => {
-      const host = hostOf();
-      return [[{}, host === undefined ? 0 : read(host.server)]];
-    });
+  const { family, single, labelled } = metricFamilies('shoalmq_rpc_');
   return [
-    server(
-      'gauge',
-      'connections',
-      'Connections of other nodes to this one.',
-      ({ connections }) => connections,
+    single('connections', 'Connections of other nodes to this one.', () => hostOf()?.server.connections ?? 0),
+    single(
+      'calls_running',
+      'Calls from other nodes that run here.',
+      () => hostOf()?.server.callsRunning ?? 0,
     ),
-    server('gauge', 'calls_running', 'Calls from other nodes that run here.', found => found.callsRunning),
-    server('counter', 'calls_total', 'Calls from other nodes.', ({ counters }) => counters.calls),
-    server('counter', 'accepted_total', 'Connections accepted.', ({ counters }) => counters.accepted),
-    collected(
-      'counter',
-      'shoalmq_rpc_refused_connections_total',
-      'Connections closed by this node.',
-      ['reason'],
-      () => {
-        const counters = hostOf()?.server.counters;
-        return [
-          [{ reason: 'limit' }, counters?.refusedAtLimit ?? 0],
-          [{ reason: 'tls' }, counters?.tlsFailed ?? 0],
-          [{ reason: 'crowded' }, counters?.crowdedOut ?? 0],
-        ];
-      },
-    ),
-    collected(
-      'gauge',
-      'shoalmq_rpc_servers',
+    single('calls_total', 'Calls from other nodes.', () => hostOf()?.server.counters.calls ?? 0),
+    single('accepted_total', 'Connections accepted.', () => hostOf()?.server.counters.accepted ?? 0),
+    labelled('refused_connections_total', 'Connections closed by this node.', 'reason', () => {
+      const counters = hostOf()?.server.counters;
+      return {
+        limit: counters?.refusedAtLimit ?? 0,
+        tls: counters?.tlsFailed ?? 0,
+        crowded: counters?.crowdedOut ?? 0,
+      };
+    }),
+    family(
+      'servers',
       'RPC servers of the services that this node provides or calls, by state.',
       ['state'],
       () => servers(hostOf()),
@@ -52,34 +35,25 @@ export function rpcMetrics(hostOf: () => RpcHost | undefined): CollectedMetric[]
 
 /** Returns the `shoalmq_overlay_*` metrics of agents (groups of hosts) and their messages. */
 export function overlayMetrics(overlay: Overlay): CollectedMetric[] {
-  const one = (type: 'counter' | 'gauge', short: string, help: string, read: () => number) =>
-    collected(type, `shoalmq_overlay_${short}`, help, [], () => [[{}, read()]]);
+  const { single } = metricFamilies('shoalmq_overlay_');
   return [
-    one(
-      'gauge',
+    single(
       'agents',
       'Agents (groups of hosts) that this host belongs or belonged to.',
       () => overlay.entries().agents!,
     ),
-    one(
-      'gauge',
+    single(
       'entries',
       'Members and entries of shared maps, of all groups.',
       () => overlay.entries().slots ?? 0,
     ),
-    one(
-      'gauge',
+    single(
       'unacknowledged_messages',
       'Reliable messages to other hosts that were not acknowledged yet.',
       () => overlay.entries().unacknowledged ?? 0,
     ),
-    one('counter', 'resent_messages_total', 'Reliable messages sent again.', () => overlay.retries),
-    one(
-      'counter',
-      'malformed_messages_total',
-      'Payloads that could not be decoded.',
-      () => overlay.malformed,
-    ),
+    single('resent_messages_total', 'Reliable messages sent again.', () => overlay.retries),
+    single('malformed_messages_total', 'Payloads that could not be decoded.', () => overlay.malformed),
   ];
 }
 

@@ -3,6 +3,7 @@ import { clean } from '../../control/finding.js';
 import { ok, type Response, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import type { Directive } from '../../rpc/traffic.js';
+import { CHANGING_CLUSTER, VIEWING_CLUSTER } from '../route-kinds.js';
 import type { Members } from './members.js';
 import { NO_CLUSTER } from './routes.js';
 import { servicesSchema } from './services.js';
@@ -17,39 +18,31 @@ export function serviceRoutes(cluster: Members | undefined) {
   const none = refusal(409, NO_CLUSTER);
   return [
     route({
-      method: 'GET',
+      ...VIEWING_CLUSTER,
       path: '/services',
       summary: 'List the RPC services with their servers',
-      role: 'viewer',
-      scope: 'cluster',
       response: servicesSchema,
       handle: async () => (cluster === undefined ? none : ok(await cluster.servicesReport())),
     }),
     route({
-      method: 'GET',
+      ...VIEWING_CLUSTER,
       path: '/traffic',
       summary: 'List the traffic directives',
-      role: 'viewer',
-      scope: 'cluster',
       response: trafficSchema,
       handle: () => (cluster === undefined ? none : ok(cluster.traffic())),
     }),
     route({
-      method: 'POST',
+      ...CHANGING_CLUSTER,
       path: '/traffic/set',
       summary: 'Set a traffic directive',
-      role: 'administrator',
-      scope: 'cluster',
       body: target.extend({ weights }),
       response: changedServices,
       handle: ({ body }) => (cluster === undefined ? none : change(cluster, body, body.weights)),
     }),
     route({
-      method: 'POST',
+      ...CHANGING_CLUSTER,
       path: '/traffic/unset',
       summary: 'Remove a traffic directive',
-      role: 'administrator',
-      scope: 'cluster',
       body: target,
       response: changedServices,
       handle: ({ body }) => (cluster === undefined ? none : change(cluster, body, undefined)),

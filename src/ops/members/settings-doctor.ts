@@ -1,7 +1,6 @@
 import { TIME_SCALE_VARIABLE } from '../../base/io/time-scale.js';
 import { clean, type Finding, list, NAMES_MAX, note, wrong } from '../../control/finding.js';
-import type { NodeContacts } from './contacts.js';
-import type { MembersReport } from './report.js';
+import type { DoctorInput } from './calls-doctor.js';
 
 /** The names of the nodes that have each value of one setting. */
 type Values = Map<string, string[]>;
@@ -10,13 +9,7 @@ type Values = Map<string, string[]>;
  * Reports the settings in which nodes differ, because a client is then treated differently on each node. A setting is
  * compared among the nodes that report it.
  */
-export function settingFindings({
-  report,
-  contacts,
-}: {
-  readonly report: MembersReport;
-  readonly contacts: NodeContacts;
-}): Finding[] {
+export function settingFindings({ report, contacts }: Omit<DoctorInput, 'reached'>): Finding[] {
   const byKey = new Map<string, Values>();
   for (const { id, name } of report.members) {
     const response = contacts.get(id)?.answer;

@@ -7,6 +7,7 @@ import type { FillingQueue, FullQueue } from '../../contract/events.js';
 import type { OfflineReport } from '../../contract/shortages.js';
 import type { HostState } from '../../control/control.js';
 import { clean, list } from '../../control/finding.js';
+import { type Alarm, HOLD_MS, type Problem } from './alarm-kinds.js';
 import { type CertificateReading, certificateProblem } from './certificate-alarm.js';
 import { ClientIdRefusals } from './client-id-alarm.js';
 import { DiskLoad } from './disk-load-alarm.js';
@@ -16,7 +17,6 @@ import { BLOCKED_LOG, NO_DESCRIPTORS, readOnlyProblem, stalledThreadsProblem } f
 import { type LimitReading, limitsProblem } from './limit-alarms.js';
 import { OfflineSessions } from './offline-alarm.js';
 import { backlogsProblem, fullQueuesProblem } from './queue-alarms.js';
-import type { Alarm } from './reports.js';
 
 /** The facts about a node on which its alarms depend. */
 export interface Readings {
@@ -46,7 +46,7 @@ export interface Readings {
   /** The reasons why watched files are not in force. */
   readonly fileFaults: readonly string[];
   /** Describes the stored definitions that this node cannot apply. */
-  readonly definitions?: Pick<Alarm, 'what' | 'remedy'> | undefined;
+  readonly definitions?: Problem | undefined;
   /** These describe the failing servers of logins, rights and keys, and a failing webhook. */
   readonly authServers?: Problem | undefined;
   readonly authWarnings?: Problem | undefined;
@@ -80,40 +80,11 @@ export interface MemoryReading {
   readonly limitBytes: number;
 }
 
-type Problem = Pick<Alarm, 'what' | 'remedy'>;
-
 const MIB = 2 ** 20;
 const DISK_FREE_SHARE_MIN = 0.1;
 /** This much free space is enough on a disk of any size. */
 const DISK_FREE_BYTES_AMPLE = 5 * 1024 * MIB;
 const MEMORY_SHARE_MAX = 0.9;
-
-/** An alarm stays raised this long after its cause has gone, so that a value near its threshold does not flood the log. */
-const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
-  disk: 10_000,
-  memory: 10_000,
-  quorum: 0,
-  'full-queues': 60_000,
-  certificate: 0,
-  backlogs: 10_000,
-  connections: 60_000,
-  limits: 10_000,
-  'limit-drops': 0,
-  files: 0,
-  drops: 0,
-  copies: 0,
-  definitions: 0,
-  'auth-servers': 0,
-  'auth-warnings': 0,
-  webhook: 0,
-  fleet: 60_000,
-  'disk-load': 30_000,
-  threads: 0,
-  descriptors: 10_000,
-  log: 60_000,
-  'client-ids': 0,
-  'offline-sessions': 0,
-};
 
 export const ALARM_NAMES = Object.keys(HOLD_MS) as Alarm['name'][];
 
@@ -197,58 +168,38 @@ export class Alarms {
       .slice(0, FULL_QUEUES_NAMED_MAX);
   }
 
-  update({
-    disk,
-    diskLimitedSeconds: flushSeconds = [],
-    diskReadSeconds: readSeconds = [],
-    dataBytes = 0,
-    memory,
-    memoryPressure,
-    sharedMemory,
-    fleet,
-    hasQuorum,
-    host,
-    queueDrops,
-    nearlyFullLimits,
-    drops,
-    copies,
-    certificates,
-    fileFaults,
-    definitions,
-    authServers,
-    authWarnings,
-    webhook,
-    refusals,
-    clientIdRefusals = 0,
-    connectionsFitting,
-  }: Readings): void {
+  update(readings: Readings): void {
+    const { disk, memory, fleet, host, queueDrops, nearlyFullLimits } = readings;
+    const {
+      diskLimitedSeconds: flushSeconds = [],
+      diskReadSeconds: readSeconds = [],
+      dataBytes = 0,
+    } = readings;
+    const nowMs = this.env.clock.monotonicMs();
     this.set('disk', disk && diskProblem(disk));
     const own = memory.find(({ thread }) => thread === undefined);
     const cache = own && { dataBytes, cacheBytes: Math.max(0, own.limitBytes - own.usedBytes) };
-    this.set(
-      'disk-load',
-      this.diskLoad.update({ flushSeconds, readSeconds }, cache, this.env.clock.monotonicMs()),
-    );
-    this.setMemory(memory, memoryPressure, sharedMemory);
-    this.set('fleet', fleet && this.fleet.update(fleet, this.env.clock.monotonicMs()));
-    this.set('quorum', hasQuorum ? undefined : NO_QUORUM);
+    this.set('disk-load', this.diskLoad.update({ flushSeconds, readSeconds }, cache, nowMs));
+    this.setMemory(readings);
+    this.set('fleet', fleet && this.fleet.update(fleet, nowMs));
+    this.set('quorum', readings.hasQuorum ? undefined : NO_QUORUM);
     if (host !== undefined) this.setHost(host);
-    this.set('copies', copies);
+    this.set('copies', readings.copies);
     this.set('full-queues', queueDrops > this.queueDrops ? fullQueuesProblem(this.fullQueues) : undefined);
-    this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));
-    this.set('files', filesProblem(fileFaults));
-    this.set('definitions', definitions);
-    this.set('auth-servers', authServers);
-    this.set('auth-warnings', authWarnings);
-    this.set('webhook', webhook);
+    this.set('certificate', certificateProblem(readings.certificates, this.env.clock.wallMs()));
+    this.set('files', filesProblem(readings.fileFaults));
+    this.set('definitions', readings.definitions);
+    this.set('auth-servers', readings.authServers);
+    this.set('auth-warnings', readings.authWarnings);
+    this.set('webhook', readings.webhook);
     this.set('backlogs', backlogsProblem(this.fillingQueues));
     this.fillingQueues = [];
-    this.set('offline-sessions', this.offlineSessions.problem(this.env.clock.monotonicMs()));
-    this.setRefusals(refusals, memoryPressure, connectionsFitting);
-    this.set('client-ids', this.clientIds.update(clientIdRefusals, this.env.clock.monotonicMs()));
+    this.set('offline-sessions', this.offlineSessions.problem(nowMs));
+    this.setRefusals(readings);
+    this.set('client-ids', this.clientIds.update(readings.clientIdRefusals ?? 0, nowMs));
     const names = nearlyFullLimits.map(({ name }) => name);
     this.setWithCauses('limits', names, limitsProblem(nearlyFullLimits));
-    this.losses.update(drops, this.env.clock.monotonicMs());
+    this.losses.update(readings.drops, nowMs);
     this.setWithCauses('limit-drops', ...this.losses.atLimits());
     this.setWithCauses('drops', ...this.losses.others());
     this.queueDrops = queueDrops;
@@ -262,11 +213,7 @@ export class Alarms {
   }
 
   /** A listener also counts the sockets that it closes for lack of memory, which the alarm for memory explains. */
-  private setRefusals(
-    refusals: number,
-    memoryPressure: number,
-    connectionsFitting: number | undefined,
-  ): void {
+  private setRefusals({ refusals, memoryPressure, connectionsFitting }: Readings): void {
     const isShort = memoryPressure >= PRESSURE.NO_CONNECTIONS;
     const isAtLimit = refusals > this.refusals && !isShort && !this.wasShortOfMemory;
     this.set('connections', isAtLimit ? refusalsProblem(connectionsFitting) : undefined);
@@ -274,12 +221,8 @@ export class Alarms {
     this.wasShortOfMemory = isShort;
   }
 
-  private setMemory(
-    readings: readonly MemoryReading[],
-    pressure: number,
-    share: MemoryShare | undefined,
-  ): void {
-    const own = pressureProblem(pressure) ?? memoryProblem(readings);
+  private setMemory({ memory, memoryPressure: pressure, sharedMemory: share }: Readings): void {
+    const own = pressureProblem(pressure) ?? memoryProblem(memory);
     const isCrowded = share && (pressure >= PRESSURE.SLOW_PUBLISHERS || isNearlyFull(share.group));
     const problem = isCrowded ? sharedMemoryProblem(share, own) : own;
     if (!this.raised.has('memory')) this.loggedPressure = pressure;

@@ -1,5 +1,6 @@
+import type { Problem } from './alarm-kinds.js';
+
 /** Decides on the alarm `certificate`, which covers everything in a TLS setup that expires. */
-import type { Alarm } from './reports.js';
 
 export interface CertificateReading {
   /** The configuration key that names the file. */
@@ -28,7 +29,7 @@ const REMEDIES = {
 export function certificateProblem(
   readings: readonly CertificateReading[],
   nowMs: number,
-): Pick<Alarm, 'what' | 'remedy'> | undefined {
+): Problem | undefined {
   const [first, ...others] = readings
     .filter(
       ({ validFromMs, validToMs }) =>

@@ -1,10 +1,10 @@
-import type { Alarm } from './reports.js';
+import type { Problem } from './alarm-kinds.js';
 
 /** A single refusal may be a typing error. A client that is locked out tries again, also after a back-off of minutes. */
 const REFUSALS_MIN = 3;
 const WINDOW_MS = 600_000;
 
-const REPEATED: Pick<Alarm, 'what' | 'remedy'> = {
+const REPEATED: Problem = {
   what: 'Clients were refused repeatedly within the last ten minutes, because their client ids belong to other users.',
   remedy:
     '"shoalmq refusals" names them. Give each an id of its own, or give its session to its new user with "shoalmq clients pass-sessions".',

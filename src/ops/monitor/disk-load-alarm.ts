@@ -1,5 +1,5 @@
 import { bytesText } from '../../base/units.js';
-import type { Alarm } from './reports.js';
+import type { Problem } from './alarm-kinds.js';
 
 const WINDOW_MS = 15_000;
 /** A longer time between two samples means that the process stood still. A flush reports that time up to as much later. */
@@ -22,8 +22,6 @@ export interface CacheReading {
   /** The memory that the process leaves for the page cache. */
   readonly cacheBytes: number;
 }
-
-type Problem = Pick<Alarm, 'what' | 'remedy'>;
 
 /** Decides whether the disk is the limit of a node, and whether more memory or a faster disk would help. */
 export class DiskLoad {

@@ -8,10 +8,8 @@ import {
   NEW_RULES_REMEDY,
 } from '../../contract/drops.js';
 import { clean } from '../../control/finding.js';
+import type { Problem } from './alarm-kinds.js';
 import { CUMULATIVE_DROPS, limitDropsProblem } from './limit-alarms.js';
-import type { Alarm } from './reports.js';
-
-type Problem = Pick<Alarm, 'what' | 'remedy'>;
 
 /** The messages that were dropped since the start, by reason. */
 export type DropCounts = Readonly<Partial<Record<DropReason, number>>>;

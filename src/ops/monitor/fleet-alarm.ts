@@ -1,8 +1,9 @@
+import type { Problem } from './alarm-kinds.js';
+
 /**
  * Estimates the memory that a node would need if all its clients acted at once, as they do after an outage, and phrases the
  * alarm `fleet`. The memory of an idle client is measured on this node, because TLS, sessions and subscriptions decide it.
  */
-import type { Alarm } from './reports.js';
 
 export interface FleetReading {
   readonly connections: number;
@@ -29,7 +30,7 @@ export class FleetEstimate {
   private costs: { readonly atMs: number; readonly connections: number; readonly clientBytes: number }[] = [];
 
   /** Takes a reading, and describes the problem if the fleet's peak would exceed the limit. Call it once a second. */
-  update(reading: FleetReading, atMs: number): Pick<Alarm, 'what' | 'remedy'> | undefined {
+  update(reading: FleetReading, atMs: number): Problem | undefined {
     const { connections, usedBytes, limitBytes } = reading;
     if (connections * SURGE_BYTES <= limitBytes * FLEET_SHARE_MIN) {
       this.baseBytes = usedBytes;

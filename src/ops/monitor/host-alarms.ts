@@ -1,9 +1,7 @@
 /** Describes the faults of a degraded host. */
 import type { StalledThread } from '../../control/control.js';
 import { list } from '../../control/finding.js';
-import type { Alarm } from './reports.js';
-
-type Problem = Pick<Alarm, 'what' | 'remedy'>;
+import type { Problem } from './alarm-kinds.js';
 
 export const NO_DESCRIPTORS: Problem = {
   what: 'The process has run out of file descriptors, so it cannot accept connections or open files.',

@@ -3,9 +3,7 @@ import { clean, list } from '../../control/finding.js';
 import { countedAmountOf } from '../../tenants/queue-quota.js';
 import { quotaKey, type Settings } from '../../tenants/settings.js';
 import { AMOUNT, AMOUNTS, STATISTIC, type Statistics } from '../../tenants/tenants.js';
-import type { Alarm } from './reports.js';
-
-type Problem = Pick<Alarm, 'what' | 'remedy'>;
+import type { Problem } from './alarm-kinds.js';
 
 /** The use of a limit that data fills over time. */
 export interface LimitReading {

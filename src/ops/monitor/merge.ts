@@ -1,9 +1,10 @@
 import { clean, type Finding } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
+import type { Alarm } from './alarm-kinds.js';
 import type { HistoryWindow, Series } from './history.js';
 import { eachStatistic, rounded } from './meter.js';
 import type { NodeState, StoreContents } from './monitor.js';
-import type { Alarm, HistoryReport, StatsReport } from './reports.js';
+import type { HistoryReport, StatsReport } from './reports.js';
 
 const sum = (values: readonly number[]) => rounded(values.reduce((total, value) => total + value, 0));
 

@@ -11,7 +11,8 @@
  * - Each node saves only its own history (history-file.ts), and starts and serves without that file too.
  */
 import type { Responses } from '../../control/nodes.js';
-import type { Alarm, HistoryReport, NodeStatistics, StatsReport } from './reports.js';
+import type { Alarm, Problem } from './alarm-kinds.js';
+import type { HistoryReport, NodeStatistics, StatsReport } from './reports.js';
 
 export interface Monitor {
   stats(): Promise<StatsReport>;
@@ -31,7 +32,7 @@ export interface NodeState {
   /** Nodes before release 0.5 leave this out. */
   readonly dataFiles?: { readonly bytes: number; readonly unusedBytes: number };
   /** Says why a full disk would kill the node, if it would. */
-  readonly fullDiskHazard?: Pick<Alarm, 'what' | 'remedy'> | undefined;
+  readonly fullDiskHazard?: Problem | undefined;
   readonly alarms: readonly Alarm[];
   /** Only a node of the previous release has this second list of mild alarms. */
   readonly newerAlarms?: readonly Alarm[];

@@ -2,7 +2,7 @@ import { bytesText } from '../../base/units.js';
 import { counted, quote } from '../../clients/words.js';
 import { type Eviction, type OfflineReport, shortageText } from '../../contract/shortages.js';
 import { clean } from '../../control/finding.js';
-import type { Alarm } from './reports.js';
+import type { Problem } from './alarm-kinds.js';
 
 const RECENT_MS = 60_000;
 
@@ -18,7 +18,7 @@ export class OfflineSessions {
       this.evicted = { ...evicted, count: evicted.count + (this.evicted?.count ?? 0), atMs: nowMs };
   }
 
-  problem(nowMs: number): Pick<Alarm, 'what' | 'remedy'> | undefined {
+  problem(nowMs: number): Problem | undefined {
     if (this.full !== undefined && nowMs - this.full.atMs >= RECENT_MS) this.full = undefined;
     if (this.evicted !== undefined && nowMs - this.evicted.atMs >= RECENT_MS) this.evicted = undefined;
     const { full, evicted } = this;

@@ -5,9 +5,7 @@ import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { FillingQueue, FullQueue } from '../../contract/events.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { clean } from '../../control/finding.js';
-import type { Alarm } from './reports.js';
-
-type Problem = Pick<Alarm, 'what' | 'remedy'>;
+import type { Problem } from './alarm-kinds.js';
 
 export function fullQueuesProblem(queues: readonly FullQueue[]): Problem {
   const names = queues.map(({ tenant, clientId }) => `${quote(clientId)} of the tenant ${tenant}`);

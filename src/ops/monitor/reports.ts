@@ -66,35 +66,3 @@ export const historySchema = model('History', {
   missing,
 });
 export type HistoryReport = Data<typeof historySchema>;
-
-export interface Alarm {
-  readonly name:
-    | 'disk'
-    | 'memory'
-    | 'quorum'
-    | 'full-queues'
-    | 'certificate'
-    | 'backlogs'
-    | 'connections'
-    | 'limits'
-    | 'limit-drops'
-    | 'files'
-    | 'drops'
-    | 'copies'
-    | 'definitions'
-    | 'auth-servers'
-    | 'auth-warnings'
-    | 'webhook'
-    | 'fleet'
-    | 'disk-load'
-    | 'threads'
-    | 'descriptors'
-    | 'client-ids'
-    | 'log'
-    | 'offline-sessions';
-  readonly node: string;
-  readonly sinceMs: number;
-  /** A sentence that says what is wrong, and one that says what to do. */
-  readonly what: string;
-  readonly remedy: string;
-}

@@ -4,6 +4,7 @@ import { clean } from '../../control/finding.js';
 import { tenantId } from '../../control/invoke.js';
 import { ok, type Response, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
+import { CHANGING_CLUSTER, VIEWING_CLUSTER } from '../route-kinds.js';
 import type { Places } from './places.js';
 import { placesSchema } from './places.js';
 
@@ -16,20 +17,16 @@ type Placement = z.infer<typeof placement>;
 export function placeRoutes(places: Places) {
   return [
     route({
-      method: 'GET',
+      ...VIEWING_CLUSTER,
       path: '/traffic/places',
       summary: 'List the tenants that were moved to another store group',
-      role: 'viewer',
-      scope: 'cluster',
       response: placesSchema,
       handle: async () => ok(await places.report()),
     }),
     route({
-      method: 'POST',
+      ...CHANGING_CLUSTER,
       path: '/traffic/place',
       summary: 'Begin to move a tenant to a store group',
-      role: 'administrator',
-      scope: 'cluster',
       body: placement,
       response: placement,
       handle: ({ body }) => place(places, body),

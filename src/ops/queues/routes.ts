@@ -10,6 +10,7 @@ import { settingRoute } from '../../control/setting-route.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { versionOf } from '../../records/versions.js';
 import { TopicRights } from '../clients/topic-rights.js';
+import { VIEWING } from '../route-kinds.js';
 import { getQueue, type QueueSources, queueSetting } from './commands.js';
 import { QUEUE, queueName } from './record.js';
 import { type QueueRow, reportQueues, rowOf } from './report.js';
@@ -73,11 +74,9 @@ export function queueRoutes(sources: QueueSources) {
   } as const;
   return [
     route({
-      method: 'GET',
+      ...VIEWING,
       path: '/api/v1/queues',
       summary: 'List the queues with their depth and their oldest job',
-      role: 'viewer',
-      scope: 'tenant',
       response: z.object({
         items: z.array(queue),
         leftovers: z
@@ -91,10 +90,9 @@ export function queueRoutes(sources: QueueSources) {
       },
     }),
     route({
+      ...VIEWING,
       ...one,
-      method: 'GET',
       summary: 'Show a queue',
-      role: 'viewer',
       response: queue,
       async handle(request) {
         const { params, tenant = DEFAULT_TENANT } = request;

@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { IMPORT_BYTES_MAX, IMPORT_RECORDS_MAX } from '../../records/budgets.js';
 import type { Records } from '../../records/records.js';
+import { CHANGING_CLUSTER } from '../route-kinds.js';
 
 const record = z.object({
   key: z.string(),
@@ -13,7 +14,6 @@ export type ImportCheck = (keys: readonly string[]) => Promise<void>;
 
 /** Returns the routes through which `shoalmq restore` and `import` add the records of a backup. */
 export function recordRoutes(records: Records, checks: readonly ImportCheck[] = []) {
-  const access = { method: 'POST', role: 'administrator', scope: 'cluster' } as const;
   const add = ({ key, value }: z.infer<typeof record>) =>
     records.updateText(key, present => present ?? Buffer.from(value, 'base64').toString());
   const addAll = async (all: readonly z.infer<typeof record>[]) => {
@@ -23,14 +23,14 @@ export function recordRoutes(records: Records, checks: readonly ImportCheck[] = 
   };
   return [
     route({
-      ...access,
+      ...CHANGING_CLUSTER,
       path: '/api/v1/records/import',
       summary: 'Add a record of a backup, such as a key or a ban, unless it exists',
       body: record,
       handle: ({ body }) => addAll([body]),
     }),
     route({
-      ...access,
+      ...CHANGING_CLUSTER,
       path: '/api/v1/records/import-batch',
       summary: 'Add several records of a backup, except those that exist; a failure may leave some added',
       bodyBytesMax: IMPORT_BYTES_MAX,

@@ -7,6 +7,7 @@ import {
 } from '../../clients/refusals.js';
 import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
+import { VIEWING } from '../route-kinds.js';
 import { CAUSES_MAX } from './merge.js';
 import { remedyOf } from './remedies.js';
 
@@ -19,11 +20,9 @@ const TRUNCATED = `Only the latest ${CAUSES_MAX} causes are listed. Choose a ten
 export function refusalRoutes(refusals: Refusals) {
   return [
     route({
-      method: 'GET',
+      ...VIEWING,
       path: '/api/v1/refusals',
       summary: 'List the recent refusals of connections, subscriptions and messages by their cause',
-      role: 'viewer',
-      scope: 'tenant',
       query: z.object({
         kind: refusalKind.optional(),
         contains: z

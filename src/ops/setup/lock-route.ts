@@ -11,6 +11,7 @@ import type { FeatureContext } from '../../control/control.js';
 import { route } from '../../control/route.js';
 import { type RecordKind, RecordsError } from '../../records/records.js';
 import { recordsFeature } from '../records/feature.js';
+import { CHANGING_CLUSTER } from '../route-kinds.js';
 
 const LEASE_MS = 15_000;
 const RENEWAL_MS = 3_000;
@@ -58,11 +59,9 @@ export function lockRoute(context: FeatureContext) {
     }
   }
   return route({
-    method: 'POST',
+    ...CHANGING_CLUSTER,
     path: '/api/v1/setup/lock',
     summary: 'Keep other runs of "shoalmq apply" waiting while this request is open',
-    role: 'administrator',
-    scope: 'cluster',
     isReadOnly: true,
     isStream: true,
     response: z.object({

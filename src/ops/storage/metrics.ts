@@ -1,11 +1,13 @@
-import type { CollectedMetric, Sample } from '../../control/metrics.js';
-import { collected } from '../../control/metrics.js';
+import type { CollectedMetric } from '../../control/metrics.js';
 import { BALANCERS } from '../../kv/balance/balancer-loop.js';
 import { type BalancerReport, decodeResponse, encodeOrder } from '../../kv/balance/order-codec.js';
+import { metricFamilies } from '../metric-families.js';
 import { type LagRow, ownLags } from './lags.js';
 import { RANGE_STATES, type RangeRow, rangesReport, STORE_STATES, storesReport } from './ranges.js';
 import type { KvSource } from './ranges-commands.js';
 import { TIMERS } from './timers.js';
+
+const { family } = metricFamilies('shoalmq_kv_');
 
 export interface KvMetricsSource extends KvSource {
   /** The number of store frames dropped since the start because a buffer was full. */
@@ -21,21 +23,14 @@ export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetri
   const dropped = (direction: 'in' | 'out') =>
     [{ direction }, groups.reduce((sum, kv) => sum + kv.dropped[direction], 0)] as const;
   return [
-    collected(
-      'gauge',
-      'shoalmq_kv_stores',
-      'Stores of the cluster as this node sees them.',
-      ['state'],
-      () => {
-        const stores = groups.flatMap(kv => storesReport(kv.statuses.view(), kv.ownStores, 0).stores);
-        return STORE_STATES.map(
-          state => [{ state }, stores.filter(store => store.state === state).length] as const,
-        );
-      },
-    ),
-    collected(
-      'gauge',
-      'shoalmq_kv_ranges',
+    family('stores', 'Stores of the cluster as this node sees them.', ['state'], () => {
+      const stores = groups.flatMap(kv => storesReport(kv.statuses.view(), kv.ownStores, 0).stores);
+      return STORE_STATES.map(
+        state => [{ state }, stores.filter(store => store.state === state).length] as const,
+      );
+    }),
+    family(
+      'ranges',
       'Replicated ranges by state, as this node sees them; alert on the states "no_quorum" and "no_leader".',
       ['service', 'state'],
       () => {
@@ -48,9 +43,8 @@ export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetri
         );
       },
     ),
-    collected(
-      'gauge',
-      'shoalmq_kv_key_spaces',
+    family(
+      'key_spaces',
       'Number of separately created data sets (key spaces) of a service, not counting empty ones. A value above 1 means that nodes have created the service independently of each other, and needs action by an operator.',
       ['service'],
       () => {
@@ -60,9 +54,8 @@ export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetri
         );
       },
     ),
-    collected(
-      'counter',
-      'shoalmq_kv_relay_dropped_total',
+    family(
+      'relay_dropped_total',
       'Frames between stores that the main thread dropped under congestion; they are sent again.',
       ['direction'],
       () => [dropped('out'), dropped('in')],
@@ -86,7 +79,7 @@ export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetri
 /** These gauges have a sample for each replica of this node that is behind. */
 function lagMetrics(groups: readonly KvMetricsSource[]): CollectedMetric[] {
   const gauge = (name: string, help: string, figureOf: (lag: LagRow) => number | null) =>
-    collected('gauge', name, help, ['store', 'range', 'step'], () =>
+    family(name, help, ['store', 'range', 'step'], () =>
       ownLags(groups).flatMap(lag => {
         const { store, range, step } = lag;
         const figure = figureOf(lag);
@@ -95,22 +88,22 @@ function lagMetrics(groups: readonly KvMetricsSource[]): CollectedMetric[] {
     );
   return [
     gauge(
-      'shoalmq_kv_lag_done_bytes',
+      'lag_done_bytes',
       'Bytes that a lagging replica has processed in the current step of catching up.',
       lag => lag.doneBytes,
     ),
     gauge(
-      'shoalmq_kv_lag_left_bytes',
+      'lag_left_bytes',
       'Bytes that a lagging replica has yet to process in the current step of catching up.',
       lag => lag.leftBytes,
     ),
     gauge(
-      'shoalmq_kv_lag_left_seconds',
+      'lag_left_seconds',
       'Estimated time until a lagging replica finishes the current step of catching up.',
       ({ leftMs }) => leftMs && leftMs / 1000,
     ),
     gauge(
-      'shoalmq_kv_lag_restarts',
+      'lag_restarts',
       'Times that copying the range to a lagging replica has started over.',
       lag => lag.restarts,
     ),
@@ -133,19 +126,16 @@ function balancerMetric(
   help: string,
   statistic: (report: BalancerReport) => number,
 ): CollectedMetric {
-  const name = `shoalmq_kv_balancer_${short}_total`;
-  const get = async () => {
+  return family(`balancer_${short}_total`, help, ['balancer'], async () => {
     const requested = groups.flatMap(kv => kv.ownStores.map(store => reportsOf(kv, store)));
     const reports = (await Promise.all(requested)).flat();
-    const values: Sample[] = BALANCERS.map(({ name: balancer }) => {
+    return BALANCERS.map(({ name: balancer }) => {
       const value = reports
         .filter(row => row.name === balancer)
         .reduce((sum, row) => sum + statistic(row), 0);
-      return { labels: { balancer }, value };
+      return [{ balancer }, value];
     });
-    return { name, help, type: 'counter' as const, values, aggregator: 'sum' as const };
-  };
-  return { name, help, type: 'counter', labelNames: ['balancer'], get };
+  });
 }
 
 async function reportsOf(kv: KvMetricsSource, store: number): Promise<readonly BalancerReport[]> {

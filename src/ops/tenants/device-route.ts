@@ -4,15 +4,14 @@ import { type Clients, PAGE_ITEMS_MAX } from '../../clients/clients.js';
 import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import type { DeviceService } from '../devices/service.js';
+import { VIEWING } from '../route-kinds.js';
 
 /** Returns the route with which a command finds the tenant of a device. */
 export function deviceTenantRoute(service: DeviceService, clients: Clients) {
   return route({
-    method: 'GET',
+    ...VIEWING,
     path: '/api/v1/devices/:id/tenants',
     summary: 'List the tenants that have a connection, a session or a past connection with a client id',
-    role: 'viewer',
-    scope: 'tenant',
     params: z.object({ id: z.string().describe('The client id, percent-encoded.') }),
     response: z.object({ items: z.array(z.string()), missing }),
     async handle({ params: { id: clientId }, tenant }) {

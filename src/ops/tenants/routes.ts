@@ -13,6 +13,7 @@ import { TENANT, TENANT_STATES } from '../../records/tenants.js';
 import { versionOf } from '../../records/versions.js';
 import { NO_SETTINGS } from '../../tenants/settings.js';
 import { holdsAnything, RESOURCES, STATISTIC, usageOf } from '../../tenants/tenants.js';
+import { VIEWING } from '../route-kinds.js';
 import { changed, type TenantSources, tenantSetting, tenantValue } from './setting.js';
 
 /** The routes for tenants. A key that is bound to a tenant may read that tenant, and change none. */
@@ -73,10 +74,9 @@ export function tenantRoutes(sources: TenantSources) {
 }
 
 function readingRoutes(sources: TenantSources) {
-  const access = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
   return [
     route({
-      ...access,
+      ...VIEWING,
       path: '/api/v1/tenants',
       summary: 'List the tenants with their settings and usage',
       query: z.object(paging),
@@ -88,7 +88,7 @@ function readingRoutes(sources: TenantSources) {
       },
     }),
     route({
-      ...access,
+      ...VIEWING,
       ...named,
       summary: "Show a tenant's settings and usage",
       response: tenant,

@@ -17,6 +17,7 @@ import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import { clusterClients } from '../clients/cluster-clients.js';
 import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
+import { VIEWING } from '../route-kinds.js';
 import type { SparkplugTraceOptions } from './sparkplug-trace.js';
 
 function filterError(text: string): string | undefined {
@@ -44,12 +45,10 @@ const query = z.object({
 export function traceRoutes(traces: Traces, context: FeatureContext) {
   return [
     route({
-      method: 'GET',
+      ...VIEWING,
       path: '/api/v1/trace',
       summary:
         'Follow the packets, denials and drops of a client id, a topic filter or an address on all nodes',
-      role: 'viewer',
-      scope: 'tenant',
       query,
       response: traceEventSchema,
       isStream: true,
@@ -79,11 +78,9 @@ export function traceRoutes(traces: Traces, context: FeatureContext) {
       },
     }),
     route({
-      method: 'GET',
+      ...VIEWING,
       path: '/api/v1/retained/sparkplug',
       summary: 'Decode the retained message of a Sparkplug topic, such as a certificate',
-      role: 'viewer',
-      scope: 'tenant',
       query: z.object({
         topic: checkedText(text =>
           parseTopicOrCertificate(text)

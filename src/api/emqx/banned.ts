@@ -1,4 +1,3 @@
-import pMap from 'p-map';
 import { z } from 'zod';
 import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
@@ -85,7 +84,9 @@ export function emqxBanRoutes(sources: BanSources) {
       method: 'DELETE',
       summary: 'Remove all bans, as EMQX does',
       handle: async ({ tenant }) => {
-        await pMap(bansOf(tenant), ban => removeBan(sources, ban), { concurrency: REMOVED_AT_ONCE });
+        const bans = bansOf(tenant);
+        while (bans.length > 0)
+          await Promise.all(bans.splice(0, REMOVED_AT_ONCE).map(ban => removeBan(sources, ban)));
         return NO_CONTENT;
       },
     }),

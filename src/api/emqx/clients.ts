@@ -1,4 +1,3 @@
-import pMap from 'p-map';
 import { z } from 'zod';
 import {
   type Client,
@@ -140,7 +139,9 @@ async function endSessions(
     clients.endSession({ tenant, clientId }).catch(error => {
       if (!(error instanceof ClientsError) || error.kind !== 'not-found') throw error;
     });
-  await pMap(new Set(clientIds), end, { concurrency: KICKED_AT_ONCE });
+  const distinct = [...new Set(clientIds)];
+  for (let at = 0; at < distinct.length; at += KICKED_AT_ONCE)
+    await Promise.all(distinct.slice(at, at + KICKED_AT_ONCE).map(end));
 }
 
 function filterOf(query: z.infer<typeof clientQuery>): ClientFilter {

@@ -12,15 +12,13 @@ import { confirmDeletion, DRY_RUN, printDryRun } from '../consent.js';
 import { printReport, tenantOf } from '../node-requests.js';
 import { complain } from '../report.js';
 import { PROGRESS_INTERVAL_MS } from '../state/progress.js';
-import { gapLines } from '../tables/archive.js';
+import { gapLines, type TenantReport } from '../tables/archive.js';
 import type { TenantOptions, TenantRequests } from '../tenant-requests.js';
 import { presentOf, timeIn, withQuotingAdvice } from './archive-range.js';
 
 /** A change waits this long for all nodes to apply it, and a count reads files for as long. */
 const ROUTE_WAIT_MS = 15_000;
 const POLL_MS = 1000;
-
-export type DeletingOptions = TenantOptions;
 
 export function addArchiveDeletion(archive: Command, requests: TenantRequests): void {
   withQuotingAdvice(
@@ -29,12 +27,10 @@ export function addArchiveDeletion(archive: Command, requests: TenantRequests): 
     .requiredOption('--before <time>', 'a date, an age such as 30d, or now')
     .option('-y, --yes', 'do not ask')
     .option(...DRY_RUN)
-    .action((options: DeletingOptions & { before: string }) =>
-      deleteBefore(requests, options.before, options),
-    );
+    .action((options: TenantOptions & { before: string }) => deleteBefore(requests, options.before, options));
 }
 
-async function deleteBefore(requests: TenantRequests, before: string, options: DeletingOptions) {
+async function deleteBefore(requests: TenantRequests, before: string, options: TenantOptions) {
   const time = await timeIn('--before', before);
   const beforeMs = Math.max(1, pastDateOf(time, (await presentOf(requests, options)).nowMs));
   const loss = await requests.request(options, 'GET /api/v1/archive/count', { beforeMs }, ROUTE_WAIT_MS);
@@ -57,6 +53,11 @@ async function deleteBefore(requests: TenantRequests, before: string, options: D
   );
 }
 
+export async function reportOf(requests: TenantRequests, options: TenantOptions): Promise<TenantReport> {
+  const tenant = (await tenantOf(options)) ?? DEFAULT_TENANT;
+  return (await requests.request(options, 'GET /api/v1/archive', { tenant })).items[0]!;
+}
+
 /** Waits for the nodes that are still applying a stored change, and returns those that cannot do so now. */
 export async function awaitNodes(
   requests: TenantRequests,
@@ -64,10 +65,7 @@ export async function awaitNodes(
   pending: readonly string[],
 ): Promise<readonly string[]> {
   let printedMs = Number.NEGATIVE_INFINITY;
-  const readNodes = async () => {
-    const tenant = (await tenantOf(options)) ?? DEFAULT_TENANT;
-    return (await requests.request(options, 'GET /api/v1/archive', { tenant })).items[0]!.nodes;
-  };
+  const readNodes = async () => (await reportOf(requests, options)).nodes;
   return awaitPending(pending, readNodes, busy => {
     if (performance.now() - printedMs >= PROGRESS_INTERVAL_MS) {
       printedMs = performance.now();

@@ -9,14 +9,13 @@ import { amountText, bytesText } from '../../base/units.js';
 import { quote, silenceOf } from '../../clients/words.js';
 import { KEEP_DAYS_MAX, SIZE_BYTES } from '../../config/archive-limits.js';
 import { clean } from '../../control/finding.js';
-import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { byteCount } from '../arguments.js';
 import { changeSetting, DRY_RUN } from '../consent.js';
-import { printReport, tenantOf, warn, warnOfNewTenant } from '../node-requests.js';
+import { printReport, warn, warnOfNewTenant } from '../node-requests.js';
 import { complain, refused } from '../report.js';
 import { archiveText, settingsText, type TenantReport } from '../tables/archive.js';
 import { type TenantOptions, TenantRequests } from '../tenant-requests.js';
-import { addArchiveDeletion, awaitNodes, type DeletingOptions } from './archive-deletion.js';
+import { addArchiveDeletion, awaitNodes, reportOf } from './archive-deletion.js';
 import { addArchiveSearches } from './archive-search.js';
 
 const HELP = `
@@ -37,7 +36,7 @@ A time is a date, or an age such as 30min, 12h or 7d by the node's clock. A date
 Standard error names the gaps, which are the times for which messages may be missing. docs/archive.md has the details.`;
 
 type EventsOption = { readonly events?: true };
-type SettingsOptions = DeletingOptions & EventsOption & { readonly days?: number; readonly size?: number };
+type SettingsOptions = TenantOptions & EventsOption & { readonly days?: number; readonly size?: number };
 
 export function addArchiveCommands(program: Command): void {
   const requests = new TenantRequests(HELP, '"shoalmq archive --help" has examples.');
@@ -93,11 +92,6 @@ function size(words: string): number {
   if (bytes >= SIZE_BYTES.min && bytes <= SIZE_BYTES.max) return bytes;
   const [min, max] = [SIZE_BYTES.min, SIZE_BYTES.max].map(one => amountText(one, 'bytes'));
   throw new InvalidArgumentError(`It takes a size from ${min} to ${max}, with its unit, such as 500MiB.`);
-}
-
-async function reportOf(requests: TenantRequests, options: TenantOptions): Promise<TenantReport> {
-  const tenant = (await tenantOf(options)) ?? DEFAULT_TENANT;
-  return (await requests.request(options, 'GET /api/v1/archive', { tenant })).items[0]!;
 }
 
 async function turnOn(requests: TenantRequests, added: string[], options: SettingsOptions): Promise<void> {

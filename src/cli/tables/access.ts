@@ -2,7 +2,7 @@ import { clean } from '../../control/finding.js';
 import type { KeyRow } from '../../ops/access/key-routes.js';
 import type { RuleRow, UserRow } from '../../ops/access/routes.js';
 import type { Ban, BanTarget } from '../../records/bans.js';
-import { alignedTable } from './table.js';
+import { type Columns, tableOf } from './table.js';
 
 /** Formats API keys, bans, and the stored users and rules. */
 
@@ -12,54 +12,49 @@ const KIND_WORDS = { clientId: 'client', user: 'user', address: 'address' } as c
 
 export function keysText(keys: readonly KeyRow[]): string {
   if (keys.length === 0) return 'There are no keys. "shoalmq keys create NAME --role ROLE" makes one.';
-  const rows = keys.map(({ name, role, tenant, createdAtMs, createdBy }) => [
-    name,
-    role,
-    tenant ?? '(all)',
-    createdAtMs === undefined ? '-' : timeText(createdAtMs),
-    createdBy ?? 'admin.keysFile',
-  ]);
-  return table(['KEY', 'ROLE', 'TENANT', 'CREATED', 'BY'], rows);
+  return table(keys, {
+    KEY: ({ name }) => name,
+    ROLE: ({ role }) => role,
+    TENANT: ({ tenant }) => tenant ?? '(all)',
+    CREATED: ({ createdAtMs }) => (createdAtMs === undefined ? undefined : timeText(createdAtMs)),
+    BY: ({ createdBy }) => createdBy ?? 'admin.keysFile',
+  });
 }
 
 export function usersText(users: readonly UserRow[]): string {
   if (users.length === 0) return 'There are no stored users. "shoalmq users set NAME" adds one.';
-  const rows = users.map(({ name, tenant, scram, changedAtMs }) => [
-    name,
-    tenant,
-    scram ? 'yes' : 'no',
-    timeText(changedAtMs),
-  ]);
-  return table(['USER', 'TENANT', 'SCRAM', 'CHANGED'], rows);
+  return table(users, {
+    USER: ({ name }) => name,
+    TENANT: ({ tenant }) => tenant,
+    SCRAM: ({ scram }) => (scram ? 'yes' : 'no'),
+    CHANGED: ({ changedAtMs }) => timeText(changedAtMs),
+  });
 }
 
 export function rulesText(lists: readonly RuleRow[]): string {
-  const rows = lists.flatMap(({ tenant, kind, name, rules }) =>
-    rules.map(({ permission, action, topic = '', qos, retain }) => [
-      tenant || '(all)',
-      `${kind} ${name}`.trimEnd(),
-      permission,
-      action,
-      topic,
-      qos?.join(',') ?? 'any',
-      String(retain ?? 'any'),
-    ]),
-  );
+  const rows = lists.flatMap(list => list.rules.map(rule => ({ list, rule })));
   if (rows.length === 0) return 'There are no stored rules. "shoalmq acl set --help" shows how to add some.';
-  return table(['TENANT', 'FOR', 'PERMISSION', 'ACTION', 'TOPIC', 'QOS', 'RETAIN'], rows);
+  return table(rows, {
+    TENANT: ({ list }) => list.tenant || '(all)',
+    FOR: ({ list }) => `${list.kind} ${list.name}`.trimEnd(),
+    PERMISSION: ({ rule }) => rule.permission,
+    ACTION: ({ rule }) => rule.action,
+    TOPIC: ({ rule }) => rule.topic ?? '',
+    QOS: ({ rule }) => rule.qos?.join(',') ?? 'any',
+    RETAIN: ({ rule }) => String(rule.retain ?? 'any'),
+  });
 }
 
 export function bansText(bans: readonly Ban[]): string {
   if (bans.length === 0) return 'Nobody is banned.';
-  const rows = bans.map(({ kind, who, tenant, untilMs, by, reason }) => [
-    KIND_WORDS[kind],
-    who,
-    tenant ?? '(all)',
-    untilMs === undefined ? 'for good' : timeText(untilMs),
-    by,
-    reason,
-  ]);
-  return table(['KIND', 'WHO', 'TENANT', 'UNTIL', 'BY', 'REASON'], rows);
+  return table(bans, {
+    KIND: ({ kind }) => KIND_WORDS[kind],
+    WHO: ({ who }) => who,
+    TENANT: ({ tenant }) => tenant ?? '(all)',
+    UNTIL: ({ untilMs }) => (untilMs === undefined ? 'for good' : timeText(untilMs)),
+    BY: ({ by }) => by,
+    REASON: ({ reason }) => reason,
+  });
 }
 
 export function banText(ban: Ban): string {
@@ -72,8 +67,8 @@ export function targetText({ kind, who, tenant }: BanTarget): string {
   );
 }
 
-function table(head: readonly string[], rows: readonly string[][]): string {
-  return alignedTable([head, ...rows], new Set(), CELL_MAX);
+function table<Row>(items: readonly Row[], columns: Columns<Row>): string {
+  return tableOf(items, columns, CELL_MAX);
 }
 
 function timeText(ms: number): string {

@@ -24,14 +24,8 @@ export function refusalsText({ items, missing }: RefusalsReport): string {
   return parts.join('\n\n');
 }
 
-function causeText({
-  kind,
-  tenant = DEFAULT_TENANT,
-  count,
-  cause,
-  remedy,
-  clients,
-}: RefusalsReport['items'][number]): string {
+function causeText(item: RefusalsReport['items'][number]): string {
+  const { kind, tenant = DEFAULT_TENANT, count, cause, remedy, clients } = item;
   const columns = Object.entries(COLUMNS).filter(([, cell]) => clients.some(cell));
   const rows = clients.map(client => columns.map(([, cell]) => clean(cell(client) || '-')));
   const table = alignedTable([columns.map(([title]) => title), ...rows], new Set([0]), CELL_MAX);

@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
-import type { ArchiveSettings, FolderStatus, Retention } from '../../archive/archive.js';
+import type { ArchiveSettings, Retention } from '../../archive/archive.js';
 import { DELETED_EARLY } from '../../archive/archive.js';
-import { type Count, isLower, type NodeState, uncountedText } from '../../archive/changes.js';
+import { type Count, isLower, uncountedText } from '../../archive/changes.js';
 import type { Data } from '../../base/data.js';
 import { quote } from '../../clients/words.js';
 import { archiveKeys } from '../../config/archive.js';
@@ -17,6 +17,7 @@ import { TENANT } from '../../records/tenants.js';
 import { versionOf } from '../../records/versions.js';
 import { tenantIn } from '../clients/request-context.js';
 import { ARCHIVE, type ArchiveRecord, settingsInFile } from './record.js';
+import type { archiveReport, tenantReport } from './schemas.js';
 import type { ArchiveService, NodeStatus } from './service.js';
 
 /** A change waits this long for the nodes to apply it, and then names those that have not. */
@@ -30,20 +31,7 @@ export interface ArchiveSources {
   readonly stored: ReadonlyMap<string, ArchiveRecord>;
 }
 
-export interface TenantReport extends ArchiveSettings {
-  readonly tenant: string;
-  /** It is absent if the asked node has no settings of the tenant. */
-  readonly source?: 'file' | 'api' | undefined;
-  readonly version: string;
-  readonly nodes: readonly (Omit<FolderStatus, 'tenant'> & NodeState)[];
-}
-
-export interface ArchiveReport {
-  readonly items: readonly TenantReport[];
-  readonly missing: readonly string[];
-  readonly left: readonly string[];
-  readonly nowMs: number;
-}
+export type ArchiveReport = Data<typeof archiveReport>;
 
 /** The nodes that have not applied a change yet. They do so when they can. */
 export interface Pending {
@@ -71,7 +59,7 @@ export async function reportArchive(
   const withSettings = [...stored.values()].flatMap(record => (record.settings ? record.tenant : []));
   const tenants =
     tenant === undefined ? [...new Set([...inFile.keys(), ...withSettings, ...withFiles])] : [tenant];
-  const items = tenants.sort().map((name): TenantReport => {
+  const items = tenants.sort().map((name): Data<typeof tenantReport> => {
     const settings = inFile.get(name) ?? stored.get(name)?.settings;
     const nodes = responses.flatMap(({ name: node, value }) => {
       const { servesClients, folders, problem, appliedAtMs } = value;

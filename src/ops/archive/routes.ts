@@ -2,7 +2,7 @@ import { z } from 'zod';
 import type { Completeness } from '../../archive/pages.js';
 import { stepsOf } from '../../archive/payload-paths.js';
 import type { PageQuery } from '../../archive/slices.js';
-import { missing, model, texts, time, version } from '../../base/data.js';
+import { missing, model, texts, time } from '../../base/data.js';
 import { bytesText } from '../../base/units.js';
 import { ClientsError } from '../../clients/clients.js';
 import { whole } from '../../clients/schemas.js';
@@ -16,6 +16,7 @@ import { RecordsError } from '../../records/records.js';
 import { checkTopicName, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import { checkText, demand } from '../clients/checks.js';
 import { tenantIn } from '../clients/request-context.js';
+import { CHANGING, VIEWING } from '../route-kinds.js';
 import {
   type ArchiveSources,
   archiveSetting,
@@ -27,49 +28,14 @@ import {
   settingsOf,
 } from './commands.js';
 import { chartTopic, countMessages, findEntries, findMessages, notesOn } from './queries.js';
-import { DATE_MAX, date, gaps, messagePage, messagesQuery } from './schemas.js';
+import { archiveReport, DATE_MAX, date, gaps, messagePage, messagesQuery, tenantReport } from './schemas.js';
 import type { Known } from './service.js';
 import { timelineRoute } from './timeline-route.js';
 import { QueryTurns } from './turns.js';
 
-const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
-const CHANGING = { role: 'administrator', scope: 'tenant' } as const;
 const DAY_MS = 86_400_000;
 
 const pending = texts.describe('The nodes that have not applied the change yet. They do so when they can.');
-
-const tenantReport = model('ArchiveTenant', {
-  tenant: z.string(),
-  source: z.enum(['file', 'api']).optional().describe('It is absent if the tenant has no settings.'),
-  filters: texts.describe('The list is empty while nothing is recorded.'),
-  keepDays: z.number(),
-  bytesMax: z.number().describe('The limit on each node.'),
-  version,
-  nodes: z.array(
-    z.object({
-      node: z.string(),
-      isRecording: z.boolean(),
-      bytes: z.number(),
-      files: z.number(),
-      oldestMs: time.optional(),
-      newestMs: time.optional(),
-      recordedMessages: z.number().describe('Since the start of the node.'),
-      droppedMessages: z.number().describe('Since the start of the node.'),
-      isDeleting: z.boolean().describe('True while some file still has messages that were deleted.'),
-      hasApplied: z
-        .boolean()
-        .optional()
-        .describe('Whether the node has the latest change. It is present if the request names a tenant.'),
-      problem: z.string().optional(),
-      unconfirmedLimits: z
-        .object({ keepDays: z.number(), bytesMax: z.number() })
-        .optional()
-        .describe(
-          'Lower limits from the configuration that would delete messages. A reload with `force` applies them.',
-        ),
-    }),
-  ),
-});
 
 export function archiveRoutes(sources: ArchiveSources) {
   const turns = new QueryTurns();
@@ -96,14 +62,7 @@ function settingsRoutes(sources: ArchiveSources, turns: QueryTurns) {
       ...VIEWING,
       path: '/api/v1/archive',
       summary: 'Show the settings of the archive, and its size on each node',
-      response: z.object({
-        items: z.array(tenantReport),
-        missing,
-        left: texts.describe('The nodes that have been stopped or removed, and may have files.'),
-        nowMs: time.describe(
-          "The date by this node's clock, from which the range of a search should be taken.",
-        ),
-      }),
+      response: archiveReport,
       handle: async ({ tenant }) => ok(await reportArchive(sources, tenant)),
     }),
     settingRoute({

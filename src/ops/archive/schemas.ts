@@ -2,7 +2,7 @@
 import { z } from 'zod';
 import { GAP_REASONS, MESSAGE_BYTES_MAX, MESSAGE_KINDS } from '../../archive/archive.js';
 import { ORDERS } from '../../archive/slices.js';
-import { missing, model, texts, time } from '../../base/data.js';
+import { missing, model, texts, time, version } from '../../base/data.js';
 import { properties, whole } from '../../clients/schemas.js';
 import { paging } from '../../control/paging.js';
 
@@ -77,4 +77,44 @@ export const messagePage = model('ArchivedMessagePage', {
   notes: texts.describe(
     'Sentences about the topics that the search leaves out, such as those that # does not match.',
   ),
+});
+
+export const tenantReport = model('ArchiveTenant', {
+  tenant: z.string(),
+  source: z.enum(['file', 'api']).optional().describe('It is absent if the tenant has no settings.'),
+  filters: texts.describe('The list is empty while nothing is recorded.'),
+  keepDays: z.number(),
+  bytesMax: z.number().describe('The limit on each node.'),
+  version,
+  nodes: z.array(
+    z.object({
+      node: z.string(),
+      isRecording: z.boolean(),
+      bytes: z.number(),
+      files: z.number(),
+      oldestMs: time.optional(),
+      newestMs: time.optional(),
+      recordedMessages: z.number().describe('Since the start of the node.'),
+      droppedMessages: z.number().describe('Since the start of the node.'),
+      isDeleting: z.boolean().describe('True while some file still has messages that were deleted.'),
+      hasApplied: z
+        .boolean()
+        .optional()
+        .describe('Whether the node has the latest change. It is present if the request names a tenant.'),
+      problem: z.string().optional(),
+      unconfirmedLimits: z
+        .object({ keepDays: z.number(), bytesMax: z.number() })
+        .optional()
+        .describe(
+          'Lower limits from the configuration that would delete messages. A reload with `force` applies them.',
+        ),
+    }),
+  ),
+});
+
+export const archiveReport = z.object({
+  items: z.array(tenantReport),
+  missing,
+  left: texts.describe('The nodes that have been stopped or removed, and may have files.'),
+  nowMs: time.describe("The date by this node's clock, from which the range of a search should be taken."),
 });

@@ -10,6 +10,7 @@ import { checkText, demand } from '../clients/checks.js';
 import { clientsFeature } from '../clients/feature.js';
 import { RequestContext } from '../clients/request-context.js';
 import { TopicRights } from '../clients/topic-rights.js';
+import { VIEWING } from '../route-kinds.js';
 import { type ArchiveSources, dateNow, known } from './commands.js';
 import { findMessages } from './queries.js';
 import { gaps, messagePage, messagesQuery } from './schemas.js';
@@ -47,9 +48,7 @@ const entry = z.discriminatedUnion('kind', [
 
 export function timelineRoute(sources: ArchiveSources, turns: QueryTurns) {
   return route({
-    method: 'GET',
-    role: 'viewer',
-    scope: 'tenant',
+    ...VIEWING,
     path: '/api/v1/archive/timeline',
     summary: "List a device's recorded connections, and its commands with their states, the newest first",
     query: messagesQuery

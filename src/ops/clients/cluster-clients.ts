@@ -53,17 +53,7 @@ function begin(access: ClusterAccess, request: Parameters<typeof checkRequest>[0
   return new RequestContext(access);
 }
 
-type Reading =
-  | 'list'
-  | 'get'
-  | 'queue'
-  | 'subscriptions'
-  | 'largestQueues'
-  | 'slowestSubscribers'
-  | 'receivers'
-  | 'explain';
-
-function reading(access: ClusterAccess): Pick<Clients, Reading> {
+function reading(access: ClusterAccess) {
   const { limits } = access;
   const rank = async (query: Ranking, of: 'queuedMessages' | 'delayMs') => {
     checkWhole('limit', query.limit, 1, RANKED_MAX);
@@ -97,12 +87,10 @@ function reading(access: ClusterAccess): Pick<Clients, Reading> {
       checkWhole('payloadBytes', request.payloadBytes, 0, PAYLOAD_BYTES_MAX);
       return explain(begin(access, request), request);
     },
-  };
+  } satisfies Partial<Clients>;
 }
 
-type Steering = 'kick' | 'endSession' | 'passSessions' | 'subscribe' | 'unsubscribe';
-
-function steering(access: ClusterAccess): Pick<Clients, Steering> {
+function steering(access: ClusterAccess) {
   return {
     async kick(filter, options = {}) {
       checkClientFilter(filter);
@@ -135,12 +123,12 @@ function steering(access: ClusterAccess): Pick<Clients, Steering> {
       for (const filter of filters) checkText('a filter', filter);
       return changeSession(begin(access, client), client, { kind: 'unsubscribe', filters });
     },
-  };
+  } satisfies Partial<Clients>;
 }
 
 const REASON_LENGTH_MAX = 500;
 
-function messaging(access: ClusterAccess): Omit<Clients, Reading | Steering> {
+function messaging(access: ClusterAccess) {
   const { limits } = access;
   const checkNumbered = (message: NewMessage, at: number, all: readonly NewMessage[]) => {
     try {
@@ -202,5 +190,5 @@ function messaging(access: ClusterAccess): Omit<Clients, Reading | Steering> {
       if (query.parent) checkTopic(query.parent, limits, 'the parent');
       return listChildren(begin(access, query), query);
     },
-  };
+  } satisfies Partial<Clients>;
 }

@@ -59,15 +59,6 @@ interface Family {
   readonly devices: { readonly device: FoldedDevice; readonly sample: ChainSample }[];
 }
 
-function groupBy<Item, Name>(items: readonly Item[], nameOf: (item: Item) => Name): Map<Name, Item[]> {
-  const groups = new Map<Name, Item[]>();
-  for (const item of items) {
-    const name = nameOf(item);
-    if (groups.get(name)?.push(item) === undefined) groups.set(name, [item]);
-  }
-  return groups;
-}
-
 /** Joins sequences of ids that may overlap. Where they disagree about an id's neighbour, the earlier sequence holds. */
 function pathsOf(sequences: readonly (readonly SingleId[])[]): SingleId[][] {
   const nextOf = new Map<SingleId, SingleId>();
@@ -119,11 +110,11 @@ class StemGroup {
       mayFold &&
       (families.size > 0 || singles.some(({ summary }) => summary.outcome !== OUTCOME.CONNECTED))
     )
-      for (const [origin, ids] of groupBy(
+      for (const [origin, ids] of Map.groupBy(
         singles,
         ({ summary }) => `${isUnlisted(summary)} ${summary.origin}`,
       )) {
-        for (const [word, some] of groupBy(ids, ({ key }) => wordOf(key.slice(this.stem.length, -1))))
+        for (const [word, some] of Map.groupBy(ids, ({ key }) => wordOf(key.slice(this.stem.length, -1))))
           if (word !== '') this.fold(this.stem + word, origin, some, folded, isPart);
         this.fold(this.stem, origin, ids, folded, isPart);
         const latest = ids.reduce((one, other) => (startOf(other) > startOf(one) ? other : one));
@@ -179,7 +170,7 @@ class StemGroup {
       prefix: clientOfKey(stem).clientId,
     });
     for (const { shape, devices } of families) {
-      const byLikeness = groupBy(free, id =>
+      const byLikeness = Map.groupBy(free, id =>
         folded.has(id) || chained.has(id) ? 'different' : shape.likenessOf(tailOf(id.key)),
       );
       const alike = byLikeness.get('alike') ?? [];

@@ -113,11 +113,7 @@ export class TailShape {
 
   /** Returns the shapes that at least `countMin` tails have, the most common first. Names, serial numbers and MAC addresses have none. */
   static allOf(tails: readonly string[], countMin: number): TailShape[] {
-    const byLength = new Map<number, string[]>();
-    for (const tail of tails) {
-      if (!mayBeRandom(tail)) continue;
-      if (byLength.get(tail.length)?.push(tail) === undefined) byLength.set(tail.length, [tail]);
-    }
+    const byLength = Map.groupBy(tails.filter(mayBeRandom), tail => tail.length);
     return [...byLength.values()]
       .filter(alike => alike.length >= countMin && !areSerialNumbers(alike) && !areMacAddresses(alike))
       .sort((one, other) => other.length - one.length)

@@ -92,10 +92,8 @@ export interface KvContext {
 
 // -- Orders --------------------------------------------------------------------------------------------------
 
-/** A parsed order with the store that gets it first, or the refusal of a bad request. */
-type ParsedOrder =
-  | { readonly kind: 'order'; readonly order: RangeOrder; readonly store: number }
-  | { readonly kind: 'refused'; readonly answer: Refusal };
+/** A parsed order with the store that gets it first. */
+type ParsedOrder = { readonly order: RangeOrder; readonly store: number };
 
 /** An order as the operator gives it, with names instead of ids. */
 export interface OrderRequest {
@@ -111,7 +109,7 @@ export async function order(context: KvContext, request: OrderRequest): Promise<
   const { kv, timers } = context;
   const view = kv.statuses.view();
   const wanted = parseOrder(view, request);
-  if (wanted.kind === 'refused') return wanted.answer;
+  if ('status' in wanted) return wanted;
   const isSeen = watch(view, wanted.order, wanted.store);
   await pauseBalancers(kv, view, timers);
   const response = await sendOrder(kv, wanted.order, wanted.store);
@@ -169,39 +167,37 @@ export async function request(
   );
 }
 
-function parseOrder(view: ClusterView, request: OrderRequest): ParsedOrder {
-  const refused = (response: Refusal): ParsedOrder => ({ kind: 'refused', answer: response });
+function parseOrder(view: ClusterView, request: OrderRequest): ParsedOrder | Refusal {
   const { kind, range: rangeText, key, forced } = request;
   const found = namedRange(view, shown(rangeText));
-  if (found.kind === 'unknown') return refused(refusal(404, found.why));
+  if (found.kind === 'unknown') return refusal(404, found.why);
   const { value: replica } = found;
   const { range } = replica;
   const stores: StoreStatus[] = [];
   for (const [at, words] of request.stores.entries()) {
     // Only the source of a move may be a lost store.
     const named = namedStore(view, shown(words), kind === 'move' && at === 0 ? undefined : 'alive');
-    if (named.kind === 'unknown') return refused(refusal(404, named.why));
+    if (named.kind === 'unknown') return refusal(404, named.why);
     stores.push(named.value);
   }
   const [one, other] = stores.map(({ store }) => store);
   if (kind === 'recover') {
-    if (!stores[0]!.alive)
-      return refused(refusal(409, `${stores[0]!.name} is lost, so it cannot recover the range`));
-    return { kind: 'order', order: { kind, range, forced: forced === true }, store: one! };
+    if (!stores[0]!.alive) return refusal(409, `${stores[0]!.name} is lost, so it cannot recover the range`);
+    return { order: { kind, range, forced: forced === true }, store: one! };
   }
   const leader = leadersOf(view).of(range)?.status.store;
   if (leader === undefined) {
     const reason = `range ${rangeText} has no leader now, so it cannot be changed; "kv ranges" shows which of its stores are alive`;
-    return refused(refusal(409, reason));
+    return refusal(409, reason);
   }
-  const toLeader = (wanted: RangeOrder): ParsedOrder => ({ kind: 'order', order: wanted, store: leader });
+  const toLeader = (wanted: RangeOrder): ParsedOrder => ({ order: wanted, store: leader });
   if (kind === 'transfer') return toLeader({ kind, range, to: one! });
   if (kind === 'move') return toLeader({ kind, range, from: one!, to: other! });
   if (kind === 'merge') return toLeader({ kind, range });
   if (key === undefined) return toLeader({ kind, range, key: undefined });
   const at = keyOf(serviceOf(replica), key);
   return at.length > BOUNDARY_BYTES_MAX
-    ? refused(refusal(400, `a key has ${BOUNDARY_BYTES_MAX} bytes at most`))
+    ? refusal(400, `a key has ${BOUNDARY_BYTES_MAX} bytes at most`)
     : toLeader({ kind, range, key: at });
 }
 

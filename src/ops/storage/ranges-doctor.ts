@@ -77,14 +77,10 @@ export function kvFindings(input: KvDoctorInput): Finding[] {
  * survivor is a hole, or newer ranges have its keys.
  */
 function unavailable(view: ClusterView, ranges: readonly RangeRow[]): Finding[] {
-  const groups = new Map<string, RangeRow[]>();
-  for (const row of ranges) {
-    if (isServed(row) || survivorOf(view, rangeOf(row)) === undefined) continue;
-    const key = [row.state, row.service, ...row.members.map(({ id, role }) => role + id)].join();
-    const group = groups.get(key);
-    if (group === undefined) groups.set(key, [row]);
-    else group.push(row);
-  }
+  const groups = Map.groupBy(
+    ranges.filter(row => !isServed(row) && survivorOf(view, rangeOf(row)) !== undefined),
+    row => [row.state, row.service, ...row.members.map(({ id, role }) => role + id)].join(),
+  );
   const unhealthy = [...groups.values()];
   const found = unhealthy
     .slice(0, NAMES_MAX)
@@ -193,12 +189,8 @@ function probed({ probes }: KvDoctorInput, ranges: readonly RangeRow[]): Finding
 function duplicateKeySpaces({ view }: KvDoctorInput): Finding[] {
   const byKeySpace = new Map<number, { readonly replica: ReplicaStatus; readonly stores: Set<number> }>();
   for (const { store, replicas } of view.stores)
-    for (const replica of replicas) {
-      if (replica.isEmpty) continue;
-      const known = byKeySpace.get(replica.keySpaceId);
-      if (known === undefined) byKeySpace.set(replica.keySpaceId, { replica, stores: new Set([store]) });
-      else known.stores.add(store);
-    }
+    for (const replica of replicas.filter(one => !one.isEmpty))
+      byKeySpace.getOrInsert(replica.keySpaceId, { replica, stores: new Set() }).stores.add(store);
   const spaces = [...byKeySpace].sort(([one], [other]) => one - other);
   const found = new Map<number, Finding>();
   for (const [keySpaceId, { replica, stores }] of spaces) {

@@ -128,14 +128,9 @@ interface StoredReplica {
 }
 
 function replicasByRange({ stores }: ClusterView): Map<number, StoredReplica[]> {
-  const byRange = new Map<number, StoredReplica[]>();
-  for (const store of stores)
-    for (const replica of store.replicas) {
-      const held = byRange.get(replica.range);
-      if (held === undefined) byRange.set(replica.range, [{ store, replica }]);
-      else held.push({ store, replica });
-    }
-  const all = [...byRange.values()].flat().map(({ replica }) => replica);
+  const stored = stores.flatMap(store => store.replicas.map(replica => ({ store, replica })));
+  const byRange = Map.groupBy(stored, ({ replica }) => replica.range);
+  const all = stored.map(({ replica }) => replica);
   for (const [range, held] of byRange)
     if (held.every(({ store, replica }) => !store.alive && isSuperseded(replica, all))) byRange.delete(range);
   return byRange;

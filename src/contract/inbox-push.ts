@@ -45,6 +45,8 @@ const ENTRY_COUNT_AT = 5;
 const LENGTH_BYTES = 4;
 /** No connection has this attachment. It begins the part that names the messages which have expired or are gone. */
 const SKIP = 0;
+/** In place of the number of runs, which older releases ignore in that part, this says that a repair is due (queue-repair.ts). */
+const REPAIR_DUE = 2;
 
 /** Builds an INBOX_BATCH frame. All entries must be added before the first connection. */
 export class BatchWriter {
@@ -76,8 +78,8 @@ export class BatchWriter {
   }
 
   /** Adds a part which says that the connection's queue has nothing more to push up to `seq`. */
-  skip(attachment: number, recipient: number, seq: number): void {
-    this.connection(SKIP, recipient, 0, 1);
+  skip(attachment: number, recipient: number, seq: number, isRepairDue = false): void {
+    this.connection(SKIP, recipient, 0, isRepairDue ? REPAIR_DUE : 1);
     this.frame.u53(attachment).u53(seq);
   }
 }
@@ -90,6 +92,8 @@ export class BatchReader {
   credit = 0;
   /** If it is not 0, the part has no deliveries, and the queue has nothing more to push up to this sequence number. */
   skippedSeq = 0;
+  /** True if such a part also says that a repair is due. */
+  isRepairDue = false;
   seq = 0;
   index = 0;
   /** The numbers of the connection's runs, and of the current run's deliveries, that have not been read. */
@@ -140,6 +144,7 @@ export class BatchReader {
     this.credit = reader.u32();
     this.runs = reader.u32();
     this.left = this.skippedSeq = 0;
+    this.isRepairDue = this.attachment === SKIP && this.runs === REPAIR_DUE;
     if (this.attachment !== SKIP) return true;
     this.attachment = reader.u53();
     this.skippedSeq = reader.u53();

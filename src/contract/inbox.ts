@@ -58,7 +58,8 @@
  * - qos0.ts has further fields, for a queue that also holds messages at QoS 0.
  *
  * INBOX_UNSUBSCRIBE
- *   request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…), [Cursors (subscription.ts)]
+ *   request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…), [Cursors (subscription.ts),
+ *            [u8 REPAIR (queue-repair.ts)]]
  *   reply:   u8 STATUS, [Cursors]
  * - A cursor is stored with its subscription, if that awaits retained messages. An empty one asks for the stored cursor.
  *

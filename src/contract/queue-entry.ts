@@ -100,6 +100,11 @@ export function isSharedEntry(entry: Uint8Array): boolean {
   return (entry[FLAGS_AT]! & FLAG.SHARED) !== 0;
 }
 
+/** Returns true if the entry's message is sent with the flag RETAIN. */
+export function hasRetainFlag(entry: Uint8Array): boolean {
+  return (entry[FLAGS_AT]! & FLAG.RETAIN) !== 0;
+}
+
 export function isQos0Entry(entry: Uint8Array): boolean {
   return entry[0] === 0;
 }

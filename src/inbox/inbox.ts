@@ -3,6 +3,7 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
 import { readAttachment, readPass, readQueueReport, withQueueFlags } from '../contract/inbox.js';
 import { readQos0Change } from '../contract/qos0.js';
+import { readRepair } from '../contract/queue-repair.js';
 import {
   OPTION,
   readCursors,
@@ -302,6 +303,7 @@ export class InboxCoprocessor implements Coprocessor {
     }
     if (input.remaining > 0 && this.meta.version >= RETAINED_CURSOR_VERSION)
       writeCursors(output, exchangeCursors(sessions, session, readCursors(input), writer));
+    this.queue.repairs.report(session, readRepair(input));
   }
 
   query(_input: ByteReader, _reader: KvReader, _output: ByteWriter): void {

@@ -474,6 +474,12 @@ for (const [name, more, offer, deduplicationId] of [
     return [`frame: ${textOf(writer.view())}`];
   });
 
+golden.lines('batch that announces a repair', () => {
+  const batch = new BatchWriter();
+  batch.skip(3, 4, 5, true);
+  return [`frame: ${textOf(batch.frame.view())}`];
+});
+
 golden.lines('batch for another node', () => {
   const packets = Buffer.from(
     '32 08 0001 61 0001 00 7879 32 0a 0002 6262 0002 02 0101 7a'.replaceAll(' ', ''),

@@ -1,4 +1,5 @@
 /** Plays the life of sessions and retained messages on a store, through a gateway that has no replica. */
+
 import { expect } from 'vitest';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../src/base/bytes.js';
 import { ownLimits } from '../../src/base/queue-limits.js';
@@ -42,6 +43,7 @@ import { LOCAL, overriding, ownerOf, withList } from '../../src/contract/owner.j
 import { PHASE } from '../../src/contract/placement.js';
 import { QOS0_MODE, writeQos0Change } from '../../src/contract/qos0.js';
 import { writeTargetPart } from '../../src/contract/queue-entry.js';
+import { REPAIR, writeRepair } from '../../src/contract/queue-repair.js';
 import {
   aliveMsWithoutDevice,
   plainFence,
@@ -1219,3 +1221,18 @@ world.step('a batch has the packet id of each QoS 2 message, and several ids are
   });
   gateway.call(OP.INBOX_RELEASED, writer => writeReleased(writer, of('meter'), 0x0102, 0x0304));
 });
+
+for (const version of [15, 16])
+  world.step(`a full queue in a range of version ${version} drops a message with RETAIN`, () => {
+    startAnew(0x50 + version, version);
+    join('viewer', 'meter');
+    world.forget();
+    const limits = ownLimits({ queueMessagesMax: 1 });
+    gateway.call(OP.INBOX_SUBSCRIBE, writer => writeSetLimits(writer, of('viewer'), limits, false));
+    for (const payload of ['queued', 'dropped']) insert(message('meter', payload, { retain: true }));
+  });
+
+for (const name of ['RUNNING', 'NONE'] as const)
+  world.step(`a connection reports its repair as ${name}`, () => {
+    gateway.call(OP.INBOX_UNSUBSCRIBE, writer => writeRepair(writer, of('viewer'), REPAIR[name]));
+  });

@@ -362,7 +362,7 @@ export class Attachments {
       const receiver = this.byNumber.get(batch.attachment);
       if (receiver?.pull !== pull) continue;
       if (batch.skippedSeq > 0) {
-        batches.skip(receiver, batch.recipient, batch.skippedSeq);
+        batches.skip(receiver, batch.recipient, batch.skippedSeq, batch.isRepairDue);
         continue;
       }
       receiver.credit -= batch.credit;

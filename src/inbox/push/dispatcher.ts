@@ -2,6 +2,7 @@ import { OP } from '../../contract/contract.js';
 import { creditFor, writeLost } from '../../contract/inbox-push.js';
 import { remainingSeconds } from '../../contract/message.js';
 import { lifetimeOf } from '../../contract/queue-entry.js';
+import { REPAIR } from '../../contract/queue-repair.js';
 import { FrameBatch, type FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import type { SessionRecord } from '../state/session-record.js';
@@ -31,6 +32,8 @@ export class Owner implements PushTarget {
   isTouched = false;
   savedCursor = 1;
   savedCredit = 0;
+  /** True once the connection has been told of the repair that is due. */
+  knowsOfRepair = false;
 
   constructor(peer: number, { attachment, cursor, credit }: Grant) {
     this.cursor = cursor;
@@ -127,6 +130,7 @@ export class PushDispatcher {
       this.touched.push(owner);
     }
     owner.cursor++;
+    if (session.repair === REPAIR.DUE && !owner.knowsOfRepair) this.pumpLater(owner);
     this.push(owner, session, seq, entry);
   }
 
@@ -134,6 +138,14 @@ export class PushDispatcher {
     const credit = Math.min(owner.credit, creditFor(entry.length));
     owner.credit -= credit;
     this.batches.add(owner, recipient, seq, entry, credit);
+  }
+
+  /** Has the session's connection told of a repair when the turn has committed. */
+  repairDue({ attachment }: SessionRecord): void {
+    const owner = this.owners.get(attachment);
+    if (owner === undefined) return;
+    owner.knowsOfRepair = false;
+    this.pumpLater(owner);
   }
 
   /** Makes the next turn look for stored messages. */
@@ -155,7 +167,10 @@ export class PushDispatcher {
     }
     this.touched = [];
     this.batches.clear();
-    for (const owner of this.owners.values()) this.pumpLater(owner);
+    for (const owner of this.owners.values()) {
+      owner.knowsOfRepair = false;
+      this.pumpLater(owner);
+    }
   }
 
   /** Sends the pushes of a committed turn, and then reads from storage for the connections that are behind. */
@@ -208,10 +223,19 @@ export class PushDispatcher {
       owner.isPumping = false;
       const session = sessions.attached.get(owner.attachment);
       if (session === undefined || this.owners.get(owner.attachment) !== owner) continue;
-      if (owner.credit === 0 || owner.cursor >= session.nextSeq) continue;
-      if (!this.options.congested(owner.peer)) messages += this.pumpOne(owner, session, sessions, reader);
-      if (owner.credit > 0 && owner.cursor < session.nextSeq) this.pumpLater(owner);
+      if (owner.credit > 0 && owner.cursor < session.nextSeq) {
+        if (!this.options.congested(owner.peer)) messages += this.pumpOne(owner, session, sessions, reader);
+        if (owner.credit > 0 && owner.cursor < session.nextSeq) this.pumpLater(owner);
+      }
+      if (session.repair === REPAIR.DUE) this.tellOfRepair(owner, session);
     }
+  }
+
+  /** The notice needs a sequence number that has been passed, because older releases take it for a plain skip. */
+  private tellOfRepair(owner: Owner, { recipient }: SessionRecord): void {
+    if (owner.knowsOfRepair || owner.cursor <= 1) return;
+    owner.knowsOfRepair = true;
+    this.batches.skip(owner, recipient, owner.cursor - 1, true);
   }
 
   /** Returns the number of messages that were pushed. */

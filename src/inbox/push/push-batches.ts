@@ -27,6 +27,7 @@ interface Skip {
   readonly attachment: number;
   readonly recipient: number;
   readonly seq: number;
+  readonly isRepairDue: boolean;
 }
 
 const NONE: readonly number[] = [];
@@ -69,7 +70,8 @@ class Batch {
       writer.run(seq, index, count);
     }
     if (this.skips === undefined) return;
-    for (const { attachment, recipient, seq } of this.skips) writer.skip(attachment, recipient, seq);
+    for (const { attachment, recipient, seq, isRepairDue } of this.skips)
+      writer.skip(attachment, recipient, seq, isRepairDue);
   }
 
   reset(): void {
@@ -104,8 +106,8 @@ export class PushBatches {
   }
 
   /** Tells a connection that its queue has nothing more to push up to `seq`. */
-  skip({ peer, attachment }: PushTarget, recipient: number, seq: number): void {
-    (this.batchFor(peer).skips ??= []).push({ attachment, recipient, seq });
+  skip({ peer, attachment }: PushTarget, recipient: number, seq: number, isRepairDue = false): void {
+    (this.batchFor(peer).skips ??= []).push({ attachment, recipient, seq, isRepairDue });
     this.bytes += RUN_BYTES;
   }
 

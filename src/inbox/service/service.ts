@@ -341,6 +341,10 @@ export class InboxService implements ApplyListener {
     return Math.max(0, 1 - savedBytes / queuedBytes);
   }
 
+  repairDue(session: SessionRecord): void {
+    this.dispatcher.repairDue(session);
+  }
+
   sessionLost(attachment: number): void {
     this.lost.push(attachment);
   }

@@ -17,6 +17,8 @@ export interface ApplyListener {
   dropped(client: Client, reason: Drop, messages: number, first?: Uint8Array): void;
   /** Reports each message for a queue that has reached half of its limits. */
   filling(session: SessionRecord): void;
+  /** Reports that the full queue of an attached session has dropped a message with RETAIN (queue-repairs.ts). */
+  repairDue(session: SessionRecord): void;
   /** Reports each message for an abandoned session. */
   offeredToAbandoned(session: SessionRecord): void;
   /** Reports that a connection has lost its session through a command that the connection did not send. */

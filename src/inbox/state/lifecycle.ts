@@ -16,6 +16,7 @@ import { isOwnedBy, LOCAL, mayTake, withoutOverride } from '../../contract/owner
 import { PHASE } from '../../contract/placement.js';
 import { QOS0_MODE } from '../../contract/qos0.js';
 import { lifetimeOf } from '../../contract/queue-entry.js';
+import { REPAIR } from '../../contract/queue-repair.js';
 import { STOP_GRACE_MS } from '../../contract/session-dict.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, readOrdered53 } from '../../kv/keys.js';
@@ -152,6 +153,7 @@ export class SessionLifecycle {
     session.followsLimit = request.followsLimit === true && this.meta.version >= EXPIRY_LIMIT_VERSION;
     session.hasWill = hasWill;
     session.isStalled = false;
+    if (session.repair === REPAIR.RUNNING) session.repair = REPAIR.DUE;
     if (session.qos0Mode === QOS0_MODE.LIVE) session.qos0Mode = QOS0_MODE.QUEUED;
     this.sessions.touch(session);
     if (!hasWill) return;

@@ -12,6 +12,7 @@ import { subscriptionValue } from '../format/values.js';
 import { QOS0_SIZE_PER_CAPACITY } from './backlog-capacity.js';
 import { expanded } from './bodies.js';
 import { type Growth, policyOf } from './growth.js';
+import type { QueueRepairs } from './queue-repairs.js';
 import type { SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
 
@@ -20,6 +21,7 @@ type Queued = readonly [seq: number, entry: Uint8Array];
 /** The part of `Queue` that holds entries of any QoS. */
 interface Entries {
   readonly growth: Growth;
+  readonly repairs: QueueRepairs;
   append(session: SessionRecord, value: Uint8Array, writer: KvWriter): void;
   store(session: SessionRecord, entry: Uint8Array, bytes: number, writer: KvWriter): void;
   unqueue(session: SessionRecord, seq: number, writer: KvWriter): boolean;
@@ -80,7 +82,7 @@ export class Qos0Queues {
     if (bytes > bytesMax) return false;
     let count = 0;
     let fits = false;
-    while (!fits && this.dropOldest(session, writer)) {
+    while (!fits && this.dropOldest(session, entry, writer)) {
       count++;
       fits = session.queueBytes + bytes <= bytesMax;
     }
@@ -90,7 +92,7 @@ export class Qos0Queues {
     return fits;
   }
 
-  private dropOldest(session: SessionRecord, writer: KvWriter): boolean {
+  private dropOldest(session: SessionRecord, newest: Uint8Array, writer: KvWriter): boolean {
     if (!session.mayHaveQos0) return false;
     let oldest = 0;
     this.sessions.journal.scan(session, session.oldestQos0Seq, writer, (seq, entry) => {
@@ -103,6 +105,7 @@ export class Qos0Queues {
       return false;
     }
     session.oldestQos0Seq = oldest + 1;
+    this.entries.repairs.onDisplaced(session, oldest, newest, writer);
     return this.entries.unqueue(session, oldest, writer);
   }
 

@@ -27,6 +27,7 @@ import { returnableTo } from './group-messages.js';
 import { Growth, isAbandoned, policyOf } from './growth.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import { Qos0Queues } from './qos0-queues.js';
+import { QueueRepairs } from './queue-repairs.js';
 import type { RangeMeta } from './range-meta.js';
 import { NOT_GROWN, type SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
@@ -38,6 +39,7 @@ const OVERFLOW_BYTES_MAX = 64 * 1024 * 1024;
 export class Queue {
   readonly growth: Growth;
   readonly qos0: Qos0Queues;
+  readonly repairs: QueueRepairs;
   /** The request whose message is being queued, or undefined during an import. */
   private request: InsertReader | undefined;
   /** True if the watcher must see that message in each queue (queue-watcher.ts). */
@@ -51,6 +53,7 @@ export class Queue {
     this.publishers = publishers;
     this.sessions = sessions;
     this.growth = new Growth(sessions, meta);
+    this.repairs = new QueueRepairs(sessions, meta, this.growth);
     this.qos0 = new Qos0Queues(sessions, this);
   }
 
@@ -115,7 +118,9 @@ export class Queue {
 
   /** Appends an entry from `QueueJournal.newEntry` to a session's queue, and returns one of INSERT_RESULT. */
   enqueue(session: SessionRecord, entry: Uint8Array, writer: KvWriter): InsertResult {
+    const { nextSeq } = session;
     const result = this.admit(session, entry, writer);
+    if (session.nextSeq === nextSeq) this.repairs.onRefused(session, entry, writer);
     if (this.isFollowed) this.sessions.watcher!.offered(session, entry, result, writer);
     this.sessions.offered++;
     if (!isAbandoned(session, this.request?.message.publishedAtMs ?? 0)) return result;
@@ -186,7 +191,8 @@ export class Queue {
       // The result stands for one drop, but a large message may displace several.
       if (count > 0) this.sessions.listener?.dropped(session, DROP.QUEUE_FULL, 1);
       session.dropped++;
-      if (admission === 'refused' || !this.dropOldest(session, writer)) return INSERT_RESULT.DROPPED_NEWEST;
+      if (admission === 'refused' || !this.dropOldest(session, entry, writer))
+        return INSERT_RESULT.DROPPED_NEWEST;
     }
     this.store(session, entry, bytes, writer);
     return INSERT_RESULT.DROPPED_OLDEST;
@@ -244,10 +250,11 @@ export class Queue {
     writer.put(this.sessions.keys.seq(session, DATA.QUEUED, seq), entry);
   }
 
-  private dropOldest(session: SessionRecord, writer: KvWriter): boolean {
+  private dropOldest(session: SessionRecord, entry: Uint8Array, writer: KvWriter): boolean {
     const { journal, watcher } = this.sessions;
     const oldest = journal.oldestSeq(session, writer);
     if (oldest < 0) return false;
+    this.repairs.onDisplaced(session, oldest, entry, writer);
     watcher?.removed(session, oldest, journal.get(session, oldest, writer)!, 'displaced', writer);
     return this.unqueue(session, oldest, writer);
   }

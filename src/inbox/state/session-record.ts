@@ -5,6 +5,7 @@ import { type QueueLimits, readQueueLimits, writeQueueLimits } from '../../contr
 import { recipientOf } from '../../contract/inbox-push.js';
 import { NOBODY, type Owner } from '../../contract/owner.js';
 import { QOS0_MODE, type Qos0Mode } from '../../contract/qos0.js';
+import { REPAIR, type Repair } from '../../contract/queue-repair.js';
 import type { Tail } from './tail.js';
 
 /**
@@ -72,6 +73,8 @@ export class SessionRecord {
   /** These two are stored from storage format 12 on (qos0-queues.ts). */
   qos0Mode: Qos0Mode = QOS0_MODE.OFF;
   mayHaveQos0 = false;
+  /** From storage format 16 on. */
+  repair: Repair = REPAIR.NONE;
   /** No QoS 0 entry has a lower sequence number. It only shortens a search, and is not stored. */
   oldestQos0Seq = 0;
   /** The id of the source from which the session was imported, or 0 if it was not imported. */
@@ -180,6 +183,7 @@ export class SessionRecord {
     this.followsLimit = (further & FOLLOWS_LIMIT) !== 0;
     this.mayHaveQos0 = (further & MAY_HAVE_QOS0) !== 0;
     this.qos0Mode = ((further >> QOS0_MODE_SHIFT) & 3) as Qos0Mode;
+    this.repair = ((further >> REPAIR_SHIFT) & 3) as Repair;
     this.owner = (further & HAS_OWNER) === 0 ? NOBODY : reader.text();
     return this;
   }
@@ -210,7 +214,8 @@ export class SessionRecord {
       furtherFields |
       (this.followsLimit ? FOLLOWS_LIMIT : 0) |
       (this.mayHaveQos0 ? MAY_HAVE_QOS0 : 0) |
-      (this.qos0Mode << QOS0_MODE_SHIFT);
+      (this.qos0Mode << QOS0_MODE_SHIFT) |
+      (this.repair << REPAIR_SHIFT);
     if (further !== 0) writer.u8(further);
     if (this.owner !== NOBODY) writer.text(this.owner);
   }
@@ -232,3 +237,4 @@ const FOLLOWS_LIMIT = 1;
 const MAY_HAVE_QOS0 = 2;
 const QOS0_MODE_SHIFT = 2;
 const HAS_OWNER = 16;
+const REPAIR_SHIFT = 5;

@@ -57,6 +57,8 @@ export const STATUS_WILL_VERSION = 16;
 export const YIELD_VERSION = 16;
 /** Each message of a batch may name its own source (contract/inbox-messages.ts). */
 export const SOURCES_VERSION = 16;
+/** A session's record says that its full queue has dropped a message with RETAIN (contract/queue-repair.ts). */
+export const REPAIR_VERSION = 16;
 
 /** The version of the previous release, and the lowest that is served. An older range is converted first (migrate/conversion.ts). */
 export const RANGE_VERSION_MIN = 15;

@@ -10,6 +10,7 @@ import {
 } from '../../contract/inbox.js';
 import { writeReleased } from '../../contract/inbox-messages.js';
 import { type Qos0Change, readQos0Reply, writeQos0Change } from '../../contract/qos0.js';
+import { type Repair, writeRepair } from '../../contract/queue-repair.js';
 import {
   type RetainedCursor,
   readCursors,
@@ -73,6 +74,13 @@ export function exchangeCursors(
     writeFilters(writeAttachment(frame, to.attachment), []);
     writeCursors(frame, cursors);
   });
+}
+
+/** Stores the state of a repair. */
+export function reportRepair(to: Attachment, repair: Repair, done: (() => void) | null): void {
+  send(to, OP.INBOX_UNSUBSCRIBE, done && orDisconnect(to, done), frame =>
+    writeRepair(frame, to.attachment, repair),
+  );
 }
 
 /** Deletes subscriptions, and calls `done` when they are no longer in effect. */

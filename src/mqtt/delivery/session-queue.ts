@@ -57,6 +57,8 @@ export interface QueueOwner extends Subscriber {
   resumeRetained(filters: readonly string[]): void;
   /** Sends the retained messages of these subscriptions once more. */
   lookUpAgain(filters: readonly string[]): void;
+  /** Is called when the stored queue has dropped a message with RETAIN. */
+  onRepairDue(): void;
   /** Must be called for a dropped message of an ordinary subscription. The last argument is set for one from a lookup. */
   onMissed(publication: Publication, place: DropPlace, lookedUpFor?: Subscription): void;
   /** Must be called for a message with RETAIN that joins the output without `write`. */

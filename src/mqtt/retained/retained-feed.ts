@@ -3,9 +3,10 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
 import { TIMINGS } from '../../base/timings.js';
 import { STATUS, type Status } from '../../contract/contract.js';
+import { REPAIR } from '../../contract/queue-repair.js';
 import { matches } from '../../topic/topic.js';
 import { isLivePart, isStoredPart } from '../delivery/handover.js';
-import { exchangeCursors, markQueueEnd, type QueueMark } from '../delivery/inbox-requests.js';
+import { exchangeCursors, markQueueEnd, type QueueMark, reportRepair } from '../delivery/inbox-requests.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
 import { countDenied } from '../delivery/read-acl.js';
 import { type PageProgress, RetainedProgress } from '../delivery/retained-progress.js';
@@ -130,6 +131,8 @@ export class RetainedFeed implements PageReader {
   private yieldsUntilMs = 0;
   /** True while the feed only makes up for dropped messages. */
   private isRepeat = false;
+  /** Is called if a repair of the stored queue may be incomplete. */
+  private onRepairFailed: (() => void) | null = null;
   /** True if the last page was sent in packets that other sessions share. */
   private wasPlain = false;
 
@@ -203,17 +206,46 @@ export class RetainedFeed implements PageReader {
 
   /** Looks subscriptions up again, because they have missed live messages with RETAIN. */
   lookUpAgain(filters: readonly string[]): void {
+    this.add(...this.beginRepeat(filters));
+    this.pump();
+  }
+
+  /** False if the feed waits at most for its messages to come back from the inbox. */
+  get hasLookups(): boolean {
+    const { subscribing, waiting, current, unsent } = this;
+    const count = subscribing.length + waiting.size + current.length + unsent.length + this.inserting;
+    return this.state !== IDLE || count > 0;
+  }
+
+  /**
+   * Looks all subscriptions up again, because the stored queue has dropped a message with RETAIN (queue-repair.ts). The flush
+   * makes sure that the store has retained the dropped messages. The queue comes first, because its messages are older.
+   */
+  repair(onFailed: () => void): void {
+    assert(!this.hasLookups, 'a repair begins between lookups');
+    const { session } = this;
+    const [request, starts] = this.beginRepeat([...session.subscriptions.filters()]);
+    this.onRepairFailed = onFailed;
+    this.state = { name: 'flushing' };
+    reportRepair(session.storedQueue!, REPAIR.RUNNING, () =>
+      session.flusher.cluster(outcome => {
+        if (session.ended) return;
+        if (outcome !== 'complete') onFailed();
+        this.add(request, outcome === 'complete' ? starts : []);
+        this.awaitQueue([]);
+      }),
+    );
+  }
+
+  private beginRepeat(filters: readonly string[]): [RetainedRequest, Start[]] {
     const { session, seen } = this;
     const request = new RetainedRequest(NO_TURN);
     const start = { request, liveCount: seen.liveCount, firstSeq: seen.lastSeq + 1, cursor: NO_BYTES };
     const subscriptions = filters.flatMap(filter => session.subscriptions.get(filter) ?? []);
     this.isRepeat = true;
     this.subscribing.push(request);
-    this.add(
-      request,
-      subscriptions.filter(({ group }) => group === null).map(subscription => ({ ...start, subscription })),
-    );
-    this.pump();
+    const ordinary = subscriptions.filter(({ group }) => group === null);
+    return [request, ordinary.map(subscription => ({ ...start, subscription }))];
   }
 
   private enqueue(start: Start): void {
@@ -317,6 +349,8 @@ export class RetainedFeed implements PageReader {
     // A repeat that took the room of live messages would cause the next one.
     if (this.isRepeat) {
       connection.starved = true;
+      // The messages in flight count against the limits of a stored queue.
+      if (queue.isStored && qos > 0 && queue.inflightCount >= this.messagesMax) return false;
       return connection.overflow === null && connection.unsentBytes === 0 && queue.canSendNow(qos);
     }
     const mustYield = conflated?.isSlow || turns.clusterMs() < this.yieldsUntilMs;
@@ -608,7 +642,10 @@ export class RetainedFeed implements PageReader {
 
   onInserted(outcome: InsertOutcome): void {
     this.hasRefusal ||= outcome !== 'stored';
-    if (outcome === 'failed') this.reached = undefined;
+    if (outcome === 'failed') {
+      this.reached = undefined;
+      this.onRepairFailed?.();
+    }
     if (--this.inserting === 0) {
       const reached = this.takeReached();
       this.session.storedQueue!.retainedProgress?.onInserted(reached);

@@ -34,6 +34,7 @@ import type { Flusher } from '../publish/flusher.js';
 import { Publisher } from '../publish/publisher.js';
 import { submitByKind } from '../publish/retain-step.js';
 import { type OrderedStep, OutputOrder, respondInOrder } from '../retained/output-order.js';
+import { QueueRepair } from '../retained/queue-repair.js';
 import { RetainedFeed } from '../retained/retained-feed.js';
 import type { Watch, WatchedSession } from '../status/watches.js';
 import type { Turns } from '../thread/turns.js';
@@ -453,6 +454,10 @@ export class Session extends Publisher implements WatchedSession {
 
   lookUpAgain(filters: readonly string[]): void {
     (this.retainedFeed ??= new RetainedFeed(this)).lookUpAgain(filters);
+  }
+
+  onRepairDue(): void {
+    QueueRepair.request(this);
   }
 
   onMissed(publication: Publication, place: DropPlace, lookedUpFor?: Subscription): void {

@@ -1,3 +1,4 @@
+import type { Page } from '../clients/clients.js';
 import type { Method } from '../control/route.js';
 import type { routeTable } from './table.js';
 
@@ -60,12 +61,7 @@ export function withQuery(path: string, query: Readonly<Record<string, unknown>>
 }
 
 /** The joined pages of a list. `cursor` continues it, and `missing` names the nodes that did not answer. */
-export interface Pages<Item> {
-  readonly items: readonly Item[];
-  readonly cursor?: string | undefined;
-  readonly missing: readonly string[];
-  readonly warnings?: readonly string[] | undefined;
-}
+export type Pages<Item> = Page<Item>;
 
 /** A longer list is fetched in pages of this size, so that no response keeps the node's main thread busy. */
 const PAGE_ITEMS = 500;

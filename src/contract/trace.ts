@@ -14,11 +14,11 @@ export interface TraceFilter {
    * their tenant is unknown until then.
    */
   readonly seesAllTenants: boolean;
-  readonly clientId: string | undefined;
+  readonly clientId?: string | undefined;
   /** A topic filter. */
-  readonly topic: string | undefined;
+  readonly topic?: string | undefined;
   /** An IP address, or a range in CIDR notation. */
-  readonly address: string | undefined;
+  readonly address?: string | undefined;
   /** `published` selects only the messages that enter the broker. */
   readonly packets: 'all' | 'published';
   /** True if the threads are to report `whole` and `birth`. */

@@ -66,6 +66,7 @@ export class BackupWriter {
   private readonly deferred: Spool;
   private deferredBytes = 0;
   private isDone = false;
+  private readonly fail = (error: unknown) => Promise.reject(writeError(this.file, error));
 
   private constructor(file: string, part: string, handle: FileHandle, room: Room | undefined) {
     this.file = file;
@@ -107,7 +108,7 @@ export class BackupWriter {
   async defer(bytes: Uint8Array): Promise<void> {
     await this.room?.require(bytes.length);
     this.deferredBytes += bytes.length;
-    await this.deferred.write(bytes).catch(error => Promise.reject(writeError(this.file, error)));
+    await this.deferred.write(bytes).catch(this.fail);
   }
 
   async writeDeferred(progress: Progress): Promise<void> {
@@ -131,11 +132,7 @@ export class BackupWriter {
   }
 
   private async put(bytes: Uint8Array): Promise<void> {
-    try {
-      await this.output.write(bytes);
-    } catch (error) {
-      throw writeError(this.file, error);
-    }
+    await this.output.write(bytes).catch(this.fail);
     this.bytes += bytes.length;
   }
 
@@ -147,14 +144,10 @@ export class BackupWriter {
   ): Promise<void> {
     await this.json(FILE_RECORD.END, { ...counts, ...(lacks.length > 0 && { lacks }) });
     await this.put(this.hash.digest());
-    const synced = this.output.flush().catch(error => Promise.reject(writeError(this.file, error)));
+    const synced = this.output.flush().catch(this.fail);
     await Promise.all([synced, verify?.(this.part)]);
     refuseExisting(this.file);
-    try {
-      await renameDurably(this.part, this.file);
-    } catch (error) {
-      throw writeError(this.file, error);
-    }
+    await renameDurably(this.part, this.file).catch(this.fail);
     this.isDone = true;
   }
 

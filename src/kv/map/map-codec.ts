@@ -65,7 +65,7 @@ export interface MapPut {
   readonly value: Uint8Array;
   readonly nowMs: number;
   /** The revision that the entry must have, or 0 if the entry must not exist. */
-  readonly expected?: number;
+  readonly expected?: number | undefined;
 }
 
 export interface MapListRequest {

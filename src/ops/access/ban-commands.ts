@@ -36,10 +36,8 @@ export function* listBans({ records, env }: BanSources, idPrefix: string, afterI
 type BanEnds = Map<string, Map<string, number>>;
 const ENDS = new WeakMap<Records, BanEnds>();
 
-/** Follows the bans from the first call on, so that a new ban does not parse all others of its tenant. */
-function endsOf(records: Records): BanEnds {
-  const known = ENDS.get(records);
-  if (known !== undefined) return known;
+/** Follows the bans, so that a new ban does not parse all others of its tenant. */
+function followEnds(records: Records): BanEnds {
   const byTenant: BanEnds = new Map();
   records.watch(BAN, (key, ban) => {
     const id = key.slice(prefixOf(BAN).length);
@@ -50,7 +48,6 @@ function endsOf(records: Records): BanEnds {
     if (ends.size === 0) byTenant.delete(prefix);
     else byTenant.set(prefix, ends);
   });
-  ENDS.set(records, byTenant);
   return byTenant;
 }
 
@@ -62,7 +59,8 @@ export async function addBan({ records, env }: BanSources, wanted: Ban): Promise
   if (!isInForce(ban, nowMs)) return refusal(400, 'the end of the ban is in the past');
   const unlessExpired = (one: Ban | undefined) =>
     one !== undefined && isInForce(one, nowMs) ? one : undefined;
-  const ends = endsOf(records).get(banIdPrefix(ban.tenant)) ?? new Map<string, number>();
+  const ends =
+    ENDS.getOrInsertComputed(records, followEnds).get(banIdPrefix(ban.tenant)) ?? new Map<string, number>();
   const expired: string[] = [];
   for (const [id, untilMs] of ends) if (untilMs <= nowMs) expired.push(id);
   if (ends.size - expired.length >= BANS_MAX)

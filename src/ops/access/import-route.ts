@@ -77,13 +77,7 @@ export function importRoute(sources: AccessSources) {
     isStream: true,
     handle: ({ body, query }) => {
       const changedAtMs = Math.round(sources.env.clock.wallMs());
-      const users = body.users.map(({ tenant, name, hash, scram }) => ({
-        tenant,
-        name,
-        hash,
-        scram,
-        changedAtMs,
-      }));
+      const users = body.users.map(({ password: _, version: __, ...user }) => ({ ...user, changedAtMs }));
       const refused = refusalOf(sources.records, users);
       if (refused !== undefined) return refused;
       const counts = { added: 0, replaced: 0, unchanged: 0 };

@@ -354,28 +354,19 @@ function wholeNameTenantOf(
   return confirmsTenant || records.get(USER, userId(subject)) !== undefined ? undefined : other;
 }
 
-function list<Value>(
-  records: Records,
-  kind: RecordKind<Value>,
-  idOf: (value: Value) => string,
-  { tenant, query }: ApiRequest<unknown, PageQuery>,
-): { items: Value[]; cursor?: string } {
-  // The prefix of a tenant "a/b" would match records of the tenant "a".
-  if (tenant !== undefined && tenantError(tenant) !== undefined) return { items: [] };
-  return readPage(query, after => records.list(kind, tenant === undefined ? '' : `${tenant}/`, after), idOf);
-}
-
 /** The rules for all clients have no name. They apply to every name, so each search finds them. */
 function search<Value extends { readonly name: string }>(
   records: Records,
   kind: RecordKind<Value>,
   idOf: (value: Value) => string,
-  request: ApiRequest<unknown, PageQuery & { readonly nameContains?: string | undefined }>,
+  { tenant, query }: ApiRequest<unknown, PageQuery & { readonly nameContains?: string | undefined }>,
 ): { items: Value[]; cursor?: string } {
-  const { query } = request;
+  // The prefix of a tenant "a/b" would match records of the tenant "a".
+  if (tenant !== undefined && tenantError(tenant) !== undefined) return { items: [] };
+  const list = (after: string) => records.list(kind, tenant === undefined ? '' : `${tenant}/`, after);
   const text = query.nameContains?.toLowerCase();
-  if (!text) return list(records, kind, idOf, request);
-  const examined = list(records, kind, idOf, { ...request, query: { ...query, limit: EXAMINED_MAX } });
+  if (!text) return readPage(query, list, idOf);
+  const examined = readPage({ ...query, limit: EXAMINED_MAX }, list, idOf);
   const items = examined.items.filter(({ name }) => name === '' || name.toLowerCase().includes(text));
   return items.length > query.limit ? readPage(query, () => items, idOf) : { ...examined, items };
 }

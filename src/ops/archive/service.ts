@@ -9,6 +9,7 @@ import type { PageQuery, Slice } from '../../archive/slices.js';
 import { bufferOf } from '../../base/bytes.js';
 import { EVENTS_FILTER } from '../../base/event-names.js';
 import { loadCollector } from '../../base/io/collector.js';
+import { within } from '../../base/io/timeout.js';
 import type { FeatureContext } from '../../control/control.js';
 import { type NodeRequest, nodeRequest, objectOf } from '../../control/nodes.js';
 import type { ArchiveRecord } from './record.js';
@@ -157,8 +158,5 @@ async function statusOf(
 
 /** Resolves to undefined if the archive thread fails or takes longer. The runner logs a failure of the thread. */
 export function inTime<Value>(task: Promise<Value>, ms: number): Promise<Value | undefined> {
-  return new Promise(resolve => {
-    const timer = setTimeout(resolve, ms, undefined);
-    void task.then(resolve, () => resolve(undefined)).then(() => clearTimeout(timer));
-  });
+  return within(ms, task).catch(() => undefined);
 }

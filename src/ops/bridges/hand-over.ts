@@ -1,5 +1,8 @@
 /** Hands the backlog of a removed bridge (leftovers.ts) to a sink. */
+
+import { z } from 'zod';
 import { bufferOf } from '../../base/bytes.js';
+import type { Data } from '../../base/data.js';
 import { type Clients, ClientsError, PAGE_ITEMS_MAX } from '../../clients/clients.js';
 import { messageIn, type RawEntry } from '../../clients/raw-entries.js';
 import { quote, silenceOf } from '../../clients/words.js';
@@ -18,12 +21,15 @@ export interface HandOver {
   readonly to: string;
 }
 
-export interface HandOverStep {
-  readonly count: number;
-  readonly isDone: boolean;
-  /** In the last step: false if the target may get newer messages before those that were handed over. */
-  readonly isOrdered?: boolean;
-}
+export const handOverStep = z.object({
+  count: z.int(),
+  isDone: z.boolean().describe('Repeat the request until this is true.'),
+  isOrdered: z
+    .boolean()
+    .optional()
+    .describe('With isDone: false if the target may get newer messages before those that were handed over.'),
+});
+export type HandOverStep = Data<typeof handOverStep>;
 
 /** The clocks of two nodes are taken to differ by at most this much. */
 const CLOCK_SKEW_MS = 1_000;

@@ -7,6 +7,7 @@ import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { refuseBridge } from '../clients/node-topics.js';
 import { CHANGING, VIEWING } from '../route-kinds.js';
 import type { BridgeControl } from './feature.js';
+import { handOverStep } from './hand-over.js';
 
 const flow = z
   .object({ forwarded: z.number(), dropped: z.record(z.enum(BRIDGE_DROPS), z.number()) })
@@ -102,16 +103,7 @@ export function bridgeRoutes(bridges: BridgeControl, context: Pick<FeatureContex
       summary: 'Give the backlog of a renamed or removed bridge to a sink',
       params: z.object({ name: z.string() }),
       body: z.strictObject({ to: z.string().describe('A sink of the same tenant.') }),
-      response: z.object({
-        count: z.int(),
-        isDone: z.boolean().describe('Repeat the request until this is true.'),
-        isOrdered: z
-          .boolean()
-          .optional()
-          .describe(
-            'With isDone: false if the target may get newer messages before those that were handed over.',
-          ),
-      }),
+      response: handOverStep,
       handle: ({ params: { name }, body: { to }, caller, tenant = DEFAULT_TENANT }) =>
         refuseBridge(caller, BRIDGE_ID_PREFIX + name) ?? bridges.handOver({ tenant, name, to }).then(ok),
     }),

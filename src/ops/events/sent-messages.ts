@@ -44,8 +44,7 @@ class SentMessages implements DeliveryWatcher<SessionQueue> {
     this.shard = shard;
     this.events = events;
     this.filters = filters;
-    this.budget = budgets.get(shard) ?? new InFlightBudget(shard.io.limits);
-    budgets.set(shard, this.budget);
+    this.budget = budgets.getOrInsertComputed(shard, () => new InFlightBudget(shard.io.limits));
   }
 
   follows(bytes: Uint8Array, topicStart: number, topicEnd: number): boolean {

@@ -16,28 +16,28 @@ import { type CallEnd, call, type MapAccess } from '../storage/map-access.js';
 
 /** Reads and changes the cluster's key-value map on behalf of an operator. */
 
-const notDone = model('MapNotDone', { outcome: z.literal('not-done'), why: z.string() });
+const notDoneSchema = model('MapNotDone', { outcome: z.literal('not-done'), why: z.string() });
 const version = { revision: z.int(), modifiedAtMs: time };
 
 /** The revision of a change is null if its response was lost. A change whose outcome is `unknown` may still happen. */
 export const outcomeSchema = z.union([
   model('MapDone', { outcome: z.literal('done'), revision: z.int().nullable() }),
   model('MapUnknown', { outcome: z.literal('unknown'), why: z.string() }),
-  notDone,
+  notDoneSchema,
 ]);
 export type MapOutcome = Data<typeof outcomeSchema>;
 
 export const foundSchema = z.union([
   model('MapFound', { outcome: z.literal('found'), ...version, value: z.string().describe('In Base64.') }),
   model('MapAbsent', { outcome: z.literal('absent') }),
-  notDone,
+  notDoneSchema,
 ]);
 export type MapFound = Data<typeof foundSchema>;
 
 const listedEntry = model('MapEntry', { key: z.string(), ...version, bytes: z.int() });
 export const listedSchema = z.union([
   model('MapListed', { outcome: z.literal('listed'), entries: z.array(listedEntry), more: z.boolean() }),
-  notDone,
+  notDoneSchema,
 ]);
 export type MapListed = Data<typeof listedSchema>;
 export type MapListedEntry = Data<typeof listedEntry>;
@@ -78,7 +78,7 @@ export async function put(
   const bytes = new Uint8Array(Buffer.from(value, 'base64'));
   if (bytes.length > MAP_VALUE_BYTES_MAX)
     return refusal(413, `a value has ${MAP_VALUE_BYTES_MAX} bytes at most, not ${bytes.length}`);
-  const change = { key, value: bytes, nowMs: clock.wallMs(), ...only(expected) };
+  const change = { key, value: bytes, nowMs: clock.wallMs(), expected };
   const end = await call(access, CALL_KIND.MUTATE, mapKey(change.key), encodePut(change), timeoutMs);
   if (!isResultLost(end)) return changed(end);
   // Only a full map refuses an unconditional put, so reading the key back can settle the outcome.
@@ -103,17 +103,17 @@ export async function remove(
   { key, expected, timeoutMs }: ChangeRequest,
   clock: WallClock,
 ): Promise<Response<MapOutcome>> {
-  const change = { key, nowMs: clock.wallMs(), ...only(expected) };
+  const change = { key, nowMs: clock.wallMs(), expected };
   const end = await call(access, CALL_KIND.MUTATE, mapKey(change.key), encodeDelete(change), timeoutMs);
   return isResultLost(end) ? lostResult(expected === undefined) : changed(end);
 }
 
 export async function get(access: MapAccess, { key, timeoutMs }: KeyRequest): Promise<Response<MapFound>> {
   const end = await call(access, CALL_KIND.QUERY, mapKey(key), encodeGet(key), timeoutMs);
-  if (end.kind !== 'answer') return ok<MapFound>({ outcome: 'not-done', why: end.why });
+  if (end.kind !== 'answer') return notDone(end.why);
   const { answer } = end;
   if (answer?.kind === 'absent') return ok<MapFound>({ outcome: 'absent' });
-  if (answer?.kind !== 'found') return ok<MapFound>({ outcome: 'not-done', why: errorOf(answer) });
+  if (answer?.kind !== 'found') return notDone(errorOf(answer));
   const { revision, modifiedAtMs, value } = answer;
   const found = { revision, modifiedAtMs, value: Buffer.from(value).toString('base64') };
   return ok<MapFound>({ outcome: 'found', ...found });
@@ -127,13 +127,10 @@ export async function list(
   const entries: MapListedEntry[] = [];
   for (let pages = 0; !listing.isDone; pages++) {
     const end = await call(access, CALL_KIND.QUERY, listing.key, listing.request(), timeoutMs);
-    if (end.kind !== 'answer') return ok<MapListed>({ outcome: 'not-done', why: end.why });
+    if (end.kind !== 'answer') return notDone(end.why);
     const step = end.output === undefined ? undefined : listing.take(end.output);
     if (step?.kind !== 'page' || pages >= PAGES_MAX)
-      return ok<MapListed>({
-        outcome: 'not-done',
-        why: errorOf(step?.kind === 'failed' ? step.response : undefined),
-      });
+      return notDone(errorOf(step?.kind === 'failed' ? step.response : undefined));
     for (const { key, revision, modifiedAtMs, bytes } of step.entries)
       entries.push({ key, revision, modifiedAtMs, bytes });
   }
@@ -150,6 +147,10 @@ function isResultLost(end: CallEnd): boolean {
   return end.kind === 'answer' && end.answer === undefined;
 }
 
+function notDone(why: string): Response<Data<typeof notDoneSchema>> {
+  return ok({ outcome: 'not-done', why });
+}
+
 function lostResult(isDone: boolean): Response<MapOutcome> {
   return ok<MapOutcome>(
     isDone ? { outcome: 'done', revision: null } : { outcome: 'unknown', why: RESULT_LOST },
@@ -161,7 +162,7 @@ function changed(end: CallEnd): Response<MapOutcome> {
   const { answer } = end;
   if (answer?.kind === 'put' || answer?.kind === 'deleted')
     return ok<MapOutcome>({ outcome: 'done', revision: answer.revision });
-  return ok<MapOutcome>({ outcome: 'not-done', why: errorOf(answer) });
+  return notDone(errorOf(answer));
 }
 
 function errorOf(response: MapResponse | undefined): string {
@@ -173,8 +174,4 @@ function errorOf(response: MapResponse | undefined): string {
   if (response?.kind === 'unsupported')
     return 'the store that has the key runs another version, which does not support this request';
   return 'the store that has the key sent an invalid answer; compare the versions of the nodes';
-}
-
-function only(expected: number | undefined): { readonly expected?: number } {
-  return expected === undefined ? {} : { expected };
 }

@@ -9,7 +9,6 @@ const { family, single, labelled } = metricFamilies('shoalmq_cluster_');
 export function clusterMetrics(sources: ClusterState): CollectedMetric[] {
   return [
     ...viewMetrics(sources),
-    ...seedMetrics(sources),
     ...protocolMetrics(sources),
     ...networkMetrics(sources),
     ...connectionMetrics(sources),
@@ -27,7 +26,7 @@ function indexMetric({ links }: ClusterState): CollectedMetric {
 }
 
 function viewMetrics(cluster: ClusterState): CollectedMetric[] {
-  const { machine, events } = cluster;
+  const { machine, driver, events } = cluster;
   return [
     single('member', '1 while this node is in the cluster, and 0 after it has left or was evicted.', () =>
       cluster.standing === 'member' ? 1 : 0,
@@ -65,11 +64,6 @@ function viewMetrics(cluster: ClusterState): CollectedMetric[] {
       'event',
       () => Object.fromEntries(events),
     ),
-  ];
-}
-
-function seedMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
-  return [
     labelled(
       'seeds',
       'Seeds by state: addresses that have answered, addresses that have never answered, and names that do not resolve.',

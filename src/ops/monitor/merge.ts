@@ -1,4 +1,4 @@
-import { clean, type Finding } from '../../control/finding.js';
+import { clean, type Finding, note } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
 import type { Alarm } from './alarm-kinds.js';
 import type { HistoryWindow, Series } from './history.js';
@@ -75,12 +75,7 @@ export function compactionFindings({ responses }: Reports<NodeState>): Finding[]
 export function fullDiskFindings({ responses }: Reports<NodeState>): Finding[] {
   return responses.flatMap(({ name, value: { fullDiskHazard: hazard } }) => {
     if (hazard === undefined) return [];
-    return {
-      severity: 'note',
-      node: name,
-      what: clean(`${name}: ${hazard.what}`),
-      remedy: clean(hazard.remedy),
-    };
+    return { ...note(clean(`${name}: ${hazard.what}`), clean(hazard.remedy)), node: name };
   });
 }
 

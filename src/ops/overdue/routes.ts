@@ -18,6 +18,7 @@ import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { RecordsError } from '../../records/records.js';
 import { versionOf } from '../../records/versions.js';
 import type { Rule } from '../devices/rules.js';
+import { VIEWING } from '../route-kinds.js';
 import type { DeclaredRule, OverdueRules } from './feature.js';
 import { OVERDUE_RULE, ruleId, type StoredRule } from './record.js';
 
@@ -96,9 +97,8 @@ export function overdueRoutes(rules: OverdueRules) {
   return [
     route({
       ...common,
-      method: 'GET',
+      ...VIEWING,
       summary: 'List the rules that say when a device is overdue',
-      role: 'viewer',
       response: z.object({ items: z.array(ruleRow), warnings }),
       handle({ tenant }) {
         const items = rowsOf(rules).filter(row => (tenant ?? row.tenant) === row.tenant);

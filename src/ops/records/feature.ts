@@ -71,17 +71,16 @@ async function replicate(records: Records, context: FeatureContext) {
     });
     ending = ended;
   };
-  let onKnown: () => void;
-  const known = new Promise<void>(resolve => (onKnown = resolve));
+  const known = Promise.withResolvers<void>();
   context.cluster!.addJoinStep({
     until: "it has read the cluster's users, rules and bans",
     remedy:
       'That needs a majority of the nodes that store data; "shoalmq cluster doctor" names the missing ones.',
-    run: () => known,
+    run: () => known.promise,
   });
   const publishStatus = (): void => {
     const { status } = replicator;
-    if (status.state === 'current') onKnown();
+    if (status.state === 'current') known.resolve();
     const chains = config.admin.definitions ? storedChainNames(records) : [];
     const hasMoreUnknown = unknown.update(status.state === 'current', chains, announced);
     const closed = listenersUsing(config, unknown.names);

@@ -75,11 +75,10 @@ function lockOut(subject: string, clients: readonly Client[], isComplete: boolea
 async function deletionOf(sources: TenantSources, { tenant, title }: TenantChange): Promise<Effect[]> {
   const { records, clients, context } = sources;
   const { own, stored, connected, isComplete } = await clientsOf(sources, tenant);
-  const queuedIn = (isWanted: (id: string) => boolean) =>
-    total(
-      own.filter(one => isWanted(one.clientId)),
-      'queuedMessages',
-    );
+  const queued = (what: string, isWanted: (id: string) => boolean, details?: { isComplete: boolean }) => {
+    const sessions = own.filter(one => isWanted(one.clientId));
+    return deletes(title, what, total(sessions, 'queuedMessages'), details);
+  };
   const messages = async (kind: 'retained' | 'delayed', countMin = 0) => {
     let count = 0;
     const isComplete = await walk<unknown>(
@@ -112,23 +111,12 @@ async function deletionOf(sources: TenantSources, { tenant, title }: TenantChang
     await messages('delayed'),
     deletes(title, 'archivedMessages', archived.messages, { isComplete: archived.isComplete }),
     named('bridgesAndSinks', contents.bridges),
-    deletes(
-      title,
-      'backlogMessages',
-      queuedIn(id => !id.includes('/', BRIDGE_ID_PREFIX.length)),
-      { isComplete: hasAllBacklogs },
-    ),
+    queued('backlogMessages', id => !id.includes('/', BRIDGE_ID_PREFIX.length), {
+      isComplete: hasAllBacklogs,
+    }),
     named('jobQueues', contents.queues),
-    deletes(
-      title,
-      'jobs',
-      queuedIn(id => id.startsWith(QUEUE_ID_PREFIX)),
-    ),
-    deletes(
-      title,
-      'deadLetters',
-      queuedIn(id => id.startsWith(DEAD_LETTERS_ID_PREFIX)),
-    ),
+    queued('jobs', id => id.startsWith(QUEUE_ID_PREFIX)),
+    queued('deadLetters', id => id.startsWith(DEAD_LETTERS_ID_PREFIX)),
     deletes(title, 'users', contents.users.length),
     deletes(title, 'accessRules', rules.length),
     deletes(title, 'overdueRules', contents.overdueRules.length),

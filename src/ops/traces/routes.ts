@@ -53,15 +53,7 @@ export function traceRoutes(traces: Traces, context: FeatureContext) {
       response: traceEventSchema,
       isStream: true,
       handle: async ({ query: { seconds, decode, ...conditions }, tenant, caller, signal }) => {
-        const { clientId, topic, address, packets } = conditions;
-        const filter = {
-          tenant,
-          seesAllTenants: caller!.tenant === undefined,
-          clientId,
-          topic,
-          address,
-          packets,
-        };
+        const filter = { ...conditions, tenant, seesAllTenants: caller!.tenant === undefined };
         const decoder =
           decode &&
           new (await import('./sparkplug-trace.js')).SparkplugTrace(

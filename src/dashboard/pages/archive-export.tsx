@@ -9,7 +9,7 @@ import { type FixedSearch, readerOf } from '../archive-search.js';
 import { messageOf } from '../requests.js';
 import { plural, size, visible } from '../values/format.js';
 import { Gaps } from '../widgets/archive.js';
-import { Notice } from '../widgets/layout.js';
+import { Notice, SmallButton } from '../widgets/layout.js';
 
 /** The browser holds the whole file until it is saved. */
 const EXPORT_BYTES_MAX = 500_000_000;
@@ -75,18 +75,16 @@ export function Export({ search }: { readonly search: FixedSearch }): VNode {
       <div class="row">
         <progress value={state.share} aria-label="Progress of the export" />
         <span class="muted">{plural(state.messages, 'message')} so far</span>
-        <button type="button" class="small" onClick={() => setOrder(undefined)}>
-          Cancel the export
-        </button>
+        <SmallButton onClick={() => setOrder(undefined)}>Cancel the export</SmallButton>
       </div>
     );
   return (
     <>
       <div class="row">
         {EXPORT_FORMATS.map(format => (
-          <button key={format} type="button" class="small" onClick={() => setOrder({ format })}>
+          <SmallButton key={format} onClick={() => setOrder({ format })}>
             Export {format === 'parquet' ? 'Parquet' : format.toUpperCase()}
-          </button>
+          </SmallButton>
         ))}
         <span class="muted" role="status">
           {state?.kind === 'saved' && `The file has ${plural(state.outcome.messages, 'message')}.`}

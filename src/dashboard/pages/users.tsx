@@ -8,7 +8,7 @@ import { call } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { SettingChange } from '../widgets/deletion.js';
 import { Checkbox, Dialog, Input, type Values } from '../widgets/forms.js';
-import { Card, Empty, Heading, Name, When } from '../widgets/layout.js';
+import { Button, Card, Empty, Heading, Name, When } from '../widgets/layout.js';
 import { Search } from '../widgets/search.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
@@ -28,9 +28,7 @@ export function UsersPage({ params: { text } }: PageProps): VNode {
         title="Users and access rules"
         about="The users and permissions that are stored in the broker."
       >
-        <button type="button" onClick={() => rules.current!.scrollIntoView()}>
-          Go to the rules
-        </button>
+        <Button onClick={() => rules.current!.scrollIntoView()}>Go to the rules</Button>
       </Heading>
       <Search values={{ text }} fields={field} isCard>
         <Users nameContains={text} />

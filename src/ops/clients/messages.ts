@@ -19,6 +19,7 @@ import { type Scan, SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
 import { quote } from '../../clients/words.js';
 import { idOfText } from '../../contract/delayed.js';
 import { cursorAt } from '../../contract/retain.js';
+import { batchesOf } from '../batches.js';
 import { demand } from './checks.js';
 import { describeOne, noSuchClient } from './listing.js';
 import { type RequestContext, tenantIn, unwrap } from './request-context.js';
@@ -35,7 +36,7 @@ export async function publish(context: RequestContext, request: Query<'publish'>
     rights.require({ action: 'publish', topic, qos, retain });
   const results: PublishResult[] = [];
   try {
-    for (const messages of batchesOf(request.messages))
+    for (const messages of batchesOf(request.messages, bytesOf, SLICE_BYTES_MAX, SLICE_ITEMS_MAX))
       results.push(...unwrap(await context.requestAny('publish', { tenant, messages })));
   } catch (error) {
     if (results.length === 0 || !(error instanceof ClientsError)) throw error;
@@ -43,21 +44,8 @@ export async function publish(context: RequestContext, request: Query<'publish'>
   return request.messages.map((_, at) => results[at] ?? 'failed');
 }
 
-function* batchesOf(messages: readonly NewMessage[]): Iterable<readonly NewMessage[]> {
-  let batch: NewMessage[] = [];
-  let bytes = 0;
-  for (const message of messages) {
-    const size =
-      message.topic.length + message.payloadBase64.length + JSON.stringify(message.properties ?? {}).length;
-    if (batch.length === SLICE_ITEMS_MAX || (batch.length > 0 && bytes + size > SLICE_BYTES_MAX)) {
-      yield batch;
-      batch = [];
-      bytes = 0;
-    }
-    batch.push(message);
-    bytes += size;
-  }
-  if (batch.length > 0) yield batch;
+function bytesOf({ topic, payloadBase64, properties = {} }: NewMessage): number {
+  return topic.length + payloadBase64.length + JSON.stringify(properties).length;
 }
 
 export async function listQueue(

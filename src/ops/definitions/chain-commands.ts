@@ -34,13 +34,8 @@ import {
   withoutSecrets,
 } from './secrets.js';
 import { checkChain, SOURCE_SCHEMAS } from './stored.js';
-import type {
-  ChainTrial,
-  ClientCounts,
-  SubscriptionCounts,
-  TrialClient,
-  TrialResult,
-} from './thread-messages.js';
+import type { ChainTrial, TrialResult } from './thread-messages.js';
+import type { ClientCounts, SubscriptionCounts, TrialClient } from './trial-schemas.js';
 import { effectText, rightsEffectText, WITHOUT_CHAIN } from './words.js';
 
 const KEYS_MAX = 64;

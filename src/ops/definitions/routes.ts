@@ -7,7 +7,6 @@ import { change, changedKeysOf, type Key, wish } from '../../control/setting.js'
 import { force, settingRoute } from '../../control/setting-route.js';
 import { ALL_TENANTS } from '../../plugin/login-name.js';
 import type { Chain, Settings } from '../../records/definitions.js';
-import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import { bridgeSetting, bridgeValue, NO_SUCH_BRIDGE, pauseBridge, testBridge } from './bridge-commands.js';
 import { chainSetting, chainValue, tryChain } from './chain-commands.js';
 import type { Definitions } from './feature.js';
@@ -25,6 +24,7 @@ import {
 import { beginRestorePause, endRestorePause } from './restore-pause.js';
 import { SECRETS } from './secrets.js';
 import { BRIDGE_NAME, BRIDGE_NAME_ERROR } from './stored.js';
+import { clientCounts, subscriptionCounts, trialClient, verdict } from './trial-schemas.js';
 
 const ACCESS = { role: 'administrator', scope: 'cluster' } as const;
 const CHECKING = { method: 'POST', isReadOnly: true, hasSecretBody: true } as const;
@@ -34,16 +34,6 @@ const bridge = z.strictObject({
   settings: bridgeValue.describe(`The keys of bridges.NAME in the configuration. ${SECRETS}`),
 });
 const chainEdit = chainValue.extend({ force });
-const client = z.strictObject({
-  clientId: z.string().default('test'),
-  username: z.string().optional(),
-  password: z.string().optional(),
-  topic: z
-    .string()
-    .refine(text => parseFilter(text, PROTOCOL_TOPIC_LIMITS).kind === 'plain', 'must be a topic or a filter')
-    .optional()
-    .describe('A topic or filter for which the rights are tried too.'),
-});
 
 const result = z.object({
   node: z.string(),
@@ -54,27 +44,9 @@ const result = z.object({
 });
 
 const trial = z.object({
-  connected: z.int(),
-  disconnected: z.int().describe('The connected clients that would have to log in again.'),
-  refused: z.int().describe('Those of them that the chain refuses whatever their password.'),
-  verdicts: z.array(
-    z.object({
-      action: z.enum(['connect', 'publish', 'subscribe']),
-      isAllowed: z.boolean(),
-      reason: z.string(),
-    }),
-  ),
-  subscriptions: z
-    .object({
-      checked: z.int(),
-      denied: z.int().describe('Those of them that the chain does not allow as a whole.'),
-      queuedMessages: z.int().describe('The messages that wait in memory for the clients of those.'),
-      publishers: z
-        .int()
-        .optional()
-        .describe('The clients that could no longer publish to their last topic.'),
-      unchecked: z.int().describe('The further ones for which no answer came in time.'),
-    })
+  ...clientCounts.shape,
+  verdicts: z.array(verdict),
+  subscriptions: subscriptionCounts
     .optional()
     .describe('The subscriptions of the connected clients, for a chain of rights.'),
   failures: failuresSchema,
@@ -234,7 +206,7 @@ function chainRoutes(definitions: Definitions) {
       method: 'POST',
       path: `${path}/test`,
       summary: 'Try a login against a chain, count the clients that it would disconnect, and store nothing',
-      body: chainValue.extend({ client: client.optional() }),
+      body: chainValue.extend({ client: trialClient.optional() }),
       hasSecretBody: true,
       response: trial,
       handle: async ({ params, body }) => ok(await tryChain(definitions, params.name, body, body.client)),

@@ -1,8 +1,8 @@
 import type { ChainName, StoredChains } from '../../config/stored-chains.js';
 import { threadMessage } from '../../control/worker.js';
-import type { Action } from '../../plugin/plugin.js';
 import type { RecordChange } from '../../records/records.js';
 import type { SourceFailure } from '../servers/words.js';
+import type { ClientCounts, SubscriptionCounts, TrialClient, Verdict } from './trial-schemas.js';
 
 export const STORED_CHAINS = threadMessage<StoredChains>('stored-chains');
 /** A thread answers when the chains that it has received so far are in force. */
@@ -21,43 +21,11 @@ export interface ChainStatus {
   readonly problem?: string | undefined;
 }
 
-export interface TrialClient {
-  readonly clientId: string;
-  readonly username?: string | undefined;
-  readonly password?: string | undefined;
-  readonly topic?: string | undefined;
-}
-
 export interface ChainTrial {
   readonly chains: StoredChains;
   readonly client?: TrialClient | undefined;
   readonly checksServers?: boolean | undefined;
   readonly countsSubscriptions?: boolean | undefined;
-}
-
-export interface ClientCounts {
-  connected: number;
-  disconnected: number;
-  refused: number;
-}
-
-/** The effect of a chain of rights on the connected clients. */
-export interface SubscriptionCounts {
-  checked: number;
-  /** The checked subscriptions that the chain does not allow as a whole. */
-  denied: number;
-  /** The messages that wait for the clients of the denied subscriptions. */
-  queuedMessages: number;
-  /** The subscriptions for which no answer came in time. */
-  unchecked: number;
-  /** The clients that may publish to their last topic now, and could not afterwards. */
-  publishers?: number | undefined;
-}
-
-export interface Verdict {
-  readonly action: 'connect' | Action;
-  readonly isAllowed: boolean;
-  readonly reason: string;
 }
 
 export interface TrialFailure extends SourceFailure {

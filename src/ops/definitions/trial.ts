@@ -15,13 +15,8 @@ import {
   type Identity,
   UnavailableError,
 } from '../../plugin/plugin.js';
-import type {
-  ClientCounts,
-  SubscriptionCounts,
-  TrialClient,
-  TrialFailure,
-  Verdict,
-} from './thread-messages.js';
+import type { TrialFailure } from './thread-messages.js';
+import type { ClientCounts, SubscriptionCounts, TrialClient, Verdict } from './trial-schemas.js';
 
 const CLIENTS_PER_TURN = 5_000;
 const QOS = 1;

@@ -1,7 +1,7 @@
 /** The sentences about chains that the commands and the dashboard share. */
 
 import { counted } from '../../clients/words.js';
-import type { ClientCounts, SubscriptionCounts } from './thread-messages.js';
+import type { ClientCounts, SubscriptionCounts } from './trial-schemas.js';
 
 export const WITHOUT_CHAIN = {
   login: 'no password is checked, so every client that reaches a listener is admitted',

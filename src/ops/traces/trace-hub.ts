@@ -10,6 +10,7 @@ import type {
 } from '../../contract/trace.js';
 import { objectOf } from '../../control/nodes.js';
 import type { HostId } from '../../underlay/message.js';
+import { batchesOf } from '../batches.js';
 import { TraceStream } from './trace-stream.js';
 
 /** The messages between the hubs of two nodes. The asked node sends `start` and `stop`, and gets the others. */
@@ -236,7 +237,7 @@ export class TraceHub implements Traces {
     if (trace === undefined) return;
     const { origin } = trace;
     if (events.length === 0 && --trace.unconfirmedThreads === 0) this.send(origin, { kind: 'started', id });
-    for (const part of partsOf(events)) {
+    for (const part of batchesOf(events, bytesOf, MESSAGE_BYTES_MAX)) {
       const notices = trace.lost === 0 ? [] : this.lossNotices(trace);
       const isSent = this.send(origin, { kind: 'events', id, events: [...notices, ...part] });
       trace.lost = isSent ? 0 : trace.lost + part.length;
@@ -259,18 +260,6 @@ export class TraceHub implements Traces {
   }
 }
 
-/** Divides events into the contents of overlay messages. */
-function* partsOf(events: readonly ThreadEvent[]): Iterable<ThreadEvent[]> {
-  let part: ThreadEvent[] = [];
-  let bytes = 0;
-  for (const event of events) {
-    const eventBytes = EVENT_BYTES_MAX + ((event.whole ?? event.birth)?.base64?.length ?? 0);
-    if (part.length > 0 && bytes + eventBytes > MESSAGE_BYTES_MAX) {
-      yield part;
-      [part, bytes] = [[], 0];
-    }
-    part.push(event);
-    bytes += eventBytes;
-  }
-  if (part.length > 0) yield part;
+function bytesOf({ whole, birth }: ThreadEvent): number {
+  return EVENT_BYTES_MAX + ((whole ?? birth)?.base64?.length ?? 0);
 }

@@ -85,7 +85,7 @@ it('reads TENANT/USER as a login, and warns of users that no listener consults',
   expect((await api.send('PUT /api/v1/users/acme%2Fbob', { password: 'secret' })).body).toMatchObject({
     tenant: 'acme',
     name: 'bob',
-    warnings: [expect.stringContaining('auth.login')],
+    warnings: [expect.stringContaining('auth.requireLogins')],
   });
   const findings = JSON.stringify((await api.send('GET /cluster/doctor')).body);
   expect([/stored users have no effect/.test(findings), /stored rules/.test(findings)]).toEqual([

@@ -62,4 +62,10 @@ export const EXCEPTIONS: readonly Exception[] = [
     is: "}}`, '--yes')).stdout",
     reason: 'A chain that disconnects clients needs consent.',
   },
+  {
+    file: 'e2e/api.test.ts',
+    was: "stringContaining('auth.login')",
+    is: "stringContaining('auth.requireLogins')",
+    reason: 'The warning now advises the one way to require a login that the manual teaches.',
+  },
 ];

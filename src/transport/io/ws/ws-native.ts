@@ -220,8 +220,6 @@ class NativeWsSocket extends WsSocket implements Gathered, InputHolder {
     return this.#peerAddress;
   }
 
-  protected read(): void {}
-
   announce(gatherer: Gatherer): void {
     this.handler.onGathering(gatherer);
   }

@@ -121,8 +121,6 @@ export abstract class WsSocket implements ClientSocket {
   protected abstract endFrame(code: number, reason: string): void;
   protected abstract abort(): void;
   protected abstract readAddress(): string;
-  /** Stops and resumes reading from the socket, where the library can. */
-  protected abstract read(wanted: boolean): void;
 
   // -- called by the connection ----------------------------------------------------------------------------------
 
@@ -172,13 +170,11 @@ export abstract class WsSocket implements ClientSocket {
   pause(): void {
     if (this.#paused || this.#isEnding) return;
     this.#paused = true;
-    if (this.#state === 'open') this.read(false);
   }
 
   resume(): void {
     if (!this.#paused) return;
     this.#paused = false;
-    if (this.#state === 'open') this.read(true);
     if ((this.#held === undefined && this.#state !== 'closeHeld') || this.#deliveryDue) return;
     this.#deliveryDue = true;
     setImmediate(onDeliveryDue, this);
@@ -192,7 +188,6 @@ export abstract class WsSocket implements ClientSocket {
     // The library would flush by itself, but without a time limit as long as the client takes a few bytes.
     if (this.bufferedBytes() === 0) this.#closeFrame(CLOSE.NORMAL, '');
     else this.limitEnd();
-    if (this.#paused && this.#isUsable) this.read(true);
   }
 
   destroy(): void {

@@ -188,9 +188,9 @@ async function changeByCommands(site: Site): Promise<void> {
   expect(await queues('set', 'scan', 'scan/#', '--inflight', '3')).toContain(
     ': --attempts 2 --ack-timeout 600s;',
   );
-  await queues('update', 'scan', '--age', '1h');
+  await queues('update', 'scan', '--age', '1h', '--yes');
   await site.sees('scan', { attemptsMax: 5, inflightMax: 3, ageSecondsMax: 3_600 });
-  await queues('delete', 'scan');
+  await queues('delete', 'scan', '--yes');
   expect(await queues('set', 'scan', 'scan/#')).toContain('"allow subscribe $queue/scan"');
   await queues('delete', 'scan');
 }

@@ -6,7 +6,7 @@ import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { clean } from '../../control/finding.js';
 import { type QueueRow, type QueuesReport, queueFindings } from '../../ops/queues/report.js';
 import { byteCount, durationSeconds, wholeNumber } from '../arguments.js';
-import { changeSetting, DRY_RUN, withConsent } from '../consent.js';
+import { changeSetting, withConsent } from '../consent.js';
 import {
   commandGroup,
   type NodeRequestOptions,
@@ -109,7 +109,7 @@ export function addQueueCommands(program: Command): void {
 }
 
 function withSettings(command: Command): Command {
-  return command
+  return withConsent(command)
     .option(
       '--messages <number>',
       'jobs that the queue holds; default: as many as the disk has room for',
@@ -134,7 +134,6 @@ function withSettings(command: Command): Command {
     )
     .option('--inflight <number>', 'unacknowledged jobs of one member; default: 10', wholeNumber)
     .option('--dead-letter-topic <topic>', 'default: $dead-letters/queue/NAME')
-    .option(...DRY_RUN)
     .option('--json', 'print JSON instead of a table');
 }
 

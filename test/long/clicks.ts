@@ -19,6 +19,8 @@ export interface Walk {
   /** The names of the buttons that apply the entries. */
   readonly buttons: readonly string[];
   readonly links?: Locator;
+  /** A field outside the page's form, whose card loads by itself. */
+  readonly further?: Locator;
   /** Compares the results with the values of the fields, by their labels. */
   check(fields: Fields): Promise<void>;
 }
@@ -47,6 +49,7 @@ export async function clickThrough(page: Page, random: Random, walk: Walk): Prom
   /** Returns the fields once the page has followed its address. */
   const settled = async () => {
     await page.locator('form').first().waitFor();
+    await walk.further?.waitFor();
     await page.evaluate('new Promise(resolve => requestAnimationFrame(() => setTimeout(resolve)))');
     return fieldsOf(page);
   };

@@ -314,6 +314,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])(
         address: new URL('#/client?id=left', origin).href,
         entries: { Period: ['Since yesterday', 'Last night', 'Last week'], Topic: TOPICS, QoS: ['0', '1'] },
         buttons: ['Explain'],
+        further: field('Period'),
         async check({ Period, Topic, QoS }) {
           await sees(/^Commands are not shown/);
           for (const fold of await page.locator('.timeline details:not([open]) summary').all())

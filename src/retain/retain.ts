@@ -97,9 +97,9 @@ import { WillHosts } from './will-hosts.js';
  * No Local does not apply here: a subscription with that option receives the messages that its own client has retained.
  * [MQTT-3.8.3-3] forbids forwarding to the client id of "the publishing connection". A retained message is not
  * forwarded from a connection but sent because of the subscription (hence RETAIN 1; [MQTT-3.3.1-8] of 3.1.1), and
- * [MQTT-3.3.1-9] requires it to be sent. A client that does not want it uses Retain Handling. Storing the client id
- * would not help either, because a later client with that id never saw the value. mosquitto 2.0 behaves in the same
- * way. The publisher is therefore not stored with a message.
+ * [MQTT-3.3.1-9] requires it to be sent. A client that does not want it uses Retain Handling. mosquitto 2.0 behaves
+ * in the same way. The mqtt thread keeps a client's later messages from it, for which some are stored with an origin
+ * (mqtt/retained/retained-feed.ts).
  *
  * Difference from BifroMQ: BifroMQ consults an index per tenant, whereas here the store's key order is the index.
  */

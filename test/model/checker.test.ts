@@ -161,9 +161,9 @@ describe('the checker', () => {
     expect(twice().receive('m', LATEST).broken).toEqual(['surplus']);
   });
 
-  it('lets only a resumed lookup find a later message of its own client despite No Local', () => {
+  it('lets no lookup find a later message of its own client with No Local', () => {
     const published = () => subscribed({ noLocal: true }).publish('m', { ...RETAIN, client: 'b' });
-    expect(published().close('b').open('b').receive('m', RETAIN).broken).toEqual([]);
+    expect(published().close('b').open('b').receive('m', RETAIN).broken).toEqual(['surplus']);
     expect(published().receive('m', RETAIN).broken).toEqual(['surplus']);
   });
 

@@ -236,8 +236,8 @@ class Checker {
   }
 
   /**
-   * An interrupted lookup continues when its session resumes. It then finds a later message that the client has not been sent:
-   * one that it has missed at QoS 0, or its own with No Local.
+   * An interrupted lookup continues when its session resumes. It then finds a later message that the client has missed at
+   * QoS 0, unless No Local forbids that.
    */
   private findsOnResume(timeline: Timeline, lookup: Lookup, message: Sent, states: number[]): boolean {
     const { change, state, subscription } = lookup;
@@ -247,7 +247,7 @@ class Checker {
     const mayMiss =
       message.qos === 0 && states.some(at => timeline.mayLose(at, message.round, 0, this.profile.queuesQos0));
     const isOwn = subscription.noLocal && message.client === timeline.client;
-    return (mayMiss || isOwn) && timeline.closesAfter(state);
+    return mayMiss && !isOwn && timeline.closesAfter(state);
   }
 
   private liveDue(timeline: Timeline, message: Sent, placed: readonly Placed[]): Due[][] {

@@ -261,6 +261,7 @@ export class Dispatcher {
   }
 
   private retain(publication: Publication, source: Source): void {
+    publication.retainedOrigin = source.retainedOrigin;
     if (!publication.kind.isWill) publication.stamp = source.stampFor(publication);
     if (publication.stamp === null) this.retains.set(publication, source);
     else this.statusWrites.retain(publication, source, this.cluster !== null && publication.kind.isWill);

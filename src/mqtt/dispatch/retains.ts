@@ -83,7 +83,7 @@ export class Retains {
     const { buffer } = batch;
     const { name, retainStore, account } = batch.topic!.tenant;
     const head = batch.toMessageHead(this.message);
-    head.origin = null;
+    head.origin = batch.retainedOrigin;
     const frame = caller.begin(OP.RETAIN_BATCH, call);
     forEachPacket(batch, packet => {
       retainedPrefixes?.add(name, buffer, packet.topicStart, packet.topicEnd);
@@ -132,7 +132,7 @@ export class Retains {
     const { deduplicationId } = publication;
     const { name, retainStore, account } = publication.topic!.tenant;
     const message = publication.toMessage(this.message);
-    message.origin = null;
+    message.origin = publication.retainedOrigin;
     if (message.payload.length > 0) retainedPrefixes?.add(name, message.topic);
     const fence = this.fenceOf(publication, lagMs);
     // A status keeps the time of its live copies, by which subscribers recognize it. Its fence decides the order.

@@ -132,6 +132,7 @@ function copyOf(status: Publication): Publication {
   copy.kind = status.kind;
   copy.topic = status.topic;
   copy.stamp = status.stamp;
+  copy.retainedOrigin = status.retainedOrigin;
   copy.deduplicationId = status.deduplicationId;
   return copy;
 }

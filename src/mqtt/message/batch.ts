@@ -159,6 +159,7 @@ export function fillWithPacket(into: Publication, batch: Publication, start: num
   into.retain = batch.retain;
   into.publishedAtMs = batch.publishedAtMs;
   into.origin = batch.origin;
+  into.retainedOrigin = batch.retainedOrigin;
   into.passIsV5 = batch.passIsV5;
   into.passStart = start;
   into.passEnd = into.payloadEnd = locatePacket(buffer, start, batch.passIsV5, HEAD);

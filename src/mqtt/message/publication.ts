@@ -58,6 +58,8 @@ export class Publication extends MessageContent {
   deduplicationId = 0;
   /** The connection of a status (contract/fence.ts). */
   stamp: StatusStamp | null = null;
+  /** The `Source.retainedOrigin` of a message that is being retained. */
+  retainedOrigin: Buffer | null = null;
   /** True if the message came from another node, and so goes only to this node's sessions. */
   isRemote = false;
 

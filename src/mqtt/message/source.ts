@@ -70,6 +70,11 @@ export class Source {
     return NO_CLIENT;
   }
 
+  /** The encoded origin that is stored with the source's retained messages, if No Local may concern them. */
+  get retainedOrigin(): Buffer | null {
+    return null;
+  }
+
   /** The inbox attachment of a connection that has or had a stored session, otherwise 0. */
   get attachment(): number {
     return 0;

@@ -78,6 +78,7 @@ export class RetainStep extends Step {
       publication.refuse(FAILURE.NO_QUORUM);
       done();
     };
+    publication.retainedOrigin = this.publisher.retainedOrigin;
     retains.send(publication, { onReply, onLost });
   }
 }

@@ -3,6 +3,7 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
 import { TIMINGS } from '../../base/timings.js';
 import { STATUS, type Status } from '../../contract/contract.js';
+import { decodeOrigin } from '../../contract/origin.js';
 import { REPAIR } from '../../contract/queue-repair.js';
 import { matches } from '../../topic/topic.js';
 import { isLivePart, isStoredPart } from '../delivery/handover.js';
@@ -89,6 +90,7 @@ const IDLE: State = { name: 'idle' };
  * feed skips it. A page with a fresh message waits for a flush of the cluster, so that the live copy comes first. If
  * the live copy passes through the inbox and the retained one does not, the page also waits for the inbox's queue.
  * With No Local, the feed also skips a message that the session itself has published in the meantime [MQTT-3.8.3-3].
+ * A resumed or repeated lookup cannot know those, and skips all that are stored with the client's id (contract/origin.ts).
  */
 export class RetainedFeed implements PageReader {
   readonly seen = new SeenMessages();
@@ -480,6 +482,7 @@ export class RetainedFeed implements PageReader {
     const { session } = this;
     const { subscription, request, tie } = start;
     if (subscription.qos > 0 || subscription.ids !== null || tie !== undefined) return false;
+    if (skipsOwn(start)) return false;
     if (!request.step.hasResponded || !this.seen.isEmpty || this.mayBeOutdated) return false;
     if (session.queue.isStored || session.watchesRetained || session.conflated?.hasWaiting) return false;
     return (session.readAcl?.extentOf(subscription.filter) ?? 'all') === 'all' && this.isWanted(start);
@@ -565,6 +568,10 @@ export class RetainedFeed implements PageReader {
     const { session, seen } = this;
     const { subscription } = start;
     if (start.tie !== undefined && start.tie.key !== keyOf(publication)) return false;
+    const { origin } = publication;
+    if (origin !== null && skipsOwn(start) && decodeOrigin(origin).clientId === session.clientId)
+      return false;
+    publication.origin = null;
     if (!this.isWanted(start) || this.isSuperseded(publication, start)) return false;
     if (subscription.noLocal && seen.isOwn(publication)) return false;
     if (session.conflated?.supersedes(subscription, publication)) return false;
@@ -697,6 +704,11 @@ function progressOf(finished: readonly Start[], next: Start | undefined): PagePr
     finished: finished.flatMap(({ subscription, tie }) => (tie === undefined ? subscription : [])),
     next: next?.tie === undefined ? next : undefined,
   };
+}
+
+/** Returns whether a lookup has No Local, and has begun after its SUBSCRIBE. */
+function skipsOwn({ subscription, request, tie }: Start): boolean {
+  return subscription.noLocal && request.step === NO_TURN && tie === undefined;
 }
 
 function qosOf({ publication, start }: Found): number {

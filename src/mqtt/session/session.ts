@@ -105,6 +105,8 @@ export class Session extends Publisher implements WatchedSession {
   mayHaveOrphans = false;
   /** Filters deliveries if the session may meet a message that its client may not read. Null otherwise. */
   readAcl: ReadAcl | null = null;
+  /** The client's `retainedOrigin`, from its first subscription with No Local on. */
+  noLocalOrigin: Buffer | null = null;
   /** The slot that this session has reserved for a store request while a message waits for its routes, or 0. */
   private ticket = 0;
   /** After the connection has ended: the session's last message, and the callback that waits for it to finish. */
@@ -231,6 +233,10 @@ export class Session extends Publisher implements WatchedSession {
 
   override get origin(): Identity {
     return this.identity;
+  }
+
+  override get retainedOrigin(): Buffer | null {
+    return this.noLocalOrigin;
   }
 
   override stampFor({ topicBytes, publishedAtMs }: Publication): StatusStamp | null {

@@ -1,4 +1,5 @@
 import { SHARED_SUBSCRIPTIONS, SUBSCRIPTIONS } from '../../base/metrics.js';
+import { encodeOrigin } from '../../contract/origin.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { groupKey, parseFilter } from '../../topic/topic.js';
 import { LocalGroup } from '../message/local-group.js';
@@ -35,6 +36,9 @@ export function attach(
   } else if (isForQueue(text)) stateOfTenant(tenant).hadQueueFilter = true;
   const subscription = new Subscription(session, text, options, id === 0 ? null : [id], group, null);
   session.subscriptions.set(subscription);
+  // The broker's own sessions neither resume nor repeat a lookup.
+  if (subscription.noLocal && session.connection.socket.bridge === undefined)
+    session.noLocalOrigin ??= encodeOrigin({ clientId: session.clientId, user: '' });
   session.conflated?.onSubscribed(subscription, old);
   if (group !== null) group.add(subscription);
   else if (old !== undefined) session.router.subscribers.replace(old, subscription);

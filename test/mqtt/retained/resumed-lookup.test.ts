@@ -135,3 +135,38 @@ it('keeps no inherited lookup of a subscription that it has removed', () => {
   const { retainedFeed } = broker.shards[0].sessions.get({ tenant: 'default', clientId: 'tracker' });
   expect(retainedFeed.waiting.size).toBe(0);
 });
+
+it.each([
+  [0, false],
+  [1, false],
+  [2, true],
+] as const)(
+  'gets none of its own later messages of QoS %i with No Local, in a cluster: %s [MQTT-3.8.3-3]',
+  (qos, isInCluster) => {
+    subscribe(1, { isInCluster });
+    const will = { topic: 'firmware/status', payload: 'will', qos, retain: true };
+    const device = broker.connect({ ...DEVICE, will });
+    device.sendSubscribe('firmware/#', { qos: 1, nl: true });
+    broker.pump();
+    broker.advance(3000);
+    // Adjacent packets form a batch.
+    for (const name of ['x', 'y', 'z']) device.sendPublish(`firmware/${name}`, 'own', { qos, retain: true });
+    broker.pump();
+    device.sendPublish('firmware/single', 'own', { qos, retain: true });
+    broker.pump();
+    device.cut();
+    broker.connect().publish('firmware/z', 'theirs', { qos: 0, retain: true });
+    broker.advance(3000);
+    expect(resume().filter(payload => !BLOCKS.includes(payload))).toEqual(['theirs']);
+
+    // A new subscription is sent them, and so is another client's resumed one.
+    const again = broker.connect(DEVICE);
+    again.subscribe('firmware/x', { qos: 1, nl: true });
+    expect(again.receive()).toEqual(['own']);
+    const other = broker.connect({ ...DEVICE, clientId: 'other' });
+    other.subscribe('firmware/#', { qos: 1, nl: true });
+    other.cut();
+    const rest = broker.connect({ ...DEVICE, clientId: 'other' }).receive();
+    expect(rest.toSorted()).toEqual([...BLOCKS, 'own', 'own', 'own', 'theirs', 'will']);
+  },
+);

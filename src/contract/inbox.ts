@@ -15,7 +15,7 @@
  *   request: tenant, client id, u8 START, u32 expirySeconds (0xFFFFFFFF never), u53 nowMs, u8 PARTS, [text Owner], [Will]
  *   reply:   u8 STATUS, u53 attachment, u8 sessionPresent, u32 n, n × Subscription (now in force),
  *            u32 r, r × u16 packet id (QoS 2 received from the client and not released), u53 nextSeq, u53 sentSeq,
- *            u32 p, p × u53 seq (pending PUBRELs, ascending), [u53 lastQueuedSeq]
+ *            u32 p, p × u53 seq (pending PUBRELs, ascending), [u53 lastQueuedSeq, [u8 1 if a repair is due (queue-repair.ts)]]
  * - lastQueuedSeq names the last message that the PULL will bring, or is 0.
  * - Messages up to sentSeq are sent with DUP. DETACH stores sentSeq; after a crash while attached it is nextSeq - 1.
  * - An expirySeconds of 0 never creates a session. With cleanStart it ends the old session. Without cleanStart it
@@ -311,6 +311,7 @@ export interface Attached {
 
 export interface AttachReply extends Attached {
   readonly lastQueuedSeq: number;
+  readonly isRepairDue?: true;
 }
 
 /** The reply to an ATTACH that neither found nor created a session. */
@@ -355,7 +356,10 @@ export function readAttachReply(reader: ByteReader): AttachReply {
   const attached = readAttached(reader);
   const lastSeq = attached.nextSeq - 1;
   const lastUnsentSeq = lastSeq > attached.sentSeq ? lastSeq : 0;
-  return Object.assign(attached, { lastQueuedSeq: reader.remaining > 0 ? reader.u53() : lastUnsentSeq });
+  const reply = Object.assign(attached, {
+    lastQueuedSeq: reader.remaining > 0 ? reader.u53() : lastUnsentSeq,
+  });
+  return reader.remaining > 0 && reader.u8() === 1 ? { ...reply, isRepairDue: true } : reply;
 }
 
 export type { QueueLimits };

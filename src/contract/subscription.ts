@@ -13,10 +13,12 @@ export const OPTION = {
    */
   OWN_COPY: 0x40,
   /**
-   * A stored subscription has no Retain Handling. It has both of those bits until its retained messages are queued
+   * A stored subscription has both bits of Retain Handling until its retained messages are queued
    * (mqtt/delivery/retained-progress.ts). A range only stores them.
    */
   AWAITS_RETAINED: 0x30,
+  /** It has Retain Handling 2 if neither it nor one that it has replaced has asked for retained messages. */
+  DECLINES_RETAINED: 0x20,
   /** A range sets this bit on the subscriptions of a session that may queue messages at QoS 0 (qos0.ts). */
   QUEUES_QOS0: 0x80,
 } as const;

@@ -1236,3 +1236,8 @@ for (const name of ['RUNNING', 'NONE'] as const)
   world.step(`a connection reports its repair as ${name}`, () => {
     gateway.call(OP.INBOX_UNSUBSCRIBE, writer => writeRepair(writer, of('viewer'), REPAIR[name]));
   });
+
+world.step('the reply to an ATTACH says that a repair is due', () => {
+  insert(message('meter', 'dropped again', { retain: true }));
+  attach('viewer');
+});

@@ -1,4 +1,5 @@
 /** Encodes the commands that attach, detach and end sessions, and that maintain their range. */
+
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Status } from '../../contract/contract.js';
 import { STATUS } from '../../contract/contract.js';
@@ -14,6 +15,7 @@ import {
 } from '../../contract/inbox.js';
 import type { Placement } from '../../contract/placement.js';
 import { readPlacement, writePlacement } from '../../contract/placement.js';
+import { REPAIR, type Repair } from '../../contract/queue-repair.js';
 import { readDeduplicationId } from '../../contract/will.js';
 import { copyOf } from '../../kv/keys.js';
 import type { CommandKind } from './commands.js';
@@ -63,11 +65,16 @@ export const ATTACH = {
 export function writeAttachDone(
   output: ByteWriter,
   attached: Attached,
-  { instance, lastAttachment }: { readonly instance: number; readonly lastAttachment: number },
+  {
+    instance,
+    lastAttachment,
+    repair,
+  }: { readonly instance: number; readonly lastAttachment: number; readonly repair: Repair },
   lastQueuedSeq: number,
 ): void {
   writeAttached(output.u8(ATTACH.DONE).u8(STATUS.OK), attached);
   output.u53(instance).u53(lastAttachment).u53(lastQueuedSeq);
+  if (repair === REPAIR.DUE) output.u8(1);
 }
 
 /** If no session was attached, the reply ends before those three numbers. */

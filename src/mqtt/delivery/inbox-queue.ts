@@ -10,6 +10,7 @@ import { QOS0_MODE } from '../../contract/qos0.js';
 import { EntryHead, isReferenceAt } from '../../contract/queue-entry.js';
 import { awaitsRetained, OPTION } from '../../contract/subscription.js';
 import type { LocalGroup } from '../message/local-group.js';
+import { isLookedUp } from '../message/looked-up.js';
 import type { Publication } from '../message/publication.js';
 import { StoreRoute } from '../message/source.js';
 import type { StoredQueue } from '../message/subscriber.js';
@@ -65,6 +66,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private readonly all: InboxQueues;
   /** The sequence number of the last message that was queued when the connection began, or 0 if there was none. */
   readonly resumedSeq: number;
+  /** True if a repair replaces the messages of lookups up to `resumedSeq` (contract/queue-repair.ts). */
+  private readonly resumesRepair: boolean;
   private waiting = NO_DELIVERIES;
   private head = 0;
   /** The live messages that retained ones may pass (held-messages.ts). */
@@ -124,6 +127,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     this.recipient = recipientOf(session.tenant.name, session.clientId);
     this.sentSeq = this.redeliverTo = attached.sentSeq;
     this.resumedSeq = attached.lastQueuedSeq;
+    this.resumesRepair = attached.isRepairDue === true;
     this.creditMax = Math.min(this.inflightMax, session.prefetchMax) + CREDIT_AHEAD;
     if (attached.subscriptions.some(({ options }) => (options & OPTION.QUEUES_QOS0) !== 0))
       this.qos0Paths = new Qos0Paths(this, QOS0_MODE.QUEUED, attached.nextSeq);
@@ -531,6 +535,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private isNews(publication: Publication, { retain, ids, isShared }: EntryHead, seq: number): boolean {
     // A shared group's copy has no live counterpart, and does not stand for the copy of any other subscription.
     if (isShared) return true;
+    if (this.resumesRepair && seq <= this.resumedSeq && isLookedUp(publication, retain)) return false;
     if (this.copyBalance?.admitsStored(publication, ids) === false) return false;
     return this.session.retainedFeed?.shouldSendStored(publication, retain, ids, seq) !== false;
   }

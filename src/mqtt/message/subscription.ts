@@ -13,6 +13,8 @@ export class Subscription {
   readonly retainAsPublished: boolean;
   /** True if the subscription is never merged with others (`OPTION.OWN_COPY`). */
   readonly hasOwnCopy: boolean;
+  /** True if the repair of a stored queue must pass it over (`OPTION.DECLINES_RETAINED`). */
+  readonly declinesRetained: boolean;
   /** Subscription identifiers, ascending by subscription; null when there are none. */
   readonly ids: readonly number[] | null;
   readonly group: LocalGroup | null;
@@ -32,13 +34,17 @@ export class Subscription {
     this.noLocal = (options & OPTION.NO_LOCAL) !== 0;
     this.retainAsPublished = (options & OPTION.RETAIN_AS_PUBLISHED) !== 0;
     this.hasOwnCopy = (options & OPTION.OWN_COPY) !== 0;
+    this.declinesRetained = (options & OPTION.RETAIN_HANDLING) === OPTION.DECLINES_RETAINED;
     this.ids = ids;
     this.group = group;
     this.parts = parts;
   }
 
   copy(): Subscription {
-    const options = this.options | (this.hasOwnCopy ? OPTION.OWN_COPY : 0);
+    const options =
+      this.options |
+      (this.hasOwnCopy ? OPTION.OWN_COPY : 0) |
+      (this.declinesRetained ? OPTION.DECLINES_RETAINED : 0);
     return new Subscription(this.subscriber, this.filter, options, this.ids, this.group, this.parts);
   }
 

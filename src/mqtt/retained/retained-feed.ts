@@ -220,13 +220,14 @@ export class RetainedFeed implements PageReader {
   }
 
   /**
-   * Looks all subscriptions up again, because the stored queue has dropped a message with RETAIN (queue-repair.ts). The flush
+   * Looks the subscriptions up again, because the stored queue has dropped a message with RETAIN (queue-repair.ts). The flush
    * makes sure that the store has retained the dropped messages. The queue comes first, because its messages are older.
    */
   repair(onFailed: () => void): void {
     assert(!this.hasLookups, 'a repair begins between lookups');
     const { session } = this;
-    const [request, starts] = this.beginRepeat([...session.subscriptions.filters()]);
+    const wanted = session.subscriptions.where(({ declinesRetained }) => !declinesRetained);
+    const [request, starts] = this.beginRepeat(wanted.map(({ filter }) => filter));
     this.onRepairFailed = onFailed;
     this.state = { name: 'flushing' };
     reportRepair(session.storedQueue!, REPAIR.RUNNING, () =>
@@ -443,7 +444,10 @@ export class RetainedFeed implements PageReader {
     stateOfTenant(session.tenant).noQuorumMs = status === STATUS.NO_QUORUM ? session.turns.monotonicMs() : 0;
     if (status === STATUS.NO_QUORUM) return this.retryLater();
     this.mayBeOutdated ||= isPartial;
-    if (isPartial) session.onPartialLookup(filtersOf(current));
+    if (isPartial) {
+      session.onPartialLookup(filtersOf(current));
+      this.onRepairFailed?.();
+    }
     const page: Found[] = [];
     const freshMs = session.turns.clusterMs() - FRESH_MS;
     let sentBytes = 0;

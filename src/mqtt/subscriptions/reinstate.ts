@@ -24,6 +24,10 @@ export class Reinstating extends Subscribing {
     this.onFinished = () => undefined;
   }
 
+  protected override hasDeclined(): boolean {
+    return this.subscription.declinesRetained;
+  }
+
   protected override handlePart(start: number, end: number): void {
     const { session, subscription } = this;
     const [isDecided = true] = this.decided;

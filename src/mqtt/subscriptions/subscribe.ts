@@ -135,12 +135,15 @@ export class Subscribing extends Control {
   }
 
   /** Puts a subscription into the shard's index. Its live messages wait from now on, unless it replaces another. */
-  private grant(index: number, filter: Filter, options: number): Granted {
+  private grant(index: number, filter: Filter, granted: number): Granted {
     const { session, packet } = this;
     const request = packet.subscriptions[index]!;
     const old = session.subscriptions.get(request.filter);
     const isNew = old === undefined;
     const getsRetained = wantsRetained(request, filter, isNew);
+    const declines =
+      !getsRetained && filter.kind !== 'shared' && isStoredClient(session) && this.hasDeclined(old);
+    const options = granted | (declines ? OPTION.DECLINES_RETAINED : 0);
     const subscription = attach(session, request.filter, filter, options, packet.subscriptionId);
     const isMarked = getsRetained
       ? startLookup(session, old, subscription, filter)
@@ -150,6 +153,11 @@ export class Subscribing extends Control {
     if (isNew && filter.kind !== 'shared') session.outputOrder?.held.expect(start);
     const mark = isMarked ? OPTION.AWAITS_RETAINED : 0;
     return { request, filter, options: options | mark, isNew, getsRetained, index, start };
+  }
+
+  /** Returns whether the client has not asked for a filter's retained messages so far. */
+  protected hasDeclined(old: Subscription | undefined): boolean {
+    return old?.declinesRetained ?? true;
   }
 
   private reportRefusal(filter: string, code: number, reason?: string): void {
@@ -313,8 +321,12 @@ function inheritLookup(session: Session, old: Subscription, subscription: Subscr
 }
 
 /** Returns whether a later connection gets the rest of the retained messages. The broker's own sessions subscribe anew. */
-function mayResume({ queue, connection }: Session, { qos }: Subscription): boolean {
-  return queue.isStored && qos > 0 && connection.socket.bridge === undefined;
+function mayResume(session: Session, { qos }: Subscription): boolean {
+  return qos > 0 && isStoredClient(session);
+}
+
+function isStoredClient({ queue, connection }: Session): boolean {
+  return queue.isStored && connection.socket.bridge === undefined;
 }
 
 /** Subscribes for a client, which gets no SUBACK. `done` receives the reason codes. */

@@ -1,9 +1,10 @@
 /** A persistent session whose full queue has dropped a message with RETAIN ends with the true state. */
 import { afterEach, describe, expect, it } from 'vitest';
 import { DROP } from '../../../src/base/metrics.js';
+import { cases, randomFor } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import { runLinks, SlowClient } from '../slow-link.js';
-import type { PublishOptions, TestClient } from '../test-client.js';
+import type { PublishOptions, SubscribeOptions, TestClient } from '../test-client.js';
 
 const VIEWER = { clientId: 'viewer', clean: false, expiry: 600 };
 let broker: Broker;
@@ -28,11 +29,11 @@ const flood = () => range(100).map(at => send('v', at));
 const retain = (count: number, value: number) =>
   range(count).map(at => send(`m/${at}`, value, { retain: true }));
 
-function subscribe(limits: BrokerOptions['limits'], filter = 'm/#'): SlowClient {
+function subscribe(limits: BrokerOptions['limits'], filter = 'm/#', options?: SubscribeOptions): SlowClient {
   broker = new Broker({ limits: { queueMessagesMax: 20, inflightOutboundMax: 4, ...limits } });
   publisher = broker.connect();
   const viewer = new SlowClient(broker, 1e6, VIEWER);
-  viewer.client.sendSubscribe(['v', filter], { qos: 1 });
+  viewer.client.sendSubscribe(['v', filter], { qos: 1, ...options });
   runLinks(broker, [viewer], 1);
   return viewer;
 }
@@ -131,6 +132,79 @@ describe.for(['newest', 'oldest'] as const)('a stored queue that drops the %s', 
     const viewer = subscribe({ queueDropPolicy }, '$share/group/m/#');
     overflow(30);
     expect(read(viewer).messages.filter(({ retain }) => retain)).toEqual([]);
+  });
+
+  it('sends no retained messages to a subscription that has never asked for them [MQTT-3.3.1-11]', () => {
+    const viewer = subscribe({ queueDropPolicy }, 'm/#', { rh: 2 });
+    viewer.client.sendSubscribe('m/#', { qos: 1, rh: 1 });
+    leave(read(viewer, 1));
+    overflow(30);
+    expect(read().messages.filter(({ retain }) => retain)).toEqual([]);
+  });
+
+  it('is repaired for a subscription that was renewed with Retain Handling 2', () => {
+    const viewer = subscribe({ queueDropPolicy });
+    viewer.client.sendSubscribe('m/#', { qos: 1, rh: 2 });
+    leave(read(viewer, 1));
+    overflow(30);
+    expect(new Map(metersOf(read()))).toEqual(stateOf(30, 2));
+  });
+
+  it.each([0, 1] as const)('repeats no own message with No Local at QoS %i [MQTT-3.8.3-3]', qos => {
+    const viewer = subscribe({ queueDropPolicy });
+    viewer.client.sendSubscribe('own/#', { qos, nl: true });
+    viewer.client.sendPublish('own/0', 'mine', { qos: 1, retain: true });
+    read(viewer, 2);
+    overflow(30);
+    expect(new Map(metersOf(read(viewer)))).toEqual(stateOf(30, 2));
+    expect(viewer.state.has('own/0')).toBe(false);
+  });
+
+  it('ends with the true state, and never goes back, under generated traffic and disconnects', {
+    tags: 'slow',
+  }, () => {
+    const random = randomFor(`repairs ${queueDropPolicy}`);
+    for (let left = cases(10); left > 0; left--) {
+      const topics = 6 + random.below(10);
+      leave(subscribe({ queueDropPolicy }));
+      overflow(topics);
+      const truth = stateOf(topics, 2);
+      const seen = new Map<string, number>();
+      let [value, viewer] = [2, broker.connect(VIEWER)];
+      let isRepairing = false;
+      const take = (): number => {
+        const packets = viewer.messages();
+        for (const { topic, payload, messageId, dup, retain } of packets) {
+          viewer.send({ cmd: 'puback', messageId });
+          isRepairing ||= retain;
+          // A redelivery may be one that the client has had.
+          if (topic === 'v' || (dup && Number(payload) < (seen.get(topic) ?? 0))) continue;
+          expect(Number(payload), topic).toBeGreaterThanOrEqual(seen.get(topic) ?? 0);
+          seen.set(topic, Number(payload));
+        }
+        return packets.length;
+      };
+      const turns = () => range(random.below(8)).map(() => broker.turn(random.pick(broker.peers)));
+      for (let round = 0; round < 40; round++) {
+        take();
+        turns();
+        // Newer values race with the page that the acknowledgements have made due.
+        for (let count = isRepairing ? random.below(8) : 0; count > 0; count--) {
+          const topic = `m/${random.below(topics)}`;
+          truth.set(topic, ++value);
+          publisher.sendPublish(topic, `${value}`, { qos: 1, retain: true });
+        }
+        turns();
+        if (random.below(4) > 0) broker.advance(100);
+        if (random.below(isRepairing ? 3 : 20) > 0) continue;
+        take();
+        viewer.cut();
+        [viewer, isRepairing] = [broker.connect(VIEWER), false];
+      }
+      for (let idle = 0; idle < 20; idle = take() > 0 ? 0 : idle + 1) broker.advance(100);
+      expect(seen).toEqual(truth);
+      if (left > 1) broker.close();
+    }
   });
 
   it('comes to rest if a page of retained messages never fits', () => {

@@ -9,13 +9,8 @@ import { ClientRules } from './chain/topic-rules.js';
 
 export type DueWill = Pick<RightsRequest, 'topic' | 'qos' | 'retain'>;
 type Names = Pick<Identity, 'tenant' | 'user' | 'clientId'>;
-type SavedLogin = Partial<Pick<RestoredIdentity, 'attributes' | 'grant' | 'permit'>> & {
-  readonly stamp?: SavedStamp;
-};
-
-/** A saved login may carry the stamp of its will's connection (`stampOfWill` in contract/will.ts). */
-type SavedStamp = readonly [connectedMs: number, client: number, nonce: number];
-type Stamp = { readonly connectedMs: number; readonly client: number; readonly nonce: number };
+/** The stored text may also have the stamp of its will's connection, which `stampOfWill` in contract/will.ts reads. */
+type SavedLogin = Partial<Pick<RestoredIdentity, 'attributes' | 'grant' | 'permit'>>;
 
 /** The versions at which a plugin has admitted a client and allowed its message (permits.ts). */
 export interface Permit {
@@ -53,11 +48,6 @@ export function saveLogin(identity: Identity, will: DueWill, permit?: Permit): s
     permit,
     grant: { link, peer, isSuperuser, hasListenerTenant, rules },
   });
-}
-
-export function savedStampOf(text: string): Stamp | null {
-  const { stamp }: SavedLogin = text === '' || text === UNSAVED ? {} : JSON.parse(text);
-  return stamp === undefined ? null : { connectedMs: stamp[0], client: stamp[1], nonce: stamp[2] };
 }
 
 /** Returns the identity that {@link saveLogin} has saved, or undefined if it could not save it. */

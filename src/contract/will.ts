@@ -1,4 +1,3 @@
-import { savedStampOf } from '../auth/saved-login.js';
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { type ConnectionStamp, readConnectionStamp, writeConnectionStamp } from './fence.js';
 import { FLAG_RETAIN, Message, readMessage, writeMessage } from './message.js';
@@ -107,7 +106,13 @@ export function readStoredWill(reader: ByteReader): Required<StoredWill> {
 
 /** Returns the connection of a will. A stored retained will without a stamp may have it in its login. */
 export function stampOfWill({ message, origin, stamp }: StoredWill): ConnectionStamp | null {
-  return stamp ?? (message.retain ? savedStampOf(origin?.login ?? '') : null);
+  return stamp ?? (message.retain ? stampInLogin(origin?.login ?? '') : null);
+}
+
+/** A login is empty or JSON, which may be `null`. */
+function stampInLogin(login: string): ConnectionStamp | null {
+  const stamp: [number, number, number] | undefined = login === '' ? undefined : JSON.parse(login)?.stamp;
+  return stamp === undefined ? null : { connectedMs: stamp[0], client: stamp[1], nonce: stamp[2] };
 }
 
 /** Returns an encoded will with the time at which it has become due, if it is retained and has none yet. */

@@ -37,6 +37,7 @@ import {
   tablesOfStore,
 } from '../../src/node/threads/standalone-memory.js';
 import { markRings } from '../../src/node/threads/store-mesh.js';
+import { StoredUsage } from '../../src/node/threads/stored-usage.js';
 import type { GuardedIntercept } from '../../src/plugin/guard.js';
 import {
   type Authenticator,
@@ -49,7 +50,6 @@ import {
 import { RoutesService } from '../../src/routes/service.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
 import { StoreRanges } from '../../src/store/store.js';
-import { StoredUsage } from '../../src/store/stored-usage.js';
 import { admissionTablesMemory } from '../../src/tenants/admissions.js';
 import { UsageExchange } from '../../src/tenants/exchange.js';
 import { type HashKeys, hashKeys } from '../../src/topic/hash.js';

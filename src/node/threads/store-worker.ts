@@ -45,7 +45,6 @@ import { STANDALONE_STATUS } from '../../store/relay/relay.js';
 import { KvThread } from '../../store/relay/store-side.js';
 import { frameIn, Siblings } from '../../store/siblings.js';
 import { StoreRanges } from '../../store/store.js';
-import { StoredUsage } from '../../store/stored-usage.js';
 import { TransferHandler } from '../../store/transfer/handler.js';
 import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
@@ -81,6 +80,7 @@ import { StoreHealth } from './store-health.js';
 import { StoreMesh } from './store-mesh.js';
 import { StoreNetwork } from './store-network.js';
 import { measureStore } from './store-statistics.js';
+import { StoredUsage } from './stored-usage.js';
 
 /**
  * Runs a store thread until it is told to stop. Rejects with a coded error if its database cannot be opened or is

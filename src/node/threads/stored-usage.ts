@@ -1,5 +1,6 @@
-import { InboxCoprocessor } from '../inbox/inbox.js';
-import { RetainCoprocessor } from '../retain/retain.js';
+import { InboxCoprocessor } from '../../inbox/inbox.js';
+import { RetainCoprocessor } from '../../retain/retain.js';
+import type { StoreRanges } from '../../store/store.js';
 import {
   AMOUNT,
   areSameStatistics,
@@ -10,8 +11,7 @@ import {
   trimStatistics,
   type UsageReport,
   type UsageRow,
-} from '../tenants/tenants.js';
-import type { StoreRanges } from './store.js';
+} from '../../tenants/tenants.js';
 
 const TICKS_PER_REPORT = 3;
 

@@ -1,15 +1,16 @@
 /** A store in a process of its own, with no rings between it and the calls: what a store thread and main are in a node. */
-import type { Env } from '../src/base/env.js';
-import type { Publication } from '../src/kv/balance/store-statuses.js';
-import { Attempts } from '../src/kv/client/attempts.js';
-import { kvService, serverIdOf } from '../src/kv/client/service.js';
-import { StoreLinks } from '../src/kv/client/store-links.js';
-import type { SnapshotEngine } from '../src/kv/engine/engine.js';
-import type { Boundary } from '../src/kv/kv.js';
-import { RaftStore } from '../src/kv/replicated/raft-store.js';
-import type { CoprocessorFactory } from '../src/kv/replicated/replica-table.js';
-import type { Rpc } from '../src/rpc/rpc.js';
-import { StoreDriver } from '../src/store/io/driver.js';
+
+import type { Rpc } from '../src/cluster/rpc/rpc.js';
+import type { Env } from '../src/common/base/env.js';
+import type { Publication } from '../src/storage/kv/balance/store-statuses.js';
+import { Attempts } from '../src/storage/kv/client/attempts.js';
+import { kvService, serverIdOf } from '../src/storage/kv/client/service.js';
+import { StoreLinks } from '../src/storage/kv/client/store-links.js';
+import type { SnapshotEngine } from '../src/storage/kv/engine/engine.js';
+import type { Boundary } from '../src/storage/kv/kv.js';
+import { RaftStore } from '../src/storage/kv/replicated/raft-store.js';
+import type { CoprocessorFactory } from '../src/storage/kv/replicated/replica-table.js';
+import { StoreDriver } from '../src/storage/store/io/driver.js';
 import { storeHandlers } from './kv-handlers.js';
 
 export interface KvDirectOptions {

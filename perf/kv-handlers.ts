@@ -1,7 +1,7 @@
-import type { kvService } from '../src/kv/client/service.js';
-import { CallsHandler, type StoreHandler } from '../src/kv/client/store-server.js';
-import { rpcFailure } from '../src/rpc/failure.js';
-import type { Handlers } from '../src/rpc/handler.js';
+import { rpcFailure } from '../src/cluster/rpc/failure.js';
+import type { Handlers } from '../src/cluster/rpc/handler.js';
+import type { kvService } from '../src/storage/kv/client/service.js';
+import { CallsHandler, type StoreHandler } from '../src/storage/kv/client/store-server.js';
 
 /**
  * Returns handlers that serve the `kv` service directly from a store on the same thread. A node relays the service to its

@@ -1,18 +1,18 @@
 /** A host of a cluster with a store of the replicated storage, or only a caller of it: of the pieces that make a node. */
 import { randomInt } from 'node:crypto';
-import type { Env } from '../src/base/env.js';
-import { HybridClock } from '../src/base/hlc.js';
-import { changedRules, DEFAULT_RULES, type Rules } from '../src/kv/balance/rules.js';
-import { StoreStatuses } from '../src/kv/balance/store-statuses.js';
-import { LmdbEngine } from '../src/kv/io/lmdb-engine.js';
-import type { Boundary, Coprocessor } from '../src/kv/kv.js';
-import type { AgentOutput } from '../src/overlay/agent.js';
-import { Overlay } from '../src/overlay/overlay.js';
-import { RpcHost } from '../src/rpc/io/rpc-host.js';
-import { KvAccess, KvMap } from '../src/store/relay/access.js';
-import { UnderlayDriver } from '../src/underlay/io/driver.js';
-import { DEFAULT_TIMING } from '../src/underlay/timing.js';
-import { Underlay } from '../src/underlay/underlay.js';
+import type { AgentOutput } from '../src/cluster/overlay/agent.js';
+import { Overlay } from '../src/cluster/overlay/overlay.js';
+import { RpcHost } from '../src/cluster/rpc/io/rpc-host.js';
+import { UnderlayDriver } from '../src/cluster/underlay/io/driver.js';
+import { DEFAULT_TIMING } from '../src/cluster/underlay/timing.js';
+import { Underlay } from '../src/cluster/underlay/underlay.js';
+import type { Env } from '../src/common/base/env.js';
+import { HybridClock } from '../src/common/base/hlc.js';
+import { changedRules, DEFAULT_RULES, type Rules } from '../src/storage/kv/balance/rules.js';
+import { StoreStatuses } from '../src/storage/kv/balance/store-statuses.js';
+import { LmdbEngine } from '../src/storage/kv/io/lmdb-engine.js';
+import type { Boundary, Coprocessor } from '../src/storage/kv/kv.js';
+import { KvAccess, KvMap } from '../src/storage/store/relay/access.js';
 import { KvDirect } from './kv-direct.js';
 
 const VERSION = '0.0.0';

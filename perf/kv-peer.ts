@@ -3,9 +3,9 @@
  * or only a caller of the map of others, and does what its parent asks.
  */
 
-import { CALL_KIND } from '../src/kv/client/client.js';
-import { SERVICE } from '../src/kv/keys.js';
-import { encodePut, mapKey } from '../src/kv/map/map-codec.js';
+import { CALL_KIND } from '../src/storage/kv/client/client.js';
+import { SERVICE } from '../src/storage/kv/keys.js';
+import { encodePut, mapKey } from '../src/storage/kv/map/map-codec.js';
 import { KvMember, type KvMemberSettings } from './kv-member.js';
 import { KEY_BYTES, Puts } from './kv-store.js';
 

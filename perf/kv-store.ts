@@ -8,16 +8,16 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import type { ByteReader } from '../src/base/bytes.js';
-import type { Env } from '../src/base/env.js';
-import type { KvWriter } from '../src/kv/engine/engine.js';
-import { LmdbEngine } from '../src/kv/io/lmdb-engine.js';
-import { SERVICE } from '../src/kv/keys.js';
-import type { Coprocessor } from '../src/kv/kv.js';
-import { OUTCOME } from '../src/kv/replicated/commands.js';
-import type { Descriptor } from '../src/kv/replicated/descriptor.js';
-import type { StoreSender } from '../src/kv/replicated/frames.js';
-import { RaftStore } from '../src/kv/replicated/raft-store.js';
+import type { ByteReader } from '../src/common/base/bytes.js';
+import type { Env } from '../src/common/base/env.js';
+import type { KvWriter } from '../src/storage/kv/engine/engine.js';
+import { LmdbEngine } from '../src/storage/kv/io/lmdb-engine.js';
+import { SERVICE } from '../src/storage/kv/keys.js';
+import type { Coprocessor } from '../src/storage/kv/kv.js';
+import { OUTCOME } from '../src/storage/kv/replicated/commands.js';
+import type { Descriptor } from '../src/storage/kv/replicated/descriptor.js';
+import type { StoreSender } from '../src/storage/kv/replicated/frames.js';
+import { RaftStore } from '../src/storage/kv/replicated/raft-store.js';
 import { median } from './statistics.js';
 
 const RANGE = 1;

@@ -1,8 +1,8 @@
 import { mkdirSync } from 'node:fs';
-import { FileJournal } from '../src/records/io/journal.js';
-import { prefixOf } from '../src/records/records.js';
-import { TENANT } from '../src/records/tenants.js';
-import { NO_SETTINGS } from '../src/tenants/settings.js';
+import { FileJournal } from '../src/broker/records/io/journal.js';
+import { prefixOf } from '../src/broker/records/records.js';
+import { TENANT } from '../src/broker/records/tenants.js';
+import { NO_SETTINGS } from '../src/broker/tenants/settings.js';
 
 /** Quotas that no row reaches, so that only the cost of checking them is measured. */
 const AMPLE_QUOTAS = {

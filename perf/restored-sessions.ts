@@ -2,10 +2,10 @@ import { execFile } from 'node:child_process';
 import { rm } from 'node:fs/promises';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import { ByteWriter } from '../src/base/bytes.js';
-import { BackupWriter } from '../src/cli/state/backup-file.js';
-import { RECORD, writeRecord } from '../src/contract/state.js';
-import { writeSessionExport } from '../src/inbox/format/import-commands.js';
+import { ByteWriter } from '../src/common/base/bytes.js';
+import { RECORD, writeRecord } from '../src/common/contract/state.js';
+import { BackupWriter } from '../src/program/cli/state/backup-file.js';
+import { writeSessionExport } from '../src/storage/inbox/format/import-commands.js';
 import { topicOf } from './stored.js';
 import { ROOT } from './targets.js';
 

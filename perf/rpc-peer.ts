@@ -4,10 +4,10 @@
  * in-process row is a client without a server.
  */
 import { Client, credentials, Server, ServerCredentials } from '@grpc/grpc-js';
-import type { RpcResult } from '../src/rpc/failure.js';
-import { GrpcServer } from '../src/rpc/io/grpc-server.js';
-import { GrpcTransport } from '../src/rpc/io/grpc-transport.js';
-import type { RpcTransport } from '../src/rpc/transport.js';
+import type { RpcResult } from '../src/cluster/rpc/failure.js';
+import { GrpcServer } from '../src/cluster/rpc/io/grpc-server.js';
+import { GrpcTransport } from '../src/cluster/rpc/io/grpc-transport.js';
+import type { RpcTransport } from '../src/cluster/rpc/transport.js';
 import { CHUNK_BYTES, IN_PROCESS_TURN, PAYLOAD_BYTES, type RpcLoad, UNARY_WINDOW } from './rpc-scenarios.js';
 import { bench, handlers, makeRpc, SERVER_ID } from './rpc-service.js';
 

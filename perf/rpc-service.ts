@@ -1,10 +1,10 @@
-import type { Env } from '../src/base/env.js';
-import type { AgentMember, AgentOutput } from '../src/overlay/agent.js';
-import { encodeAnnouncement } from '../src/rpc/announcement.js';
-import type { Handlers } from '../src/rpc/handler.js';
-import { type AgentHost, Rpc } from '../src/rpc/rpc.js';
-import { bidiStream, defineService, opaque, unary } from '../src/rpc/service.js';
-import type { RpcTransport } from '../src/rpc/transport.js';
+import type { AgentMember, AgentOutput } from '../src/cluster/overlay/agent.js';
+import { encodeAnnouncement } from '../src/cluster/rpc/announcement.js';
+import type { Handlers } from '../src/cluster/rpc/handler.js';
+import { type AgentHost, Rpc } from '../src/cluster/rpc/rpc.js';
+import { bidiStream, defineService, opaque, unary } from '../src/cluster/rpc/service.js';
+import type { RpcTransport } from '../src/cluster/rpc/transport.js';
+import type { Env } from '../src/common/base/env.js';
 import { MuteAgent } from '../test/rpc/mute-agent.js';
 import { CHUNK_BYTES } from './rpc-scenarios.js';
 

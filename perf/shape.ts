@@ -3,9 +3,9 @@
  * tests with real nodes.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type AdminPort, findAdmin, requestAdmin } from '../src/api/io/client.js';
-import { loadConfig } from '../src/config/config.js';
-import type { RangesReport, StoresReport } from '../src/ops/storage/ranges.js';
+import { type AdminPort, findAdmin, requestAdmin } from '../src/admin/api/io/client.js';
+import type { RangesReport, StoresReport } from '../src/admin/ops/storage/ranges.js';
+import { loadConfig } from '../src/broker/config/config.js';
 
 /** The numbers of mqtt threads and stores that a host gets by default. */
 export interface Shape {

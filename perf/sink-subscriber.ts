@@ -7,10 +7,10 @@
 import { randomUUID } from 'node:crypto';
 import { Producer } from '@platformatic/kafka';
 import mqtt from 'mqtt';
-import { bridges } from '../src/config/bridges.js';
-import type { SinkRecord } from '../src/connector/sink-record.js';
-import { STORED, type Target } from '../src/sink/io/target.js';
-import { openTarget } from '../src/sink/io/targets.js';
+import { bridges } from '../src/broker/config/bridges.js';
+import type { SinkRecord } from '../src/integrations/connector/sink-record.js';
+import { STORED, type Target } from '../src/integrations/sink/io/target.js';
+import { openTarget } from '../src/integrations/sink/io/targets.js';
 
 const BATCH_MAX = 2_000;
 

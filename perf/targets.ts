@@ -205,7 +205,7 @@ export function bundleBroker(): void {
   const changedMs = (file: string) =>
     statSync(path.join(ROOT, 'dist', file), { throwIfNoEntry: false })?.mtimeMs ?? 0;
   if (changedMs('cli.js') < changedMs('.tsbuildinfo'))
-    execFileSync(process.execPath, ['src/node/bundle.js'], { cwd: ROOT, stdio: 'inherit' });
+    execFileSync(process.execPath, ['src/program/node/bundle.js'], { cwd: ROOT, stdio: 'inherit' });
 }
 
 /** Builds the load generator and the floor; throws with the compiler's words when that fails. */

@@ -2,9 +2,10 @@
  * Writes the entries of docs/configuration.md. The first paragraph of an entry comes from the schema. Further paragraphs,
  * and the text below the heading of a section, are written in the page and are kept.
  */
-import { amountWord, unitOf } from '../src/base/units.js';
-import { isAgreedAtConnect } from '../src/config/agreed.js';
-import { listedRows, type Row } from '../src/config/keys.js';
+
+import { isAgreedAtConnect } from '../src/broker/config/agreed.js';
+import { listedRows, type Row } from '../src/broker/config/keys.js';
+import { amountWord, unitOf } from '../src/common/base/units.js';
 
 /** The names by which a description refers to a key: in full, or by a last part that is not also an ordinary word. */
 const KEY_NAMES = new Set(

@@ -3,7 +3,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname } from 'node:path/posix';
 import { expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { packageVersion } from '../src/base/io/version.js';
+import { packageVersion } from '../src/common/base/io/version.js';
 import { anchorsOf, linksOf } from './markdown.js';
 import { filesIn } from './project-files.js';
 

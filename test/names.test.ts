@@ -2,30 +2,30 @@ import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import type { Command } from 'commander';
 import { expect, it } from 'vitest';
-import { routeTable } from '../src/api/table.js';
-import { ByteReader } from '../src/base/bytes.js';
-import { ERRORS } from '../src/base/errors.js';
-import { CounterBlock } from '../src/base/metrics.js';
-import { commandLine } from '../src/cli/command-line.js';
-import { listedRows } from '../src/config/keys.js';
-import { Message, readMessage } from '../src/contract/message.js';
-import { readPublishTenant } from '../src/contract/shard.js';
-import { type CollectedMetric, collectFamilies } from '../src/control/metrics.js';
-import { listenerMetrics } from '../src/node/metrics/listeners.js';
-import { releaseMetric } from '../src/node/metrics/server.js';
-import { archiveMetrics } from '../src/ops/archive/metrics.js';
-import { backupMetrics } from '../src/ops/backups/last-backup.js';
-import { bridgeMetrics } from '../src/ops/bridges/metrics.js';
-import { clockMetrics } from '../src/ops/clock/feature.js';
-import { deadLetterMetrics } from '../src/ops/dead-letters/metrics.js';
-import { clusterMetrics } from '../src/ops/members/metrics.js';
-import { overlayMetrics, rpcMetrics } from '../src/ops/members/rpc-metrics.js';
-import { SysTopics } from '../src/ops/monitor/sys-topics.js';
-import { overdueMetrics } from '../src/ops/overdue/metrics.js';
-import { queueMetrics } from '../src/ops/queues/metrics.js';
-import { requestMetrics } from '../src/ops/requests/metrics.js';
-import { kvMetrics } from '../src/ops/storage/metrics.js';
-import { tenantMetrics } from '../src/ops/tenants/metrics.js';
+import { routeTable } from '../src/admin/api/table.js';
+import { type CollectedMetric, collectFamilies } from '../src/admin/control/metrics.js';
+import { archiveMetrics } from '../src/admin/ops/archive/metrics.js';
+import { backupMetrics } from '../src/admin/ops/backups/last-backup.js';
+import { bridgeMetrics } from '../src/admin/ops/bridges/metrics.js';
+import { clockMetrics } from '../src/admin/ops/clock/feature.js';
+import { deadLetterMetrics } from '../src/admin/ops/dead-letters/metrics.js';
+import { clusterMetrics } from '../src/admin/ops/members/metrics.js';
+import { overlayMetrics, rpcMetrics } from '../src/admin/ops/members/rpc-metrics.js';
+import { SysTopics } from '../src/admin/ops/monitor/sys-topics.js';
+import { overdueMetrics } from '../src/admin/ops/overdue/metrics.js';
+import { queueMetrics } from '../src/admin/ops/queues/metrics.js';
+import { requestMetrics } from '../src/admin/ops/requests/metrics.js';
+import { kvMetrics } from '../src/admin/ops/storage/metrics.js';
+import { tenantMetrics } from '../src/admin/ops/tenants/metrics.js';
+import { listedRows } from '../src/broker/config/keys.js';
+import { ByteReader } from '../src/common/base/bytes.js';
+import { ERRORS } from '../src/common/base/errors.js';
+import { CounterBlock } from '../src/common/base/metrics.js';
+import { Message, readMessage } from '../src/common/contract/message.js';
+import { readPublishTenant } from '../src/common/contract/shard.js';
+import { commandLine } from '../src/program/cli/command-line.js';
+import { listenerMetrics } from '../src/program/node/metrics/listeners.js';
+import { releaseMetric } from '../src/program/node/metrics/server.js';
 import { configReference, paragraphsOf } from './config-reference.js';
 import { parseSource, type SyntaxNode } from './tidy/source-tree.js';
 
@@ -145,8 +145,8 @@ it('names that others program against are those of docs/commands.md', async () =
   const today: Readonly<Record<string, string>> = {
     commands: commands(commandLine()).join('\n'),
     errors: filled(Object.keys(ERRORS)),
-    plugin: members('src/plugin/plugin.ts'),
-    embedding: members('src/embed/broker.ts'),
+    plugin: members('src/common/plugin/plugin.ts'),
+    embedding: members('src/program/embed/broker.ts'),
     routes: await routes(),
     sys: sysTopics(),
   };

@@ -4,7 +4,7 @@
  */
 import * as fc from 'fast-check';
 import { beforeEach } from 'vitest';
-import { BUFFERS } from '../src/base/buffer-pool.js';
+import { BUFFERS } from '../src/common/base/buffer-pool.js';
 import { CASES, cases, SEED } from './seed.js';
 
 fc.configureGlobal({ seed: SEED, numRuns: cases(100) });

@@ -1,8 +1,8 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, statSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import { METRICS } from '../src/base/metrics.js';
-import { configLeaves } from '../src/config/keys.js';
+import { configLeaves } from '../src/broker/config/keys.js';
+import { METRICS } from '../src/common/base/metrics.js';
 import { filesIn } from './project-files.js';
 import { lacks } from './requirements.js';
 import {
@@ -74,7 +74,7 @@ const RANKS: Readonly<Record<string, number>> = {
 };
 const ENTRY_RANK = 15;
 
-/** The folders and files of `src/mqtt`, lowest first. Each imports only from those before it, even types. */
+/** The folders and files of `src/broker/mqtt`, lowest first. Each imports only from those before it, even types. */
 const MQTT_ORDER = [
   'thread',
   'output',
@@ -106,12 +106,12 @@ const CIRCLE_FILES_MAX = 6;
 /** Packages that pure code may use, and the folder in which it may. */
 const PURE_PACKAGES: Readonly<Record<string, string | string[]>> = {
   'mqtt-packet': 'src/',
-  flatbuffers: 'src/schema/',
-  protobufjs: 'src/sparkplug/schema.ts',
+  flatbuffers: 'src/common/schema/',
+  protobufjs: 'src/common/sparkplug/schema.ts',
   zod: 'src/',
-  'node:buffer': 'src/codec/publish-view.ts',
-  'node:crypto': 'src/base/digest.ts',
-  'node:zlib': ['src/kv/engine/crc32.ts', 'src/sparkplug/compression.ts'],
+  'node:buffer': 'src/broker/codec/publish-view.ts',
+  'node:crypto': 'src/common/base/digest.ts',
+  'node:zlib': ['src/storage/kv/engine/crc32.ts', 'src/common/sparkplug/compression.ts'],
 };
 
 /** Pure code gets these globals as an argument instead (`Env`). */
@@ -179,12 +179,14 @@ const HEAD_COMMENT_LINES_MIN = 20;
 
 /** Returns whether people, threads or programs start this file. */
 const isEntry = (path: string) =>
-  /^(src\/cli\/cli|src\/embed\/embed|src\/dashboard\/dashboard|workers\/\w+)\.tsx?$/.test(path);
+  /^(src\/program\/cli\/cli|src\/program\/embed\/embed|src\/admin\/dashboard\/dashboard|workers\/\w+)\.tsx?$/.test(
+    path,
+  );
 
 const product = readSources(['src', 'workers']);
 const everything = [...product, ...readSources(['perf', 'test'])];
 const byPath = new Map(everything.map(file => [file.path, file]));
-const component = (path: string) => /^src\/([^/]+)\//.exec(path)?.[1];
+const component = (path: string) => /^src\/[^/]+\/([^/]+)\//.exec(path)?.[1];
 const components = [
   ...new Set(product.map(({ path }) => component(path)).filter(name => name !== undefined)),
 ];
@@ -236,7 +238,7 @@ describe('layers', () => {
       'format state migrate inbox.ts push announce backlog background operator attach insert service'.split(
         ' ',
       );
-    const placeOf = (path: string) => order.indexOf(path.split('/')[2]!);
+    const placeOf = (path: string) => order.indexOf(path.split('/')[3]!);
     const inbox = product.filter(({ path }) => component(path) === 'inbox');
     const faults = offenders(inbox, function* ({ path, imports }) {
       if (placeOf(path) < 0) yield 'lies in an unknown folder';
@@ -305,14 +307,15 @@ describe('layers', () => {
 });
 
 describe('the inside of mqtt', () => {
-  const isInside = (path: string | undefined): path is string => path?.startsWith('src/mqtt/') === true;
+  const isInside = (path: string | undefined): path is string =>
+    path?.startsWith('src/broker/mqtt/') === true;
   const files = product.filter(({ path }) => isInside(path));
   const importsOf = (path: string) =>
     byPath
       .get(path)!
       .imports.map(({ file }) => file)
       .filter(isInside);
-  const placeOf = (path: string) => MQTT_ORDER.indexOf(path.split('/')[2]!);
+  const placeOf = (path: string) => MQTT_ORDER.indexOf(path.split('/')[3]!);
 
   it('lets imports go one way between its folders', () => {
     const faults = offenders(files, function* ({ path }) {
@@ -329,7 +332,7 @@ describe('promises to the operator', () => {
 
   it('reads every configuration key somewhere', () => {
     const read = words(
-      product.filter(({ path }) => !/^src\/config\/(config|keys|schema|sources)\.ts$/.test(path)),
+      product.filter(({ path }) => !/^src\/broker\/config\/(config|keys|schema|sources)\.ts$/.test(path)),
     );
     expect([...configLeaves().keys()].filter(key => !read.has(key.slice(key.lastIndexOf('.') + 1)))).toEqual(
       [],
@@ -337,12 +340,12 @@ describe('promises to the operator', () => {
   });
 
   it('counts every metric somewhere', () => {
-    const { text } = byPath.get('src/base/metrics.ts')!;
+    const { text } = byPath.get('src/common/base/metrics.ts')!;
     const declared = [...text.matchAll(/^export const ([A-Z_]+) = (?:counter|gauge|histogram)\(/gm)].map(
       ([, name]) => name!,
     );
     expect(declared).toHaveLength(METRICS.length);
-    const counted = words(product.filter(({ path }) => path !== 'src/base/metrics.ts'));
+    const counted = words(product.filter(({ path }) => path !== 'src/common/base/metrics.ts'));
     expect(declared.filter(name => !counted.has(name))).toEqual([]);
   });
 });
@@ -359,15 +362,15 @@ describe('files', () => {
   });
 
   it('has an entry file with its design in every component', () => {
+    const folderOf = (name: string) =>
+      product
+        .find(({ path }) => component(path) === name)!
+        .path.split('/', 3)
+        .join('/');
     const faults = components
       .filter(name => NO_ENTRY[name] === undefined)
-      .map(
-        name =>
-          [
-            `src/${name}/${name}.ts`,
-            byPath.get(`src/${name}/${name}.ts`) ?? byPath.get(`src/${name}/${name}.tsx`),
-          ] as const,
-      )
+      .map(name => `${folderOf(name)}/${name}.ts`)
+      .map(path => [path, byPath.get(path) ?? byPath.get(`${path}x`)] as const)
       .filter(([, entry]) => !entry || headCommentLines(entry) < HEAD_COMMENT_LINES_MIN)
       .map(
         ([path, entry]) =>
@@ -390,9 +393,9 @@ describe('files', () => {
     expect(faults).toEqual([]);
   });
 
-  it('nests folders at most two below src, not counting io', () => {
+  it('nests folders at most two below a layer, not counting io', () => {
     const depth = (path: string) => path.split('/').filter(name => name !== 'io').length;
-    expect(product.map(({ path }) => path).filter(path => depth(path) > 4)).toEqual([]);
+    expect(product.map(({ path }) => path).filter(path => depth(path) > 5)).toEqual([]);
   });
 
   it(`keeps functions under ${FUNCTION_LINES_MAX} lines`, () => {
@@ -458,7 +461,9 @@ describe('words', () => {
   });
 
   it('names releases only where old data is migrated, and where old nodes are refused', () => {
-    const others = product.filter(({ path }) => !/\/migrate\/|^src\/contract\/host-ports\.ts$/.test(path));
+    const others = product.filter(
+      ({ path }) => !/\/migrate\/|^src\/common\/contract\/host-ports\.ts$/.test(path),
+    );
     expect(offenders(others, ({ text }) => text.match(RELEASE_NUMBER) ?? [])).toEqual([]);
   });
 

@@ -155,7 +155,7 @@ export default defineConfig({
     forceRerunTriggers: [normalized(join(COMMON.root, '{src,workers}/**'))],
     coverage: {
       include: ['src/**/*.ts'],
-      exclude: ['src/schema/gen/**'],
+      exclude: ['src/common/schema/gen/**'],
       reporter: ['text-summary', 'html'],
       reportOnFailure: true,
       reportsDirectory: 'test/results/coverage',

@@ -1,6 +1,6 @@
-import { releaseGarbageWhenIdle } from '../src/node/process/garbage.js';
-import { runStoreWorker } from '../src/node/threads/store-worker.js';
-import { asTask } from '../src/node/threads/task.js';
+import { releaseGarbageWhenIdle } from '../src/program/node/process/garbage.js';
+import { runStoreWorker } from '../src/program/node/threads/store-worker.js';
+import { asTask } from '../src/program/node/threads/task.js';
 
 releaseGarbageWhenIdle();
 

@@ -1,4 +1,4 @@
-import { type ArchiveTask, ArchiveTasks } from '../src/archive/io/tasks.js';
+import { type ArchiveTask, ArchiveTasks } from '../src/integrations/archive/io/tasks.js';
 
 const tasks = new ArchiveTasks();
 

@@ -1,6 +1,6 @@
 import { workerData } from 'piscina';
-import { unpinThread } from '../src/rings/io/pin.js';
-import { runSinkTask } from '../src/sink/io/targets.js';
+import { unpinThread } from '../src/common/rings/io/pin.js';
+import { runSinkTask } from '../src/integrations/sink/io/targets.js';
 
 // A thread inherits the CPU of the mqtt thread that starts it, and would compete with that thread alone.
 if (workerData.isPinned) unpinThread();

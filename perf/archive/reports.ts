@@ -2,16 +2,16 @@
 import { randomInt } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { MessageChannel } from 'node:worker_threads';
-import { LOG_BYTES_MAX } from '../../src/archive/archive.js';
-import { NodeArchive } from '../../src/archive/io/node-archive.js';
-import { Recorder } from '../../src/archive/recorder.js';
-import type { Random } from '../../src/base/env.js';
-import type { Origin } from '../../src/contract/origin.js';
-import { Publication } from '../../src/mqtt/message/publication.js';
-import { Source } from '../../src/mqtt/message/source.js';
-import { Tenant } from '../../src/mqtt/message/tenant.js';
-import { Topic } from '../../src/mqtt/message/topic.js';
-import { hashKeys } from '../../src/topic/hash.js';
+import { Publication } from '../../src/broker/mqtt/message/publication.js';
+import { Source } from '../../src/broker/mqtt/message/source.js';
+import { Tenant } from '../../src/broker/mqtt/message/tenant.js';
+import { Topic } from '../../src/broker/mqtt/message/topic.js';
+import type { Random } from '../../src/common/base/env.js';
+import type { Origin } from '../../src/common/contract/origin.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
+import { LOG_BYTES_MAX } from '../../src/integrations/archive/archive.js';
+import { NodeArchive } from '../../src/integrations/archive/io/node-archive.js';
+import { Recorder } from '../../src/integrations/archive/recorder.js';
 
 export const SETTINGS = { filters: ['#'], keepDays: 7, bytesMax: 2 ** 40 };
 /** The queries ask for this device. */

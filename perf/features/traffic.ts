@@ -4,9 +4,9 @@ import { createServer as createHttpServer } from 'node:http';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { generate } from 'mqtt-packet';
-import { CONNECT, PINGREQ, PINGRESP, PUBACK, PUBLISH } from '../../src/codec/codec.js';
-import { PacketSplitter } from '../../src/connector/packet-splitter.js';
-import { PACKET_BYTES_MAX } from '../../src/connector/packets.js';
+import { CONNECT, PINGREQ, PINGRESP, PUBACK, PUBLISH } from '../../src/broker/codec/codec.js';
+import { PacketSplitter } from '../../src/integrations/connector/packet-splitter.js';
+import { PACKET_BYTES_MAX } from '../../src/integrations/connector/packets.js';
 
 const TOPICS = 2_000;
 const UNACKNOWLEDGED_MAX = 200;

@@ -1,5 +1,5 @@
 /** A device with a retained will, which speaks MQTT 3.1.1 and stands in for its own socket. */
-import type { Accept, ClientSocket, SocketHandler } from '../../src/transport/transport.js';
+import type { Accept, ClientSocket, SocketHandler } from '../../src/broker/transport/transport.js';
 import type { Counts, FleetKind } from './orders.js';
 
 const CONNACK = 2;

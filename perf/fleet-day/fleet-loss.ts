@@ -2,10 +2,10 @@
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Command } from 'commander';
-import { findAdmin, requestAdmin } from '../../src/api/io/client.js';
-import { loadConfig } from '../../src/config/config.js';
-import { STOP_GRACE_MS } from '../../src/contract/session-dict.js';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import { findAdmin, requestAdmin } from '../../src/admin/api/io/client.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
+import { loadConfig } from '../../src/broker/config/config.js';
+import { STOP_GRACE_MS } from '../../src/common/contract/session-dict.js';
 import { describeMachine, machineLine } from '../machine.js';
 import { positive, someOf } from '../options.js';
 import { formatNumber } from '../report.js';

@@ -3,7 +3,15 @@
  * in which each mqtt thread also passes the `Accept` of its listener to thread-fleet.ts.
  */
 import { once } from 'node:events';
-import { cpSync, mkdtempSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
@@ -77,7 +85,7 @@ export class FleetNode {
     const volume = options.hasVolume ? new Volume(path.join(directory, 'data')) : undefined;
     const server = await startServer(directory, {
       command: process.execPath,
-      args: [path.join(options.bundle, 'src/cli/cli.js'), 'start', ...argumentsOf(options, ports)],
+      args: [commandOf(options), 'start', ...argumentsOf(options, ports)],
       env: { ...volume?.env, FLEET_DAY_PORT: String((control.address() as AddressInfo).port) },
       awaits: [ports.own, ports.other],
     });
@@ -113,6 +121,12 @@ export class FleetNode {
   log(): string {
     return readFileSync(path.join(this.directory, 'log'), 'utf8');
   }
+}
+
+/** The checkout may be of an earlier release, whose source has no folders for the layers. */
+function commandOf({ root, bundle }: FleetNodeOptions): string {
+  const command = path.join(bundle, 'src/program/cli/cli.js');
+  return existsSync(path.join(root, command)) ? command : path.join(bundle, 'src/cli/cli.js');
 }
 
 function copyBuild({ root, bundle, fleetFile }: FleetNodeOptions, directory: string): void {

@@ -1,6 +1,6 @@
 /** The devices of one mqtt thread. This file runs inside the node (fleet-node.ts). */
 import { connect } from 'node:net';
-import type { Accept } from '../../src/transport/transport.js';
+import type { Accept } from '../../src/broker/transport/transport.js';
 import { Device, type DeviceOwner } from './device.js';
 import { Counts, type FleetKind, type Order, onMessage, send } from './orders.js';
 

@@ -3,9 +3,9 @@ import { readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { findAdmin, requestAdmin } from '../../src/api/io/client.js';
-import { loadConfig } from '../../src/config/config.js';
-import type { RangeRow, RangesReport } from '../../src/ops/storage/ranges.js';
+import { findAdmin, requestAdmin } from '../../src/admin/api/io/client.js';
+import type { RangeRow, RangesReport } from '../../src/admin/ops/storage/ranges.js';
+import { loadConfig } from '../../src/broker/config/config.js';
 import type { ClusterNode } from '../cluster-node.js';
 
 const POLL_MS = 200;

@@ -1,6 +1,6 @@
 /** The frequent packets of `npm run perf -- large`. A general codec would take more CPU time than a node does. */
 import type { Socket } from 'node:net';
-import type { ByteWriter } from '../../src/base/bytes.js';
+import type { ByteWriter } from '../../src/common/base/bytes.js';
 
 export const PACKET = { PUBLISH: 3, PUBACK: 4 } as const;
 const QOS_1 = 2;

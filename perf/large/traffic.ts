@@ -2,7 +2,7 @@
 import { connect, type Socket } from 'node:net';
 import mqtt, { type MqttClient } from 'mqtt';
 import { generate, type Packet, parser } from 'mqtt-packet';
-import { ByteWriter } from '../../src/base/bytes.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
 import { forEachDevice, topicOf } from '../stored.js';
 import type { Ledger } from './ledger.js';
 import { acknowledge, onPackets, PACKET, writePublish } from './packets.js';

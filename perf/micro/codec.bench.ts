@@ -1,11 +1,11 @@
 import Benchmark from 'benchmark';
 import { generate, type Packet, parser } from 'mqtt-packet';
-import { PUBACK } from '../../src/codec/codec.js';
-import { Decoder, type PacketSink } from '../../src/codec/decoder.js';
-import { encodeAck } from '../../src/codec/encoder.js';
-import { OutgoingPublish, publishLength, writePublish } from '../../src/codec/publish-encoder.js';
-import type { PublishView } from '../../src/codec/publish-view.js';
-import { ReceiveMemory } from '../../src/transport/receive-memory.js';
+import { PUBACK } from '../../src/broker/codec/codec.js';
+import { Decoder, type PacketSink } from '../../src/broker/codec/decoder.js';
+import { encodeAck } from '../../src/broker/codec/encoder.js';
+import { OutgoingPublish, publishLength, writePublish } from '../../src/broker/codec/publish-encoder.js';
+import type { PublishView } from '../../src/broker/codec/publish-view.js';
+import { ReceiveMemory } from '../../src/broker/transport/receive-memory.js';
 
 const CHUNK_BYTES = 65_536;
 const TOPIC = 'site/17/m/temp';

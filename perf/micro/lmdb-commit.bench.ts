@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import Benchmark from 'benchmark';
-import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
+import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
 
 const VALUE = Buffer.alloc(100, 7);
 const nothing = () => undefined;

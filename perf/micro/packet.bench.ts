@@ -3,9 +3,9 @@
  * writes and reads millions of them; a host in the steady state a handful a second.
  */
 import Benchmark from 'benchmark';
-import { Seal } from '../../src/underlay/io/seal.js';
-import type { Message, Packet } from '../../src/underlay/message.js';
-import { decodePacket, encodePacket } from '../../src/underlay/wire/codec.js';
+import { Seal } from '../../src/cluster/underlay/io/seal.js';
+import type { Message, Packet } from '../../src/cluster/underlay/message.js';
+import { decodePacket, encodePacket } from '../../src/cluster/underlay/wire/codec.js';
 
 const NOW_MS = 1_800_000_000_000;
 

@@ -8,10 +8,10 @@
  */
 import { once } from 'node:events';
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads';
-import { AsyncBell } from '../../src/rings/io/async-bell.js';
-import { TurnLoop } from '../../src/rings/io/loop.js';
-import { createMesh, Mesh } from '../../src/rings/mesh.js';
-import type { MeshPart } from '../../src/rings/rings.js';
+import { AsyncBell } from '../../src/common/rings/io/async-bell.js';
+import { TurnLoop } from '../../src/common/rings/io/loop.js';
+import { createMesh, Mesh } from '../../src/common/rings/mesh.js';
+import type { MeshPart } from '../../src/common/rings/rings.js';
 
 interface Job {
   readonly frames: number;

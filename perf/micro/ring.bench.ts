@@ -1,5 +1,5 @@
 import Benchmark from 'benchmark';
-import { createRing, RingReader, RingWriter } from '../../src/rings/ring.js';
+import { createRing, RingReader, RingWriter } from '../../src/common/rings/ring.js';
 
 const BATCH = 64;
 

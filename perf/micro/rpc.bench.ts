@@ -3,11 +3,11 @@
  * million calls a second on one core; a run of "64 calls" is 64 of them.
  */
 import Benchmark from 'benchmark';
-import { mix32 } from '../../src/base/hash.js';
-import type { Agent, AgentMember, SharedMap } from '../../src/overlay/agent.js';
-import { Rpc } from '../../src/rpc/rpc.js';
-import { defineService, opaque, unary } from '../../src/rpc/service.js';
-import { WeightedRoundRobin } from '../../src/rpc/weighted-round-robin.js';
+import type { Agent, AgentMember, SharedMap } from '../../src/cluster/overlay/agent.js';
+import { Rpc } from '../../src/cluster/rpc/rpc.js';
+import { defineService, opaque, unary } from '../../src/cluster/rpc/service.js';
+import { WeightedRoundRobin } from '../../src/cluster/rpc/weighted-round-robin.js';
+import { mix32 } from '../../src/common/base/hash.js';
 
 const BURST = 64;
 const PAYLOAD = Buffer.alloc(100, 'x');

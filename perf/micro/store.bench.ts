@@ -1,8 +1,8 @@
 import Benchmark from 'benchmark';
-import { ByteWriter } from '../../src/base/bytes.js';
-import { OP } from '../../src/contract/contract.js';
-import { writeSeqs } from '../../src/contract/inbox-messages.js';
-import { writePull } from '../../src/contract/inbox-push.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { writeSeqs } from '../../src/common/contract/inbox-messages.js';
+import { writePull } from '../../src/common/contract/inbox-push.js';
 import { attach, insertRequest, subscribe, subscribeRequest, to } from '../../test/inbox/inbox-calls.js';
 import { message, StoreHarness } from '../../test/kv/store-harness.js';
 import { page, setRequest } from '../../test/retain/retain-calls.js';

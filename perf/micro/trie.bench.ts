@@ -1,6 +1,6 @@
 import Benchmark from 'benchmark';
-import { hashKeys } from '../../src/topic/hash.js';
-import { TopicTrie } from '../../src/topic/trie.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
+import { TopicTrie } from '../../src/common/topic/trie.js';
 
 const FILTER_COUNT = 1_000_000;
 const TOPIC_COUNT = 65_536;

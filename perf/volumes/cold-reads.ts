@@ -1,7 +1,7 @@
 /** The rows of `npm run perf -- volumes` that read a large data file, of which nothing is in the page cache. */
 import { rmSync } from 'node:fs';
 import path from 'node:path';
-import { discardCheckStamp } from '../../src/kv/io/check-stamp.js';
+import { discardCheckStamp } from '../../src/storage/kv/io/check-stamp.js';
 import { cpuSecondsOf } from '../process-usage.js';
 import { ROOT } from '../targets.js';
 import type { HostLimits } from './host-limits.js';

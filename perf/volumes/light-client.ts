@@ -1,6 +1,6 @@
 import { connect, type Socket } from 'node:net';
 import { generate, type IConnectPacket, type Packet } from 'mqtt-packet';
-import { ByteWriter } from '../../src/base/bytes.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
 import { onPackets, PACKET } from '../large/packets.js';
 
 const CONNACK = 2;

@@ -1,6 +1,6 @@
 /** These watch what a load does to others. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import type { Nodes } from '../large/nodes.js';
 import { quantile } from '../statistics.js';
 import { LightClient } from './light-client.js';

@@ -1,6 +1,6 @@
 /** The rows of `npm run perf -- volumes` in which a fleet retains its states. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Status } from '../../src/ops/health/routes.js';
+import type { Status } from '../../src/admin/ops/health/routes.js';
 import { anonymousBytesOf, cpuSecondsOf } from '../process-usage.js';
 import { ROOT } from '../targets.js';
 import type { HostLimits } from './host-limits.js';

@@ -1,12 +1,12 @@
 import { z } from 'zod';
-import { Gate } from '../../src/api/io/gate.js';
-import { type HttpListener, openHttp } from '../../src/api/io/http.js';
-import { createApiServer } from '../../src/api/io/server.js';
-import { invoke, type RawRequest } from '../../src/control/invoke.js';
-import type { Response } from '../../src/control/response.js';
-import type { ApiRequest, Caller, Method, Reply, Route } from '../../src/control/route.js';
-import { ApiKeys } from '../../src/ops/access/keys.js';
-import { Records } from '../../src/records/records.js';
+import { Gate } from '../../src/admin/api/io/gate.js';
+import { type HttpListener, openHttp } from '../../src/admin/api/io/http.js';
+import { createApiServer } from '../../src/admin/api/io/server.js';
+import { invoke, type RawRequest } from '../../src/admin/control/invoke.js';
+import type { Response } from '../../src/admin/control/response.js';
+import type { ApiRequest, Caller, Method, Reply, Route } from '../../src/admin/control/route.js';
+import { ApiKeys } from '../../src/admin/ops/access/keys.js';
+import { Records } from '../../src/broker/records/records.js';
 
 const ADMINISTRATOR: Caller = { name: 'test', role: 'administrator', tenant: undefined };
 const nothing = () => undefined;

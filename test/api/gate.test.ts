@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { z } from 'zod';
-import { audit } from '../../src/api/audit.js';
-import { streamAdmin } from '../../src/api/io/client.js';
+import { audit } from '../../src/admin/api/audit.js';
+import { streamAdmin } from '../../src/admin/api/io/client.js';
 import {
   FAILURE_WINDOW_SECONDS,
   FAILURES_MAX,
@@ -11,13 +11,13 @@ import {
   LOGINS_PER_KEY_MAX,
   type Login,
   SESSION_SECONDS,
-} from '../../src/api/io/gate.js';
-import { openHttp } from '../../src/api/io/http.js';
-import { createApiServer } from '../../src/api/io/server.js';
-import { sessionRoutes } from '../../src/api/session-routes.js';
-import { route } from '../../src/control/route.js';
-import { ApiKeys, parseKeysFile } from '../../src/ops/access/keys.js';
-import { Records, RecordsError } from '../../src/records/records.js';
+} from '../../src/admin/api/io/gate.js';
+import { openHttp } from '../../src/admin/api/io/http.js';
+import { createApiServer } from '../../src/admin/api/io/server.js';
+import { sessionRoutes } from '../../src/admin/api/session-routes.js';
+import { route } from '../../src/admin/control/route.js';
+import { ApiKeys, parseKeysFile } from '../../src/admin/ops/access/keys.js';
+import { Records, RecordsError } from '../../src/broker/records/records.js';
 import { call, SILENT } from './calls.js';
 
 const TOKEN = 't'.repeat(43);

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { expect, it, onTestFinished } from 'vitest';
-import { openHttp, sendBody } from '../../src/api/io/http.js';
+import { openHttp, sendBody } from '../../src/admin/api/io/http.js';
 
 it.each([
   ['send nothing', ''],

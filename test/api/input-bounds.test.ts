@@ -1,9 +1,9 @@
 /** Input beyond a stated limit is refused before it is expanded. */
 import { expect, it } from 'vitest';
 import { z } from 'zod';
-import { BODY_DEPTH_MAX, BODY_VALUES_MAX, bodyShapeError } from '../../src/api/body-shape.js';
-import { routeTable } from '../../src/api/table.js';
-import { RECORDS_MAX } from '../../src/records/budgets.js';
+import { BODY_DEPTH_MAX, BODY_VALUES_MAX, bodyShapeError } from '../../src/admin/api/body-shape.js';
+import { routeTable } from '../../src/admin/api/table.js';
+import { RECORDS_MAX } from '../../src/broker/records/budgets.js';
 import { call } from './calls.js';
 
 const ROUTES = await routeTable({ context: { use: () => ({}) } } as never);

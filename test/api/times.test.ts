@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { openApiDocument } from '../../src/api/openapi.js';
-import { routeTable } from '../../src/api/table.js';
+import { openApiDocument } from '../../src/admin/api/openapi.js';
+import { routeTable } from '../../src/admin/api/table.js';
 
 const DURATIONS =
   'ageMs agoMs clockSkewMs delayMs leftMs loopDelayMs rejectionLagMs roundTripMs timeoutMs uptimeMs';

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { awaitPending, type NodeState } from '../../src/archive/changes.js';
-import { doubtAbout } from '../../src/archive/words.js';
+import { awaitPending, type NodeState } from '../../src/integrations/archive/changes.js';
+import { doubtAbout } from '../../src/integrations/archive/words.js';
 
 it('waits for the nodes that are at work, and names those that are absent or have a problem', async () => {
   const node = (name: string, state: Partial<NodeState> = {}) => ({

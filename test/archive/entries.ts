@@ -1,5 +1,5 @@
-import type { ArchivedMessage } from '../../src/archive/archive.js';
-import { recordOf } from '../../src/archive/record.js';
+import type { ArchivedMessage } from '../../src/integrations/archive/archive.js';
+import { recordOf } from '../../src/integrations/archive/record.js';
 
 /** Returns the entries of a slice with these messages: each record, followed by the length of its whole payload. */
 export function entriesOf(messages: readonly ArchivedMessage[]): Buffer {

@@ -1,10 +1,10 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import type { ArchivedMessage } from '../../src/archive/archive.js';
-import { formatterOf, rowOf, TEXT_FORMATS } from '../../src/archive/export.js';
-import { positionOf } from '../../src/archive/slices.js';
-import { utcText } from '../../src/base/io/date-text.js';
-import { pageWriterOf } from '../../src/cli/user-files/archive-formats.js';
+import { utcText } from '../../src/common/base/io/date-text.js';
+import type { ArchivedMessage } from '../../src/integrations/archive/archive.js';
+import { formatterOf, rowOf, TEXT_FORMATS } from '../../src/integrations/archive/export.js';
+import { positionOf } from '../../src/integrations/archive/slices.js';
+import { pageWriterOf } from '../../src/program/cli/user-files/archive-formats.js';
 import { csvRecords, payloadOfRecord } from '../cli/exported.js';
 import { entriesOf } from './entries.js';
 

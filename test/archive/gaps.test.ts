@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { Gap } from '../../src/archive/archive.js';
-import { clusterGaps, gapsOf, updatePeers, withGap } from '../../src/archive/gaps.js';
-import { covers, matches } from '../../src/topic/topic.js';
+import { covers, matches } from '../../src/common/topic/topic.js';
+import type { Gap } from '../../src/integrations/archive/archive.js';
+import { clusterGaps, gapsOf, updatePeers, withGap } from '../../src/integrations/archive/gaps.js';
 
 const LEVELS = ['a', 'b', '$a', ''];
 const filter = fc

@@ -1,5 +1,5 @@
 /** Compares the answer of an archive with a ledger of what was published. */
-import type { ArchivedMessage, TimeRange } from '../../src/archive/archive.js';
+import type { ArchivedMessage, TimeRange } from '../../src/integrations/archive/archive.js';
 
 /** A crash may lose the messages of this much time. */
 export const LOST_MS_MAX = 10_000;

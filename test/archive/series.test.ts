@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { stepsOf } from '../../src/archive/payload-paths.js';
-import { Downsampler, type SeriesQuery } from '../../src/archive/series.js';
+import { stepsOf } from '../../src/integrations/archive/payload-paths.js';
+import { Downsampler, type SeriesQuery } from '../../src/integrations/archive/series.js';
 
 const QUERY = { tenant: 'default', topic: 't', fromMs: 0, toMs: 10_000, buckets: 10 };
 

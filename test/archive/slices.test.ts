@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import type { ArchivedMessage } from '../../src/archive/archive.js';
-import { RecordView } from '../../src/archive/record.js';
+import type { ArchivedMessage } from '../../src/integrations/archive/archive.js';
+import { RecordView } from '../../src/integrations/archive/record.js';
 import {
   mergeSlices,
   messagesIn,
@@ -11,7 +11,7 @@ import {
   sliceOf,
   startsIn,
   timestampOf,
-} from '../../src/archive/slices.js';
+} from '../../src/integrations/archive/slices.js';
 import { entriesOf } from './entries.js';
 
 const messageAt = (timestamp: number, node: number, payloadBytes = 0): ArchivedMessage => ({

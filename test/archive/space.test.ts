@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { judgeSpace } from '../../src/archive/space.js';
+import { judgeSpace } from '../../src/integrations/archive/space.js';
 
 const MIB = 2 ** 20;
 

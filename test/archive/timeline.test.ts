@@ -1,15 +1,15 @@
 import { describe, expect, it } from 'vitest';
-import type { ArchivedMessage, ClusterGap, MessageKind } from '../../src/archive/archive.js';
-import { positionOf, timestampOf } from '../../src/archive/slices.js';
+import { findTimeline, type TimelineSources } from '../../src/admin/ops/archive/timeline.js';
+import type { ArchivedMessage, ClusterGap, MessageKind } from '../../src/integrations/archive/archive.js';
+import { positionOf, timestampOf } from '../../src/integrations/archive/slices.js';
 import {
   type Command,
   readTimeline,
   type Timeline,
   type TimelineReader,
-} from '../../src/archive/timeline.js';
-import { foldRoutine, silencesOf } from '../../src/archive/timeline-summary.js';
-import { summaryOf } from '../../src/archive/timeline-words.js';
-import { findTimeline, type TimelineSources } from '../../src/ops/archive/timeline.js';
+} from '../../src/integrations/archive/timeline.js';
+import { foldRoutine, silencesOf } from '../../src/integrations/archive/timeline-summary.js';
+import { summaryOf } from '../../src/integrations/archive/timeline-words.js';
 
 const NOW_MS = 1_000_000;
 const CRASH: ClusterGap = { fromMs: 300_000, toMs: 310_000, reason: 'crash', nodes: ['b'] };

@@ -1,7 +1,7 @@
 /** Publishes to real nodes, and reads their archives through the API, the export and DuckDB. */
 import { createHash, randomBytes } from 'node:crypto';
 import { expect, onTestFinished } from 'vitest';
-import type { ArchivedMessage, ClusterGap } from '../../src/archive/archive.js';
+import type { ArchivedMessage, ClusterGap } from '../../src/integrations/archive/archive.js';
 import { csvRecords, payloadOfRecord } from '../cli/exported.js';
 import type { ApiClient } from '../e2e/api-client.js';
 import type { Broker } from '../e2e/broker.js';

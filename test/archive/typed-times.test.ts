@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { parseTime } from '../../src/archive/io/typed-times.js';
-import { fixRange, pastDateOf } from '../../src/archive/ranges.js';
+import { parseTime } from '../../src/integrations/archive/io/typed-times.js';
+import { fixRange, pastDateOf } from '../../src/integrations/archive/ranges.js';
 
 const ZONE = 'Europe/Berlin';
 const EVENING = '2027-01-03T21:00:00.000Z';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { type Acl, parseAcl } from '../../src/auth/acl-file.js';
+import { type Acl, parseAcl } from '../../src/broker/auth/acl-file.js';
 
 const READ = 1;
 const WRITE = 2;

@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { AclAuthorizer } from '../../src/auth/acl.js';
-import { DENY, parseAcl, READ } from '../../src/auth/acl-file.js';
-import type { Identity } from '../../src/plugin/plugin.js';
+import { AclAuthorizer } from '../../src/broker/auth/acl.js';
+import { DENY, parseAcl, READ } from '../../src/broker/auth/acl-file.js';
+import type { Identity } from '../../src/common/plugin/plugin.js';
 import { cases } from '../seed.js';
 
 function client(user: string, clientId = 'c1', tenant = 'default'): Identity {

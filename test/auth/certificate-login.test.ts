@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { withCertificateLogin } from '../../src/auth/certificate-login.js';
-import { type AuthRequest, acceptAll } from '../../src/plugin/plugin.js';
+import { withCertificateLogin } from '../../src/broker/auth/certificate-login.js';
+import { type AuthRequest, acceptAll } from '../../src/common/plugin/plugin.js';
 
 const request = (commonName: string | undefined, more: object = {}) =>
   ({

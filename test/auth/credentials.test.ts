@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { loginError, parsePasswords } from '../../src/auth/credentials.js';
-import { joinLogin, splitLogin } from '../../src/plugin/login-name.js';
+import { loginError, parsePasswords } from '../../src/broker/auth/credentials.js';
+import { joinLogin, splitLogin } from '../../src/common/plugin/login-name.js';
 
 const HASH = '$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHRzYWx0$nf65EOgLrQMR/uIPnA4rEsF5h7TKyQwu9U5p1vhHkQE';
 const KEY = Buffer.alloc(32, 7).toString('base64');

@@ -1,8 +1,8 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
-import { withPermits } from '../../src/auth/permits.js';
-import { restoreLogin, saveLogin } from '../../src/auth/saved-login.js';
-import { DROP, DROPS } from '../../src/base/metrics.js';
-import { acceptAll, type Identity } from '../../src/plugin/plugin.js';
+import { withPermits } from '../../src/broker/auth/permits.js';
+import { restoreLogin, saveLogin } from '../../src/broker/auth/saved-login.js';
+import { DROP, DROPS } from '../../src/common/base/metrics.js';
+import { acceptAll, type Identity } from '../../src/common/plugin/plugin.js';
 import { fileWith, startRig } from './chain/rig.js';
 
 const WILL = { topic: 'door', payload: 'gone', qos: 1, retain: false };

@@ -1,4 +1,4 @@
-import type { AuthRequest } from '../../src/plugin/plugin.js';
+import type { AuthRequest } from '../../src/common/plugin/plugin.js';
 
 /** A CONNECT that shows nothing, with `change` applied. */
 export function requestOf(change: Partial<AuthRequest>): AuthRequest {

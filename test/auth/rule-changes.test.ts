@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { RuleChanges } from '../../src/auth/rule-changes.js';
-import { noteRuleChanges } from '../../src/records/access.js';
+import { RuleChanges } from '../../src/broker/auth/rule-changes.js';
+import { noteRuleChanges } from '../../src/broker/records/access.js';
 
 const HOUR_MS = 3_600_000;
 

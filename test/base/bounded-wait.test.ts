@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { BoundedWait } from '../../src/base/bounded-wait.js';
+import { BoundedWait } from '../../src/common/base/bounded-wait.js';
 
 /** Returns a wait that holds one request per deadline, and the deadlines of the requests that it has refused. */
 function waitFor(deadlines: number[], lengthMax?: number) {

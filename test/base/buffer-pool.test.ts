@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { BUFFERS, BufferPool } from '../../src/base/buffer-pool.js';
+import { BUFFERS, BufferPool } from '../../src/common/base/buffer-pool.js';
 
 const MIB = 2 ** 20;
 

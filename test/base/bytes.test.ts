@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { ByteWriter } from '../../src/base/bytes.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
 
 describe('ByteWriter', () => {
   const large = Buffer.alloc(600_000, 7);

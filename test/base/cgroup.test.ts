@@ -1,6 +1,6 @@
 /** The statistics are recorded from Linux 6.12 for version 2, and from Linux 7.3 for version 1, without their event counts. */
 import { describe, expect, it } from 'vitest';
-import { findCgroups, readContainerUsage } from '../../src/base/cgroup.js';
+import { findCgroups, readContainerUsage } from '../../src/common/base/cgroup.js';
 
 const MIB = 2 ** 20;
 const MACHINE_BYTES = 8192 * MIB;

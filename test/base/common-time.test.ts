@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { CommonTime } from '../../src/base/common-time.js';
+import { CommonTime } from '../../src/common/base/common-time.js';
 
 const EPOCH_MS = 1_800_000_000_000;
 const DAY_MS = 86_400_000;

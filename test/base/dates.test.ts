@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { Dates, Onset } from '../../src/base/dates.js';
+import { Dates, Onset } from '../../src/common/base/dates.js';
 
 /** The clock has stepped forward by 5,000 at the time 1,000, and back by 5,500 at the time 2,000. */
 const DATES = new Dates().changedFrom(1000, 5000).changedFrom(2000, -500);

@@ -1,5 +1,5 @@
 import { afterEach, expect, it, vi } from 'vitest';
-import { everyTick } from '../../src/base/io/every-tick.js';
+import { everyTick } from '../../src/common/base/io/every-tick.js';
 
 afterEach(() => vi.useRealTimers());
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { hashNumber, hashText, mix32 } from '../../src/base/hash.js';
+import { hashNumber, hashText, mix32 } from '../../src/common/base/hash.js';
 
 /** Mean share of output bits that change with one input bit; a half is ideal. */
 function avalanche(hash: (value: number) => number, bits: number): { mean: number; worst: number } {

@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { HLC_AHEAD_MAX_MS, HLC_EPOCH_MS, HybridClock } from '../../src/base/hlc.js';
+import { HLC_AHEAD_MAX_MS, HLC_EPOCH_MS, HybridClock } from '../../src/common/base/hlc.js';
 import { cases } from '../seed.js';
 
 /** Returns the wall-clock part of a stamp. */

@@ -7,7 +7,7 @@ import {
   pressureOf,
   socketCapacityOf,
   verdictOf,
-} from '../../src/base/memory-pressure.js';
+} from '../../src/common/base/memory-pressure.js';
 
 const MIB = 2 ** 20;
 const { NONE, NO_READ_AHEAD, SLOW_PUBLISHERS, NO_BUFFERING, NO_CONNECTIONS } = PRESSURE;

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { PRESSURE, verdictOf } from '../../src/base/memory-pressure.js';
-import { shareOf } from '../../src/base/memory-share.js';
+import { PRESSURE, verdictOf } from '../../src/common/base/memory-pressure.js';
+import { shareOf } from '../../src/common/base/memory-share.js';
 import { cases } from '../seed.js';
 
 const MIB = 2 ** 20;

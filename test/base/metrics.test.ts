@@ -1,5 +1,6 @@
 import { Worker } from 'node:worker_threads';
 import { describe, expect, it } from 'vitest';
+import { labelCombinations } from '../../src/admin/control/metrics.js';
 import {
   COMMIT_OPERATIONS,
   CONNECTIONS,
@@ -12,8 +13,7 @@ import {
   total,
   VIOLATION,
   VIOLATIONS,
-} from '../../src/base/metrics.js';
-import { labelCombinations } from '../../src/control/metrics.js';
+} from '../../src/common/base/metrics.js';
 
 describe('METRICS', () => {
   it('gives every family its own values, without gaps', () => {

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { RecentMap } from '../../src/base/recent-map.js';
+import { RecentMap } from '../../src/common/base/recent-map.js';
 
 it('forgets its older half by the costs of its keys, and counts a replaced or deleted key no longer', () => {
   const map = new RecentMap<number>(4, key => key.length);

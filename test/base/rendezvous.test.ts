@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type RendezvousId, rendezvousPick } from '../../src/base/rendezvous.js';
+import { type RendezvousId, rendezvousPick } from '../../src/common/base/rendezvous.js';
 
 /** Returns the best `count` ids, by picking again and again among the rest. */
 function rendezvousTop(key, all, count, weightOf?) {

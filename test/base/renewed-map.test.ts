@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { renewedMap } from '../../src/base/renewed-map.js';
+import { renewedMap } from '../../src/common/base/renewed-map.js';
 
 const mapOf = (size: number) => new Map(Array.from({ length: size }, (_, at) => [size - at, at]));
 

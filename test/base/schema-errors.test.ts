@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { z } from 'zod';
-import { PLAIN_ERRORS } from '../../src/base/schema-errors.js';
+import { PLAIN_ERRORS } from '../../src/common/base/schema-errors.js';
 
 it.each<[string, z.ZodType, unknown, string]>([
   ['bytesMax', z.int().min(2 ** 24), 5, 'must be at least 16 MiB'],

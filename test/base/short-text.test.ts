@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { readUtf8, writeUtf8 } from '../../src/base/short-text.js';
+import { readUtf8, writeUtf8 } from '../../src/common/base/short-text.js';
 import { cases } from '../seed.js';
 
 it('writes and reads any text as Node.js does', async () => {

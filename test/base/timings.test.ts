@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { TIMINGS, timingsAt } from '../../src/base/timings.js';
-import { leaseMs, RAFT_TIMING } from '../../src/kv/raft/settings.js';
+import { TIMINGS, timingsAt } from '../../src/common/base/timings.js';
+import { leaseMs, RAFT_TIMING } from '../../src/storage/kv/raft/settings.js';
 
 it('unit tests and simulations run at the timings of production', () => {
   expect(TIMINGS).toEqual(timingsAt(1));

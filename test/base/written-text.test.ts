@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { UNREADABLE, unquoted, writtenPem, writtenText } from '../../src/base/written-text.js';
+import { UNREADABLE, unquoted, writtenPem, writtenText } from '../../src/common/base/written-text.js';
 
 const TEXT = 'user jörg\ntopic read haus/küche\n';
 

@@ -1,9 +1,9 @@
 import { generate, type IConnectPacket, type IPublishPacket, type Packet, parser } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
-import { Bridge } from '../../src/bridge/bridge.js';
-import { bridges } from '../../src/config/bridges.js';
-import type { Stream, StreamHandler } from '../../src/connector/client.js';
-import { PacketSplitter } from '../../src/connector/packet-splitter.js';
+import { bridges } from '../../src/broker/config/bridges.js';
+import { Bridge } from '../../src/integrations/bridge/bridge.js';
+import type { Stream, StreamHandler } from '../../src/integrations/connector/client.js';
+import { PacketSplitter } from '../../src/integrations/connector/packet-splitter.js';
 import { cases, randomFor } from '../seed.js';
 
 /** The broker's side of one connection, which a test plays packet by packet. */

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { withResentDirection } from '../../src/bridge/letters.js';
-import { ownMessage } from '../../src/connector/packets.js';
-import { droppedOf } from '../../src/contract/bridges.js';
-import { encodeUserProperty } from '../../src/contract/origin.js';
+import { droppedOf } from '../../src/common/contract/bridges.js';
+import { encodeUserProperty } from '../../src/common/contract/origin.js';
+import { withResentDirection } from '../../src/integrations/bridge/letters.js';
+import { ownMessage } from '../../src/integrations/connector/packets.js';
 import { randomFor } from '../seed.js';
 import { type ModelBroker, World } from './world.js';
 

@@ -1,6 +1,6 @@
 /** Plays generated schedules of messages, cuts and restarts through a bridge between two model brokers. */
 import { describe, expect, it } from 'vitest';
-import { droppedOf } from '../../src/contract/bridges.js';
+import { droppedOf } from '../../src/common/contract/bridges.js';
 import { cases, randomFor } from '../seed.js';
 import type { SeededRandom } from '../sim/random.js';
 import { type ModelBroker, World } from './world.js';

@@ -1,13 +1,13 @@
 /** A bridge between two small model brokers, on a simulated clock. The bytes between them are real MQTT. */
 import { generate, type IPublishPacket, type Packet, parser } from 'mqtt-packet';
-import { Bridge } from '../../src/bridge/bridge.js';
-import { markResent } from '../../src/bridge/letters.js';
-import type { ReadRetained } from '../../src/bridge/retained-scan.js';
-import { bridges } from '../../src/config/bridges.js';
-import type { Stream, StreamHandler } from '../../src/connector/client.js';
-import type { Message } from '../../src/contract/message.js';
-import { decodeOrigin } from '../../src/contract/origin.js';
-import { matches } from '../../src/topic/topic.js';
+import { bridges } from '../../src/broker/config/bridges.js';
+import type { Message } from '../../src/common/contract/message.js';
+import { decodeOrigin } from '../../src/common/contract/origin.js';
+import { matches } from '../../src/common/topic/topic.js';
+import { Bridge } from '../../src/integrations/bridge/bridge.js';
+import { markResent } from '../../src/integrations/bridge/letters.js';
+import type { ReadRetained } from '../../src/integrations/bridge/retained-scan.js';
+import type { Stream, StreamHandler } from '../../src/integrations/connector/client.js';
 import type { SeededRandom } from '../sim/random.js';
 
 const STEP_MS = 10;

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { followPages, shareRead } from '../../src/archive/pages.js';
+import { followPages, shareRead } from '../../src/integrations/archive/pages.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { useBroker } from '../e2e/broker.js';
 import { connect, sleep } from '../e2e/client/client.js';

@@ -1,9 +1,9 @@
 /** The commands take sizes and times as the configuration does. */
 import type { Command } from 'commander';
 import { expect, it } from 'vitest';
-import { byteCount, durationSeconds } from '../../src/cli/arguments.js';
-import { commandLine } from '../../src/cli/command-line.js';
-import { changeSettings, NO_SETTINGS, textOfValue, valueOfText } from '../../src/tenants/settings.js';
+import { changeSettings, NO_SETTINGS, textOfValue, valueOfText } from '../../src/broker/tenants/settings.js';
+import { byteCount, durationSeconds } from '../../src/program/cli/arguments.js';
+import { commandLine } from '../../src/program/cli/command-line.js';
 
 const withChildren = (command: Command): Command[] => [command, ...command.commands.flatMap(withChildren)];
 

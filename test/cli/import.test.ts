@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import mqtt from 'mqtt';
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { loadConfig } from '../../src/config/config.js';
+import { loadConfig } from '../../src/broker/config/config.js';
 import { eventually } from '../e2e/deadline.js';
 import { COMMAND, RunningCommand } from './command.js';
 import { runInProcess } from './in-process.js';

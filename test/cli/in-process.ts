@@ -1,14 +1,14 @@
 import { Readable } from 'node:stream';
 import { vi } from 'vitest';
-import { commandLine } from '../../src/cli/command-line.js';
-import { report } from '../../src/cli/report.js';
+import { commandLine } from '../../src/program/cli/command-line.js';
+import { report } from '../../src/program/cli/report.js';
 import type { Outcome } from './command.js';
 
 /** Thrown in place of `process.exit`. */
 class Exit extends Error {}
 
 /**
- * Runs `shoalmq` in the test's own process, as src/cli/cli.ts would, which saves a third of a second per command. Use
+ * Runs `shoalmq` in the test's own process, as src/program/cli/cli.ts would, which saves a third of a second per command. Use
  * `RunningCommand` for a command that starts a broker, needs a terminal, or is sent a signal.
  */
 export async function runInProcess(

@@ -5,7 +5,7 @@ import { afterEach, expect, it } from 'vitest';
 import { lacks } from '../requirements.js';
 import { RunningCommand } from './command.js';
 
-const MODULE = new URL('../../dist/src/cli/signals.js', import.meta.url);
+const MODULE = new URL('../../dist/src/program/cli/signals.js', import.meta.url);
 const QUIET = '{ debug() {}, info() {}, warn() {}, error() {} }';
 const HANGS = '() => new Promise(() => {})';
 

@@ -11,11 +11,11 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { OP } from '../../src/contract/contract.js';
-import { writeRetain } from '../../src/contract/retain.js';
-import { DataDir, STORAGE_VERSION } from '../../src/kv/io/data-dir.js';
-import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
-import { FileJournal } from '../../src/records/io/journal.js';
+import { FileJournal } from '../../src/broker/records/io/journal.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { writeRetain } from '../../src/common/contract/retain.js';
+import { DataDir, STORAGE_VERSION } from '../../src/storage/kv/io/data-dir.js';
+import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
 import { attach, insert, subscribe, to } from '../inbox/inbox-calls.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { cases, randomFor } from '../seed.js';

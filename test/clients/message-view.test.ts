@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { messageOf, viewOf } from '../../src/clients/message-view.js';
+import { messageOf, viewOf } from '../../src/common/clients/message-view.js';
 
 it.each([
   [1_000, undefined],

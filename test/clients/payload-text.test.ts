@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { escapedText } from '../../src/clients/payload-text.js';
+import { escapedText } from '../../src/common/clients/payload-text.js';
 
 it.each([
   [Buffer.from('{"é":21.5}\0'), '{"é":21.5}\\x00'],

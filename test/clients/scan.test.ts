@@ -1,8 +1,14 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { compareClients, compareText, mergeSlices, positionOf, readSlice } from '../../src/clients/scan.js';
-import { SessionIndex } from '../../src/mqtt/session/session-index.js';
-import { RequestContext } from '../../src/ops/clients/request-context.js';
+import { RequestContext } from '../../src/admin/ops/clients/request-context.js';
+import { SessionIndex } from '../../src/broker/mqtt/session/session-index.js';
+import {
+  compareClients,
+  compareText,
+  mergeSlices,
+  positionOf,
+  readSlice,
+} from '../../src/common/clients/scan.js';
 import { cases, randomFor } from '../seed.js';
 
 const text = (maxLength: number) =>

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { SessionReader } from '../../src/inbox/operator/session-reader.js';
-import { ExpiryLimits } from '../../src/inbox/state/expiry-limits.js';
-import { SERVICE } from '../../src/kv/keys.js';
+import { SessionReader } from '../../src/storage/inbox/operator/session-reader.js';
+import { ExpiryLimits } from '../../src/storage/inbox/state/expiry-limits.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
 import { attach, detach, insert, subscribe, to } from '../inbox/inbox-calls.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';

@@ -1,6 +1,6 @@
 /** A ledger of commands to sleeping devices: each state in a timeline is right, or unknown within a reported gap. */
 import { describe, expect, it } from 'vitest';
-import type { Command, EventPage } from '../../src/archive/timeline.js';
+import type { Command, EventPage } from '../../src/integrations/archive/timeline.js';
 import { recordingSince } from '../archive/traffic.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { connect, sleep, type TestClient } from '../e2e/client/client.js';

@@ -1,7 +1,7 @@
 /** A node without data that does not find its cluster, with and without `cluster.bootstrapExpect`. */
 import { rmSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import type { Status } from '../../src/ops/health/routes.js';
+import type { Status } from '../../src/admin/ops/health/routes.js';
 import { freePort, get } from '../e2e/broker.js';
 import { attempt, connackCode, connect } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, FRONTEND, stopAfterAll } from '../e2e/cluster-host.js';

@@ -1,7 +1,7 @@
 /** Reads, writes and compare-and-sets keys of the cluster's map through administration ports, and records a history. */
 import { expect } from 'vitest';
-import { TIMINGS } from '../../src/base/timings.js';
-import type { MapFound, MapOutcome } from '../../src/ops/map/commands.js';
+import type { MapFound, MapOutcome } from '../../src/admin/ops/map/commands.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
 import { sleep } from '../e2e/client/client.js';
 import type { AdminTarget } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';

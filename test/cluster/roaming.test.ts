@@ -5,7 +5,7 @@
  * `SHOALMQ_FAULTS=32 SHOALMQ_BETWEEN_MS=5500 SHOALMQ_KILL_SHARE=1` makes a long run with kills only.
  */
 import { expect, it, onTestFinished } from 'vitest';
-import { TIMINGS } from '../../src/base/timings.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
 import { sleep } from '../e2e/client/client.js';
 import {
   type ClusterHost,

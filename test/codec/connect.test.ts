@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { Decoder } from '../../src/codec/decoder.js';
+import { Decoder } from '../../src/broker/codec/decoder.js';
 import { RecordingSink } from './recording-sink.js';
 
 const LIMITS = { packetBytesMax: 100, connectBytesMax: 50 };

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { generate, type Packet } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
-import { Decoder } from '../../src/codec/decoder.js';
+import { Decoder } from '../../src/broker/codec/decoder.js';
 import { cases, SEED } from '../seed.js';
 import { clientPacket, connectPacket } from './packet-arbitrary.js';
 import { CONNECT_BYTES, connected, decodeAll, type Recorded, RecordingSink } from './recording-sink.js';

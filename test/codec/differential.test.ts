@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { generate, type Packet } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
-import type { UserProperty } from '../../src/codec/codec.js';
+import type { UserProperty } from '../../src/broker/codec/codec.js';
 import { cases } from '../seed.js';
 import { clientPacket, connectPacket, type Version } from './packet-arbitrary.js';
 import { decodeAll, type Recorded } from './recording-sink.js';

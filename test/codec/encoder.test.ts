@@ -9,7 +9,7 @@ import {
   PUBREL,
   REASON,
   type UserProperty,
-} from '../../src/codec/codec.js';
+} from '../../src/broker/codec/codec.js';
 import {
   ACK_BYTES_MAX,
   encodeAck,
@@ -20,7 +20,7 @@ import {
   encodeUnsuback,
   encodeUnsupportedVersion,
   PINGRESP_BYTES,
-} from '../../src/codec/encoder.js';
+} from '../../src/broker/codec/encoder.js';
 import { cases } from '../seed.js';
 import { authInput, connackInput, disconnectInput, packetId, versions } from './packet-arbitrary.js';
 

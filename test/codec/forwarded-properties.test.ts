@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { PublishView } from '../../src/codec/publish-view.js';
+import { PublishView } from '../../src/broker/codec/publish-view.js';
 
 const PROPERTIES = { expiry: '0200000e10', alias: '230001', format: '0100', type: '03000161' };
 type Name = keyof typeof PROPERTIES;

@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { generate, type Packet } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
-import type { ProtocolVersion } from '../../src/codec/codec.js';
-import { OutgoingPublish, publishLength, writePublish } from '../../src/codec/publish-encoder.js';
-import { canPassThrough, type PublishView } from '../../src/codec/publish-view.js';
+import type { ProtocolVersion } from '../../src/broker/codec/codec.js';
+import { OutgoingPublish, publishLength, writePublish } from '../../src/broker/codec/publish-encoder.js';
+import { canPassThrough, type PublishView } from '../../src/broker/codec/publish-view.js';
 import { cases } from '../seed.js';
 import { outgoing, publishPacket, versions } from './packet-arbitrary.js';
 import { connected } from './recording-sink.js';

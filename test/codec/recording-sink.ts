@@ -1,7 +1,7 @@
-import type { ControlPacket, Violation } from '../../src/codec/codec.js';
-import { Decoder, type DecoderLimits, type PacketSink } from '../../src/codec/decoder.js';
-import type { PublishView } from '../../src/codec/publish-view.js';
-import { ReceiveMemory } from '../../src/transport/receive-memory.js';
+import type { ControlPacket, Violation } from '../../src/broker/codec/codec.js';
+import { Decoder, type DecoderLimits, type PacketSink } from '../../src/broker/codec/decoder.js';
+import type { PublishView } from '../../src/broker/codec/publish-view.js';
+import { ReceiveMemory } from '../../src/broker/transport/receive-memory.js';
 
 const MEMORY = new ReceiveMemory();
 

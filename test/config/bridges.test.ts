@@ -1,8 +1,8 @@
 import { hostname } from 'node:os';
 import { describe, expect, it } from 'vitest';
-import { loadConfig, withoutSecrets } from '../../src/config/config.js';
-import { translateBridges } from '../../src/config/mosquitto-bridges.js';
-import { parseMosquittoConf } from '../../src/config/mosquitto-conf.js';
+import { loadConfig, withoutSecrets } from '../../src/broker/config/config.js';
+import { translateBridges } from '../../src/broker/config/mosquitto-bridges.js';
+import { parseMosquittoConf } from '../../src/broker/config/mosquitto-conf.js';
 import { bridgeSettings } from '../bridge/settings.js';
 
 const VALID = { url: 'mqtt://far', topics: [{ filter: 'a/#' }], username: 'u', password: 'hunter2' };

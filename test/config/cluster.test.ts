@@ -2,10 +2,15 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { networkInterfaces, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import type { Log } from '../../src/base/env.js';
-import { assertSecureCluster, assertSecureRpc, readClusterKeys, readTls } from '../../src/config/cluster.js';
-import { type Config, loadConfig, withoutSecrets } from '../../src/config/config.js';
-import { advertisedAddress } from '../../src/node/cluster/address.js';
+import {
+  assertSecureCluster,
+  assertSecureRpc,
+  readClusterKeys,
+  readTls,
+} from '../../src/broker/config/cluster.js';
+import { type Config, loadConfig, withoutSecrets } from '../../src/broker/config/config.js';
+import type { Log } from '../../src/common/base/env.js';
+import { advertisedAddress } from '../../src/program/node/cluster/address.js';
 
 const SECRET = 'correct horse battery staple';
 const quiet: Log = { debug() {}, info() {}, warn() {}, error() {} };

@@ -2,12 +2,12 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { hostname, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ShoalError } from '../../src/base/errors.js';
-import { type Config, defaultConfig, loadConfig, overriddenDataDir } from '../../src/config/config.js';
-import { contradictions } from '../../src/config/contradictions.js';
-import { configLeaves, configTable } from '../../src/config/keys.js';
-import { limitsInForce } from '../../src/config/limits.js';
-import { variableOf } from '../../src/config/sources.js';
+import { type Config, defaultConfig, loadConfig, overriddenDataDir } from '../../src/broker/config/config.js';
+import { contradictions } from '../../src/broker/config/contradictions.js';
+import { configLeaves, configTable } from '../../src/broker/config/keys.js';
+import { limitsInForce } from '../../src/broker/config/limits.js';
+import { variableOf } from '../../src/broker/config/sources.js';
+import { ShoalError } from '../../src/common/base/errors.js';
 
 let directory: string;
 beforeAll(() => {

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import { loadConfig, withoutSecrets } from '../../src/config/config.js';
-import { authOf, authSettingsOf, listenersOf, strictListenersOf } from '../../src/config/listeners.js';
-import { planReload } from '../../src/config/reload.js';
-import { assertSecure } from '../../src/config/security.js';
-import { withChains } from '../../src/config/stored-chains.js';
-import { webSocketsOf } from '../../src/node/threads/listeners.js';
+import { loadConfig, withoutSecrets } from '../../src/broker/config/config.js';
+import { authOf, authSettingsOf, listenersOf, strictListenersOf } from '../../src/broker/config/listeners.js';
+import { planReload } from '../../src/broker/config/reload.js';
+import { assertSecure } from '../../src/broker/config/security.js';
+import { withChains } from '../../src/broker/config/stored-chains.js';
+import { webSocketsOf } from '../../src/program/node/threads/listeners.js';
 
 /** Loads assignments that are separated by blanks. `~` stands for `listeners.`. */
 const load = (text: string, env = {}) =>

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { loadConfig } from '../../src/config/config.js';
-import { loginWarnings } from '../../src/config/login-warnings.js';
+import { loadConfig } from '../../src/broker/config/config.js';
+import { loginWarnings } from '../../src/broker/config/login-warnings.js';
 
 const USERS = { links: [{ kind: 'users' }] };
 const querying = (columns: string) => ({

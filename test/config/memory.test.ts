@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest';
-import { loadConfig } from '../../src/config/config.js';
-import { memoryLimitOf } from '../../src/config/memory.js';
+import { loadConfig } from '../../src/broker/config/config.js';
+import { memoryLimitOf } from '../../src/broker/config/memory.js';
 
 const MIB = 2 ** 20;
 

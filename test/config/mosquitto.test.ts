@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { STRICT } from '../../src/base/queue-limits.js';
-import { queuePolicyOf } from '../../src/base/queue-policy.js';
-import { loadConfig } from '../../src/config/config.js';
-import { limitsInForce } from '../../src/config/limits.js';
-import { authOf, listenersOf } from '../../src/config/listeners.js';
-import { translate } from '../../src/config/mosquitto.js';
-import { isSessionOf, parseMosquittoConf } from '../../src/config/mosquitto-conf.js';
+import { loadConfig } from '../../src/broker/config/config.js';
+import { limitsInForce } from '../../src/broker/config/limits.js';
+import { authOf, listenersOf } from '../../src/broker/config/listeners.js';
+import { translate } from '../../src/broker/config/mosquitto.js';
+import { isSessionOf, parseMosquittoConf } from '../../src/broker/config/mosquitto-conf.js';
+import { STRICT } from '../../src/common/base/queue-limits.js';
+import { queuePolicyOf } from '../../src/common/base/queue-policy.js';
 
 const MACHINE = { memoryBytes: 2 ** 32, interfaces: new Map([['lo', '127.0.0.1']]) };
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { type Config, defaultConfig, loadConfig } from '../../src/config/config.js';
-import { assertSecure, isLoopback, resolveHosts, servesPagesOf } from '../../src/config/security.js';
+import { type Config, defaultConfig, loadConfig } from '../../src/broker/config/config.js';
+import { assertSecure, isLoopback, resolveHosts, servesPagesOf } from '../../src/broker/config/security.js';
 
 function configWith(change: (config: Config) => void): Config {
   const config = defaultConfig();

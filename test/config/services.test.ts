@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { loadConfig } from '../../src/config/config.js';
-import { modulesOf, namesOf } from '../../src/node/modules.js';
-import { planThreads } from '../../src/node/threads/plan.js';
+import { loadConfig } from '../../src/broker/config/config.js';
+import { modulesOf, namesOf } from '../../src/program/node/modules.js';
+import { planThreads } from '../../src/program/node/threads/plan.js';
 
 const SEEDS = 'cluster.seeds=10.0.0.1:4800';
 

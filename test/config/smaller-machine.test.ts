@@ -1,8 +1,8 @@
 /** A configuration runs on a node with less memory than the machine for which it was written. */
 import { describe, expect, it } from 'vitest';
-import { loadConfig } from '../../src/config/config.js';
-import { contradictions } from '../../src/config/contradictions.js';
-import { memoryWarnings } from '../../src/config/oversized-limits.js';
+import { loadConfig } from '../../src/broker/config/config.js';
+import { contradictions } from '../../src/broker/config/contradictions.js';
+import { memoryWarnings } from '../../src/broker/config/oversized-limits.js';
 
 const MIB = 2 ** 20;
 

@@ -3,10 +3,10 @@
 import * as fc from 'fast-check';
 import { describe, expect, it, vi } from 'vitest';
 import { parse, stringify } from 'yaml';
-import { SetupDocument } from '../../src/cli/setup/document.js';
-import { setupSchema } from '../../src/cli/setup/kinds.js';
-import { cutSecrets, loadConfig } from '../../src/config/config.js';
-import { YamlFile, type YamlNode } from '../../src/config/yaml-file.js';
+import { cutSecrets, loadConfig } from '../../src/broker/config/config.js';
+import { YamlFile, type YamlNode } from '../../src/broker/config/yaml-file.js';
+import { SetupDocument } from '../../src/program/cli/setup/document.js';
+import { setupSchema } from '../../src/program/cli/setup/kinds.js';
 import { fileWith } from '../auth/chain/rig.js';
 import { cases } from '../seed.js';
 

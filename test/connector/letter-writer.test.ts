@@ -1,9 +1,9 @@
 import { setImmediate as settled } from 'node:timers/promises';
 import { expect, it } from 'vitest';
-import type { QueueLimits } from '../../src/base/queue-limits.js';
-import type { Appended } from '../../src/clients/raw-entries.js';
-import { LetterWriter, type OnNoRoom } from '../../src/connector/letter-writer.js';
-import { Message } from '../../src/contract/message.js';
+import type { QueueLimits } from '../../src/common/base/queue-limits.js';
+import type { Appended } from '../../src/common/clients/raw-entries.js';
+import { Message } from '../../src/common/contract/message.js';
+import { LetterWriter, type OnNoRoom } from '../../src/integrations/connector/letter-writer.js';
 
 /** A writer before a store that gives every letter the same answer. */
 function rigOf(answer: Appended, bytesMax = 1_000) {

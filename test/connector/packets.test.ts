@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import { CONNECT } from '../../src/codec/codec.js';
-import { parseControl } from '../../src/codec/control.js';
-import { encodeConnect } from '../../src/connector/packets.js';
+import { CONNECT } from '../../src/broker/codec/codec.js';
+import { parseControl } from '../../src/broker/codec/control.js';
+import { encodeConnect } from '../../src/integrations/connector/packets.js';
 
 it.each([
   {},

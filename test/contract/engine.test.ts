@@ -2,8 +2,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll } from 'vitest';
-import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
-import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
+import { MemoryEngine } from '../../src/storage/kv/engine/memory-engine.js';
+import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
 import { engineContract } from './engine.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-engine-'));

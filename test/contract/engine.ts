@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { KvReader, SnapshotEngine } from '../../src/kv/engine/engine.js';
+import type { KvReader, SnapshotEngine } from '../../src/storage/kv/engine/engine.js';
 import { cases } from '../seed.js';
 import { FIRST } from './engine-keys.js';
 

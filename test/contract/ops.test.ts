@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { OP } from '../../src/contract/contract.js';
+import { OP } from '../../src/common/contract/contract.js';
 
 it('no two kinds of frames have the same number', () => {
   expect(Object.values(OP)).toEqual([...new Set(Object.values(OP))]);

@@ -1,9 +1,19 @@
 import { describe, expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { WAITS } from '../../src/contract/inbox.js';
-import { InsertReader, insertTarget, writeInsert, writeTargets } from '../../src/contract/inbox-messages.js';
-import { Message } from '../../src/contract/message.js';
-import { hasInsertSpans, WHOLE_TENANT, writeInsertSpans, writeSpans } from '../../src/contract/spans.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import { WAITS } from '../../src/common/contract/inbox.js';
+import {
+  InsertReader,
+  insertTarget,
+  writeInsert,
+  writeTargets,
+} from '../../src/common/contract/inbox-messages.js';
+import { Message } from '../../src/common/contract/message.js';
+import {
+  hasInsertSpans,
+  WHOLE_TENANT,
+  writeInsertSpans,
+  writeSpans,
+} from '../../src/common/contract/spans.js';
 
 const span = (start, end, weight) => ({ start: Buffer.from(start), end: Buffer.from(end), weight });
 const encode = spans => writeSpans(new ByteWriter(64), spans).copy();

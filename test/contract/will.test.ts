@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { Message } from '../../src/contract/message.js';
-import { readStoredWill, stampOfWill, writeStoredWill } from '../../src/contract/will.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import { Message } from '../../src/common/contract/message.js';
+import { readStoredWill, stampOfWill, writeStoredWill } from '../../src/common/contract/will.js';
 
 const STAMP = { connectedMs: 1_700_000_000_000, client: 5, nonce: 6 };
 

@@ -1,9 +1,9 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
 import { z } from 'zod';
-import { AssertionError } from '../../src/base/assert.js';
-import type { ClusterContext } from '../../src/control/cluster.js';
-import { NOTHING, Nodes, nodeRequest, type ServiceOptions } from '../../src/control/nodes.js';
+import type { ClusterContext } from '../../src/admin/control/cluster.js';
+import { NOTHING, Nodes, nodeRequest, type ServiceOptions } from '../../src/admin/control/nodes.js';
+import { AssertionError } from '../../src/common/base/assert.js';
 import { NO_LOG } from '../kv/store-harness.js';
 import { Cluster, type Host } from '../overlay/cluster.js';
 import { World } from '../rpc/world.js';

@@ -1,10 +1,10 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { AssertionError } from '../../src/base/assert.js';
-import { ShoalError } from '../../src/base/errors.js';
-import { CounterBlock } from '../../src/base/metrics.js';
-import { Threads, type WorkerThread } from '../../src/control/threads.js';
-import { type Envelope, MainThread, threadMessage } from '../../src/control/worker.js';
+import { Threads, type WorkerThread } from '../../src/admin/control/threads.js';
+import { type Envelope, MainThread, threadMessage } from '../../src/admin/control/worker.js';
+import { AssertionError } from '../../src/common/base/assert.js';
+import { ShoalError } from '../../src/common/base/errors.js';
+import { CounterBlock } from '../../src/common/base/metrics.js';
 import { NO_LOG } from '../kv/store-harness.js';
 
 const DOUBLE = threadMessage<number, number>('double');

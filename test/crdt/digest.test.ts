@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { DigestIndex } from '../../src/crdt/digest.js';
-import { BUCKETS_MAX } from '../../src/crdt/message.js';
-import { Dot } from '../../src/crdt/origin.js';
+import { DigestIndex } from '../../src/cluster/crdt/digest.js';
+import { BUCKETS_MAX } from '../../src/cluster/crdt/message.js';
+import { Dot } from '../../src/cluster/crdt/origin.js';
 import { SEED } from '../seed.js';
 import { SeededRandom } from './seeded.js';
 

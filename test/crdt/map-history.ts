@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
-import type { Delta } from '../../src/crdt/message.js';
-import { OrMap } from '../../src/crdt/or-map.js';
+import type { Delta } from '../../src/cluster/crdt/message.js';
+import { OrMap } from '../../src/cluster/crdt/or-map.js';
 import { bytes } from './seeded.js';
 
 export const REPLICAS = 4;

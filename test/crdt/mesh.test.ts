@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { meshNeighbours } from '../../src/crdt/mesh.js';
+import { meshNeighbours } from '../../src/cluster/crdt/mesh.js';
 import { cases, SEED } from '../seed.js';
 import { SeededRandom } from './seeded.js';
 

@@ -1,4 +1,4 @@
-import type { OrMap } from '../../src/crdt/or-map.js';
+import type { OrMap } from '../../src/cluster/crdt/or-map.js';
 import { text } from './seeded.js';
 
 /** An add-wins map as its definition says it: every write ever made, and every write that a later one removed. */

@@ -1,8 +1,8 @@
-import { Replicator, type Send } from '../../src/crdt/anti-entropy.js';
-import type { OrMapLimits, ReplicatorOptions } from '../../src/crdt/crdt.js';
-import { meshNeighbours } from '../../src/crdt/mesh.js';
-import { type CrdtMessage, crdtMessageBytes } from '../../src/crdt/message.js';
-import { OrMap } from '../../src/crdt/or-map.js';
+import { Replicator, type Send } from '../../src/cluster/crdt/anti-entropy.js';
+import type { OrMapLimits, ReplicatorOptions } from '../../src/cluster/crdt/crdt.js';
+import { meshNeighbours } from '../../src/cluster/crdt/mesh.js';
+import { type CrdtMessage, crdtMessageBytes } from '../../src/cluster/crdt/message.js';
+import { OrMap } from '../../src/cluster/crdt/or-map.js';
 import { SeededRandom, text } from './seeded.js';
 
 interface Packet {

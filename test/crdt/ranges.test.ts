@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { rangesAdd, rangesCover } from '../../src/crdt/ranges.js';
+import { rangesAdd, rangesCover } from '../../src/cluster/crdt/ranges.js';
 import { cases } from '../seed.js';
 
 it('ranges behave as a set of integers, in the shortest form', async () => {

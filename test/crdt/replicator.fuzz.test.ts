@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { Replicator } from '../../src/crdt/anti-entropy.js';
-import { type CrdtMessage, crdtMessageBytes, isCrdtMessage } from '../../src/crdt/message.js';
-import { OrMap } from '../../src/crdt/or-map.js';
+import { Replicator } from '../../src/cluster/crdt/anti-entropy.js';
+import { type CrdtMessage, crdtMessageBytes, isCrdtMessage } from '../../src/cluster/crdt/message.js';
+import { OrMap } from '../../src/cluster/crdt/or-map.js';
 import { cases, SEED } from '../seed.js';
 import { canonical } from './map-history.js';
 import { contents, Network } from './network.js';

@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { AssertionError } from '../../src/base/assert.js';
-import { Replicator } from '../../src/crdt/anti-entropy.js';
-import type { ReplicatorOptions } from '../../src/crdt/crdt.js';
-import { crdtMessageBytes } from '../../src/crdt/message.js';
-import { OrMap } from '../../src/crdt/or-map.js';
+import { Replicator } from '../../src/cluster/crdt/anti-entropy.js';
+import type { ReplicatorOptions } from '../../src/cluster/crdt/crdt.js';
+import { crdtMessageBytes } from '../../src/cluster/crdt/message.js';
+import { OrMap } from '../../src/cluster/crdt/or-map.js';
+import { AssertionError } from '../../src/common/base/assert.js';
 import { cases, SEED } from '../seed.js';
 import { canonical } from './map-history.js';
 import { contents, Network } from './network.js';

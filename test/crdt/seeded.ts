@@ -1,5 +1,5 @@
-import type { Random } from '../../src/base/env.js';
-import { mix32 } from '../../src/base/hash.js';
+import type { Random } from '../../src/common/base/env.js';
+import { mix32 } from '../../src/common/base/hash.js';
 
 /** The same numbers for the same seed. */
 export class SeededRandom implements Random {

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import { amountIn, shownAmount } from '../../src/dashboard/values/amounts.js';
-import { CAPTIONS } from '../../src/dashboard/values/definition-labels.js';
-import { fieldText, settingsOf } from '../../src/dashboard/values/definitions.js';
-import { placeErrors } from '../../src/dashboard/values/field-errors.js';
-import { allFields } from '../../src/ops/definitions/fields.js';
-import { checkBridge, checkChain } from '../../src/ops/definitions/stored.js';
+import { amountIn, shownAmount } from '../../src/admin/dashboard/values/amounts.js';
+import { CAPTIONS } from '../../src/admin/dashboard/values/definition-labels.js';
+import { fieldText, settingsOf } from '../../src/admin/dashboard/values/definitions.js';
+import { placeErrors } from '../../src/admin/dashboard/values/field-errors.js';
+import { allFields } from '../../src/admin/ops/definitions/fields.js';
+import { checkBridge, checkChain } from '../../src/admin/ops/definitions/stored.js';
 
 const { bridge, login, rights } = allFields();
 const FIELDS = [bridge, login, rights].flatMap(byKind => Object.values(byKind).flat());

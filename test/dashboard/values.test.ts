@@ -1,11 +1,16 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { amountText, parseAmount } from '../../src/base/units.js';
-import { certificateCommands, isHost, TLS_LINES } from '../../src/dashboard/values/first-steps.js';
-import { findingsText } from '../../src/dashboard/values/format.js';
-import { defaultPath, jsonLines, numbersIn } from '../../src/dashboard/values/json.js';
-import { LEVELS_MAX, LiveTree, matches, VALUES_PER_TOPIC_MAX } from '../../src/dashboard/values/live-tree.js';
-import { matches as brokerMatches } from '../../src/topic/topic.js';
+import { certificateCommands, isHost, TLS_LINES } from '../../src/admin/dashboard/values/first-steps.js';
+import { findingsText } from '../../src/admin/dashboard/values/format.js';
+import { defaultPath, jsonLines, numbersIn } from '../../src/admin/dashboard/values/json.js';
+import {
+  LEVELS_MAX,
+  LiveTree,
+  matches,
+  VALUES_PER_TOPIC_MAX,
+} from '../../src/admin/dashboard/values/live-tree.js';
+import { amountText, parseAmount } from '../../src/common/base/units.js';
+import { matches as brokerMatches } from '../../src/common/topic/topic.js';
 import { blocks } from '../markdown.js';
 
 const joined = (text: string, isCut = false) =>

@@ -1,8 +1,8 @@
 /** Sends HTTP requests to the administration port of a test's broker. */
 import { request } from 'node:http';
 import { text } from 'node:stream/consumers';
-import { type AdminPort, streamAdmin } from '../../src/api/io/client.js';
-import { announcedUrl, readToken, tokenFile } from '../../src/api/io/token.js';
+import { type AdminPort, streamAdmin } from '../../src/admin/api/io/client.js';
+import { announcedUrl, readToken, tokenFile } from '../../src/admin/api/io/token.js';
 import { type Broker, runCli } from './broker.js';
 
 export interface Response {

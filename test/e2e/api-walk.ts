@@ -1,8 +1,8 @@
 /** Walks the whole table of routes on a running broker, so that every route is tested the moment it is added. */
 import { beforeAll, expect, it } from 'vitest';
-import { routeTable } from '../../src/api/table.js';
-import { isObject } from '../../src/base/json.js';
-import { isChange, type Route } from '../../src/control/route.js';
+import { routeTable } from '../../src/admin/api/table.js';
+import { isChange, type Route } from '../../src/admin/control/route.js';
+import { isObject } from '../../src/common/base/json.js';
 import { cases, randomFor } from '../seed.js';
 import { ApiClient, type Response } from './api-client.js';
 import { type Operation, operationsOf, RequestGenerator } from './api-requests.js';

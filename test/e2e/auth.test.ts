@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { setPassword } from '../../src/auth/io/password-edit.js';
+import { setPassword } from '../../src/broker/auth/io/password-edit.js';
 import { useBroker } from './broker.js';
 import { attempt, connackCode, connect, open, unique, VERSIONS } from './client/client.js';
 import { eventually } from './deadline.js';

@@ -126,7 +126,7 @@ const counted = (owner, name) => {
 if (${countsFiles}) for (const name of ['renameSync', 'rmSync']) counted(fs, name);
 syncBuiltinESMExports();
 // The workers' files read the functions of fs once, when they are loaded.
-const { LmdbEngine } = await import(isMainThread ? ${engineOf('src/cli')} : ${engineOf('workers')});
+const { LmdbEngine } = await import(isMainThread ? ${engineOf('src/program/cli')} : ${engineOf('workers')});
 counted(LmdbEngine.prototype, 'write');
 `;
   });

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import type { BridgeRow } from '../../src/contract/bridges.js';
+import type { BridgeRow } from '../../src/common/contract/bridges.js';
 import { freePort } from './broker.js';
 import { connect } from './client/client.js';
 import { at, FileBroker } from './config-file.js';

@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { Command } from 'commander';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { commandLine } from '../../src/cli/command-line.js';
+import { commandLine } from '../../src/program/cli/command-line.js';
 import { runInProcess } from '../cli/in-process.js';
 import { ApiClient } from './api-client.js';
 import { freePort, useBroker } from './broker.js';

@@ -1,12 +1,12 @@
 /** Runs the nodes of a cluster as processes on the loopback interface, and queries their administration ports. */
 
 import { afterAll, afterEach, beforeAll, expect } from 'vitest';
-import { type AdminPort, findAdmin, requestAdmin } from '../../src/api/io/client.js';
-import { type Config, loadConfig } from '../../src/config/config.js';
-import type { Finding } from '../../src/control/finding.js';
-import type { MembersReport } from '../../src/ops/members/report.js';
-import type { ServicesReport } from '../../src/ops/members/services.js';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import { type AdminPort, findAdmin, requestAdmin } from '../../src/admin/api/io/client.js';
+import type { Finding } from '../../src/admin/control/finding.js';
+import type { MembersReport } from '../../src/admin/ops/members/report.js';
+import type { ServicesReport } from '../../src/admin/ops/members/services.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
+import { type Config, loadConfig } from '../../src/broker/config/config.js';
 import { COMMAND, RunningCommand } from '../cli/command.js';
 import { IS_POSIX } from '../requirements.js';
 import { Broker, freePort, runCli, type Settings, STOPPED } from './broker.js';

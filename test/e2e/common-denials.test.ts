@@ -1,7 +1,7 @@
 /** A denial for all tenants also binds a tenant's API keys and job queues. */
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { callWithBytes, streamAdmin } from '../../src/api/io/client.js';
-import { messagesIn } from '../../src/archive/slices.js';
+import { callWithBytes, streamAdmin } from '../../src/admin/api/io/client.js';
+import { messagesIn } from '../../src/integrations/archive/slices.js';
 import { recordingSince } from '../archive/traffic.js';
 import { ApiClient } from './api-client.js';
 import { useBroker } from './broker.js';

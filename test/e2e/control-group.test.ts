@@ -3,7 +3,7 @@ import { mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { PRESSURE } from '../../src/base/memory-pressure.js';
+import { PRESSURE } from '../../src/common/base/memory-pressure.js';
 import { lacksProc } from '../requirements.js';
 import { useBroker } from './broker.js';
 import { connect } from './client/client.js';

@@ -1,7 +1,7 @@
 /** Dead letters and the backlogs of changed sinks, on one node. test/long/dead-letters.test.ts has a cluster. */
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import type { SinkRecord } from '../../src/connector/sink-record.js';
+import type { SinkRecord } from '../../src/integrations/connector/sink-record.js';
 import { runInProcess } from '../cli/in-process.js';
 import { freePort, get } from './broker.js';
 import { connect, type TestClient } from './client/client.js';

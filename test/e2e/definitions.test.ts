@@ -4,7 +4,7 @@ import { createHmac } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { HIDDEN } from '../../src/config/redaction.js';
+import { HIDDEN } from '../../src/broker/config/redaction.js';
 import { serve } from '../auth/chain/rig.js';
 import { ApiClient } from './api-client.js';
 import { Broker, freePort, runCli } from './broker.js';

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { createServer, type IncomingHttpHeaders, type RequestListener, type Server } from 'node:http';
 import { createServer as createSecureServer, type ServerOptions } from 'node:https';
 import { buffer } from 'node:stream/consumers';
-import type { SinkRecord } from '../../src/connector/sink-record.js';
+import type { SinkRecord } from '../../src/integrations/connector/sink-record.js';
 import { freePort } from './broker.js';
 
 /** A real server to which a sink can write. Each bridge gets a place of its own there, which has the bridge's name. */

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { PRESSURE } from '../../src/base/memory-pressure.js';
+import { PRESSURE } from '../../src/common/base/memory-pressure.js';
 import { LoadClient, numberedPayload } from '../model/loads/load-client.js';
 import { useBroker } from './broker.js';
 import { until } from './deadline.js';

@@ -1,6 +1,6 @@
 /** Calls /api/v1 as an operator's program would. */
 import { expect } from 'vitest';
-import { withQuery } from '../../src/api/calls.js';
+import { withQuery } from '../../src/admin/api/calls.js';
 import { eventually } from './deadline.js';
 
 type Query = Parameters<typeof withQuery>[1];

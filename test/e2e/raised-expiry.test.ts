@@ -1,9 +1,9 @@
 /** The stores of a real node learn the limits of session expiry from its configuration and from its tenants. */
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { readBackup } from '../../src/cli/state/backup-file.js';
-import { RECORD } from '../../src/contract/state.js';
-import { readChecked } from '../../src/store/transfer/record-check.js';
+import { RECORD } from '../../src/common/contract/state.js';
+import { readBackup } from '../../src/program/cli/state/backup-file.js';
+import { readChecked } from '../../src/storage/store/transfer/record-check.js';
 import { freePort, runCli } from './broker.js';
 import { connect } from './client/client.js';
 import { at, FileBroker } from './config-file.js';

@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import type { IPublishPacket } from 'mqtt-packet';
 import { afterEach, expect, it } from 'vitest';
-import { TENANT_LOAD_MAX } from '../../src/ops/requests/waiting-calls.js';
+import { TENANT_LOAD_MAX } from '../../src/admin/ops/requests/waiting-calls.js';
 import { ApiClient, type Response } from './api-client.js';
 import { Broker, useBroker, useBrokers } from './broker.js';
 import { type ConnectOptions, connect, type TestClient, unique } from './client/client.js';

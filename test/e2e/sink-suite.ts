@@ -1,6 +1,6 @@
 /** The behaviour that sinks of all kinds share, against a real server. */
 import { afterEach, expect, it, type TestOptions } from 'vitest';
-import type { SinkRecord } from '../../src/connector/sink-record.js';
+import type { SinkRecord } from '../../src/integrations/connector/sink-record.js';
 import { bridgeSettings } from '../bridge/settings.js';
 import { bridgesOf, expectConnected } from '../long/bridge-rig.js';
 import { Broker, type Settings } from './broker.js';

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { traceLine } from '../../src/cli/tables/trace.js';
-import { bridgeErrors } from '../../src/config/bridges.js';
-import { bridgeFindings } from '../../src/ops/bridges/report.js';
+import { bridgeFindings } from '../../src/admin/ops/bridges/report.js';
+import { bridgeErrors } from '../../src/broker/config/bridges.js';
+import { traceLine } from '../../src/program/cli/tables/trace.js';
 import { bridgesOf, expectConnected } from '../long/bridge-rig.js';
 import { birthOf, dataOf } from '../sparkplug/payloads.js';
 import { ApiClient } from './api-client.js';

@@ -3,7 +3,7 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { onTestFinished } from 'vitest';
-import { ENDS_AT_STOP_MAX } from '../../src/mqtt/session/closing.js';
+import { ENDS_AT_STOP_MAX } from '../../src/broker/mqtt/session/closing.js';
 import type { Broker, Settings } from './broker.js';
 import { connect } from './client/client.js';
 

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { SignJWT } from 'jose';
 import { expect, it, onTestFinished } from 'vitest';
-import type { SinkRecord } from '../../src/connector/sink-record.js';
+import type { SinkRecord } from '../../src/integrations/connector/sink-record.js';
 import { ApiClient } from './api-client.js';
 import { Broker, type Settings, useBrokers } from './broker.js';
 import { attempt, connect } from './client/client.js';

@@ -6,8 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, connectAsync, type IClientOptions, type MqttClient } from 'mqtt';
 import { startBroker } from 'shoalmq';
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { setPassword } from '../../src/auth/io/password-edit.js';
-import type { Broker, BrokerOptions, ReceivedMessage } from '../../src/embed/broker.js';
+import { setPassword } from '../../src/broker/auth/io/password-edit.js';
+import type { Broker, BrokerOptions, ReceivedMessage } from '../../src/program/embed/broker.js';
 import { DEADLINE_MS, until } from '../e2e/deadline.js';
 
 const brokers: Broker[] = [];

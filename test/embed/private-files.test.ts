@@ -13,8 +13,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { startBroker } from 'shoalmq';
 import { afterAll, describe, expect, it } from 'vitest';
-import { BackupWriter } from '../../src/cli/state/backup-file.js';
-import { DataDir } from '../../src/kv/io/data-dir.js';
+import { BackupWriter } from '../../src/program/cli/state/backup-file.js';
+import { DataDir } from '../../src/storage/kv/io/data-dir.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoalmq-modes-'));
 afterAll(() => rmSync(root, { recursive: true }));

@@ -3,23 +3,27 @@ import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync }
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach } from 'vitest';
-import { type ArchivedMessage, GAP_REASONS, MESSAGE_KINDS } from '../../src/archive/archive.js';
-import type { Peer } from '../../src/archive/gaps.js';
-import { CheckedReader, CheckedWriter } from '../../src/archive/io/checked-file.js';
-import { clientFilterOf, mayHaveClient } from '../../src/archive/io/client-filter.js';
+import { writeUuid } from '../../src/common/base/uuid.js';
+import { type ArchivedMessage, GAP_REASONS, MESSAGE_KINDS } from '../../src/integrations/archive/archive.js';
+import type { Peer } from '../../src/integrations/archive/gaps.js';
+import { CheckedReader, CheckedWriter } from '../../src/integrations/archive/io/checked-file.js';
+import { clientFilterOf, mayHaveClient } from '../../src/integrations/archive/io/client-filter.js';
 import {
   type ArchiveFile,
   fileNameOf,
   folderNameOf,
   parseFileName,
-} from '../../src/archive/io/file-names.js';
-import { type FolderState, readState, writeState } from '../../src/archive/io/folder-state.js';
-import { appendBlock, readLog } from '../../src/archive/io/log-file.js';
-import { readPeers, writePeers } from '../../src/archive/io/peer-list.js';
-import { readWatermark, type SavedWatermark, writeWatermark } from '../../src/archive/io/watermark.js';
-import { blockOf, RecordView, recordOf } from '../../src/archive/record.js';
-import { positionOf } from '../../src/archive/slices.js';
-import { writeUuid } from '../../src/base/uuid.js';
+} from '../../src/integrations/archive/io/file-names.js';
+import { type FolderState, readState, writeState } from '../../src/integrations/archive/io/folder-state.js';
+import { appendBlock, readLog } from '../../src/integrations/archive/io/log-file.js';
+import { readPeers, writePeers } from '../../src/integrations/archive/io/peer-list.js';
+import {
+  readWatermark,
+  type SavedWatermark,
+  writeWatermark,
+} from '../../src/integrations/archive/io/watermark.js';
+import { blockOf, RecordView, recordOf } from '../../src/integrations/archive/record.js';
+import { positionOf } from '../../src/integrations/archive/slices.js';
 import { Golden } from './golden.js';
 import { NOW_MS, TENANT } from './values.js';
 

@@ -1,45 +1,5 @@
 /** Gossip, the overlay, RPC, the registry of client ids, and the hashes on which nodes must agree. */
 import { expect } from 'vitest';
-import { NO_BYTES } from '../../src/base/bytes.js';
-import { digestOf } from '../../src/base/digest.js';
-import { hashNumber, hashText } from '../../src/base/hash.js';
-import { HybridClock } from '../../src/base/hlc.js';
-import { rendezvousPick } from '../../src/base/rendezvous.js';
-import { recordIdOf, uuidOf } from '../../src/connector/sink-record.js';
-import { BRIDGE_ID_PREFIX } from '../../src/contract/bridges.js';
-import { DEAD_LETTERS_ID_PREFIX, QUEUE_SOURCE_PREFIX } from '../../src/contract/dead-letters.js';
-import { NODE_AGENT } from '../../src/contract/host-ports.js';
-import { FRAME_VERSION_MIN, linkIdOf } from '../../src/contract/hosts.js';
-import { recipientOf } from '../../src/contract/inbox-push.js';
-import { QUEUE_ID_PREFIX } from '../../src/contract/queues.js';
-import { RETURNED_ID_MIN, WILL_ID_MIN } from '../../src/contract/will.js';
-import { meshNeighbours } from '../../src/crdt/mesh.js';
-import type { CrdtMessage } from '../../src/crdt/message.js';
-import { OrMap } from '../../src/crdt/or-map.js';
-import { kvService, serverIdOf } from '../../src/kv/client/service.js';
-import { crc32c } from '../../src/kv/engine/crc32c.js';
-import { StoredData } from '../../src/node/cluster/stored-data.js';
-import {
-  decodeEntry,
-  decodeLinkMessage,
-  type EntryValue,
-  encodeEntry,
-  encodeLinkMessage,
-} from '../../src/overlay/codec.js';
-import { MEMBERS, memberKey, WITHDRAWN } from '../../src/overlay/entry.js';
-import { CHANNEL } from '../../src/overlay/links.js';
-import { decodeWithdrawn, Withdrawals, type Withdrawn } from '../../src/overlay/withdrawals.js';
-import { decodeAnnouncement, encodeAnnouncement } from '../../src/rpc/announcement.js';
-import {
-  DestinationHeaders,
-  END_MARK,
-  failureStatus,
-  marked,
-  STREAM_PATH,
-  UNARY_PATH,
-} from '../../src/rpc/io/grpc-wire.js';
-import { ServiceView } from '../../src/rpc/service-view.js';
-import { decodeWeights, directiveKey, encodeWeights, UNTAGGED } from '../../src/rpc/traffic.js';
 import {
   type Batch,
   decodeBatch,
@@ -48,15 +8,55 @@ import {
   encodeResponse,
   MESSAGE,
   RESPONSE,
-} from '../../src/session-dict/messages.js';
-import { dictService } from '../../src/session-dict/service.js';
-import { TicketKeys } from '../../src/transport/io/tls/tls-tickets.js';
-import { FrameReader } from '../../src/underlay/io/frame-reader.js';
-import { Seal } from '../../src/underlay/io/seal.js';
-import type { Message, Packet } from '../../src/underlay/message.js';
-import { decodePacket, encodePacket } from '../../src/underlay/wire/codec.js';
-import { environmentHash } from '../../src/underlay/wire/environment.js';
-import { decodeRecord, encodeRecord } from '../../src/underlay/wire/record-bytes.js';
+} from '../../src/broker/session-dict/messages.js';
+import { dictService } from '../../src/broker/session-dict/service.js';
+import { TicketKeys } from '../../src/broker/transport/io/tls/tls-tickets.js';
+import { meshNeighbours } from '../../src/cluster/crdt/mesh.js';
+import type { CrdtMessage } from '../../src/cluster/crdt/message.js';
+import { OrMap } from '../../src/cluster/crdt/or-map.js';
+import {
+  decodeEntry,
+  decodeLinkMessage,
+  type EntryValue,
+  encodeEntry,
+  encodeLinkMessage,
+} from '../../src/cluster/overlay/codec.js';
+import { MEMBERS, memberKey, WITHDRAWN } from '../../src/cluster/overlay/entry.js';
+import { CHANNEL } from '../../src/cluster/overlay/links.js';
+import { decodeWithdrawn, Withdrawals, type Withdrawn } from '../../src/cluster/overlay/withdrawals.js';
+import { decodeAnnouncement, encodeAnnouncement } from '../../src/cluster/rpc/announcement.js';
+import {
+  DestinationHeaders,
+  END_MARK,
+  failureStatus,
+  marked,
+  STREAM_PATH,
+  UNARY_PATH,
+} from '../../src/cluster/rpc/io/grpc-wire.js';
+import { ServiceView } from '../../src/cluster/rpc/service-view.js';
+import { decodeWeights, directiveKey, encodeWeights, UNTAGGED } from '../../src/cluster/rpc/traffic.js';
+import { FrameReader } from '../../src/cluster/underlay/io/frame-reader.js';
+import { Seal } from '../../src/cluster/underlay/io/seal.js';
+import type { Message, Packet } from '../../src/cluster/underlay/message.js';
+import { decodePacket, encodePacket } from '../../src/cluster/underlay/wire/codec.js';
+import { environmentHash } from '../../src/cluster/underlay/wire/environment.js';
+import { decodeRecord, encodeRecord } from '../../src/cluster/underlay/wire/record-bytes.js';
+import { NO_BYTES } from '../../src/common/base/bytes.js';
+import { digestOf } from '../../src/common/base/digest.js';
+import { hashNumber, hashText } from '../../src/common/base/hash.js';
+import { HybridClock } from '../../src/common/base/hlc.js';
+import { rendezvousPick } from '../../src/common/base/rendezvous.js';
+import { BRIDGE_ID_PREFIX } from '../../src/common/contract/bridges.js';
+import { DEAD_LETTERS_ID_PREFIX, QUEUE_SOURCE_PREFIX } from '../../src/common/contract/dead-letters.js';
+import { NODE_AGENT } from '../../src/common/contract/host-ports.js';
+import { FRAME_VERSION_MIN, linkIdOf } from '../../src/common/contract/hosts.js';
+import { recipientOf } from '../../src/common/contract/inbox-push.js';
+import { QUEUE_ID_PREFIX } from '../../src/common/contract/queues.js';
+import { RETURNED_ID_MIN, WILL_ID_MIN } from '../../src/common/contract/will.js';
+import { recordIdOf, uuidOf } from '../../src/integrations/connector/sink-record.js';
+import { StoredData } from '../../src/program/node/cluster/stored-data.js';
+import { kvService, serverIdOf } from '../../src/storage/kv/client/service.js';
+import { crc32c } from '../../src/storage/kv/engine/crc32c.js';
 import { Golden } from './golden.js';
 import { CLUSTER_KEY, FULL_MESSAGE, NOW_MS, TENANT, utf8 } from './values.js';
 

@@ -2,20 +2,20 @@
 
 import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
-import { OP } from '../../src/contract/contract.js';
-import { RECORD as EXPORTED, STATE_REQUEST } from '../../src/contract/state.js';
-import { INBOX_COMMAND } from '../../src/inbox/format/commands.js';
-import { DATA, KIND, NUMBER_BYTES } from '../../src/inbox/format/keys.js';
-import { READ } from '../../src/inbox/format/read-kinds.js';
-import { SERVICE } from '../../src/kv/keys.js';
-import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';
-import { MESSAGE } from '../../src/kv/raft/message.js';
-import { COMMAND } from '../../src/kv/replicated/commands.js';
-import { RECORD } from '../../src/kv/replicated/records.js';
-import { RETAIN_COMMAND } from '../../src/retain/commands.js';
-import { Message as GOSSIP } from '../../src/schema/gen/message.js';
-import { Packet } from '../../src/schema/gen/packet.js';
-import { CheckedBuffer } from '../../src/schema/schema.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { RECORD as EXPORTED, STATE_REQUEST } from '../../src/common/contract/state.js';
+import { Message as GOSSIP } from '../../src/common/schema/gen/message.js';
+import { Packet } from '../../src/common/schema/gen/packet.js';
+import { CheckedBuffer } from '../../src/common/schema/schema.js';
+import { INBOX_COMMAND } from '../../src/storage/inbox/format/commands.js';
+import { DATA, KIND, NUMBER_BYTES } from '../../src/storage/inbox/format/keys.js';
+import { READ } from '../../src/storage/inbox/format/read-kinds.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
+import { GATEWAY_MESSAGE } from '../../src/storage/kv/propose/gateway-wire.js';
+import { MESSAGE } from '../../src/storage/kv/raft/message.js';
+import { COMMAND } from '../../src/storage/kv/replicated/commands.js';
+import { RECORD } from '../../src/storage/kv/replicated/records.js';
+import { RETAIN_COMMAND } from '../../src/storage/retain/commands.js';
 import { filesIn } from '../project-files.js';
 import { allWith } from './golden.js';
 

@@ -1,5 +1,5 @@
 /** The records of devices, which nodes store and whose rows they exchange. */
-import { ByteWriter } from '../../src/base/bytes.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
 import {
   clientOfKey,
   deviceKey,
@@ -12,8 +12,8 @@ import {
   type Summary,
   writeConnection,
   writeRow,
-} from '../../src/clients/device-record.js';
-import type { ClientKey } from '../../src/clients/scan.js';
+} from '../../src/common/clients/device-record.js';
+import type { ClientKey } from '../../src/common/clients/scan.js';
 import { Golden } from './golden.js';
 import { NOW_MS } from './values.js';
 

@@ -4,13 +4,13 @@
  */
 import { vi } from 'vitest';
 import { z } from 'zod';
-import type { ChannelSpec, NodeRequestSpec } from '../../src/control/nodes.js';
-import { eventsFeature } from '../../src/ops/events/feature.js';
-import { FEATURES } from '../../src/ops/ops.js';
-import { recordsFeature } from '../../src/ops/records/feature.js';
-import { ticketsFeature } from '../../src/ops/tickets/feature.js';
-import type { Codec } from '../../src/rpc/service.js';
-import { AMOUNT, RATE, RESOURCES, STATISTIC } from '../../src/tenants/tenants.js';
+import type { ChannelSpec, NodeRequestSpec } from '../../src/admin/control/nodes.js';
+import { eventsFeature } from '../../src/admin/ops/events/feature.js';
+import { FEATURES } from '../../src/admin/ops/ops.js';
+import { recordsFeature } from '../../src/admin/ops/records/feature.js';
+import { ticketsFeature } from '../../src/admin/ops/tickets/feature.js';
+import { AMOUNT, RATE, RESOURCES, STATISTIC } from '../../src/broker/tenants/tenants.js';
+import type { Codec } from '../../src/cluster/rpc/service.js';
 import { Golden } from './golden.js';
 import { NOW_MS, utf8 } from './values.js';
 

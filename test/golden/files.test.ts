@@ -5,13 +5,50 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { open } from 'lmdb';
 import { afterEach, beforeEach, vi } from 'vitest';
-import { restoreLogin, saveLogin } from '../../src/auth/saved-login.js';
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { recordTopicOf, SyncRecord } from '../../src/bridge/sync-record.js';
-import { BackupWriter, checkBackup, FILE_RECORD, readBackup } from '../../src/cli/state/backup-file.js';
-import { RECORD, writeRecord } from '../../src/contract/state.js';
-import { type LeftWill, type NodeStop, readLeftWills, writeLeftWill } from '../../src/contract/stop.js';
-import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
+import { ApiKeys } from '../../src/admin/ops/access/keys.js';
+import { hashOf } from '../../src/admin/ops/access/secrets.js';
+import { ARCHIVE } from '../../src/admin/ops/archive/record.js';
+import { readState } from '../../src/admin/ops/backups/commands.js';
+import { QUEUE } from '../../src/admin/ops/queues/record.js';
+import { restoreLogin, saveLogin } from '../../src/broker/auth/saved-login.js';
+import {
+  RULE_LIST,
+  ruleListId,
+  UNMATCHED_DENIAL,
+  UNMATCHED_PERMISSION,
+  USER,
+  userId,
+} from '../../src/broker/records/access.js';
+import { BAN, banId } from '../../src/broker/records/bans.js';
+import { FileJournal } from '../../src/broker/records/io/journal.js';
+import {
+  prefixOf,
+  type RecordKind,
+  Records,
+  readRecord,
+  type StoredRecord,
+} from '../../src/broker/records/records.js';
+import { TENANT as TENANT_KIND } from '../../src/broker/records/tenants.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import { RECORD, writeRecord } from '../../src/common/contract/state.js';
+import {
+  type LeftWill,
+  type NodeStop,
+  readLeftWills,
+  writeLeftWill,
+} from '../../src/common/contract/stop.js';
+import { recordTopicOf, SyncRecord } from '../../src/integrations/bridge/sync-record.js';
+import {
+  BackupWriter,
+  checkBackup,
+  FILE_RECORD,
+  readBackup,
+} from '../../src/program/cli/state/backup-file.js';
+import { MembersFile } from '../../src/program/node/cluster/members-file.js';
+import { RulesFile } from '../../src/program/node/cluster/rules-file.js';
+import { PersistentClock } from '../../src/program/node/process/persistent-clock.js';
+import { decodeStopRecord, encodeStopRecord } from '../../src/program/node/stop/stop-file.js';
+import { MemoryEngine } from '../../src/storage/kv/engine/memory-engine.js';
 import {
   decodePointer,
   decodeValue,
@@ -22,39 +59,17 @@ import {
   FragmentJoiner,
   type Pointer,
   readLog,
-} from '../../src/kv/engine/redo-record.js';
-import { WriteBuffer } from '../../src/kv/engine/write-buffer.js';
-import { DataDir } from '../../src/kv/io/data-dir.js';
-import { decodeFormat, encodeFormat, FORMAT_WITH_JOURNAL, type Format } from '../../src/kv/io/format.js';
-import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
-import { MembersFile } from '../../src/node/cluster/members-file.js';
-import { RulesFile } from '../../src/node/cluster/rules-file.js';
-import { PersistentClock } from '../../src/node/process/persistent-clock.js';
-import { decodeStopRecord, encodeStopRecord } from '../../src/node/stop/stop-file.js';
-import { ApiKeys } from '../../src/ops/access/keys.js';
-import { hashOf } from '../../src/ops/access/secrets.js';
-import { ARCHIVE } from '../../src/ops/archive/record.js';
-import { readState } from '../../src/ops/backups/commands.js';
-import { QUEUE } from '../../src/ops/queues/record.js';
+} from '../../src/storage/kv/engine/redo-record.js';
+import { WriteBuffer } from '../../src/storage/kv/engine/write-buffer.js';
+import { DataDir } from '../../src/storage/kv/io/data-dir.js';
 import {
-  RULE_LIST,
-  ruleListId,
-  UNMATCHED_DENIAL,
-  UNMATCHED_PERMISSION,
-  USER,
-  userId,
-} from '../../src/records/access.js';
-import { BAN, banId } from '../../src/records/bans.js';
-import { FileJournal } from '../../src/records/io/journal.js';
-import {
-  prefixOf,
-  type RecordKind,
-  Records,
-  readRecord,
-  type StoredRecord,
-} from '../../src/records/records.js';
-import { TENANT as TENANT_KIND } from '../../src/records/tenants.js';
-import { BootstrapMarker } from '../../src/store/relay/bootstrap-marker.js';
+  decodeFormat,
+  encodeFormat,
+  FORMAT_WITH_JOURNAL,
+  type Format,
+} from '../../src/storage/kv/io/format.js';
+import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
+import { BootstrapMarker } from '../../src/storage/store/relay/bootstrap-marker.js';
 import { NO_LOG } from '../kv/store-harness.js';
 import { Golden, textOf } from './golden.js';
 import { NOW_MS, TENANT, utf8 } from './values.js';

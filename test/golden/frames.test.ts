@@ -1,11 +1,21 @@
 /** The frames between the threads of different nodes, and the links that carry them. inbox.test.ts has those of stores. */
 
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { CounterBlock } from '../../src/base/metrics.js';
-import { DISK_FULL, OP, type Op, STATUS } from '../../src/contract/contract.js';
-import { unwrapLetter, wrapLetter } from '../../src/contract/dead-letters.js';
-import { readHostPorts, writeHostPorts } from '../../src/contract/host-ports.js';
-import { HOST_PEER, type HostList, MODULE, SOLE_THREAD } from '../../src/contract/hosts.js';
+import { ClassTable } from '../../src/broker/routes/classes.js';
+import { Interest } from '../../src/broker/routes/interest.js';
+import { Origin } from '../../src/broker/routes/origin.js';
+import { Weights } from '../../src/broker/routes/own-set.js';
+import { RangeSender } from '../../src/broker/routes/range-sender.js';
+import { RouteIndex } from '../../src/broker/routes/route-index.js';
+import { Routes } from '../../src/broker/routes/routes.js';
+import * as link from '../../src/cluster/links/frames.js';
+import { KeyProver } from '../../src/cluster/links/io/key-prover.js';
+import { LinkSet } from '../../src/cluster/links/links.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import { CounterBlock } from '../../src/common/base/metrics.js';
+import { DISK_FULL, OP, type Op, STATUS } from '../../src/common/contract/contract.js';
+import { unwrapLetter, wrapLetter } from '../../src/common/contract/dead-letters.js';
+import { readHostPorts, writeHostPorts } from '../../src/common/contract/host-ports.js';
+import { HOST_PEER, type HostList, MODULE, SOLE_THREAD } from '../../src/common/contract/hosts.js';
 import {
   INSERT_RESULT,
   readAttached,
@@ -15,14 +25,14 @@ import {
   writeAttached,
   writeDetach,
   writeQueueLimits,
-} from '../../src/contract/inbox.js';
+} from '../../src/common/contract/inbox.js';
 import {
   InsertReader,
   readInserted,
   writeInserted,
   writeInsertForOne,
-} from '../../src/contract/inbox-messages.js';
-import { BatchWriter } from '../../src/contract/inbox-push.js';
+} from '../../src/common/contract/inbox-messages.js';
+import { BatchWriter } from '../../src/common/contract/inbox-push.js';
 import {
   beginInterest,
   ChangesWriter,
@@ -32,17 +42,22 @@ import {
   WANTS,
   Want,
   writeHello,
-} from '../../src/contract/interest.js';
-import { Message, NO_CAPACITY, readMessage, writeMessage } from '../../src/contract/message.js';
-import { QOS0_MODE, type Qos0Change, readQos0Change, writeQos0Change } from '../../src/contract/qos0.js';
+} from '../../src/common/contract/interest.js';
+import { Message, NO_CAPACITY, readMessage, writeMessage } from '../../src/common/contract/message.js';
+import {
+  QOS0_MODE,
+  type Qos0Change,
+  readQos0Change,
+  writeQos0Change,
+} from '../../src/common/contract/qos0.js';
 import {
   OUTCOME,
   QUEUE_FRAME,
   type QueueFrame,
   readQueueFrame,
   writeQueueFrame,
-} from '../../src/contract/queues.js';
-import { PLACE_ENDED, readRangeSetId, writeRangeSetId } from '../../src/contract/range-sets.js';
+} from '../../src/common/contract/queues.js';
+import { PLACE_ENDED, readRangeSetId, writeRangeSetId } from '../../src/common/contract/range-sets.js';
 import {
   FrameStatuses,
   HostPublish,
@@ -50,7 +65,7 @@ import {
   readStatuses,
   TAKE,
   writeHostPublish,
-} from '../../src/contract/remote.js';
+} from '../../src/common/contract/remote.js';
 import {
   departureFence,
   isStatusLookup,
@@ -64,28 +79,18 @@ import {
   writeRetain,
   writeStatusHead,
   writeStatusLookup,
-} from '../../src/contract/retain.js';
-import { writeRouteChange } from '../../src/contract/routes.js';
-import { FLUSH } from '../../src/contract/shard.js';
-import { readInsertSpans, writeInsertSpans, writeSpans } from '../../src/contract/spans.js';
-import { BACKEND_STATE } from '../../src/contract/store-proxy.js';
-import { OPTION } from '../../src/contract/subscription.js';
-import { readStoredWill, writeStoredWill } from '../../src/contract/will.js';
-import * as link from '../../src/links/frames.js';
-import { KeyProver } from '../../src/links/io/key-prover.js';
-import { LinkSet } from '../../src/links/links.js';
-import { type Setter, setterOf, writeSetter } from '../../src/retain/setter.js';
-import { ClassTable } from '../../src/routes/classes.js';
-import { Interest } from '../../src/routes/interest.js';
-import { Origin } from '../../src/routes/origin.js';
-import { Weights } from '../../src/routes/own-set.js';
-import { RangeSender } from '../../src/routes/range-sender.js';
-import { RouteIndex } from '../../src/routes/route-index.js';
-import { Routes } from '../../src/routes/routes.js';
-import { StoreWire } from '../../src/store/peer-links.js';
-import { StoreProxyClient } from '../../src/store/proxy/client.js';
-import { ProxyCredit } from '../../src/store/proxy/credit.js';
-import { StoreProxyServer } from '../../src/store/proxy/server.js';
+} from '../../src/common/contract/retain.js';
+import { writeRouteChange } from '../../src/common/contract/routes.js';
+import { FLUSH } from '../../src/common/contract/shard.js';
+import { readInsertSpans, writeInsertSpans, writeSpans } from '../../src/common/contract/spans.js';
+import { BACKEND_STATE } from '../../src/common/contract/store-proxy.js';
+import { OPTION } from '../../src/common/contract/subscription.js';
+import { readStoredWill, writeStoredWill } from '../../src/common/contract/will.js';
+import { type Setter, setterOf, writeSetter } from '../../src/storage/retain/setter.js';
+import { StoreWire } from '../../src/storage/store/peer-links.js';
+import { StoreProxyClient } from '../../src/storage/store/proxy/client.js';
+import { ProxyCredit } from '../../src/storage/store/proxy/credit.js';
+import { StoreProxyServer } from '../../src/storage/store/proxy/server.js';
 import { NO_LOG } from '../kv/store-harness.js';
 import { KEYS, shardRoute } from '../routes/route-calls.js';
 import { type Codec, fields, Golden, textOf } from './golden.js';

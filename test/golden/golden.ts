@@ -30,7 +30,7 @@
 import { appendFileSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
 
 const FOLDER = fileURLToPath(new URL('../data/golden/', import.meta.url));
 const COLUMNS = 110;

@@ -1,11 +1,11 @@
 /** Plays the life of sessions and retained messages on a store, through a gateway that has no replica. */
 
 import { expect } from 'vitest';
-import { ByteReader, ByteWriter, NO_BYTES } from '../../src/base/bytes.js';
-import { ownLimits } from '../../src/base/queue-limits.js';
-import { OP } from '../../src/contract/contract.js';
-import { DELAYED_ADDRESS, writeDelayedId, writeEnvelope } from '../../src/contract/delayed.js';
-import { writeConnectionStamp } from '../../src/contract/fence.js';
+import { ByteReader, ByteWriter, NO_BYTES } from '../../src/common/base/bytes.js';
+import { ownLimits } from '../../src/common/base/queue-limits.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { DELAYED_ADDRESS, writeDelayedId, writeEnvelope } from '../../src/common/contract/delayed.js';
+import { writeConnectionStamp } from '../../src/common/contract/fence.js';
 import {
   type AttachRequest,
   queueFlagsOf,
@@ -20,7 +20,7 @@ import {
   writeQueueLimits,
   writeSetLimits,
   writeWill,
-} from '../../src/contract/inbox.js';
+} from '../../src/common/contract/inbox.js';
 import {
   BATCH_MESSAGES_MAX,
   BATCH_QOS,
@@ -36,14 +36,14 @@ import {
   writeSeqList,
   writeSeqs,
   writeTargets,
-} from '../../src/contract/inbox-messages.js';
-import { writePull } from '../../src/contract/inbox-push.js';
-import { type Message, writeMessage } from '../../src/contract/message.js';
-import { LOCAL, overriding, ownerOf, withList } from '../../src/contract/owner.js';
-import { PHASE } from '../../src/contract/placement.js';
-import { QOS0_MODE, writeQos0Change } from '../../src/contract/qos0.js';
-import { writeTargetPart } from '../../src/contract/queue-entry.js';
-import { REPAIR, writeRepair } from '../../src/contract/queue-repair.js';
+} from '../../src/common/contract/inbox-messages.js';
+import { writePull } from '../../src/common/contract/inbox-push.js';
+import { type Message, writeMessage } from '../../src/common/contract/message.js';
+import { LOCAL, overriding, ownerOf, withList } from '../../src/common/contract/owner.js';
+import { PHASE } from '../../src/common/contract/placement.js';
+import { QOS0_MODE, writeQos0Change } from '../../src/common/contract/qos0.js';
+import { writeTargetPart } from '../../src/common/contract/queue-entry.js';
+import { REPAIR, writeRepair } from '../../src/common/contract/queue-repair.js';
 import {
   aliveMsWithoutDevice,
   plainFence,
@@ -52,9 +52,9 @@ import {
   writeDeparture,
   writeLookup,
   writeRetain,
-} from '../../src/contract/retain.js';
-import { ABANDONED_MS } from '../../src/contract/shortages.js';
-import { writeInsertSpans, writeSpans } from '../../src/contract/spans.js';
+} from '../../src/common/contract/retain.js';
+import { ABANDONED_MS } from '../../src/common/contract/shortages.js';
+import { writeInsertSpans, writeSpans } from '../../src/common/contract/spans.js';
 import {
   RECORD as EXPORTED,
   encodeStateRequest,
@@ -65,33 +65,38 @@ import {
   STATE_REQUEST,
   type StateRequest,
   writeRecord,
-} from '../../src/contract/state.js';
-import { writeLeftWill } from '../../src/contract/stop.js';
-import { OPTION, writeCursors, writeFilters, writeSubscriptions } from '../../src/contract/subscription.js';
-import { WILL_ID_MIN } from '../../src/contract/will.js';
-import { INBOX_COMMAND } from '../../src/inbox/format/commands.js';
-import { writeQueueExport } from '../../src/inbox/format/import-commands.js';
-import { InboxKeys } from '../../src/inbox/format/keys.js';
-import { releaseCommand } from '../../src/inbox/format/message-commands.js';
+} from '../../src/common/contract/state.js';
+import { writeLeftWill } from '../../src/common/contract/stop.js';
+import {
+  OPTION,
+  writeCursors,
+  writeFilters,
+  writeSubscriptions,
+} from '../../src/common/contract/subscription.js';
+import { WILL_ID_MIN } from '../../src/common/contract/will.js';
+import { INBOX_COMMAND } from '../../src/storage/inbox/format/commands.js';
+import { writeQueueExport } from '../../src/storage/inbox/format/import-commands.js';
+import { InboxKeys } from '../../src/storage/inbox/format/keys.js';
+import { releaseCommand } from '../../src/storage/inbox/format/message-commands.js';
 import {
   evictCommand,
   expireMessagesCommand,
   grantCommand,
   limitsCommand,
   WHOLE_BUDGET,
-} from '../../src/inbox/format/queue-commands.js';
-import { READ } from '../../src/inbox/format/read-kinds.js';
-import { detachStoreCommand } from '../../src/inbox/format/session-commands.js';
-import { PINNED_SECONDS } from '../../src/inbox/state/body-pins.js';
-import { COLLECT_MAX } from '../../src/inbox/state/garbage.js';
-import { SERVICE } from '../../src/kv/keys.js';
-import { wholeService } from '../../src/kv/kv.js';
-import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';
-import { raiseCommand, splitCommand } from '../../src/kv/replicated/commands.js';
-import { ITEM } from '../../src/kv/replicated/frames.js';
-import { RECORD } from '../../src/kv/replicated/records.js';
-import { RETAIN_COMMAND } from '../../src/retain/commands.js';
-import { TransferHandler } from '../../src/store/transfer/handler.js';
+} from '../../src/storage/inbox/format/queue-commands.js';
+import { READ } from '../../src/storage/inbox/format/read-kinds.js';
+import { detachStoreCommand } from '../../src/storage/inbox/format/session-commands.js';
+import { PINNED_SECONDS } from '../../src/storage/inbox/state/body-pins.js';
+import { COLLECT_MAX } from '../../src/storage/inbox/state/garbage.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
+import { wholeService } from '../../src/storage/kv/kv.js';
+import { GATEWAY_MESSAGE } from '../../src/storage/kv/propose/gateway-wire.js';
+import { raiseCommand, splitCommand } from '../../src/storage/kv/replicated/commands.js';
+import { ITEM } from '../../src/storage/kv/replicated/frames.js';
+import { RECORD } from '../../src/storage/kv/replicated/records.js';
+import { RETAIN_COMMAND } from '../../src/storage/retain/commands.js';
+import { TransferHandler } from '../../src/storage/store/transfer/handler.js';
 import { Golden } from './golden.js';
 import { type Selector, type Store, Stores } from './stores.js';
 import {

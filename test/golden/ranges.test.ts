@@ -1,17 +1,17 @@
 /** The formats of the replicated store: Raft, the records of ranges, the map, and the messages of clients and balancers. */
 
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { VarintReader, VarintWriter } from '../../src/base/varint.js';
-import { PHASE } from '../../src/contract/placement.js';
-import * as state from '../../src/contract/state.js';
-import { readSessionExport, writeSessionExport } from '../../src/inbox/format/import-commands.js';
-import { progressBytes, readProgress } from '../../src/inbox/format/progress.js';
-import { writeGrant } from '../../src/inbox/format/queue-commands.js';
-import { ATTACH } from '../../src/inbox/format/session-commands.js';
-import { BacklogCapacity } from '../../src/inbox/state/backlog-capacity.js';
-import { JournalRecord } from '../../src/inbox/state/journal-record.js';
-import { SessionRecord } from '../../src/inbox/state/session-record.js';
-import { Tail } from '../../src/inbox/state/tail.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import { VarintReader, VarintWriter } from '../../src/common/base/varint.js';
+import { PHASE } from '../../src/common/contract/placement.js';
+import * as state from '../../src/common/contract/state.js';
+import { readSessionExport, writeSessionExport } from '../../src/storage/inbox/format/import-commands.js';
+import { progressBytes, readProgress } from '../../src/storage/inbox/format/progress.js';
+import { writeGrant } from '../../src/storage/inbox/format/queue-commands.js';
+import { ATTACH } from '../../src/storage/inbox/format/session-commands.js';
+import { BacklogCapacity } from '../../src/storage/inbox/state/backlog-capacity.js';
+import { JournalRecord } from '../../src/storage/inbox/state/journal-record.js';
+import { SessionRecord } from '../../src/storage/inbox/state/session-record.js';
+import { Tail } from '../../src/storage/inbox/state/tail.js';
 import {
   decodeOrder,
   decodeResponse,
@@ -19,9 +19,9 @@ import {
   encodeResponse,
   type Order,
   type OrderResponse,
-} from '../../src/kv/balance/order-codec.js';
-import { DEFAULT_RULES } from '../../src/kv/balance/rules.js';
-import { decodeOverrides, encodeOverrides, RULES_KEY } from '../../src/kv/balance/rules-entry.js';
+} from '../../src/storage/kv/balance/order-codec.js';
+import { DEFAULT_RULES } from '../../src/storage/kv/balance/rules.js';
+import { decodeOverrides, encodeOverrides, RULES_KEY } from '../../src/storage/kv/balance/rules-entry.js';
 import {
   decodeReplica,
   decodeStore,
@@ -29,15 +29,20 @@ import {
   encodeStore,
   replicaKey,
   storeKey,
-} from '../../src/kv/balance/status-codec.js';
-import { readAttempt, readResponse, writeAttempt, writeResponse } from '../../src/kv/client/attempt-codec.js';
-import { CALL_KIND } from '../../src/kv/client/client.js';
-import { ImportProgress, writeStep } from '../../src/kv/coprocessor/import-progress.js';
-import { Placements } from '../../src/kv/coprocessor/placements.js';
-import type { KvWriter } from '../../src/kv/engine/engine.js';
-import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
-import { localKey, SERVICE } from '../../src/kv/keys.js';
-import { wholeService } from '../../src/kv/kv.js';
+} from '../../src/storage/kv/balance/status-codec.js';
+import {
+  readAttempt,
+  readResponse,
+  writeAttempt,
+  writeResponse,
+} from '../../src/storage/kv/client/attempt-codec.js';
+import { CALL_KIND } from '../../src/storage/kv/client/client.js';
+import { ImportProgress, writeStep } from '../../src/storage/kv/coprocessor/import-progress.js';
+import { Placements } from '../../src/storage/kv/coprocessor/placements.js';
+import type { KvWriter } from '../../src/storage/kv/engine/engine.js';
+import { MemoryEngine } from '../../src/storage/kv/engine/memory-engine.js';
+import { localKey, SERVICE } from '../../src/storage/kv/keys.js';
+import { wholeService } from '../../src/storage/kv/kv.js';
 import {
   encodeDelete,
   encodeGet,
@@ -45,21 +50,21 @@ import {
   encodePut,
   MAP_STATUS,
   mapKey,
-} from '../../src/kv/map/map-codec.js';
-import { GATEWAY_MESSAGE, GatewayWire } from '../../src/kv/propose/gateway-wire.js';
-import { ProposalServer } from '../../src/kv/propose/proposal-server.js';
-import { decodeMessage, encodeMessage } from '../../src/kv/raft/codec.js';
-import { decodeConfiguration, encodeConfiguration } from '../../src/kv/raft/configuration-codec.js';
-import { MESSAGE, type Message } from '../../src/kv/raft/message.js';
-import { ENTRY, REFUSAL_REASONS } from '../../src/kv/raft/ready.js';
-import * as commands from '../../src/kv/replicated/commands.js';
+} from '../../src/storage/kv/map/map-codec.js';
+import { GATEWAY_MESSAGE, GatewayWire } from '../../src/storage/kv/propose/gateway-wire.js';
+import { ProposalServer } from '../../src/storage/kv/propose/proposal-server.js';
+import { decodeMessage, encodeMessage } from '../../src/storage/kv/raft/codec.js';
+import { decodeConfiguration, encodeConfiguration } from '../../src/storage/kv/raft/configuration-codec.js';
+import { MESSAGE, type Message } from '../../src/storage/kv/raft/message.js';
+import { ENTRY, REFUSAL_REASONS } from '../../src/storage/kv/raft/ready.js';
+import * as commands from '../../src/storage/kv/replicated/commands.js';
 import {
   type Descriptor,
   ROLE,
   readDescriptor,
   writeDescriptor,
-} from '../../src/kv/replicated/descriptor.js';
-import { Frames, ITEM } from '../../src/kv/replicated/frames.js';
+} from '../../src/storage/kv/replicated/descriptor.js';
+import { Frames, ITEM } from '../../src/storage/kv/replicated/frames.js';
 import {
   readBatchHead,
   readEntry,
@@ -67,11 +72,11 @@ import {
   writeBatchHead,
   writeEntry,
   writeLogState,
-} from '../../src/kv/replicated/log-records.js';
-import { decodeLogNotice, encodeLogNotice } from '../../src/kv/replicated/log-retention.js';
-import { ProposalDedup } from '../../src/kv/replicated/proposal-dedup.js';
-import { RECORD } from '../../src/kv/replicated/records.js';
-import { RunHistory } from '../../src/kv/replicated/run-history.js';
+} from '../../src/storage/kv/replicated/log-records.js';
+import { decodeLogNotice, encodeLogNotice } from '../../src/storage/kv/replicated/log-retention.js';
+import { ProposalDedup } from '../../src/storage/kv/replicated/proposal-dedup.js';
+import { RECORD } from '../../src/storage/kv/replicated/records.js';
+import { RunHistory } from '../../src/storage/kv/replicated/run-history.js';
 import {
   decodeChunk,
   decodeChunkResponse,
@@ -79,8 +84,8 @@ import {
   encodeChunkResponse,
   PART,
   PROGRESS,
-} from '../../src/kv/replicated/snapshot.js';
-import { TimeMark } from '../../src/kv/replicated/time-mark.js';
+} from '../../src/storage/kv/replicated/snapshot.js';
+import { TimeMark } from '../../src/storage/kv/replicated/time-mark.js';
 import { type Codec, fields, Golden, textOf } from './golden.js';
 import { type Selector, type Store, Stores } from './stores.js';
 import { BOUNDARY, NOW_MS, PLACEMENT, QUEUE_LIMITS, SUBSCRIPTIONS, TENANT, utf8 } from './values.js';

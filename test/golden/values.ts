@@ -1,6 +1,6 @@
 /** The values that several formats hold. No two fields are equal, so any swap changes the bytes. */
-import { Message } from '../../src/contract/message.js';
-import { encodeOrigin, encodeUserProperty } from '../../src/contract/origin.js';
+import { Message } from '../../src/common/contract/message.js';
+import { encodeOrigin, encodeUserProperty } from '../../src/common/contract/origin.js';
 
 export const TENANT = 'acme';
 

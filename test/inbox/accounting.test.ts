@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { DROP } from '../../src/base/metrics.js';
-import { TIMINGS } from '../../src/base/timings.js';
+import { DROP } from '../../src/common/base/metrics.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
 import { Broker } from '../mqtt/harness.js';
 import type { TestClient } from '../mqtt/test-client.js';
 import { cases, SEED } from '../seed.js';

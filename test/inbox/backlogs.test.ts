@@ -1,9 +1,9 @@
 /** Queues that grow beyond their limits into a share of the disk. */
 import { afterEach, describe, expect, it } from 'vitest';
-import { DROP } from '../../src/base/metrics.js';
-import { OP } from '../../src/contract/contract.js';
-import { capacityOf } from '../../src/inbox/backlog/capacity-grants.js';
-import { SERVICE } from '../../src/kv/keys.js';
+import { DROP } from '../../src/common/base/metrics.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { capacityOf } from '../../src/storage/inbox/backlog/capacity-grants.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
 import { message } from '../kv/store-harness.js';
 import { Broker, type BrokerOptions } from '../mqtt/harness.js';
 import { GatewayCluster } from './gateway-cluster.js';

@@ -1,7 +1,7 @@
 /** Tests an INBOX_INSERT that carries a batch. */
 import { expect, it } from 'vitest';
-import { type ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
+import { type ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
 import {
   BATCH_QOS,
   beginBatch,
@@ -14,10 +14,10 @@ import {
   TAKES_SOURCES,
   writeInsertHead,
   writeTargets,
-} from '../../src/contract/inbox-messages.js';
-import { writeMessage } from '../../src/contract/message.js';
-import { writeChunk } from '../../src/inbox/format/message-commands.js';
-import { SERVICE } from '../../src/kv/keys.js';
+} from '../../src/common/contract/inbox-messages.js';
+import { writeMessage } from '../../src/common/contract/message.js';
+import { writeChunk } from '../../src/storage/inbox/format/message-commands.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { GatewayCluster } from './gateway-cluster.js';
 import { attach, insert, insertRequest, payloads, pull, subscribe, to } from './inbox-calls.js';

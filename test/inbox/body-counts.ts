@@ -1,10 +1,10 @@
-import { ByteReader } from '../../src/base/bytes.js';
-import { bodyId, isReference } from '../../src/contract/queue-entry.js';
-import { holdsEntry } from '../../src/inbox/format/keys.js';
-import type { KvReader } from '../../src/kv/engine/engine.js';
-import { RECORD_RANGE_AT, readOrdered53, recordSpan } from '../../src/kv/keys.js';
-import { entriesIn } from '../../src/kv/kv.js';
-import { RECORD } from '../../src/kv/replicated/records.js';
+import { ByteReader } from '../../src/common/base/bytes.js';
+import { bodyId, isReference } from '../../src/common/contract/queue-entry.js';
+import { holdsEntry } from '../../src/storage/inbox/format/keys.js';
+import type { KvReader } from '../../src/storage/kv/engine/engine.js';
+import { RECORD_RANGE_AT, readOrdered53, recordSpan } from '../../src/storage/kv/keys.js';
+import { entriesIn } from '../../src/storage/kv/kv.js';
+import { RECORD } from '../../src/storage/kv/replicated/records.js';
 
 const EVERYTHING = { start: Uint8Array.of(0x10), end: Uint8Array.of(0xff) };
 

@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { OP } from '../../src/contract/contract.js';
-import { writeSeqs } from '../../src/contract/inbox-messages.js';
-import { CREDIT_BYTES } from '../../src/contract/inbox-push.js';
-import { SERVICE } from '../../src/kv/keys.js';
-import { BODIES_VERSION } from '../../src/kv/migrate/old-rules.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { writeSeqs } from '../../src/common/contract/inbox-messages.js';
+import { CREDIT_BYTES } from '../../src/common/contract/inbox-push.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
+import { BODIES_VERSION } from '../../src/storage/kv/migrate/old-rules.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { cases, randomFor } from '../seed.js';
 import { bodyCounts } from './body-counts.js';

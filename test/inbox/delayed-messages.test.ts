@@ -1,4 +1,7 @@
 import { describe, expect, it, vi } from 'vitest';
+import { shardResponder } from '../../src/broker/mqtt/operator/responder.js';
+import { BAN, banId } from '../../src/broker/records/bans.js';
+import { prefixOf } from '../../src/broker/records/records.js';
 import {
   CounterBlock,
   DELAYED,
@@ -6,12 +9,9 @@ import {
   DROP,
   LIMIT_DROP,
   LIMIT_DROPS,
-} from '../../src/base/metrics.js';
-import { shardResponder } from '../../src/mqtt/operator/responder.js';
-import { guardHooks } from '../../src/plugin/guard.js';
-import { DEFAULT_TENANT, permitAll } from '../../src/plugin/plugin.js';
-import { BAN, banId } from '../../src/records/bans.js';
-import { prefixOf } from '../../src/records/records.js';
+} from '../../src/common/base/metrics.js';
+import { guardHooks } from '../../src/common/plugin/guard.js';
+import { DEFAULT_TENANT, permitAll } from '../../src/common/plugin/plugin.js';
 import { Broker } from '../mqtt/harness.js';
 import type { ConnectOptions, TestClient } from '../mqtt/test-client.js';
 import { cases, SEED } from '../seed.js';

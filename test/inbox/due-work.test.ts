@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { CounterBlock, UNDELETED_BYTES, UNDELETED_ENTRIES } from '../../src/base/metrics.js';
-import { OP } from '../../src/contract/contract.js';
-import { WILL, writeDetach } from '../../src/contract/inbox.js';
-import { localKindOf, SERVICE } from '../../src/kv/keys.js';
+import { CounterBlock, UNDELETED_BYTES, UNDELETED_ENTRIES } from '../../src/common/base/metrics.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { WILL, writeDetach } from '../../src/common/contract/inbox.js';
+import { localKindOf, SERVICE } from '../../src/storage/kv/keys.js';
 import { serveOldFormats } from '../kv/old-formats.js';
 import { message, StoreHarness } from '../kv/store-harness.js';
 import {

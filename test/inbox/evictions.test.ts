@@ -1,16 +1,16 @@
 /** The room of sessions that have been offline for long, and the end of abandoned ones when something runs short. */
 import { afterEach, describe, expect, it } from 'vitest';
-import { DROP } from '../../src/base/metrics.js';
-import { OP } from '../../src/contract/contract.js';
-import type { FullQueue } from '../../src/contract/events.js';
-import { WILL, writeDetach } from '../../src/contract/inbox.js';
-import { ABANDONED_MS, type Shortage } from '../../src/contract/shortages.js';
-import { diskBytesOf } from '../../src/inbox/state/backlog-capacity.js';
-import { SERVICE } from '../../src/kv/keys.js';
-import { ROOM_VERSION } from '../../src/kv/migrate/old-rules.js';
-import { append, editQueue } from '../../src/mqtt/operator/stored-queues.js';
-import { fullQueuesProblem } from '../../src/ops/monitor/queue-alarms.js';
-import { AMOUNT } from '../../src/tenants/tenants.js';
+import { fullQueuesProblem } from '../../src/admin/ops/monitor/queue-alarms.js';
+import { append, editQueue } from '../../src/broker/mqtt/operator/stored-queues.js';
+import { AMOUNT } from '../../src/broker/tenants/tenants.js';
+import { DROP } from '../../src/common/base/metrics.js';
+import { OP } from '../../src/common/contract/contract.js';
+import type { FullQueue } from '../../src/common/contract/events.js';
+import { WILL, writeDetach } from '../../src/common/contract/inbox.js';
+import { ABANDONED_MS, type Shortage } from '../../src/common/contract/shortages.js';
+import { diskBytesOf } from '../../src/storage/inbox/state/backlog-capacity.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
+import { ROOM_VERSION } from '../../src/storage/kv/migrate/old-rules.js';
 import { message, TENANT } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';
 import { GatewayCluster } from './gateway-cluster.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { SERVICE } from '../../src/kv/keys.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
 import type { FullEngine } from '../kv/full-engine.js';
 import { message, TICK_MS } from '../kv/store-harness.js';
 import { GatewayCluster } from './gateway-cluster.js';

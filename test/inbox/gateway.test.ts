@@ -1,14 +1,14 @@
 import { describe, expect, it } from 'vitest';
-import { ByteReader } from '../../src/base/bytes.js';
-import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
-import { WAITS, writeDetach } from '../../src/contract/inbox.js';
-import { writeInsert } from '../../src/contract/inbox-messages.js';
-import { readLost } from '../../src/contract/inbox-push.js';
-import { Source } from '../../src/inbox/push/pull-server.js';
-import { SERVICE } from '../../src/kv/keys.js';
-import { wholeService } from '../../src/kv/kv.js';
-import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';
-import { OUTCOME } from '../../src/kv/replicated/commands.js';
+import { ByteReader } from '../../src/common/base/bytes.js';
+import { DISK_FULL, OP, STATUS } from '../../src/common/contract/contract.js';
+import { WAITS, writeDetach } from '../../src/common/contract/inbox.js';
+import { writeInsert } from '../../src/common/contract/inbox-messages.js';
+import { readLost } from '../../src/common/contract/inbox-push.js';
+import { Source } from '../../src/storage/inbox/push/pull-server.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
+import { wholeService } from '../../src/storage/kv/kv.js';
+import { GATEWAY_MESSAGE } from '../../src/storage/kv/propose/gateway-wire.js';
+import { OUTCOME } from '../../src/storage/kv/replicated/commands.js';
 import { message, TENANT } from '../kv/store-harness.js';
 import { GATEWAY, GatewayCluster, holds, keyOfClient } from './gateway-cluster.js';
 import {

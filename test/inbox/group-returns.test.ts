@@ -1,11 +1,11 @@
 import { describe, expect, it, vi } from 'vitest';
-import { ByteWriter } from '../../src/base/bytes.js';
-import { DROP } from '../../src/base/metrics.js';
-import { TIMINGS } from '../../src/base/timings.js';
-import { OP } from '../../src/contract/contract.js';
-import { groupOfEntry, writeTargetPart } from '../../src/contract/queue-entry.js';
-import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
-import { StoredSubscriptions } from '../../src/routes/stored.js';
+import { StoredSubscriptions } from '../../src/broker/routes/stored.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
+import { DROP } from '../../src/common/base/metrics.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { groupOfEntry, writeTargetPart } from '../../src/common/contract/queue-entry.js';
+import { DEFAULT_TENANT } from '../../src/common/plugin/plugin.js';
 import { message } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';
 import type { ConnectOptions, TestClient } from '../mqtt/test-client.js';

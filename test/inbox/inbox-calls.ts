@@ -1,6 +1,6 @@
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { DELAYED_ADDRESS, writeEnvelope } from '../../src/contract/delayed.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { DELAYED_ADDRESS, writeEnvelope } from '../../src/common/contract/delayed.js';
 import {
   type Attached,
   type AttachRequest,
@@ -10,7 +10,7 @@ import {
   writeAttachment,
   writeDetach,
   writeWill,
-} from '../../src/contract/inbox.js';
+} from '../../src/common/contract/inbox.js';
 import {
   type Inserted,
   insertTarget,
@@ -19,16 +19,16 @@ import {
   writeReleased,
   writeSeqs,
   writeTargets,
-} from '../../src/contract/inbox-messages.js';
-import { BatchReader, writePull } from '../../src/contract/inbox-push.js';
-import { Message, readMessage } from '../../src/contract/message.js';
-import { EntryHead, REFERENCE_BYTES } from '../../src/contract/queue-entry.js';
+} from '../../src/common/contract/inbox-messages.js';
+import { BatchReader, writePull } from '../../src/common/contract/inbox-push.js';
+import { Message, readMessage } from '../../src/common/contract/message.js';
+import { EntryHead, REFERENCE_BYTES } from '../../src/common/contract/queue-entry.js';
 import {
   type StoredSubscription,
   writeFilters,
   writeSubscriptions,
-} from '../../src/contract/subscription.js';
-import type { StoredWill } from '../../src/contract/will.js';
+} from '../../src/common/contract/subscription.js';
+import type { StoredWill } from '../../src/common/contract/will.js';
 import { message, type StoreHarness, TENANT } from '../kv/store-harness.js';
 
 // These helpers send the requests of an mqtt thread to an inbox.

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { ByteWriter } from '../../src/base/bytes.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { INSERT_RESULT } from '../../src/contract/inbox.js';
-import { ordered53, SERVICE, tenantKey } from '../../src/kv/keys.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { INSERT_RESULT } from '../../src/common/contract/inbox.js';
+import { ordered53, SERVICE, tenantKey } from '../../src/storage/kv/keys.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import {
   acked,

@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { OP } from '../../src/contract/contract.js';
-import { InboxCoprocessor } from '../../src/inbox/inbox.js';
-import { STEP_UNITS } from '../../src/kv/propose/due-work.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { InboxCoprocessor } from '../../src/storage/inbox/inbox.js';
+import { STEP_UNITS } from '../../src/storage/kv/propose/due-work.js';
 import { GATEWAY, GatewayCluster } from './gateway-cluster.js';
 import { attachRequest } from './inbox-calls.js';
 

@@ -1,19 +1,23 @@
 /** The properties of the policy for the length of queues, over generated settings, quotas, stores and sessions. */
 import { expect, it } from 'vitest';
-import { ownLimits, type QueueLimits, STRICT } from '../../src/base/queue-limits.js';
-import { boundOf, type QueueKind, queuePolicyOf } from '../../src/base/queue-policy.js';
-import { defaultConfig } from '../../src/config/config.js';
-import { limitsInForce } from '../../src/config/limits.js';
-import { type GivenSettings, type QueueHost, resolveQueueSettings } from '../../src/config/queue-settings.js';
-import { NO_CAPACITY } from '../../src/contract/message.js';
-import { remedyFor } from '../../src/contract/queue-remedies.js';
+import { defaultConfig } from '../../src/broker/config/config.js';
+import { limitsInForce } from '../../src/broker/config/limits.js';
+import {
+  type GivenSettings,
+  type QueueHost,
+  resolveQueueSettings,
+} from '../../src/broker/config/queue-settings.js';
+import { countedBytesOf, noCapacityOf, roomBytesOf } from '../../src/broker/tenants/queue-quota.js';
+import { AMOUNT, STATISTIC, STATISTICS_LENGTH } from '../../src/broker/tenants/tenants.js';
+import { ownLimits, type QueueLimits, STRICT } from '../../src/common/base/queue-limits.js';
+import { boundOf, type QueueKind, queuePolicyOf } from '../../src/common/base/queue-policy.js';
+import { NO_CAPACITY } from '../../src/common/contract/message.js';
+import { remedyFor } from '../../src/common/contract/queue-remedies.js';
 import {
   type BacklogUsage,
   backlogUsageMemory,
   exchangeUsage,
-} from '../../src/inbox/backlog/backlog-usage.js';
-import { countedBytesOf, noCapacityOf, roomBytesOf } from '../../src/tenants/queue-quota.js';
-import { AMOUNT, STATISTIC, STATISTICS_LENGTH } from '../../src/tenants/tenants.js';
+} from '../../src/storage/inbox/backlog/backlog-usage.js';
 import { cases, randomFor } from '../seed.js';
 import type { SeededRandom } from '../sim/random.js';
 

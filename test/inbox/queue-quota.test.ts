@@ -1,9 +1,9 @@
 /** Backlogs and dead letters in a tenant with `quotas.queuedBytesMax`. */
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { DEAD_LETTERS_ID_PREFIX } from '../../src/contract/dead-letters.js';
-import { append, editQueue } from '../../src/mqtt/operator/stored-queues.js';
-import { countedBytesOf } from '../../src/tenants/queue-quota.js';
-import { usageOf } from '../../src/tenants/tenants.js';
+import { append, editQueue } from '../../src/broker/mqtt/operator/stored-queues.js';
+import { countedBytesOf } from '../../src/broker/tenants/queue-quota.js';
+import { usageOf } from '../../src/broker/tenants/tenants.js';
+import { DEAD_LETTERS_ID_PREFIX } from '../../src/common/contract/dead-letters.js';
 import { message } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';
 

@@ -1,14 +1,14 @@
 /** Follows each remedy that the log, the alarms and Explain give about a full queue, and sees the loss end. */
 
 import { afterEach, expect, it } from 'vitest';
-import { DROP } from '../../src/base/metrics.js';
-import { STRICT } from '../../src/base/queue-limits.js';
-import { BRIDGE_ID_PREFIX } from '../../src/contract/bridges.js';
-import { DEAD_LETTERS_ID_PREFIX } from '../../src/contract/dead-letters.js';
-import { QUEUE_ID_PREFIX } from '../../src/contract/queues.js';
-import { Forecaster } from '../../src/mqtt/operator/forecast.js';
-import { append, countFull, editQueue } from '../../src/mqtt/operator/stored-queues.js';
-import { letterBytesMaxOf } from '../../src/tenants/queue-quota.js';
+import { Forecaster } from '../../src/broker/mqtt/operator/forecast.js';
+import { append, countFull, editQueue } from '../../src/broker/mqtt/operator/stored-queues.js';
+import { letterBytesMaxOf } from '../../src/broker/tenants/queue-quota.js';
+import { DROP } from '../../src/common/base/metrics.js';
+import { STRICT } from '../../src/common/base/queue-limits.js';
+import { BRIDGE_ID_PREFIX } from '../../src/common/contract/bridges.js';
+import { DEAD_LETTERS_ID_PREFIX } from '../../src/common/contract/dead-letters.js';
+import { QUEUE_ID_PREFIX } from '../../src/common/contract/queues.js';
 import { message } from '../kv/store-harness.js';
 import { Broker, type BrokerOptions } from '../mqtt/harness.js';
 

@@ -1,8 +1,8 @@
 /** A raised `limits.sessionExpirySecondsMax` reaches the sessions of MQTT 3, which have agreed on no expiry. */
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { defaultConfig } from '../../src/config/config.js';
-import { OP } from '../../src/contract/contract.js';
-import { EXPIRY_LIMIT_VERSION } from '../../src/kv/migrate/old-rules.js';
+import { defaultConfig } from '../../src/broker/config/config.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { EXPIRY_LIMIT_VERSION } from '../../src/storage/kv/migrate/old-rules.js';
 import { TENANT } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';
 import { GatewayCluster } from './gateway-cluster.js';

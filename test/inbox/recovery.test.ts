@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { ByteReader } from '../../src/base/bytes.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { readLost, recipientOf } from '../../src/contract/inbox-push.js';
-import { counterAfterLoss } from '../../src/kv/kv.js';
+import { ByteReader } from '../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { readLost, recipientOf } from '../../src/common/contract/inbox-push.js';
+import { counterAfterLoss } from '../../src/storage/kv/kv.js';
 import { message, TENANT } from '../kv/store-harness.js';
 import { GatewayCluster } from './gateway-cluster.js';
 import { insertRequest, payloads, pushed } from './inbox-calls.js';

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import type { ByteWriter } from '../../src/base/bytes.js';
-import { OP } from '../../src/contract/contract.js';
-import { WILL, writeDetach } from '../../src/contract/inbox.js';
-import { writeReleased, writeSeqs } from '../../src/contract/inbox-messages.js';
-import { writeFilters } from '../../src/contract/subscription.js';
-import { TENANT_SERVICES } from '../../src/kv/keys.js';
+import type { ByteWriter } from '../../src/common/base/bytes.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { WILL, writeDetach } from '../../src/common/contract/inbox.js';
+import { writeReleased, writeSeqs } from '../../src/common/contract/inbox-messages.js';
+import { writeFilters } from '../../src/common/contract/subscription.js';
+import { TENANT_SERVICES } from '../../src/storage/kv/keys.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, type StoreHarness } from '../kv/store-harness.js';
 import { lookRequest, readPages, setRequest } from '../retain/retain-calls.js';

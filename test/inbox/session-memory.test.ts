@@ -3,7 +3,7 @@ import {
   estimateSessionMemory,
   SESSION_BYTES,
   SUBSCRIPTION_BYTES,
-} from '../../src/inbox/state/session-memory.js';
+} from '../../src/storage/inbox/state/session-memory.js';
 import { Broker } from '../mqtt/harness.js';
 
 it('counts the stored sessions and their subscriptions, but not their messages', () => {

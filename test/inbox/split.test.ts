@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { WILL, writeDetach } from '../../src/contract/inbox.js';
-import { SERVICE } from '../../src/kv/keys.js';
-import { entriesIn } from '../../src/kv/kv.js';
-import { localSpan } from '../../src/kv/replicated/spans.js';
-import { keyOf, keyWords } from '../../src/ops/storage/ranges.js';
-import { CURRENT_LAYOUT, StoredState } from '../../src/store/transfer/reader.js';
+import { keyOf, keyWords } from '../../src/admin/ops/storage/ranges.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { WILL, writeDetach } from '../../src/common/contract/inbox.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
+import { entriesIn } from '../../src/storage/kv/kv.js';
+import { localSpan } from '../../src/storage/kv/replicated/spans.js';
+import { CURRENT_LAYOUT, StoredState } from '../../src/storage/store/transfer/reader.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness } from '../kv/store-harness.js';
 import {

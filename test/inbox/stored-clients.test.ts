@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest';
-import { OP } from '../../src/contract/contract.js';
+import { OP } from '../../src/common/contract/contract.js';
 import {
   ClientCounters,
   forgetStoredClients,
   StoredClients,
   storedClientsMemory,
-} from '../../src/contract/stored-clients.js';
-import { hashKeys } from '../../src/topic/hash.js';
+} from '../../src/common/contract/stored-clients.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
 import { GatewayCluster } from './gateway-cluster.js';
 import { attachRequest } from './inbox-calls.js';
 

@@ -1,12 +1,12 @@
 /** A limit that the operator sets for a node, a tenant or a bridge restricts only itself. */
 import { afterEach, describe, expect, it } from 'vitest';
-import { ByteReader } from '../../src/base/bytes.js';
-import { ownLimits } from '../../src/base/queue-limits.js';
-import { loadConfig } from '../../src/config/config.js';
-import { limitsInForce } from '../../src/config/limits.js';
-import { limitsCommand, readLimits } from '../../src/inbox/format/queue-commands.js';
-import { ROOM_VERSION } from '../../src/kv/migrate/old-rules.js';
-import { append, editQueue } from '../../src/mqtt/operator/stored-queues.js';
+import { loadConfig } from '../../src/broker/config/config.js';
+import { limitsInForce } from '../../src/broker/config/limits.js';
+import { append, editQueue } from '../../src/broker/mqtt/operator/stored-queues.js';
+import { ByteReader } from '../../src/common/base/bytes.js';
+import { ownLimits } from '../../src/common/base/queue-limits.js';
+import { limitsCommand, readLimits } from '../../src/storage/inbox/format/queue-commands.js';
+import { ROOM_VERSION } from '../../src/storage/kv/migrate/old-rules.js';
 import { message } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { OP } from '../../src/contract/contract.js';
+import { OP } from '../../src/common/contract/contract.js';
 import { message } from '../kv/store-harness.js';
 import { GATEWAY, GatewayCluster } from './gateway-cluster.js';
 import { attachRequest } from './inbox-calls.js';

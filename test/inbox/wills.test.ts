@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { ByteReader } from '../../src/base/bytes.js';
-import { TIMINGS } from '../../src/base/timings.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { WILL } from '../../src/contract/inbox.js';
-import { STOP_GRACE_MS } from '../../src/contract/session-dict.js';
+import { ByteReader } from '../../src/common/base/bytes.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { WILL } from '../../src/common/contract/inbox.js';
+import { STOP_GRACE_MS } from '../../src/common/contract/session-dict.js';
 import { message, readMessageCopy, type Sent, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { attach, attachRequest, detach, readAttachReply } from './inbox-calls.js';
 

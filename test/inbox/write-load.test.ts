@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { WriteLoad } from '../../src/inbox/background/write-load.js';
-import { SessionRecord } from '../../src/inbox/state/session-record.js';
+import { WriteLoad } from '../../src/storage/inbox/background/write-load.js';
+import { SessionRecord } from '../../src/storage/inbox/state/session-record.js';
 
 const sessionOf = (clientId: string, isNew: boolean) =>
   Object.assign(new SessionRecord('default', clientId), { isNew, queueMessages: 1000 });

@@ -4,13 +4,13 @@
  * must be granted.
  */
 import { ok } from 'node:assert';
-import { ByteReader } from '../../src/base/bytes.js';
-import { ClientPresence, clientPresenceMemory } from '../../src/contract/client-presence.js';
-import { OP } from '../../src/contract/contract.js';
-import type { Ownership } from '../../src/contract/session-dict.js';
-import { Caller } from '../../src/mqtt/peers/caller.js';
-import { StandaloneIds } from '../../src/mqtt/session/standalone-ids.js';
-import { hashKeys } from '../../src/topic/hash.js';
+import { Caller } from '../../src/broker/mqtt/peers/caller.js';
+import { StandaloneIds } from '../../src/broker/mqtt/session/standalone-ids.js';
+import { ByteReader } from '../../src/common/base/bytes.js';
+import { ClientPresence, clientPresenceMemory } from '../../src/common/contract/client-presence.js';
+import { OP } from '../../src/common/contract/contract.js';
+import type { Ownership } from '../../src/common/contract/session-dict.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
 import { type Protocol, pairs, type Thread } from './protocol.js';
 
 const KEYS = hashKeys(7);

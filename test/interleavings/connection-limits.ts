@@ -3,9 +3,13 @@
  * the clock stands still. No limit may be exceeded, the whole rate must be usable, and no slot may leak.
  */
 import { deepStrictEqual, ok } from 'node:assert';
-import { Admission, admissionMemory } from '../../src/mqtt/connection/admission.js';
-import { ListenerSlots, listenerCounts, listenerMemory } from '../../src/mqtt/connection/listener-slots.js';
-import { SLOT, type Slot } from '../../src/transport/transport.js';
+import { Admission, admissionMemory } from '../../src/broker/mqtt/connection/admission.js';
+import {
+  ListenerSlots,
+  listenerCounts,
+  listenerMemory,
+} from '../../src/broker/mqtt/connection/listener-slots.js';
+import { SLOT, type Slot } from '../../src/broker/transport/transport.js';
 import { type Protocol, pairs } from './protocol.js';
 
 const RATE = 2;

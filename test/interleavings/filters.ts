@@ -4,11 +4,15 @@
  * same one. Both threads must agree for good on the shapes that the full row covers.
  */
 import { deepStrictEqual, ok } from 'node:assert';
-import { Tenant } from '../../src/mqtt/message/tenant.js';
-import { Topic } from '../../src/mqtt/message/topic.js';
-import { FOR_INBOX, ThreadFilters, threadFiltersMemory } from '../../src/mqtt/routing/thread-filters.js';
-import { LevelHashes } from '../../src/topic/fingerprint.js';
-import { hashKeys } from '../../src/topic/hash.js';
+import { Tenant } from '../../src/broker/mqtt/message/tenant.js';
+import { Topic } from '../../src/broker/mqtt/message/topic.js';
+import {
+  FOR_INBOX,
+  ThreadFilters,
+  threadFiltersMemory,
+} from '../../src/broker/mqtt/routing/thread-filters.js';
+import { LevelHashes } from '../../src/common/topic/fingerprint.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
 import { Progress, type Protocol, pairs, statesOf } from './protocol.js';
 
 const KEYS = hashKeys(7);

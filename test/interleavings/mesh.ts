@@ -3,10 +3,10 @@
  * must have got the other's frames. A lost wake-up leaves a frame in a ring or in a backlog.
  */
 import { deepStrictEqual, fail } from 'node:assert';
-import { AsyncBell } from '../../src/rings/io/async-bell.js';
-import { TurnLoop } from '../../src/rings/io/loop.js';
-import { createMesh, Mesh, type MeshOptions } from '../../src/rings/mesh.js';
-import type { MeshPart } from '../../src/rings/rings.js';
+import { AsyncBell } from '../../src/common/rings/io/async-bell.js';
+import { TurnLoop } from '../../src/common/rings/io/loop.js';
+import { createMesh, Mesh, type MeshOptions } from '../../src/common/rings/mesh.js';
+import type { MeshPart } from '../../src/common/rings/rings.js';
 import { type Protocol, pairs, type Thread } from './protocol.js';
 import { fill, framesOf, noteFrame, QUARTER, RING_BYTES } from './ring.js';
 

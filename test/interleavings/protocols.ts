@@ -34,17 +34,17 @@ export interface Subject {
   readonly mutants: Readonly<Record<string, Edit>>;
 }
 
-const RING = 'src/rings/ring';
-const MESH = 'src/rings/mesh';
-const SLOTS = 'src/topic/shared-slots';
-const FILTERS = 'src/mqtt/routing/thread-filters';
-const PRESENCE = 'src/contract/client-presence';
-const IDS = 'src/mqtt/session/standalone-ids';
-const STORED = 'src/contract/stored-clients';
-const PREFIXES = 'src/contract/retained-prefixes';
-const ADMISSION = 'src/mqtt/connection/admission';
-const LISTENER = 'src/mqtt/connection/listener-slots';
-const TENANTS = 'src/tenants/admissions';
+const RING = 'src/common/rings/ring';
+const MESH = 'src/common/rings/mesh';
+const SLOTS = 'src/common/topic/shared-slots';
+const FILTERS = 'src/broker/mqtt/routing/thread-filters';
+const PRESENCE = 'src/common/contract/client-presence';
+const IDS = 'src/broker/mqtt/session/standalone-ids';
+const STORED = 'src/common/contract/stored-clients';
+const PREFIXES = 'src/common/contract/retained-prefixes';
+const ADMISSION = 'src/broker/mqtt/connection/admission';
+const LISTENER = 'src/broker/mqtt/connection/listener-slots';
+const TENANTS = 'src/broker/tenants/admissions';
 
 /** Gives a constant another value. Its former one moves to an unused name. */
 const resize = (file: string, name: string, value: number | string) =>
@@ -85,9 +85,9 @@ export const SUBJECTS: readonly Subject[] = [
   {
     name: 'mesh',
     edits: [
-      resize('src/rings/backlog', 'CHUNK_BYTES', 40),
+      resize('src/common/rings/backlog', 'CHUNK_BYTES', 40),
       edit(
-        'src/rings/io/loop',
+        'src/common/rings/io/loop',
         "import { monotonicMs } from '../../base/io/steady-clock.js';",
         'const monotonicMs = () => 0;',
       ),
@@ -107,17 +107,17 @@ export const SUBJECTS: readonly Subject[] = [
         'const state = Atomics.compareExchange(bells, at, SLEEPING, RUNG); Atomics.or(bells, at + CALLERS, bitOf(this.self)); if (state !== SLEEPING) return;',
       ),
       'a thread waits although it has been rung': edit(
-        'src/rings/io/async-bell',
+        'src/common/rings/io/async-bell',
         'if (!wait.async) return false;',
         'if (!wait.async) return true;',
       ),
       'a reader does not ring a starving writer': edit(
-        'src/rings/port',
+        'src/common/rings/port',
         '() => options.ring(peer)',
         '() => undefined',
       ),
       'a thread sleeps although its backlog can go on': edit(
-        'src/rings/port',
+        'src/common/rings/port',
         '|| (this.congested && !this.writer.starving)',
         '',
       ),
@@ -296,21 +296,22 @@ export const SUBJECTS: readonly Subject[] = [
 
 /** These files share memory, but no outcome that matters depends on the order of their accesses. */
 export const WITHOUT_PROTOCOL: Readonly<Record<string, string>> = {
-  'src/archive/file-guard.ts':
+  'src/integrations/archive/file-guard.ts':
     'one thread writes the name, and the next reads it only after that one has died',
-  'src/archive/recorder.ts':
+  'src/integrations/archive/recorder.ts':
     'one thread writes the number, and the next reads it only after that one has died',
-  'src/base/io/file-access.ts':
+  'src/common/base/io/file-access.ts':
     'each word is a plain mutex that guards no shared data, so a fault only lets two reads overlap',
-  'src/base/io/process-memory.ts': 'it only allocates the memory',
-  'src/base/io/steady-clock.ts': 'the origin of time is one number, of which any recent value is valid',
-  'src/base/metrics.ts': 'each counter has one writer, and readers only report it',
-  'src/inbox/backlog/backlog-usage.ts':
+  'src/common/base/io/process-memory.ts': 'it only allocates the memory',
+  'src/common/base/io/steady-clock.ts':
+    'the origin of time is one number, of which any recent value is valid',
+  'src/common/base/metrics.ts': 'each counter has one writer, and readers only report it',
+  'src/storage/inbox/backlog/backlog-usage.ts':
     'each word has one writer, and the sums are estimates that are renewed periodically',
-  'src/node/process/log-output.ts':
+  'src/program/node/process/log-output.ts':
     'a mutex guards all writes to the buffer, and log-output.test.ts runs it with real threads',
-  'src/node/process/memory-watch.ts':
+  'src/program/node/process/memory-watch.ts':
     'each size has one writer, and the sums are estimates; a race for the highest pressure affects only one report of a metric',
-  'src/store/shared-slack.ts':
+  'src/storage/store/shared-slack.ts':
     'each store writes only its own word, and an outdated one is only an older estimate',
 };

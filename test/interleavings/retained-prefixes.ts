@@ -3,9 +3,9 @@
  * which loads a topic from its disk. A filter must be found if a matching topic was on the disk or was added before.
  */
 import { ok } from 'node:assert';
-import { RetainedPrefixes, retainedPrefixesMemory } from '../../src/contract/retained-prefixes.js';
-import { hashKeys } from '../../src/topic/hash.js';
-import { matches } from '../../src/topic/topic.js';
+import { RetainedPrefixes, retainedPrefixesMemory } from '../../src/common/contract/retained-prefixes.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
+import { matches } from '../../src/common/topic/topic.js';
 import { Progress, type Protocol, pairs, statesOf } from './protocol.js';
 
 const KEYS = hashKeys(7);

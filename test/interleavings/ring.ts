@@ -3,8 +3,8 @@
  * drains the ring. It must get all frames, whole, once and in order, which also shows that the writer is always woken.
  */
 import { deepStrictEqual } from 'node:assert';
-import { createRing, RingReader, RingWriter } from '../../src/rings/ring.js';
-import type { RingMemory } from '../../src/rings/rings.js';
+import { createRing, RingReader, RingWriter } from '../../src/common/rings/ring.js';
+import type { RingMemory } from '../../src/common/rings/rings.js';
 import { type Protocol, sequences, type Thread } from './protocol.js';
 
 export const RING_BYTES = 64;

@@ -4,8 +4,8 @@
  * have exactly what was added and not removed.
  */
 import { deepStrictEqual, ok } from 'node:assert';
-import { SharedSlots, sharedSlotsMemory } from '../../src/topic/shared-slots.js';
-import { ValueList } from '../../src/topic/value-list.js';
+import { SharedSlots, sharedSlotsMemory } from '../../src/common/topic/shared-slots.js';
+import { ValueList } from '../../src/common/topic/value-list.js';
 import { Progress, type Protocol, pairs, statesOf } from './protocol.js';
 
 const FINGERPRINTS = { a: [1, 16], b: [2, 32] } as const;

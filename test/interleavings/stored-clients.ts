@@ -4,8 +4,12 @@
  * move follow each other through the range's log, so one thread plays both stores.
  */
 import { ok } from 'node:assert';
-import { ClientCounters, StoredClients, storedClientsMemory } from '../../src/contract/stored-clients.js';
-import { hashKeys } from '../../src/topic/hash.js';
+import {
+  ClientCounters,
+  StoredClients,
+  storedClientsMemory,
+} from '../../src/common/contract/stored-clients.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
 import { Progress, type Protocol, sequences, statesOf } from './protocol.js';
 
 const KEYS = hashKeys(7);

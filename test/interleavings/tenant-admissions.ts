@@ -3,9 +3,13 @@
  * The other asks for the totals of one tenant. A total must be one that the tenant has had during the question.
  */
 import { deepStrictEqual, ok } from 'node:assert';
-import { AdmissionTables, admissionTablesMemory, TenantAdmissions } from '../../src/tenants/admissions.js';
-import { AMOUNT } from '../../src/tenants/tenants.js';
-import { hashKeys } from '../../src/topic/hash.js';
+import {
+  AdmissionTables,
+  admissionTablesMemory,
+  TenantAdmissions,
+} from '../../src/broker/tenants/admissions.js';
+import { AMOUNT } from '../../src/broker/tenants/tenants.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
 import { Progress, type Protocol, sequences, statesOf } from './protocol.js';
 
 const KEYS = hashKeys(7);

@@ -1,5 +1,10 @@
-import type { EngineSnapshot, EntryVisitor, KvWriter, SnapshotEngine } from '../../src/kv/engine/engine.js';
-import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
+import type {
+  EngineSnapshot,
+  EntryVisitor,
+  KvWriter,
+  SnapshotEngine,
+} from '../../src/storage/kv/engine/engine.js';
+import { MemoryEngine } from '../../src/storage/kv/engine/memory-engine.js';
 import { WriteBatch } from './write-batch.js';
 
 /** An engine whose commits become durable only at `flush`; a crash leaves what had been flushed. */

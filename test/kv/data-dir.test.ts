@@ -3,8 +3,8 @@ import { mkdtempSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync 
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { ShoalError } from '../../src/base/errors.js';
-import { DataDir, STORAGE_VERSION } from '../../src/kv/io/data-dir.js';
+import { ShoalError } from '../../src/common/base/errors.js';
+import { DataDir, STORAGE_VERSION } from '../../src/storage/kv/io/data-dir.js';
 import { lacksProc } from '../requirements.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-dir-'));

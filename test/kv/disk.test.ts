@@ -9,7 +9,7 @@ import {
   keepReserve,
   releaseReserve,
   reserveBytesOf,
-} from '../../src/kv/io/disk.js';
+} from '../../src/storage/kv/io/disk.js';
 import { lacksProc } from '../requirements.js';
 
 const MOUNTS = `22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw

@@ -1,6 +1,6 @@
-import { ShoalError } from '../../src/base/errors.js';
-import type { KvWriter } from '../../src/kv/engine/engine.js';
-import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
+import { ShoalError } from '../../src/common/base/errors.js';
+import type { KvWriter } from '../../src/storage/kv/engine/engine.js';
+import { MemoryEngine } from '../../src/storage/kv/engine/memory-engine.js';
 
 /** An engine whose commits fail while `full` is true. */
 export class FullEngine extends MemoryEngine {

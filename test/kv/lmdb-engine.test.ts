@@ -15,11 +15,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Worker } from 'node:worker_threads';
 import { afterAll, describe, expect, it } from 'vitest';
-import { ShoalError } from '../../src/base/errors.js';
-import type { KvWriter } from '../../src/kv/engine/engine.js';
-import { DataFile } from '../../src/kv/io/data-file.js';
-import { checkLmdbFile } from '../../src/kv/io/lmdb-check.js';
-import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
+import { ShoalError } from '../../src/common/base/errors.js';
+import type { KvWriter } from '../../src/storage/kv/engine/engine.js';
+import { DataFile } from '../../src/storage/kv/io/data-file.js';
+import { checkLmdbFile } from '../../src/storage/kv/io/lmdb-check.js';
+import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
 import { cases, randomFor } from '../seed.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-lmdb-'));

@@ -1,6 +1,6 @@
 // A thread that ends without closing its engine; lmdb-engine.test.ts says where the database is and how it ends.
 import { parentPort, workerData } from 'node:worker_threads';
-import { LmdbEngine } from '../../dist/src/kv/io/lmdb-engine.js';
+import { LmdbEngine } from '../../dist/src/storage/kv/io/lmdb-engine.js';
 
 const { path, ending } = workerData;
 const engine = new LmdbEngine({ path, durability: 'flush' });

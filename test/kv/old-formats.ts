@@ -1,8 +1,8 @@
-import { TENANT_SERVICES } from '../../src/kv/keys.js';
-import { NUMBERS_VERSION } from '../../src/kv/migrate/old-rules.js';
-import { RANGE_VERSION_MIN } from '../../src/kv/replicated/records.js';
-import type { Replica } from '../../src/kv/replicated/replica.js';
-import type { StoreRanges } from '../../src/store/store.js';
+import { TENANT_SERVICES } from '../../src/storage/kv/keys.js';
+import { NUMBERS_VERSION } from '../../src/storage/kv/migrate/old-rules.js';
+import { RANGE_VERSION_MIN } from '../../src/storage/kv/replicated/records.js';
+import type { Replica } from '../../src/storage/kv/replicated/replica.js';
+import type { StoreRanges } from '../../src/storage/store/store.js';
 
 /**
  * Makes a store serve unconverted ranges from version `lowest` on, as the gateways of older releases did. A test needs that

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { ByteWriter } from '../../src/base/bytes.js';
-import { encodeRecord, readLog } from '../../src/kv/engine/redo-record.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
+import { encodeRecord, readLog } from '../../src/storage/kv/engine/redo-record.js';
 
 const id = Buffer.from('an-id-42');
 

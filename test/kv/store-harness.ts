@@ -1,16 +1,16 @@
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import type { QueueSettings } from '../../src/base/queue-policy.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { Message, readMessage } from '../../src/contract/message.js';
-import type { JournalLimits } from '../../src/inbox/state/journal.js';
-import type { SnapshotEngine } from '../../src/kv/engine/engine.js';
-import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
-import { contains } from '../../src/kv/kv.js';
-import { NO_RINGS } from '../../src/kv/propose/write-barrier.js';
-import { keyOf, keyWords } from '../../src/ops/storage/ranges.js';
-import type { RetainLimits } from '../../src/retain/commands.js';
-import { StoreRanges, type StoreRangesOptions } from '../../src/store/store.js';
-import { hashKeys } from '../../src/topic/hash.js';
+import { keyOf, keyWords } from '../../src/admin/ops/storage/ranges.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import type { QueueSettings } from '../../src/common/base/queue-policy.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { Message, readMessage } from '../../src/common/contract/message.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
+import type { JournalLimits } from '../../src/storage/inbox/state/journal.js';
+import type { SnapshotEngine } from '../../src/storage/kv/engine/engine.js';
+import { MemoryEngine } from '../../src/storage/kv/engine/memory-engine.js';
+import { contains } from '../../src/storage/kv/kv.js';
+import { NO_RINGS } from '../../src/storage/kv/propose/write-barrier.js';
+import type { RetainLimits } from '../../src/storage/retain/commands.js';
+import { StoreRanges, type StoreRangesOptions } from '../../src/storage/store/store.js';
 import { passBarrier } from '../routes/instant-barrier.js';
 
 /** A frame that the store sent, taken apart up to its body. */

@@ -10,7 +10,7 @@ import {
   type SecondFacts,
   type WriteAction,
   type WriteFacts,
-} from '../../src/kv/engine/write-actions.js';
+} from '../../src/storage/kv/engine/write-actions.js';
 
 describe('the action after a write', () => {
   const SMALL: WriteFacts = {

@@ -1,5 +1,5 @@
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import type { KvWriter } from '../../src/kv/engine/engine.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import type { KvWriter } from '../../src/storage/kv/engine/engine.js';
 
 /** Puts and removes to be replayed into a transaction later. Cannot be read. */
 export class WriteBatch {

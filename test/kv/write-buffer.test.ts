@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import type { KvReader, KvWriter } from '../../src/kv/engine/engine.js';
-import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
-import { WriteBuffer } from '../../src/kv/engine/write-buffer.js';
-import { entriesIn } from '../../src/kv/kv.js';
+import type { KvReader, KvWriter } from '../../src/storage/kv/engine/engine.js';
+import { MemoryEngine } from '../../src/storage/kv/engine/memory-engine.js';
+import { WriteBuffer } from '../../src/storage/kv/engine/write-buffer.js';
+import { entriesIn } from '../../src/storage/kv/kv.js';
 import { cases, randomFor } from '../seed.js';
 
 type Change = readonly [key: Uint8Array, value: Uint8Array | null];

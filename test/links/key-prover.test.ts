@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { KeyProver } from '../../src/links/io/key-prover.js';
+import { KeyProver } from '../../src/cluster/links/io/key-prover.js';
 import { seededKey } from '../base/seeded-bytes.js';
 
 const REALMS = ['', 'gold', 'silver'];

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { Link } from '../../src/links/link.js';
+import { Link } from '../../src/cluster/links/link.js';
 import { heldBytes } from '../base/held-bytes.js';
 
 function linkWith(frameBytes: number): Link {

@@ -1,5 +1,5 @@
 import { describe, expect, it, vi } from 'vitest';
-import { callerPeer } from '../../src/contract/hosts.js';
+import { callerPeer } from '../../src/common/contract/hosts.js';
 import { cases, SEED } from '../seed.js';
 import { SeededRandom } from '../sim/random.js';
 import { pair, peerOf, type Thread, World } from './world.js';

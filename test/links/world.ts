@@ -3,12 +3,13 @@
  * break in the middle of it, fall silent on one side, and end at threads that stand still or start again. Each thread
  * numbers what it sends to each node, and each checks what it gets.
  */
-import { CounterBlock } from '../../src/base/metrics.js';
-import { HOST_PEER, type HostList, type RemoteHost } from '../../src/contract/hosts.js';
-import { NONCE_BYTES, PROOF_BYTES } from '../../src/links/frames.js';
-import type { ConnectionHandler, Opener, Prover } from '../../src/links/greeting.js';
-import type { LinkStream } from '../../src/links/link.js';
-import { LinkSet, type LinkSetHandler } from '../../src/links/links.js';
+
+import { NONCE_BYTES, PROOF_BYTES } from '../../src/cluster/links/frames.js';
+import type { ConnectionHandler, Opener, Prover } from '../../src/cluster/links/greeting.js';
+import type { LinkStream } from '../../src/cluster/links/link.js';
+import { LinkSet, type LinkSetHandler } from '../../src/cluster/links/links.js';
+import { CounterBlock } from '../../src/common/base/metrics.js';
+import { HOST_PEER, type HostList, type RemoteHost } from '../../src/common/contract/hosts.js';
 import { NO_LOG } from '../kv/store-harness.js';
 import type { SeededRandom } from '../sim/random.js';
 

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { TIMINGS } from '../../src/base/timings.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
 import { type Broker, get, useBroker } from '../e2e/broker.js';
 import { connect, sleep, type TestClient, unique } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';

@@ -1,7 +1,7 @@
 /** Generated setups travel through `shoalmq export` and `shoalmq apply`, from one node to an empty cluster of three. */
 import { afterAll, expect, it } from 'vitest';
 import { stringify } from 'yaml';
-import { escaped } from '../../src/config/variables.js';
+import { escaped } from '../../src/broker/config/variables.js';
 import { runInProcess } from '../cli/in-process.js';
 import { type Broker, useBroker } from '../e2e/broker.js';
 import { useCluster } from '../e2e/cluster-host.js';

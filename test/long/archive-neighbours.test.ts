@@ -2,10 +2,10 @@
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { LOG_BYTES_MAX } from '../../src/archive/archive.js';
-import { appendBlock } from '../../src/archive/io/log-file.js';
-import { RecordView } from '../../src/archive/record.js';
-import { writeUuid } from '../../src/base/uuid.js';
+import { writeUuid } from '../../src/common/base/uuid.js';
+import { LOG_BYTES_MAX } from '../../src/integrations/archive/archive.js';
+import { appendBlock } from '../../src/integrations/archive/io/log-file.js';
+import { RecordView } from '../../src/integrations/archive/record.js';
 import { temporaryFolder } from '../archive/io/test-node.js';
 import { faultsOf } from '../archive/ledger.js';
 import {

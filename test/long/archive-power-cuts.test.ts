@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { NodeArchive } from '../../src/archive/io/node-archive.js';
+import { NodeArchive } from '../../src/integrations/archive/io/node-archive.js';
 import { readArchive, SETTINGS } from '../archive/io/test-node.js';
 import { type Entry, faultsOf, LOST_MS_MAX } from '../archive/ledger.js';
 import { recordingSince, SteadyPublisher } from '../archive/traffic.js';

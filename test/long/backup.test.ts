@@ -3,16 +3,21 @@ import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
-import { findAdmin } from '../../src/api/io/client.js';
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { BackupWriter, checkBackup, FILE_RECORD, readBackup } from '../../src/cli/state/backup-file.js';
-import { importRecords } from '../../src/cli/state/cluster-state.js';
-import { loadConfig } from '../../src/config/config.js';
-import { RECORD, type StateRecord, writeRecord } from '../../src/contract/state.js';
-import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
-import { KIND_TOPIC, SERVICE } from '../../src/kv/keys.js';
-import { databasesOfStopped } from '../../src/offline/offline.js';
-import { topicKey } from '../../src/retain/topic-key.js';
+import { findAdmin } from '../../src/admin/api/io/client.js';
+import { loadConfig } from '../../src/broker/config/config.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import { RECORD, type StateRecord, writeRecord } from '../../src/common/contract/state.js';
+import {
+  BackupWriter,
+  checkBackup,
+  FILE_RECORD,
+  readBackup,
+} from '../../src/program/cli/state/backup-file.js';
+import { importRecords } from '../../src/program/cli/state/cluster-state.js';
+import { databasesOfStopped } from '../../src/program/offline/offline.js';
+import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
+import { KIND_TOPIC, SERVICE } from '../../src/storage/kv/keys.js';
+import { topicKey } from '../../src/storage/retain/topic-key.js';
 import {
   COPIES,
   expectEntries,

@@ -1,6 +1,6 @@
 /** Links between five nodes in namespaces work in one direction, for one protocol, or only at times. No node is given up. */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { TIMINGS } from '../../src/base/timings.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
 import { placesOf } from '../cluster/netns/cluster.js';
 import type { NetnsNode } from '../cluster/netns/node.js';
 import { lacksNamespaces } from '../cluster/netns/required.js';

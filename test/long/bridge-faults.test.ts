@@ -5,7 +5,7 @@
 
 import mqtt from 'mqtt';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import type { BridgesReport } from '../../src/contract/bridges.js';
+import type { BridgesReport } from '../../src/common/contract/bridges.js';
 import { bridgeSettings } from '../bridge/settings.js';
 import { sleep } from '../e2e/client/client.js';
 import type { Target } from '../e2e/client/wire.js';

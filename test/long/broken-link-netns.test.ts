@@ -1,7 +1,7 @@
 /** The link between two nodes in network namespaces breaks, while all other nodes and the clients reach both. */
 import { describe, expect, it, onTestFinished } from 'vitest';
-import type { Status } from '../../src/ops/health/routes.js';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { Status } from '../../src/admin/ops/health/routes.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { MapLoad } from '../cluster/map-load.js';
 import { type NetnsCluster, useNetnsCluster } from '../cluster/netns/cluster.js';
 import type { NetnsNode } from '../cluster/netns/node.js';

@@ -6,8 +6,8 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
-import { SERVICE } from '../../src/kv/keys.js';
+import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
 import {
   type ConnectOptions,
   connect,

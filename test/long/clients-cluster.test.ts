@@ -1,6 +1,6 @@
 /** An operator's view of clusters whose nodes have different modules, or are frozen. */
 import { beforeAll, describe, expect, it } from 'vitest';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { connect, unique } from '../e2e/client/client.js';
 import { clientsSuite } from '../e2e/clients-suite.js';
 import {

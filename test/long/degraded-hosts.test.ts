@@ -10,7 +10,7 @@ import { renameSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFailed, onTestFinished } from 'vitest';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { NetnsCluster } from '../cluster/netns/cluster.js';
 import { lacksNamespaces } from '../cluster/netns/required.js';
 import { get, type Settings } from '../e2e/broker.js';

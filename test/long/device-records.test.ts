@@ -5,7 +5,7 @@ import { connect as openTcp } from 'node:net';
 import { join } from 'node:path';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
-import type { DeviceRanking } from '../../src/clients/devices.js';
+import type { DeviceRanking } from '../../src/common/clients/devices.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, type Settings, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';

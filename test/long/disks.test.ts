@@ -1,7 +1,7 @@
 /** An operator puts an older copy of a data directory back, and replaces the disks of one node after the other. */
 import { cpSync, renameSync, rmSync } from 'node:fs';
 import { expect, it } from 'vitest';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { connect, unique } from '../e2e/client/client.js';
 import { type ClusterHost, expectReplicated, useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';

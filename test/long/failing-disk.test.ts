@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { lacksProc, lacksProgram } from '../requirements.js';
 import { withSmallSegments } from './power/small-segments.js';
 
-const ENGINE = 'src/kv/io/lmdb-engine';
+const ENGINE = 'src/storage/kv/io/lmdb-engine';
 
 /**
  * Creates a database and opens it twice, with one failure. Then it opens it on a sound disk. It prints each outcome. A busy

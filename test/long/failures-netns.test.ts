@@ -1,6 +1,6 @@
 /** Nodes of a cluster of five in network namespaces die, freeze, restart and are evicted. The others agree on each event. */
 import { describe, expect, it } from 'vitest';
-import { TIMINGS } from '../../src/base/timings.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
 import type { NetnsNode } from '../cluster/netns/node.js';
 import { lacksNamespaces } from '../cluster/netns/required.js';
 import { sleep } from '../e2e/client/client.js';

@@ -1,8 +1,8 @@
 /** Many devices report to few backends, and many subscribers stop reading beside one that reads. */
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { findAdmin } from '../../src/api/io/client.js';
-import { loadConfig } from '../../src/config/config.js';
+import { findAdmin } from '../../src/admin/api/io/client.js';
+import { loadConfig } from '../../src/broker/config/config.js';
 import { type Broker, useBroker } from '../e2e/broker.js';
 import { type ConnectOptions, connect, type TestClient, unique } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';

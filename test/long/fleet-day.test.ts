@@ -29,7 +29,7 @@ it.skipIf(lacksProc).for([2, 8])(
   async cores => {
     const shape = shapeOf(cores);
     const devices = sized(500, 3000);
-    const bundle = relative(ROOT, join(await tinyCommand(), '../../..'));
+    const bundle = relative(ROOT, join(await tinyCommand(), '../../../..'));
     vi.stubEnv('SHOALMQ_TINY', String(randomFor(`fleet day ${cores}`).u32()));
     onTestFinished(() => void vi.unstubAllEnvs());
     const node = await FleetNode.start({

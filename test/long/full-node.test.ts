@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { MemoryGroup } from '../../perf/volumes/host-limits.js';
-import { openFilesMax } from '../../src/node/process/file-limit.js';
+import { openFilesMax } from '../../src/program/node/process/file-limit.js';
 import { Broker } from '../e2e/broker.js';
 import { openWire, TRANSPORTS, type Transport } from '../e2e/client/wire.js';
 import { until } from '../e2e/deadline.js';

@@ -1,7 +1,7 @@
 /** Four nodes without learners, so that one of them reaches each range of sessions only through its leader. */
 import { beforeAll, expect, it } from 'vitest';
-import type { RangeRow, RangesReport } from '../../src/ops/storage/ranges.js';
-import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
+import type { RangeRow, RangesReport } from '../../src/admin/ops/storage/ranges.js';
+import { DEFAULT_TENANT } from '../../src/common/plugin/plugin.js';
 import { connect, sleep, unique } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';

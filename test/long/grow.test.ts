@@ -3,7 +3,7 @@
  * and away from drained ones, and the last node has what the first one stored. SHOALMQ_SIZES=1,3,5,3,1 is a longer run.
  */
 import { expect, it } from 'vitest';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { RoamingClients } from '../cluster/roaming-clients.js';
 import { useBrokers } from '../e2e/broker.js';
 import { connect, sleep } from '../e2e/client/client.js';

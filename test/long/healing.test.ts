@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { statfsSync } from 'node:fs';
 import { chromium } from 'playwright-core';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { get } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { type ClusterHost, expectReplicated, useCluster } from '../e2e/cluster-host.js';

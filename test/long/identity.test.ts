@@ -1,7 +1,7 @@
 /** Two sets of data never serve in one cluster. */
 import { rmSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import {
   expectOutOfService,
   expectProblem,

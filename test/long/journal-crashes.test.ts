@@ -1,10 +1,10 @@
 /** A node is killed with messages in its queue journal, and then after each write of the checkpoint. */
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
-import { recordSpan, SERVICE } from '../../src/kv/keys.js';
-import { entriesIn, wholeService } from '../../src/kv/kv.js';
-import { RECORD } from '../../src/kv/replicated/records.js';
+import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
+import { recordSpan, SERVICE } from '../../src/storage/kv/keys.js';
+import { entriesIn, wholeService } from '../../src/storage/kv/kv.js';
+import { RECORD } from '../../src/storage/kv/replicated/records.js';
 import { writeBreaker } from '../e2e/breakage.js';
 import { Broker, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';

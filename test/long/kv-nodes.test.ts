@@ -3,7 +3,7 @@
  * killed, store threads die, and all nodes restart in turn. The tests share one cluster and depend on their order.
  */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import type { RangeRow, RangesReport, StoresReport } from '../../src/ops/storage/ranges.js';
+import type { RangeRow, RangesReport, StoresReport } from '../../src/admin/ops/storage/ranges.js';
 import { MapLoad } from '../cluster/map-load.js';
 import { threadBreaker } from '../e2e/breakage.js';
 import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';

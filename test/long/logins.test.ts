@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { SignJWT } from 'jose';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
-import { setPassword } from '../../src/auth/io/password-edit.js';
+import { setPassword } from '../../src/broker/auth/io/password-edit.js';
 import { $, fileWith, serve } from '../auth/chain/rig.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, runCli, type Settings } from '../e2e/broker.js';

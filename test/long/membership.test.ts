@@ -3,7 +3,7 @@ import { mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { TIMINGS } from '../../src/base/timings.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
 import { get, type Settings } from '../e2e/broker.js';
 import { connect, open, sleep } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';

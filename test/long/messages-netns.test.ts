@@ -3,7 +3,7 @@
  * each flow at QoS 1, while a node freezes, dies or is cut off. The clients reconnect by themselves.
  */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { TIMINGS } from '../../src/base/timings.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
 import { useNetnsCluster } from '../cluster/netns/cluster.js';
 import type { NetnsNode } from '../cluster/netns/node.js';
 import { lacksNamespaces } from '../cluster/netns/required.js';

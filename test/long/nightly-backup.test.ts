@@ -4,7 +4,7 @@ import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'n
 import { join, resolve } from 'node:path';
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { parseAllDocuments } from 'yaml';
-import { freeBytesOf } from '../../src/kv/io/disk.js';
+import { freeBytesOf } from '../../src/storage/kv/io/disk.js';
 import { RunningCommand } from '../cli/command.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { type Broker, freePort, runCli } from '../e2e/broker.js';

@@ -1,7 +1,7 @@
 /** Three nodes work as fast as they can, beside a busy core. SHOALMQ_BUSY_SECONDS=600 is the full run. */
 import { spawn } from 'node:child_process';
 import { expect, it, onTestFinished } from 'vitest';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { RoamingClients } from '../cluster/roaming-clients.js';
 import { sleep } from '../e2e/client/client.js';
 import { expectReplicated, LARGE_QUEUES, useCluster } from '../e2e/cluster-host.js';

@@ -3,8 +3,8 @@
  * in test/data/storage (write-data.test.ts). The nodes of 0.1.0 shared no sessions, and are in upgrade-first.test.ts.
  */
 import { expect, it } from 'vitest';
-import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../src/kv/replicated/records.js';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
+import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../src/storage/kv/replicated/records.js';
 import { expectEntries, expectStored } from '../cluster/stored/contents.js';
 import { settings } from '../cluster/stored/data.js';
 import { expectFleet, hasFleet } from '../cluster/stored/fleet.js';

@@ -7,7 +7,7 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { V2Store } from '../../src/node/migrate/v2-store.js';
+import { V2Store } from '../../src/program/node/migrate/v2-store.js';
 import { EVERYWHERE, expectStored } from '../cluster/stored/contents.js';
 import { settings, unpack } from '../cluster/stored/data.js';
 import { type WriteBreaker, writeBreaker } from '../e2e/breakage.js';

@@ -46,8 +46,8 @@ export function commandOf(commit: string): string {
 
 /** The constants that a release raises when it changes commands, records or frames. */
 const VERSIONS = [
-  ['kv/replicated/records.js', 'RANGE_VERSION'],
-  ['contract/hosts.js', 'FRAME_VERSION'],
+  ['storage/kv/replicated/records.js', 'RANGE_VERSION'],
+  ['common/contract/hosts.js', 'FRAME_VERSION'],
 ] as const;
 
 /**
@@ -69,6 +69,6 @@ export function commandOfNext(): string {
   }
   for (const source of ['src', 'workers']) cpSync(source, join(folder, source), { recursive: true });
   cpSync('tsconfig.json', join(folder, 'tsconfig.json'));
-  execFileSync(process.execPath, [resolve('src/node/bundle.js')], { cwd: folder });
+  execFileSync(process.execPath, [resolve('src/program/node/bundle.js')], { cwd: folder });
   return join(folder, 'dist/cli.js');
 }

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { json } from 'node:stream/consumers';
 import { generate } from 'mqtt-packet';
 import { afterAll, beforeEach, expect, it, onTestFinished } from 'vitest';
-import type { ClientEvent } from '../../src/contract/events.js';
+import type { ClientEvent } from '../../src/common/contract/events.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, freePort, runCli, type Settings, useBrokers } from '../e2e/broker.js';
 import { connect, sleep, type TestClient } from '../e2e/client/client.js';

@@ -3,11 +3,11 @@
  * order holds, and QoS 2 messages arrive once. A rolling restart has first given each group two of the three nodes.
  */
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { requestAdmin } from '../../src/api/io/client.js';
-import { ofGroup } from '../../src/cli/node-requests.js';
-import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
-import type { PlacesReport } from '../../src/ops/places/places.js';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import { requestAdmin } from '../../src/admin/api/io/client.js';
+import type { PlacesReport } from '../../src/admin/ops/places/places.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
+import { ofGroup } from '../../src/program/cli/node-requests.js';
+import { RANGE_VERSION } from '../../src/storage/kv/replicated/records.js';
 import { awaitDelivery } from '../cluster/roaming-clients.js';
 import { connect, sleep } from '../e2e/client/client.js';
 import { ClusterHost, expectWhole, LARGE_QUEUES, startAll, stopAfterAll } from '../e2e/cluster-host.js';

@@ -5,7 +5,7 @@ import { hashSync } from '@node-rs/argon2';
 import { generate } from 'mqtt-packet';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { parse } from 'yaml';
-import { openAuth } from '../../src/auth/io/open-auth.js';
+import { openAuth } from '../../src/broker/auth/io/open-auth.js';
 import { $, configWith, fileWith, startRig } from '../auth/chain/rig.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, runCli } from '../e2e/broker.js';

@@ -5,10 +5,10 @@
 import { spawnSync } from 'node:child_process';
 import { basename, join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
-import { logFilesIn } from '../../src/kv/io/redo-log.js';
-import { latin1 } from '../../src/kv/keys.js';
-import { entriesIn } from '../../src/kv/kv.js';
+import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
+import { logFilesIn } from '../../src/storage/kv/io/redo-log.js';
+import { latin1 } from '../../src/storage/kv/keys.js';
+import { entriesIn } from '../../src/storage/kv/kv.js';
 import { SMOKE } from '../e2e/tiers.js';
 import { HUNG_MS } from '../hung.js';
 import { lacksProc, lacksProgram } from '../requirements.js';
@@ -25,11 +25,11 @@ const ALL = { start: Buffer.of(0x10), end: Buffer.of(0xff) };
 /** The log has segments but takes no steps, as it does on a disk that has become fuller since they began. */
 const WITHOUT_STEPS: Edit[] = [
   {
-    file: 'src/kv/io/write-policy',
+    file: 'src/storage/kv/io/write-policy',
     from: 'this.allowsSteps = this.spaceBytes >= DISK_BYTES_MIN.firstSegment',
     to: 'this.allowsSteps = false',
   },
-  { file: 'src/kv/io/write-policy', from: 'isBusy && this.allowsSteps', to: 'isBusy' },
+  { file: 'src/storage/kv/io/write-policy', from: 'isBusy && this.allowsSteps', to: 'isBusy' },
 ];
 const WITH_STEPS: Edit[] = [];
 
@@ -66,16 +66,16 @@ const FAULTS = [
 /** The disk seems short of space whenever a write-back runs, and has room for a new log at once. */
 const WINDING_DOWN: Edit[] = [
   {
-    file: 'src/kv/io/write-policy',
+    file: 'src/storage/kv/io/write-policy',
     from: 'isDiskShort: isShort',
     to: 'isDiskShort: writeBack !== undefined',
   },
-  { file: 'src/kv/io/write-policy', from: 'LOG_RETRY_SECONDS = 60', to: 'LOG_RETRY_SECONDS = 0' },
+  { file: 'src/storage/kv/io/write-policy', from: 'LOG_RETRY_SECONDS = 60', to: 'LOG_RETRY_SECONDS = 0' },
 ];
 
 /** Each segment after the first is created in advance, in pieces. */
 const SLOW_DISK: Edit = {
-  file: 'src/kv/io/log-segments',
+  file: 'src/storage/kv/io/log-segments',
   from: 'SLOW_CREATION_MS = 750',
   to: 'SLOW_CREATION_MS = 0',
 };

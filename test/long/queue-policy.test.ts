@@ -1,8 +1,8 @@
 /** No backlog harms another: generated settings, quotas, shapes and neighbours of a backend, on real nodes. */
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { findAdmin } from '../../src/api/io/client.js';
-import { loadConfig } from '../../src/config/config.js';
+import { findAdmin } from '../../src/admin/api/io/client.js';
+import { loadConfig } from '../../src/broker/config/config.js';
 import { Broker } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';

@@ -3,7 +3,7 @@
  * persistent clients publish and subscribe. Nothing acknowledged is lost.
  */
 import { expect, it } from 'vitest';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { RoamingClients } from '../cluster/roaming-clients.js';
 import type { Settings } from '../e2e/broker.js';
 import {

@@ -1,7 +1,7 @@
 /** The only voter of two nodes is put back to an older copy of its data directory. */
 import { cpSync, renameSync, rmSync } from 'node:fs';
 import { expect, it } from 'vitest';
-import type { StoresReport } from '../../src/ops/storage/ranges.js';
+import type { StoresReport } from '../../src/admin/ops/storage/ranges.js';
 import { get } from '../e2e/broker.js';
 import { connect, sleep } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, stopAfterAll } from '../e2e/cluster-host.js';

@@ -1,7 +1,7 @@
 /** A user, a key, a rule and a ban change while one node cannot hear of it. That node never acts on the old records. */
 import { rmSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { placesOf, useNetnsCluster } from '../cluster/netns/cluster.js';
 import type { NetnsNode } from '../cluster/netns/node.js';
 import { lacksNamespaces } from '../cluster/netns/required.js';

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { TIMINGS } from '../../src/base/timings.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
 import { freePort } from '../e2e/broker.js';
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { EchoFleet, expectNoFailures, type Samples } from './echo/echo-fleet.js';

@@ -5,7 +5,7 @@
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { TIMINGS } from '../../src/base/timings.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
 import { ipOf, Network, type Place } from '../cluster/netns/network.js';
 import { lacksNamespaces } from '../cluster/netns/required.js';
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';

@@ -1,7 +1,7 @@
 /** Three nodes call each other's services, and an operator inspects that. The tests share nodes and depend on their order. */
 import { beforeAll, describe, expect, it } from 'vitest';
-import type { ServicesReport } from '../../src/ops/members/services.js';
-import type { TrafficReport } from '../../src/ops/members/traffic.js';
+import type { ServicesReport } from '../../src/admin/ops/members/services.js';
+import type { TrafficReport } from '../../src/admin/ops/members/traffic.js';
 import { freePort, type Settings } from '../e2e/broker.js';
 import { ClusterHost, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';

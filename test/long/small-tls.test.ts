@@ -5,7 +5,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { SMALL_BYTES } from '../../src/transport/io/tls/tls-slices.js';
+import { SMALL_BYTES } from '../../src/broker/transport/io/tls/tls-slices.js';
 import { COMMAND, RunningCommand } from '../cli/command.js';
 import { freePort, useBroker } from '../e2e/broker.js';
 import { connect, unique } from '../e2e/client/client.js';

@@ -1,7 +1,7 @@
 /** A tenant whose sessions lie in four ranges, on three nodes with two mqtt threads each. */
 import { beforeAll, describe, expect, it } from 'vitest';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
-import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
+import { DEFAULT_TENANT } from '../../src/common/plugin/plugin.js';
 import { connect, sleep, unique } from '../e2e/client/client.js';
 import { expectReplicated, storageNodesOf, useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';

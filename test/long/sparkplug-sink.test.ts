@@ -2,8 +2,8 @@
 import { once } from 'node:events';
 import { newClient } from 'sparkplug-client';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { METRICS_TABLE } from '../../src/sink/io/postgres-metrics.js';
-import { createTable } from '../../src/sink/io/postgres-statement.js';
+import { METRICS_TABLE } from '../../src/integrations/sink/io/postgres-metrics.js';
+import { createTable } from '../../src/integrations/sink/io/postgres-statement.js';
 import { bridgeSettings } from '../bridge/settings.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { connect } from '../e2e/client/client.js';

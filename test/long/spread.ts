@@ -1,8 +1,8 @@
 /** Helpers for the suites whose nodes each hold only some ranges of sessions. Every node has one store. */
 import { expect } from 'vitest';
-import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
-import type { RangeRow, RangesReport } from '../../src/ops/storage/ranges.js';
-import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
+import type { RangeRow, RangesReport } from '../../src/admin/ops/storage/ranges.js';
+import { DEFAULT_TENANT } from '../../src/common/plugin/plugin.js';
+import { RANGE_VERSION } from '../../src/storage/kv/replicated/records.js';
 import type { AdminTarget } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import type { SeededRandom } from '../sim/random.js';

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { SECTIONS, SETTINGS } from '../../src/tenants/settings.js';
+import { SECTIONS, SETTINGS } from '../../src/broker/tenants/settings.js';
 import { ApiClient } from '../e2e/api-client.js';
 import {
   attempt,

@@ -1,14 +1,14 @@
-/** Clusters whose ranges are below version 7 are converted through their own logs (src/kv/migrate/conversion.ts). */
+/** Clusters whose ranges are below version 7 are converted through their own logs (src/storage/kv/migrate/conversion.ts). */
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { applyJournal } from '../../src/inbox/state/journal.js';
-import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
-import { TENANT_SERVICES } from '../../src/kv/keys.js';
-import { entriesIn } from '../../src/kv/kv.js';
-import { RangeLog } from '../../src/kv/replicated/log.js';
-import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
-import { stateSpans } from '../../src/kv/replicated/spans.js';
-import { heldRanges } from '../../src/store/transfer/held-ranges.js';
+import { applyJournal } from '../../src/storage/inbox/state/journal.js';
+import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
+import { TENANT_SERVICES } from '../../src/storage/kv/keys.js';
+import { entriesIn } from '../../src/storage/kv/kv.js';
+import { RangeLog } from '../../src/storage/kv/replicated/log.js';
+import { RANGE_VERSION } from '../../src/storage/kv/replicated/records.js';
+import { stateSpans } from '../../src/storage/kv/replicated/spans.js';
+import { heldRanges } from '../../src/storage/store/transfer/held-ranges.js';
 import { RoamingClients } from '../cluster/roaming-clients.js';
 import { useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
+import { RANGE_VERSION } from '../../src/storage/kv/replicated/records.js';
 import { RoamingClients } from '../cluster/roaming-clients.js';
 import { Broker, useBrokers } from '../e2e/broker.js';
 import { connect, sleep } from '../e2e/client/client.js';

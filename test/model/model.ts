@@ -35,8 +35,9 @@
  * | life/ | an operator's backups, reloads, stops, outages and upgrades under load | Nothing is lost uncounted, reordered, repeated or foreign, and each status ends true. | `long/life`, `sim/traffic` |
  * | conversations/ | 200 conversations of a device | The packets are those of mosquitto, but for the documented differences. | `long/conversations` |
  */
-import { timingsAt } from '../../src/base/timings.js';
-import { REPLY_TIMEOUT_MS } from '../../src/mqtt/dispatch/egress.js';
+
+import { REPLY_TIMEOUT_MS } from '../../src/broker/mqtt/dispatch/egress.js';
+import { timingsAt } from '../../src/common/base/timings.js';
 import type { Target } from '../e2e/client/wire.js';
 import type { ClusterHost } from '../e2e/cluster-host.js';
 import { DEADLINE_MS } from '../e2e/deadline.js';

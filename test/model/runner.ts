@@ -1,5 +1,5 @@
 /** Runs a program against a deployment, and has the model judge what the clients saw. */
-import { TIMINGS } from '../../src/base/timings.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
 import { connect, unique } from '../e2e/client/client.js';
 import type { AnyTarget } from '../e2e/client/wire.js';
 import { REAL_CLOCK, type TestClock } from '../e2e/clock.js';

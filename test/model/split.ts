@@ -1,6 +1,6 @@
 import { expect } from 'vitest';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
-import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
+import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
+import { DEFAULT_TENANT } from '../../src/common/plugin/plugin.js';
 import { type ClusterHost, expectReplicated } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 

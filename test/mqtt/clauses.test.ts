@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { acceptAll } from '../../src/plugin/plugin.js';
+import { acceptAll } from '../../src/common/plugin/plugin.js';
 import { Broker, type BrokerOptions } from './harness.js';
 
 let broker: Broker;

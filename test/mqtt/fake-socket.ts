@@ -1,6 +1,6 @@
 import { generate, type Packet, parser } from 'mqtt-packet';
-import type { ClientConnection } from '../../src/mqtt/server/client-connection.js';
-import type { ClientSocket, CloseCause, SocketHandler } from '../../src/transport/transport.js';
+import type { ClientConnection } from '../../src/broker/mqtt/server/client-connection.js';
+import type { ClientSocket, CloseCause, SocketHandler } from '../../src/broker/transport/transport.js';
 
 /** The size of one read from a socket. */
 const READ_BYTES = 64 * 1024;

@@ -1,8 +1,8 @@
 /** A node in one thread (inline-node.ts), with the clients and the checks of unit tests. */
 
 import { expect } from 'vitest';
-import { OP } from '../../src/contract/contract.js';
-import { HOST_PEER } from '../../src/contract/hosts.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { HOST_PEER } from '../../src/common/contract/hosts.js';
 import { FakeSocket } from './fake-socket.js';
 import { InlineNode } from './inline-node.js';
 import { type ConnectOptions, TestClient } from './test-client.js';

@@ -7,38 +7,26 @@
  * Mesh: main 0, mqtt shards 1…n, match n + 1, store n + 2, as in a node.
  */
 
-import { ByteWriter } from '../../src/base/bytes.js';
-import { CONNECTION_ERROR } from '../../src/base/connection-error.js';
-import { ShoalError } from '../../src/base/errors.js';
-import { CounterBlock, DROPS } from '../../src/base/metrics.js';
-import { QUEUE_LIMITS } from '../../src/base/queue-limits.js';
-import type { Features, Limits } from '../../src/config/limits.js';
-import { limitsInForce } from '../../src/config/limits.js';
-import { configSchema } from '../../src/config/schema.js';
-import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
-import type { FillingQueue } from '../../src/contract/events.js';
-import type { OfflineReport } from '../../src/contract/shortages.js';
-import type { InboxServiceOptions } from '../../src/inbox/service/service.js';
-import type { FrameSender } from '../../src/kv/coprocessor/frame-batch.js';
-import type { KvWriter } from '../../src/kv/engine/engine.js';
-import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
-import { TENANT_SERVICES } from '../../src/kv/keys.js';
-import { wholeService } from '../../src/kv/kv.js';
-import { firstRange } from '../../src/kv/replicated/descriptor.js';
-import { Admission, admissionMemory } from '../../src/mqtt/connection/admission.js';
-import type { Remote } from '../../src/mqtt/peers/remote.js';
-import { Shard } from '../../src/mqtt/shard.js';
-import {
-  forgetShard,
-  forgetStore,
-  type StandaloneMemory,
-  standaloneMemory,
-  tablesOfShard,
-  tablesOfStore,
-} from '../../src/node/threads/standalone-memory.js';
-import { markRings } from '../../src/node/threads/store-mesh.js';
-import { StoredUsage } from '../../src/node/threads/stored-usage.js';
-import type { GuardedIntercept } from '../../src/plugin/guard.js';
+import type { Features, Limits } from '../../src/broker/config/limits.js';
+import { limitsInForce } from '../../src/broker/config/limits.js';
+import { configSchema } from '../../src/broker/config/schema.js';
+import { Admission, admissionMemory } from '../../src/broker/mqtt/connection/admission.js';
+import type { Remote } from '../../src/broker/mqtt/peers/remote.js';
+import { Shard } from '../../src/broker/mqtt/shard.js';
+import { RoutesService } from '../../src/broker/routes/service.js';
+import { SessionDict } from '../../src/broker/session-dict/session-dict.js';
+import { admissionTablesMemory } from '../../src/broker/tenants/admissions.js';
+import { UsageExchange } from '../../src/broker/tenants/exchange.js';
+import type { ReceiveMemory } from '../../src/broker/transport/receive-memory.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
+import { CONNECTION_ERROR } from '../../src/common/base/connection-error.js';
+import { ShoalError } from '../../src/common/base/errors.js';
+import { CounterBlock, DROPS } from '../../src/common/base/metrics.js';
+import { QUEUE_LIMITS } from '../../src/common/base/queue-limits.js';
+import { DISK_FULL, OP, STATUS } from '../../src/common/contract/contract.js';
+import type { FillingQueue } from '../../src/common/contract/events.js';
+import type { OfflineReport } from '../../src/common/contract/shortages.js';
+import type { GuardedIntercept } from '../../src/common/plugin/guard.js';
 import {
   type Authenticator,
   type Authorizer,
@@ -46,14 +34,26 @@ import {
   type Hooks,
   type Observer,
   permitAll,
-} from '../../src/plugin/plugin.js';
-import { RoutesService } from '../../src/routes/service.js';
-import { SessionDict } from '../../src/session-dict/session-dict.js';
-import { StoreRanges } from '../../src/store/store.js';
-import { admissionTablesMemory } from '../../src/tenants/admissions.js';
-import { UsageExchange } from '../../src/tenants/exchange.js';
-import { type HashKeys, hashKeys } from '../../src/topic/hash.js';
-import type { ReceiveMemory } from '../../src/transport/receive-memory.js';
+} from '../../src/common/plugin/plugin.js';
+import { type HashKeys, hashKeys } from '../../src/common/topic/hash.js';
+import {
+  forgetShard,
+  forgetStore,
+  type StandaloneMemory,
+  standaloneMemory,
+  tablesOfShard,
+  tablesOfStore,
+} from '../../src/program/node/threads/standalone-memory.js';
+import { markRings } from '../../src/program/node/threads/store-mesh.js';
+import { StoredUsage } from '../../src/program/node/threads/stored-usage.js';
+import type { InboxServiceOptions } from '../../src/storage/inbox/service/service.js';
+import type { FrameSender } from '../../src/storage/kv/coprocessor/frame-batch.js';
+import type { KvWriter } from '../../src/storage/kv/engine/engine.js';
+import { MemoryEngine } from '../../src/storage/kv/engine/memory-engine.js';
+import { TENANT_SERVICES } from '../../src/storage/kv/keys.js';
+import { wholeService } from '../../src/storage/kv/kv.js';
+import { firstRange } from '../../src/storage/kv/replicated/descriptor.js';
+import { StoreRanges } from '../../src/storage/store/store.js';
 import { InlineMesh } from '../rings/inline-mesh.js';
 import type { FakeSocket } from './fake-socket.js';
 

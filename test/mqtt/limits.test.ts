@@ -8,7 +8,7 @@ import {
   SHARED_SUBSCRIPTIONS,
   VIOLATION,
   VIOLATIONS,
-} from '../../src/base/metrics.js';
+} from '../../src/common/base/metrics.js';
 import { Broker, type BrokerOptions } from './harness.js';
 
 let broker: Broker;

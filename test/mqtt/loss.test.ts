@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { RetainService } from '../../src/retain/service.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { RetainService } from '../../src/storage/retain/service.js';
 import { Broker, type BrokerOptions } from './harness.js';
 
 let broker: Broker;

@@ -1,8 +1,8 @@
 import { expect } from 'vitest';
-import { callerPeer, HOST_PEER } from '../../src/contract/hosts.js';
-import type { Receivers } from '../../src/mqtt/message/receivers.js';
-import type { Remote } from '../../src/mqtt/peers/remote.js';
-import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
+import type { Receivers } from '../../src/broker/mqtt/message/receivers.js';
+import type { Remote } from '../../src/broker/mqtt/peers/remote.js';
+import { callerPeer, HOST_PEER } from '../../src/common/contract/hosts.js';
+import { DEFAULT_TENANT } from '../../src/common/plugin/plugin.js';
 import { Broker, type BrokerOptions } from './harness.js';
 
 /** Node b for the threads of a, and the thread of a that calls b. */

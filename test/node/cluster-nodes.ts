@@ -1,14 +1,14 @@
-import type { Env } from '../../src/base/env.js';
-import { CONNECTIONS, CounterBlock, LOOP_UTILIZATION } from '../../src/base/metrics.js';
-import { loadConfig } from '../../src/config/config.js';
-import { Nodes } from '../../src/control/nodes.js';
-import { ClientIds } from '../../src/node/cluster/client-ids.js';
-import { type ClusterMembership, makeCluster } from '../../src/node/cluster/cluster.js';
-import { StoredData } from '../../src/node/cluster/stored-data.js';
-import { Members } from '../../src/ops/members/members.js';
-import { SessionDict } from '../../src/session-dict/session-dict.js';
-import type { RelayWire } from '../../src/store/relay/main-side.js';
-import { KvRelay } from '../../src/store/relay/relay.js';
+import { Nodes } from '../../src/admin/control/nodes.js';
+import { Members } from '../../src/admin/ops/members/members.js';
+import { loadConfig } from '../../src/broker/config/config.js';
+import { SessionDict } from '../../src/broker/session-dict/session-dict.js';
+import type { Env } from '../../src/common/base/env.js';
+import { CONNECTIONS, CounterBlock, LOOP_UTILIZATION } from '../../src/common/base/metrics.js';
+import { ClientIds } from '../../src/program/node/cluster/client-ids.js';
+import { type ClusterMembership, makeCluster } from '../../src/program/node/cluster/cluster.js';
+import { StoredData } from '../../src/program/node/cluster/stored-data.js';
+import type { RelayWire } from '../../src/storage/store/relay/main-side.js';
+import { KvRelay } from '../../src/storage/store/relay/relay.js';
 import { randomFor } from '../seed.js';
 
 const nothing = () => undefined;

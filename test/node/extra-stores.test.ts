@@ -1,7 +1,7 @@
 import { fileURLToPath } from 'node:url';
 import { expect, it } from 'vitest';
-import { defaultConfig } from '../../src/config/config.js';
-import { planWithStores } from '../../src/node/extra-stores.js';
+import { defaultConfig } from '../../src/broker/config/config.js';
+import { planWithStores } from '../../src/program/node/extra-stores.js';
 
 it.each([
   ['disk', 2],

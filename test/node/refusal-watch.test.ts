@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { PRESSURE } from '../../src/base/memory-pressure.js';
-import { type AdmissionSample, RefusalWatch } from '../../src/node/refusal-watch.js';
+import { PRESSURE } from '../../src/common/base/memory-pressure.js';
+import { type AdmissionSample, RefusalWatch } from '../../src/program/node/refusal-watch.js';
 
 const WELL = { pressure: PRESSURE.NO_BUFFERING, connectionsMax: 10, listeners: [{ open: 9 }] };
 const SHORT = { pressure: PRESSURE.NO_CONNECTIONS };

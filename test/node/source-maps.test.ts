@@ -6,7 +6,7 @@ import { filesIn } from '../project-files.js';
 import { withSourceFrames } from '../source-frames.js';
 
 const CODE = 'new RangeError(';
-const SOURCE = 'src/base/io/time-scale.ts';
+const SOURCE = 'src/common/base/io/time-scale.ts';
 
 /** Returns the line and column of the last `CODE` before the text of its error, or undefined if the file lacks it. */
 function positionIn(path: string): string | undefined {

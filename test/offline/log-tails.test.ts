@@ -2,15 +2,15 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { ByteReader } from '../../src/base/bytes.js';
-import { OP } from '../../src/contract/contract.js';
-import { readSessionExport } from '../../src/inbox/format/import-commands.js';
-import { STORAGE_VERSION } from '../../src/kv/io/data-dir.js';
-import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
-import { SERVICE } from '../../src/kv/keys.js';
-import { entriesIn } from '../../src/kv/kv.js';
-import { StoppedNodeDirs } from '../../src/offline/offline.js';
-import { salvage } from '../../src/offline/salvage.js';
+import { ByteReader } from '../../src/common/base/bytes.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { StoppedNodeDirs } from '../../src/program/offline/offline.js';
+import { salvage } from '../../src/program/offline/salvage.js';
+import { readSessionExport } from '../../src/storage/inbox/format/import-commands.js';
+import { STORAGE_VERSION } from '../../src/storage/kv/io/data-dir.js';
+import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
+import { entriesIn } from '../../src/storage/kv/kv.js';
 import {
   attachRequest,
   FOREVER,

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import { readMosquittoDb, type StoredMessage } from '../../src/offline/mosquitto-db.js';
+import { readMosquittoDb, type StoredMessage } from '../../src/program/offline/mosquitto-db.js';
 
 /** Written by mosquitto 2.0.11. */
 const FILE = new URL('../data/mosquitto/mosquitto.db', import.meta.url);

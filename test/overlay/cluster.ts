@@ -1,10 +1,10 @@
-import { HybridClock } from '../../src/base/hlc.js';
-import type { Agent, AgentOutput } from '../../src/overlay/agent.js';
-import { Overlay, type OverlayReady } from '../../src/overlay/overlay.js';
-import type { Address, HostId, Message, Path } from '../../src/underlay/message.js';
-import { DEFAULT_TIMING } from '../../src/underlay/timing.js';
-import { Underlay } from '../../src/underlay/underlay.js';
-import { environmentHash } from '../../src/underlay/wire/environment.js';
+import type { Agent, AgentOutput } from '../../src/cluster/overlay/agent.js';
+import { Overlay, type OverlayReady } from '../../src/cluster/overlay/overlay.js';
+import type { Address, HostId, Message, Path } from '../../src/cluster/underlay/message.js';
+import { DEFAULT_TIMING } from '../../src/cluster/underlay/timing.js';
+import { Underlay } from '../../src/cluster/underlay/underlay.js';
+import { environmentHash } from '../../src/cluster/underlay/wire/environment.js';
+import { HybridClock } from '../../src/common/base/hlc.js';
 import { seededRandom } from '../underlay/loop.js';
 import { VirtualTime } from '../underlay/virtual-time.js';
 import { Replay } from './replay.js';

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import { decodeEntry, decodeLinkMessage } from '../../src/overlay/codec.js';
-import { AgentBody } from '../../src/schema/gen/agent-body.js';
-import { AgentData } from '../../src/schema/gen/agent-data.js';
-import { AgentEntry } from '../../src/schema/gen/agent-entry.js';
-import { AgentMessage } from '../../src/schema/gen/agent-message.js';
-import { MessageBuilder } from '../../src/schema/schema.js';
+import { decodeEntry, decodeLinkMessage } from '../../src/cluster/overlay/codec.js';
+import { AgentBody } from '../../src/common/schema/gen/agent-body.js';
+import { AgentData } from '../../src/common/schema/gen/agent-data.js';
+import { AgentEntry } from '../../src/common/schema/gen/agent-entry.js';
+import { AgentMessage } from '../../src/common/schema/gen/agent-message.js';
+import { MessageBuilder } from '../../src/common/schema/schema.js';
 
 /** Messages as a node of the next release may write them: slots beyond those that today's schema knows. */
 function message(kind: number, body: (builder: MessageBuilder) => number): Uint8Array {

@@ -6,8 +6,8 @@ import {
   encodeEntry,
   encodeLinkMessage,
   type LinkMessage,
-} from '../../src/overlay/codec.js';
-import type { Message } from '../../src/underlay/message.js';
+} from '../../src/cluster/overlay/codec.js';
+import type { Message } from '../../src/cluster/underlay/message.js';
 import { cases } from '../seed.js';
 import { Cluster, type Host, text } from './cluster.js';
 

@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { HybridClock } from '../../src/base/hlc.js';
-import { decodeLinkMessage, type LinkMessage } from '../../src/overlay/codec.js';
-import type { Context } from '../../src/overlay/context.js';
-import { GONE_LINKS_MAX, Links } from '../../src/overlay/links.js';
+import { decodeLinkMessage, type LinkMessage } from '../../src/cluster/overlay/codec.js';
+import type { Context } from '../../src/cluster/overlay/context.js';
+import { GONE_LINKS_MAX, Links } from '../../src/cluster/overlay/links.js';
+import { HybridClock } from '../../src/common/base/hlc.js';
 import { cases } from '../seed.js';
 import { seededRandom } from '../underlay/loop.js';
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { Agent, SharedMap } from '../../src/overlay/agent.js';
+import type { Agent, SharedMap } from '../../src/cluster/overlay/agent.js';
 import { Cluster, type Host, halves, text } from './cluster.js';
 
 function start(count: number): { cluster: Cluster; hosts: Host[]; agents: Agent[]; maps: SharedMap[] } {

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import type { Agent } from '../../src/overlay/agent.js';
+import type { Agent } from '../../src/cluster/overlay/agent.js';
 import { Cluster, type Host, halves, text } from './cluster.js';
 
 const NONE = text('');

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import type { Agent, AgentOutput } from '../../src/overlay/agent.js';
-import { decodeLinkMessage } from '../../src/overlay/codec.js';
-import { MESSAGE_BYTES_MAX } from '../../src/overlay/limits.js';
+import type { Agent, AgentOutput } from '../../src/cluster/overlay/agent.js';
+import { decodeLinkMessage } from '../../src/cluster/overlay/codec.js';
+import { MESSAGE_BYTES_MAX } from '../../src/cluster/overlay/limits.js';
 import { SEED } from '../seed.js';
 import { Cluster, type Host, halves, type Sent, text } from './cluster.js';
 

@@ -1,11 +1,11 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import { HLC_EPOCH_MS, HybridClock } from '../../src/base/hlc.js';
-import { FORGET_MS } from '../../src/overlay/absentees.js';
-import { encodeEntry } from '../../src/overlay/codec.js';
-import type { Context } from '../../src/overlay/context.js';
-import { keyOfHost, MEMBERS, memberKey, type Visible, WITHDRAWN } from '../../src/overlay/entry.js';
-import { Registry } from '../../src/overlay/registry.js';
-import { Withdrawals } from '../../src/overlay/withdrawals.js';
+import { FORGET_MS } from '../../src/cluster/overlay/absentees.js';
+import { encodeEntry } from '../../src/cluster/overlay/codec.js';
+import type { Context } from '../../src/cluster/overlay/context.js';
+import { keyOfHost, MEMBERS, memberKey, type Visible, WITHDRAWN } from '../../src/cluster/overlay/entry.js';
+import { Registry } from '../../src/cluster/overlay/registry.js';
+import { Withdrawals } from '../../src/cluster/overlay/withdrawals.js';
+import { HLC_EPOCH_MS, HybridClock } from '../../src/common/base/hlc.js';
 import { seededRandom } from '../underlay/loop.js';
 import { text } from './cluster.js';
 

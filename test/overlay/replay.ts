@@ -1,5 +1,5 @@
-import type { Agent, AgentOutput, SharedMap } from '../../src/overlay/agent.js';
-import type { HostId } from '../../src/underlay/message.js';
+import type { Agent, AgentOutput, SharedMap } from '../../src/cluster/overlay/agent.js';
+import type { HostId } from '../../src/cluster/underlay/message.js';
 
 interface Member {
   readonly hlc: number;

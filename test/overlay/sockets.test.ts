@@ -1,11 +1,11 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { HybridClock } from '../../src/base/hlc.js';
-import type { Agent, AgentOutput } from '../../src/overlay/agent.js';
-import { MESSAGE_BYTES_MAX } from '../../src/overlay/limits.js';
-import { Overlay } from '../../src/overlay/overlay.js';
-import { UnderlayDriver } from '../../src/underlay/io/driver.js';
-import { DEFAULT_TIMING } from '../../src/underlay/timing.js';
-import { Underlay } from '../../src/underlay/underlay.js';
+import type { Agent, AgentOutput } from '../../src/cluster/overlay/agent.js';
+import { MESSAGE_BYTES_MAX } from '../../src/cluster/overlay/limits.js';
+import { Overlay } from '../../src/cluster/overlay/overlay.js';
+import { UnderlayDriver } from '../../src/cluster/underlay/io/driver.js';
+import { DEFAULT_TIMING } from '../../src/cluster/underlay/timing.js';
+import { Underlay } from '../../src/cluster/underlay/underlay.js';
+import { HybridClock } from '../../src/common/base/hlc.js';
 import { randomFor } from '../seed.js';
 import { realEnv } from '../underlay/io/hosts.js';
 import { freePort, until } from '../underlay/io/socket-world.js';

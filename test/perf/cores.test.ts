@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { ceilingOf, threadNamesIn, usageOf } from '../../perf/cores/usage.js';
 import { SHAPES, shapeOf } from '../../perf/shape.js';
-import { loadConfig } from '../../src/config/config.js';
-import { planThreads } from '../../src/node/threads/plan.js';
+import { loadConfig } from '../../src/broker/config/config.js';
+import { planThreads } from '../../src/program/node/threads/plan.js';
 
 it.each(SHAPES)(
   'a host with $cores cores gets $mqtt mqtt threads and $stores stores',

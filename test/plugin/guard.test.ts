@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { closeHooks, guardHooks } from '../../src/plugin/guard.js';
-import type { Hooks } from '../../src/plugin/plugin.js';
+import { closeHooks, guardHooks } from '../../src/common/plugin/guard.js';
+import type { Hooks } from '../../src/common/plugin/plugin.js';
 import { requestOf } from '../auth/request.js';
 
 const identity = { tenant: 't', user: 'u', clientId: 'c', attributes: {} };

@@ -1,5 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import { type AuthRequest, acceptAll, acceptCertificates, permitAll } from '../../src/plugin/plugin.js';
+import {
+  type AuthRequest,
+  acceptAll,
+  acceptCertificates,
+  permitAll,
+} from '../../src/common/plugin/plugin.js';
 import { requestOf } from '../auth/request.js';
 
 const certificate = { commonName: 'meter-7', fingerprint256: 'AA', serialNumber: '01' };

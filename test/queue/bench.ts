@@ -1,6 +1,6 @@
 import { expect } from 'vitest';
-import { noQueueCounts, OUTCOME, type Outcome, QUEUE_FRAME } from '../../src/contract/queues.js';
-import { type Job, JobQueue, type Rules, STATUS_EACH_MS } from '../../src/queue/queue.js';
+import { noQueueCounts, OUTCOME, type Outcome, QUEUE_FRAME } from '../../src/common/contract/queues.js';
+import { type Job, JobQueue, type Rules, STATUS_EACH_MS } from '../../src/integrations/queue/queue.js';
 import { randomFor } from '../seed.js';
 
 export const RULES: Rules = { ageSecondsMax: 3_600, attemptsMax: 3, ackTimeoutSeconds: 10, inflightMax: 4 };

@@ -1,7 +1,7 @@
 /** Which failures cost a job an attempt: chosen cases, and generated histories of workers with outages and bad jobs. */
 import { describe, expect, it } from 'vitest';
-import { OUTCOME } from '../../src/contract/queues.js';
-import type { Job, Rules } from '../../src/queue/queue.js';
+import { OUTCOME } from '../../src/common/contract/queues.js';
+import type { Job, Rules } from '../../src/integrations/queue/queue.js';
 import { cases, randomFor } from '../seed.js';
 import { Bench, type Sent, TICK_MS } from './bench.js';
 

@@ -1,8 +1,8 @@
 /** The core of a queue: chosen cases, and generated schedules of members that answer late, hang and vanish. */
 import { describe, expect, it } from 'vitest';
-import { noQueueCounts, OUTCOME, type Outcome } from '../../src/contract/queues.js';
-import { type Job, type Rules, SILENCE_MS_MAX } from '../../src/queue/queue.js';
-import { matches } from '../../src/topic/topic.js';
+import { noQueueCounts, OUTCOME, type Outcome } from '../../src/common/contract/queues.js';
+import { matches } from '../../src/common/topic/topic.js';
+import { type Job, type Rules, SILENCE_MS_MAX } from '../../src/integrations/queue/queue.js';
 import { cases, randomFor } from '../seed.js';
 import type { SeededRandom } from '../sim/random.js';
 import { Bench, RULES, type Sent, TICK_MS } from './bench.js';

@@ -1,7 +1,7 @@
 /** Reading is not taking: the rights of the members of shared groups and queues. */
 import { describe, expect, it } from 'vitest';
-import { QUEUE_FRAME } from '../../src/contract/queues.js';
-import { Members } from '../../src/queue/members.js';
+import { QUEUE_FRAME } from '../../src/common/contract/queues.js';
+import { Members } from '../../src/integrations/queue/members.js';
 import { fileWith, startRig, startRulesRig } from '../auth/chain/rig.js';
 import type { TestClient } from '../mqtt/test-client.js';
 

@@ -1,7 +1,7 @@
 import { BlockList } from 'node:net';
 import { describe, expect, it } from 'vitest';
-import { BAN, type Ban, BanList, banId, canonicalRange } from '../../src/records/bans.js';
-import { prefixOf, type RecordChange } from '../../src/records/records.js';
+import { BAN, type Ban, BanList, banId, canonicalRange } from '../../src/broker/records/bans.js';
+import { prefixOf, type RecordChange } from '../../src/broker/records/records.js';
 import { cases, randomFor } from '../seed.js';
 
 function change(target: Partial<Ban>): RecordChange {

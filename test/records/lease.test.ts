@@ -1,10 +1,10 @@
 /** A node's copy of the records under generated pauses and cuts, in virtual time. */
 import { describe, expect, it } from 'vitest';
-import { RecordsGate } from '../../src/mqtt/auth/records-gate.js';
-import { Announcements } from '../../src/records/announcements.js';
-import { LEASE_MS, STALL_MS, TICK_MS, WAIT_MS } from '../../src/records/lease.js';
-import { RECORD_PREFIX, Records, RecordsError } from '../../src/records/records.js';
-import { Replication } from '../../src/records/replication.js';
+import { RecordsGate } from '../../src/broker/mqtt/auth/records-gate.js';
+import { Announcements } from '../../src/broker/records/announcements.js';
+import { LEASE_MS, STALL_MS, TICK_MS, WAIT_MS } from '../../src/broker/records/lease.js';
+import { RECORD_PREFIX, Records, RecordsError } from '../../src/broker/records/records.js';
+import { Replication } from '../../src/broker/records/replication.js';
 import { SILENT } from '../api/calls.js';
 import { cases, randomFor } from '../seed.js';
 

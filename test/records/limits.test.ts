@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { ruleRoutes } from '../../src/ops/access/routes.js';
-import { banId } from '../../src/records/bans.js';
-import { RECORDS_BYTES_MAX, RECORDS_MAX } from '../../src/records/budgets.js';
-import { Records } from '../../src/records/records.js';
+import { ruleRoutes } from '../../src/admin/ops/access/routes.js';
+import { banId } from '../../src/broker/records/bans.js';
+import { RECORDS_BYTES_MAX, RECORDS_MAX } from '../../src/broker/records/budgets.js';
+import { Records } from '../../src/broker/records/records.js';
 import { call, SILENT } from '../api/calls.js';
 import { ruleSources } from '../ops/access/sources.js';
 

@@ -10,9 +10,9 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, it, vi } from 'vitest';
-import { FileJournal } from '../../src/records/io/journal.js';
-import { type RecordKind, Records, RecordsError } from '../../src/records/records.js';
-import { type RecordMap, Replication } from '../../src/records/replication.js';
+import { FileJournal } from '../../src/broker/records/io/journal.js';
+import { type RecordKind, Records, RecordsError } from '../../src/broker/records/records.js';
+import { type RecordMap, Replication } from '../../src/broker/records/replication.js';
 import { SILENT } from '../api/calls.js';
 import { IS_POSIX } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';

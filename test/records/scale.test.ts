@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { addBan, BANS_MAX } from '../../src/ops/access/ban-commands.js';
-import { ruleRoutes } from '../../src/ops/access/routes.js';
-import { readState } from '../../src/ops/backups/commands.js';
-import { BAN, banId } from '../../src/records/bans.js';
-import { type RecordKind, Records } from '../../src/records/records.js';
+import { addBan, BANS_MAX } from '../../src/admin/ops/access/ban-commands.js';
+import { ruleRoutes } from '../../src/admin/ops/access/routes.js';
+import { readState } from '../../src/admin/ops/backups/commands.js';
+import { BAN, banId } from '../../src/broker/records/bans.js';
+import { type RecordKind, Records } from '../../src/broker/records/records.js';
 import { call, SILENT } from '../api/calls.js';
 import { ruleSources } from '../ops/access/sources.js';
 import { randomFor } from '../seed.js';

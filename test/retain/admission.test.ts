@@ -1,11 +1,11 @@
 /** Retained messages at `limits.retainedBytesMax`. */
 import { expect, it } from 'vitest';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { WILL_ID_MIN, writeDeduplicationId } from '../../src/contract/will.js';
-import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
-import { SERVICE } from '../../src/kv/keys.js';
-import { keyWords } from '../../src/ops/storage/ranges.js';
-import { Admissions, BRIDGE_STATES_BYTES } from '../../src/retain/admission.js';
+import { keyWords } from '../../src/admin/ops/storage/ranges.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { WILL_ID_MIN, writeDeduplicationId } from '../../src/common/contract/will.js';
+import { MemoryEngine } from '../../src/storage/kv/engine/memory-engine.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
+import { Admissions, BRIDGE_STATES_BYTES } from '../../src/storage/retain/admission.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { cases, SEED } from '../seed.js';
 import { SeededRandom } from '../sim/random.js';

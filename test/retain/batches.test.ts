@@ -1,10 +1,10 @@
 /** A RETAIN_BATCH has the same replies and the same effect as its single requests. */
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { ByteWriter } from '../../src/base/bytes.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { readPartReplies, SET_BY, writeRetain } from '../../src/contract/retain.js';
-import { SERVICE } from '../../src/kv/keys.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { readPartReplies, SET_BY, writeRetain } from '../../src/common/contract/retain.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { cases, SEED } from '../seed.js';
 import { page, set } from './retain-calls.js';

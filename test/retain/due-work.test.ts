@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { OP } from '../../src/contract/contract.js';
-import { SERVICE } from '../../src/kv/keys.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
 import { StoreHarness, TENANT } from '../kv/store-harness.js';
 import { setRequest } from './retain-calls.js';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { NO_BYTES } from '../../src/base/bytes.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
+import { NO_BYTES } from '../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
 import {
   aliveMsWithoutDevice,
   departureFence,
@@ -10,15 +10,15 @@ import {
   writeClearUnlessLater,
   writeRetain,
   writeStatusLookup,
-} from '../../src/contract/retain.js';
-import { SERVICE } from '../../src/kv/keys.js';
+} from '../../src/common/contract/retain.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
 import {
   DUE_ORDER_VERSION,
   FENCE_VERSION,
   SUCCESSOR_VERSION,
   UNCERTAIN_WILL_VERSION,
-} from '../../src/kv/migrate/old-rules.js';
-import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
+} from '../../src/storage/kv/migrate/old-rules.js';
+import { RANGE_VERSION } from '../../src/storage/kv/replicated/records.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { page, setRequest } from './retain-calls.js';

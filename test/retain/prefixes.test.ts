@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
-import { OP } from '../../src/contract/contract.js';
-import { RetainedPrefixes, retainedPrefixesMemory } from '../../src/contract/retained-prefixes.js';
-import { hashKeys } from '../../src/topic/hash.js';
-import { matches } from '../../src/topic/topic.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { RetainedPrefixes, retainedPrefixesMemory } from '../../src/common/contract/retained-prefixes.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
+import { matches } from '../../src/common/topic/topic.js';
 import { Broker } from '../mqtt/harness.js';
 import { cases } from '../seed.js';
 

@@ -1,7 +1,7 @@
-import { type ByteReader, type ByteWriter, NO_BYTES } from '../../src/base/bytes.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import type { Message } from '../../src/contract/message.js';
-import { readPageCount, readPageEnd, writeLookup, writeRetain } from '../../src/contract/retain.js';
+import { type ByteReader, type ByteWriter, NO_BYTES } from '../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import type { Message } from '../../src/common/contract/message.js';
+import { readPageCount, readPageEnd, writeLookup, writeRetain } from '../../src/common/contract/retain.js';
 import { message, readMessageCopy, type StoreHarness, TENANT } from '../kv/store-harness.js';
 
 // These helpers send the retained-message requests of an mqtt thread to a store.

@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { ByteWriter } from '../../src/base/bytes.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { writeMessage } from '../../src/contract/message.js';
-import { WILL_ID_MIN, writeDeduplicationId } from '../../src/contract/will.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { writeMessage } from '../../src/common/contract/message.js';
+import { WILL_ID_MIN, writeDeduplicationId } from '../../src/common/contract/will.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import { ByteWriter } from '../../src/base/bytes.js';
-import { STATUS } from '../../src/contract/contract.js';
-import { writeMessage } from '../../src/contract/message.js';
-import { SERVICE } from '../../src/kv/keys.js';
-import { isEmpty, wholeService } from '../../src/kv/kv.js';
-import { keyWords } from '../../src/ops/storage/ranges.js';
+import { keyWords } from '../../src/admin/ops/storage/ranges.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
+import { STATUS } from '../../src/common/contract/contract.js';
+import { writeMessage } from '../../src/common/contract/message.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
+import { isEmpty, wholeService } from '../../src/storage/kv/kv.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { look, set } from './retain-calls.js';
 

@@ -1,7 +1,7 @@
-/** The wills that are stored with statuses (src/retain/setter.ts). */
+/** The wills that are stored with statuses (src/storage/retain/setter.ts). */
 import { expect, it } from 'vitest';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { type RetainQuotas, SET_BY, writeRetain } from '../../src/contract/retain.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { type RetainQuotas, SET_BY, writeRetain } from '../../src/common/contract/retain.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { page } from './retain-calls.js';
 

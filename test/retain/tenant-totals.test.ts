@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest';
-import { ByteWriter } from '../../src/base/bytes.js';
-import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
-import { KIND_TOPIC, SERVICE } from '../../src/kv/keys.js';
-import { wholeService } from '../../src/kv/kv.js';
-import { TenantTotals } from '../../src/retain/tenant-totals.js';
-import { topicKey } from '../../src/retain/topic-key.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
+import { MemoryEngine } from '../../src/storage/kv/engine/memory-engine.js';
+import { KIND_TOPIC, SERVICE } from '../../src/storage/kv/keys.js';
+import { wholeService } from '../../src/storage/kv/kv.js';
+import { TenantTotals } from '../../src/storage/retain/tenant-totals.js';
+import { topicKey } from '../../src/storage/retain/topic-key.js';
 
 const keyOf = (tenant: string, topic: string) =>
   topicKey(new ByteWriter(32), SERVICE.RETAINED, tenant, KIND_TOPIC, Buffer.from(topic)).copy();

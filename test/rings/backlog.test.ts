@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { AssertionError } from '../../src/base/assert.js';
-import { Backlog } from '../../src/rings/backlog.js';
+import { AssertionError } from '../../src/common/base/assert.js';
+import { Backlog } from '../../src/common/rings/backlog.js';
 import { heldBytes } from '../base/held-bytes.js';
 import { cases } from '../seed.js';
 

@@ -1,6 +1,6 @@
-import { assert } from '../../src/base/assert.js';
-import { createMesh, Mesh, type MeshOptions } from '../../src/rings/mesh.js';
-import { type Bell, FRAME_BYTES_MAX, type PeerFrameHandler } from '../../src/rings/rings.js';
+import { assert } from '../../src/common/base/assert.js';
+import { createMesh, Mesh, type MeshOptions } from '../../src/common/rings/mesh.js';
+import { type Bell, FRAME_BYTES_MAX, type PeerFrameHandler } from '../../src/common/rings/rings.js';
 
 /** Smaller than the product's rings, whose allocation would take half the time of a typical test. */
 const RING_BYTES = 128 * 1024;

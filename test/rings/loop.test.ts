@@ -1,9 +1,9 @@
 import { performance } from 'node:perf_hooks';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { AsyncBell } from '../../src/rings/io/async-bell.js';
-import { TurnLoop } from '../../src/rings/io/loop.js';
-import { createMesh, Mesh } from '../../src/rings/mesh.js';
+import { AsyncBell } from '../../src/common/rings/io/async-bell.js';
+import { TurnLoop } from '../../src/common/rings/io/loop.js';
+import { createMesh, Mesh } from '../../src/common/rings/mesh.js';
 
 describe('the turn of a read', () => {
   let meshes: Mesh[];

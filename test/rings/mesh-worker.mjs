@@ -1,8 +1,8 @@
 // One thread of a mesh under test; threads.test.ts says what it is to do.
 import { parentPort, workerData } from 'node:worker_threads';
-import { AsyncBell } from '../../dist/src/rings/io/async-bell.js';
-import { TurnLoop } from '../../dist/src/rings/io/loop.js';
-import { Mesh } from '../../dist/src/rings/mesh.js';
+import { AsyncBell } from '../../dist/src/common/rings/io/async-bell.js';
+import { TurnLoop } from '../../dist/src/common/rings/io/loop.js';
+import { Mesh } from '../../dist/src/common/rings/mesh.js';
 import { Sink, Source } from './pattern.mjs';
 
 const { part, job } = workerData;

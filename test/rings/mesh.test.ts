@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { describe, expect, it, vi } from 'vitest';
-import { createMesh, Mesh } from '../../src/rings/mesh.js';
-import type { Bell, MeshPart } from '../../src/rings/rings.js';
+import { createMesh, Mesh } from '../../src/common/rings/mesh.js';
+import type { Bell, MeshPart } from '../../src/common/rings/rings.js';
 import { cases } from '../seed.js';
 import { InlineMesh } from './inline-mesh.js';
 

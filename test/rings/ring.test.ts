@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { AssertionError } from '../../src/base/assert.js';
-import { createRing, RingReader, RingWriter } from '../../src/rings/ring.js';
-import type { RingMemory } from '../../src/rings/rings.js';
+import { AssertionError } from '../../src/common/base/assert.js';
+import { createRing, RingReader, RingWriter } from '../../src/common/rings/ring.js';
+import type { RingMemory } from '../../src/common/rings/rings.js';
 import { cases } from '../seed.js';
 
 const NOTHING = () => {};

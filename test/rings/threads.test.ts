@@ -2,10 +2,10 @@ import { once } from 'node:events';
 import { resolve } from 'node:path';
 import { Worker } from 'node:worker_threads';
 import { afterEach, describe, expect, it } from 'vitest';
-import { AsyncBell } from '../../src/rings/io/async-bell.js';
-import { TurnLoop } from '../../src/rings/io/loop.js';
-import { pinThread } from '../../src/rings/io/pin.js';
-import { createMesh, Mesh, type MeshMemory } from '../../src/rings/mesh.js';
+import { AsyncBell } from '../../src/common/rings/io/async-bell.js';
+import { TurnLoop } from '../../src/common/rings/io/loop.js';
+import { pinThread } from '../../src/common/rings/io/pin.js';
+import { createMesh, Mesh, type MeshMemory } from '../../src/common/rings/mesh.js';
 import { cases } from '../seed.js';
 
 const WORKER = new URL('./mesh-worker.mjs', import.meta.url);
@@ -174,7 +174,7 @@ describe('pinning', () => {
 
   it.runIf(process.platform === 'linux')('binds only the calling thread, until it is unpinned', async () => {
     const program = `
-      const { pinThread, unpinThread } = require(${JSON.stringify(resolve('dist/src/rings/io/pin.js'))});
+      const { pinThread, unpinThread } = require(${JSON.stringify(resolve('dist/src/common/rings/io/pin.js'))});
       const cpus = of => /Cpus_allowed_list:\\s*(\\S+)/.exec(require('node:fs').readFileSync(\`/proc/\${of}/status\`))[1];
       const all = cpus('self');
       pinThread(parseInt(all));

@@ -1,8 +1,8 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import { ByteReader } from '../../src/base/bytes.js';
-import { readTableChanges } from '../../src/contract/route-table.js';
-import { Classes, ClassTable } from '../../src/routes/classes.js';
-import { FilterTable } from '../../src/topic/filter-table.js';
+import { Classes, ClassTable } from '../../src/broker/routes/classes.js';
+import { ByteReader } from '../../src/common/base/bytes.js';
+import { readTableChanges } from '../../src/common/contract/route-table.js';
+import { FilterTable } from '../../src/common/topic/filter-table.js';
 import { KEYS, TENANT } from './route-calls.js';
 
 let table: ClassTable;

@@ -1,6 +1,6 @@
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { beginRangeEvent, RANGE_EVENT } from '../../src/contract/range-sets.js';
-import type { StoreRanges } from '../../src/store/store.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import { beginRangeEvent, RANGE_EVENT } from '../../src/common/contract/range-sets.js';
+import type { StoreRanges } from '../../src/storage/store/store.js';
 
 /** Plays the match thread for a ROUTES_RANGE of a store under test: every barrier ends at once. */
 export function passBarrier(ranges: StoreRanges, matchPeer: number, body: Uint8Array): void {

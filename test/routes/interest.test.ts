@@ -1,20 +1,20 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { CounterBlock } from '../../src/base/metrics.js';
-import { HOST_PEER, type HostList, MODULE } from '../../src/contract/hosts.js';
-import { WANTS } from '../../src/contract/interest.js';
+import { ClassTable } from '../../src/broker/routes/classes.js';
+import { Interest } from '../../src/broker/routes/interest.js';
+import { Origin } from '../../src/broker/routes/origin.js';
+import { RouteIndex } from '../../src/broker/routes/route-index.js';
+import { Routes } from '../../src/broker/routes/routes.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import { CounterBlock } from '../../src/common/base/metrics.js';
+import { HOST_PEER, type HostList, MODULE } from '../../src/common/contract/hosts.js';
+import { WANTS } from '../../src/common/contract/interest.js';
 import {
   type HostRoute,
   type Route,
   readMatched,
   writeMatch,
   writeRouteChange,
-} from '../../src/contract/routes.js';
-import { ClassTable } from '../../src/routes/classes.js';
-import { Interest } from '../../src/routes/interest.js';
-import { Origin } from '../../src/routes/origin.js';
-import { RouteIndex } from '../../src/routes/route-index.js';
-import { Routes } from '../../src/routes/routes.js';
+} from '../../src/common/contract/routes.js';
 import { KEYS, shardRoute, TENANT } from './route-calls.js';
 
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { WANTS } from '../../src/contract/interest.js';
-import { Origin } from '../../src/routes/origin.js';
+import { Origin } from '../../src/broker/routes/origin.js';
+import { WANTS } from '../../src/common/contract/interest.js';
 import { cases, randomFor } from '../seed.js';
 
 const STATE = { wants: 0, announced: 0, isEmpty: false };

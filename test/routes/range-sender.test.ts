@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import { PART_BYTES } from '../../src/routes/host-stream.js';
-import { OwnSet } from '../../src/routes/own-set.js';
-import { RangeSender } from '../../src/routes/range-sender.js';
+import { PART_BYTES } from '../../src/broker/routes/host-stream.js';
+import { OwnSet } from '../../src/broker/routes/own-set.js';
+import { RangeSender } from '../../src/broker/routes/range-sender.js';
 
 it('ends a set in one frame even if its head fills a part', () => {
   let frames = 0;

@@ -1,19 +1,19 @@
 import { expect } from 'vitest';
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { WANTS } from '../../src/contract/interest.js';
-import { readTableChanges } from '../../src/contract/route-table.js';
+import { type RoutesCluster, RoutesService } from '../../src/broker/routes/service.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { WANTS } from '../../src/common/contract/interest.js';
+import { readTableChanges } from '../../src/common/contract/route-table.js';
 import {
   type Matched,
   type Route,
   readMatched,
   writeMatch,
   writeRouteChange,
-} from '../../src/contract/routes.js';
-import { type RoutesCluster, RoutesService } from '../../src/routes/service.js';
-import { FilterTable } from '../../src/topic/filter-table.js';
-import { hashKeys } from '../../src/topic/hash.js';
-import { ValueList } from '../../src/topic/value-list.js';
+} from '../../src/common/contract/routes.js';
+import { FilterTable } from '../../src/common/topic/filter-table.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
+import { ValueList } from '../../src/common/topic/value-list.js';
 
 export const TENANT = 'acme';
 export const KEYS = hashKeys(7);

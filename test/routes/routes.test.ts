@@ -1,10 +1,10 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { OP } from '../../src/contract/contract.js';
-import { WANTS } from '../../src/contract/interest.js';
-import { ROUTE_RESULT, writeRouteChange } from '../../src/contract/routes.js';
-import { Classes, ClassTable } from '../../src/routes/classes.js';
-import { RouteTable } from '../../src/routes/route-table.js';
+import { Classes, ClassTable } from '../../src/broker/routes/classes.js';
+import { RouteTable } from '../../src/broker/routes/route-table.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { WANTS } from '../../src/common/contract/interest.js';
+import { ROUTE_RESULT, writeRouteChange } from '../../src/common/contract/routes.js';
 import { cases } from '../seed.js';
 import { KEYS, MatchThread, shardRoute, TENANT } from './route-calls.js';
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { Agenda } from '../../src/rpc/agenda.js';
+import { Agenda } from '../../src/cluster/rpc/agenda.js';
 
 const clock = { monotonicMs: () => performance.now(), wallMs: () => 0 };
 

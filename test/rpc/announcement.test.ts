@@ -7,13 +7,13 @@ import {
   decodeAnnouncement,
   encodeAnnouncement,
   GROUPS_MAX,
-} from '../../src/rpc/announcement.js';
-import { DIRECTIVE_GROUPS_MAX, decodeWeights, encodeWeights } from '../../src/rpc/traffic.js';
-import { GroupWeight } from '../../src/schema/gen/group-weight.js';
-import { ServiceAnnouncement } from '../../src/schema/gen/service-announcement.js';
-import { ServiceAttribute } from '../../src/schema/gen/service-attribute.js';
-import { TrafficDirective } from '../../src/schema/gen/traffic-directive.js';
-import { MessageBuilder } from '../../src/schema/schema.js';
+} from '../../src/cluster/rpc/announcement.js';
+import { DIRECTIVE_GROUPS_MAX, decodeWeights, encodeWeights } from '../../src/cluster/rpc/traffic.js';
+import { GroupWeight } from '../../src/common/schema/gen/group-weight.js';
+import { ServiceAnnouncement } from '../../src/common/schema/gen/service-announcement.js';
+import { ServiceAttribute } from '../../src/common/schema/gen/service-attribute.js';
+import { TrafficDirective } from '../../src/common/schema/gen/traffic-directive.js';
+import { MessageBuilder } from '../../src/common/schema/schema.js';
 import { cases } from '../seed.js';
 
 const ANNOUNCED: Announcement = {

@@ -1,6 +1,6 @@
-import type { RpcResult } from '../../src/rpc/failure.js';
-import type { Handlers } from '../../src/rpc/handler.js';
-import { bidiStream, type Codec, defineService, opaque, unary } from '../../src/rpc/service.js';
+import type { RpcResult } from '../../src/cluster/rpc/failure.js';
+import type { Handlers } from '../../src/cluster/rpc/handler.js';
+import { bidiStream, type Codec, defineService, opaque, unary } from '../../src/cluster/rpc/service.js';
 
 /** JSON, for values of tests; what is no object of the kind is refused. */
 export function json<T>(isValue: (value: unknown) => boolean): Codec<T> {

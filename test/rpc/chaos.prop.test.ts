@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { RpcResult } from '../../src/rpc/failure.js';
-import type { RunningServer } from '../../src/rpc/rpc.js';
+import type { RpcResult } from '../../src/cluster/rpc/failure.js';
+import type { RunningServer } from '../../src/cluster/rpc/rpc.js';
 import { cases } from '../seed.js';
 import { bank, handlers } from './bank.js';
 import { type Node, World } from './world.js';

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { type Announcement, encodeAnnouncement } from '../../src/rpc/announcement.js';
-import type { RpcResult } from '../../src/rpc/failure.js';
-import type { Reply } from '../../src/rpc/handler.js';
+import { type Announcement, encodeAnnouncement } from '../../src/cluster/rpc/announcement.js';
+import type { RpcResult } from '../../src/cluster/rpc/failure.js';
+import type { Reply } from '../../src/cluster/rpc/handler.js';
 import { bank, handlers } from './bank.js';
 import { World } from './world.js';
 

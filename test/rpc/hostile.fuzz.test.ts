@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { RpcEndpoint, StreamSink } from '../../src/rpc/transport.js';
+import type { RpcEndpoint, StreamSink } from '../../src/cluster/rpc/transport.js';
 import { cases } from '../seed.js';
 import { bank, handlers } from './bank.js';
 import { World } from './world.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { Agenda } from '../../src/rpc/agenda.js';
-import type { RpcEndpoint } from '../../src/rpc/transport.js';
+import { Agenda } from '../../src/cluster/rpc/agenda.js';
+import type { RpcEndpoint } from '../../src/cluster/rpc/transport.js';
 import { InProcessTransport } from './one-process.js';
 import { transportContract } from './transport-contract.js';
 import { CONTEXT, Hearing } from './transport-ends.js';

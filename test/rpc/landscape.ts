@@ -1,5 +1,5 @@
-import type { AgentMember, AgentOutput, SharedMap } from '../../src/overlay/agent.js';
-import type { AgentHost } from '../../src/rpc/rpc.js';
+import type { AgentMember, AgentOutput, SharedMap } from '../../src/cluster/overlay/agent.js';
+import type { AgentHost } from '../../src/cluster/rpc/rpc.js';
 import { MuteAgent } from './mute-agent.js';
 import type { Node, World } from './world.js';
 

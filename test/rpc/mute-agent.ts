@@ -1,4 +1,4 @@
-import type { Agent, AgentMember, SharedMap } from '../../src/overlay/agent.js';
+import type { Agent, AgentMember, SharedMap } from '../../src/cluster/overlay/agent.js';
 
 /** An agent whose members send each other nothing, as services do, and whose maps stay empty. */
 export abstract class MuteAgent implements Agent {

@@ -1,4 +1,4 @@
-import { type RpcFailure, rpcFailure } from '../../src/rpc/failure.js';
+import { type RpcFailure, rpcFailure } from '../../src/cluster/rpc/failure.js';
 import type {
   Call,
   CallContext,
@@ -7,7 +7,7 @@ import type {
   StreamCall,
   StreamSink,
   UnarySink,
-} from '../../src/rpc/transport.js';
+} from '../../src/cluster/rpc/transport.js';
 import type { Node, World } from './world.js';
 
 /** Messages of one direction of a stream that are on their way. */

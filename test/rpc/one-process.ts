@@ -1,7 +1,7 @@
-import type { Agenda } from '../../src/rpc/agenda.js';
-import { rpcFailure } from '../../src/rpc/failure.js';
-import { InProcessChannel, NO_STREAM } from '../../src/rpc/in-process.js';
-import type { RpcChannel, RpcEndpoint, RpcTransport } from '../../src/rpc/transport.js';
+import type { Agenda } from '../../src/cluster/rpc/agenda.js';
+import { rpcFailure } from '../../src/cluster/rpc/failure.js';
+import { InProcessChannel, NO_STREAM } from '../../src/cluster/rpc/in-process.js';
+import type { RpcChannel, RpcEndpoint, RpcTransport } from '../../src/cluster/rpc/transport.js';
 
 /** Endpoints of one process by address, for clusters within one thread. */
 export class InProcessTransport implements RpcTransport {

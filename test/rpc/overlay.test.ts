@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { Agenda } from '../../src/rpc/agenda.js';
-import type { RpcResult } from '../../src/rpc/failure.js';
-import { Rpc, type RunningServer } from '../../src/rpc/rpc.js';
-import type { RpcEndpoint } from '../../src/rpc/transport.js';
+import { Agenda } from '../../src/cluster/rpc/agenda.js';
+import type { RpcResult } from '../../src/cluster/rpc/failure.js';
+import { Rpc, type RunningServer } from '../../src/cluster/rpc/rpc.js';
+import type { RpcEndpoint } from '../../src/cluster/rpc/transport.js';
 import { Cluster, type Host, halves } from '../overlay/cluster.js';
 import { seededRandom } from '../underlay/loop.js';
 import { bank, handlers } from './bank.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { RpcResult } from '../../src/rpc/failure.js';
+import type { RpcResult } from '../../src/cluster/rpc/failure.js';
 import { bank, handlers, kinds } from './bank.js';
 import { type Node, World } from './world.js';
 

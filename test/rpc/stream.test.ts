@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { BidiWriter } from '../../src/rpc/handler.js';
+import type { BidiWriter } from '../../src/cluster/rpc/handler.js';
 import { bank, handlers } from './bank.js';
 import { World } from './world.js';
 

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { RpcResult } from '../../src/rpc/failure.js';
-import { DIRECTIVES_MAX, Directives } from '../../src/rpc/traffic.js';
+import type { RpcResult } from '../../src/cluster/rpc/failure.js';
+import { DIRECTIVES_MAX, Directives } from '../../src/cluster/rpc/traffic.js';
 import { bank, handlers } from './bank.js';
 import { World } from './world.js';
 

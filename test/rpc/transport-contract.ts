@@ -1,6 +1,12 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { RPC_FAILURE_CODES } from '../../src/rpc/failure.js';
-import type { CallContext, RpcChannel, RpcEndpoint, StreamSink, UnarySink } from '../../src/rpc/transport.js';
+import { RPC_FAILURE_CODES } from '../../src/cluster/rpc/failure.js';
+import type {
+  CallContext,
+  RpcChannel,
+  RpcEndpoint,
+  StreamSink,
+  UnarySink,
+} from '../../src/cluster/rpc/transport.js';
 import {
   ask,
   CONTEXT,
@@ -34,7 +40,7 @@ function numbers(messages: readonly Uint8Array[]): number[] {
   return messages.map(body => Buffer.from(body.buffer, body.byteOffset, body.length).readUInt32LE());
 }
 
-/** Defines the tests that every transport must pass. `src/rpc/transport.ts` states the contract. */
+/** Defines the tests that every transport must pass. `src/cluster/rpc/transport.ts` states the contract. */
 export function transportContract(name: string, makeWorld: () => RpcWorld): void {
   describe(`calls by ${name}`, () => {
     let world: RpcWorld;

@@ -1,4 +1,4 @@
-import type { RpcFailure } from '../../src/rpc/failure.js';
+import type { RpcFailure } from '../../src/cluster/rpc/failure.js';
 import type {
   Call,
   CallContext,
@@ -7,7 +7,7 @@ import type {
   StreamCall,
   StreamSink,
   UnarySink,
-} from '../../src/rpc/transport.js';
+} from '../../src/cluster/rpc/transport.js';
 import { DEADLINE_MS } from '../e2e/deadline.js';
 
 /** Both ends of calls, as tests of transports need them. */

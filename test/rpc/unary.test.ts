@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { CALL_BYTES_MAX } from '../../src/rpc/client.js';
-import type { RpcResult } from '../../src/rpc/failure.js';
-import type { Reply } from '../../src/rpc/handler.js';
+import { CALL_BYTES_MAX } from '../../src/cluster/rpc/client.js';
+import type { RpcResult } from '../../src/cluster/rpc/failure.js';
+import type { Reply } from '../../src/cluster/rpc/handler.js';
 import { bank, handlers, kinds } from './bank.js';
 import { type Node, World } from './world.js';
 

@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { WeightedRoundRobin } from '../../src/rpc/weighted-round-robin.js';
+import { WeightedRoundRobin } from '../../src/cluster/rpc/weighted-round-robin.js';
 
 /** Picks per index. */
 function counts(picks: number, size: number, pick: () => number): number[] {

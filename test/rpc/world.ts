@@ -1,5 +1,5 @@
-import type { Env } from '../../src/base/env.js';
-import { Rpc } from '../../src/rpc/rpc.js';
+import { Rpc } from '../../src/cluster/rpc/rpc.js';
+import type { Env } from '../../src/common/base/env.js';
 import { SeededRandom } from '../crdt/seeded.js';
 import { Landscape } from './landscape.js';
 import { Network } from './network.js';

@@ -26,7 +26,7 @@ describe('a change repeats', () => {
   it.each([
     [PLAIN, [PLAIN, TIDY]],
     ['docs/kv.md', [READER, TIDY]],
-    ['src/kv/kv.ts', [PLAIN, READER, TIDY]],
+    ['src/storage/kv/kv.ts', [PLAIN, READER, TIDY]],
     ['test/kv/harness.ts', [PLAIN, READER, TIDY]],
   ])('the tests that depend on %s', (path, tests) => {
     expect(repeated({ [path]: 'changed' })).toEqual(tests);

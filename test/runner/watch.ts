@@ -4,7 +4,7 @@ import type { TestProject } from 'vitest/node';
 
 /** The compiler also emits code that has type errors, and a failed bundler leaves no bundle. So no old code remains. */
 function build(): void {
-  for (const step of ['npx tsc', 'node src/node/bundle.js'])
+  for (const step of ['npx tsc', 'node src/program/node/bundle.js'])
     spawnSync(step, { shell: true, stdio: 'inherit' });
 }
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { HostRecord } from '../../src/schema/gen/host-record.js';
-import { Payload } from '../../src/schema/gen/payload.js';
-import { CheckedBuffer, MALFORMED, MessageBuilder } from '../../src/schema/schema.js';
+import { HostRecord } from '../../src/common/schema/gen/host-record.js';
+import { Payload } from '../../src/common/schema/gen/payload.js';
+import { CheckedBuffer, MALFORMED, MessageBuilder } from '../../src/common/schema/schema.js';
 
 function payloadBytes(): Uint8Array {
   const builder = new MessageBuilder(16);

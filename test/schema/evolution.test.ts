@@ -1,13 +1,13 @@
 import { describe, expect, it } from 'vitest';
-import { Alive } from '../../src/schema/gen/alive.js';
-import { Answer } from '../../src/schema/gen/answer.js';
-import { Gone } from '../../src/schema/gen/gone.js';
-import { HostRecord } from '../../src/schema/gen/host-record.js';
-import { Message } from '../../src/schema/gen/message.js';
-import { Packet } from '../../src/schema/gen/packet.js';
-import { Ping } from '../../src/schema/gen/ping.js';
-import { MessageBuilder } from '../../src/schema/schema.js';
-import { decodePacket, PROTOCOL } from '../../src/underlay/wire/codec.js';
+import { decodePacket, PROTOCOL } from '../../src/cluster/underlay/wire/codec.js';
+import { Alive } from '../../src/common/schema/gen/alive.js';
+import { Answer } from '../../src/common/schema/gen/answer.js';
+import { Gone } from '../../src/common/schema/gen/gone.js';
+import { HostRecord } from '../../src/common/schema/gen/host-record.js';
+import { Message } from '../../src/common/schema/gen/message.js';
+import { Packet } from '../../src/common/schema/gen/packet.js';
+import { Ping } from '../../src/common/schema/gen/ping.js';
+import { MessageBuilder } from '../../src/common/schema/schema.js';
 
 /**
  * Packets as a node of the next release (`next.fbs`) and of an earlier one would write them, built field by field:

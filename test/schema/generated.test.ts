@@ -9,7 +9,7 @@ import { lacks } from '../requirements.js';
 /** The flatc version that `generate.sh` expects. Other versions lay out the code differently. */
 const FLATC = 'flatc version 2.0.8';
 const found = spawnSync('flatc', ['--version'], { encoding: 'utf8' }).stdout?.trim() ?? 'no flatc';
-const schemaFolder = fileURLToPath(new URL('../../src/schema/', import.meta.url));
+const schemaFolder = fileURLToPath(new URL('../../src/common/schema/', import.meta.url));
 
 const missing = found === FLATC ? undefined : `the schema tests need ${FLATC}, but found ${found}`;
 

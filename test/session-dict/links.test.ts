@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { HostLinks } from '../../src/session-dict/links.js';
-import { decodeBatch, encodeResponse, MESSAGE, RESPONSE } from '../../src/session-dict/messages.js';
+import { HostLinks } from '../../src/broker/session-dict/links.js';
+import { decodeBatch, encodeResponse, MESSAGE, RESPONSE } from '../../src/broker/session-dict/messages.js';
 
 const { CLAIM, RELEASE, CLOSED } = MESSAGE;
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { RecentClaims } from '../../src/session-dict/recent-claims.js';
+import { RecentClaims } from '../../src/broker/session-dict/recent-claims.js';
 
 it('a refused claim supersedes no connection, and does not hide the claim before it', () => {
   const claims = new RecentClaims();

@@ -1,10 +1,10 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { writeOwnership } from '../../src/contract/session-dict.js';
-import { encodeResponse, MESSAGE, RESPONSE } from '../../src/session-dict/messages.js';
-import { SessionDict } from '../../src/session-dict/session-dict.js';
+import { encodeResponse, MESSAGE, RESPONSE } from '../../src/broker/session-dict/messages.js';
+import { SessionDict } from '../../src/broker/session-dict/session-dict.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { writeOwnership } from '../../src/common/contract/session-dict.js';
 import { cases } from '../seed.js';
 
 interface Kick {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { TIMINGS } from '../../src/base/timings.js';
-import { dictService } from '../../src/session-dict/service.js';
-import { BatchStreams, batchHandlers } from '../../src/session-dict/streams.js';
+import { dictService } from '../../src/broker/session-dict/service.js';
+import { BatchStreams, batchHandlers } from '../../src/broker/session-dict/streams.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
 import { World } from '../rpc/world.js';
 import { SEED } from '../seed.js';
 

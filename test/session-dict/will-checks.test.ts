@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { TIMINGS } from '../../src/base/timings.js';
-import { WillChecks } from '../../src/session-dict/will-checks.js';
+import { WillChecks } from '../../src/broker/session-dict/will-checks.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
 
 const { claimWaitMs, refuseAfterMs } = TIMINGS;
 

@@ -1,9 +1,4 @@
 import { describe, expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { DEFAULT_GRACE } from '../../src/base/reconnect-grace.js';
-import { TIMINGS } from '../../src/base/timings.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { KICK, STOP_GRACE_MS, writeOwnership } from '../../src/contract/session-dict.js';
 import {
   type DictMessage,
   decodeBatch,
@@ -11,8 +6,13 @@ import {
   encodeResponse,
   MESSAGE,
   RESPONSE,
-} from '../../src/session-dict/messages.js';
-import { SessionDict } from '../../src/session-dict/session-dict.js';
+} from '../../src/broker/session-dict/messages.js';
+import { SessionDict } from '../../src/broker/session-dict/session-dict.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import { DEFAULT_GRACE } from '../../src/common/base/reconnect-grace.js';
+import { TIMINGS } from '../../src/common/base/timings.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { KICK, STOP_GRACE_MS, writeOwnership } from '../../src/common/contract/session-dict.js';
 
 const [SELF, OTHER, THIRD] = [1, 2, 3];
 /** This node has no clients, and therefore keeps no wills. */

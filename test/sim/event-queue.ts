@@ -1,4 +1,4 @@
-import { assert } from '../../src/base/assert.js';
+import { assert } from '../../src/common/base/assert.js';
 
 /** The receiver of events. Each actor defines its own values of `what`. */
 export interface Actor {

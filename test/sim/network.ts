@@ -1,6 +1,6 @@
-import { assert } from '../../src/base/assert.js';
-import type { Address, Path } from '../../src/underlay/message.js';
-import { DATAGRAM_BYTES_MAX } from '../../src/underlay/transport.js';
+import type { Address, Path } from '../../src/cluster/underlay/message.js';
+import { DATAGRAM_BYTES_MAX } from '../../src/cluster/underlay/transport.js';
+import { assert } from '../../src/common/base/assert.js';
 import type { Actor } from './event-queue.js';
 import { SimNode } from './node.js';
 import type { SeededRandom } from './random.js';

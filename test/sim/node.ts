@@ -1,5 +1,5 @@
-import type { Clock } from '../../src/base/env.js';
-import type { Address, Path } from '../../src/underlay/message.js';
+import type { Address, Path } from '../../src/cluster/underlay/message.js';
+import type { Clock } from '../../src/common/base/env.js';
 import type { Actor } from './event-queue.js';
 import type { World } from './world.js';
 

@@ -1,4 +1,4 @@
-import type { Random } from '../../src/base/env.js';
+import type { Random } from '../../src/common/base/env.js';
 
 /** A stream of random numbers that depends only on its seed. Streams forked under different names are independent. */
 export class SeededRandom implements Random {

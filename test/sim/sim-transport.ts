@@ -1,5 +1,9 @@
-import type { Address, Path } from '../../src/underlay/message.js';
-import { STREAM_PACKET_BYTES_MAX, type Transport, type TransportSink } from '../../src/underlay/transport.js';
+import type { Address, Path } from '../../src/cluster/underlay/message.js';
+import {
+  STREAM_PACKET_BYTES_MAX,
+  type Transport,
+  type TransportSink,
+} from '../../src/cluster/underlay/transport.js';
 import type { Network } from './network.js';
 import type { Process, SimNode } from './node.js';
 

@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { Address, Path } from '../../src/underlay/message.js';
+import type { Address, Path } from '../../src/cluster/underlay/message.js';
 import { EventQueue } from './event-queue.js';
 import { Network } from './network.js';
 import { NodeClock, type Process, type SimNode } from './node.js';

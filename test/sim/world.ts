@@ -24,7 +24,7 @@
  * Limits: processing costs no virtual time, so delay, loss and bandwidth are simulated, but overload is not. A paused
  * process gets its overdue timers before the packets that waited, as an event loop does after SIGSTOP and SIGCONT.
  */
-import { assert } from '../../src/base/assert.js';
+import { assert } from '../../src/common/base/assert.js';
 import { type Actor, EventQueue } from './event-queue.js';
 import { SeededRandom } from './random.js';
 import { Trace } from './trace.js';

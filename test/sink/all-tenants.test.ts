@@ -1,12 +1,12 @@
 /** The division of one sink among its tenants. test/e2e/all-tenants.test.ts has the sessions. */
 import { crc32 } from 'node:zlib';
 import { expect, it } from 'vitest';
-import { bridgeErrors, bridges } from '../../src/config/bridges.js';
-import { decodeBatch, type SinkRecord } from '../../src/connector/sink-record.js';
-import { Message } from '../../src/contract/message.js';
-import { Publication } from '../../src/mqtt/message/publication.js';
-import type { Outcome } from '../../src/sink/outcome.js';
-import { Sink } from '../../src/sink/sink.js';
+import { bridgeErrors, bridges } from '../../src/broker/config/bridges.js';
+import { Publication } from '../../src/broker/mqtt/message/publication.js';
+import { Message } from '../../src/common/contract/message.js';
+import { decodeBatch, type SinkRecord } from '../../src/integrations/connector/sink-record.js';
+import type { Outcome } from '../../src/integrations/sink/outcome.js';
+import { Sink } from '../../src/integrations/sink/sink.js';
 import { SILENT } from '../api/calls.js';
 
 const SETTINGS = { url: 'http://far', topics: [{ filter: '#' }], allTenants: true };

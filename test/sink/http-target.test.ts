@@ -5,11 +5,11 @@ import { buffer } from 'node:stream/consumers';
 import { gunzipSync } from 'node:zlib';
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { bridges } from '../../src/config/bridges.js';
-import type { SinkRecord } from '../../src/connector/sink-record.js';
-import { BODY_FORMATS } from '../../src/sink/io/http-body.js';
-import { failureOf } from '../../src/sink/io/target.js';
-import { openTarget } from '../../src/sink/io/targets.js';
+import { bridges } from '../../src/broker/config/bridges.js';
+import type { SinkRecord } from '../../src/integrations/connector/sink-record.js';
+import { BODY_FORMATS } from '../../src/integrations/sink/io/http-body.js';
+import { failureOf } from '../../src/integrations/sink/io/target.js';
+import { openTarget } from '../../src/integrations/sink/io/targets.js';
 import { cases } from '../seed.js';
 
 const recordsOf = (...texts: string[]) =>

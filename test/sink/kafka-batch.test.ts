@@ -1,6 +1,6 @@
 import { createRecordsBatch } from '@platformatic/kafka';
 import { expect, it } from 'vitest';
-import { encodeRecordBatch } from '../../src/sink/io/kafka-batch.js';
+import { encodeRecordBatch } from '../../src/integrations/sink/io/kafka-batch.js';
 import { cases, randomFor } from '../seed.js';
 
 it("a record batch has the bytes that the library's encoder writes", () => {

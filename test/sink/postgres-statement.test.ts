@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { withBatch } from '../../src/sink/io/postgres-statement.js';
+import { withBatch } from '../../src/integrations/sink/io/postgres-statement.js';
 
 it.each([
   ['select 1', 'with BATCH select 1'],

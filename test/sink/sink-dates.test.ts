@@ -1,6 +1,6 @@
 import { beforeEach, expect, it } from 'vitest';
-import type { Dates } from '../../src/base/dates.js';
-import { SinkDates } from '../../src/sink/sink-dates.js';
+import type { Dates } from '../../src/common/base/dates.js';
+import { SinkDates } from '../../src/integrations/sink/sink-dates.js';
 
 const HOUR = 3_600_000;
 let nowMs: number;

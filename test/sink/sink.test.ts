@@ -1,14 +1,14 @@
 /** Plays generated schedules of messages, outages, rejections and lost sessions through a sink. */
 import { crc32 } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
-import { bridges } from '../../src/config/bridges.js';
-import { decodeBatch, encodeBatch, type SinkRecord } from '../../src/connector/sink-record.js';
-import { isCollecting } from '../../src/contract/bridges.js';
-import { Message } from '../../src/contract/message.js';
-import { encodeOrigin } from '../../src/contract/origin.js';
-import { Publication } from '../../src/mqtt/message/publication.js';
-import type { Outcome } from '../../src/sink/outcome.js';
-import { Sink } from '../../src/sink/sink.js';
+import { bridges } from '../../src/broker/config/bridges.js';
+import { Publication } from '../../src/broker/mqtt/message/publication.js';
+import { isCollecting } from '../../src/common/contract/bridges.js';
+import { Message } from '../../src/common/contract/message.js';
+import { encodeOrigin } from '../../src/common/contract/origin.js';
+import { decodeBatch, encodeBatch, type SinkRecord } from '../../src/integrations/connector/sink-record.js';
+import type { Outcome } from '../../src/integrations/sink/outcome.js';
+import { Sink } from '../../src/integrations/sink/sink.js';
 import { cases, randomFor } from '../seed.js';
 import type { SeededRandom } from '../sim/random.js';
 

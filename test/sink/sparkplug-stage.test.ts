@@ -1,9 +1,9 @@
 import { setImmediate as turn } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
-import { Message } from '../../src/contract/message.js';
-import { Publication } from '../../src/mqtt/message/publication.js';
-import { SparkplugDecoder } from '../../src/sink/io/sparkplug-decoder.js';
-import { SparkplugStage } from '../../src/sink/sparkplug-stage.js';
+import { Publication } from '../../src/broker/mqtt/message/publication.js';
+import { Message } from '../../src/common/contract/message.js';
+import { SparkplugDecoder } from '../../src/integrations/sink/io/sparkplug-decoder.js';
+import { SparkplugStage } from '../../src/integrations/sink/sparkplug-stage.js';
 import { birthOf, dataOf } from '../sparkplug/payloads.js';
 
 /** One connection of a sink, whose target and store answer when the test says so. */

@@ -1,7 +1,7 @@
 /** What the sessions of a sink for all tenants report. The test plays their connections. */
 import { afterEach, expect, it, vi } from 'vitest';
-import { OwnSession } from '../../src/connector/io/own-session.js';
-import { TenantSessions } from '../../src/sink/io/tenant-sessions.js';
+import { OwnSession } from '../../src/integrations/connector/io/own-session.js';
+import { TenantSessions } from '../../src/integrations/sink/io/tenant-sessions.js';
 
 afterEach(() => vi.restoreAllMocks());
 

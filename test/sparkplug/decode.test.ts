@@ -3,10 +3,10 @@ import { deflateSync, gzipSync } from 'node:zlib';
 import * as fc from 'fast-check';
 import protobuf from 'protobufjs';
 import { describe, expect, it } from 'vitest';
-import { Birth } from '../../src/sparkplug/birth.js';
-import { PayloadDecoder } from '../../src/sparkplug/decode.js';
-import { flatMetrics, PayloadError } from '../../src/sparkplug/sparkplug.js';
-import { parseTopic } from '../../src/sparkplug/topics.js';
+import { Birth } from '../../src/common/sparkplug/birth.js';
+import { PayloadDecoder } from '../../src/common/sparkplug/decode.js';
+import { flatMetrics, PayloadError } from '../../src/common/sparkplug/sparkplug.js';
+import { parseTopic } from '../../src/common/sparkplug/topics.js';
 import { cases } from '../seed.js';
 import { birthOf, dataOf, encode, encodeFields, Long, tahu } from './payloads.js';
 
@@ -285,8 +285,8 @@ describe('a Sparkplug payload', () => {
   it('is refused within a heap of 200 MB when it is made to fill the memory', { tags: 'long' }, () => {
     const script = `
       import protobuf from 'protobufjs';
-      import { Birth } from './dist/src/sparkplug/birth.js';
-      import { PayloadDecoder } from './dist/src/sparkplug/decode.js';
+      import { Birth } from './dist/src/common/sparkplug/birth.js';
+      import { PayloadDecoder } from './dist/src/common/sparkplug/decode.js';
       const field = (number, bytes) => Buffer.from(protobuf.Writer.create().uint32(8 * number + 2).bytes(bytes).finish());
       const filled = (hex, length = 16e6) => Buffer.alloc(length, hex, 'hex');
       const array = (type, bytes) => field(2, Buffer.concat([Buffer.from([32, type]), field(16, bytes)]));

@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { EdgeNodes } from '../../src/sparkplug/edge-nodes.js';
-import { MessageCounter, parseCounts } from '../../src/sparkplug/message-counts.js';
-import { parseTopic } from '../../src/sparkplug/topics.js';
+import { EdgeNodes } from '../../src/common/sparkplug/edge-nodes.js';
+import { MessageCounter, parseCounts } from '../../src/common/sparkplug/message-counts.js';
+import { parseTopic } from '../../src/common/sparkplug/topics.js';
 import { cases, randomFor } from '../seed.js';
 import { birthOf, dataOf } from './payloads.js';
 

@@ -22,7 +22,7 @@ function packagesOf(path: string, seen = new Set([path])): string[] {
   });
 }
 
-it.each(['src/cli', 'src/embed', 'workers'])(
+it.each(['src/program/cli', 'src/program/embed', 'workers'])(
   'loads the protobuf library in the bundle of %s only to decode Sparkplug',
   name => {
     const folder = join('dist/bundle', name);

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { MissingBirths, rebirthRequest } from '../../src/sparkplug/rebirths.js';
+import { MissingBirths, rebirthRequest } from '../../src/common/sparkplug/rebirths.js';
 import { encode } from './payloads.js';
 
 it('encodes a request for a rebirth as Eclipse Tahu does', () => {

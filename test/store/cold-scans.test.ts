@@ -1,10 +1,10 @@
 /** Scans in the background leave a store's clients their turns, also if each entry has to come from the disk. */
 import { expect, it } from 'vitest';
-import { RecordReader, STATE_REQUEST } from '../../src/contract/state.js';
-import type { KvReader, SnapshotEngine } from '../../src/kv/engine/engine.js';
-import { SERVICE } from '../../src/kv/keys.js';
-import { wholeService } from '../../src/kv/kv.js';
-import { StateExport } from '../../src/store/transfer/export.js';
+import { RecordReader, STATE_REQUEST } from '../../src/common/contract/state.js';
+import type { KvReader, SnapshotEngine } from '../../src/storage/kv/engine/engine.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
+import { wholeService } from '../../src/storage/kv/kv.js';
+import { StateExport } from '../../src/storage/store/transfer/export.js';
 import { Cluster } from '../kv/replicated/cluster.js';
 import { StoreHarness } from '../kv/store-harness.js';
 import { set } from '../retain/retain-calls.js';

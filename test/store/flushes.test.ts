@@ -1,8 +1,8 @@
 import { expect, it, vi } from 'vitest';
-import { ByteWriter } from '../../src/base/bytes.js';
-import { OP } from '../../src/contract/contract.js';
-import { writeSeqs } from '../../src/contract/inbox-messages.js';
-import { writeRetain } from '../../src/contract/retain.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { writeSeqs } from '../../src/common/contract/inbox-messages.js';
+import { writeRetain } from '../../src/common/contract/retain.js';
 import { acked, attach, insert, subscribe, to } from '../inbox/inbox-calls.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';

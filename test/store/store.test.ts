@@ -1,13 +1,13 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { ByteWriter } from '../../src/base/bytes.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
-import { WILL, writeDetach } from '../../src/contract/inbox.js';
-import { writeMessage } from '../../src/contract/message.js';
-import { SERVICE } from '../../src/kv/keys.js';
-import { wholeService } from '../../src/kv/kv.js';
-import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
-import { RetainCoprocessor } from '../../src/retain/retain.js';
+import { ByteWriter } from '../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../src/common/contract/contract.js';
+import { WILL, writeDetach } from '../../src/common/contract/inbox.js';
+import { writeMessage } from '../../src/common/contract/message.js';
+import { SERVICE } from '../../src/storage/kv/keys.js';
+import { wholeService } from '../../src/storage/kv/kv.js';
+import { RANGE_VERSION } from '../../src/storage/kv/replicated/records.js';
+import { RetainCoprocessor } from '../../src/storage/retain/retain.js';
 import {
   acked,
   attach,

@@ -1,24 +1,33 @@
 /** Simulates nodes with one real store each and a main thread that only relays, without threads, disks or real time. */
 
 import { expect, vi } from 'vitest';
-import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import type { Env } from '../../src/base/env.js';
-import { VarintReader, VarintWriter } from '../../src/base/varint.js';
-import { OP } from '../../src/contract/contract.js';
-import { Message } from '../../src/contract/message.js';
-import { writeRetain } from '../../src/contract/retain.js';
-import { type AttemptResponse, readResponse, writeAttempt } from '../../src/kv/client/attempt-codec.js';
-import { CALL_KIND } from '../../src/kv/client/client.js';
-import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
-import { SERVICE, TENANT_SERVICES } from '../../src/kv/keys.js';
-import { wholeService } from '../../src/kv/kv.js';
-import { decodeMapResponse, encodeGet, encodePut, type MapResponse } from '../../src/kv/map/map-codec.js';
-import { NO_RINGS } from '../../src/kv/propose/write-barrier.js';
-import type { Replica } from '../../src/kv/replicated/replica.js';
-import { StoreDriver } from '../../src/store/io/driver.js';
-import { KvThread } from '../../src/store/relay/store-side.js';
-import { StoreRanges } from '../../src/store/store.js';
-import { hashKeys } from '../../src/topic/hash.js';
+import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import type { Env } from '../../src/common/base/env.js';
+import { VarintReader, VarintWriter } from '../../src/common/base/varint.js';
+import { OP } from '../../src/common/contract/contract.js';
+import { Message } from '../../src/common/contract/message.js';
+import { writeRetain } from '../../src/common/contract/retain.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
+import {
+  type AttemptResponse,
+  readResponse,
+  writeAttempt,
+} from '../../src/storage/kv/client/attempt-codec.js';
+import { CALL_KIND } from '../../src/storage/kv/client/client.js';
+import { MemoryEngine } from '../../src/storage/kv/engine/memory-engine.js';
+import { SERVICE, TENANT_SERVICES } from '../../src/storage/kv/keys.js';
+import { wholeService } from '../../src/storage/kv/kv.js';
+import {
+  decodeMapResponse,
+  encodeGet,
+  encodePut,
+  type MapResponse,
+} from '../../src/storage/kv/map/map-codec.js';
+import { NO_RINGS } from '../../src/storage/kv/propose/write-barrier.js';
+import type { Replica } from '../../src/storage/kv/replicated/replica.js';
+import { StoreDriver } from '../../src/storage/store/io/driver.js';
+import { KvThread } from '../../src/storage/store/relay/store-side.js';
+import { StoreRanges } from '../../src/storage/store/store.js';
 import { InlineMesh } from '../rings/inline-mesh.js';
 
 const MAIN = 0;

@@ -1,8 +1,12 @@
 import { expect, it, vi } from 'vitest';
-import { hashText } from '../../src/base/hash.js';
-import { AdmissionTables, admissionTablesMemory, TenantAdmissions } from '../../src/tenants/admissions.js';
-import { AMOUNT } from '../../src/tenants/tenants.js';
-import { hashKeys } from '../../src/topic/hash.js';
+import {
+  AdmissionTables,
+  admissionTablesMemory,
+  TenantAdmissions,
+} from '../../src/broker/tenants/admissions.js';
+import { AMOUNT } from '../../src/broker/tenants/tenants.js';
+import { hashText } from '../../src/common/base/hash.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
 
 const { CONNECTIONS, PERSISTENT_SESSIONS, SUBSCRIPTIONS } = AMOUNT;
 const KEYS = hashKeys(7);

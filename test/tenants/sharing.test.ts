@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { configSchema } from '../../src/config/schema.js';
-import { nodeReport } from '../../src/ops/tenants/feature.js';
-import { UsageExchange } from '../../src/tenants/exchange.js';
-import { changeSettings, NO_SETTINGS, SETTINGS } from '../../src/tenants/settings.js';
-import { SharedRate } from '../../src/tenants/shared-rate.js';
+import { nodeReport } from '../../src/admin/ops/tenants/feature.js';
+import { configSchema } from '../../src/broker/config/schema.js';
+import { UsageExchange } from '../../src/broker/tenants/exchange.js';
+import { changeSettings, NO_SETTINGS, SETTINGS } from '../../src/broker/tenants/settings.js';
+import { SharedRate } from '../../src/broker/tenants/shared-rate.js';
 import { cases, randomFor } from '../seed.js';
 
 describe('a shared rate', () => {

@@ -32,7 +32,7 @@ export interface SourceFile {
 }
 
 /** Written by the FlatBuffers compiler. */
-const GENERATED = /^src\/schema\/gen\//;
+const GENERATED = /^src\/common\/schema\/gen\//;
 
 /** All TypeScript files below the named top-level folders. */
 export function readSources(folders: readonly string[]): SourceFile[] {

@@ -6,7 +6,7 @@ import { openBuild } from '../sim/bundle.js';
 
 /** The build imports packages, so it must lie within the project. */
 const FOLDER = join(ROOT, 'dist/tiny');
-const COMMAND = 'src/cli/cli';
+const COMMAND = 'src/program/cli/cli';
 
 let command: Promise<string> | undefined;
 

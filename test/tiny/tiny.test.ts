@@ -4,7 +4,7 @@ import { filesIn } from '../project-files.js';
 import { drawSize } from './sizes.js';
 import { allBounds, tinySource } from './tiny.js';
 
-const PATH = 'src/retain/scan.ts';
+const PATH = 'src/storage/retain/scan.ts';
 
 it('understands every tag in the source', () => {
   const tags = filesIn('src').flatMap(path => readFileSync(path, 'utf8').match(/@tiny/g) ?? []);
@@ -28,7 +28,7 @@ it.for([
   ['a = Math.min(b, STEPS_MAX);', `a = tiny.limited('${PATH}:1', 1, b, STEPS_MAX);`],
   ['a = "é";\n// @full', `a = "é";\ntiny.reached('${PATH}:2'); // @full`],
 ])('rewrites %j', ([source, expected]) => {
-  expect(tinySource(PATH, source)).toBe(`import * as tiny from '../../test/tiny/sizes.js'; ${expected}`);
+  expect(tinySource(PATH, source)).toBe(`import * as tiny from '../../../test/tiny/sizes.js'; ${expected}`);
 });
 
 it('leaves a bound of another file alone', () => {

@@ -55,7 +55,7 @@ interface Branch {
 
 const read = (path: string) => readFileSync(join(ROOT, path), 'utf8');
 const productFiles = () => filesIn('src').filter(path => path.endsWith('.ts'));
-const componentOf = (path: string) => path.split('/')[1];
+const componentOf = (path: string) => path.split('/')[2];
 
 let bounds: readonly Bound[] | undefined;
 
@@ -89,7 +89,7 @@ export function tinySource(path: string, text: string): string {
     (_, head, constant, field, usual, end, sizes) =>
       `${head}tiny.sizeOf('${path} ${constant ?? field}', [${sizes.split(' ')}], ${usual})${end}`,
   );
-  if (path === 'src/base/buffer-pool.ts') result += 'BUFFERS.overwrites = true;\n';
+  if (path === 'src/common/base/buffer-pool.ts') result += 'BUFFERS.overwrites = true;\n';
   const sizes = posix.relative(posix.dirname(path), 'test/tiny/sizes.js');
   return result === text ? text : `import * as tiny from '${sizes}'; ${result}`;
 }

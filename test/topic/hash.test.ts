@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { hashBytes, hashKeys, mix } from '../../src/topic/hash.js';
+import { hashBytes, hashKeys, mix } from '../../src/common/topic/hash.js';
 
 test('depends on the seed, on each byte and on the range only', () => {
   const bytes = Buffer.from('x'.repeat(700));

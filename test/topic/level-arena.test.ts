@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { LevelArena } from '../../src/topic/level-arena.js';
-import type { LevelKey } from '../../src/topic/level-key.js';
+import { LevelArena } from '../../src/common/topic/level-arena.js';
+import type { LevelKey } from '../../src/common/topic/level-key.js';
 
 const LENGTH = 8192;
 const textOf = (n: number) => `${n}`.padEnd(LENGTH, '.');

@@ -1,9 +1,9 @@
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { expect, test } from 'vitest';
-import { FilterTable } from '../../src/topic/filter-table.js';
-import { hashKeys } from '../../src/topic/hash.js';
-import { TopicTrie } from '../../src/topic/trie.js';
+import { FilterTable } from '../../src/common/topic/filter-table.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
+import { TopicTrie } from '../../src/common/topic/trie.js';
 
 setFlagsFromString('--expose-gc');
 const collectGarbage = runInNewContext('gc') as () => void;

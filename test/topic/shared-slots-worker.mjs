@@ -1,8 +1,8 @@
 // A thread that adds and removes a few fingerprints of one bucket as fast as it can. It throws if the table is wrong about it.
 import { randomInt } from 'node:crypto';
 import { workerData } from 'node:worker_threads';
-import { SharedSlots } from '../../dist/src/topic/shared-slots.js';
-import { ValueList } from '../../dist/src/topic/value-list.js';
+import { SharedSlots } from '../../dist/src/common/topic/shared-slots.js';
+import { ValueList } from '../../dist/src/common/topic/value-list.js';
 
 const { memory, thread, fingerprints, steps, arrived, threads } = workerData;
 const slots = new SharedSlots(memory, thread);

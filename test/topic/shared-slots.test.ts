@@ -2,9 +2,9 @@ import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { mix } from '../../src/topic/hash.js';
-import { SharedSlots, sharedSlotsMemory } from '../../src/topic/shared-slots.js';
-import { ValueList } from '../../src/topic/value-list.js';
+import { mix } from '../../src/common/topic/hash.js';
+import { SharedSlots, sharedSlotsMemory } from '../../src/common/topic/shared-slots.js';
+import { ValueList } from '../../src/common/topic/value-list.js';
 import { cases, sized } from '../seed.js';
 
 const ascending = (a: number, b: number) => a - b;

@@ -10,7 +10,7 @@ import {
   TOPIC_ERROR,
   TOPIC_ERROR_TEXT,
   topicNameError,
-} from '../../src/topic/topic.js';
+} from '../../src/common/topic/topic.js';
 import { ADVERSARIAL_FILTERS, ADVERSARIAL_TOPICS } from './arbitrary.js';
 
 const limits = { levelsMax: 4, levelBytesMax: 6, topicBytesMax: 12 };

@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { hashKeys } from '../../src/topic/hash.js';
-import { matches } from '../../src/topic/topic.js';
-import { TopicTrie } from '../../src/topic/trie.js';
+import { hashKeys } from '../../src/common/topic/hash.js';
+import { matches } from '../../src/common/topic/topic.js';
+import { TopicTrie } from '../../src/common/topic/trie.js';
 import { cases } from '../seed.js';
 import { ADVERSARIAL_FILTERS, ADVERSARIAL_TOPICS, arbFilter, arbTopic } from './arbitrary.js';
 

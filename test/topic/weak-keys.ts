@@ -1,4 +1,4 @@
-import { type HashKeys, hashKeys } from '../../src/topic/hash.js';
+import { type HashKeys, hashKeys } from '../../src/common/topic/hash.js';
 
 /** Returns keys under which a level or a tenant has a hash of four bits, so that equal fingerprints are common. */
 export function weakKeys(seed: number): HashKeys {

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { HiddenInput } from '../../src/transport/hidden-input.js';
+import { HiddenInput } from '../../src/broker/transport/hidden-input.js';
 
 const LIMIT = 3200;
 

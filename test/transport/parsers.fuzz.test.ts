@@ -1,10 +1,14 @@
 /** The parsers that see a stranger's first bytes return a result for any input. The decoders of MQTT and gossip have their own tests. */
 import { expect, it } from 'vitest';
-import { parseRange } from '../../src/base/address.js';
-import { readHello, writeHello } from '../../src/links/frames.js';
-import { httpErrorFor } from '../../src/transport/io/http-visitor.js';
-import { ProxyHeaderParser, proxiedTls } from '../../src/transport/io/proxy-protocol.js';
-import { failsAtPing, forwardedAddress, handshakeResponse } from '../../src/transport/io/ws/ws-handshake.js';
+import { httpErrorFor } from '../../src/broker/transport/io/http-visitor.js';
+import { ProxyHeaderParser, proxiedTls } from '../../src/broker/transport/io/proxy-protocol.js';
+import {
+  failsAtPing,
+  forwardedAddress,
+  handshakeResponse,
+} from '../../src/broker/transport/io/ws/ws-handshake.js';
+import { readHello, writeHello } from '../../src/cluster/links/frames.js';
+import { parseRange } from '../../src/common/base/address.js';
 import { mutated, pieces } from '../e2e/visitors/mutations.js';
 import { BROWSER_HEADERS, PROXY_HEADERS, REQUESTS } from '../e2e/visitors/samples.js';
 import { cases, randomFor } from '../seed.js';

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { BUFFERS } from '../../src/base/buffer-pool.js';
-import { ReceiveMemory, sameWords } from '../../src/transport/receive-memory.js';
+import { ReceiveMemory, sameWords } from '../../src/broker/transport/receive-memory.js';
+import { BUFFERS } from '../../src/common/base/buffer-pool.js';
 import { cases } from '../seed.js';
 
 /** A read, and where it was put. */

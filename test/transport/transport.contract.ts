@@ -1,7 +1,7 @@
 import { afterAll, afterEach, describe, expect, it } from 'vitest';
-import { Outbox } from '../../src/mqtt/output/outbox.js';
-import { openSharedPort } from '../../src/transport/io/shared-port.js';
-import { ReceiveMemory } from '../../src/transport/receive-memory.js';
+import { Outbox } from '../../src/broker/mqtt/output/outbox.js';
+import { openSharedPort } from '../../src/broker/transport/io/shared-port.js';
+import { ReceiveMemory } from '../../src/broker/transport/receive-memory.js';
 import type {
   Accept,
   ClientSocket,
@@ -10,7 +10,7 @@ import type {
   Listener,
   SocketHandler,
   TransportName,
-} from '../../src/transport/transport.js';
+} from '../../src/broker/transport/transport.js';
 import { DEADLINE_MS } from '../e2e/deadline.js';
 import { Sink } from '../mqtt/output/sink.js';
 import { cases } from '../seed.js';

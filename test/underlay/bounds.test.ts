@@ -1,13 +1,13 @@
 import { describe, expect, it } from 'vitest';
-import { REFUSALS_MAX } from '../../src/underlay/admission/refusals.js';
-import { LOST_MAX } from '../../src/underlay/joins/healer.js';
-import { SEEDS_MAX } from '../../src/underlay/joins/seeds.js';
-import type { Message } from '../../src/underlay/message.js';
-import { DATAGRAM_BUDGET_BYTES } from '../../src/underlay/outbox.js';
-import { Pace } from '../../src/underlay/pace.js';
-import { MEMBERS_MAX, TOMBSTONES_MAX } from '../../src/underlay/view/members.js';
-import { RUMOURS_MAX } from '../../src/underlay/view/rumours.js';
-import { environmentHash } from '../../src/underlay/wire/environment.js';
+import { REFUSALS_MAX } from '../../src/cluster/underlay/admission/refusals.js';
+import { LOST_MAX } from '../../src/cluster/underlay/joins/healer.js';
+import { SEEDS_MAX } from '../../src/cluster/underlay/joins/seeds.js';
+import type { Message } from '../../src/cluster/underlay/message.js';
+import { DATAGRAM_BUDGET_BYTES } from '../../src/cluster/underlay/outbox.js';
+import { Pace } from '../../src/cluster/underlay/pace.js';
+import { MEMBERS_MAX, TOMBSTONES_MAX } from '../../src/cluster/underlay/view/members.js';
+import { RUMOURS_MAX } from '../../src/cluster/underlay/view/rumours.js';
+import { environmentHash } from '../../src/cluster/underlay/wire/environment.js';
 import { Harness, record } from './harness.js';
 
 const other = (at: number) =>

@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from 'vitest';
-import { rendezvousPick } from '../../src/base/rendezvous.js';
-import { Replicator } from '../../src/crdt/anti-entropy.js';
+import { Replicator } from '../../src/cluster/crdt/anti-entropy.js';
+import { rendezvousPick } from '../../src/common/base/rendezvous.js';
 import { cases, SEED } from '../seed.js';
 import { cluster, Loop, seeEachOther } from './loop.js';
 

@@ -1,7 +1,14 @@
-import type { Address, Claim, HostId, HostRecord, Message, Path } from '../../src/underlay/message.js';
-import { DEFAULT_TIMING } from '../../src/underlay/timing.js';
-import { type HostEvent, Underlay, type UnderlayOptions } from '../../src/underlay/underlay.js';
-import { environmentHash } from '../../src/underlay/wire/environment.js';
+import type {
+  Address,
+  Claim,
+  HostId,
+  HostRecord,
+  Message,
+  Path,
+} from '../../src/cluster/underlay/message.js';
+import { DEFAULT_TIMING } from '../../src/cluster/underlay/timing.js';
+import { type HostEvent, Underlay, type UnderlayOptions } from '../../src/cluster/underlay/underlay.js';
+import { environmentHash } from '../../src/cluster/underlay/wire/environment.js';
 import { type LogLine, seededRandom } from './loop.js';
 import { newsWords } from './words.js';
 

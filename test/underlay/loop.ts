@@ -1,8 +1,8 @@
-import type { Env, Log } from '../../src/base/env.js';
-import type { Address, HostId, Message, Packet, Path } from '../../src/underlay/message.js';
-import { DEFAULT_TIMING } from '../../src/underlay/timing.js';
-import { type HostEvent, Underlay, type UnderlayOptions } from '../../src/underlay/underlay.js';
-import { environmentHash } from '../../src/underlay/wire/environment.js';
+import type { Address, HostId, Message, Packet, Path } from '../../src/cluster/underlay/message.js';
+import { DEFAULT_TIMING } from '../../src/cluster/underlay/timing.js';
+import { type HostEvent, Underlay, type UnderlayOptions } from '../../src/cluster/underlay/underlay.js';
+import { environmentHash } from '../../src/cluster/underlay/wire/environment.js';
+import type { Env, Log } from '../../src/common/base/env.js';
 import { VirtualTime } from './virtual-time.js';
 
 /** Mulberry32: small, seeded, good enough to shake things. */

@@ -1,10 +1,10 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import type { HostRecord, Packet } from '../../src/underlay/message.js';
-import { DEFAULT_TIMING } from '../../src/underlay/timing.js';
-import { Underlay } from '../../src/underlay/underlay.js';
-import { decodePacket, encodePacket } from '../../src/underlay/wire/codec.js';
-import { environmentHash } from '../../src/underlay/wire/environment.js';
+import type { HostRecord, Packet } from '../../src/cluster/underlay/message.js';
+import { DEFAULT_TIMING } from '../../src/cluster/underlay/timing.js';
+import { Underlay } from '../../src/cluster/underlay/underlay.js';
+import { decodePacket, encodePacket } from '../../src/cluster/underlay/wire/codec.js';
+import { environmentHash } from '../../src/cluster/underlay/wire/environment.js';
 import { cases } from '../seed.js';
 import { seededRandom } from './loop.js';
 import { packet } from './wire/arbitrary-packet.js';

@@ -1,11 +1,11 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { DeadlineHeap, type Timed } from '../../src/underlay/deadline-heap.js';
-import type { Message } from '../../src/underlay/message.js';
-import { SortedIds } from '../../src/underlay/sorted-ids.js';
-import { IdTable } from '../../src/underlay/view/id-table.js';
-import { Rumours, retransmitLimit } from '../../src/underlay/view/rumours.js';
-import { decodeRecord, encodeRecord } from '../../src/underlay/wire/record-bytes.js';
+import { DeadlineHeap, type Timed } from '../../src/cluster/underlay/deadline-heap.js';
+import type { Message } from '../../src/cluster/underlay/message.js';
+import { SortedIds } from '../../src/cluster/underlay/sorted-ids.js';
+import { IdTable } from '../../src/cluster/underlay/view/id-table.js';
+import { Rumours, retransmitLimit } from '../../src/cluster/underlay/view/rumours.js';
+import { decodeRecord, encodeRecord } from '../../src/cluster/underlay/wire/record-bytes.js';
 import { record } from './harness.js';
 
 /** Few low ones, so that they meet, and some of any size. */

@@ -1,11 +1,11 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import type { Address, Path } from '../../src/underlay/message.js';
+import type { Address, Path } from '../../src/cluster/underlay/message.js';
 import {
   DATAGRAM_BYTES_MAX,
   STREAM_PACKET_BYTES_MAX,
   type Transport,
   type TransportSink,
-} from '../../src/underlay/transport.js';
+} from '../../src/cluster/underlay/transport.js';
 
 /** A network without loss, as the contract suite needs it. */
 export interface TransportWorld {
@@ -41,7 +41,7 @@ class Recorder implements TransportSink {
 
 const PATHS: readonly Path[] = ['datagram', 'stream'];
 
-/** Defines the tests that every transport must pass. `src/underlay/transport.ts` states the contract. */
+/** Defines the tests that every transport must pass. `src/cluster/underlay/transport.ts` states the contract. */
 export function transportContract(name: string, makeWorld: () => TransportWorld): void {
   describe(`transport on ${name}`, () => {
     let world: TransportWorld;

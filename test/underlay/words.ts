@@ -1,4 +1,4 @@
-import type { HostId, Message } from '../../src/underlay/message.js';
+import type { HostId, Message } from '../../src/cluster/underlay/message.js';
 
 /** Formats a message about a host, or returns undefined for other messages. `nameOf` labels a host id. */
 export function newsWords(message: Message, nameOf: (id: HostId) => string): string | undefined {

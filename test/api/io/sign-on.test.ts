@@ -9,12 +9,12 @@ import { join } from 'node:path';
 import { getCACertificates, setDefaultCACertificates } from 'node:tls';
 import { exportJWK, generateKeyPair, SignJWT } from 'jose';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
-import { Gate, LOGINS_PER_KEY_MAX, type Login } from '../../../src/api/io/gate.js';
-import { DISCOVERY_SECONDS, FLOW_SECONDS, SignOn, WAITING_MAX } from '../../../src/api/io/sign-on.js';
-import { loadConfig } from '../../../src/config/config.js';
-import type { OidcSettings } from '../../../src/config/oidc.js';
-import { ApiKeys } from '../../../src/ops/access/keys.js';
-import { Records } from '../../../src/records/records.js';
+import { Gate, LOGINS_PER_KEY_MAX, type Login } from '../../../src/admin/api/io/gate.js';
+import { DISCOVERY_SECONDS, FLOW_SECONDS, SignOn, WAITING_MAX } from '../../../src/admin/api/io/sign-on.js';
+import { ApiKeys } from '../../../src/admin/ops/access/keys.js';
+import { loadConfig } from '../../../src/broker/config/config.js';
+import type { OidcSettings } from '../../../src/broker/config/oidc.js';
+import { Records } from '../../../src/broker/records/records.js';
 import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
 import { SILENT } from '../calls.js';
 

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs';
 import { basename } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { FileGuard } from '../../../src/archive/file-guard.js';
+import { FileGuard } from '../../../src/integrations/archive/file-guard.js';
 import { DAY_MS, MIB, SECOND_MS, SETTINGS, TENANT, TestNode } from './test-node.js';
 
 const OTHER = 'other';

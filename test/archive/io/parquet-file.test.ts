@@ -3,13 +3,13 @@ import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync }
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { type ArchivedMessage, LOG_BYTES_MAX } from '../../../src/archive/archive.js';
-import { CheckedReader } from '../../../src/archive/io/checked-file.js';
-import { mayHaveClient } from '../../../src/archive/io/client-filter.js';
-import { readParquet, writeParquet } from '../../../src/archive/io/parquet-file.js';
-import { blockOf, RecordView } from '../../../src/archive/record.js';
-import { writeUuid } from '../../../src/base/uuid.js';
-import { matches } from '../../../src/topic/topic.js';
+import { writeUuid } from '../../../src/common/base/uuid.js';
+import { matches } from '../../../src/common/topic/topic.js';
+import { type ArchivedMessage, LOG_BYTES_MAX } from '../../../src/integrations/archive/archive.js';
+import { CheckedReader } from '../../../src/integrations/archive/io/checked-file.js';
+import { mayHaveClient } from '../../../src/integrations/archive/io/client-filter.js';
+import { readParquet, writeParquet } from '../../../src/integrations/archive/io/parquet-file.js';
+import { blockOf, RecordView } from '../../../src/integrations/archive/record.js';
 import { cases, randomFor } from '../../seed.js';
 
 /** UTF-16 and UTF-8 sort the last two differently, and the long name is cut in the statistics. */

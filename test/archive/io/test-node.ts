@@ -8,15 +8,20 @@ import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { MessageChannel, type MessagePort } from 'node:worker_threads';
 import { onTestFinished, vi } from 'vitest';
-import type { ArchivedMessage, ArchiveSettings, Gap, TenantPlan } from '../../../src/archive/archive.js';
-import type { GuardState } from '../../../src/archive/file-guard.js';
-import { clusterGaps, gapsOf } from '../../../src/archive/gaps.js';
-import { folderNameOf } from '../../../src/archive/io/file-names.js';
-import { NodeArchive } from '../../../src/archive/io/node-archive.js';
-import { Search } from '../../../src/archive/io/search.js';
-import { Recorder } from '../../../src/archive/recorder.js';
-import { messagesIn, type PageQuery } from '../../../src/archive/slices.js';
-import { KIND } from '../../../src/mqtt/message/kind.js';
+import { KIND } from '../../../src/broker/mqtt/message/kind.js';
+import type {
+  ArchivedMessage,
+  ArchiveSettings,
+  Gap,
+  TenantPlan,
+} from '../../../src/integrations/archive/archive.js';
+import type { GuardState } from '../../../src/integrations/archive/file-guard.js';
+import { clusterGaps, gapsOf } from '../../../src/integrations/archive/gaps.js';
+import { folderNameOf } from '../../../src/integrations/archive/io/file-names.js';
+import { NodeArchive } from '../../../src/integrations/archive/io/node-archive.js';
+import { Search } from '../../../src/integrations/archive/io/search.js';
+import { Recorder } from '../../../src/integrations/archive/recorder.js';
+import { messagesIn, type PageQuery } from '../../../src/integrations/archive/slices.js';
 import { randomFor } from '../../seed.js';
 import { type Entry, faultsOf, textOf } from '../ledger.js';
 

@@ -1,8 +1,12 @@
 // biome-ignore-all lint/suspicious/noTemplateCurlyInString: the placeholders of access rules
 import { expect, it } from 'vitest';
-import { commonDenialOf, deniesReadingBelow, type TopicUse } from '../../../src/auth/chain/common-denials.js';
-import { parseRule } from '../../../src/auth/chain/rule-lines.js';
-import type { TopicRule } from '../../../src/plugin/plugin.js';
+import {
+  commonDenialOf,
+  deniesReadingBelow,
+  type TopicUse,
+} from '../../../src/broker/auth/chain/common-denials.js';
+import { parseRule } from '../../../src/broker/auth/chain/rule-lines.js';
+import type { TopicRule } from '../../../src/common/plugin/plugin.js';
 
 const allow = (topic: string): TopicRule => ({ permission: 'allow', action: 'all', topic });
 const deny = (topic: string, more = {}): TopicRule => ({ permission: 'deny', action: 'all', topic, ...more });

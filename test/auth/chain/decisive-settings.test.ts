@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { expect, it } from 'vitest';
-import { decisiveSettings } from '../../../src/auth/chain/decisive-settings.js';
+import { decisiveSettings } from '../../../src/broker/auth/chain/decisive-settings.js';
 
 const POSTGRES = { kind: 'postgres', url: 'postgres://me:old@db/iot', query: 'a' };
 const HTTP = { kind: 'http', url: 'https://me:old@id/auth', headers: { Authorization: 'old' } };

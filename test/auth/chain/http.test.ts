@@ -1,7 +1,7 @@
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, vi } from 'vitest';
-import { ResponseCache } from '../../../src/auth/chain/response-cache.js';
-import { PublishAcl } from '../../../src/mqtt/auth/publish-acl.js';
+import { ResponseCache } from '../../../src/broker/auth/chain/response-cache.js';
+import { PublishAcl } from '../../../src/broker/mqtt/auth/publish-acl.js';
 import { $, fileWith, NOW_SECONDS, SOON_MS, serve, startRig } from './rig.js';
 
 const ALLOW = { result: 'allow' };

@@ -2,7 +2,7 @@
 import { createHmac } from 'node:crypto';
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { readRules } from '../../../src/auth/chain/topic-rules.js';
+import { readRules } from '../../../src/broker/auth/chain/topic-rules.js';
 import { cases } from '../../seed.js';
 import { fileWith, NOW_SECONDS, serve, startRig } from './rig.js';
 

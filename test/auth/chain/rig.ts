@@ -5,9 +5,9 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { onTestFinished, vi } from 'vitest';
-import { openAuth } from '../../../src/auth/io/open-auth.js';
-import { loadConfig } from '../../../src/config/config.js';
-import type { TopicRule } from '../../../src/plugin/plugin.js';
+import { openAuth } from '../../../src/broker/auth/io/open-auth.js';
+import { loadConfig } from '../../../src/broker/config/config.js';
+import type { TopicRule } from '../../../src/common/plugin/plugin.js';
 import { Broker } from '../../mqtt/harness.js';
 import type { TestClient } from '../../mqtt/test-client.js';
 

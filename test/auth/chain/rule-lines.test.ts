@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { parseRule, ruleLine, typoWarning } from '../../../src/auth/chain/rule-lines.js';
+import { parseRule, ruleLine, typoWarning } from '../../../src/broker/auth/chain/rule-lines.js';
 
 it.each([
   ['deny publish retain=true cmd/#', { retain: true, topic: 'cmd/#' }],

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { ResponseCache } from '../../../src/auth/chain/response-cache.js';
-import { bindQuery } from '../../../src/auth/chain/sql-template.js';
+import { ResponseCache } from '../../../src/broker/auth/chain/response-cache.js';
+import { bindQuery } from '../../../src/broker/auth/chain/sql-template.js';
 import { $, configWith } from './rig.js';
 
 const USER = $('username');

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { StoredRules, type Subject } from '../../../src/auth/chain/stored-rules.js';
+import { StoredRules, type Subject } from '../../../src/broker/auth/chain/stored-rules.js';
 
 const ALLOW = [{ permission: 'allow', action: 'all', topic: 't' }] as const;
 const DENY = [{ ...ALLOW[0], permission: 'deny' }] as const;

@@ -2,8 +2,8 @@ import { mkdtempSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync 
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { type Auth, type AuthSettings, openAuth } from '../../../src/auth/io/open-auth.js';
-import { deletePassword, setPassword } from '../../../src/auth/io/password-edit.js';
+import { type Auth, type AuthSettings, openAuth } from '../../../src/broker/auth/io/open-auth.js';
+import { deletePassword, setPassword } from '../../../src/broker/auth/io/password-edit.js';
 import { requestOf } from '../request.js';
 
 let directory: string;

@@ -1,10 +1,10 @@
 import { createHash, createHmac, pbkdf2Sync } from 'node:crypto';
 import { hash } from '@node-rs/argon2';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { type Credentials, parsePasswords } from '../../../src/auth/credentials.js';
-import { PasswordAuthenticator, type PasswordOptions } from '../../../src/auth/io/password.js';
-import { deriveScramKeys, parseClientFirst, ScramExchange } from '../../../src/auth/io/scram.js';
-import type { AuthDecision } from '../../../src/plugin/plugin.js';
+import { type Credentials, parsePasswords } from '../../../src/broker/auth/credentials.js';
+import { PasswordAuthenticator, type PasswordOptions } from '../../../src/broker/auth/io/password.js';
+import { deriveScramKeys, parseClientFirst, ScramExchange } from '../../../src/broker/auth/io/scram.js';
+import type { AuthDecision } from '../../../src/common/plugin/plugin.js';
 import { requestOf } from '../request.js';
 
 const CHEAP = { memoryCost: 8, timeCost: 1, parallelism: 1 };

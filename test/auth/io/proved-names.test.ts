@@ -3,10 +3,10 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, it, onTestFinished } from 'vitest';
-import { openAuth } from '../../../src/auth/io/open-auth.js';
-import { loadConfig } from '../../../src/config/config.js';
-import { authSettingsOf } from '../../../src/config/listeners.js';
-import { certificateNaming } from '../../../src/transport/transport.js';
+import { openAuth } from '../../../src/broker/auth/io/open-auth.js';
+import { loadConfig } from '../../../src/broker/config/config.js';
+import { authSettingsOf } from '../../../src/broker/config/listeners.js';
+import { certificateNaming } from '../../../src/broker/transport/transport.js';
 import { requestOf } from '../request.js';
 
 const directory = mkdtempSync(join(tmpdir(), 'shoalmq-names-'));

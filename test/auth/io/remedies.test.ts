@@ -2,12 +2,12 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { parseAcl } from '../../../src/auth/acl-file.js';
-import { parsePasswords } from '../../../src/auth/credentials.js';
-import { type AuthSettings, openAuth } from '../../../src/auth/io/open-auth.js';
-import { deletePassword, setPassword } from '../../../src/auth/io/password-edit.js';
-import { ShoalError } from '../../../src/base/errors.js';
-import { loadConfig } from '../../../src/config/config.js';
+import { parseAcl } from '../../../src/broker/auth/acl-file.js';
+import { parsePasswords } from '../../../src/broker/auth/credentials.js';
+import { type AuthSettings, openAuth } from '../../../src/broker/auth/io/open-auth.js';
+import { deletePassword, setPassword } from '../../../src/broker/auth/io/password-edit.js';
+import { loadConfig } from '../../../src/broker/config/config.js';
+import { ShoalError } from '../../../src/common/base/errors.js';
 
 const directory = mkdtempSync(join(tmpdir(), 'shoalmq-remedies-'));
 afterAll(() => rmSync(directory, { recursive: true }));

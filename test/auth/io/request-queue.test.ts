@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { RequestQueue } from '../../../src/auth/io/request-queue.js';
+import { RequestQueue } from '../../../src/broker/auth/io/request-queue.js';
 
 it('wastes no answer while requests arrive faster than the server answers them', async () => {
   vi.useFakeTimers();

@@ -1,10 +1,10 @@
 /** Which changes of a password file end the logins of connected clients. */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { openAuth } from '../../../src/auth/io/open-auth.js';
-import { deletePassword, setPassword } from '../../../src/auth/io/password-edit.js';
-import { Rehashes } from '../../../src/auth/io/rehashes.js';
-import { WatchedFile } from '../../../src/base/io/watched-file.js';
+import { openAuth } from '../../../src/broker/auth/io/open-auth.js';
+import { deletePassword, setPassword } from '../../../src/broker/auth/io/password-edit.js';
+import { Rehashes } from '../../../src/broker/auth/io/rehashes.js';
+import { WatchedFile } from '../../../src/common/base/io/watched-file.js';
 import { SILENT } from '../../api/calls.js';
 import { eventually } from '../../e2e/deadline.js';
 import { fileWith } from '../chain/rig.js';

@@ -3,8 +3,8 @@ import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { spaceOf } from '../../../src/base/io/disk-space.js';
-import { writeDurably, writeDurablySync } from '../../../src/base/io/durable-file.js';
+import { spaceOf } from '../../../src/common/base/io/disk-space.js';
+import { writeDurably, writeDurablySync } from '../../../src/common/base/io/durable-file.js';
 
 let folder: string;
 let file: string;

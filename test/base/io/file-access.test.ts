@@ -4,12 +4,12 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import { expect, it, onTestFinished } from 'vitest';
-import { accessFile, releaseDirectories } from '../../../src/base/io/file-access.js';
+import { accessFile, releaseDirectories } from '../../../src/common/base/io/file-access.js';
 import { until } from '../../e2e/deadline.js';
 
 /** Starts a thread whose operation on `path` hangs. */
 async function hangOn(path: string): Promise<Worker> {
-  const source = `import('${pathToFileURL(resolve('dist/src/base/io/file-access.js'))}').then(({ accessFile }) =>
+  const source = `import('${pathToFileURL(resolve('dist/src/common/base/io/file-access.js'))}').then(({ accessFile }) =>
     accessFile('${path}', () => new Promise(done => {
       const { parentPort } = require('node:worker_threads');
       parentPort.once('message', done).postMessage('hangs');

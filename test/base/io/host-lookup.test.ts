@@ -1,6 +1,6 @@
 import { createHook } from 'node:async_hooks';
 import { expect, it } from 'vitest';
-import { isResolving, sharedLookup } from '../../../src/base/io/host-lookup.js';
+import { isResolving, sharedLookup } from '../../../src/common/base/io/host-lookup.js';
 
 it('connections to one host share a lookup, and each gets the form of answer that it asked for', async () => {
   let lookups = 0;

@@ -6,7 +6,7 @@ const { header } = process.report.getReport() as { header: { glibcVersionRuntime
 
 /** It frees 64 MiB of small buffers below one that stays, and prints what an eviction makes the process return. */
 const PROGRAM = `
-  const { MemoryShortage } = await import(${JSON.stringify(resolve('dist/src/node/process/memory-shortage.js'))});
+  const { MemoryShortage } = await import(${JSON.stringify(resolve('dist/src/program/node/process/memory-shortage.js'))});
   const buffers = Array.from({ length: 2049 }, () => Buffer.allocUnsafeSlow(32_768).fill(1));
   buffers.splice(0, 2048);
   gc();

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { afterAll, expect, it, onTestFinished } from 'vitest';
-import { PostgresConnection } from '../../../src/base/io/postgres-connection.js';
+import { PostgresConnection } from '../../../src/common/base/io/postgres-connection.js';
 import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
 
 const SSL_REQUEST = 80_877_103;

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { MACHINE, originOf, SteadyClock } from '../../../src/base/io/steady-clock.js';
+import { MACHINE, originOf, SteadyClock } from '../../../src/common/base/io/steady-clock.js';
 import { FakeMachine } from './fake-machine.js';
 
 describe('time that passes', () => {

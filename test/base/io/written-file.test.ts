@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { homedir, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { readWritten, readWrittenSync, withHome } from '../../../src/base/io/written-file.js';
+import { readWritten, readWrittenSync, withHome } from '../../../src/common/base/io/written-file.js';
 
 const directory = mkdtempSync(join(tmpdir(), 'shoalmq-written-'));
 afterAll(() => rmSync(directory, { recursive: true }));

@@ -12,10 +12,15 @@ import { open } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { ByteWriter } from '../../../src/base/bytes.js';
-import { BackupWriter, checkBackup, FILE_RECORD, readBackup } from '../../../src/cli/state/backup-file.js';
-import { Spool } from '../../../src/cli/state/spool.js';
-import { RECORD, RecordReader, writeRecord } from '../../../src/contract/state.js';
+import { ByteWriter } from '../../../src/common/base/bytes.js';
+import { RECORD, RecordReader, writeRecord } from '../../../src/common/contract/state.js';
+import {
+  BackupWriter,
+  checkBackup,
+  FILE_RECORD,
+  readBackup,
+} from '../../../src/program/cli/state/backup-file.js';
+import { Spool } from '../../../src/program/cli/state/spool.js';
 import { lacks } from '../../requirements.js';
 
 const COUNTS = { retained: 1, sessions: 2, entries: 0 };

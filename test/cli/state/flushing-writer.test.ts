@@ -1,6 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, test } from 'vitest';
-import { FlushingWriter } from '../../../src/cli/state/flushing-writer.js';
+import { FlushingWriter } from '../../../src/program/cli/state/flushing-writer.js';
 
 const MIB = Buffer.alloc(2 ** 20);
 

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { Backoff } from '../../../src/cli/state/backoff.js';
-import { PROGRESS_INTERVAL_MS, Progress } from '../../../src/cli/state/progress.js';
+import { Backoff } from '../../../src/program/cli/state/backoff.js';
+import { PROGRESS_INTERVAL_MS, Progress } from '../../../src/program/cli/state/progress.js';
 
 let nowMs = 0;
 beforeEach(() => {

@@ -3,18 +3,18 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { BackupWriter } from '../../../src/cli/state/backup-file.js';
-import { checkRestorable } from '../../../src/cli/state/restorable.js';
-import { RECORD, type StateRecord, writeRecord } from '../../../src/contract/state.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { RECORD, type StateRecord, writeRecord } from '../../../src/common/contract/state.js';
+import { BackupWriter } from '../../../src/program/cli/state/backup-file.js';
+import { checkRestorable } from '../../../src/program/cli/state/restorable.js';
 import {
   readSessionExport,
   type SessionExport,
   writeSessionExport,
-} from '../../../src/inbox/format/import-commands.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { recordsOf } from '../../../src/store/transfer/export.js';
-import { CURRENT_LAYOUT, StoredState } from '../../../src/store/transfer/reader.js';
+} from '../../../src/storage/inbox/format/import-commands.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { recordsOf } from '../../../src/storage/store/transfer/export.js';
+import { CURRENT_LAYOUT, StoredState } from '../../../src/storage/store/transfer/reader.js';
 import { attach, insert, subscribe, to } from '../../inbox/inbox-calls.js';
 import { message, StoreHarness } from '../../kv/store-harness.js';
 import { set } from '../../retain/retain-calls.js';

@@ -2,13 +2,13 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { beforeEach, expect, it } from 'vitest';
-import { ByteWriter } from '../../../src/base/bytes.js';
-import { BackupWriter } from '../../../src/cli/state/backup-file.js';
-import { noCounts } from '../../../src/cli/state/contents.js';
-import { deleteAll, deleteParts, olderBackups } from '../../../src/cli/state/rotation.js';
-import { Message, writeMessage } from '../../../src/contract/message.js';
-import { RECORD } from '../../../src/contract/state.js';
-import { LAST_BACKUP_KEY } from '../../../src/ops/backups/last-backup.js';
+import { LAST_BACKUP_KEY } from '../../../src/admin/ops/backups/last-backup.js';
+import { ByteWriter } from '../../../src/common/base/bytes.js';
+import { Message, writeMessage } from '../../../src/common/contract/message.js';
+import { RECORD } from '../../../src/common/contract/state.js';
+import { BackupWriter } from '../../../src/program/cli/state/backup-file.js';
+import { noCounts } from '../../../src/program/cli/state/contents.js';
+import { deleteAll, deleteParts, olderBackups } from '../../../src/program/cli/state/rotation.js';
 
 const of = (year: number) => `shoalmq-${year}0101T041500.000Z.backup`;
 

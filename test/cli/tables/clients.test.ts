@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { clientsText } from '../../../src/cli/tables/clients.js';
-import type { Client } from '../../../src/clients/clients.js';
+import type { Client } from '../../../src/common/clients/clients.js';
+import { clientsText } from '../../../src/program/cli/tables/clients.js';
 
 it.each([
   ['lamp', true, 'connected'],

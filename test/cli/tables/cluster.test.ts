@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { findingsText, membersText } from '../../../src/cli/tables/cluster.js';
-import { alignedTable } from '../../../src/cli/tables/table.js';
+import { findingsText, membersText } from '../../../src/program/cli/tables/cluster.js';
+import { alignedTable } from '../../../src/program/cli/tables/table.js';
 import { LOAD, member, NOW_MS, report } from '../../ops/members/member-rows.js';
 
 describe('alignedTable', () => {

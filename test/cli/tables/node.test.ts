@@ -1,6 +1,12 @@
 import { expect, it } from 'vitest';
-import { drainedText, drainingText, givingText, heldText, spreadText } from '../../../src/cli/tables/node.js';
-import type { NodeRow } from '../../../src/ops/maintenance/commands.js';
+import type { NodeRow } from '../../../src/admin/ops/maintenance/commands.js';
+import {
+  drainedText,
+  drainingText,
+  givingText,
+  heldText,
+  spreadText,
+} from '../../../src/program/cli/tables/node.js';
 
 const ROW: NodeRow = {
   id: 1,

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { addWeight, servicesText, trafficText } from '../../../src/cli/tables/services.js';
-import type { ServiceRow, ServiceServer, ServicesReport } from '../../../src/ops/members/services.js';
+import type { ServiceRow, ServiceServer, ServicesReport } from '../../../src/admin/ops/members/services.js';
+import { addWeight, servicesText, trafficText } from '../../../src/program/cli/tables/services.js';
 import { LOAD, report } from '../../ops/members/member-rows.js';
 
 function server(host: string, change: Partial<ServiceServer> = {}): ServiceServer {

@@ -5,7 +5,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'vitest';
-import type { EventPage } from '../../../src/archive/timeline.js';
+import type { EventPage } from '../../../src/integrations/archive/timeline.js';
 import { type Found, findAll, recordingSince } from '../../archive/traffic.js';
 import { ApiClient } from '../../e2e/api-client.js';
 import type { Broker } from '../../e2e/broker.js';

@@ -6,10 +6,10 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished } from 'vitest';
-import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { RangeLog } from '../../../src/kv/replicated/log.js';
-import { heldRanges } from '../../../src/store/transfer/held-ranges.js';
+import { LmdbEngine } from '../../../src/storage/kv/io/lmdb-engine.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { RangeLog } from '../../../src/storage/kv/replicated/log.js';
+import { heldRanges } from '../../../src/storage/store/transfer/held-ranges.js';
 import type { Broker, Settings } from '../../e2e/broker.js';
 import { connect } from '../../e2e/client/client.js';
 import { ClusterHost, PRODUCTION_TIMING } from '../../e2e/cluster-host.js';

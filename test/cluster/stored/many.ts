@@ -3,12 +3,12 @@
  * clients.
  */
 import { join } from 'node:path';
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { Message, readMessage, writeMessage } from '../../../src/contract/message.js';
-import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
-import { copyOf, ordered53, tenantKey } from '../../../src/kv/keys.js';
-import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
-import { topicKey } from '../../../src/retain/topic-key.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { Message, readMessage, writeMessage } from '../../../src/common/contract/message.js';
+import { DEFAULT_TENANT } from '../../../src/common/plugin/plugin.js';
+import { LmdbEngine } from '../../../src/storage/kv/io/lmdb-engine.js';
+import { copyOf, ordered53, tenantKey } from '../../../src/storage/kv/keys.js';
+import { topicKey } from '../../../src/storage/retain/topic-key.js';
 import { EVERYWHERE } from './contents.js';
 
 /** The service and kind bytes of the keys in storage version 2. */

@@ -6,9 +6,9 @@ import { cpSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'vitest';
-import { DataFile } from '../../../src/kv/io/data-file.js';
-import { latin1, SERVICE } from '../../../src/kv/keys.js';
-import { entriesIn, wholeService } from '../../../src/kv/kv.js';
+import { DataFile } from '../../../src/storage/kv/io/data-file.js';
+import { latin1, SERVICE } from '../../../src/storage/kv/keys.js';
+import { entriesIn, wholeService } from '../../../src/storage/kv/kv.js';
 import type { Broker } from '../../e2e/broker.js';
 import { connect } from '../../e2e/client/client.js';
 

@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest';
-import { ByteReader } from '../../../src/base/bytes.js';
-import { readFilters } from '../../../src/contract/subscription.js';
-import { FilterBarriers } from '../../../src/inbox/announce/filter-barriers.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { wholeService } from '../../../src/kv/kv.js';
+import { ByteReader } from '../../../src/common/base/bytes.js';
+import { readFilters } from '../../../src/common/contract/subscription.js';
+import { FilterBarriers } from '../../../src/storage/inbox/announce/filter-barriers.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { wholeService } from '../../../src/storage/kv/kv.js';
 import { to } from '../inbox-calls.js';
 
 const ALL = wholeService(SERVICE.SESSIONS);

@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest';
-import { ByteReader } from '../../../src/base/bytes.js';
-import { readSpans } from '../../../src/contract/spans.js';
-import { ServedReports } from '../../../src/inbox/announce/served-reports.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { contains } from '../../../src/kv/kv.js';
-import { keyOf } from '../../../src/ops/storage/ranges.js';
+import { keyOf } from '../../../src/admin/ops/storage/ranges.js';
+import { ByteReader } from '../../../src/common/base/bytes.js';
+import { readSpans } from '../../../src/common/contract/spans.js';
+import { ServedReports } from '../../../src/storage/inbox/announce/served-reports.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { contains } from '../../../src/storage/kv/kv.js';
 import { TENANT } from '../../kv/store-harness.js';
 import { GatewayCluster } from '../gateway-cluster.js';
 

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { ATTACHES_MAX, AttachLines } from '../../../src/inbox/attach/attach-lines.js';
-import { RangeRequest } from '../../../src/kv/propose/range-proposer.js';
+import { ATTACHES_MAX, AttachLines } from '../../../src/storage/inbox/attach/attach-lines.js';
+import { RangeRequest } from '../../../src/storage/kv/propose/range-proposer.js';
 
 /** Fills the line of range 1, and lets the requests 1 to 3 of the threads 1 to 3 wait. */
 function fullLine() {

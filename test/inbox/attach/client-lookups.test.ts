@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { READ } from '../../../src/inbox/format/read-kinds.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { READ } from '../../../src/storage/inbox/format/read-kinds.js';
 import { GATEWAY, GatewayCluster } from '../gateway-cluster.js';
 import { attachRequest, readAttachReply } from '../inbox-calls.js';
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { OP, STATUS } from '../../../src/contract/contract.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
 import { GATEWAY, GatewayCluster } from '../gateway-cluster.js';
 import { type Attach, attachRequest, readAttachReply } from '../inbox-calls.js';
 

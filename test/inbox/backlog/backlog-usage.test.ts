@@ -1,12 +1,12 @@
 /** The queues of attached sessions beyond the queue limits, on which all replicas must agree. */
 import { expect, it } from 'vitest';
-import { OP } from '../../../src/contract/contract.js';
-import { writeSeqs } from '../../../src/contract/inbox-messages.js';
-import { BudgetDivider, BudgetMeter, GRACE_MS } from '../../../src/inbox/backlog/backlog-usage.js';
-import { budgetPartOf } from '../../../src/inbox/state/growth.js';
-import { SessionRecord } from '../../../src/inbox/state/session-record.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { BACKLOG_VERSION } from '../../../src/kv/migrate/old-rules.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { writeSeqs } from '../../../src/common/contract/inbox-messages.js';
+import { BudgetDivider, BudgetMeter, GRACE_MS } from '../../../src/storage/inbox/backlog/backlog-usage.js';
+import { budgetPartOf } from '../../../src/storage/inbox/state/growth.js';
+import { SessionRecord } from '../../../src/storage/inbox/state/session-record.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { BACKLOG_VERSION } from '../../../src/storage/kv/migrate/old-rules.js';
 import { StoreCluster } from '../../kv/store-cluster.js';
 import { message } from '../../kv/store-harness.js';
 import { GatewayCluster } from '../gateway-cluster.js';

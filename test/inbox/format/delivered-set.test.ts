@@ -1,12 +1,12 @@
 /** Tests messages that are submitted again after reaching some receivers: wills, and QoS 2 in several log entries. */
 import { describe, expect, it } from 'vitest';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { writeRetain } from '../../../src/contract/retain.js';
-import { WILL_ID_MIN } from '../../../src/contract/will.js';
-import { INBOX_COMMAND } from '../../../src/inbox/format/commands.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { entriesIn } from '../../../src/kv/kv.js';
-import { localSpan } from '../../../src/kv/replicated/spans.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { writeRetain } from '../../../src/common/contract/retain.js';
+import { WILL_ID_MIN } from '../../../src/common/contract/will.js';
+import { INBOX_COMMAND } from '../../../src/storage/inbox/format/commands.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { entriesIn } from '../../../src/storage/kv/kv.js';
+import { localSpan } from '../../../src/storage/kv/replicated/spans.js';
 import { StoreCluster } from '../../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
 import { page, set } from '../../retain/retain-calls.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from 'vitest';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { INSERT_RESULT } from '../../../src/contract/inbox.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { INSERT_RESULT } from '../../../src/common/contract/inbox.js';
 import { message, StoreHarness } from '../../kv/store-harness.js';
 import {
   attach,

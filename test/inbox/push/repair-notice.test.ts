@@ -1,12 +1,12 @@
 /** The part of a push which says that a full queue has dropped a message with RETAIN. */
 import { expect, it } from 'vitest';
-import { ByteReader } from '../../../src/base/bytes.js';
-import { ownLimits } from '../../../src/base/queue-limits.js';
-import { BRIDGE_ID_PREFIX } from '../../../src/contract/bridges.js';
-import { OP } from '../../../src/contract/contract.js';
-import { writeSetLimits } from '../../../src/contract/inbox.js';
-import { BatchReader } from '../../../src/contract/inbox-push.js';
-import { REPAIR, type Repair, writeRepair } from '../../../src/contract/queue-repair.js';
+import { ByteReader } from '../../../src/common/base/bytes.js';
+import { ownLimits } from '../../../src/common/base/queue-limits.js';
+import { BRIDGE_ID_PREFIX } from '../../../src/common/contract/bridges.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { writeSetLimits } from '../../../src/common/contract/inbox.js';
+import { BatchReader } from '../../../src/common/contract/inbox-push.js';
+import { REPAIR, type Repair, writeRepair } from '../../../src/common/contract/queue-repair.js';
 import { message } from '../../kv/store-harness.js';
 import { GatewayCluster } from '../gateway-cluster.js';
 import { insertRequest } from '../inbox-calls.js';

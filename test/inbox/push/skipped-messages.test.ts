@@ -1,8 +1,8 @@
 /** The part of a push which says that the last messages of a queue will not come. */
 import { expect, it } from 'vitest';
-import { ByteReader } from '../../../src/base/bytes.js';
-import { OP } from '../../../src/contract/contract.js';
-import { BatchReader, BatchWriter, RUN_BYTES } from '../../../src/contract/inbox-push.js';
+import { ByteReader } from '../../../src/common/base/bytes.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { BatchReader, BatchWriter, RUN_BYTES } from '../../../src/common/contract/inbox-push.js';
 import { message } from '../../kv/store-harness.js';
 import { GatewayCluster } from '../gateway-cluster.js';
 import { insertRequest, pull } from '../inbox-calls.js';

@@ -1,9 +1,9 @@
 import { describe, expect, it, vi } from 'vitest';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { writeAttachment } from '../../../src/contract/inbox.js';
-import { writeReleased, writeSeqs } from '../../../src/contract/inbox-messages.js';
-import { writeFilters } from '../../../src/contract/subscription.js';
-import { OUTCOME } from '../../../src/kv/replicated/commands.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { writeAttachment } from '../../../src/common/contract/inbox.js';
+import { writeReleased, writeSeqs } from '../../../src/common/contract/inbox-messages.js';
+import { writeFilters } from '../../../src/common/contract/subscription.js';
+import { OUTCOME } from '../../../src/storage/kv/replicated/commands.js';
 import { message, StoreHarness } from '../../kv/store-harness.js';
 import { setRequest } from '../../retain/retain-calls.js';
 import { attach, insertRequest, subscribe, subscribeRequest, to } from '../inbox-calls.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { OP, STATUS } from '../../../src/contract/contract.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
 import { StoreHarness } from '../../kv/store-harness.js';
 import { lookRequest } from '../../retain/retain-calls.js';
 import { attachRequest, readAttachReply } from '../inbox-calls.js';

@@ -1,10 +1,10 @@
 /** Checks what large stored messages allocate and write, and that reused memory never changes a queued message. */
 import { expect, it, vi } from 'vitest';
-import { BUFFERS } from '../../../src/base/buffer-pool.js';
-import { OP } from '../../../src/contract/contract.js';
-import { recordSpan } from '../../../src/kv/keys.js';
-import { entriesIn } from '../../../src/kv/kv.js';
-import { RECORD } from '../../../src/kv/replicated/records.js';
+import { BUFFERS } from '../../../src/common/base/buffer-pool.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { recordSpan } from '../../../src/storage/kv/keys.js';
+import { entriesIn } from '../../../src/storage/kv/kv.js';
+import { RECORD } from '../../../src/storage/kv/replicated/records.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
 import { acked, attach, detach, insert, insertRequest, pull, pushed, subscribe, to } from '../inbox-calls.js';
 

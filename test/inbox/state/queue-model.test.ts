@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { CounterBlock, QUEUED, SESSIONS } from '../../../src/base/metrics.js';
-import { OP } from '../../../src/contract/contract.js';
-import { writeSeqs } from '../../../src/contract/inbox-messages.js';
+import { CounterBlock, QUEUED, SESSIONS } from '../../../src/common/base/metrics.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { writeSeqs } from '../../../src/common/contract/inbox-messages.js';
 import { message, StoreHarness } from '../../kv/store-harness.js';
 import { cases } from '../../seed.js';
 import { acked, attach, detach, insertRequest, pull, pushed, readInsertReply } from '../inbox-calls.js';

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { OPTION } from '../../../src/contract/subscription.js';
-import { RECENT_MATCH_MIN } from '../../../src/inbox/state/recent-matches.js';
+import { OPTION } from '../../../src/common/contract/subscription.js';
+import { RECENT_MATCH_MIN } from '../../../src/storage/inbox/state/recent-matches.js';
 import { message, StoreHarness } from '../../kv/store-harness.js';
 import { attach, insert, pull, pushed, subscribe, to } from '../inbox-calls.js';
 

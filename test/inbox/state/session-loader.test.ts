@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { OP } from '../../../src/contract/contract.js';
-import { ClientSample } from '../../../src/inbox/state/client-sample.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { wholeService } from '../../../src/kv/kv.js';
-import { keyOf, keyWords } from '../../../src/ops/storage/ranges.js';
+import { keyOf, keyWords } from '../../../src/admin/ops/storage/ranges.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { ClientSample } from '../../../src/storage/inbox/state/client-sample.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { wholeService } from '../../../src/storage/kv/kv.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
 import { attach, attachRequest, detach, insert, subscribe, to } from '../inbox-calls.js';
 

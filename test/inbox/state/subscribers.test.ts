@@ -1,12 +1,12 @@
 import { expect, it } from 'vitest';
-import { OPTION } from '../../../src/contract/subscription.js';
-import { InboxKeys } from '../../../src/inbox/format/keys.js';
-import { EVERYBODY } from '../../../src/inbox/format/message-commands.js';
-import { clientsIn } from '../../../src/inbox/state/subscriber-chunks.js';
-import { Subscribers } from '../../../src/inbox/state/subscribers.js';
-import { copyOf } from '../../../src/kv/keys.js';
-import { contains } from '../../../src/kv/kv.js';
-import { hashKeys } from '../../../src/topic/hash.js';
+import { OPTION } from '../../../src/common/contract/subscription.js';
+import { hashKeys } from '../../../src/common/topic/hash.js';
+import { InboxKeys } from '../../../src/storage/inbox/format/keys.js';
+import { EVERYBODY } from '../../../src/storage/inbox/format/message-commands.js';
+import { clientsIn } from '../../../src/storage/inbox/state/subscriber-chunks.js';
+import { Subscribers } from '../../../src/storage/inbox/state/subscribers.js';
+import { copyOf } from '../../../src/storage/kv/keys.js';
+import { contains } from '../../../src/storage/kv/kv.js';
 import { randomFor } from '../../seed.js';
 
 const CLIENTS = 6000;

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { copyCounters, Tail } from '../../../src/inbox/state/tail.js';
+import { copyCounters, Tail } from '../../../src/storage/inbox/state/tail.js';
 
 const LIMITS = { tailBytesMax: 100_000, readQueueBytesMax: 400_000 };
 const ENTRY = new Uint8Array(100);

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { OP } from '../../../src/contract/contract.js';
-import { Tally } from '../../../src/inbox/state/tallies.js';
-import { SERVICE } from '../../../src/kv/keys.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { Tally } from '../../../src/storage/inbox/state/tallies.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
 import { attach, attachRequest, detach, insert, insertRequest, subscribe, to } from '../inbox-calls.js';
 

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { arrival } from '../../../src/kv/balance/arrival.js';
-import { type ClusterView, statusOf } from '../../../src/kv/balance/cluster-view.js';
-import { replicaCount } from '../../../src/kv/balance/replica-count.js';
-import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
+import { arrival } from '../../../src/storage/kv/balance/arrival.js';
+import { type ClusterView, statusOf } from '../../../src/storage/kv/balance/cluster-view.js';
+import { replicaCount } from '../../../src/storage/kv/balance/replica-count.js';
+import { DEFAULT_RULES } from '../../../src/storage/kv/balance/rules.js';
 import { NOW_MS, pictureOf, type RangeSpec } from '../../ops/storage/stores.js';
 
 const RANGE: RangeSpec = { id: 1, stores: [1, 2, 3] };

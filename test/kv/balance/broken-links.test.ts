@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { BrokenLinks, isReachedByAll } from '../../../src/kv/balance/broken-links.js';
-import type { ClusterView } from '../../../src/kv/balance/cluster-view.js';
+import { BrokenLinks, isReachedByAll } from '../../../src/storage/kv/balance/broken-links.js';
+import type { ClusterView } from '../../../src/storage/kv/balance/cluster-view.js';
 import { StoreManagers } from './store-managers.js';
 
 const OTHER = 2;

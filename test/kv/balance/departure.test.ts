@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { departure, MOVES_VOTES } from '../../../src/kv/balance/departure.js';
-import { SERVICE } from '../../../src/kv/keys.js';
+import { departure, MOVES_VOTES } from '../../../src/storage/kv/balance/departure.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 import { pictureOf, type RangeSpec } from '../../ops/storage/stores.js';
 
 const RANGE: RangeSpec = { id: 1, stores: [1, 2, 3] };

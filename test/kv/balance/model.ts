@@ -1,5 +1,5 @@
-import type { BalancerInput, Command } from '../../../src/kv/balance/balancer.js';
-import { BalancerLoop } from '../../../src/kv/balance/balancer-loop.js';
+import type { BalancerInput, Command } from '../../../src/storage/kv/balance/balancer.js';
+import { BalancerLoop } from '../../../src/storage/kv/balance/balancer-loop.js';
 import {
   type ClusterView,
   MEMBER,
@@ -7,10 +7,10 @@ import {
   type RangeLoad,
   type ReplicaStatus,
   type StoreStatus,
-} from '../../../src/kv/balance/cluster-view.js';
-import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
-import type { Boundary } from '../../../src/kv/kv.js';
-import { RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
+} from '../../../src/storage/kv/balance/cluster-view.js';
+import { DEFAULT_RULES, type Rules } from '../../../src/storage/kv/balance/rules.js';
+import type { Boundary } from '../../../src/storage/kv/kv.js';
+import { RANGE_VERSION_MIN } from '../../../src/storage/kv/replicated/records.js';
 
 export const IDLE: RangeLoad = {
   bytes: 0,

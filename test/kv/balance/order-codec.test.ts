@@ -8,7 +8,7 @@ import {
   encodeResponse,
   type Order,
   type OrderResponse,
-} from '../../../src/kv/balance/order-codec.js';
+} from '../../../src/storage/kv/balance/order-codec.js';
 import { cases } from '../../seed.js';
 import { registerKey } from '../replicated/cluster.js';
 import { StoreManagers } from './store-managers.js';

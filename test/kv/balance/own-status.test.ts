@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { OwnStatus } from '../../../src/kv/balance/own-status.js';
+import { OwnStatus } from '../../../src/storage/kv/balance/own-status.js';
 import { between, IDLE } from './model.js';
 
 it("a replica's status names the time at which its sessions last grew by a tenth, and ignores swings", () => {

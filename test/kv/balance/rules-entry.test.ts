@@ -1,15 +1,15 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
+import { DEFAULT_RULES } from '../../../src/storage/kv/balance/rules.js';
 import {
   decodeOverrides,
   encodeOverrides,
   NO_OVERRIDES,
   RULES_KEY,
   rulesOf,
-} from '../../../src/kv/balance/rules-entry.js';
-import { storeKey } from '../../../src/kv/balance/status-codec.js';
-import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
+} from '../../../src/storage/kv/balance/rules-entry.js';
+import { storeKey } from '../../../src/storage/kv/balance/status-codec.js';
+import { StoreStatuses } from '../../../src/storage/kv/balance/store-statuses.js';
 import { StoreManagers } from './store-managers.js';
 
 const OVERRIDES = { changes: { voters: 5 }, stopped: ['merge'], atMs: 7 };

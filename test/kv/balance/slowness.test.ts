@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import type { DelaySample } from '../../../src/kv/balance/slowness.js';
-import { slowStores } from '../../../src/ops/storage/stores-doctor.js';
+import { slowStores } from '../../../src/admin/ops/storage/stores-doctor.js';
+import type { DelaySample } from '../../../src/storage/kv/balance/slowness.js';
 import { StoreManagers } from './store-managers.js';
 
 const WELL = { flushMs: 2, stallMs: 0 };

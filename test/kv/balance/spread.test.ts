@@ -1,10 +1,10 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { MEMBER, storesOf } from '../../../src/kv/balance/cluster-view.js';
-import { departure } from '../../../src/kv/balance/departure.js';
-import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
-import { conversion } from '../../../src/kv/migrate/conversion.js';
-import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
+import { MEMBER, storesOf } from '../../../src/storage/kv/balance/cluster-view.js';
+import { departure } from '../../../src/storage/kv/balance/departure.js';
+import { DEFAULT_RULES } from '../../../src/storage/kv/balance/rules.js';
+import { conversion } from '../../../src/storage/kv/migrate/conversion.js';
+import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../src/storage/kv/replicated/records.js';
 import { cases } from '../../seed.js';
 import { between, Model } from './model.js';
 

@@ -1,5 +1,7 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { StoreRecord } from '../../../src/common/schema/gen/store-record.js';
+import { MessageBuilder } from '../../../src/common/schema/schema.js';
 import {
   decodeReplica,
   decodeStore,
@@ -12,9 +14,7 @@ import {
   STATUS_BYTES_MAX,
   statusKey,
   storeKey,
-} from '../../../src/kv/balance/status-codec.js';
-import { StoreRecord } from '../../../src/schema/gen/store-record.js';
-import { MessageBuilder } from '../../../src/schema/schema.js';
+} from '../../../src/storage/kv/balance/status-codec.js';
 import { cases } from '../../seed.js';
 
 const id = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER });

@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import { storeKey } from '../../../src/kv/balance/status-codec.js';
+import { storeKey } from '../../../src/storage/kv/balance/status-codec.js';
 import { StoreManagers } from './store-managers.js';
 
 it('an empty store keeps its status until it has no work left', () => {

@@ -3,9 +3,9 @@ import {
   encodeOrder,
   type Order,
   type OrderResponse,
-} from '../../../src/kv/balance/order-codec.js';
-import { StoreManager } from '../../../src/kv/balance/store-manager.js';
-import { RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
+} from '../../../src/storage/kv/balance/order-codec.js';
+import { StoreManager } from '../../../src/storage/kv/balance/store-manager.js';
+import { RANGE_VERSION_MIN } from '../../../src/storage/kv/replicated/records.js';
 import { Cluster, type Host, registerKey, SERVICE } from '../replicated/cluster.js';
 
 /** Runs real stores with their managers, which see each other's statuses at once. Balancers wait for `isSettled`. */

@@ -1,13 +1,13 @@
 import { describe, expect, it } from 'vitest';
-import type { ReplicaStatus } from '../../../src/kv/balance/cluster-view.js';
+import type { ReplicaStatus } from '../../../src/storage/kv/balance/cluster-view.js';
 import {
   encodeReplica,
   encodeStore,
   NO_HOST,
   replicaKey,
   storeKey,
-} from '../../../src/kv/balance/status-codec.js';
-import { LOAD_PUBLISH_MS, RETURN_MS, StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
+} from '../../../src/storage/kv/balance/status-codec.js';
+import { LOAD_PUBLISH_MS, RETURN_MS, StoreStatuses } from '../../../src/storage/kv/balance/store-statuses.js';
 import { Model } from './model.js';
 
 const STORE = {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { afterSurgeMs, SurgeMeter } from '../../../src/kv/balance/surge.js';
+import { afterSurgeMs, SurgeMeter } from '../../../src/storage/kv/balance/surge.js';
 
 describe('a surge of commands', () => {
   it('lasts while their rate is twice the usual one, which it becomes after ten minutes', () => {

@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type Attempt, CALL_KIND, KvClient, type NotDone } from '../../../src/kv/client/client.js';
-import { RangeCache, type RangeLocation } from '../../../src/kv/client/range-cache.js';
-import { OUTCOME } from '../../../src/kv/replicated/commands.js';
+import { type Attempt, CALL_KIND, KvClient, type NotDone } from '../../../src/storage/kv/client/client.js';
+import { RangeCache, type RangeLocation } from '../../../src/storage/kv/client/range-cache.js';
+import { OUTCOME } from '../../../src/storage/kv/replicated/commands.js';
 import { cases } from '../../seed.js';
 import { between } from '../balance/model.js';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { LOAD_WINDOW_MS } from '../../../src/kv/balance/cluster-view.js';
-import { LoadMeter } from '../../../src/kv/client/load-meter.js';
+import { LOAD_WINDOW_MS } from '../../../src/storage/kv/balance/cluster-view.js';
+import { LoadMeter } from '../../../src/storage/kv/client/load-meter.js';
 
 const IDLE = { queriesPerSecond: 0, queryMicros: 0 };
 const RANGE = 7;

@@ -1,6 +1,10 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { CORRECTIONS_MAX, RangeCache, type RangeLocation } from '../../../src/kv/client/range-cache.js';
+import {
+  CORRECTIONS_MAX,
+  RangeCache,
+  type RangeLocation,
+} from '../../../src/storage/kv/client/range-cache.js';
 import { cases } from '../../seed.js';
 import { between, Model } from '../balance/model.js';
 

@@ -1,21 +1,21 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { storeHandlers } from '../../../perf/kv-handlers.js';
-import { VarintReader, VarintWriter } from '../../../src/base/varint.js';
-import { ORDER_BYTES_MAX } from '../../../src/kv/balance/order-codec.js';
+import { VarintReader, VarintWriter } from '../../../src/common/base/varint.js';
+import { ORDER_BYTES_MAX } from '../../../src/storage/kv/balance/order-codec.js';
 import {
   type AttemptResponse,
   readAttempt,
   readResponse,
   writeAttempt,
   writeResponse,
-} from '../../../src/kv/client/attempt-codec.js';
-import { type Attempt, CALL_KIND } from '../../../src/kv/client/client.js';
-import { kvService, serverIdOf } from '../../../src/kv/client/service.js';
-import { OPEN_MAX, StoreCalls } from '../../../src/kv/client/store-calls.js';
-import { StoreLinks } from '../../../src/kv/client/store-links.js';
-import { type AttemptCaller, SERVED_OPEN_MAX } from '../../../src/kv/client/store-server.js';
-import { OUTCOME } from '../../../src/kv/replicated/commands.js';
+} from '../../../src/storage/kv/client/attempt-codec.js';
+import { type Attempt, CALL_KIND } from '../../../src/storage/kv/client/client.js';
+import { kvService, serverIdOf } from '../../../src/storage/kv/client/service.js';
+import { OPEN_MAX, StoreCalls } from '../../../src/storage/kv/client/store-calls.js';
+import { StoreLinks } from '../../../src/storage/kv/client/store-links.js';
+import { type AttemptCaller, SERVED_OPEN_MAX } from '../../../src/storage/kv/client/store-server.js';
+import { OUTCOME } from '../../../src/storage/kv/replicated/commands.js';
 import { type Node, World } from '../../rpc/world.js';
 import { cases } from '../../seed.js';
 

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { ImportProgress, writeStep } from '../../../src/kv/coprocessor/import-progress.js';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { SERVICE } from '../../../src/kv/keys.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { ImportProgress, writeStep } from '../../../src/storage/kv/coprocessor/import-progress.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 
 const RANGE = 7;
 

@@ -1,16 +1,16 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { NO_BYTES } from '../../../src/base/bytes.js';
+import { NO_BYTES } from '../../../src/common/base/bytes.js';
 import {
   BY_KEY,
   BY_TENANT,
   type EntrySizer,
   type Grouping,
   KeySample,
-} from '../../../src/kv/coprocessor/key-sample.js';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { type Boundary, type RangeHints, wholeService } from '../../../src/kv/kv.js';
+} from '../../../src/storage/kv/coprocessor/key-sample.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { type Boundary, type RangeHints, wholeService } from '../../../src/storage/kv/kv.js';
 
 const WHOLE = wholeService(SERVICE.MAP);
 

@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { expect, it, vi } from 'vitest';
-import { SeenIds } from '../../../src/kv/coprocessor/seen-ids.js';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { SERVICE } from '../../../src/kv/keys.js';
+import { SeenIds } from '../../../src/storage/kv/coprocessor/seen-ids.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 import { cases } from '../../seed.js';
 
 const NOTE = new Uint8Array(0);

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { expect, it } from 'vitest';
 
-const MODULE = new URL('../../../dist/src/kv/io/cache-advice.js', import.meta.url).href;
+const MODULE = new URL('../../../dist/src/storage/kv/io/cache-advice.js', import.meta.url).href;
 
 it('leaves the descriptor open, and prints no warning', () => {
   const program = `

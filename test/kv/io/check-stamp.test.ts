@@ -12,11 +12,11 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { discardCheckStamp } from '../../../src/kv/io/check-stamp.js';
-import { readBootId } from '../../../src/kv/io/data-dir.js';
-import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
+import { discardCheckStamp } from '../../../src/storage/kv/io/check-stamp.js';
+import { readBootId } from '../../../src/storage/kv/io/data-dir.js';
+import { LmdbEngine } from '../../../src/storage/kv/io/lmdb-engine.js';
 
-const ENGINE = new URL('../../../dist/src/kv/io/lmdb-engine.js', import.meta.url);
+const ENGINE = new URL('../../../dist/src/storage/kv/io/lmdb-engine.js', import.meta.url);
 const KEY = Buffer.from('key');
 const VALUE = Buffer.alloc(100_000, 'value');
 

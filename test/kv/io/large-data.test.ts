@@ -3,13 +3,13 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { useNativeCrc32 } from '../../../src/kv/engine/crc32.js';
-import { crc32c, useNativeCrc32c } from '../../../src/kv/engine/crc32c.js';
-import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
-import { loadNativeChecksum } from '../../../src/kv/io/native-checksum.js';
-import { compactDatabase } from '../../../src/kv/io/rewrite.js';
-import { entriesIn, wholeService } from '../../../src/kv/kv.js';
-import { clearSpans } from '../../../src/kv/replicated/spans.js';
+import { useNativeCrc32 } from '../../../src/storage/kv/engine/crc32.js';
+import { crc32c, useNativeCrc32c } from '../../../src/storage/kv/engine/crc32c.js';
+import { LmdbEngine } from '../../../src/storage/kv/io/lmdb-engine.js';
+import { loadNativeChecksum } from '../../../src/storage/kv/io/native-checksum.js';
+import { compactDatabase } from '../../../src/storage/kv/io/rewrite.js';
+import { entriesIn, wholeService } from '../../../src/storage/kv/kv.js';
+import { clearSpans } from '../../../src/storage/kv/replicated/spans.js';
 
 const ALL = wholeService(0x6b);
 const MIB = 2 ** 20;
@@ -48,8 +48,8 @@ describe('the native checksum', () => {
 
   it('is not needed on a platform without its binary', () => {
     const script = `
-      import { loadNativeChecksum } from './dist/src/kv/io/native-checksum.js';
-      import { crc32c } from './dist/src/kv/engine/crc32c.js';
+      import { loadNativeChecksum } from './dist/src/storage/kv/io/native-checksum.js';
+      import { crc32c } from './dist/src/storage/kv/engine/crc32c.js';
       console.log([loadNativeChecksum(), crc32c(Buffer.alloc(999, 'x'), 0, 999)].join());`;
     const output = execFileSync(process.execPath, ['--no-addons', '--input-type=module', '-e', script]);
     expect(`${output}`).toBe(`false,${crc32c(Buffer.alloc(999, 'x'), 0, 999)}\n`);

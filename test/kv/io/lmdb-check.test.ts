@@ -3,11 +3,11 @@ import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeSync } fro
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { NO_BYTES } from '../../../src/base/bytes.js';
-import { DATA_FILE, DataFile } from '../../../src/kv/io/data-file.js';
-import { checkLmdbFile } from '../../../src/kv/io/lmdb-check.js';
-import { NODE_HEADER_BYTES, P_BRANCH, PAGE_HEADER_BYTES } from '../../../src/kv/io/lmdb-pages.js';
-import { PageQueue } from '../../../src/kv/io/page-queue.js';
+import { NO_BYTES } from '../../../src/common/base/bytes.js';
+import { DATA_FILE, DataFile } from '../../../src/storage/kv/io/data-file.js';
+import { checkLmdbFile } from '../../../src/storage/kv/io/lmdb-check.js';
+import { NODE_HEADER_BYTES, P_BRANCH, PAGE_HEADER_BYTES } from '../../../src/storage/kv/io/lmdb-pages.js';
+import { PageQueue } from '../../../src/storage/kv/io/page-queue.js';
 import { lacksProc } from '../../requirements.js';
 import { cases, randomFor } from '../../seed.js';
 

@@ -4,8 +4,8 @@ import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
-import { fullDiskHazard } from '../../../src/kv/io/lmdb-lock.js';
+import { LmdbEngine } from '../../../src/storage/kv/io/lmdb-engine.js';
+import { fullDiskHazard } from '../../../src/storage/kv/io/lmdb-lock.js';
 import { lacksProc } from '../../requirements.js';
 
 const LOCKED = expect.objectContaining({ code: 'SHOAL_DATA_DIR_LOCKED' });
@@ -50,7 +50,7 @@ function commitInAnotherProcess(): void {
     const file = new DataFile(process.argv[2], true);
     file.begin();
     file.commit();`;
-  const module = resolve('dist/src/kv/io/data-file.js');
+  const module = resolve('dist/src/storage/kv/io/data-file.js');
   execFileSync(process.execPath, ['--input-type=module', '-e', script, module, path]);
 }
 

@@ -6,10 +6,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import type { KvReader } from '../../../src/kv/engine/engine.js';
-import { DATA_FILE, DataFile } from '../../../src/kv/io/data-file.js';
-import { PAGE_BYTES } from '../../../src/kv/io/page-size.js';
-import { READ_BYTES_MAX, TreeReader } from '../../../src/kv/io/tree-reader.js';
+import type { KvReader } from '../../../src/storage/kv/engine/engine.js';
+import { DATA_FILE, DataFile } from '../../../src/storage/kv/io/data-file.js';
+import { PAGE_BYTES } from '../../../src/storage/kv/io/page-size.js';
+import { READ_BYTES_MAX, TreeReader } from '../../../src/storage/kv/io/tree-reader.js';
 import { lacks } from '../../requirements.js';
 
 const MIB = 2 ** 20;

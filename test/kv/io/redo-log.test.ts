@@ -4,12 +4,12 @@ import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { DataFile } from '../../../src/kv/io/data-file.js';
-import { freeBytesOf } from '../../../src/kv/io/disk.js';
-import { KEY_FORMAT } from '../../../src/kv/io/format.js';
-import { checkLmdbFile } from '../../../src/kv/io/lmdb-check.js';
-import { LmdbEngine, type LmdbOptions } from '../../../src/kv/io/lmdb-engine.js';
-import { entriesIn } from '../../../src/kv/kv.js';
+import { DataFile } from '../../../src/storage/kv/io/data-file.js';
+import { freeBytesOf } from '../../../src/storage/kv/io/disk.js';
+import { KEY_FORMAT } from '../../../src/storage/kv/io/format.js';
+import { checkLmdbFile } from '../../../src/storage/kv/io/lmdb-check.js';
+import { LmdbEngine, type LmdbOptions } from '../../../src/storage/kv/io/lmdb-engine.js';
+import { entriesIn } from '../../../src/storage/kv/kv.js';
 import { lacks } from '../../requirements.js';
 
 const ALL = { start: Buffer.from('a'), end: Buffer.from('z') };

@@ -3,10 +3,10 @@ import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { DataDir } from '../../../src/kv/io/data-dir.js';
-import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
-import { salvageDatabase } from '../../../src/kv/io/rewrite.js';
-import { FileJournal } from '../../../src/records/io/journal.js';
+import { FileJournal } from '../../../src/broker/records/io/journal.js';
+import { DataDir } from '../../../src/storage/kv/io/data-dir.js';
+import { LmdbEngine } from '../../../src/storage/kv/io/lmdb-engine.js';
+import { salvageDatabase } from '../../../src/storage/kv/io/rewrite.js';
 
 const STORED = ['records.jsonl', 'data.mdb', 'redo.log'];
 

@@ -1,9 +1,9 @@
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { type Boundary, wholeService } from '../../../src/kv/kv.js';
-import { MapCoprocessor, type MapLimits } from '../../../src/kv/map/map.js';
-import { decodeMapResponse, type MapResponse } from '../../../src/kv/map/map-codec.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { type Boundary, wholeService } from '../../../src/storage/kv/kv.js';
+import { MapCoprocessor, type MapLimits } from '../../../src/storage/kv/map/map.js';
+import { decodeMapResponse, type MapResponse } from '../../../src/storage/kv/map/map-codec.js';
 
 export const WHOLE = wholeService(SERVICE.MAP);
 

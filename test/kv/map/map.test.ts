@@ -10,8 +10,12 @@ import {
   MAP_VALUE_BYTES_MAX,
   mapKey,
   mapKeyError,
-} from '../../../src/kv/map/map-codec.js';
-import { type ListStep, MapListing, type MapListingOptions } from '../../../src/kv/map/map-listing.js';
+} from '../../../src/storage/kv/map/map-codec.js';
+import {
+  type ListStep,
+  MapListing,
+  type MapListingOptions,
+} from '../../../src/storage/kv/map/map-listing.js';
 import { cases } from '../../seed.js';
 import { OneRange } from './map-model.js';
 

@@ -1,10 +1,10 @@
 import { describe, expect, it, vi } from 'vitest';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { conversion, convertAlone } from '../../../src/kv/migrate/conversion.js';
-import { ROLE } from '../../../src/kv/replicated/descriptor.js';
-import { RangeLog } from '../../../src/kv/replicated/log.js';
-import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { conversion, convertAlone } from '../../../src/storage/kv/migrate/conversion.js';
+import { ROLE } from '../../../src/storage/kv/replicated/descriptor.js';
+import { RangeLog } from '../../../src/storage/kv/replicated/log.js';
+import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../src/storage/kv/replicated/records.js';
 import { GATEWAY, GatewayCluster } from '../../inbox/gateway-cluster.js';
 import { payloads } from '../../inbox/inbox-calls.js';
 import { setRequest } from '../../retain/retain-calls.js';

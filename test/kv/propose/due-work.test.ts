@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { type DueJob, DueWork } from '../../../src/kv/propose/due-work.js';
+import { type DueJob, DueWork } from '../../../src/storage/kv/propose/due-work.js';
 
 /** Runs jobs that never end and fill each step, on a range that applies a step after `stepMs`. */
 function run(stepMs: number, jobs: Record<string, 'deadline' | 'cleanup'>, isBehind = false): string[] {

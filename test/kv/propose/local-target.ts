@@ -1,7 +1,7 @@
-import type { ProposalTarget } from '../../../src/kv/propose/proposal-queue.js';
-import { NOBODY } from '../../../src/kv/raft/configuration.js';
-import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
-import type { Replica } from '../../../src/kv/replicated/replica.js';
+import type { ProposalTarget } from '../../../src/storage/kv/propose/proposal-queue.js';
+import { NOBODY } from '../../../src/storage/kv/raft/configuration.js';
+import type { RaftStore } from '../../../src/storage/kv/replicated/raft-store.js';
+import type { Replica } from '../../../src/storage/kv/replicated/replica.js';
 
 /** Proposes a queue's entries to a local replica, at whatever epoch it has. */
 export function localTarget(store: RaftStore, find: () => Replica | undefined): ProposalTarget {

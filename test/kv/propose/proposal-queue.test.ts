@@ -1,7 +1,7 @@
 import { describe, expect, it, vi } from 'vitest';
-import { BUFFERS } from '../../../src/base/buffer-pool.js';
-import { ProposalQueue } from '../../../src/kv/propose/proposal-queue.js';
-import { OUTCOME } from '../../../src/kv/replicated/commands.js';
+import { BUFFERS } from '../../../src/common/base/buffer-pool.js';
+import { ProposalQueue } from '../../../src/storage/kv/propose/proposal-queue.js';
+import { OUTCOME } from '../../../src/storage/kv/replicated/commands.js';
 import { cases, SEED } from '../../seed.js';
 import { Cluster, put } from '../replicated/cluster.js';
 import { localTarget } from './local-target.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { ReadBarrier } from '../../../src/kv/propose/read-barrier.js';
+import { ReadBarrier } from '../../../src/storage/kv/propose/read-barrier.js';
 import { Cluster } from '../replicated/cluster.js';
 
 const RANGE = 5;

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { NO_RINGS, WriteBarrier } from '../../../src/kv/propose/write-barrier.js';
+import { NO_RINGS, WriteBarrier } from '../../../src/storage/kv/propose/write-barrier.js';
 
 it.each([2 ** 31 - 2, 2 ** 32 - 2])('a write barrier recognises its answers after %d rounds', lastNumber => {
   let sent = 0;

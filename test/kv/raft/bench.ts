@@ -1,9 +1,9 @@
 import { expect } from 'vitest';
-import type { Configuration, ReplicaId } from '../../../src/kv/raft/configuration.js';
-import { MESSAGE, type Message } from '../../../src/kv/raft/message.js';
-import { Raft } from '../../../src/kv/raft/raft.js';
-import { ENTRY, type Entry, type Ready } from '../../../src/kv/raft/ready.js';
-import { RAFT_LIMITS, RAFT_TIMING, type RaftTiming } from '../../../src/kv/raft/settings.js';
+import type { Configuration, ReplicaId } from '../../../src/storage/kv/raft/configuration.js';
+import { MESSAGE, type Message } from '../../../src/storage/kv/raft/message.js';
+import { Raft } from '../../../src/storage/kv/raft/raft.js';
+import { ENTRY, type Entry, type Ready } from '../../../src/storage/kv/raft/ready.js';
+import { RAFT_LIMITS, RAFT_TIMING, type RaftTiming } from '../../../src/storage/kv/raft/settings.js';
 import { MemoryLog } from './stored-log.js';
 
 export const THREE: Configuration = { voters: [1, 2, 3], outgoing: [], learners: [] };

@@ -1,11 +1,14 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { VarintReader, VarintWriter } from '../../../src/base/varint.js';
-import { decodeMessage, encodeMessage } from '../../../src/kv/raft/codec.js';
-import { type Configuration, sortedIds } from '../../../src/kv/raft/configuration.js';
-import { decodeConfiguration, encodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
-import { MESSAGE, type Message } from '../../../src/kv/raft/message.js';
-import { ENTRY, type Entry, REFUSAL_REASONS } from '../../../src/kv/raft/ready.js';
+import { VarintReader, VarintWriter } from '../../../src/common/base/varint.js';
+import { decodeMessage, encodeMessage } from '../../../src/storage/kv/raft/codec.js';
+import { type Configuration, sortedIds } from '../../../src/storage/kv/raft/configuration.js';
+import {
+  decodeConfiguration,
+  encodeConfiguration,
+} from '../../../src/storage/kv/raft/configuration-codec.js';
+import { MESSAGE, type Message } from '../../../src/storage/kv/raft/message.js';
+import { ENTRY, type Entry, REFUSAL_REASONS } from '../../../src/storage/kv/raft/ready.js';
 import { cases } from '../../seed.js';
 
 const u53 = fc.oneof(

@@ -1,9 +1,9 @@
-import { assert } from '../../../src/base/assert.js';
-import type { Configuration, ReplicaId } from '../../../src/kv/raft/configuration.js';
-import type { Message } from '../../../src/kv/raft/message.js';
-import { Raft } from '../../../src/kv/raft/raft.js';
-import { ENTRY, type Entry, type Ready, type SnapshotMeta } from '../../../src/kv/raft/ready.js';
-import type { RaftLimits, RaftTiming } from '../../../src/kv/raft/settings.js';
+import { assert } from '../../../src/common/base/assert.js';
+import type { Configuration, ReplicaId } from '../../../src/storage/kv/raft/configuration.js';
+import type { Message } from '../../../src/storage/kv/raft/message.js';
+import { Raft } from '../../../src/storage/kv/raft/raft.js';
+import { ENTRY, type Entry, type Ready, type SnapshotMeta } from '../../../src/storage/kv/raft/ready.js';
+import type { RaftLimits, RaftTiming } from '../../../src/storage/kv/raft/settings.js';
 import { describeConfiguration, describeEntries, describeRole } from './golden-text.js';
 import { MemoryLog } from './stored-log.js';
 

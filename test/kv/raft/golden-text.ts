@@ -1,10 +1,10 @@
-import type { Configuration } from '../../../src/kv/raft/configuration.js';
-import { decodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
-import { ROLE } from '../../../src/kv/raft/core.js';
-import { MESSAGE, type Message, type Refuse } from '../../../src/kv/raft/message.js';
-import { FEED, type Progress } from '../../../src/kv/raft/progress.js';
-import type { Raft } from '../../../src/kv/raft/raft.js';
-import { ENTRY, type Entry } from '../../../src/kv/raft/ready.js';
+import type { Configuration } from '../../../src/storage/kv/raft/configuration.js';
+import { decodeConfiguration } from '../../../src/storage/kv/raft/configuration-codec.js';
+import { ROLE } from '../../../src/storage/kv/raft/core.js';
+import { MESSAGE, type Message, type Refuse } from '../../../src/storage/kv/raft/message.js';
+import { FEED, type Progress } from '../../../src/storage/kv/raft/progress.js';
+import type { Raft } from '../../../src/storage/kv/raft/raft.js';
+import { ENTRY, type Entry } from '../../../src/storage/kv/raft/ready.js';
 
 /** How golden scripts show things. An entry's place is index/term. */
 

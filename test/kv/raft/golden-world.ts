@@ -1,9 +1,9 @@
-import { assert } from '../../../src/base/assert.js';
-import type { ReplicaId } from '../../../src/kv/raft/configuration.js';
-import { sortedIds } from '../../../src/kv/raft/configuration.js';
-import { MESSAGE, type Message } from '../../../src/kv/raft/message.js';
-import { ENTRY } from '../../../src/kv/raft/ready.js';
-import { RAFT_LIMITS, RAFT_TIMING } from '../../../src/kv/raft/settings.js';
+import { assert } from '../../../src/common/base/assert.js';
+import type { ReplicaId } from '../../../src/storage/kv/raft/configuration.js';
+import { sortedIds } from '../../../src/storage/kv/raft/configuration.js';
+import { MESSAGE, type Message } from '../../../src/storage/kv/raft/message.js';
+import { ENTRY } from '../../../src/storage/kv/raft/ready.js';
+import { RAFT_LIMITS, RAFT_TIMING } from '../../../src/storage/kv/raft/settings.js';
 import { GoldenNode, type State } from './golden-node.js';
 import {
   describeConfiguration,

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { ROLE } from '../../../src/kv/raft/core.js';
-import { MESSAGE } from '../../../src/kv/raft/message.js';
-import { leaseMs, RAFT_LIMITS, RAFT_TIMING } from '../../../src/kv/raft/settings.js';
+import { ROLE } from '../../../src/storage/kv/raft/core.js';
+import { MESSAGE } from '../../../src/storage/kv/raft/message.js';
+import { leaseMs, RAFT_LIMITS, RAFT_TIMING } from '../../../src/storage/kv/raft/settings.js';
 import { Bench, DATA, THREE } from './bench.js';
 
 describe('votes', () => {

@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { encodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
-import { RaftLog } from '../../../src/kv/raft/log.js';
-import { ENTRY, type Entry } from '../../../src/kv/raft/ready.js';
+import { encodeConfiguration } from '../../../src/storage/kv/raft/configuration-codec.js';
+import { RaftLog } from '../../../src/storage/kv/raft/log.js';
+import { ENTRY, type Entry } from '../../../src/storage/kv/raft/ready.js';
 import { cases } from '../../seed.js';
 import { MemoryLog } from './stored-log.js';
 

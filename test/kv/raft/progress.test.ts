@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { FEED, Progress } from '../../../src/kv/raft/progress.js';
-import { RAFT_LIMITS } from '../../../src/kv/raft/settings.js';
+import { FEED, Progress } from '../../../src/storage/kv/raft/progress.js';
+import { RAFT_LIMITS } from '../../../src/storage/kv/raft/settings.js';
 
 const limits = { ...RAFT_LIMITS, windowMessagesMax: 2, windowBytesMax: 100 };
 

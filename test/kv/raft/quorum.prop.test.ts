@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { ReplicaId } from '../../../src/kv/raft/configuration.js';
-import { majorityReached, quorumReached, tally } from '../../../src/kv/raft/quorum.js';
+import type { ReplicaId } from '../../../src/storage/kv/raft/configuration.js';
+import { majorityReached, quorumReached, tally } from '../../../src/storage/kv/raft/quorum.js';
 import { cases } from '../../seed.js';
 
 const ids = fc.uniqueArray(fc.integer({ min: 1, max: 9 }), { maxLength: 9 });

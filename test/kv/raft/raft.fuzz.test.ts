@@ -1,10 +1,10 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { encodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
-import { MESSAGE, type Message } from '../../../src/kv/raft/message.js';
-import { Raft } from '../../../src/kv/raft/raft.js';
-import { ENTRY } from '../../../src/kv/raft/ready.js';
-import { RAFT_LIMITS, RAFT_TIMING } from '../../../src/kv/raft/settings.js';
+import { encodeConfiguration } from '../../../src/storage/kv/raft/configuration-codec.js';
+import { MESSAGE, type Message } from '../../../src/storage/kv/raft/message.js';
+import { Raft } from '../../../src/storage/kv/raft/raft.js';
+import { ENTRY } from '../../../src/storage/kv/raft/ready.js';
+import { RAFT_LIMITS, RAFT_TIMING } from '../../../src/storage/kv/raft/settings.js';
 import { cases } from '../../seed.js';
 import { MemoryLog } from './stored-log.js';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { ROLE } from '../../../src/kv/raft/core.js';
-import { type Append, MESSAGE } from '../../../src/kv/raft/message.js';
+import { ROLE } from '../../../src/storage/kv/raft/core.js';
+import { type Append, MESSAGE } from '../../../src/storage/kv/raft/message.js';
 import { ALONE, Bench, DATA, THREE } from './bench.js';
 
 describe('what waits for the disk', () => {

@@ -1,7 +1,7 @@
-import { assert } from '../../../src/base/assert.js';
-import type { Configuration } from '../../../src/kv/raft/configuration.js';
-import type { Entry, HardState, SnapshotMeta, StoredLog } from '../../../src/kv/raft/ready.js';
-import { ENTRY_OVERHEAD_BYTES } from '../../../src/kv/raft/settings.js';
+import { assert } from '../../../src/common/base/assert.js';
+import type { Configuration } from '../../../src/storage/kv/raft/configuration.js';
+import type { Entry, HardState, SnapshotMeta, StoredLog } from '../../../src/storage/kv/raft/ready.js';
+import { ENTRY_OVERHEAD_BYTES } from '../../../src/storage/kv/raft/settings.js';
 
 /** Models a replica's stored log in memory. */
 export class MemoryLog implements StoredLog {

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { recordSpan } from '../../../src/kv/keys.js';
-import { entriesIn } from '../../../src/kv/kv.js';
-import type { Lag } from '../../../src/kv/replicated/lag.js';
-import { RECORD } from '../../../src/kv/replicated/records.js';
+import { recordSpan } from '../../../src/storage/kv/keys.js';
+import { entriesIn } from '../../../src/storage/kv/kv.js';
+import type { Lag } from '../../../src/storage/kv/replicated/lag.js';
+import { RECORD } from '../../../src/storage/kv/replicated/records.js';
 import { Cluster, CutEngine, type Host, put, QUIET_LOG } from './cluster.js';
 import { delay } from './delays.js';
 

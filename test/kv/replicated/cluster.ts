@@ -1,16 +1,16 @@
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import type { Env } from '../../../src/base/env.js';
-import { VarintReader } from '../../../src/base/varint.js';
-import type { KvReader, KvWriter, SnapshotEngine } from '../../../src/kv/engine/engine.js';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { localKey } from '../../../src/kv/keys.js';
-import type { Boundary, Coprocessor } from '../../../src/kv/kv.js';
-import { OUTCOME } from '../../../src/kv/replicated/commands.js';
-import type { Descriptor } from '../../../src/kv/replicated/descriptor.js';
-import { ITEM, readFrameHead } from '../../../src/kv/replicated/frames.js';
-import { RaftStore } from '../../../src/kv/replicated/raft-store.js';
-import { RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
-import type { RaftStoreOptions } from '../../../src/kv/replicated/store-options.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import type { Env } from '../../../src/common/base/env.js';
+import { VarintReader } from '../../../src/common/base/varint.js';
+import type { KvReader, KvWriter, SnapshotEngine } from '../../../src/storage/kv/engine/engine.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import { localKey } from '../../../src/storage/kv/keys.js';
+import type { Boundary, Coprocessor } from '../../../src/storage/kv/kv.js';
+import { OUTCOME } from '../../../src/storage/kv/replicated/commands.js';
+import type { Descriptor } from '../../../src/storage/kv/replicated/descriptor.js';
+import { ITEM, readFrameHead } from '../../../src/storage/kv/replicated/frames.js';
+import { RaftStore } from '../../../src/storage/kv/replicated/raft-store.js';
+import { RANGE_VERSION_MIN } from '../../../src/storage/kv/replicated/records.js';
+import type { RaftStoreOptions } from '../../../src/storage/kv/replicated/store-options.js';
 
 export const SERVICE = 0x72;
 export const QUIET_LOG = {

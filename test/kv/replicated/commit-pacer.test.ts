@@ -1,7 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { BYTES_ENOUGH, CommitPacer, REQUESTS_ENOUGH } from '../../../src/kv/replicated/commit-pacer.js';
-import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import {
+  BYTES_ENOUGH,
+  CommitPacer,
+  REQUESTS_ENOUGH,
+} from '../../../src/storage/kv/replicated/commit-pacer.js';
+import { RANGE_VERSION } from '../../../src/storage/kv/replicated/records.js';
 import { insertRequest } from '../../inbox/inbox-calls.js';
 import { randomFor } from '../../seed.js';
 import { StoreCluster } from '../store-cluster.js';

@@ -1,10 +1,10 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { VarintWriter } from '../../../src/base/varint.js';
-import { OUTCOME } from '../../../src/kv/replicated/commands.js';
-import { ITEM } from '../../../src/kv/replicated/frames.js';
-import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
-import { encodeChunk, PART } from '../../../src/kv/replicated/snapshot.js';
+import { VarintWriter } from '../../../src/common/base/varint.js';
+import { OUTCOME } from '../../../src/storage/kv/replicated/commands.js';
+import { ITEM } from '../../../src/storage/kv/replicated/frames.js';
+import type { RaftStore } from '../../../src/storage/kv/replicated/raft-store.js';
+import { encodeChunk, PART } from '../../../src/storage/kv/replicated/snapshot.js';
 import { cases } from '../../seed.js';
 import { FullEngine } from '../full-engine.js';
 import { Cluster, put } from './cluster.js';

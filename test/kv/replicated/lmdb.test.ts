@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
+import { LmdbEngine } from '../../../src/storage/kv/io/lmdb-engine.js';
 import { Cluster, registerKey } from './cluster.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-raft-store-'));

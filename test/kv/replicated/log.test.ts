@@ -1,11 +1,11 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import type { Configuration } from '../../../src/kv/raft/configuration.js';
-import { encodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
-import { RaftLog } from '../../../src/kv/raft/log.js';
-import { ENTRY, type Entry } from '../../../src/kv/raft/ready.js';
-import { LOG_LIMITS, RangeLog } from '../../../src/kv/replicated/log.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import type { Configuration } from '../../../src/storage/kv/raft/configuration.js';
+import { encodeConfiguration } from '../../../src/storage/kv/raft/configuration-codec.js';
+import { RaftLog } from '../../../src/storage/kv/raft/log.js';
+import { ENTRY, type Entry } from '../../../src/storage/kv/raft/ready.js';
+import { LOG_LIMITS, RangeLog } from '../../../src/storage/kv/replicated/log.js';
 import { heldBytes } from '../../base/held-bytes.js';
 import { cases } from '../../seed.js';
 

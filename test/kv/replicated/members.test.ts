@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { ROLE } from '../../../src/kv/replicated/descriptor.js';
+import { ROLE } from '../../../src/storage/kv/replicated/descriptor.js';
 import { Cluster, registerKey } from './cluster.js';
 
 const RANGE = 5;

@@ -1,6 +1,6 @@
 /** A replica returns after a long absence, and its disk cannot hold the copy beside the outdated state. */
 import { describe, expect, it } from 'vitest';
-import { entriesIn } from '../../../src/kv/kv.js';
+import { entriesIn } from '../../../src/storage/kv/kv.js';
 import { Cluster, CutEngine, type Host, registerKey } from './cluster.js';
 import { cutPoints } from './cut-points.js';
 import { delay } from './delays.js';

@@ -1,11 +1,11 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { ShoalError } from '../../../src/base/errors.js';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { localKey, recordKey } from '../../../src/kv/keys.js';
-import { union } from '../../../src/kv/kv.js';
-import { earlyRulesOf } from '../../../src/kv/migrate/old-rules.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { ShoalError } from '../../../src/common/base/errors.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import { localKey, recordKey } from '../../../src/storage/kv/keys.js';
+import { union } from '../../../src/storage/kv/kv.js';
+import { earlyRulesOf } from '../../../src/storage/kv/migrate/old-rules.js';
 import {
   beginCommand,
   COMMAND,
@@ -13,16 +13,20 @@ import {
   isCommand,
   readCommandHead,
   serviceCommand,
-} from '../../../src/kv/replicated/commands.js';
+} from '../../../src/storage/kv/replicated/commands.js';
 import {
   type Descriptor,
   descriptorError,
   readDescriptor,
   writeDescriptor,
-} from '../../../src/kv/replicated/descriptor.js';
-import { openIdentity } from '../../../src/kv/replicated/identity.js';
-import { ProposalDedup, RUNS_MAX, SEQUENCE_STATE } from '../../../src/kv/replicated/proposal-dedup.js';
-import { RECORD, RECORDS_VERSION } from '../../../src/kv/replicated/records.js';
+} from '../../../src/storage/kv/replicated/descriptor.js';
+import { openIdentity } from '../../../src/storage/kv/replicated/identity.js';
+import {
+  ProposalDedup,
+  RUNS_MAX,
+  SEQUENCE_STATE,
+} from '../../../src/storage/kv/replicated/proposal-dedup.js';
+import { RECORD, RECORDS_VERSION } from '../../../src/storage/kv/replicated/records.js';
 import { cases } from '../../seed.js';
 
 function write(engine: MemoryEngine, work: () => void): void {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { RAFT_TIMING } from '../../../src/kv/raft/settings.js';
-import { OUTCOME } from '../../../src/kv/replicated/commands.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { RAFT_TIMING } from '../../../src/storage/kv/raft/settings.js';
+import { OUTCOME } from '../../../src/storage/kv/replicated/commands.js';
 import { Cluster, put } from './cluster.js';
 
 const RANGE = 5;

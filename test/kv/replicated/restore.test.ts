@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { VarintWriter } from '../../../src/base/varint.js';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { ROLE } from '../../../src/kv/replicated/descriptor.js';
-import { RunHistory } from '../../../src/kv/replicated/run-history.js';
-import { RECOVERY_STEP } from '../../../src/kv/replicated/transitions.js';
+import { VarintWriter } from '../../../src/common/base/varint.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import { ROLE } from '../../../src/storage/kv/replicated/descriptor.js';
+import { RunHistory } from '../../../src/storage/kv/replicated/run-history.js';
+import { RECOVERY_STEP } from '../../../src/storage/kv/replicated/transitions.js';
 import { copyInto } from '../../sim/ranges/disk.js';
 import { Cluster, type Host, put, registerKey } from './cluster.js';
 

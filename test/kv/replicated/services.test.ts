@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { ByteReader, ByteWriter, NO_BYTES } from '../../../src/base/bytes.js';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { wholeService } from '../../../src/kv/kv.js';
-import { localSpan, type Span, stateSpans } from '../../../src/kv/replicated/spans.js';
+import { ByteReader, ByteWriter, NO_BYTES } from '../../../src/common/base/bytes.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import { wholeService } from '../../../src/storage/kv/kv.js';
+import { localSpan, type Span, stateSpans } from '../../../src/storage/kv/replicated/spans.js';
 import { Cluster, CutEngine, type Host } from './cluster.js';
 import { cutPoints } from './cut-points.js';
 import { engineOf, FIRST_CUT, join, RANGE, rangeOf, split } from './splits.js';

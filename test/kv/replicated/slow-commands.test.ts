@@ -1,6 +1,6 @@
 /** A backlog of slow commands must not stop a store's heartbeats and ticks. */
 import { expect, it } from 'vitest';
-import { OUTCOME } from '../../../src/kv/replicated/commands.js';
+import { OUTCOME } from '../../../src/storage/kv/replicated/commands.js';
 import { Cluster, put, Registers, SERVICE } from './cluster.js';
 
 const RANGE = 5;

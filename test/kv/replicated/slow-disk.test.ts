@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { OUTCOME } from '../../../src/kv/replicated/commands.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import { OUTCOME } from '../../../src/storage/kv/replicated/commands.js';
 import { Cluster, put } from './cluster.js';
 
 it.each([1, 3])(

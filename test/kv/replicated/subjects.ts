@@ -1,9 +1,9 @@
 import { expect } from 'vitest';
-import type { KvReader } from '../../../src/kv/engine/engine.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { type Coprocessor, wholeService } from '../../../src/kv/kv.js';
-import { MapCoprocessor } from '../../../src/kv/map/map.js';
-import { encodeDelete, encodePut, mapKey } from '../../../src/kv/map/map-codec.js';
+import type { KvReader } from '../../../src/storage/kv/engine/engine.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { type Coprocessor, wholeService } from '../../../src/storage/kv/kv.js';
+import { MapCoprocessor } from '../../../src/storage/kv/map/map.js';
+import { encodeDelete, encodePut, mapKey } from '../../../src/storage/kv/map/map-codec.js';
 
 /** A command, and a key of the range that it is for. */
 export interface Asked {

@@ -1,6 +1,6 @@
 import { beforeEach, expect, it } from 'vitest';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { TimeMark } from '../../../src/kv/replicated/time-mark.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import { TimeMark } from '../../../src/storage/kv/replicated/time-mark.js';
 
 let engine: MemoryEngine;
 let mark: TimeMark;

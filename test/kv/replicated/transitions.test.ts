@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { OUTCOME } from '../../../src/kv/replicated/commands.js';
-import { ABSORBED_MAX, ROLE } from '../../../src/kv/replicated/descriptor.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import { OUTCOME } from '../../../src/storage/kv/replicated/commands.js';
+import { ABSORBED_MAX, ROLE } from '../../../src/storage/kv/replicated/descriptor.js';
 import { copyInto } from '../../sim/ranges/disk.js';
 import { Cluster, type Host, put, registerKey } from './cluster.js';
 

@@ -1,21 +1,21 @@
 /** Stores of two releases with replicas of one range: the next release has a command that this one does not know. */
 import { beforeAll, describe, expect, it, vi } from 'vitest';
-import type { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import type { KvWriter } from '../../../src/kv/engine/engine.js';
-import { raiseCommand } from '../../../src/kv/replicated/commands.js';
-import { RaftStore } from '../../../src/kv/replicated/raft-store.js';
-import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
+import type { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import type { KvWriter } from '../../../src/storage/kv/engine/engine.js';
+import { raiseCommand } from '../../../src/storage/kv/replicated/commands.js';
+import { RaftStore } from '../../../src/storage/kv/replicated/raft-store.js';
+import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../src/storage/kv/replicated/records.js';
 import { Cluster, put, Registers, registerKey } from './cluster.js';
 
 const RANGE = 5;
-const RECORDS = '../../../src/kv/replicated/records.js';
+const RECORDS = '../../../src/storage/kv/replicated/records.js';
 const NEXT_VERSION = RANGE_VERSION + 1;
 
 /** The modules of this release once more, but for the version that they can follow. */
 async function nextRelease(): Promise<typeof RaftStore> {
   vi.resetModules();
   vi.doMock(RECORDS, async original => ({ ...(await original<object>()), RANGE_VERSION: NEXT_VERSION }));
-  const next = await import('../../../src/kv/replicated/raft-store.js');
+  const next = await import('../../../src/storage/kv/replicated/raft-store.js');
   vi.doUnmock(RECORDS);
   vi.resetModules();
   return next.RaftStore;

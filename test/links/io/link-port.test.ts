@@ -1,10 +1,10 @@
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
 import { afterEach, describe, expect, it } from 'vitest';
-import { CounterBlock, LINK_REFUSALS } from '../../../src/base/metrics.js';
-import { HOST_PEER, type HostList } from '../../../src/contract/hosts.js';
-import { LinkPort, type LinkSecurity } from '../../../src/links/io/link-port.js';
-import { LinkSet, type LinkSetHandler } from '../../../src/links/links.js';
+import { LinkPort, type LinkSecurity } from '../../../src/cluster/links/io/link-port.js';
+import { LinkSet, type LinkSetHandler } from '../../../src/cluster/links/links.js';
+import { CounterBlock, LINK_REFUSALS } from '../../../src/common/base/metrics.js';
+import { HOST_PEER, type HostList } from '../../../src/common/contract/hosts.js';
 import { seededBytes, seededKey } from '../../base/seeded-bytes.js';
 import { NO_LOG } from '../../kv/store-harness.js';
 import { randomFor } from '../../seed.js';

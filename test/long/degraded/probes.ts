@@ -6,7 +6,7 @@
  * acknowledged messages, and an offline session must have received each of them in the end.
  */
 import { expect } from 'vitest';
-import type { Status } from '../../../src/ops/health/routes.js';
+import type { Status } from '../../../src/admin/ops/health/routes.js';
 import { type ConnectOptions, connect, open, sleep, type TestClient } from '../../e2e/client/client.js';
 import type { Target } from '../../e2e/client/wire.js';
 import type { AdminTarget } from '../../e2e/cluster-host.js';

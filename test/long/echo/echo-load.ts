@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Client } from '../../../src/rpc/client.js';
-import type { RpcResult } from '../../../src/rpc/failure.js';
+import type { Client } from '../../../src/cluster/rpc/client.js';
+import type { RpcResult } from '../../../src/cluster/rpc/failure.js';
 import type { echo, LoadOptions, MethodName, Outcomes, Sample } from './echo-service.js';
 
 const FAILURES_MAX = 5;

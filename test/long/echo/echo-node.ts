@@ -5,15 +5,15 @@
  */
 import { closeSync, openSync, writeSync } from 'node:fs';
 import { createInterface } from 'node:readline';
-import type { Env } from '../../../src/base/env.js';
-import { HybridClock } from '../../../src/base/hlc.js';
-import { Overlay } from '../../../src/overlay/overlay.js';
-import type { Client } from '../../../src/rpc/client.js';
-import type { Reply } from '../../../src/rpc/handler.js';
-import { RpcHost } from '../../../src/rpc/io/rpc-host.js';
-import { UnderlayDriver } from '../../../src/underlay/io/driver.js';
-import { DEFAULT_TIMING } from '../../../src/underlay/timing.js';
-import { type HostEvent, Underlay } from '../../../src/underlay/underlay.js';
+import { Overlay } from '../../../src/cluster/overlay/overlay.js';
+import type { Client } from '../../../src/cluster/rpc/client.js';
+import type { Reply } from '../../../src/cluster/rpc/handler.js';
+import { RpcHost } from '../../../src/cluster/rpc/io/rpc-host.js';
+import { UnderlayDriver } from '../../../src/cluster/underlay/io/driver.js';
+import { DEFAULT_TIMING } from '../../../src/cluster/underlay/timing.js';
+import { type HostEvent, Underlay } from '../../../src/cluster/underlay/underlay.js';
+import type { Env } from '../../../src/common/base/env.js';
+import { HybridClock } from '../../../src/common/base/hlc.js';
 import { SeededRandom } from '../../sim/random.js';
 import type { Line } from './driven-process.js';
 import { Load } from './echo-load.js';

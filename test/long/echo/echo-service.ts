@@ -1,5 +1,5 @@
 /** Defines the example service, and the JSON commands with which a test drives a process that runs it. */
-import { type Codec, defineService, unary } from '../../../src/rpc/service.js';
+import { type Codec, defineService, unary } from '../../../src/cluster/rpc/service.js';
 
 const text: Codec<string> = {
   encode: value => Buffer.from(value),

@@ -1,5 +1,5 @@
 /** Causes faults in a cluster in network namespaces, while clients move between its nodes. */
-import { TIMINGS } from '../../../src/base/timings.js';
+import { TIMINGS } from '../../../src/common/base/timings.js';
 import { type NetnsCluster, placesOf } from '../../cluster/netns/cluster.js';
 import type { Choice, RoamingClients } from '../../cluster/roaming-clients.js';
 import { sleep } from '../../e2e/client/client.js';

@@ -3,8 +3,8 @@
  * sends a PUBACK to its standard output, which is a socket, so that recorder.c notes the moment.
  */
 import { writeSync } from 'node:fs';
-import type { KvWriter } from '../../../src/kv/engine/engine.js';
-import { LmdbEngine, type LmdbOptions } from '../../../src/kv/io/lmdb-engine.js';
+import type { KvWriter } from '../../../src/storage/kv/engine/engine.js';
+import { LmdbEngine, type LmdbOptions } from '../../../src/storage/kv/io/lmdb-engine.js';
 import { COUNT_KEY, changesOf } from './busy-writes.js';
 
 const [path, durability, acknowledgedBefore, writes] = process.argv.slice(2);

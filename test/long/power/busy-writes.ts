@@ -1,7 +1,7 @@
 /** The numbered writes of a busy store. A write depends only on its number, so the last number gives the whole state. */
-import { ByteWriter } from '../../../src/base/bytes.js';
-import { recordKey } from '../../../src/kv/keys.js';
-import { RECORD } from '../../../src/kv/replicated/records.js';
+import { ByteWriter } from '../../../src/common/base/bytes.js';
+import { recordKey } from '../../../src/storage/kv/keys.js';
+import { RECORD } from '../../../src/storage/kv/replicated/records.js';
 import { SeededRandom } from '../../sim/random.js';
 
 /** Holds the number of writes so far. */

@@ -1,6 +1,6 @@
 /** The cluster of power-cuts-healing.test.ts: three stores on real databases, in one process. */
 import { join } from 'node:path';
-import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
+import { LmdbEngine } from '../../../src/storage/kv/io/lmdb-engine.js';
 import { Cluster } from '../../kv/replicated/cluster.js';
 
 export const RANGE = 5;

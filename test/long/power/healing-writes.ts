@@ -3,7 +3,7 @@
  * PUBACK to its standard output, which is a socket, so that recorder.c notes the moment.
  */
 import { writeSync } from 'node:fs';
-import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
+import { RANGE_VERSION } from '../../../src/storage/kv/replicated/records.js';
 import { delay } from '../../kv/replicated/delays.js';
 import { contentOf, keyOf, LEAVES_AT, openCluster, RANGE, RETURNS_AT } from './healing-cluster.js';
 

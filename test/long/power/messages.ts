@@ -1,9 +1,9 @@
-import { ByteReader, bufferOf } from '../../../src/base/bytes.js';
-import { Message, readMessage } from '../../../src/contract/message.js';
-import { messageOf } from '../../../src/inbox/state/bodies.js';
-import { applyJournal } from '../../../src/inbox/state/journal.js';
-import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
-import { CURRENT_LAYOUT, StoredState } from '../../../src/store/transfer/reader.js';
+import { ByteReader, bufferOf } from '../../../src/common/base/bytes.js';
+import { Message, readMessage } from '../../../src/common/contract/message.js';
+import { messageOf } from '../../../src/storage/inbox/state/bodies.js';
+import { applyJournal } from '../../../src/storage/inbox/state/journal.js';
+import { LmdbEngine } from '../../../src/storage/kv/io/lmdb-engine.js';
+import { CURRENT_LAYOUT, StoredState } from '../../../src/storage/store/transfer/reader.js';
 
 /** Recovers a folder as a start does, and returns the numbers of its messages in order. */
 export async function numbersIn(path: string): Promise<number[]> {

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { appendFileSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { ByteReader, ByteWriter, bufferOf, NO_BYTES } from '../../../src/base/bytes.js';
+import { ByteReader, ByteWriter, bufferOf, NO_BYTES } from '../../../src/common/base/bytes.js';
 
 /** The last kind comes from the test, and the others from recorder.c. */
 const KINDS = [

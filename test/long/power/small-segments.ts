@@ -5,17 +5,21 @@ import { ROOT } from '../../project-files.js';
 import { bundle } from '../../sim/bundle.js';
 import type { Edit } from '../../sim/mutation.js';
 
-export const engineEdit = (from: string, to: string): Edit => ({ file: 'src/kv/io/logged-file', from, to });
+export const engineEdit = (from: string, to: string): Edit => ({
+  file: 'src/storage/kv/io/logged-file',
+  from,
+  to,
+});
 
 const SMALL = [
   engineEdit('LOG_BYTES = 8 * 1024 * 1024', 'LOG_BYTES = 512 * 1024'),
   engineEdit('SEGMENTS_KEPT = 12', 'SEGMENTS_KEPT = 3'),
-  { file: 'src/kv/io/write-policy', from: 'BUSY_BYTES = 512 * 1024', to: 'BUSY_BYTES = 1' },
-  { file: 'src/kv/io/write-policy', from: 'BUFFER_SEGMENTS = 6', to: 'BUFFER_SEGMENTS = 2' },
-  { file: 'src/kv/engine/write-back', from: 'STEP_OPERATIONS = 256', to: 'STEP_OPERATIONS = 32' },
+  { file: 'src/storage/kv/io/write-policy', from: 'BUSY_BYTES = 512 * 1024', to: 'BUSY_BYTES = 1' },
+  { file: 'src/storage/kv/io/write-policy', from: 'BUFFER_SEGMENTS = 6', to: 'BUFFER_SEGMENTS = 2' },
+  { file: 'src/storage/kv/engine/write-back', from: 'STEP_OPERATIONS = 256', to: 'STEP_OPERATIONS = 32' },
   // The steps then do not depend on the speed of the machine.
-  { file: 'src/kv/io/write-policy', from: 'STEPS_MS = 25', to: 'STEPS_MS = 0' },
-  { file: 'src/kv/io/write-policy', from: 'STEP_SHARE_MIN = 1 / 4', to: 'STEP_SHARE_MIN = 1' },
+  { file: 'src/storage/kv/io/write-policy', from: 'STEPS_MS = 25', to: 'STEPS_MS = 0' },
+  { file: 'src/storage/kv/io/write-policy', from: 'STEP_SHARE_MIN = 1 / 4', to: 'STEP_SHARE_MIN = 1' },
 ];
 
 /** Bundles the file `entry`, and calls `use` with the path of the script. */

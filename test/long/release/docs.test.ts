@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { packageVersion } from '../../../src/base/io/version.js';
+import { packageVersion } from '../../../src/common/base/io/version.js';
 import { SMOKE } from '../../e2e/tiers.js';
 import { blocks } from '../../markdown.js';
 import { lacksProgram } from '../../requirements.js';

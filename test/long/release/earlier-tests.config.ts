@@ -7,7 +7,11 @@ import { DEADLINE_MS } from '../../e2e/deadline.js';
  * Tests call the commands and the plugin interface through these modules, which come from today's build. All other source
  * is the release's own, so its API client and its response schemas meet today's server.
  */
-const UNDER_TEST = /\.\.\/(src\/(cli\/command-line|cli\/report|plugin\/plugin)\.js)$/;
+const UNDER_TEST = Object.entries({
+  '../src/cli/command-line.js': 'dist/src/program/cli/command-line.js',
+  '../src/cli/report.js': 'dist/src/program/cli/report.js',
+  '../src/plugin/plugin.js': 'dist/src/common/plugin/plugin.js',
+});
 
 const TODAYS_BUILD: Plugin = {
   name: 'todays-build',
@@ -15,9 +19,9 @@ const TODAYS_BUILD: Plugin = {
   resolveId(id, importer) {
     // This test reads back what `check-config` prints, which has today's keys.
     if (importer?.endsWith('/cli/cli.test.ts') && id.endsWith('/config.js'))
-      return realpathSync('dist/src/config/config.js');
-    const path = UNDER_TEST.exec(id)?.[1];
-    return path && realpathSync(`dist/${path}`);
+      return realpathSync('dist/src/broker/config/config.js');
+    const path = UNDER_TEST.find(([earlier]) => id.endsWith(earlier))?.[1];
+    return path && realpathSync(path);
   },
 };
 

@@ -10,7 +10,7 @@ import { copyFileSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFile
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { configMarkdown } from '../../../src/config/keys.js';
+import { configMarkdown } from '../../../src/broker/config/keys.js';
 import { RunningCommand } from '../../cli/command.js';
 import { SEED } from '../../seed.js';
 import { lacksCommit, PREVIOUS_RELEASE } from '../old-releases.js';

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { Consumer } from '@platformatic/kafka';
-import type { SinkRecord } from '../../../src/connector/sink-record.js';
+import type { SinkRecord } from '../../../src/integrations/connector/sink-record.js';
 import { freePort } from '../../e2e/broker.js';
 import type { Certificates } from '../../e2e/certificates.js';
 import { until } from '../../e2e/deadline.js';

@@ -15,7 +15,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import pg from 'pg';
-import type { SinkRecord } from '../../../src/connector/sink-record.js';
+import type { SinkRecord } from '../../../src/integrations/connector/sink-record.js';
 import { freePort } from '../../e2e/broker.js';
 import type { Certificates } from '../../e2e/certificates.js';
 import type { SinkTarget } from '../../e2e/http-target.js';

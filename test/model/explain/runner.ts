@@ -1,6 +1,6 @@
 /** Brings about a situation, asks Explain, publishes the message, and compares. */
 import type { IPublishPacket } from 'mqtt-packet';
-import type { Explanation } from '../../../src/clients/clients.js';
+import type { Explanation } from '../../../src/common/clients/clients.js';
 import { ApiClient } from '../../e2e/api-client.js';
 import type { Broker } from '../../e2e/broker.js';
 import { type ConnectOptions, connect, type TestClient, unique } from '../../e2e/client/client.js';

@@ -1,6 +1,6 @@
 /** Generates a message, and the state of the client or bridge that may get it. */
 import type { QoS } from 'mqtt-packet';
-import type { TopicRule } from '../../../src/plugin/plugin.js';
+import type { TopicRule } from '../../../src/common/plugin/plugin.js';
 import type { SeededRandom } from '../../sim/random.js';
 
 export interface Probe {

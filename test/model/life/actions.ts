@@ -1,7 +1,7 @@
 /** The operator's actions, each done as the manual describes it. An action returns its effects on the guarantees. */
 import { expect } from 'vitest';
-import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
-import type { RangesReport } from '../../../src/ops/storage/ranges.js';
+import type { RangesReport } from '../../../src/admin/ops/storage/ranges.js';
+import { RANGE_VERSION } from '../../../src/storage/kv/replicated/records.js';
 import { sleep } from '../../e2e/client/client.js';
 import type { ClusterHost } from '../../e2e/cluster-host.js';
 import { eventually } from '../../e2e/deadline.js';

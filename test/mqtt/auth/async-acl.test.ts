@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { type Observer, permitAll } from '../../../src/plugin/plugin.js';
+import { type Observer, permitAll } from '../../../src/common/plugin/plugin.js';
 import { Broker } from '../harness.js';
 
 const FOREVER = 0xffff_ffff;

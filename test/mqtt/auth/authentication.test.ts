@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import type { AuthDecision, Authenticator } from '../../../src/plugin/plugin.js';
+import type { AuthDecision, Authenticator } from '../../../src/common/plugin/plugin.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { DROP, DROPS } from '../../../src/base/metrics.js';
-import { type Authorizer, permitAll, type TopicRule } from '../../../src/plugin/plugin.js';
+import { DROP, DROPS } from '../../../src/common/base/metrics.js';
+import { type Authorizer, permitAll, type TopicRule } from '../../../src/common/plugin/plugin.js';
 import { fileWith, SOON_MS, startRulesRig } from '../../auth/chain/rig.js';
 import { Broker } from '../harness.js';
 

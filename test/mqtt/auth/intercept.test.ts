@@ -1,7 +1,7 @@
 import { afterEach, expect, it } from 'vitest';
-import { DROP, DROPS } from '../../../src/base/metrics.js';
-import { guardHooks } from '../../../src/plugin/guard.js';
-import { type Hooks, permitAll } from '../../../src/plugin/plugin.js';
+import { DROP, DROPS } from '../../../src/common/base/metrics.js';
+import { guardHooks } from '../../../src/common/plugin/guard.js';
+import { type Hooks, permitAll } from '../../../src/common/plugin/plugin.js';
 import { blocks } from '../../markdown.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { PasswordAuthenticator } from '../../../src/auth/io/password.js';
+import { PasswordAuthenticator } from '../../../src/broker/auth/io/password.js';
 import { Broker } from '../harness.js';
 
 let broker: Broker;

@@ -2,18 +2,18 @@
 
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { AclAuthorizer } from '../../../src/auth/acl.js';
-import { parseAcl } from '../../../src/auth/acl-file.js';
-import { RightsChain } from '../../../src/auth/chain/rights-chain.js';
+import { AclAuthorizer } from '../../../src/broker/auth/acl.js';
+import { parseAcl } from '../../../src/broker/auth/acl-file.js';
+import { RightsChain } from '../../../src/broker/auth/chain/rights-chain.js';
 import {
   aclFileRights,
   defaultRights,
   loginRights,
   pluginRights,
-} from '../../../src/auth/chain/rights-sources.js';
-import { StoredRules } from '../../../src/auth/chain/stored-rules.js';
-import { PublishAcl } from '../../../src/mqtt/auth/publish-acl.js';
-import { permitAll } from '../../../src/plugin/plugin.js';
+} from '../../../src/broker/auth/chain/rights-sources.js';
+import { StoredRules } from '../../../src/broker/auth/chain/stored-rules.js';
+import { PublishAcl } from '../../../src/broker/mqtt/auth/publish-acl.js';
+import { permitAll } from '../../../src/common/plugin/plugin.js';
 import { cases } from '../../seed.js';
 
 const levels = (...names) => fc.array(fc.constantFrom(...names), { minLength: 1, maxLength: 2 });

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { RecordsGate } from '../../../src/mqtt/auth/records-gate.js';
+import { RecordsGate } from '../../../src/broker/mqtt/auth/records-gate.js';
 
 it('a login waits until all chains that have arrived are open, even if the records become current meanwhile', () => {
   const gate = new RecordsGate(() => 0);

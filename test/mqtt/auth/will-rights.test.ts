@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { secretOf } from '../../../src/auth/io/password-edit.js';
-import { restoreLogin, saveLogin } from '../../../src/auth/saved-login.js';
-import { DROP, DROPS } from '../../../src/base/metrics.js';
-import type { Grant, Identity } from '../../../src/plugin/plugin.js';
-import { BAN, type BanTarget, banId } from '../../../src/records/bans.js';
-import { prefixOf } from '../../../src/records/records.js';
-import { TENANT } from '../../../src/records/tenants.js';
+import { secretOf } from '../../../src/broker/auth/io/password-edit.js';
+import { restoreLogin, saveLogin } from '../../../src/broker/auth/saved-login.js';
+import { BAN, type BanTarget, banId } from '../../../src/broker/records/bans.js';
+import { prefixOf } from '../../../src/broker/records/records.js';
+import { TENANT } from '../../../src/broker/records/tenants.js';
+import { DROP, DROPS } from '../../../src/common/base/metrics.js';
+import type { Grant, Identity } from '../../../src/common/plugin/plugin.js';
 import { $, serve, startRig, startRulesRig } from '../../auth/chain/rig.js';
 
 type Rig = Awaited<ReturnType<typeof startRulesRig>>;

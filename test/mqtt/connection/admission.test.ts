@@ -1,10 +1,14 @@
 import { Worker } from 'node:worker_threads';
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { Admission, admissionMemory, releaseThreadSlots } from '../../../src/mqtt/connection/admission.js';
-import { SLOT, type Slot } from '../../../src/transport/transport.js';
+import {
+  Admission,
+  admissionMemory,
+  releaseThreadSlots,
+} from '../../../src/broker/mqtt/connection/admission.js';
+import { SLOT, type Slot } from '../../../src/broker/transport/transport.js';
 
-const BUILT = new URL('../../../dist/src/mqtt/connection/admission.js', import.meta.url).href;
+const BUILT = new URL('../../../dist/src/broker/mqtt/connection/admission.js', import.meta.url).href;
 
 function threads(count: number, limits: { connectionsMax?: number; connectRatePerSecondMax?: number }) {
   const memory = admissionMemory(count);

@@ -1,5 +1,5 @@
 import { afterEach, expect, it } from 'vitest';
-import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
+import { acceptAll, permitAll } from '../../../src/common/plugin/plugin.js';
 import { Broker } from '../harness.js';
 
 let broker: Broker;

@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { AssertionError } from '../../../src/base/assert.js';
-import { CONNECTION_ERROR } from '../../../src/base/connection-error.js';
-import { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
+import { ClientConnection } from '../../../src/broker/mqtt/server/client-connection.js';
+import { AssertionError } from '../../../src/common/base/assert.js';
+import { CONNECTION_ERROR } from '../../../src/common/base/connection-error.js';
 import { Broker } from '../harness.js';
 
 let broker: Broker;

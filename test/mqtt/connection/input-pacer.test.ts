@@ -1,8 +1,8 @@
 import { generate } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
-import { type MemoryGauge, PRESSURE } from '../../../src/base/memory-pressure.js';
-import { DROP } from '../../../src/base/metrics.js';
-import type { Connection } from '../../../src/mqtt/connection/connection.js';
+import type { Connection } from '../../../src/broker/mqtt/connection/connection.js';
+import { type MemoryGauge, PRESSURE } from '../../../src/common/base/memory-pressure.js';
+import { DROP } from '../../../src/common/base/metrics.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 

@@ -1,5 +1,5 @@
 import { afterEach, expect, it, vi } from 'vitest';
-import type { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
+import type { ClientConnection } from '../../../src/broker/mqtt/server/client-connection.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 
 let broker: Broker;

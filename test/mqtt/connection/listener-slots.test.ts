@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { ListenerSlots, listenerMemory } from '../../../src/mqtt/connection/listener-slots.js';
-import { SLOT } from '../../../src/transport/transport.js';
+import { ListenerSlots, listenerMemory } from '../../../src/broker/mqtt/connection/listener-slots.js';
+import { SLOT } from '../../../src/broker/transport/transport.js';
 
 const NODE = { take: () => SLOT.ADMITTED, release: () => undefined };
 

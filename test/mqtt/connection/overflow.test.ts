@@ -1,7 +1,7 @@
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
-import { PRESSURE } from '../../../src/base/memory-pressure.js';
-import { DELIVERIES, DROP } from '../../../src/base/metrics.js';
+import { PRESSURE } from '../../../src/common/base/memory-pressure.js';
+import { DELIVERIES, DROP } from '../../../src/common/base/metrics.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, PublishOptions, TestClient } from '../test-client.js';
 

@@ -1,7 +1,7 @@
 import { describe, expect, it, vi } from 'vitest';
-import { BAN, banId } from '../../../src/records/bans.js';
-import { prefixOf } from '../../../src/records/records.js';
-import { TENANT } from '../../../src/records/tenants.js';
+import { BAN, banId } from '../../../src/broker/records/bans.js';
+import { prefixOf } from '../../../src/broker/records/records.js';
+import { TENANT } from '../../../src/broker/records/tenants.js';
 import { Broker } from '../harness.js';
 
 /** A broker whose one subscriber has been silent for long enough to be skipped. */

@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { explainRefusals } from '../../../src/mqtt/connection/reason-string.js';
-import { permitAll } from '../../../src/plugin/plugin.js';
+import { explainRefusals } from '../../../src/broker/mqtt/connection/reason-string.js';
+import { permitAll } from '../../../src/common/plugin/plugin.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, TestClient } from '../test-client.js';
 

@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, vi } from 'vitest';
-import { permitAll } from '../../../src/plugin/plugin.js';
+import { permitAll } from '../../../src/common/plugin/plugin.js';
 import { cases } from '../../seed.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';

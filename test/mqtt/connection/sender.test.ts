@@ -1,12 +1,12 @@
 import { parser } from 'mqtt-packet';
 import { beforeEach, describe, expect, it } from 'vitest';
-import { CounterBlock, DELIVERIES, DROP, DROPS } from '../../../src/base/metrics.js';
-import { Message } from '../../../src/contract/message.js';
-import { type Receiver, Sender } from '../../../src/mqtt/connection/sender.js';
-import { Drops } from '../../../src/mqtt/message/drops.js';
-import { LossLog } from '../../../src/mqtt/message/loss-log.js';
-import { Publication } from '../../../src/mqtt/message/publication.js';
-import { Outbox } from '../../../src/mqtt/output/outbox.js';
+import { type Receiver, Sender } from '../../../src/broker/mqtt/connection/sender.js';
+import { Drops } from '../../../src/broker/mqtt/message/drops.js';
+import { LossLog } from '../../../src/broker/mqtt/message/loss-log.js';
+import { Publication } from '../../../src/broker/mqtt/message/publication.js';
+import { Outbox } from '../../../src/broker/mqtt/output/outbox.js';
+import { CounterBlock, DELIVERIES, DROP, DROPS } from '../../../src/common/base/metrics.js';
+import { Message } from '../../../src/common/contract/message.js';
 import { heldBytes } from '../../base/held-bytes.js';
 import { Sink } from '../output/sink.js';
 

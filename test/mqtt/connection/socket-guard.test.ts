@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import type { MemoryGauge } from '../../../src/base/memory-pressure.js';
-import { MEMORY_DISCONNECTS, MEMORY_SUSPENDED } from '../../../src/base/metrics.js';
-import { GRACE_MS } from '../../../src/mqtt/connection/socket-guard.js';
+import { GRACE_MS } from '../../../src/broker/mqtt/connection/socket-guard.js';
+import type { MemoryGauge } from '../../../src/common/base/memory-pressure.js';
+import { MEMORY_DISCONNECTS, MEMORY_SUSPENDED } from '../../../src/common/base/metrics.js';
 import { Broker } from '../harness.js';
 
 const KIB = 1024;

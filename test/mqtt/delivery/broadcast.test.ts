@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { QUEUE_BUDGET_BYTES } from '../../../src/base/metrics.js';
-import { OP } from '../../../src/contract/contract.js';
-import { intern } from '../../../src/mqtt/retained/interned-bytes.js';
-import type { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
+import { intern } from '../../../src/broker/mqtt/retained/interned-bytes.js';
+import type { ClientConnection } from '../../../src/broker/mqtt/server/client-connection.js';
+import { QUEUE_BUDGET_BYTES } from '../../../src/common/base/metrics.js';
+import { OP } from '../../../src/common/contract/contract.js';
 import { heldBytes } from '../../base/held-bytes.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';

@@ -1,8 +1,8 @@
 /** `features.conflatedTopics` on a broker without sockets and clocks. */
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { CONFLATED, DELIVERIES, DROP } from '../../../src/base/metrics.js';
-import { Session } from '../../../src/mqtt/session/session.js';
+import { Session } from '../../../src/broker/mqtt/session/session.js';
+import { CONFLATED, DELIVERIES, DROP } from '../../../src/common/base/metrics.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import { runLinks, SlowClient } from '../slow-link.js';
 import type { ConnectOptions, PublishOptions, SubscribeOptions, TestClient } from '../test-client.js';

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { CopyBalance, MESSAGES_MAX } from '../../../src/mqtt/delivery/copy-balance.js';
-import { Publication } from '../../../src/mqtt/message/publication.js';
+import { CopyBalance, MESSAGES_MAX } from '../../../src/broker/mqtt/delivery/copy-balance.js';
+import { Publication } from '../../../src/broker/mqtt/message/publication.js';
 
 const messageAt = (publishedAtMs: number) => Object.assign(new Publication(), { publishedAtMs });
 

@@ -2,8 +2,8 @@
 
 import { generate } from 'mqtt-packet';
 import { afterEach, expect, it, vi } from 'vitest';
-import { OP } from '../../../src/contract/contract.js';
-import { Prefetched } from '../../../src/mqtt/delivery/prefetched.js';
+import { Prefetched } from '../../../src/broker/mqtt/delivery/prefetched.js';
+import { OP } from '../../../src/common/contract/contract.js';
 import { Broker } from '../harness.js';
 
 const BACKEND = { clientId: 'backend', version: 5, clean: false, expiry: 600 };

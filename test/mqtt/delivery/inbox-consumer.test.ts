@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { REASON } from '../../../src/codec/codec.js';
-import { recipientOf } from '../../../src/contract/inbox-push.js';
+import { REASON } from '../../../src/broker/codec/codec.js';
+import { recipientOf } from '../../../src/common/contract/inbox-push.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 
 let broker: Broker;

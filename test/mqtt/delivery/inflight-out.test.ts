@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { AWAITING, InflightOut } from '../../../src/mqtt/delivery/inflight-out.js';
+import { AWAITING, InflightOut } from '../../../src/broker/mqtt/delivery/inflight-out.js';
 import { cases } from '../../seed.js';
 
 describe('InflightOut', () => {

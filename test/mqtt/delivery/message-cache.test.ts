@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
-import { OP } from '../../../src/contract/contract.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { OP } from '../../../src/common/contract/contract.js';
 import { heldBytes } from '../../base/held-bytes.js';
 import { Broker } from '../harness.js';
 

@@ -1,9 +1,9 @@
 /** `features.queueQos0` on a broker without sockets and clocks. */
 import { afterEach, describe, expect, it } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
-import { ENDS_AT_STOP_MAX } from '../../../src/mqtt/session/closing.js';
-import { RESUME_HOLD_MS } from '../../../src/mqtt/thread/turns.js';
-import { acceptAll } from '../../../src/plugin/plugin.js';
+import { ENDS_AT_STOP_MAX } from '../../../src/broker/mqtt/session/closing.js';
+import { RESUME_HOLD_MS } from '../../../src/broker/mqtt/thread/turns.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { acceptAll } from '../../../src/common/plugin/plugin.js';
 import { cases, SEED } from '../../seed.js';
 import { SeededRandom } from '../../sim/random.js';
 import { Broker, type BrokerOptions } from '../harness.js';

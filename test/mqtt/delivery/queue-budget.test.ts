@@ -1,6 +1,6 @@
 /** The queues of connected sessions, which the node's budget bounds in place of the limits of one session. */
 import { afterEach, describe, expect, it } from 'vitest';
-import { DROP, DROPS, QUEUE_BUDGET_BYTES } from '../../../src/base/metrics.js';
+import { DROP, DROPS, QUEUE_BUDGET_BYTES } from '../../../src/common/base/metrics.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, TestClient } from '../test-client.js';
 

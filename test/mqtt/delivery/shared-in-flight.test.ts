@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { expect, it } from 'vitest';
-import { SharedInFlight } from '../../../src/mqtt/delivery/shared-in-flight.js';
+import { SharedInFlight } from '../../../src/broker/mqtt/delivery/shared-in-flight.js';
 import { cases } from '../../seed.js';
 import { Broker } from '../harness.js';
 

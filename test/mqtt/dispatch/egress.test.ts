@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { DROP, HOST_HOPS, LINK_DROPS } from '../../../src/base/metrics.js';
-import { Message } from '../../../src/contract/message.js';
-import { Publication } from '../../../src/mqtt/message/publication.js';
-import { HostTarget } from '../../../src/mqtt/message/receivers.js';
-import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
+import { Publication } from '../../../src/broker/mqtt/message/publication.js';
+import { HostTarget } from '../../../src/broker/mqtt/message/receivers.js';
+import { DROP, HOST_HOPS, LINK_DROPS } from '../../../src/common/base/metrics.js';
+import { Message } from '../../../src/common/contract/message.js';
+import { DEFAULT_TENANT } from '../../../src/common/plugin/plugin.js';
 import type { Broker, BrokerOptions } from '../harness.js';
 import type { PublishOptions, TestClient } from '../test-client.js';
 import { A_AT_B, B, openPair, setReceivers } from '../two-nodes.js';

@@ -1,16 +1,16 @@
 /** The valid pairs of a message's kind and target, and the rules of each kind. */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { ByteWriter } from '../../../src/base/bytes.js';
-import { STATUS } from '../../../src/contract/contract.js';
-import { writeEnvelope } from '../../../src/contract/delayed.js';
-import { Message } from '../../../src/contract/message.js';
-import { TAKE } from '../../../src/contract/remote.js';
-import { GroupRequest } from '../../../src/mqtt/message/group-request.js';
-import { KIND, TARGET } from '../../../src/mqtt/message/kind.js';
-import { Publication } from '../../../src/mqtt/message/publication.js';
-import { BrokerPublisher } from '../../../src/mqtt/publish/broker-publisher.js';
-import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
-import { groupKey } from '../../../src/topic/topic.js';
+import { GroupRequest } from '../../../src/broker/mqtt/message/group-request.js';
+import { KIND, TARGET } from '../../../src/broker/mqtt/message/kind.js';
+import { Publication } from '../../../src/broker/mqtt/message/publication.js';
+import { BrokerPublisher } from '../../../src/broker/mqtt/publish/broker-publisher.js';
+import { ByteWriter } from '../../../src/common/base/bytes.js';
+import { STATUS } from '../../../src/common/contract/contract.js';
+import { writeEnvelope } from '../../../src/common/contract/delayed.js';
+import { Message } from '../../../src/common/contract/message.js';
+import { TAKE } from '../../../src/common/contract/remote.js';
+import { DEFAULT_TENANT } from '../../../src/common/plugin/plugin.js';
+import { groupKey } from '../../../src/common/topic/topic.js';
 import { Broker } from '../harness.js';
 
 type KindName = keyof typeof KIND;

@@ -2,16 +2,16 @@
 
 import { generate } from 'mqtt-packet';
 import { afterEach, expect, it, vi } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
-import { tapsOfBridge } from '../../../src/bridge/taps.js';
-import { bridges } from '../../../src/config/bridges.js';
-import { Message } from '../../../src/contract/message.js';
-import { OUTCOME, QUEUE_FRAME } from '../../../src/contract/queues.js';
-import type { InboxCoprocessor } from '../../../src/inbox/inbox.js';
-import { CAPACITY_VERSION } from '../../../src/kv/migrate/old-rules.js';
-import { Publication } from '../../../src/mqtt/message/publication.js';
-import { publish } from '../../../src/mqtt/operator/operator-publisher.js';
-import { Members } from '../../../src/queue/members.js';
+import { bridges } from '../../../src/broker/config/bridges.js';
+import { Publication } from '../../../src/broker/mqtt/message/publication.js';
+import { publish } from '../../../src/broker/mqtt/operator/operator-publisher.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { Message } from '../../../src/common/contract/message.js';
+import { OUTCOME, QUEUE_FRAME } from '../../../src/common/contract/queues.js';
+import { tapsOfBridge } from '../../../src/integrations/bridge/taps.js';
+import { Members } from '../../../src/integrations/queue/members.js';
+import type { InboxCoprocessor } from '../../../src/storage/inbox/inbox.js';
+import { CAPACITY_VERSION } from '../../../src/storage/kv/migrate/old-rules.js';
 import { randomFor } from '../../seed.js';
 import { Broker } from '../harness.js';
 import { openWaitingOwner } from '../publish/full-queue.js';

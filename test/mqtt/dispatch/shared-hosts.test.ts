@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { DROP, LINK_DROPS, MOVING_MESSAGES, QUEUE_BUDGET_BYTES } from '../../../src/base/metrics.js';
-import { WANTS } from '../../../src/contract/interest.js';
-import { WINDOW_MESSAGES } from '../../../src/mqtt/delivery/group-moves.js';
-import { TopicGroup } from '../../../src/mqtt/message/topic-group.js';
+import { WINDOW_MESSAGES } from '../../../src/broker/mqtt/delivery/group-moves.js';
+import { TopicGroup } from '../../../src/broker/mqtt/message/topic-group.js';
+import { DROP, LINK_DROPS, MOVING_MESSAGES, QUEUE_BUDGET_BYTES } from '../../../src/common/base/metrics.js';
+import { WANTS } from '../../../src/common/contract/interest.js';
 import type { Broker, BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 import { B, openPair, receiversOf, setReceivers } from '../two-nodes.js';

@@ -1,15 +1,15 @@
 /** A match thread has started, and no range has told it of its stored subscriptions yet. */
 
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { DROP } from '../../../src/base/metrics.js';
-import { TIMINGS } from '../../../src/base/timings.js';
-import { ChangesWriter, PLACE } from '../../../src/contract/interest.js';
-import { writeRangeSetId } from '../../../src/contract/range-sets.js';
-import { ClassTable } from '../../../src/routes/classes.js';
-import { ALL_SESSIONS, OWN_NODE } from '../../../src/routes/range-sets.js';
-import { StoredSubscriptions } from '../../../src/routes/stored.js';
-import { hashKeys } from '../../../src/topic/hash.js';
+import { ClassTable } from '../../../src/broker/routes/classes.js';
+import { ALL_SESSIONS, OWN_NODE } from '../../../src/broker/routes/range-sets.js';
+import { StoredSubscriptions } from '../../../src/broker/routes/stored.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { TIMINGS } from '../../../src/common/base/timings.js';
+import { ChangesWriter, PLACE } from '../../../src/common/contract/interest.js';
+import { writeRangeSetId } from '../../../src/common/contract/range-sets.js';
+import { hashKeys } from '../../../src/common/topic/hash.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 

@@ -2,8 +2,8 @@
 
 import { generate } from 'mqtt-packet';
 import { afterEach, expect, it, vi } from 'vitest';
-import { DROP, QUEUE_BUDGET_BYTES } from '../../../src/base/metrics.js';
-import { Publication } from '../../../src/mqtt/message/publication.js';
+import { Publication } from '../../../src/broker/mqtt/message/publication.js';
+import { DROP, QUEUE_BUDGET_BYTES } from '../../../src/common/base/metrics.js';
 import { Broker } from '../harness.js';
 
 let broker;

@@ -3,11 +3,11 @@
 import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { expect, it, vi } from 'vitest';
-import { RecordView } from '../../../src/archive/record.js';
-import { Recorder } from '../../../src/archive/recorder.js';
-import { DROP, DROPS, READ_PAUSES } from '../../../src/base/metrics.js';
-import { WANTS } from '../../../src/contract/interest.js';
-import { HostTarget } from '../../../src/mqtt/message/receivers.js';
+import { HostTarget } from '../../../src/broker/mqtt/message/receivers.js';
+import { DROP, DROPS, READ_PAUSES } from '../../../src/common/base/metrics.js';
+import { WANTS } from '../../../src/common/contract/interest.js';
+import { RecordView } from '../../../src/integrations/archive/record.js';
+import { Recorder } from '../../../src/integrations/archive/recorder.js';
 import { cases, randomFor } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import { B, openPair, setReceivers } from '../two-nodes.js';

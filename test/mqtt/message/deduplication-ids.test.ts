@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { DeduplicationIds } from '../../../src/mqtt/message/deduplication-ids.js';
+import { DeduplicationIds } from '../../../src/broker/mqtt/message/deduplication-ids.js';
 import { randomFor } from '../../seed.js';
 
 it('tells an id from its neighbours, also after the memory has turned over', () => {

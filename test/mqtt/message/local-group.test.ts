@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { LocalGroup } from '../../../src/mqtt/message/local-group.js';
+import { LocalGroup } from '../../../src/broker/mqtt/message/local-group.js';
 
 /** Returns the numbers of the members that get `count` messages, which arrive `gapMs` apart while no member has capacity. */
 function busyPicks(count: number, gapMs: number): number[] {

@@ -7,8 +7,8 @@
 import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { expect, it, vi } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
-import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { acceptAll, permitAll } from '../../../src/common/plugin/plugin.js';
 import { cases } from '../../seed.js';
 import { queueAsObjects } from '../delivery/object-queues.js';
 import { Broker } from '../harness.js';

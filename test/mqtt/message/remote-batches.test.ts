@@ -2,11 +2,11 @@
 
 import { generate } from 'mqtt-packet';
 import { afterEach, expect, it, vi } from 'vitest';
-import { ByteWriter } from '../../../src/base/bytes.js';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { WANTS } from '../../../src/contract/interest.js';
-import { HostTarget } from '../../../src/mqtt/message/receivers.js';
-import { TopicGroup } from '../../../src/mqtt/message/topic-group.js';
+import { HostTarget } from '../../../src/broker/mqtt/message/receivers.js';
+import { TopicGroup } from '../../../src/broker/mqtt/message/topic-group.js';
+import { ByteWriter } from '../../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { WANTS } from '../../../src/common/contract/interest.js';
 import { B, openPair, receiversOf, setReceivers } from '../two-nodes.js';
 
 const TOPICS = ['far/1', 'far/22', 'far/333'];

@@ -2,8 +2,8 @@
 
 import { generate } from 'mqtt-packet';
 import { afterEach, expect, it, vi } from 'vitest';
-import { ByteWriter } from '../../../src/base/bytes.js';
-import { OP, STATUS } from '../../../src/contract/contract.js';
+import { ByteWriter } from '../../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
 import { Broker } from '../harness.js';
 
 let broker;

@@ -1,7 +1,7 @@
 import { afterEach, expect, it } from 'vitest';
-import { defaultConfig } from '../../../src/config/config.js';
-import type { ClientEvent } from '../../../src/contract/events.js';
-import { ShardMonitor } from '../../../src/mqtt/monitor/shard-monitor.js';
+import { defaultConfig } from '../../../src/broker/config/config.js';
+import { ShardMonitor } from '../../../src/broker/mqtt/monitor/shard-monitor.js';
+import type { ClientEvent } from '../../../src/common/contract/events.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 
 let broker: Broker;

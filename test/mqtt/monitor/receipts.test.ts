@@ -1,9 +1,9 @@
 /** Persistent sessions keep the events `delivered` and `undelivered`, and no other topic of the broker. */
 import { afterEach, expect, it } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
-import { defaultConfig } from '../../../src/config/config.js';
-import { ShardMonitor } from '../../../src/mqtt/monitor/shard-monitor.js';
-import { followTopics } from '../../../src/ops/events/sent-messages.js';
+import { followTopics } from '../../../src/admin/ops/events/sent-messages.js';
+import { defaultConfig } from '../../../src/broker/config/config.js';
+import { ShardMonitor } from '../../../src/broker/mqtt/monitor/shard-monitor.js';
+import { DROP } from '../../../src/common/base/metrics.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 

@@ -1,11 +1,11 @@
 import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
-import { traceLine } from '../../../src/cli/tables/trace.js';
-import type { ThreadEvent, ThreadTrace } from '../../../src/contract/trace.js';
-import { ShardMonitor } from '../../../src/mqtt/monitor/shard-monitor.js';
-import { shardResponder } from '../../../src/mqtt/operator/responder.js';
-import { matches, matchesBytes } from '../../../src/topic/topic.js';
+import { ShardMonitor } from '../../../src/broker/mqtt/monitor/shard-monitor.js';
+import { shardResponder } from '../../../src/broker/mqtt/operator/responder.js';
+import type { ThreadEvent, ThreadTrace } from '../../../src/common/contract/trace.js';
+import { matches, matchesBytes } from '../../../src/common/topic/topic.js';
+import { traceLine } from '../../../src/program/cli/tables/trace.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 
 let broker: Broker;

@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { Outbox } from '../../../src/mqtt/output/outbox.js';
+import { Outbox } from '../../../src/broker/mqtt/output/outbox.js';
 import { heldBytes } from '../../base/held-bytes.js';
 import { cases } from '../../seed.js';
 import { Sink } from './sink.js';

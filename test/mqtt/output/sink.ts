@@ -1,8 +1,8 @@
-import { ConnectionStats } from '../../../src/mqtt/connection/connection-stats.js';
-import type { Backlog } from '../../../src/mqtt/output/backlog.js';
-import type { Extent } from '../../../src/mqtt/output/extent.js';
-import type { Outbox, Writer } from '../../../src/mqtt/output/outbox.js';
-import type { ClientSocket } from '../../../src/transport/transport.js';
+import { ConnectionStats } from '../../../src/broker/mqtt/connection/connection-stats.js';
+import type { Backlog } from '../../../src/broker/mqtt/output/backlog.js';
+import type { Extent } from '../../../src/broker/mqtt/output/extent.js';
+import type { Outbox, Writer } from '../../../src/broker/mqtt/output/outbox.js';
+import type { ClientSocket } from '../../../src/broker/transport/transport.js';
 
 /** A writer with its socket. Like the kernel, it reads the bytes of an unfinished write only when it drains. */
 export class Sink extends ConnectionStats implements Writer {

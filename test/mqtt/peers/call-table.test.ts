@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { CallTable } from '../../../src/mqtt/peers/call-table.js';
+import { CallTable } from '../../../src/broker/mqtt/peers/call-table.js';
 
 it('keeps calls that are never answered, in their order, while ids wrap around and it grows', () => {
   const table = new CallTable(0xffff_ffff - 5_000);

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { Caller, callback } from '../../../src/mqtt/peers/caller.js';
+import { Caller, callback } from '../../../src/broker/mqtt/peers/caller.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
 
 /** A caller, and what it sent. */
 function open() {

@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished } from 'vitest';
-import { OP } from '../../../src/contract/contract.js';
-import { MODULE } from '../../../src/contract/hosts.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { MODULE } from '../../../src/common/contract/hosts.js';
 import { Broker } from '../harness.js';
 
 it('the loss of a backend is named to stored sessions, and a clean QoS 1 publisher does not notice it', () => {

@@ -1,9 +1,9 @@
 /** `features.sparkplugAware` on a broker without sockets and clocks. test/long/sparkplug-aware.test.ts has the specification. */
 import { afterEach, describe, expect, it } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
-import { acceptAll } from '../../../src/plugin/plugin.js';
-import { birthFilterOf } from '../../../src/sparkplug/topics.js';
-import { covers, matches } from '../../../src/topic/topic.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { acceptAll } from '../../../src/common/plugin/plugin.js';
+import { birthFilterOf } from '../../../src/common/sparkplug/topics.js';
+import { covers, matches } from '../../../src/common/topic/topic.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 

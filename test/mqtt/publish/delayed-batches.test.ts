@@ -3,9 +3,9 @@
 import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { expect, it } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
-import { OP } from '../../../src/contract/contract.js';
-import { DEFAULT_TENANT, permitAll } from '../../../src/plugin/plugin.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { DEFAULT_TENANT, permitAll } from '../../../src/common/plugin/plugin.js';
 import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 

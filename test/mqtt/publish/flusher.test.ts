@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { WAIT, WAIT_TIMEOUTS } from '../../../src/base/metrics.js';
-import { WANTS } from '../../../src/contract/interest.js';
-import { WHOLE_TENANT } from '../../../src/contract/spans.js';
-import { HostTarget } from '../../../src/mqtt/message/receivers.js';
+import { HostTarget } from '../../../src/broker/mqtt/message/receivers.js';
+import { WAIT, WAIT_TIMEOUTS } from '../../../src/common/base/metrics.js';
+import { WANTS } from '../../../src/common/contract/interest.js';
+import { WHOLE_TENANT } from '../../../src/common/contract/spans.js';
 import { Broker } from '../harness.js';
 import { B, openPair, setReceivers } from '../two-nodes.js';
 

@@ -1,4 +1,4 @@
-import { ownLimits } from '../../../src/base/queue-limits.js';
+import { ownLimits } from '../../../src/common/base/queue-limits.js';
 import type { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { DROP, DROPS } from '../../../src/base/metrics.js';
+import { DROP, DROPS } from '../../../src/common/base/metrics.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 
 let broker: Broker;

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
+import { DEFAULT_TENANT } from '../../../src/common/plugin/plugin.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { PUBLISHES } from '../../../src/base/metrics.js';
+import { PUBLISHES } from '../../../src/common/base/metrics.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions } from '../test-client.js';
 

@@ -3,12 +3,12 @@
 import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
-import { TIMINGS } from '../../../src/base/timings.js';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { InsertCall } from '../../../src/mqtt/dispatch/insert-call.js';
-import { keyOf } from '../../../src/ops/storage/ranges.js';
+import { keyOf } from '../../../src/admin/ops/storage/ranges.js';
+import { InsertCall } from '../../../src/broker/mqtt/dispatch/insert-call.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { TIMINGS } from '../../../src/common/base/timings.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';

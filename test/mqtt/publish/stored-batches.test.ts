@@ -3,8 +3,8 @@
 import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { expect, it, onTestFinished } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
-import { OP } from '../../../src/contract/contract.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { OP } from '../../../src/common/contract/contract.js';
 import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 

@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { OP } from '../../../src/contract/contract.js';
-import { WANTS } from '../../../src/contract/interest.js';
-import { WHOLE_TENANT } from '../../../src/contract/spans.js';
-import { INBOX_COMMAND } from '../../../src/inbox/format/commands.js';
-import { HostTarget } from '../../../src/mqtt/message/receivers.js';
+import { HostTarget } from '../../../src/broker/mqtt/message/receivers.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { WANTS } from '../../../src/common/contract/interest.js';
+import { WHOLE_TENANT } from '../../../src/common/contract/spans.js';
+import { INBOX_COMMAND } from '../../../src/storage/inbox/format/commands.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 import { B, openPair, receiversOf, setReceivers } from '../two-nodes.js';

@@ -2,9 +2,9 @@
 
 import { generate } from 'mqtt-packet';
 import { expect, it, onTestFinished } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
-import { ownLimits } from '../../../src/base/queue-limits.js';
-import { OP } from '../../../src/contract/contract.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { ownLimits } from '../../../src/common/base/queue-limits.js';
+import { OP } from '../../../src/common/contract/contract.js';
 import { Broker } from '../harness.js';
 
 const PAYLOADS = Array.from({ length: 20 }, (_, at) => `m${at}`);

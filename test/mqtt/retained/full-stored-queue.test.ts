@@ -1,6 +1,6 @@
 /** A persistent session whose full queue has dropped a message with RETAIN ends with the true state. */
 import { afterEach, describe, expect, it } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
+import { DROP } from '../../../src/common/base/metrics.js';
 import { cases, randomFor } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import { runLinks, SlowClient } from '../slow-link.js';

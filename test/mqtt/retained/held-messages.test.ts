@@ -1,7 +1,7 @@
 import { expect, it, vi } from 'vitest';
-import { Message } from '../../../src/contract/message.js';
-import { Publication } from '../../../src/mqtt/message/publication.js';
-import { HeldMessages } from '../../../src/mqtt/retained/held-messages.js';
+import { Publication } from '../../../src/broker/mqtt/message/publication.js';
+import { HeldMessages } from '../../../src/broker/mqtt/retained/held-messages.js';
+import { Message } from '../../../src/common/contract/message.js';
 
 const publication = Publication.of(Object.assign(new Message(), { topic: Buffer.from('a/x') }));
 

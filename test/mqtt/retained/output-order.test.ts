@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { WAIT_MS_MAX } from '../../../src/mqtt/retained/output-order.js';
+import { WAIT_MS_MAX } from '../../../src/broker/mqtt/retained/output-order.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
 import { cases, SEED } from '../../seed.js';
 import { SeededRandom } from '../../sim/random.js';
 import { Broker, type BrokerOptions } from '../harness.js';

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { RESUME_HOLD_MS } from '../../../src/mqtt/thread/turns.js';
+import { RESUME_HOLD_MS } from '../../../src/broker/mqtt/thread/turns.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 

@@ -1,7 +1,7 @@
 /** A persistent session loses its connection while it receives retained messages. */
 
 import { afterEach, expect, it } from 'vitest';
-import { OP } from '../../../src/contract/contract.js';
+import { OP } from '../../../src/common/contract/contract.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 

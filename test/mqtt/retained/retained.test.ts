@@ -1,9 +1,9 @@
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
-import { ByteWriter } from '../../../src/base/bytes.js';
-import { DROP, DROPS } from '../../../src/base/metrics.js';
-import { OP } from '../../../src/contract/contract.js';
-import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
+import { ByteWriter } from '../../../src/common/base/bytes.js';
+import { DROP, DROPS } from '../../../src/common/base/metrics.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { DEFAULT_TENANT } from '../../../src/common/plugin/plugin.js';
 import { setRequest } from '../../retain/retain-calls.js';
 import { cases, SEED } from '../../seed.js';
 import { SeededRandom } from '../../sim/random.js';

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { SeenMessages } from '../../../src/mqtt/retained/seen-messages.js';
-import { Will } from '../../../src/mqtt/session/will.js';
+import { SeenMessages } from '../../../src/broker/mqtt/retained/seen-messages.js';
+import { Will } from '../../../src/broker/mqtt/session/will.js';
 
 const messageOf = (payload: string) =>
   new Will({ topic: 't', payload: Buffer.from(payload), forwardedProperties: Buffer.alloc(0) }).toPublication(

@@ -1,7 +1,7 @@
 /** Subscribers of the same filter share the packets of its retained messages. */
 import { afterEach, expect, it, vi } from 'vitest';
-import { DELIVERIES } from '../../../src/base/metrics.js';
-import { Sender } from '../../../src/mqtt/connection/sender.js';
+import { Sender } from '../../../src/broker/mqtt/connection/sender.js';
+import { DELIVERIES } from '../../../src/common/base/metrics.js';
 import { Broker } from '../harness.js';
 import type { ConnectOptions, SubscribeOptions } from '../test-client.js';
 

@@ -1,6 +1,6 @@
 /** With the default settings, a slow subscriber gets its retained messages, and ends with the true state. */
 import { afterEach, describe, expect, it } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
+import { DROP } from '../../../src/common/base/metrics.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import { runLinks, SlowClient } from '../slow-link.js';
 import type { PublishOptions, TestClient } from '../test-client.js';

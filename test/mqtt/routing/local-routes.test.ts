@@ -1,10 +1,10 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { WANTS } from '../../../src/contract/interest.js';
-import { readMatched, writeMatch } from '../../../src/contract/routes.js';
-import { HostTarget } from '../../../src/mqtt/message/receivers.js';
-import { wantsOf as wantsOfSubscription } from '../../../src/mqtt/routing/local-routes.js';
-import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
+import { HostTarget } from '../../../src/broker/mqtt/message/receivers.js';
+import { wantsOf as wantsOfSubscription } from '../../../src/broker/mqtt/routing/local-routes.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { WANTS } from '../../../src/common/contract/interest.js';
+import { readMatched, writeMatch } from '../../../src/common/contract/routes.js';
+import { DEFAULT_TENANT } from '../../../src/common/plugin/plugin.js';
 import { Broker } from '../harness.js';
 import { B, openPair, setReceivers } from '../two-nodes.js';
 

@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { matches } from '../../../src/topic/topic.js';
+import { matches } from '../../../src/common/topic/topic.js';
 import { cases } from '../../seed.js';
 import { Broker } from '../harness.js';
 

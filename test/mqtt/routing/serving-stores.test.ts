@@ -2,13 +2,13 @@
 
 import * as fc from 'fast-check';
 import { expect, it, onTestFinished } from 'vitest';
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { writeSpans } from '../../../src/contract/spans.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { type Boundary, wholeService } from '../../../src/kv/kv.js';
-import type { Wire } from '../../../src/mqtt/peers/caller.js';
-import { keyOf } from '../../../src/ops/storage/ranges.js';
+import { keyOf } from '../../../src/admin/ops/storage/ranges.js';
+import type { Wire } from '../../../src/broker/mqtt/peers/caller.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { writeSpans } from '../../../src/common/contract/spans.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { type Boundary, wholeService } from '../../../src/storage/kv/kv.js';
 import { cases } from '../../seed.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';

@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { ROUTES, SHARD_HOPS } from '../../../src/base/metrics.js';
-import { REASON } from '../../../src/codec/codec.js';
-import { SharedSlots } from '../../../src/topic/shared-slots.js';
-import { matches } from '../../../src/topic/topic.js';
+import { REASON } from '../../../src/broker/codec/codec.js';
+import { ROUTES, SHARD_HOPS } from '../../../src/common/base/metrics.js';
+import { SharedSlots } from '../../../src/common/topic/shared-slots.js';
+import { matches } from '../../../src/common/topic/topic.js';
 import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 

@@ -1,13 +1,13 @@
-/** Tests that a session belongs to the user who authenticated for it (src/contract/owner.ts). */
+/** Tests that a session belongs to the user who authenticated for it (src/common/contract/owner.ts). */
 import { afterEach, describe, expect, it } from 'vitest';
-import { STORED_USERS } from '../../../src/auth/auth.js';
-import { DROP } from '../../../src/base/metrics.js';
-import { ownerOf, withList } from '../../../src/contract/owner.js';
-import { ABANDONED_MS } from '../../../src/contract/shortages.js';
-import { ListenerAccess } from '../../../src/mqtt/connection/listener-access.js';
-import { shardResponder } from '../../../src/mqtt/operator/responder.js';
-import { sessionEndReporter } from '../../../src/ops/events/session-events.js';
-import { type Authenticator, acceptAll, permitAll } from '../../../src/plugin/plugin.js';
+import { sessionEndReporter } from '../../../src/admin/ops/events/session-events.js';
+import { STORED_USERS } from '../../../src/broker/auth/auth.js';
+import { ListenerAccess } from '../../../src/broker/mqtt/connection/listener-access.js';
+import { shardResponder } from '../../../src/broker/mqtt/operator/responder.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { ownerOf, withList } from '../../../src/common/contract/owner.js';
+import { ABANDONED_MS } from '../../../src/common/contract/shortages.js';
+import { type Authenticator, acceptAll, permitAll } from '../../../src/common/plugin/plugin.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, TestClient } from '../test-client.js';
 import { Way } from '../two-nodes.js';

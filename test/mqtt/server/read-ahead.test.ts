@@ -3,10 +3,10 @@
 import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
-import { PRESSURE } from '../../../src/base/memory-pressure.js';
-import { DROP } from '../../../src/base/metrics.js';
-import type { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
-import { permitAll } from '../../../src/plugin/plugin.js';
+import type { ClientConnection } from '../../../src/broker/mqtt/server/client-connection.js';
+import { PRESSURE } from '../../../src/common/base/memory-pressure.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { permitAll } from '../../../src/common/plugin/plugin.js';
 import { cases } from '../../seed.js';
 import type { AnyPacket, Version } from '../fake-socket.js';
 import { Broker, type BrokerOptions } from '../harness.js';

@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { DROP, DROPS } from '../../../src/base/metrics.js';
-import { type Authenticator, acceptAll } from '../../../src/plugin/plugin.js';
+import { DROP, DROPS } from '../../../src/common/base/metrics.js';
+import { type Authenticator, acceptAll } from '../../../src/common/plugin/plugin.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, TestClient } from '../test-client.js';
 

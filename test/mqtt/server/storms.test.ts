@@ -1,6 +1,6 @@
 /** More clients act at once than a thread has work in progress for (mqtt/thread/work-limits.ts). */
 import { describe, expect, it } from 'vitest';
-import { OP } from '../../../src/contract/contract.js';
+import { OP } from '../../../src/common/contract/contract.js';
 import { Broker } from '../harness.js';
 import type { ConnectOptions, TestClient } from '../test-client.js';
 

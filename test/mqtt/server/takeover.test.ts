@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
-import { STORE_LOSS } from '../../../src/mqtt/peers/store-loss.js';
-import { type AuthDecision, acceptAll } from '../../../src/plugin/plugin.js';
+import { STORE_LOSS } from '../../../src/broker/mqtt/peers/store-loss.js';
+import { type AuthDecision, acceptAll } from '../../../src/common/plugin/plugin.js';
 import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';

@@ -3,12 +3,12 @@
 import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
-import { PRESSURE } from '../../../src/base/memory-pressure.js';
-import { DROP } from '../../../src/base/metrics.js';
-import { REASON } from '../../../src/codec/codec.js';
-import { PAUSE } from '../../../src/mqtt/connection/connection.js';
-import type { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
-import { permitAll } from '../../../src/plugin/plugin.js';
+import { REASON } from '../../../src/broker/codec/codec.js';
+import { PAUSE } from '../../../src/broker/mqtt/connection/connection.js';
+import type { ClientConnection } from '../../../src/broker/mqtt/server/client-connection.js';
+import { PRESSURE } from '../../../src/common/base/memory-pressure.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { permitAll } from '../../../src/common/plugin/plugin.js';
 import { SLOW } from '../../e2e/tiers.js';
 import { cases } from '../../seed.js';
 import type { AnyPacket, Version } from '../fake-socket.js';

@@ -2,10 +2,10 @@
 
 import { generate } from 'mqtt-packet';
 import { expect, it, onTestFinished } from 'vitest';
-import { DROP } from '../../../src/base/metrics.js';
-import { ownLimits } from '../../../src/base/queue-limits.js';
-import { Message } from '../../../src/contract/message.js';
-import type { DirectReceiver } from '../../../src/mqtt/connection/connection-socket.js';
+import type { DirectReceiver } from '../../../src/broker/mqtt/connection/connection-socket.js';
+import { DROP } from '../../../src/common/base/metrics.js';
+import { ownLimits } from '../../../src/common/base/queue-limits.js';
+import { Message } from '../../../src/common/contract/message.js';
 import { Broker } from '../harness.js';
 
 const NAME = { tenant: 'default', clientId: '$bridge/all' };

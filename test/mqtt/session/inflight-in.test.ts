@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { PublishAcl } from '../../../src/mqtt/auth/publish-acl.js';
-import { InflightIn } from '../../../src/mqtt/session/inflight-in.js';
+import { PublishAcl } from '../../../src/broker/mqtt/auth/publish-acl.js';
+import { InflightIn } from '../../../src/broker/mqtt/session/inflight-in.js';
 
 describe('messages from a client', () => {
   it('count until PUBACK, PUBCOMP, or a PUBREC that refuses (MQTT 5, 4.9)', () => {

@@ -1,15 +1,15 @@
 // A thread that claims and releases a few client ids as fast as it can. It throws if another thread has an id that it is granted.
 import { randomInt } from 'node:crypto';
 import { parentPort, workerData } from 'node:worker_threads';
-import { ByteReader } from '../../../dist/src/base/bytes.js';
-import { ClientPresence } from '../../../dist/src/contract/client-presence.js';
-import { OP } from '../../../dist/src/contract/contract.js';
-import { Caller } from '../../../dist/src/mqtt/peers/caller.js';
-import { StandaloneIds } from '../../../dist/src/mqtt/session/standalone-ids.js';
-import { AsyncBell } from '../../../dist/src/rings/io/async-bell.js';
-import { TurnLoop } from '../../../dist/src/rings/io/loop.js';
-import { Mesh } from '../../../dist/src/rings/mesh.js';
-import { hashKeys } from '../../../dist/src/topic/hash.js';
+import { Caller } from '../../../dist/src/broker/mqtt/peers/caller.js';
+import { StandaloneIds } from '../../../dist/src/broker/mqtt/session/standalone-ids.js';
+import { ByteReader } from '../../../dist/src/common/base/bytes.js';
+import { ClientPresence } from '../../../dist/src/common/contract/client-presence.js';
+import { OP } from '../../../dist/src/common/contract/contract.js';
+import { AsyncBell } from '../../../dist/src/common/rings/io/async-bell.js';
+import { TurnLoop } from '../../../dist/src/common/rings/io/loop.js';
+import { Mesh } from '../../../dist/src/common/rings/mesh.js';
+import { hashKeys } from '../../../dist/src/common/topic/hash.js';
 
 const CLAIMS_MAX = 3;
 const { part, presence, words, ids: idCount } = workerData;

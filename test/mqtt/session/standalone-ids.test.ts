@@ -1,13 +1,13 @@
 import { Worker } from 'node:worker_threads';
 import * as fc from 'fast-check';
 import { describe, expect, it, vi } from 'vitest';
-import { ByteReader } from '../../../src/base/bytes.js';
-import { ClientPresence, clientPresenceMemory } from '../../../src/contract/client-presence.js';
-import { OP } from '../../../src/contract/contract.js';
-import { Caller } from '../../../src/mqtt/peers/caller.js';
-import { StandaloneIds } from '../../../src/mqtt/session/standalone-ids.js';
-import { createMesh } from '../../../src/rings/mesh.js';
-import { type HashKeys, hashKeys } from '../../../src/topic/hash.js';
+import { Caller } from '../../../src/broker/mqtt/peers/caller.js';
+import { StandaloneIds } from '../../../src/broker/mqtt/session/standalone-ids.js';
+import { ByteReader } from '../../../src/common/base/bytes.js';
+import { ClientPresence, clientPresenceMemory } from '../../../src/common/contract/client-presence.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { createMesh } from '../../../src/common/rings/mesh.js';
+import { type HashKeys, hashKeys } from '../../../src/common/topic/hash.js';
 import { eventually } from '../../e2e/deadline.js';
 import { cases, sized } from '../../seed.js';
 

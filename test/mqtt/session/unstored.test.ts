@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { OP } from '../../../src/contract/contract.js';
+import { OP } from '../../../src/common/contract/contract.js';
 import { Broker } from '../harness.js';
 
 let broker: Broker;

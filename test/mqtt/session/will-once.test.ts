@@ -1,12 +1,12 @@
 /** Wills and QoS 2 for shared groups, with a death or an outage at each step. */
 import { describe, expect, it } from 'vitest';
-import { ByteReader } from '../../../src/base/bytes.js';
-import { WILLS } from '../../../src/base/metrics.js';
-import { STATUS } from '../../../src/contract/contract.js';
-import { readLeftWills } from '../../../src/contract/stop.js';
-import { listWills } from '../../../src/mqtt/server/thread-stop.js';
-import { dueSince } from '../../../src/session-dict/deferred-wills.js';
-import { PendingWills } from '../../../src/session-dict/pending-wills.js';
+import { listWills } from '../../../src/broker/mqtt/server/thread-stop.js';
+import { dueSince } from '../../../src/broker/session-dict/deferred-wills.js';
+import { PendingWills } from '../../../src/broker/session-dict/pending-wills.js';
+import { ByteReader } from '../../../src/common/base/bytes.js';
+import { WILLS } from '../../../src/common/base/metrics.js';
+import { STATUS } from '../../../src/common/contract/contract.js';
+import { readLeftWills } from '../../../src/common/contract/stop.js';
 import { cases, SEED } from '../../seed.js';
 import { Broker } from '../harness.js';
 

@@ -1,8 +1,8 @@
 /** The bounds of the statuses that wait for another node. sim/devices/scripts.test.ts shows their resend on whole nodes. */
 import { describe, expect, it } from 'vitest';
-import { Publication } from '../../../src/mqtt/message/publication.js';
-import { StatusLog } from '../../../src/mqtt/status/log.js';
-import { StatusResends } from '../../../src/mqtt/status/resends.js';
+import { Publication } from '../../../src/broker/mqtt/message/publication.js';
+import { StatusLog } from '../../../src/broker/mqtt/status/log.js';
+import { StatusResends } from '../../../src/broker/mqtt/status/resends.js';
 
 const LINK = { id: 7, name: 'b', peer: 1, incarnation: 1 };
 

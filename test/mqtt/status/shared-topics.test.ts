@@ -1,7 +1,7 @@
 /** By default, a topic that clients share ends as it would on a broker with one thread. */
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/base/metrics.js';
-import { OP } from '../../../src/contract/contract.js';
+import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/common/base/metrics.js';
+import { OP } from '../../../src/common/contract/contract.js';
 import { Broker } from '../harness.js';
 
 const PERSISTENT = { clean: false, expiry: 1000 };

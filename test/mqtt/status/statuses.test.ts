@@ -1,7 +1,7 @@
 /** A device's status ends true on a lone node with `wills.deviceTopics`, in the retained store and for each subscriber. */
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/base/metrics.js';
-import { OP } from '../../../src/contract/contract.js';
+import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/common/base/metrics.js';
+import { OP } from '../../../src/common/contract/contract.js';
 import { Broker } from '../harness.js';
 import type { ConnectOptions, SubscribeOptions, TestClient } from '../test-client.js';
 import { openPair } from '../two-nodes.js';

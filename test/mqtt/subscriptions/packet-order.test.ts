@@ -1,6 +1,6 @@
 /** SUBSCRIBE and UNSUBSCRIBE packets that do not wait for each other take effect in the order in which they were sent. */
 import { afterEach, expect, it } from 'vitest';
-import { permitAll } from '../../../src/plugin/plugin.js';
+import { permitAll } from '../../../src/common/plugin/plugin.js';
 import { cases, randomFor } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { AclAuthorizer } from '../../../src/auth/acl.js';
-import { parseAcl } from '../../../src/auth/acl-file.js';
-import { type Authenticator, acceptAll } from '../../../src/plugin/plugin.js';
+import { AclAuthorizer } from '../../../src/broker/auth/acl.js';
+import { parseAcl } from '../../../src/broker/auth/acl-file.js';
+import { type Authenticator, acceptAll } from '../../../src/common/plugin/plugin.js';
 import { Broker } from '../harness.js';
 
 const ACL = `

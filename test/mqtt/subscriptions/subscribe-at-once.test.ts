@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { expect, it, vi } from 'vitest';
-import { ACL_DENIALS, SUBSCRIPTIONS } from '../../../src/base/metrics.js';
-import { Session } from '../../../src/mqtt/session/session.js';
+import { Session } from '../../../src/broker/mqtt/session/session.js';
+import { ACL_DENIALS, SUBSCRIPTIONS } from '../../../src/common/base/metrics.js';
 import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 

@@ -1,10 +1,10 @@
 /** The limits and features of a listener. The first thread has the listener `viewers`, and the second one a plain listener. */
 import { afterEach, expect, it } from 'vitest';
-import { LIMITS } from '../../../src/config/limits.js';
-import { ListenerAccess } from '../../../src/mqtt/connection/listener-access.js';
-import { describeSources } from '../../../src/mqtt/operator/setting-sources.js';
-import type { Overrides } from '../../../src/mqtt/policy/policy.js';
-import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
+import { LIMITS } from '../../../src/broker/config/limits.js';
+import { ListenerAccess } from '../../../src/broker/mqtt/connection/listener-access.js';
+import { describeSources } from '../../../src/broker/mqtt/operator/setting-sources.js';
+import type { Overrides } from '../../../src/broker/mqtt/policy/policy.js';
+import { acceptAll, permitAll } from '../../../src/common/plugin/plugin.js';
 import { Broker } from '../harness.js';
 import { runLinks, SlowClient } from '../slow-link.js';
 

@@ -1,11 +1,11 @@
 /** Each test breaks the state of a subscriber as a fault could, and shows that the message stops before it. */
 import { generate } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
-import { recipientOf } from '../../../src/contract/inbox-push.js';
-import { Publication } from '../../../src/mqtt/message/publication.js';
-import { stateOfTenant } from '../../../src/mqtt/retained/tenant-state.js';
-import type { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
-import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
+import { Publication } from '../../../src/broker/mqtt/message/publication.js';
+import { stateOfTenant } from '../../../src/broker/mqtt/retained/tenant-state.js';
+import type { ClientConnection } from '../../../src/broker/mqtt/server/client-connection.js';
+import { recipientOf } from '../../../src/common/contract/inbox-push.js';
+import { DEFAULT_TENANT } from '../../../src/common/plugin/plugin.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 

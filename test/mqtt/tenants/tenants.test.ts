@@ -1,11 +1,11 @@
 /** The settings and quotas of tenants on a broker without sockets and clocks, where time passes only when a test says so. */
 import { afterEach, describe, expect, it } from 'vitest';
-import { ShardMonitor } from '../../../src/mqtt/monitor/shard-monitor.js';
-import { acceptAll } from '../../../src/plugin/plugin.js';
-import { BAN, banId } from '../../../src/records/bans.js';
-import { prefixOf } from '../../../src/records/records.js';
-import { LEEWAY_BYTES } from '../../../src/retain/leeway.js';
-import { OTHER_TENANTS, RATE, STATISTIC, usageOf } from '../../../src/tenants/tenants.js';
+import { ShardMonitor } from '../../../src/broker/mqtt/monitor/shard-monitor.js';
+import { BAN, banId } from '../../../src/broker/records/bans.js';
+import { prefixOf } from '../../../src/broker/records/records.js';
+import { OTHER_TENANTS, RATE, STATISTIC, usageOf } from '../../../src/broker/tenants/tenants.js';
+import { acceptAll } from '../../../src/common/plugin/plugin.js';
+import { LEEWAY_BYTES } from '../../../src/storage/retain/leeway.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, TestClient } from '../test-client.js';
 

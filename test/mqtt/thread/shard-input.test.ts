@@ -1,7 +1,7 @@
 import { generate, type Packet } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
-import type { Connection } from '../../../src/mqtt/connection/connection.js';
-import type { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
+import type { Connection } from '../../../src/broker/mqtt/connection/connection.js';
+import type { ClientConnection } from '../../../src/broker/mqtt/server/client-connection.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { WorkLimit } from '../../../src/mqtt/thread/work-limit.js';
-import { WorkLimits } from '../../../src/mqtt/thread/work-limits.js';
+import { WorkLimit } from '../../../src/broker/mqtt/thread/work-limit.js';
+import { WorkLimits } from '../../../src/broker/mqtt/thread/work-limits.js';
 
 const TICK_MS = 100;
 

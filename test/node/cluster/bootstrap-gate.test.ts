@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { BootstrapGate } from '../../../src/node/cluster/bootstrap-gate.js';
-import type { NodeClusterStatus } from '../../../src/store/relay/main-side.js';
-import type { UnderlayMachine } from '../../../src/underlay/underlay.js';
+import type { UnderlayMachine } from '../../../src/cluster/underlay/underlay.js';
+import { BootstrapGate } from '../../../src/program/node/cluster/bootstrap-gate.js';
+import type { NodeClusterStatus } from '../../../src/storage/store/relay/main-side.js';
 
 const OWN = 5;
 

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { FRESH_MS } from '../../../src/underlay/io/seal.js';
+import { FRESH_MS } from '../../../src/cluster/underlay/io/seal.js';
 import { seededKey } from '../../base/seeded-bytes.js';
 import { freePort } from '../../e2e/broker.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';

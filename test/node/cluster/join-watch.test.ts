@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { type JoinState, JoinWatch } from '../../../src/node/cluster/join-watch.js';
+import { type JoinState, JoinWatch } from '../../../src/program/node/cluster/join-watch.js';
 
 const ALONE: JoinState = {
   knowsRanges: false,

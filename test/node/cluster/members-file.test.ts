@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { MembersFile } from '../../../src/node/cluster/members-file.js';
+import { MembersFile } from '../../../src/program/node/cluster/members-file.js';
 import { NO_LOG } from '../../kv/store-harness.js';
 
 const CLUSTER = { env: 'plant', seeds: ['a:4800', 'b:4800'] };

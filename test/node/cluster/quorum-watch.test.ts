@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { QuorumWatch } from '../../../src/node/cluster/quorum-watch.js';
+import { QuorumWatch } from '../../../src/program/node/cluster/quorum-watch.js';
 import { QUIET_LOG } from '../../kv/replicated/cluster.js';
 
 it.each([true, false])(

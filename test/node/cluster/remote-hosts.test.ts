@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { FRAME_VERSION, type HostList, MODULE, SOLE_THREAD } from '../../../src/contract/hosts.js';
-import { RemoteHosts } from '../../../src/node/cluster/remote-hosts.js';
+import { FRAME_VERSION, type HostList, MODULE, SOLE_THREAD } from '../../../src/common/contract/hosts.js';
+import { RemoteHosts } from '../../../src/program/node/cluster/remote-hosts.js';
 import { QUIET_LOG } from '../../kv/replicated/cluster.js';
 import { Cluster, type Host, halves, text } from '../../overlay/cluster.js';
 

@@ -2,9 +2,13 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { encodeOverrides, RULES_KEY, type RuleOverrides } from '../../../src/kv/balance/rules-entry.js';
-import { type Publication, StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
-import { RulesFile } from '../../../src/node/cluster/rules-file.js';
+import { RulesFile } from '../../../src/program/node/cluster/rules-file.js';
+import {
+  encodeOverrides,
+  RULES_KEY,
+  type RuleOverrides,
+} from '../../../src/storage/kv/balance/rules-entry.js';
+import { type Publication, StoreStatuses } from '../../../src/storage/kv/balance/store-statuses.js';
 import { QUIET_LOG } from '../../kv/replicated/cluster.js';
 
 const FIVE: RuleOverrides = { changes: { voters: 5 }, stopped: [], atMs: 100 };

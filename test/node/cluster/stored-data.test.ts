@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import type { ClusterView } from '../../../src/kv/balance/cluster-view.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { StoredData } from '../../../src/node/cluster/stored-data.js';
-import { DEFAULT_NAME_MAX } from '../../../src/underlay/admission/data-identity.js';
+import { DEFAULT_NAME_MAX } from '../../../src/cluster/underlay/admission/data-identity.js';
+import { StoredData } from '../../../src/program/node/cluster/stored-data.js';
+import type { ClusterView } from '../../../src/storage/kv/balance/cluster-view.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 import { pictureOf, type RangeSpec } from '../../ops/storage/stores.js';
 
 const EMPTY: ClusterView = { stores: [] };

@@ -3,16 +3,16 @@ import { connect } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { setImmediate as turn } from 'node:timers/promises';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import type { HttpListener } from '../../../src/api/io/http.js';
+import type { HttpListener } from '../../../src/admin/api/io/http.js';
+import type { NodeStatus } from '../../../src/admin/control/control.js';
 import {
   BYTES_RECEIVED,
   CONNECTS,
   CounterBlock,
   FLUSH_SECONDS,
   PACKETS_RECEIVED,
-} from '../../../src/base/metrics.js';
-import type { NodeStatus } from '../../../src/control/control.js';
-import { openMetricsServer } from '../../../src/node/metrics/server.js';
+} from '../../../src/common/base/metrics.js';
+import { openMetricsServer } from '../../../src/program/node/metrics/server.js';
 
 const well: NodeStatus = { healthy: true, ready: true, reasons: [] };
 let status = well;

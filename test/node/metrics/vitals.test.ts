@@ -5,8 +5,8 @@ import {
   LOOP_DELAY_SECONDS,
   LOOP_UTILIZATION,
   METRICS,
-} from '../../../src/base/metrics.js';
-import { startVitals } from '../../../src/node/metrics/vitals.js';
+} from '../../../src/common/base/metrics.js';
+import { startVitals } from '../../../src/program/node/metrics/vitals.js';
 
 afterEach(() => {
   vi.restoreAllMocks();

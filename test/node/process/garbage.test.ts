@@ -2,7 +2,7 @@ import { Session } from 'node:inspector/promises';
 import { performance } from 'node:perf_hooks';
 import { setImmediate as turn } from 'node:timers/promises';
 import { afterEach, expect, it, vi } from 'vitest';
-import { CHECK_MS, releaseGarbageWhenIdle } from '../../../src/node/process/garbage.js';
+import { CHECK_MS, releaseGarbageWhenIdle } from '../../../src/program/node/process/garbage.js';
 
 const heap = vi.hoisted(() => ({ used_heap_size: 0, total_physical_size: 0, external_memory: 0 }));
 vi.mock('node:v8', () => ({ getHeapStatistics: () => heap, getHeapSpaceStatistics: () => [] }));

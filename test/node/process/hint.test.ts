@@ -1,8 +1,8 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import { loadConfig } from '../../../src/config/config.js';
-import { listenerHint } from '../../../src/node/process/hint.js';
+import { loadConfig } from '../../../src/broker/config/config.js';
+import { listenerHint } from '../../../src/program/node/process/hint.js';
 import { makeCertificates } from '../../e2e/certificates.js';
 
 const { directory, caFile, certFile } = makeCertificates();

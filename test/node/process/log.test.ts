@@ -1,6 +1,6 @@
 import { PassThrough } from 'node:stream';
 import { expect, it } from 'vitest';
-import { createLog } from '../../../src/node/process/log.js';
+import { createLog } from '../../../src/program/node/process/log.js';
 
 function written(stream: PassThrough): string {
   return String(stream.read() ?? '');

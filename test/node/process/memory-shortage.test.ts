@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { PRESSURE } from '../../../src/base/memory-pressure.js';
-import { MemoryShortage } from '../../../src/node/process/memory-shortage.js';
+import { PRESSURE } from '../../../src/common/base/memory-pressure.js';
+import { MemoryShortage } from '../../../src/program/node/process/memory-shortage.js';
 
 const verdictAt = (usedBytes: number, pressure: number) => ({
   limitBytes: 6400,

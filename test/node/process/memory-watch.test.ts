@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest';
-import { CounterBlock } from '../../../src/base/metrics.js';
-import { MemoryWatch, memoryWatchInput } from '../../../src/node/process/memory-watch.js';
+import { CounterBlock } from '../../../src/common/base/metrics.js';
+import { MemoryWatch, memoryWatchInput } from '../../../src/program/node/process/memory-watch.js';
 
 const MIB = 2 ** 20;
 const LIMIT = { bytes: 2048 * MIB, isConfigured: true };
@@ -16,13 +16,13 @@ const thread = vi.hoisted(() => ({
 vi.mock('node:v8', () => ({
   getHeapStatistics: () => ({ total_physical_size: 500 * MIB + thread.garbageBytes, external_memory: 0 }),
 }));
-vi.mock('../../../src/base/io/steady-clock.js', () => ({ monotonicMs: () => thread.nowMs }));
-vi.mock('../../../src/base/io/resident-memory.js', () => ({
+vi.mock('../../../src/common/base/io/steady-clock.js', () => ({ monotonicMs: () => thread.nowMs }));
+vi.mock('../../../src/common/base/io/resident-memory.js', () => ({
   anonymousBytes: () => thread.residentMib * MIB,
   groupUsages: () => [],
   limitingCgroups: () => [],
 }));
-vi.mock('../../../src/node/process/garbage.js', () => ({
+vi.mock('../../../src/program/node/process/garbage.js', () => ({
   collectGarbage(releasesPages: boolean) {
     if (releasesPages) thread.releases++;
     thread.nowMs += thread.collectionMs;

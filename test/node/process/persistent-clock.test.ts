@@ -2,8 +2,8 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { SteadyClock } from '../../../src/base/io/steady-clock.js';
-import { PersistentClock } from '../../../src/node/process/persistent-clock.js';
+import { SteadyClock } from '../../../src/common/base/io/steady-clock.js';
+import { PersistentClock } from '../../../src/program/node/process/persistent-clock.js';
 import { FakeMachine } from '../../base/io/fake-machine.js';
 
 const HOUR = 3_600_000;

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { expect, it } from 'vitest';
 
 const MIB = 2 ** 20;
-const GARBAGE = new URL('../../../dist/src/node/process/garbage.js', import.meta.url);
+const GARBAGE = new URL('../../../dist/src/program/node/process/garbage.js', import.meta.url);
 
 /** Returns the size of the young generation of a process whose new objects all survive. The flags are those of a whole process. */
 function youngBytesWith(memoryMib: number): number {

@@ -1,11 +1,11 @@
 import { expect, it } from 'vitest';
-import { OP } from '../../../src/contract/contract.js';
+import { OP } from '../../../src/common/contract/contract.js';
 import {
   BATCH_MS_MAX,
   ClaimBatches,
   PACE_MS,
   UNPACED_BATCHES,
-} from '../../../src/node/threads/claim-batches.js';
+} from '../../../src/program/node/threads/claim-batches.js';
 
 const [MAIN, STORE] = [0, 3];
 

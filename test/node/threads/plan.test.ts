@@ -1,10 +1,10 @@
 import { availableParallelism } from 'node:os';
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { defaultConfig } from '../../../src/config/config.js';
-import { MODULE } from '../../../src/contract/hosts.js';
-import { cgroupQuota, cpuShare, parseCpuList } from '../../../src/node/threads/cpus.js';
-import { logPlan, type NodeShare, planThreads, THREAD_COST } from '../../../src/node/threads/plan.js';
+import { defaultConfig } from '../../../src/broker/config/config.js';
+import { MODULE } from '../../../src/common/contract/hosts.js';
+import { cgroupQuota, cpuShare, parseCpuList } from '../../../src/program/node/threads/cpus.js';
+import { logPlan, type NodeShare, planThreads, THREAD_COST } from '../../../src/program/node/threads/plan.js';
 
 const ALL = MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN;
 

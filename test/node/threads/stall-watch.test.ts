@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { CounterBlock, LOOP_DELAY_SECONDS, PACKETS_RECEIVED } from '../../../src/base/metrics.js';
-import { StallWatch } from '../../../src/node/threads/stall-watch.js';
+import { CounterBlock, LOOP_DELAY_SECONDS, PACKETS_RECEIVED } from '../../../src/common/base/metrics.js';
+import { StallWatch } from '../../../src/program/node/threads/stall-watch.js';
 
 const PUBLISH = 3;
 const SERVING = { unserved: false, alarm: false, hung: false };

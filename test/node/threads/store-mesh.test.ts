@@ -1,8 +1,8 @@
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { WriteBarrier } from '../../../src/kv/propose/write-barrier.js';
-import { StoreMesh } from '../../../src/node/threads/store-mesh.js';
-import { AsyncBell } from '../../../src/rings/io/async-bell.js';
-import { createMesh, Mesh } from '../../../src/rings/mesh.js';
+import { AsyncBell } from '../../../src/common/rings/io/async-bell.js';
+import { createMesh, Mesh } from '../../../src/common/rings/mesh.js';
+import { StoreMesh } from '../../../src/program/node/threads/store-mesh.js';
+import { WriteBarrier } from '../../../src/storage/kv/propose/write-barrier.js';
 
 const [STORE, SIBLING] = [0, 1];
 const FRAME = new Uint8Array(20);

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { FixedPool } from '../../../src/node/pool.js';
-import { Thread } from '../../../src/node/threads/threads.js';
+import { FixedPool } from '../../../src/program/node/pool.js';
+import { Thread } from '../../../src/program/node/threads/threads.js';
 
 const LIMIT_MS = 50;
 

@@ -1,9 +1,13 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { describe, expect, it } from 'vitest';
-import { CounterBlock, KERNEL_THREAD } from '../../../src/base/metrics.js';
-import { readSchedulerState, type SchedulerState, Watchdog } from '../../../src/node/threads/watchdog.js';
-import { kernelThreadId } from '../../../src/rings/io/pin.js';
+import { CounterBlock, KERNEL_THREAD } from '../../../src/common/base/metrics.js';
+import { kernelThreadId } from '../../../src/common/rings/io/pin.js';
+import {
+  readSchedulerState,
+  type SchedulerState,
+  Watchdog,
+} from '../../../src/program/node/threads/watchdog.js';
 import { eventually } from '../../e2e/deadline.js';
 import { lacksProc } from '../../requirements.js';
 

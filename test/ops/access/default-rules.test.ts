@@ -1,16 +1,16 @@
 /** Stored rules on a node whose chain of rights does not name them. */
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { parseRule } from '../../../src/auth/chain/rule-lines.js';
-import { openAuth } from '../../../src/auth/io/open-auth.js';
-import { loadConfig } from '../../../src/config/config.js';
-import { authSettingsOf } from '../../../src/config/listeners.js';
-import { accessFindings } from '../../../src/ops/access/doctor.js';
-import { ruleRoutes } from '../../../src/ops/access/routes.js';
-import type { RuleSources } from '../../../src/ops/access/settings.js';
-import { unmatchedRoutes } from '../../../src/ops/access/unmatched-routes.js';
-import { type Identity, permitAll } from '../../../src/plugin/plugin.js';
-import { applyAccess } from '../../../src/records/access.js';
-import { Records } from '../../../src/records/records.js';
+import { accessFindings } from '../../../src/admin/ops/access/doctor.js';
+import { ruleRoutes } from '../../../src/admin/ops/access/routes.js';
+import type { RuleSources } from '../../../src/admin/ops/access/settings.js';
+import { unmatchedRoutes } from '../../../src/admin/ops/access/unmatched-routes.js';
+import { parseRule } from '../../../src/broker/auth/chain/rule-lines.js';
+import { openAuth } from '../../../src/broker/auth/io/open-auth.js';
+import { loadConfig } from '../../../src/broker/config/config.js';
+import { authSettingsOf } from '../../../src/broker/config/listeners.js';
+import { applyAccess } from '../../../src/broker/records/access.js';
+import { Records } from '../../../src/broker/records/records.js';
+import { type Identity, permitAll } from '../../../src/common/plugin/plugin.js';
 import { call, SILENT } from '../../api/calls.js';
 import { fileWith } from '../../auth/chain/rig.js';
 import { ruleSources } from './sources.js';

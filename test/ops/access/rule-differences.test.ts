@@ -1,11 +1,11 @@
 /** The comparison of lists, against the verdicts of the real rules. */
 import { expect, it } from 'vitest';
-import { parseRule } from '../../../src/auth/chain/rule-lines.js';
-import { StoredRules } from '../../../src/auth/chain/stored-rules.js';
-import { consequencesOf } from '../../../src/control/consequences.js';
-import { liftedDenials } from '../../../src/ops/access/rule-differences.js';
-import { applyAccess, ruleListId } from '../../../src/records/access.js';
-import { Records } from '../../../src/records/records.js';
+import { consequencesOf } from '../../../src/admin/control/consequences.js';
+import { liftedDenials } from '../../../src/admin/ops/access/rule-differences.js';
+import { parseRule } from '../../../src/broker/auth/chain/rule-lines.js';
+import { StoredRules } from '../../../src/broker/auth/chain/stored-rules.js';
+import { applyAccess, ruleListId } from '../../../src/broker/records/access.js';
+import { Records } from '../../../src/broker/records/records.js';
 import { SILENT } from '../../api/calls.js';
 import { $ } from '../../auth/chain/rig.js';
 import { cases, randomFor } from '../../seed.js';

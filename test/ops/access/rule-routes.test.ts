@@ -1,10 +1,10 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import { StoredRules } from '../../../src/auth/chain/stored-rules.js';
-import { ruleRoutes, userRoutes } from '../../../src/ops/access/routes.js';
-import { applyAccess, USER } from '../../../src/records/access.js';
-import { Records } from '../../../src/records/records.js';
-import { TENANT } from '../../../src/records/tenants.js';
-import { NO_SETTINGS } from '../../../src/tenants/settings.js';
+import { ruleRoutes, userRoutes } from '../../../src/admin/ops/access/routes.js';
+import { StoredRules } from '../../../src/broker/auth/chain/stored-rules.js';
+import { applyAccess, USER } from '../../../src/broker/records/access.js';
+import { Records } from '../../../src/broker/records/records.js';
+import { TENANT } from '../../../src/broker/records/tenants.js';
+import { NO_SETTINGS } from '../../../src/broker/tenants/settings.js';
 import { call, SILENT } from '../../api/calls.js';
 import { ruleSources } from './sources.js';
 

@@ -1,5 +1,5 @@
-import type { RuleSources, UserSources } from '../../../src/ops/access/settings.js';
-import type { Records } from '../../../src/records/records.js';
+import type { RuleSources, UserSources } from '../../../src/admin/ops/access/settings.js';
+import type { Records } from '../../../src/broker/records/records.js';
 
 /** Returns the sources of a node whose chain names the stored rules. */
 export function ruleSources(records: Records, changes: Partial<RuleSources> = {}): RuleSources & UserSources {

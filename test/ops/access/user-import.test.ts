@@ -2,11 +2,11 @@ import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
-import { isPasswordOfSync } from '../../../src/auth/io/password-hash.js';
-import { type ImportOptions, readUsers } from '../../../src/cli/user-files/user-files.js';
-import { importRoute } from '../../../src/ops/access/import-route.js';
-import { RECORDS_MAX } from '../../../src/records/budgets.js';
-import { Records } from '../../../src/records/records.js';
+import { importRoute } from '../../../src/admin/ops/access/import-route.js';
+import { isPasswordOfSync } from '../../../src/broker/auth/io/password-hash.js';
+import { RECORDS_MAX } from '../../../src/broker/records/budgets.js';
+import { Records } from '../../../src/broker/records/records.js';
+import { type ImportOptions, readUsers } from '../../../src/program/cli/user-files/user-files.js';
 import { call, SILENT } from '../../api/calls.js';
 import { fileWith } from '../../auth/chain/rig.js';
 

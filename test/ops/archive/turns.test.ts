@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { QueryTurns } from '../../../src/ops/archive/turns.js';
+import { QueryTurns } from '../../../src/admin/ops/archive/turns.js';
 
 it("answers a tenant while another one's queries fill all of its places and its queue", async () => {
   const turns = new QueryTurns();

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { backupFindings, backupMetrics, recordBackup } from '../../../src/ops/backups/last-backup.js';
-import { Records } from '../../../src/records/records.js';
+import { backupFindings, backupMetrics, recordBackup } from '../../../src/admin/ops/backups/last-backup.js';
+import { Records } from '../../../src/broker/records/records.js';
 import { NO_LOG } from '../../kv/store-harness.js';
 
 it('shows the age of the last backup, and warns only if an age has been set', async () => {

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import type { Client } from '../../../src/clients/clients.js';
-import { BacklogReader } from '../../../src/ops/bridges/backlog-reader.js';
-import { ALL_TENANTS } from '../../../src/plugin/login-name.js';
+import { BacklogReader } from '../../../src/admin/ops/bridges/backlog-reader.js';
+import type { Client } from '../../../src/common/clients/clients.js';
+import { ALL_TENANTS } from '../../../src/common/plugin/login-name.js';
 
 it('reads the session of a sink for all tenants again only if it had messages, or its tenant was used', async () => {
   const usage = new Map(['idle', 'used', 'behind'].map(tenant => [tenant, [0, 1]]));

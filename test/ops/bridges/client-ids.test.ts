@@ -1,9 +1,9 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
-import { ClientsError } from '../../../src/clients/clients.js';
-import { type ClientIdOptions, ClientIds } from '../../../src/ops/bridges/client-ids.js';
-import { CLIENT_ID } from '../../../src/records/definitions.js';
-import { Records } from '../../../src/records/records.js';
+import { type ClientIdOptions, ClientIds } from '../../../src/admin/ops/bridges/client-ids.js';
+import { CLIENT_ID } from '../../../src/broker/records/definitions.js';
+import { Records } from '../../../src/broker/records/records.js';
+import { ClientsError } from '../../../src/common/clients/clients.js';
 import { randomFor } from '../../seed.js';
 
 const ignore = () => undefined;

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { type BridgeDrop, type BridgeRow, noFlowCounts } from '../../../src/contract/bridges.js';
-import { bridgeFindings, reportBridges, withLosses } from '../../../src/ops/bridges/report.js';
+import { bridgeFindings, reportBridges, withLosses } from '../../../src/admin/ops/bridges/report.js';
+import { type BridgeDrop, type BridgeRow, noFlowCounts } from '../../../src/common/contract/bridges.js';
 
 const HOUR_MS = 3_600_000;
 

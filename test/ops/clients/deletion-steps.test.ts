@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest';
-import { deleteInSteps } from '../../../src/api/calls.js';
-import { clusterClients } from '../../../src/ops/clients/cluster-clients.js';
-import { messageRoutes } from '../../../src/ops/clients/message-routes.js';
-import type { ClusterAccess } from '../../../src/ops/clients/request-context.js';
-import { PROTOCOL_TOPIC_LIMITS } from '../../../src/topic/topic.js';
+import { deleteInSteps } from '../../../src/admin/api/calls.js';
+import { clusterClients } from '../../../src/admin/ops/clients/cluster-clients.js';
+import { messageRoutes } from '../../../src/admin/ops/clients/message-routes.js';
+import type { ClusterAccess } from '../../../src/admin/ops/clients/request-context.js';
+import { PROTOCOL_TOPIC_LIMITS } from '../../../src/common/topic/topic.js';
 import { call } from '../../api/calls.js';
 
 it('a long deletion answers after each second, and continues where it has stopped', async () => {

@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest';
-import { changeSession } from '../../../src/ops/clients/steering.js';
+import { changeSession } from '../../../src/admin/ops/clients/steering.js';
 
 const CLIENT = { tenant: 'default', clientId: 'leaving' };
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { allFields } from '../../../src/ops/definitions/fields.js';
+import { allFields } from '../../../src/admin/ops/definitions/fields.js';
 
 it('the fields of a form have the checks of the schema, and only the keys of their kind', () => {
   const { bridge, login, rights } = allFields();

@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { HIDDEN, HIDDEN_NUMBER } from '../../../src/config/redaction.js';
 import {
   hiddenKeyError,
   withKeptSecrets,
   withKeptSourceSecrets,
   withoutSecrets,
-} from '../../../src/ops/definitions/secrets.js';
+} from '../../../src/admin/ops/definitions/secrets.js';
+import { HIDDEN, HIDDEN_NUMBER } from '../../../src/broker/config/redaction.js';
 
 const HOOK = {
   url: 'https://a.example/in',

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { configLeaves, factsOf } from '../../../src/config/keys.js';
-import { checkBridge, checkChain } from '../../../src/ops/definitions/stored.js';
+import { checkBridge, checkChain } from '../../../src/admin/ops/definitions/stored.js';
+import { configLeaves, factsOf } from '../../../src/broker/config/keys.js';
 
 it('a stored bridge takes no key that the schema knows as a path', () => {
   const keys = [...configLeaves().keys()].filter(

@@ -1,9 +1,9 @@
 /** A wrong fold hides a dead device, and a missing one blames a healthy device. All devices here share an address and a user. */
 import { describe, expect, it } from 'vitest';
-import { OUTCOME } from '../../../src/clients/device-record.js';
-import { ChangingIds } from '../../../src/ops/devices/changing-ids.js';
-import { stemOf, widened } from '../../../src/ops/devices/id-shapes.js';
-import { Rules } from '../../../src/ops/devices/rules.js';
+import { ChangingIds } from '../../../src/admin/ops/devices/changing-ids.js';
+import { stemOf, widened } from '../../../src/admin/ops/devices/id-shapes.js';
+import { Rules } from '../../../src/admin/ops/devices/rules.js';
+import { OUTCOME } from '../../../src/common/clients/device-record.js';
 import { SLOW } from '../../e2e/tiers.js';
 import { cases, randomFor } from '../../seed.js';
 import { DAY, Fleet, HOUR, MINUTE, SECOND, type SimulatedConnection, START_MS } from '../overdue/fleet.js';

@@ -11,10 +11,10 @@
  * | a reader of the lists | A client id acts as markup or as a terminal's command. | here, long/dashboard-devices.test.ts |
  */
 import { expect, it } from 'vitest';
-import { historyText, rankingText } from '../../../src/cli/tables/devices.js';
-import { REASON } from '../../../src/codec/codec.js';
-import { type EndedBatch, EndedConnections } from '../../../src/mqtt/connection/ended-connections.js';
-import { Rules } from '../../../src/ops/devices/rules.js';
+import { Rules } from '../../../src/admin/ops/devices/rules.js';
+import { REASON } from '../../../src/broker/codec/codec.js';
+import { type EndedBatch, EndedConnections } from '../../../src/broker/mqtt/connection/ended-connections.js';
+import { historyText, rankingText } from '../../../src/program/cli/tables/devices.js';
 import { SLOW } from '../../e2e/tiers.js';
 import { DAY_MS, DeviceRig } from './rig.js';
 

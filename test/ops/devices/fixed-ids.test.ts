@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest';
-import { FixedIds } from '../../../src/ops/devices/fixed-ids.js';
+import { FixedIds } from '../../../src/admin/ops/devices/fixed-ids.js';
 import { Fleet, HOUR, MINUTE, SECOND } from '../overdue/fleet.js';
 
 function pages() {

@@ -1,6 +1,6 @@
 /** Fixed ids that look like changing ones. Each has had one connection, and all share an address and a user. */
 import { describe, expect, it } from 'vitest';
-import { OUTCOME } from '../../../src/clients/device-record.js';
+import { OUTCOME } from '../../../src/common/clients/device-record.js';
 import { SLOW } from '../../e2e/tiers.js';
 import { cases, randomFor } from '../../seed.js';
 import { DAY, Fleet, HOUR, MINUTE, SECOND, START_MS } from '../overdue/fleet.js';

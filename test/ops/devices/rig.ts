@@ -1,16 +1,16 @@
 /** Joins the real parts of the feature `devices` to an inline broker with two mqtt threads and a clock that tests move. */
 import { onTestFinished } from 'vitest';
-import type { DeviceView } from '../../../src/clients/device-views.js';
-import { Nodes } from '../../../src/control/nodes.js';
-import { Threads, type WorkerThread } from '../../../src/control/threads.js';
-import { type Envelope, MainThread } from '../../../src/control/worker.js';
-import { Devices } from '../../../src/ops/devices/feature.js';
-import { NodeRecords, type RecordsOptions } from '../../../src/ops/devices/node-records.js';
-import { readOpenRows } from '../../../src/ops/devices/service.js';
-import type { RankingQuery } from '../../../src/ops/devices/survey.js';
-import { devicesInThread } from '../../../src/ops/devices/thread.js';
-import { acceptLogin } from '../../../src/plugin/login-name.js';
-import { acceptAll } from '../../../src/plugin/plugin.js';
+import { Nodes } from '../../../src/admin/control/nodes.js';
+import { Threads, type WorkerThread } from '../../../src/admin/control/threads.js';
+import { type Envelope, MainThread } from '../../../src/admin/control/worker.js';
+import { Devices } from '../../../src/admin/ops/devices/feature.js';
+import { NodeRecords, type RecordsOptions } from '../../../src/admin/ops/devices/node-records.js';
+import { readOpenRows } from '../../../src/admin/ops/devices/service.js';
+import type { RankingQuery } from '../../../src/admin/ops/devices/survey.js';
+import { devicesInThread } from '../../../src/admin/ops/devices/thread.js';
+import type { DeviceView } from '../../../src/common/clients/device-views.js';
+import { acceptLogin } from '../../../src/common/plugin/login-name.js';
+import { acceptAll } from '../../../src/common/plugin/plugin.js';
 import { Broker } from '../../mqtt/harness.js';
 import type { ConnectOptions, TestClient } from '../../mqtt/test-client.js';
 

@@ -1,5 +1,8 @@
 import { expect, it } from 'vitest';
-import { ByteWriter } from '../../../src/base/bytes.js';
+import { Deletions } from '../../../src/admin/ops/devices/deletions.js';
+import { DeviceTable } from '../../../src/admin/ops/devices/table.js';
+import { Activity } from '../../../src/broker/mqtt/connection/activity.js';
+import { ByteWriter } from '../../../src/common/base/bytes.js';
 import {
   deviceKey,
   OUTCOME,
@@ -8,10 +11,7 @@ import {
   STANDING,
   writeConnection,
   writeRow,
-} from '../../../src/clients/device-record.js';
-import { Activity } from '../../../src/mqtt/connection/activity.js';
-import { Deletions } from '../../../src/ops/devices/deletions.js';
-import { DeviceTable } from '../../../src/ops/devices/table.js';
+} from '../../../src/common/clients/device-record.js';
 import { randomFor } from '../../seed.js';
 
 const BYTES_MAX = 2 ** 17;

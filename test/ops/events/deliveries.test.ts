@@ -1,11 +1,11 @@
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
-import { defaultConfig } from '../../../src/config/config.js';
-import type { ClientEvent } from '../../../src/contract/events.js';
-import { ShardMonitor } from '../../../src/mqtt/monitor/shard-monitor.js';
-import { followTopics } from '../../../src/ops/events/sent-messages.js';
-import { StoredMessages } from '../../../src/ops/events/stored-messages.js';
-import type { StoreDrop } from '../../../src/ops/events/thread-messages.js';
+import { followTopics } from '../../../src/admin/ops/events/sent-messages.js';
+import { StoredMessages } from '../../../src/admin/ops/events/stored-messages.js';
+import type { StoreDrop } from '../../../src/admin/ops/events/thread-messages.js';
+import { defaultConfig } from '../../../src/broker/config/config.js';
+import { ShardMonitor } from '../../../src/broker/mqtt/monitor/shard-monitor.js';
+import type { ClientEvent } from '../../../src/common/contract/events.js';
 import { Broker, type BrokerOptions } from '../../mqtt/harness.js';
 import type { TestClient } from '../../mqtt/test-client.js';
 

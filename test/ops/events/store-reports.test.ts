@@ -1,8 +1,8 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, it } from 'vitest';
-import { EVENT_LOSS, EVENTS_LOST } from '../../../src/base/metrics.js';
-import { MODULE } from '../../../src/contract/hosts.js';
-import { StoreReports } from '../../../src/ops/events/store-reports.js';
+import { StoreReports } from '../../../src/admin/ops/events/store-reports.js';
+import { EVENT_LOSS, EVENTS_LOST } from '../../../src/common/base/metrics.js';
+import { MODULE } from '../../../src/common/contract/hosts.js';
 
 const LOST = EVENTS_LOST + EVENT_LOSS.STORE_BACKLOG;
 const EVENT = { event: 'undelivered', tenant: 'default', topic: 'x'.repeat(60_000) };

@@ -3,8 +3,8 @@ import { createServer, type Server, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { json } from 'node:stream/consumers';
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { CounterBlock, EVENT_LOSS, EVENTS_LOST, WEBHOOK_EVENTS } from '../../../src/base/metrics.js';
-import { Webhook } from '../../../src/ops/events/webhook.js';
+import { Webhook } from '../../../src/admin/ops/events/webhook.js';
+import { CounterBlock, EVENT_LOSS, EVENTS_LOST, WEBHOOK_EVENTS } from '../../../src/common/base/metrics.js';
 
 const TIMING = { lingerMs: 1, retryMs: 1, retryMsMax: 4, closeMs: 60_000 };
 

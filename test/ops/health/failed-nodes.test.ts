@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { FailedNodes } from '../../../src/ops/health/failed-nodes.js';
+import { FailedNodes } from '../../../src/admin/ops/health/failed-nodes.js';
 
 const C = { id: 3, name: 'c' };
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { type Drain, Maintenance } from '../../../src/ops/maintenance/plan.js';
+import { type Drain, Maintenance } from '../../../src/admin/ops/maintenance/plan.js';
 import { cases, SEED } from '../../seed.js';
 import { SeededRandom } from '../../sim/random.js';
 import { Nodes } from './maintenance-nodes.js';

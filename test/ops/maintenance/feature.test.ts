@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { NodeMaintenance } from '../../../src/ops/maintenance/feature.js';
-import type { Drain } from '../../../src/ops/maintenance/plan.js';
+import { NodeMaintenance } from '../../../src/admin/ops/maintenance/feature.js';
+import type { Drain } from '../../../src/admin/ops/maintenance/plan.js';
 import { Broker } from '../../mqtt/harness.js';
 
 const DRAIN: Drain = { kind: 'drain', noticeMs: 0, clientsPerSecond: 500, isForGood: false };

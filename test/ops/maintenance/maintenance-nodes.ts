@@ -1,14 +1,14 @@
-import { type Departure, departure, withDraining } from '../../../src/kv/balance/departure.js';
-import type { MaintenanceSource } from '../../../src/ops/maintenance/commands.js';
-import { DrainDecider } from '../../../src/ops/maintenance/drain-decision.js';
-import { type Drain, Maintenance, type MaintenanceOrder } from '../../../src/ops/maintenance/plan.js';
+import type { MaintenanceSource } from '../../../src/admin/ops/maintenance/commands.js';
+import { DrainDecider } from '../../../src/admin/ops/maintenance/drain-decision.js';
+import { type Drain, Maintenance, type MaintenanceOrder } from '../../../src/admin/ops/maintenance/plan.js';
 import {
   DRAIN,
   type DrainVerdict,
   type MaintenanceReport,
   ORDER,
-} from '../../../src/ops/maintenance/service.js';
-import { type RpcResult, rpcFailure } from '../../../src/rpc/failure.js';
+} from '../../../src/admin/ops/maintenance/service.js';
+import { type RpcResult, rpcFailure } from '../../../src/cluster/rpc/failure.js';
+import { type Departure, departure, withDraining } from '../../../src/storage/kv/balance/departure.js';
 import { pictureOf } from '../storage/stores.js';
 
 /**

@@ -5,7 +5,7 @@ import {
   excesses,
   Maintenance,
   type Steps,
-} from '../../../src/ops/maintenance/plan.js';
+} from '../../../src/admin/ops/maintenance/plan.js';
 
 const TICK_MS = 100;
 const DRAIN: Drain = { kind: 'drain', noticeMs: 1_000, clientsPerSecond: 50, isForGood: false };

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import type { Route } from '../../../src/control/route.js';
-import { MOVES_VOTES } from '../../../src/kv/balance/departure.js';
-import { maintenanceRoutes } from '../../../src/ops/maintenance/routes.js';
+import type { Route } from '../../../src/admin/control/route.js';
+import { maintenanceRoutes } from '../../../src/admin/ops/maintenance/routes.js';
+import { MOVES_VOTES } from '../../../src/storage/kv/balance/departure.js';
 import { call } from '../../api/calls.js';
 import { Nodes } from './maintenance-nodes.js';
 

@@ -1,8 +1,8 @@
 import { describe, expect, it, onTestFinished } from 'vitest';
-import type { ClusterView } from '../../../src/kv/balance/cluster-view.js';
-import { NO_OVERRIDES } from '../../../src/kv/balance/rules-entry.js';
-import type { Lag } from '../../../src/kv/replicated/lag.js';
-import { StoreReadiness } from '../../../src/ops/maintenance/store-readiness.js';
+import { StoreReadiness } from '../../../src/admin/ops/maintenance/store-readiness.js';
+import type { ClusterView } from '../../../src/storage/kv/balance/cluster-view.js';
+import { NO_OVERRIDES } from '../../../src/storage/kv/balance/rules-entry.js';
+import type { Lag } from '../../../src/storage/kv/replicated/lag.js';
 import { NOW_MS, pictureOf } from '../storage/stores.js';
 
 const HOST = 7;

@@ -1,12 +1,17 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../../src/kv/balance/status-codec.js';
-import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
-import type { CallSink } from '../../../src/kv/client/client.js';
-import { CALL_KIND } from '../../../src/kv/client/client.js';
-import { mapRoutes } from '../../../src/ops/map/routes.js';
-import type { MapAccess } from '../../../src/ops/storage/map-access.js';
-import { examineKv } from '../../../src/ops/storage/ranges-probe.js';
-import { rpcFailure } from '../../../src/rpc/failure.js';
+import { mapRoutes } from '../../../src/admin/ops/map/routes.js';
+import type { MapAccess } from '../../../src/admin/ops/storage/map-access.js';
+import { examineKv } from '../../../src/admin/ops/storage/ranges-probe.js';
+import { rpcFailure } from '../../../src/cluster/rpc/failure.js';
+import {
+  encodeReplica,
+  encodeStore,
+  replicaKey,
+  storeKey,
+} from '../../../src/storage/kv/balance/status-codec.js';
+import { StoreStatuses } from '../../../src/storage/kv/balance/store-statuses.js';
+import type { CallSink } from '../../../src/storage/kv/client/client.js';
+import { CALL_KIND } from '../../../src/storage/kv/client/client.js';
 import { call } from '../../api/calls.js';
 import { OneRange } from '../../kv/map/map-model.js';
 import { pictureOf } from '../storage/stores.js';

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import { callFindings, elsewhere, isUnreachable } from '../../../src/ops/members/calls-doctor.js';
-import type { NodeContact, NodeContacts, NodeReport } from '../../../src/ops/members/contacts.js';
-import { contactsOf } from '../../../src/ops/members/contacts.js';
-import type { Reached } from '../../../src/ops/members/reach.js';
-import type { RpcFailure } from '../../../src/rpc/failure.js';
-import type { ServerRow } from '../../../src/rpc/service-view.js';
+import { callFindings, elsewhere, isUnreachable } from '../../../src/admin/ops/members/calls-doctor.js';
+import type { NodeContact, NodeContacts, NodeReport } from '../../../src/admin/ops/members/contacts.js';
+import { contactsOf } from '../../../src/admin/ops/members/contacts.js';
+import type { Reached } from '../../../src/admin/ops/members/reach.js';
+import type { RpcFailure } from '../../../src/cluster/rpc/failure.js';
+import type { ServerRow } from '../../../src/cluster/rpc/service-view.js';
 import { LOAD, member, NOW_MS, report } from './member-rows.js';
 
 const B = member('b');

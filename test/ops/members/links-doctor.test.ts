@@ -1,6 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import { lateFindings, linkFindings, oldReleaseFindings } from '../../../src/ops/members/links-doctor.js';
-import type { MembersReport } from '../../../src/ops/members/report.js';
+import {
+  lateFindings,
+  linkFindings,
+  oldReleaseFindings,
+} from '../../../src/admin/ops/members/links-doctor.js';
+import type { MembersReport } from '../../../src/admin/ops/members/report.js';
 
 const report = { atMs: 100_000 } as MembersReport;
 

@@ -1,4 +1,4 @@
-import type { LoadRow, MemberRow, MembersReport } from '../../../src/ops/members/report.js';
+import type { LoadRow, MemberRow, MembersReport } from '../../../src/admin/ops/members/report.js';
 
 /** When everything in the constructed views is looked at. */
 export const NOW_MS = 1_800_000_000_000;

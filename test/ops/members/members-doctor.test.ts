@@ -1,11 +1,11 @@
 import { createServer } from 'node:net';
 import { describe, expect, it } from 'vitest';
-import type { Finding } from '../../../src/control/finding.js';
-import { type DoctorInput, diagnose } from '../../../src/ops/members/members-doctor.js';
-import type { Reached } from '../../../src/ops/members/reach.js';
-import { reach, worthReaching } from '../../../src/ops/members/reach.js';
-import { fingerprint } from '../../../src/ops/members/report.js';
-import type { Refusal } from '../../../src/underlay/underlay.js';
+import type { Finding } from '../../../src/admin/control/finding.js';
+import { type DoctorInput, diagnose } from '../../../src/admin/ops/members/members-doctor.js';
+import type { Reached } from '../../../src/admin/ops/members/reach.js';
+import { reach, worthReaching } from '../../../src/admin/ops/members/reach.js';
+import { fingerprint } from '../../../src/admin/ops/members/report.js';
+import type { Refusal } from '../../../src/cluster/underlay/underlay.js';
 import { member, NOW_MS, report } from './member-rows.js';
 
 const B = member('b');

@@ -1,9 +1,9 @@
 import { connect } from 'node:net';
 import { afterEach, describe, expect, it } from 'vitest';
-import type { Closable } from '../../../src/base/scope.js';
-import type { ClusterMembership } from '../../../src/node/cluster/cluster.js';
-import { openMetricsServer } from '../../../src/node/metrics/server.js';
-import { membersFeature } from '../../../src/ops/members/feature.js';
+import { membersFeature } from '../../../src/admin/ops/members/feature.js';
+import type { Closable } from '../../../src/common/base/scope.js';
+import type { ClusterMembership } from '../../../src/program/node/cluster/cluster.js';
+import { openMetricsServer } from '../../../src/program/node/metrics/server.js';
 import { freePort } from '../../e2e/broker.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { startCluster } from '../../node/cluster-nodes.js';

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { ALARMS, METRICS } from '../../../src/base/metrics.js';
-import { ALARM_NAMES, Alarms, type Readings } from '../../../src/ops/monitor/alarms.js';
-import { LOSS_REASONS } from '../../../src/ops/monitor/drop-alarms.js';
-import { alarmFields, alarmFindings } from '../../../src/ops/monitor/merge.js';
+import { ALARM_NAMES, Alarms, type Readings } from '../../../src/admin/ops/monitor/alarms.js';
+import { LOSS_REASONS } from '../../../src/admin/ops/monitor/drop-alarms.js';
+import { alarmFields, alarmFindings } from '../../../src/admin/ops/monitor/merge.js';
+import { ALARMS, METRICS } from '../../../src/common/base/metrics.js';
 
 const MIB = 2 ** 20;
 const GIB = 2 ** 30;

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { ClientIdRefusals } from '../../../src/ops/monitor/client-id-alarm.js';
+import { ClientIdRefusals } from '../../../src/admin/ops/monitor/client-id-alarm.js';
 
 it('the alarm for client ids needs three refusals within ten minutes', () => {
   const refusals = new ClientIdRefusals();

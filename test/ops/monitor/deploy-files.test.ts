@@ -2,8 +2,8 @@
 import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { METRICS } from '../../../src/base/metrics.js';
-import { ALARM_NAMES } from '../../../src/ops/monitor/alarms.js';
+import { ALARM_NAMES } from '../../../src/admin/ops/monitor/alarms.js';
+import { METRICS } from '../../../src/common/base/metrics.js';
 
 const RULES = parse(readFileSync('docs/deploy/prometheus-alerts.yaml', 'utf8')).groups.flatMap(
   ({ rules }) => rules,

@@ -1,10 +1,10 @@
 import { performance } from 'node:perf_hooks';
 import { expect, it, vi } from 'vitest';
-import { CounterBlock, DISK_LIMITED_SECONDS, DISK_READ_SECONDS } from '../../../src/base/metrics.js';
-import { MeteredEngine } from '../../../src/node/threads/metered-engine.js';
-import { Alarms } from '../../../src/ops/monitor/alarms.js';
-import { DiskLoad } from '../../../src/ops/monitor/disk-load-alarm.js';
-import { alarmFields } from '../../../src/ops/monitor/merge.js';
+import { Alarms } from '../../../src/admin/ops/monitor/alarms.js';
+import { DiskLoad } from '../../../src/admin/ops/monitor/disk-load-alarm.js';
+import { alarmFields } from '../../../src/admin/ops/monitor/merge.js';
+import { CounterBlock, DISK_LIMITED_SECONDS, DISK_READ_SECONDS } from '../../../src/common/base/metrics.js';
+import { MeteredEngine } from '../../../src/program/node/threads/metered-engine.js';
 
 const MIB = 2 ** 20;
 const nothing = () => undefined;

@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { History, windowOf } from '../../../src/ops/monitor/history.js';
-import { HistoryFile } from '../../../src/ops/monitor/history-file.js';
-import { eachStatistic } from '../../../src/ops/monitor/meter.js';
+import { History, windowOf } from '../../../src/admin/ops/monitor/history.js';
+import { HistoryFile } from '../../../src/admin/ops/monitor/history-file.js';
+import { eachStatistic } from '../../../src/admin/ops/monitor/meter.js';
 import { randomFor } from '../../seed.js';
 
 const START_MS = 1_800_000_000_000;

@@ -2,10 +2,10 @@ import { rmSync, writeFileSync } from 'node:fs';
 import { tmpdir, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { fileVersion } from '../../../src/base/io/watched-file.js';
-import { defaultConfig, loadConfig } from '../../../src/config/config.js';
-import { probeCertificates, probeDisk, probeMemory } from '../../../src/ops/monitor/probes.js';
-import { authoritiesWithoutList } from '../../../src/transport/io/tls/tls-lifetimes.js';
+import { probeCertificates, probeDisk, probeMemory } from '../../../src/admin/ops/monitor/probes.js';
+import { defaultConfig, loadConfig } from '../../../src/broker/config/config.js';
+import { authoritiesWithoutList } from '../../../src/broker/transport/io/tls/tls-lifetimes.js';
+import { fileVersion } from '../../../src/common/base/io/watched-file.js';
 import {
   IS_AUTHORITY,
   IS_CLIENT,

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { fullQueuesProblem } from '../../../src/ops/monitor/queue-alarms.js';
+import { fullQueuesProblem } from '../../../src/admin/ops/monitor/queue-alarms.js';
 
 it.each([
   ['backend', 'backend'],

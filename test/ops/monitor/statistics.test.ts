@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { History, isWindow, windowOf } from '../../../src/ops/monitor/history.js';
-import { compactionFindings, mergeHistory, mergeStats } from '../../../src/ops/monitor/merge.js';
-import { eachStatistic, Meter } from '../../../src/ops/monitor/meter.js';
+import { History, isWindow, windowOf } from '../../../src/admin/ops/monitor/history.js';
+import { compactionFindings, mergeHistory, mergeStats } from '../../../src/admin/ops/monitor/merge.js';
+import { eachStatistic, Meter } from '../../../src/admin/ops/monitor/meter.js';
 
 const START_MS = 1_800_000_000_000;
 const figures = (value: number) => eachStatistic(() => value);

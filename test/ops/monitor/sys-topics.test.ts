@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest';
-import { ByteReader } from '../../../src/base/bytes.js';
+import { SysTopics } from '../../../src/admin/ops/monitor/sys-topics.js';
+import { ByteReader } from '../../../src/common/base/bytes.js';
 import {
   CONNECTIONS,
   CounterBlock,
@@ -10,9 +11,8 @@ import {
   RETAINED,
   SESSIONS,
   SHARED_SUBSCRIPTIONS,
-} from '../../../src/base/metrics.js';
-import { Message, readMessage } from '../../../src/contract/message.js';
-import { SysTopics } from '../../../src/ops/monitor/sys-topics.js';
+} from '../../../src/common/base/metrics.js';
+import { Message, readMessage } from '../../../src/common/contract/message.js';
 
 const MINUTE_MS = 60_000;
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { rankingText } from '../../../src/cli/tables/devices.js';
-import { deviceKey } from '../../../src/clients/device-record.js';
-import { Rules } from '../../../src/ops/devices/rules.js';
+import { Rules } from '../../../src/admin/ops/devices/rules.js';
+import { deviceKey } from '../../../src/common/clients/device-record.js';
+import { rankingText } from '../../../src/program/cli/tables/devices.js';
 import { cases, randomFor } from '../../seed.js';
 import { DAY, Fleet, HOUR, MINUTE, SECOND, type SimulatedConnection } from './fleet.js';
 

@@ -2,15 +2,22 @@
  * Simulates devices on several nodes, without sockets and in simulated time. The activity of connections, the records, the
  * survey and the check are the real ones. Only the mqtt threads and the requests between nodes are replaced.
  */
-import { ByteWriter } from '../../../src/base/bytes.js';
-import { deviceKey, OPEN, OUTCOME, writeConnection, writeRow } from '../../../src/clients/device-record.js';
-import type { ClientEvent } from '../../../src/contract/events.js';
-import { Activity } from '../../../src/mqtt/connection/activity.js';
-import { NodeRecords } from '../../../src/ops/devices/node-records.js';
-import { type RowScan, sliceOfRows } from '../../../src/ops/devices/rows.js';
-import { type Rule, Rules } from '../../../src/ops/devices/rules.js';
-import { type RankingQuery, Survey } from '../../../src/ops/devices/survey.js';
-import { Check } from '../../../src/ops/overdue/check.js';
+
+import { NodeRecords } from '../../../src/admin/ops/devices/node-records.js';
+import { type RowScan, sliceOfRows } from '../../../src/admin/ops/devices/rows.js';
+import { type Rule, Rules } from '../../../src/admin/ops/devices/rules.js';
+import { type RankingQuery, Survey } from '../../../src/admin/ops/devices/survey.js';
+import { Check } from '../../../src/admin/ops/overdue/check.js';
+import { Activity } from '../../../src/broker/mqtt/connection/activity.js';
+import { ByteWriter } from '../../../src/common/base/bytes.js';
+import {
+  deviceKey,
+  OPEN,
+  OUTCOME,
+  writeConnection,
+  writeRow,
+} from '../../../src/common/clients/device-record.js';
+import type { ClientEvent } from '../../../src/common/contract/events.js';
 
 export const START_MS = 1_800_000_000_000;
 export const [SECOND, MINUTE, HOUR, DAY] = [1_000, 60_000, 3_600_000, 86_400_000];

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import type { NodeRequestSpec } from '../../../src/control/nodes.js';
-import { Watch } from '../../../src/ops/overdue/watch.js';
+import type { NodeRequestSpec } from '../../../src/admin/control/nodes.js';
+import { Watch } from '../../../src/admin/ops/overdue/watch.js';
 import { Fleet, HOUR, MINUTE } from './fleet.js';
 
 type Handlers = Record<'state' | 'copy', NodeRequestSpec<object, unknown>>;

@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
-import { SERVICE, TENANT_SERVICES } from '../../../src/kv/keys.js';
-import { Places } from '../../../src/ops/places/places.js';
-import type { Stores } from '../../../src/ops/storage/store-requests.js';
-import { rpcFailure } from '../../../src/rpc/failure.js';
-import { TransferHandler } from '../../../src/store/transfer/handler.js';
+import { Places } from '../../../src/admin/ops/places/places.js';
+import type { Stores } from '../../../src/admin/ops/storage/store-requests.js';
+import { rpcFailure } from '../../../src/cluster/rpc/failure.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { StoreStatuses } from '../../../src/storage/kv/balance/store-statuses.js';
+import { SERVICE, TENANT_SERVICES } from '../../../src/storage/kv/keys.js';
+import { TransferHandler } from '../../../src/storage/store/transfer/handler.js';
 import {
   attach,
   attachRequest,

@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest';
-import { hasOtherDeadLetterTopic } from '../../../src/config/queues.js';
-import { limitsOfQueue } from '../../../src/contract/queues.js';
-import { QUEUE } from '../../../src/ops/queues/record.js';
-import { queueFindings, rowOf } from '../../../src/ops/queues/report.js';
-import { declarationOf } from '../../../src/ops/queues/settings.js';
+import { QUEUE } from '../../../src/admin/ops/queues/record.js';
+import { queueFindings, rowOf } from '../../../src/admin/ops/queues/report.js';
+import { declarationOf } from '../../../src/admin/ops/queues/settings.js';
+import { hasOtherDeadLetterTopic } from '../../../src/broker/config/queues.js';
+import { limitsOfQueue } from '../../../src/common/contract/queues.js';
 
 it.each([
   ['jobs/#', 'absent', ['wrong']],

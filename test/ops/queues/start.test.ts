@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { QueueControl } from '../../../src/ops/queues/feature.js';
+import { QueueControl } from '../../../src/admin/ops/queues/feature.js';
 
 const queue = { tenant: 'acme', name: 'crew' };
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { UnknownChains } from '../../../src/ops/records/unknown-chains.js';
+import { UnknownChains } from '../../../src/admin/ops/records/unknown-chains.js';
 
 it('keeps an announced chain unknown until the copy is current', () => {
   const chains = new UnknownChains(['login']);

@@ -1,13 +1,13 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
-import { refusalsText } from '../../../src/cli/tables/refusals.js';
-import type { RefusalFilter } from '../../../src/clients/refusals.js';
-import { configLeaves } from '../../../src/config/keys.js';
-import { REFUSAL_BYTES_MAX, RecentRefusals } from '../../../src/mqtt/connection/recent-refusals.js';
-import { mergeRefusals } from '../../../src/ops/refusals/merge.js';
-import { remedyOf } from '../../../src/ops/refusals/remedies.js';
-import { acceptLogin } from '../../../src/plugin/login-name.js';
-import { acceptAll, permitAll, refuse } from '../../../src/plugin/plugin.js';
+import { mergeRefusals } from '../../../src/admin/ops/refusals/merge.js';
+import { remedyOf } from '../../../src/admin/ops/refusals/remedies.js';
+import { configLeaves } from '../../../src/broker/config/keys.js';
+import { REFUSAL_BYTES_MAX, RecentRefusals } from '../../../src/broker/mqtt/connection/recent-refusals.js';
+import type { RefusalFilter } from '../../../src/common/clients/refusals.js';
+import { acceptLogin } from '../../../src/common/plugin/login-name.js';
+import { acceptAll, permitAll, refuse } from '../../../src/common/plugin/plugin.js';
+import { refusalsText } from '../../../src/program/cli/tables/refusals.js';
 import { Broker, type BrokerOptions } from '../../mqtt/harness.js';
 import type { TestClient } from '../../mqtt/test-client.js';
 
@@ -170,7 +170,7 @@ describe('the memory of refusals', () => {
 });
 
 it('the remedies name only keys that exist', () => {
-  const keys = readFileSync('src/ops/refusals/remedies.ts', 'utf8').match(/\b(limits|auth)\.\w+/g)!;
+  const keys = readFileSync('src/admin/ops/refusals/remedies.ts', 'utf8').match(/\b(limits|auth)\.\w+/g)!;
   expect(keys.filter(key => !configLeaves().has(key))).toEqual([]);
 });
 

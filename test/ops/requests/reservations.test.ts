@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { Reservations } from '../../../src/ops/requests/reservations.js';
+import { Reservations } from '../../../src/admin/ops/requests/reservations.js';
 
 it('exactly one of several rival calls goes on, in any order of their messages', async () => {
   await fc.assert(

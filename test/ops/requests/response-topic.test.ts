@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { Publication } from '../../../src/mqtt/message/publication.js';
-import { ResponseTopic } from '../../../src/ops/requests/response-topic.js';
+import { ResponseTopic } from '../../../src/admin/ops/requests/response-topic.js';
+import { Publication } from '../../../src/broker/mqtt/message/publication.js';
 import { Broker } from '../../mqtt/harness.js';
 
 it('a retained message is a response, unless the broker repeats it after an outage', () => {

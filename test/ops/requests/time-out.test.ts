@@ -1,8 +1,8 @@
 /** A call ends at its time-out, whichever node or thread is frozen. The clock is simulated. */
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest';
-import { Exchanges } from '../../../src/ops/requests/exchanges.js';
-import type { DeviceRequest, TimedRequest } from '../../../src/ops/requests/thread-messages.js';
-import { WaitingCalls } from '../../../src/ops/requests/waiting-calls.js';
+import { Exchanges } from '../../../src/admin/ops/requests/exchanges.js';
+import type { DeviceRequest, TimedRequest } from '../../../src/admin/ops/requests/thread-messages.js';
+import { WaitingCalls } from '../../../src/admin/ops/requests/waiting-calls.js';
 import { Broker } from '../../mqtt/harness.js';
 
 const REQUEST: DeviceRequest = {

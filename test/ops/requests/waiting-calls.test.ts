@@ -1,5 +1,9 @@
 import { expect, it } from 'vitest';
-import { NODE_LOAD_MAX, TENANT_LOAD_MAX, WaitingCalls } from '../../../src/ops/requests/waiting-calls.js';
+import {
+  NODE_LOAD_MAX,
+  TENANT_LOAD_MAX,
+  WaitingCalls,
+} from '../../../src/admin/ops/requests/waiting-calls.js';
 
 /** Returns the calls of a node whose mqtt thread answers nothing until it dies. */
 function stalledNode() {

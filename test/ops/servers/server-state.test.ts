@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import type { Failure } from '../../../src/base/outside-server.js';
-import { ServerState } from '../../../src/ops/servers/server-state.js';
+import { ServerState } from '../../../src/admin/ops/servers/server-state.js';
+import type { Failure } from '../../../src/common/base/outside-server.js';
 
 const REFUSED: Failure = { reason: 'refused', isUnreachable: true };
 const BAD_GATEWAY: Failure = { reason: '502' };

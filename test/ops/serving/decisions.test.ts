@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { Gaps, Outages } from '../../../src/ops/serving/gaps.js';
-import { ALL_SESSIONS, type KeySpan, unreachedRanges } from '../../../src/ops/serving/unreached.js';
-import { type Survey, Unserved } from '../../../src/ops/serving/unserved.js';
+import { Gaps, Outages } from '../../../src/admin/ops/serving/gaps.js';
+import { ALL_SESSIONS, type KeySpan, unreachedRanges } from '../../../src/admin/ops/serving/unreached.js';
+import { type Survey, Unserved } from '../../../src/admin/ops/serving/unserved.js';
 
 const LOWER = { start: ALL_SESSIONS.start, end: `${ALL_SESSIONS.start}m` };
 const UPPER = { start: LOWER.end, end: ALL_SESSIONS.end };

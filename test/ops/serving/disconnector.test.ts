@@ -1,9 +1,9 @@
 import { expect, it, onTestFinished } from 'vitest';
-import { InboxKeys } from '../../../src/inbox/format/keys.js';
-import { latin1 } from '../../../src/kv/keys.js';
-import { Disconnector } from '../../../src/ops/serving/disconnector.js';
-import { ALL_SESSIONS } from '../../../src/ops/serving/unreached.js';
-import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
+import { Disconnector } from '../../../src/admin/ops/serving/disconnector.js';
+import { ALL_SESSIONS } from '../../../src/admin/ops/serving/unreached.js';
+import { DEFAULT_TENANT } from '../../../src/common/plugin/plugin.js';
+import { InboxKeys } from '../../../src/storage/inbox/format/keys.js';
+import { latin1 } from '../../../src/storage/kv/keys.js';
 import { Broker } from '../../mqtt/harness.js';
 
 function open() {

@@ -1,13 +1,13 @@
 import { describe, expect, it } from 'vitest';
-import { rangesText } from '../../../src/cli/tables/kv.js';
-import { departure } from '../../../src/kv/balance/departure.js';
-import { leaderSpread } from '../../../src/kv/balance/leader-spread.js';
-import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
-import type { Lag } from '../../../src/kv/replicated/lag.js';
-import { copiesProblem, lagsIn } from '../../../src/ops/storage/lags.js';
-import { kvMetrics } from '../../../src/ops/storage/metrics.js';
-import { rangesReport } from '../../../src/ops/storage/ranges.js';
-import { kvFindings } from '../../../src/ops/storage/ranges-doctor.js';
+import { copiesProblem, lagsIn } from '../../../src/admin/ops/storage/lags.js';
+import { kvMetrics } from '../../../src/admin/ops/storage/metrics.js';
+import { rangesReport } from '../../../src/admin/ops/storage/ranges.js';
+import { kvFindings } from '../../../src/admin/ops/storage/ranges-doctor.js';
+import { rangesText } from '../../../src/program/cli/tables/kv.js';
+import { departure } from '../../../src/storage/kv/balance/departure.js';
+import { leaderSpread } from '../../../src/storage/kv/balance/leader-spread.js';
+import { DEFAULT_RULES } from '../../../src/storage/kv/balance/rules.js';
+import type { Lag } from '../../../src/storage/kv/replicated/lag.js';
 import { NOW_MS, pictureOf } from './stores.js';
 
 const MIB = 2 ** 20;

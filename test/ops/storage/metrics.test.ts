@@ -1,9 +1,14 @@
 import { describe, expect, it } from 'vitest';
-import { encodeResponse, type OrderResponse } from '../../../src/kv/balance/order-codec.js';
-import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../../src/kv/balance/status-codec.js';
-import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
-import { kvMetrics } from '../../../src/ops/storage/metrics.js';
-import { rpcFailure } from '../../../src/rpc/failure.js';
+import { kvMetrics } from '../../../src/admin/ops/storage/metrics.js';
+import { rpcFailure } from '../../../src/cluster/rpc/failure.js';
+import { encodeResponse, type OrderResponse } from '../../../src/storage/kv/balance/order-codec.js';
+import {
+  encodeReplica,
+  encodeStore,
+  replicaKey,
+  storeKey,
+} from '../../../src/storage/kv/balance/status-codec.js';
+import { StoreStatuses } from '../../../src/storage/kv/balance/store-statuses.js';
 import { pictureOf, type RangeSpec } from './stores.js';
 
 const CLOCK = { wallMs: () => 1_234, monotonicMs: () => 5_000 };

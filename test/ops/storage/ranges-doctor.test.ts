@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import type { Finding } from '../../../src/control/finding.js';
-import type { ClusterView } from '../../../src/kv/balance/cluster-view.js';
-import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { absentHolders } from '../../../src/ops/storage/holes.js';
-import { type KvDoctorInput, kvFindings } from '../../../src/ops/storage/ranges-doctor.js';
+import type { Finding } from '../../../src/admin/control/finding.js';
+import { absentHolders } from '../../../src/admin/ops/storage/holes.js';
+import { type KvDoctorInput, kvFindings } from '../../../src/admin/ops/storage/ranges-doctor.js';
+import type { ClusterView } from '../../../src/storage/kv/balance/cluster-view.js';
+import { DEFAULT_RULES } from '../../../src/storage/kv/balance/rules.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 import { NOW_MS, pictureOf, type RangeSpec } from './stores.js';
 
 const WHOLE: RangeSpec = { id: 40, stores: [1, 2, 3] };

@@ -1,13 +1,13 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import type { Response } from '../../../src/control/response.js';
-import type { Route } from '../../../src/control/route.js';
-import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
-import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
-import type { RangesReport, StoresReport } from '../../../src/ops/storage/ranges.js';
-import type { BalancersReport, KvSource } from '../../../src/ops/storage/ranges-commands.js';
-import { kvRoutes } from '../../../src/ops/storage/routes.js';
-import { TIMERS } from '../../../src/ops/storage/timers.js';
-import { rpcFailure } from '../../../src/rpc/failure.js';
+import type { Response } from '../../../src/admin/control/response.js';
+import type { Route } from '../../../src/admin/control/route.js';
+import type { RangesReport, StoresReport } from '../../../src/admin/ops/storage/ranges.js';
+import type { BalancersReport, KvSource } from '../../../src/admin/ops/storage/ranges-commands.js';
+import { kvRoutes } from '../../../src/admin/ops/storage/routes.js';
+import { TIMERS } from '../../../src/admin/ops/storage/timers.js';
+import { rpcFailure } from '../../../src/cluster/rpc/failure.js';
+import { DEFAULT_RULES } from '../../../src/storage/kv/balance/rules.js';
+import { StoreStatuses } from '../../../src/storage/kv/balance/store-statuses.js';
 import { call } from '../../api/calls.js';
 import { StoreManagers } from '../../kv/balance/store-managers.js';
 

@@ -1,5 +1,4 @@
 import { describe, expect, it } from 'vitest';
-import { balancersText, listedText, rangesText, rulesText, storesText } from '../../../src/cli/tables/kv.js';
 import {
   keyOf,
   keyWords,
@@ -7,7 +6,14 @@ import {
   namedStore,
   rangesReport,
   storesReport,
-} from '../../../src/ops/storage/ranges.js';
+} from '../../../src/admin/ops/storage/ranges.js';
+import {
+  balancersText,
+  listedText,
+  rangesText,
+  rulesText,
+  storesText,
+} from '../../../src/program/cli/tables/kv.js';
 import { NOW_MS, pictureOf, type RangeSpec } from './stores.js';
 
 const WHOLE: RangeSpec = { id: 40, stores: [1, 2, 3] };

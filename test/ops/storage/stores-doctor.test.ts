@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import type { ClusterView, ReplicaStatus } from '../../../src/kv/balance/cluster-view.js';
-import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
-import { namedStore, rangesReport } from '../../../src/ops/storage/ranges.js';
-import { kvFindings } from '../../../src/ops/storage/ranges-doctor.js';
+import { namedStore, rangesReport } from '../../../src/admin/ops/storage/ranges.js';
+import { kvFindings } from '../../../src/admin/ops/storage/ranges-doctor.js';
+import type { ClusterView, ReplicaStatus } from '../../../src/storage/kv/balance/cluster-view.js';
+import { DEFAULT_RULES } from '../../../src/storage/kv/balance/rules.js';
 import { NOW_MS, pictureOf, type RangeSpec } from './stores.js';
 
 const RANGE: RangeSpec = { id: 1, stores: [1, 2, 3] };

@@ -3,8 +3,8 @@ import {
   MEMBER,
   type ReplicaStatus,
   type StoreStatus,
-} from '../../../src/kv/balance/cluster-view.js';
-import { SERVICE } from '../../../src/kv/keys.js';
+} from '../../../src/storage/kv/balance/cluster-view.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 
 /** Builds cluster views for tests. The stores 1, 2, 3 … are called apply-0@a, apply-0@b, apply-0@c …. */
 export const NOW_MS = 1_000_000;

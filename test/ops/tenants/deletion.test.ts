@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { ApiKeys } from '../../../src/ops/access/keys.js';
-import { clusterClients } from '../../../src/ops/clients/cluster-clients.js';
-import type { ClusterAccess } from '../../../src/ops/clients/request-context.js';
-import { type DeletionSources, deleteTenant } from '../../../src/ops/tenants/deletion.js';
-import { Records } from '../../../src/records/records.js';
+import { ApiKeys } from '../../../src/admin/ops/access/keys.js';
+import { clusterClients } from '../../../src/admin/ops/clients/cluster-clients.js';
+import type { ClusterAccess } from '../../../src/admin/ops/clients/request-context.js';
+import { type DeletionSources, deleteTenant } from '../../../src/admin/ops/tenants/deletion.js';
+import { Records } from '../../../src/broker/records/records.js';
 import { NO_LOG } from '../../kv/store-harness.js';
 
 it('a deletion removes a key that the tenant makes before all nodes know of the deletion', async () => {

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { loadConfig } from '../../../src/config/config.js';
-import { consequencesOf } from '../../../src/control/consequences.js';
-import { forecastTenants } from '../../../src/ops/tenants/forecast.js';
-import { NO_SETTINGS } from '../../../src/tenants/settings.js';
+import { consequencesOf } from '../../../src/admin/control/consequences.js';
+import { forecastTenants } from '../../../src/admin/ops/tenants/forecast.js';
+import { loadConfig } from '../../../src/broker/config/config.js';
+import { NO_SETTINGS } from '../../../src/broker/tenants/settings.js';
 
 const DAY_MS = 86_400_000;
 const NOW_MS = 100 * DAY_MS;

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { tenantMetrics } from '../../../src/ops/tenants/metrics.js';
-import { prefixOf, Records } from '../../../src/records/records.js';
-import { TENANT } from '../../../src/records/tenants.js';
-import { NO_STATISTICS } from '../../../src/tenants/tenants.js';
+import { tenantMetrics } from '../../../src/admin/ops/tenants/metrics.js';
+import { prefixOf, Records } from '../../../src/broker/records/records.js';
+import { TENANT } from '../../../src/broker/records/tenants.js';
+import { NO_STATISTICS } from '../../../src/broker/tenants/tenants.js';
 
 it('a stored tenant has its series before it has any usage, but displaces no active tenant', async () => {
   const records = new Records(undefined, { warn() {} } as never);

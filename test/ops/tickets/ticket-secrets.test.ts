@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { DAY_MS, TicketSecretSet } from '../../../src/ops/tickets/ticket-secrets.js';
-import { TICKET_SECONDS } from '../../../src/transport/io/tls/tls-tickets.js';
+import { DAY_MS, TicketSecretSet } from '../../../src/admin/ops/tickets/ticket-secrets.js';
+import { TICKET_SECONDS } from '../../../src/broker/transport/io/tls/tls-tickets.js';
 
 const START_MS = 100 * DAY_MS;
 let made = 0;

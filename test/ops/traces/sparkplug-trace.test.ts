@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { SparkplugTrace } from '../../../src/ops/traces/sparkplug-trace.js';
+import { SparkplugTrace } from '../../../src/admin/ops/traces/sparkplug-trace.js';
 import { birthOf, dataOf } from '../../sparkplug/payloads.js';
 
 const base64Of = (name: string) => birthOf(0, [name]).toString('base64');

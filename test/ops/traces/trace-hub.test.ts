@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import type { TraceEvent, TraceFilter } from '../../../src/contract/trace.js';
-import { TraceHub } from '../../../src/ops/traces/trace-hub.js';
+import { TraceHub } from '../../../src/admin/ops/traces/trace-hub.js';
+import type { TraceEvent, TraceFilter } from '../../../src/common/contract/trace.js';
 
 const ALL = { seesAllTenants: true, packets: 'all' } as TraceFilter;
 

@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished } from 'vitest';
-import { RecordImport } from '../../../src/cli/state/record-import.js';
-import { recordRoutes } from '../../../src/ops/records/routes.js';
-import { Records } from '../../../src/records/records.js';
+import { recordRoutes } from '../../../src/admin/ops/records/routes.js';
+import { Records } from '../../../src/broker/records/records.js';
+import { RecordImport } from '../../../src/program/cli/state/record-import.js';
 import { call, type Handler, SILENT, serveHandlers } from '../../api/calls.js';
 
 const ROUTE = 'POST /api/v1/records/import-batch';

@@ -14,11 +14,11 @@ import {
 } from 'node:net';
 import { Worker } from 'node:worker_threads';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import type { RpcFailure } from '../../../src/rpc/failure.js';
-import { GrpcServer } from '../../../src/rpc/io/grpc-server.js';
-import { GrpcTls } from '../../../src/rpc/io/grpc-tls.js';
-import { GrpcTransport } from '../../../src/rpc/io/grpc-transport.js';
-import type { RpcChannel } from '../../../src/rpc/transport.js';
+import type { RpcFailure } from '../../../src/cluster/rpc/failure.js';
+import { GrpcServer } from '../../../src/cluster/rpc/io/grpc-server.js';
+import { GrpcTls } from '../../../src/cluster/rpc/io/grpc-tls.js';
+import { GrpcTransport } from '../../../src/cluster/rpc/io/grpc-transport.js';
+import type { RpcChannel } from '../../../src/cluster/rpc/transport.js';
 import { authority } from '../../underlay/io/certificates.js';
 import { useLocalNames } from '../../underlay/io/local-names.js';
 import { ask, CONTEXT, ECHO, endpointOf, Hearing, pause, until } from '../transport-ends.js';

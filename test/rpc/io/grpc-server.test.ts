@@ -1,8 +1,8 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { GrpcServer } from '../../../src/rpc/io/grpc-server.js';
-import { GrpcTls } from '../../../src/rpc/io/grpc-tls.js';
-import { GrpcTransport } from '../../../src/rpc/io/grpc-transport.js';
-import type { UnarySink } from '../../../src/rpc/transport.js';
+import { GrpcServer } from '../../../src/cluster/rpc/io/grpc-server.js';
+import { GrpcTls } from '../../../src/cluster/rpc/io/grpc-tls.js';
+import { GrpcTransport } from '../../../src/cluster/rpc/io/grpc-transport.js';
+import type { UnarySink } from '../../../src/cluster/rpc/transport.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { authority } from '../../underlay/io/certificates.js';
 import { ask, CONTEXT, Ear, ECHO, endpointOf, Hearing, MIRROR, pause, until } from '../transport-ends.js';

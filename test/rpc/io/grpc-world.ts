@@ -1,9 +1,9 @@
-import { GrpcServer } from '../../../src/rpc/io/grpc-server.js';
-import { GrpcTls } from '../../../src/rpc/io/grpc-tls.js';
-import { GrpcTransport } from '../../../src/rpc/io/grpc-transport.js';
-import type { GrpcLimits } from '../../../src/rpc/io/grpc-wire.js';
-import type { RpcChannel, RpcEndpoint } from '../../../src/rpc/transport.js';
-import type { StreamTls } from '../../../src/underlay/io/stream-tls.js';
+import { GrpcServer } from '../../../src/cluster/rpc/io/grpc-server.js';
+import { GrpcTls } from '../../../src/cluster/rpc/io/grpc-tls.js';
+import { GrpcTransport } from '../../../src/cluster/rpc/io/grpc-transport.js';
+import type { GrpcLimits } from '../../../src/cluster/rpc/io/grpc-wire.js';
+import type { RpcChannel, RpcEndpoint } from '../../../src/cluster/rpc/transport.js';
+import type { StreamTls } from '../../../src/cluster/underlay/io/stream-tls.js';
 import type { RpcWorld } from '../transport-contract.js';
 
 export const MESSAGE_BYTES_MAX = 1 << 20;

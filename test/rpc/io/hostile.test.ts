@@ -4,12 +4,12 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { gzipSync } from 'node:zlib';
 import { status } from '@grpc/grpc-js';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { GrpcServer } from '../../../src/rpc/io/grpc-server.js';
-import { GrpcTls } from '../../../src/rpc/io/grpc-tls.js';
-import { GrpcTransport } from '../../../src/rpc/io/grpc-transport.js';
-import { STREAM_PATH, UNARY_PATH } from '../../../src/rpc/io/grpc-wire.js';
-import { HELD_CHECK_MS } from '../../../src/rpc/io/held-bytes.js';
-import type { RpcChannel, StreamCall } from '../../../src/rpc/transport.js';
+import { GrpcServer } from '../../../src/cluster/rpc/io/grpc-server.js';
+import { GrpcTls } from '../../../src/cluster/rpc/io/grpc-tls.js';
+import { GrpcTransport } from '../../../src/cluster/rpc/io/grpc-transport.js';
+import { STREAM_PATH, UNARY_PATH } from '../../../src/cluster/rpc/io/grpc-wire.js';
+import { HELD_CHECK_MS } from '../../../src/cluster/rpc/io/held-bytes.js';
+import type { RpcChannel, StreamCall } from '../../../src/cluster/rpc/transport.js';
 import { seededBytes } from '../../base/seeded-bytes.js';
 import { authority } from '../../underlay/io/certificates.js';
 import {

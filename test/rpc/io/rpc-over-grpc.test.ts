@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import type { AgentMember, AgentOutput } from '../../../src/overlay/agent.js';
-import { GrpcServer } from '../../../src/rpc/io/grpc-server.js';
-import { GrpcTransport } from '../../../src/rpc/io/grpc-transport.js';
-import { Rpc, type RunningServer } from '../../../src/rpc/rpc.js';
-import { bidiStream, defineService, opaque, unary } from '../../../src/rpc/service.js';
+import type { AgentMember, AgentOutput } from '../../../src/cluster/overlay/agent.js';
+import { GrpcServer } from '../../../src/cluster/rpc/io/grpc-server.js';
+import { GrpcTransport } from '../../../src/cluster/rpc/io/grpc-transport.js';
+import { Rpc, type RunningServer } from '../../../src/cluster/rpc/rpc.js';
+import { bidiStream, defineService, opaque, unary } from '../../../src/cluster/rpc/service.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { randomFor } from '../../seed.js';
 import { MuteAgent } from '../mute-agent.js';

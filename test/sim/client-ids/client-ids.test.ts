@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { HostLinks, InboundLink } from '../../../src/session-dict/links.js';
-import { BATCH_VERSION } from '../../../src/session-dict/messages.js';
-import { Registrar } from '../../../src/session-dict/registrar.js';
-import { SessionDict } from '../../../src/session-dict/session-dict.js';
+import { HostLinks, InboundLink } from '../../../src/broker/session-dict/links.js';
+import { BATCH_VERSION } from '../../../src/broker/session-dict/messages.js';
+import { Registrar } from '../../../src/broker/session-dict/registrar.js';
+import { SessionDict } from '../../../src/broker/session-dict/session-dict.js';
 import { SEED } from '../../seed.js';
 import { mustHold, mustRepeat } from '../replay.js';
 import { IDS_SCENARIOS, playIds } from './scenarios.js';

@@ -1,9 +1,9 @@
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { type Owner, UNCHECKED } from '../../../src/contract/owner.js';
-import { KICK, type Ownership, writeOwnership } from '../../../src/contract/session-dict.js';
-import type { DictHost } from '../../../src/session-dict/links.js';
-import { SessionDict } from '../../../src/session-dict/session-dict.js';
+import type { DictHost } from '../../../src/broker/session-dict/links.js';
+import { SessionDict } from '../../../src/broker/session-dict/session-dict.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { type Owner, UNCHECKED } from '../../../src/common/contract/owner.js';
+import { KICK, type Ownership, writeOwnership } from '../../../src/common/contract/session-dict.js';
 import type { World } from '../world.js';
 import type { IdsNetwork, Receiver } from './network.js';
 

@@ -1,7 +1,13 @@
 /** Tests the claims of different users on a simulated cluster. Each test uses enough ids to meet every registrar. */
 import { expect, it } from 'vitest';
-import { STATUS } from '../../../src/contract/contract.js';
-import { NAMED_AS_ID, NOBODY, type Owner, overriding, UNCHECKED } from '../../../src/contract/owner.js';
+import { STATUS } from '../../../src/common/contract/contract.js';
+import {
+  NAMED_AS_ID,
+  NOBODY,
+  type Owner,
+  overriding,
+  UNCHECKED,
+} from '../../../src/common/contract/owner.js';
 import type { IdsHost, SimConnection } from './host.js';
 import { IdsWorld } from './world.js';
 

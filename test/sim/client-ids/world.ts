@@ -1,5 +1,5 @@
-import { TIMINGS } from '../../../src/base/timings.js';
-import type { Owner } from '../../../src/contract/owner.js';
+import { TIMINGS } from '../../../src/common/base/timings.js';
+import type { Owner } from '../../../src/common/contract/owner.js';
 import { World } from '../world.js';
 import { IdsHost, type SimConnection } from './host.js';
 import { IdsNetwork } from './network.js';

@@ -1,6 +1,6 @@
 /** Links between single nodes break while clients publish on every node. All times are virtual. */
 import { describe, expect, it } from 'vitest';
-import { SERVICE } from '../../../src/kv/keys.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 import { LONG } from '../../e2e/tiers.js';
 import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import { cases, SEED } from '../../seed.js';

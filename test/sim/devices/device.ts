@@ -1,4 +1,4 @@
-import { REASON } from '../../../src/codec/codec.js';
+import { REASON } from '../../../src/broker/codec/codec.js';
 import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';

@@ -1,5 +1,5 @@
 /** The worlds in which the clients of test/model play. The seed draws their threads, stores, ranges and delays. */
-import { SERVICE } from '../../../src/kv/keys.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 import { SeededRandom } from '../random.js';
 import { drawDelays } from './delays.js';
 import { DeviceWorld, type NodeSettings } from './world.js';

@@ -1,7 +1,7 @@
 /** A fleet that takes longer to attach than any request may wait. All times are virtual. */
 import { expect, it } from 'vitest';
-import { TIMINGS } from '../../../src/base/timings.js';
-import { ATTACHES_MAX } from '../../../src/inbox/attach/attach-lines.js';
+import { TIMINGS } from '../../../src/common/base/timings.js';
+import { ATTACHES_MAX } from '../../../src/storage/inbox/attach/attach-lines.js';
 import { LONG } from '../../e2e/tiers.js';
 import { randomFor } from '../../seed.js';
 import { ClientSocket } from './socket.js';

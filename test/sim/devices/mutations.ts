@@ -7,20 +7,20 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'no connection counts as newer than another, and no will as older than a message',
     scenario: 'device-cuts',
     edits: [
-      edit('src/contract/fence', 'oneMs > otherMs + SKEW_MS', 'false'),
-      edit('src/retain/fence', 'wasDueEarlier(fence, setter, stored, skewMs);', 'false;'),
+      edit('src/common/contract/fence', 'oneMs > otherMs + SKEW_MS', 'false'),
+      edit('src/storage/retain/fence', 'wasDueEarlier(fence, setter, stored, skewMs);', 'false;'),
     ],
   },
   {
     name: 'late-will-overwrites-online',
     about: 'a will replaces the status of a later connection that has another client id',
     scenario: 'device-statuses',
-    edits: [edit('src/retain/successors', 'aliveMs === undefined ||', 'true ||')],
+    edits: [edit('src/storage/retain/successors', 'aliveMs === undefined ||', 'true ||')],
   },
   {
     name: 'abandoned-connect-wins',
     about: 'a CONNECT that has waited in its socket is taken for a new one',
     scenario: 'device-freezes',
-    edits: [edit('src/mqtt/server/connect', 'unreadMs === 0', 'true')],
+    edits: [edit('src/broker/mqtt/server/connect', 'unreadMs === 0', 'true')],
   },
 ];

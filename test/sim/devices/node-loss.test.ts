@@ -1,9 +1,9 @@
 /** The wills of a fleet whose node stops or dies, on three whole nodes. All times are virtual. */
 
 import { expect, it } from 'vitest';
-import { STOP_GRACE_MS } from '../../../src/contract/session-dict.js';
-import { STOP_SLICE } from '../../../src/mqtt/server/thread-stop.js';
-import { ENDS_AT_STOP_MAX } from '../../../src/mqtt/session/closing.js';
+import { STOP_SLICE } from '../../../src/broker/mqtt/server/thread-stop.js';
+import { ENDS_AT_STOP_MAX } from '../../../src/broker/mqtt/session/closing.js';
+import { STOP_GRACE_MS } from '../../../src/common/contract/session-dict.js';
 import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import { randomFor } from '../../seed.js';
 import { PEER } from '../sessions/front.js';

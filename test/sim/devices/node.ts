@@ -1,35 +1,35 @@
-import { ByteReader } from '../../../src/base/bytes.js';
-import type { ClusterEnv, Env } from '../../../src/base/env.js';
-import { CounterBlock } from '../../../src/base/metrics.js';
-import { TIMINGS } from '../../../src/base/timings.js';
-import { limitsInForce } from '../../../src/config/limits.js';
-import { configSchema } from '../../../src/config/schema.js';
+import { limitsInForce } from '../../../src/broker/config/limits.js';
+import { configSchema } from '../../../src/broker/config/schema.js';
+import { Shard } from '../../../src/broker/mqtt/shard.js';
+import { INTEREST_TICK_MS, SILENT_TICKS } from '../../../src/broker/routes/interest.js';
+import { Origin } from '../../../src/broker/routes/origin.js';
+import { RoutesService } from '../../../src/broker/routes/service.js';
+import { dueSince } from '../../../src/broker/session-dict/deferred-wills.js';
+import type { SendBatch } from '../../../src/broker/session-dict/links.js';
+import { SessionDict } from '../../../src/broker/session-dict/session-dict.js';
+import { LinkSet, type LinkSetHandler } from '../../../src/cluster/links/links.js';
+import { DEFAULT_TIMING } from '../../../src/cluster/underlay/timing.js';
+import type { HostEvent } from '../../../src/cluster/underlay/underlay.js';
+import { ByteReader } from '../../../src/common/base/bytes.js';
+import type { ClusterEnv, Env } from '../../../src/common/base/env.js';
+import { CounterBlock } from '../../../src/common/base/metrics.js';
+import { TIMINGS } from '../../../src/common/base/timings.js';
 import {
   FRAME_VERSION,
   forStoreLinks,
   type HostList,
   MODULE,
   SOLE_THREAD,
-} from '../../../src/contract/hosts.js';
-import { readLeftWills } from '../../../src/contract/stop.js';
-import { LinkSet, type LinkSetHandler } from '../../../src/links/links.js';
-import { Shard } from '../../../src/mqtt/shard.js';
-import { ClaimBatches } from '../../../src/node/threads/claim-batches.js';
+} from '../../../src/common/contract/hosts.js';
+import { readLeftWills } from '../../../src/common/contract/stop.js';
+import { acceptAll, permitAll } from '../../../src/common/plugin/plugin.js';
+import { type HashKeys, hashKeys } from '../../../src/common/topic/hash.js';
+import { ClaimBatches } from '../../../src/program/node/threads/claim-batches.js';
 import {
   type StandaloneMemory,
   standaloneMemory,
   tablesOfShard,
-} from '../../../src/node/threads/standalone-memory.js';
-import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
-import { INTEREST_TICK_MS, SILENT_TICKS } from '../../../src/routes/interest.js';
-import { Origin } from '../../../src/routes/origin.js';
-import { RoutesService } from '../../../src/routes/service.js';
-import { dueSince } from '../../../src/session-dict/deferred-wills.js';
-import type { SendBatch } from '../../../src/session-dict/links.js';
-import { SessionDict } from '../../../src/session-dict/session-dict.js';
-import { type HashKeys, hashKeys } from '../../../src/topic/hash.js';
-import { DEFAULT_TIMING } from '../../../src/underlay/timing.js';
-import type { HostEvent } from '../../../src/underlay/underlay.js';
+} from '../../../src/program/node/threads/standalone-memory.js';
 import type { SimNode } from '../node.js';
 import { PEER } from '../sessions/front.js';
 import { fail } from '../underlay/checkers.js';
@@ -135,7 +135,7 @@ export class WholeNode {
     return this.stores.every(({ ranges }) => ranges.isStored);
   }
 
-  /** Publishes the wills that the crash of a standalone node has left, as src/node/stop/previous-stop.ts does. */
+  /** Publishes the wills that the crash of a standalone node has left, as src/program/node/stop/previous-stop.ts does. */
   #publishOpenWills(): void {
     const { dict, env, store } = this;
     const thread = this.threads[PEER.MAIN]!;

@@ -1,6 +1,6 @@
 /** Clients publish while the store's refusals for a missing majority are on their way. All times are virtual. */
 import { expect, it } from 'vitest';
-import { TIMINGS } from '../../../src/base/timings.js';
+import { TIMINGS } from '../../../src/common/base/timings.js';
 import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import { randomFor } from '../../seed.js';
 import { PEER } from '../sessions/front.js';

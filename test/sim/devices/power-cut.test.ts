@@ -1,9 +1,9 @@
 /** The statuses of clean sessions whose node dies together with the copy of their will. All times are virtual. */
 
 import { expect, it } from 'vitest';
-import { DEFAULT_GRACE } from '../../../src/base/reconnect-grace.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { type Authenticator, acceptAll } from '../../../src/plugin/plugin.js';
+import { DEFAULT_GRACE } from '../../../src/common/base/reconnect-grace.js';
+import { type Authenticator, acceptAll } from '../../../src/common/plugin/plugin.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import { randomFor } from '../../seed.js';
 import type { WholeNode } from './node.js';

@@ -1,5 +1,5 @@
-import { STOP_GRACE_MS } from '../../../src/contract/session-dict.js';
-import { SERVICE } from '../../../src/kv/keys.js';
+import { STOP_GRACE_MS } from '../../../src/common/contract/session-dict.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 import { LAN } from '../network.js';
 import type { RunSettings } from '../playable.js';
 import { type Outcome, played } from '../played.js';

@@ -1,7 +1,7 @@
-import { Disconnector } from '../../../src/ops/serving/disconnector.js';
-import { Gaps, Outages } from '../../../src/ops/serving/gaps.js';
-import { ALL_RETAINED, unreachedRanges } from '../../../src/ops/serving/unreached.js';
-import { Unserved } from '../../../src/ops/serving/unserved.js';
+import { Disconnector } from '../../../src/admin/ops/serving/disconnector.js';
+import { Gaps, Outages } from '../../../src/admin/ops/serving/gaps.js';
+import { ALL_RETAINED, unreachedRanges } from '../../../src/admin/ops/serving/unreached.js';
+import { Unserved } from '../../../src/admin/ops/serving/unserved.js';
 import { PEER } from '../sessions/front.js';
 import type { WholeNode } from './node.js';
 

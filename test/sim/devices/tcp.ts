@@ -1,7 +1,7 @@
-import { NONCE_BYTES, PROOF_BYTES } from '../../../src/links/frames.js';
-import type { ConnectionHandler, Opener, Prover } from '../../../src/links/greeting.js';
-import type { LinkStream } from '../../../src/links/link.js';
-import type { LinkSet } from '../../../src/links/links.js';
+import { NONCE_BYTES, PROOF_BYTES } from '../../../src/cluster/links/frames.js';
+import type { ConnectionHandler, Opener, Prover } from '../../../src/cluster/links/greeting.js';
+import type { LinkStream } from '../../../src/cluster/links/link.js';
+import type { LinkSet } from '../../../src/cluster/links/links.js';
 import type { Network } from '../network.js';
 import type { Thread } from './thread.js';
 

@@ -1,11 +1,11 @@
 /** An operator who runs the product's doctor, and gives the commands that it prints. */
-import type { Finding } from '../../../src/control/finding.js';
-import { decodeResponse, encodeOrder, type Order } from '../../../src/kv/balance/order-codec.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { holesOf } from '../../../src/ops/storage/holes.js';
-import { namedStore, serviceWords } from '../../../src/ops/storage/ranges.js';
-import { forget, type KvSource } from '../../../src/ops/storage/ranges-commands.js';
-import { kvFindings } from '../../../src/ops/storage/ranges-doctor.js';
+import type { Finding } from '../../../src/admin/control/finding.js';
+import { holesOf } from '../../../src/admin/ops/storage/holes.js';
+import { namedStore, serviceWords } from '../../../src/admin/ops/storage/ranges.js';
+import { forget, type KvSource } from '../../../src/admin/ops/storage/ranges-commands.js';
+import { kvFindings } from '../../../src/admin/ops/storage/ranges-doctor.js';
+import { decodeResponse, encodeOrder, type Order } from '../../../src/storage/kv/balance/order-codec.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 import type { StoreNode } from '../sessions/node.js';
 import type { DisasterWorld } from './world.js';
 

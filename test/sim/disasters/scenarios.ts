@@ -1,6 +1,6 @@
-import { keySpacesOf } from '../../../src/kv/balance/key-spaces.js';
-import { isOtherData } from '../../../src/underlay/admission/data-identity.js';
-import type { KeySpace } from '../../../src/underlay/message.js';
+import { isOtherData } from '../../../src/cluster/underlay/admission/data-identity.js';
+import type { KeySpace } from '../../../src/cluster/underlay/message.js';
+import { keySpacesOf } from '../../../src/storage/kv/balance/key-spaces.js';
 import { type Outcome, played } from '../played.js';
 import type { StoreNode } from '../sessions/node.js';
 import type { Figure } from '../underlay/story.js';

@@ -1,7 +1,7 @@
-import { SERVICE } from '../../../src/kv/keys.js';
-import { contains } from '../../../src/kv/kv.js';
-import { ROLE } from '../../../src/kv/replicated/descriptor.js';
-import { keyOf, keysRow } from '../../../src/ops/storage/ranges.js';
+import { keyOf, keysRow } from '../../../src/admin/ops/storage/ranges.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { contains } from '../../../src/storage/kv/kv.js';
+import { ROLE } from '../../../src/storage/kv/replicated/descriptor.js';
 import { TENANT } from '../sessions/front.js';
 import type { StoreNode } from '../sessions/node.js';
 import { RULES, SessionWorld } from '../sessions/world.js';

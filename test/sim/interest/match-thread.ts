@@ -1,8 +1,8 @@
-import { CounterBlock } from '../../../src/base/metrics.js';
-import type { InterestWire } from '../../../src/routes/host-stream.js';
-import { INTEREST_TICK_MS } from '../../../src/routes/interest.js';
-import { Origin } from '../../../src/routes/origin.js';
-import { RoutesService } from '../../../src/routes/service.js';
+import type { InterestWire } from '../../../src/broker/routes/host-stream.js';
+import { INTEREST_TICK_MS } from '../../../src/broker/routes/interest.js';
+import { Origin } from '../../../src/broker/routes/origin.js';
+import { RoutesService } from '../../../src/broker/routes/service.js';
+import { CounterBlock } from '../../../src/common/base/metrics.js';
 import type { SimMqtt } from './mqtt-thread.js';
 import type { SimNode } from './node.js';
 import type { SimStore } from './store-thread.js';

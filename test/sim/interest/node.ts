@@ -1,5 +1,5 @@
-import { FRAME_VERSION, HOST_PEER, type HostList, MODULE } from '../../../src/contract/hosts.js';
-import { type HashKeys, hashKeys } from '../../../src/topic/hash.js';
+import { FRAME_VERSION, HOST_PEER, type HostList, MODULE } from '../../../src/common/contract/hosts.js';
+import { type HashKeys, hashKeys } from '../../../src/common/topic/hash.js';
 import { weakKeys } from '../../topic/weak-keys.js';
 import type { SeededRandom } from '../random.js';
 import { SimMatch, STORE_PEER } from './match-thread.js';

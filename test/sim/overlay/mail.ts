@@ -1,4 +1,4 @@
-import type { HostId } from '../../../src/underlay/message.js';
+import type { HostId } from '../../../src/cluster/underlay/message.js';
 import { fail } from '../underlay/checkers.js';
 
 /** The numbers of the reliable messages from one host to another under one agent, and how many have arrived. */

@@ -1,6 +1,6 @@
-import type { AgentOutput } from '../../../src/overlay/agent.js';
-import type { Overlay } from '../../../src/overlay/overlay.js';
-import type { HostId } from '../../../src/underlay/message.js';
+import type { AgentOutput } from '../../../src/cluster/overlay/agent.js';
+import type { Overlay } from '../../../src/cluster/overlay/overlay.js';
+import type { HostId } from '../../../src/cluster/underlay/message.js';
 import { Replay } from '../../overlay/replay.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';

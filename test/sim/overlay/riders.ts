@@ -1,9 +1,9 @@
-import type { Env } from '../../../src/base/env.js';
-import type { HybridClock } from '../../../src/base/hlc.js';
-import type { AgentOutput } from '../../../src/overlay/agent.js';
-import { Overlay, type OverlayReady } from '../../../src/overlay/overlay.js';
-import type { HostId } from '../../../src/underlay/message.js';
-import type { Ready, Underlay } from '../../../src/underlay/underlay.js';
+import type { AgentOutput } from '../../../src/cluster/overlay/agent.js';
+import { Overlay, type OverlayReady } from '../../../src/cluster/overlay/overlay.js';
+import type { HostId } from '../../../src/cluster/underlay/message.js';
+import type { Ready, Underlay } from '../../../src/cluster/underlay/underlay.js';
+import type { Env } from '../../../src/common/base/env.js';
+import type { HybridClock } from '../../../src/common/base/hlc.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 import type { SimHost, Upper } from '../underlay/host.js';

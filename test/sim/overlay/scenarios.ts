@@ -1,4 +1,4 @@
-import type { Overlay } from '../../../src/overlay/overlay.js';
+import type { Overlay } from '../../../src/cluster/overlay/overlay.js';
 import { type Outcome, played } from '../played.js';
 import { fail, percentile } from '../underlay/checkers.js';
 import { DATA_STORIES } from '../underlay/data.js';

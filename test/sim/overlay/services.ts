@@ -1,9 +1,9 @@
-import type { Env } from '../../../src/base/env.js';
-import type { AgentOutput } from '../../../src/overlay/agent.js';
-import type { Overlay } from '../../../src/overlay/overlay.js';
-import { Rpc, type RunningServer } from '../../../src/rpc/rpc.js';
-import { defineService, unary } from '../../../src/rpc/service.js';
-import type { RpcChannel } from '../../../src/rpc/transport.js';
+import type { AgentOutput } from '../../../src/cluster/overlay/agent.js';
+import type { Overlay } from '../../../src/cluster/overlay/overlay.js';
+import { Rpc, type RunningServer } from '../../../src/cluster/rpc/rpc.js';
+import { defineService, unary } from '../../../src/cluster/rpc/service.js';
+import type { RpcChannel } from '../../../src/cluster/rpc/transport.js';
+import type { Env } from '../../../src/common/base/env.js';
 import { nothing } from '../../rpc/bank.js';
 import type { SeededRandom } from '../random.js';
 

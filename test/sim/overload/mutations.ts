@@ -7,13 +7,17 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'overload-node',
     edits: [
       edit(
-        'src/rings/mesh',
+        'src/common/rings/mesh',
         'this.byPeer[peer]?.moveBacklog();',
         'this.byPeer[peer]?.moveBacklog(); this.byPeer[peer]?.reportDrain();',
       ),
-      edit('src/mqtt/connection/connection', 'this.turns.input.markResumed(this)', 'this.handleKeptInput()'),
+      edit(
+        'src/broker/mqtt/connection/connection',
+        'this.turns.input.markResumed(this)',
+        'this.handleKeptInput()',
+      ),
       // Without the assertions, the clients themselves have to notice the fault.
-      edit('src/mqtt/connection/connection', 'this.turns.input.source === this', 'true'),
+      edit('src/broker/mqtt/connection/connection', 'this.turns.input.source === this', 'true'),
     ],
   },
   {
@@ -22,7 +26,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'overload-node',
     edits: [
       edit(
-        'src/mqtt/subscriptions/unsubscribe',
+        'src/broker/mqtt/subscriptions/unsubscribe',
         'return this.session.pendingSubscribes > 0;',
         'return false;',
       ),

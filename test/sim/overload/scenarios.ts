@@ -1,6 +1,6 @@
 /** Plays the mixed load (test/model/mixed) on simulated nodes. Its runs are meant for tiny builds, in which all buffers fill. */
-import { DROP, DROPS, LINK_DROPS } from '../../../src/base/metrics.js';
-import { POLL_FRAMES_MAX, RING_BYTES } from '../../../src/rings/rings.js';
+import { DROP, DROPS, LINK_DROPS } from '../../../src/common/base/metrics.js';
+import { POLL_FRAMES_MAX, RING_BYTES } from '../../../src/common/rings/rings.js';
 import type { Socket, SocketHandler } from '../../model/mixed/client.js';
 import { DROP_REASONS, drawLimits, MixedLoad } from '../../model/mixed/mixed.js';
 import { hooks } from '../../model/mixed/plugin.js';

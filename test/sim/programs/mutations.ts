@@ -7,7 +7,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'programs-node',
     edits: [
       edit(
-        'src/mqtt/dispatch/retains',
+        'src/broker/mqtt/dispatch/retains',
         'isDeviceTopic: this.isDeviceTopic(topic!.name)',
         'isDeviceTopic: true',
       ),

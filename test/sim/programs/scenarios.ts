@@ -2,7 +2,7 @@
  * Plays the programs of test/model on simulated nodes, with the generator, the runner and the checker of the real ones. The seed
  * draws the program, the nodes and every delay, so a race replays exactly. `--shrink` makes a failing program small.
  */
-import { REPLY_TIMEOUT_MS } from '../../../src/mqtt/dispatch/egress.js';
+import { REPLY_TIMEOUT_MS } from '../../../src/broker/mqtt/dispatch/egress.js';
 import { cutAllClients } from '../../e2e/client/client.js';
 import { generateChurn, generateProgram } from '../../model/generator.js';
 import { formatProgram, type Program } from '../../model/program.js';

@@ -1,4 +1,4 @@
-import type { ReplicaId } from '../../../src/kv/raft/configuration.js';
+import type { ReplicaId } from '../../../src/storage/kv/raft/configuration.js';
 import type { SeededRandom } from '../random.js';
 import type { World } from '../world.js';
 import { ReplicaStorage, type Write } from './storage.js';

@@ -1,4 +1,4 @@
-import { members, type ReplicaId } from '../../../src/kv/raft/configuration.js';
+import { members, type ReplicaId } from '../../../src/storage/kv/raft/configuration.js';
 import { LAN } from '../network.js';
 import { GOOD_DISK } from './disk.js';
 import type { KvReplica } from './replica.js';

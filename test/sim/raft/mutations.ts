@@ -8,7 +8,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'elections',
     edits: [
       edit(
-        'src/kv/raft/election',
+        'src/storage/kv/raft/election',
         'core.vote === to || (core.vote === NOBODY && core.leader === NOBODY);',
         'to !== NOBODY;',
       ),
@@ -18,7 +18,9 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'vote-forgotten',
     about: 'a replica persists its term but not its vote',
     scenario: 'crashes',
-    edits: [edit('src/kv/raft/raft', 'return { term, vote, commit', 'return { term, vote: NOBODY, commit')],
+    edits: [
+      edit('src/storage/kv/raft/raft', 'return { term, vote, commit', 'return { term, vote: NOBODY, commit'),
+    ],
   },
   {
     name: 'vote-before-durable',
@@ -26,7 +28,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'crashes',
     edits: [
       edit(
-        'src/kv/raft/core',
+        'src/storage/kv/raft/core',
         '(mustBeDurable || !isKnown ?',
         '((mustBeDurable || !isKnown) && message.kind !== MESSAGE.VOTE_RESPONSE ?',
       ),
@@ -38,7 +40,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'crashes',
     edits: [
       edit(
-        'src/kv/raft/core',
+        'src/storage/kv/raft/core',
         '(mustBeDurable || !isKnown ?',
         '((mustBeDurable || !isKnown) && message.kind !== MESSAGE.APPEND_RESPONSE ?',
       ),
@@ -50,7 +52,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'crashes',
     edits: [
       edit(
-        'src/kv/raft/core',
+        'src/storage/kv/raft/core',
         'id === this.id ? this.log.durableIndex',
         'id === this.id ? this.log.lastIndex',
       ),
@@ -60,34 +62,42 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'old-log-elected',
     about: 'a replica votes for candidates whose log lacks entries',
     scenario: 'elections',
-    edits: [edit('src/kv/raft/log', 'return lastTerm > this.lastTerm ||', 'return lastTerm >= 0 ||')],
+    edits: [edit('src/storage/kv/raft/log', 'return lastTerm > this.lastTerm ||', 'return lastTerm >= 0 ||')],
   },
   {
     name: 'conflicts-kept',
     about: 'a follower keeps its own entries where they conflict with those of the leader',
     scenario: 'crashes',
-    edits: [edit('src/kv/raft/log', 'this.term(entry.index) === entry.term', 'entry.index > 0')],
+    edits: [edit('src/storage/kv/raft/log', 'this.term(entry.index) === entry.term', 'entry.index > 0')],
   },
   {
     name: 'previous-unchecked',
     about: 'a follower appends entries without checking the term of the previous entry',
     scenario: 'crashes',
     edits: [
-      edit('src/kv/raft/log', 'this.term(previousIndex) !== previousTerm', 'previousIndex > this.lastIndex'),
+      edit(
+        'src/storage/kv/raft/log',
+        'this.term(previousIndex) !== previousTerm',
+        'previousIndex > this.lastIndex',
+      ),
     ],
   },
   {
     name: 'lease-unchecked',
     about: 'the leader answers lease reads without a valid lease',
     scenario: 'partitions',
-    edits: [edit('src/kv/raft/reads', 'lease && core.nowMs < leaseUntilMs(core)', 'lease')],
+    edits: [edit('src/storage/kv/raft/reads', 'lease && core.nowMs < leaseUntilMs(core)', 'lease')],
   },
   {
     name: 'read-unconfirmed',
     about: 'the leader answers reads before a quorum has confirmed the round',
     scenario: 'partitions',
     edits: [
-      edit('src/kv/raft/reads', 'const confirmed = core.quorumRound();', 'const confirmed = core.round;'),
+      edit(
+        'src/storage/kv/raft/reads',
+        'const confirmed = core.quorumRound();',
+        'const confirmed = core.round;',
+      ),
     ],
   },
   {
@@ -96,12 +106,12 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'membership',
     edits: [
       edit(
-        'src/kv/raft/quorum',
+        'src/storage/kv/raft/quorum',
         'const incoming = majorityReached(configuration.voters, reached);',
         'const incoming = majorityReached([...new Set([...configuration.voters, ...configuration.outgoing])], reached);',
       ),
       edit(
-        'src/kv/raft/quorum',
+        'src/storage/kv/raft/quorum',
         'if (configuration.outgoing.length === 0)',
         'if (configuration.outgoing.length >= 0)',
       ),
@@ -112,9 +122,9 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'a follower installs a snapshot that is older than its own state',
     scenario: 'snapshots',
     edits: [
-      edit('src/kv/raft/raft', 'core.isLeader || meta.index <= log.commitIndex', 'core.isLeader'),
-      edit('src/kv/raft/raft', 'log.term(meta.index) === meta.term', 'meta.index < 0'),
-      edit('src/kv/raft/log', "assert(index > this.commitIndex, 'a snapshot goes forward');", ''),
+      edit('src/storage/kv/raft/raft', 'core.isLeader || meta.index <= log.commitIndex', 'core.isLeader'),
+      edit('src/storage/kv/raft/raft', 'log.term(meta.index) === meta.term', 'meta.index < 0'),
+      edit('src/storage/kv/raft/log', "assert(index > this.commitIndex, 'a snapshot goes forward');", ''),
     ],
   },
   {
@@ -123,7 +133,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'crashes',
     edits: [
       edit(
-        'src/kv/raft/log',
+        'src/storage/kv/raft/log',
         'this.appliedIndex = this.applyingIndex = applied;',
         'this.appliedIndex = this.applyingIndex = snapshot.index;',
       ),

@@ -1,4 +1,4 @@
-import type { Entry } from '../../../src/kv/raft/ready.js';
+import type { Entry } from '../../../src/storage/kv/raft/ready.js';
 import { OPERATION } from '../linearizability.js';
 
 /** A client's operation on one register. */

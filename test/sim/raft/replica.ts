@@ -1,7 +1,7 @@
-import { isSoleVoter, type ReplicaId } from '../../../src/kv/raft/configuration.js';
-import type { Message } from '../../../src/kv/raft/message.js';
-import { Raft } from '../../../src/kv/raft/raft.js';
-import { ENTRY, type Entry, type Ready, type Refusal } from '../../../src/kv/raft/ready.js';
+import { isSoleVoter, type ReplicaId } from '../../../src/storage/kv/raft/configuration.js';
+import type { Message } from '../../../src/storage/kv/raft/message.js';
+import { Raft } from '../../../src/storage/kv/raft/raft.js';
+import { ENTRY, type Entry, type Ready, type Refusal } from '../../../src/storage/kv/raft/ready.js';
 import { OPERATION } from '../linearizability.js';
 import { fail } from '../underlay/checkers.js';
 import { type Command, encodeCommand } from './registers.js';

@@ -1,4 +1,4 @@
-import { RAFT_LIMITS, RAFT_TIMING } from '../../../src/kv/raft/settings.js';
+import { RAFT_LIMITS, RAFT_TIMING } from '../../../src/storage/kv/raft/settings.js';
 import { type Outcome, played } from '../played.js';
 import { SeededRandom } from '../random.js';
 import { fail, percentile } from '../underlay/checkers.js';

@@ -1,4 +1,4 @@
-import type { Entry } from '../../../src/kv/raft/ready.js';
+import type { Entry } from '../../../src/storage/kv/raft/ready.js';
 import { mix } from './registers.js';
 
 const KEPT = 64;

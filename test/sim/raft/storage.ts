@@ -1,12 +1,12 @@
-import type { Configuration, ReplicaId } from '../../../src/kv/raft/configuration.js';
-import { decodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
+import type { Configuration, ReplicaId } from '../../../src/storage/kv/raft/configuration.js';
+import { decodeConfiguration } from '../../../src/storage/kv/raft/configuration-codec.js';
 import {
   ENTRY,
   type Entry,
   type HardState,
   type SnapshotMeta,
   type StoredLog,
-} from '../../../src/kv/raft/ready.js';
+} from '../../../src/storage/kv/raft/ready.js';
 import { mix, Registers } from './registers.js';
 import { Sessions } from './sessions.js';
 

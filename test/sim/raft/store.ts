@@ -1,6 +1,6 @@
-import type { Env, Log } from '../../../src/base/env.js';
-import type { ReplicaId } from '../../../src/kv/raft/configuration.js';
-import { MESSAGE, type Message } from '../../../src/kv/raft/message.js';
+import type { Env, Log } from '../../../src/common/base/env.js';
+import type { ReplicaId } from '../../../src/storage/kv/raft/configuration.js';
+import { MESSAGE, type Message } from '../../../src/storage/kv/raft/message.js';
 import type { Process, SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
 import { Disk } from './disk.js';

@@ -1,6 +1,6 @@
-import type { Configuration } from '../../../src/kv/raft/configuration.js';
-import { MESSAGE, type Message } from '../../../src/kv/raft/message.js';
-import type { Entry } from '../../../src/kv/raft/ready.js';
+import type { Configuration } from '../../../src/storage/kv/raft/configuration.js';
+import { MESSAGE, type Message } from '../../../src/storage/kv/raft/message.js';
+import type { Entry } from '../../../src/storage/kv/raft/ready.js';
 import type { Parcel } from './store.js';
 
 /** A packet as network.ts records it in the trace. */

@@ -1,7 +1,7 @@
-import type { Configuration, ReplicaId } from '../../../src/kv/raft/configuration.js';
-import { decodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
-import { MESSAGE, type Message } from '../../../src/kv/raft/message.js';
-import { ENTRY, type Entry } from '../../../src/kv/raft/ready.js';
+import type { Configuration, ReplicaId } from '../../../src/storage/kv/raft/configuration.js';
+import { decodeConfiguration } from '../../../src/storage/kv/raft/configuration-codec.js';
+import { MESSAGE, type Message } from '../../../src/storage/kv/raft/message.js';
+import { ENTRY, type Entry } from '../../../src/storage/kv/raft/ready.js';
 import { fail } from '../underlay/checkers.js';
 import { entryHash, mix } from './registers.js';
 import type { ReplicaStorage, Write } from './storage.js';

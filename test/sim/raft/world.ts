@@ -1,9 +1,9 @@
-import { VarintWriter } from '../../../src/base/varint.js';
-import { decodeMessage, encodeMessage } from '../../../src/kv/raft/codec.js';
-import type { Configuration, ReplicaId } from '../../../src/kv/raft/configuration.js';
-import { members } from '../../../src/kv/raft/configuration.js';
-import type { Message } from '../../../src/kv/raft/message.js';
-import type { RaftLimits, RaftTiming } from '../../../src/kv/raft/settings.js';
+import { VarintWriter } from '../../../src/common/base/varint.js';
+import { decodeMessage, encodeMessage } from '../../../src/storage/kv/raft/codec.js';
+import type { Configuration, ReplicaId } from '../../../src/storage/kv/raft/configuration.js';
+import { members } from '../../../src/storage/kv/raft/configuration.js';
+import type { Message } from '../../../src/storage/kv/raft/message.js';
+import type { RaftLimits, RaftTiming } from '../../../src/storage/kv/raft/settings.js';
 import { checkByKey, type KeyedOperation, verdictWords } from '../linearizability.js';
 import { Network } from '../network.js';
 import { NodeClock } from '../node.js';

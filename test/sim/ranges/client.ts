@@ -1,7 +1,7 @@
-import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
-import { type Attempt, CALL_KIND, KvClient } from '../../../src/kv/client/client.js';
-import { RangeCache } from '../../../src/kv/client/range-cache.js';
-import { OUTCOME } from '../../../src/kv/replicated/commands.js';
+import { StoreStatuses } from '../../../src/storage/kv/balance/store-statuses.js';
+import { type Attempt, CALL_KIND, KvClient } from '../../../src/storage/kv/client/client.js';
+import { RangeCache } from '../../../src/storage/kv/client/range-cache.js';
+import { OUTCOME } from '../../../src/storage/kv/replicated/commands.js';
 import { OPERATION } from '../linearizability.js';
 import type { Process, SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';

@@ -1,12 +1,12 @@
-import { ShoalError } from '../../../src/base/errors.js';
+import { ShoalError } from '../../../src/common/base/errors.js';
 import type {
   EngineSnapshot,
   EntryVisitor,
   KvReader,
   KvWriter,
   SnapshotEngine,
-} from '../../../src/kv/engine/engine.js';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
+} from '../../../src/storage/kv/engine/engine.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
 import { type DiskSettings, GOOD_DISK } from '../raft/disk.js';
 import type { SeededRandom } from '../random.js';
 import type { World } from '../world.js';

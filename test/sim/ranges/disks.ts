@@ -1,6 +1,6 @@
 /** An operator puts older copies of disks back and replaces disks, and waits for each store as for `/readyz`. */
-import { arrival } from '../../../src/kv/balance/arrival.js';
-import { statusOf } from '../../../src/kv/balance/cluster-view.js';
+import { arrival } from '../../../src/storage/kv/balance/arrival.js';
+import { statusOf } from '../../../src/storage/kv/balance/cluster-view.js';
 import { fail } from '../underlay/checkers.js';
 import type { RangeStoreNode } from './store.js';
 import type { RangeWorld } from './world.js';

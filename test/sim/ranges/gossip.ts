@@ -1,6 +1,6 @@
-import type { Random } from '../../../src/base/env.js';
-import type { AttemptResponse } from '../../../src/kv/client/attempt-codec.js';
-import type { Attempt } from '../../../src/kv/client/client.js';
+import type { Random } from '../../../src/common/base/env.js';
+import type { AttemptResponse } from '../../../src/storage/kv/client/attempt-codec.js';
+import type { Attempt } from '../../../src/storage/kv/client/client.js';
 import type { SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
 

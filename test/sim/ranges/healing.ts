@@ -1,6 +1,6 @@
 /** Replicas catch up while the traffic goes on, although the range is large and all bounds of the log are tiny. */
-import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
-import type { Replica } from '../../../src/kv/replicated/replica.js';
+import { DEFAULT_RULES } from '../../../src/storage/kv/balance/rules.js';
+import type { Replica } from '../../../src/storage/kv/replicated/replica.js';
 import { LAN } from '../network.js';
 import type { Playable } from '../playable.js';
 import { played } from '../played.js';

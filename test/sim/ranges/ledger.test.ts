@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { wholeService } from '../../../src/kv/kv.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import { wholeService } from '../../../src/storage/kv/kv.js';
 import { LEDGER, LedgerRange, LedgerTruth } from './ledger.js';
 
 const QUEUE = 7;

@@ -8,7 +8,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'range-parts',
     edits: [
       edit(
-        'src/kv/replicated/state',
+        'src/storage/kv/replicated/state',
         'head.isInOrder && !this.sessions.isNext(session, sequence, head.lowest)',
         'head.epoch < 0',
       ),
@@ -18,7 +18,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'queue-proposes-once',
     about: 'a proposal queue never repeats a proposal, even after a time-out or a change of leader',
     scenario: 'range-crashes',
-    edits: [edit('src/kv/propose/proposal-queue', 'this.retries++;', 'return;')],
+    edits: [edit('src/storage/kv/propose/proposal-queue', 'this.retries++;', 'return;')],
   },
   {
     name: 'queue-refuses-one',
@@ -26,7 +26,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'range-parts',
     edits: [
       edit(
-        'src/kv/propose/proposal-queue',
+        'src/storage/kv/propose/proposal-queue',
         'const rest = batch.isTimedOut ?',
         'const rest = batch.isTimedOut || batch.dueMs > this.clock.monotonicMs() ?',
       ),
@@ -38,7 +38,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'range-crashes',
     edits: [
       edit(
-        'src/kv/replicated/proposal-dedup',
+        'src/storage/kv/replicated/proposal-dedup',
         'raiseFloor(session, lowest - 1);',
         'raiseFloor(session, lowest);',
       ),
@@ -50,7 +50,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'range-parts',
     edits: [
       edit(
-        'src/kv/replicated/transitions',
+        'src/storage/kv/replicated/transitions',
         'state.change({ epoch: epoch + 1, boundary: {',
         'state.change({ epoch, boundary: {',
       ),
@@ -61,13 +61,17 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'the vote of a restored replica counts like any other',
     scenario: 'range-disks',
     edits: [
-      edit('src/kv/raft/election', 'if (isRestored) core.restoredVotes', 'if (false) core.restoredVotes'),
+      edit(
+        'src/storage/kv/raft/election',
+        'if (isRestored) core.restoredVotes',
+        'if (false) core.restoredVotes',
+      ),
     ],
   },
   {
     name: 'match-never-lowered',
     about: 'a leader does not send a follower the entries that it has lost',
     scenario: 'range-disks',
-    edits: [edit('src/kv/raft/progress', 'this.match = this.sentCommit = 0;', '')],
+    edits: [edit('src/storage/kv/raft/progress', 'this.match = this.sentCommit = 0;', '')],
   },
 ];

@@ -1,5 +1,5 @@
-import { decodeResponse, encodeOrder, type Order } from '../../../src/kv/balance/order-codec.js';
-import type { Rules } from '../../../src/kv/balance/rules.js';
+import { decodeResponse, encodeOrder, type Order } from '../../../src/storage/kv/balance/order-codec.js';
+import type { Rules } from '../../../src/storage/kv/balance/rules.js';
 import { registerKey } from './store.js';
 import type { RangeWorld } from './world.js';
 

@@ -1,10 +1,10 @@
-import { statusOf } from '../../../src/kv/balance/cluster-view.js';
-import { decodeResponse, encodeOrder } from '../../../src/kv/balance/order-codec.js';
-import type { Attempt } from '../../../src/kv/client/client.js';
-import { type Boundary, overlap } from '../../../src/kv/kv.js';
-import type { Descriptor } from '../../../src/kv/replicated/descriptor.js';
-import { SEQUENCE_STATE } from '../../../src/kv/replicated/proposal-dedup.js';
-import type { Replica } from '../../../src/kv/replicated/replica.js';
+import { statusOf } from '../../../src/storage/kv/balance/cluster-view.js';
+import { decodeResponse, encodeOrder } from '../../../src/storage/kv/balance/order-codec.js';
+import type { Attempt } from '../../../src/storage/kv/client/client.js';
+import { type Boundary, overlap } from '../../../src/storage/kv/kv.js';
+import type { Descriptor } from '../../../src/storage/kv/replicated/descriptor.js';
+import { SEQUENCE_STATE } from '../../../src/storage/kv/replicated/proposal-dedup.js';
+import type { Replica } from '../../../src/storage/kv/replicated/replica.js';
 import { checkByKey, type KeyedOperation, OPERATION, verdictWords } from '../linearizability.js';
 import { fail } from '../underlay/checkers.js';
 import type { RangeStoreNode } from './store.js';

@@ -1,5 +1,5 @@
-import { NO_OVERRIDES } from '../../../src/kv/balance/rules-entry.js';
-import { randomU53 } from '../../../src/kv/replicated/identity.js';
+import { NO_OVERRIDES } from '../../../src/storage/kv/balance/rules-entry.js';
+import { randomU53 } from '../../../src/storage/kv/replicated/identity.js';
 import { LAN } from '../network.js';
 import { type Outcome, played } from '../played.js';
 import { GOOD_DISK } from '../raft/disk.js';

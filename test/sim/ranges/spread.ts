@@ -1,6 +1,6 @@
-import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import type { Boundary } from '../../../src/kv/kv.js';
+import { DEFAULT_RULES } from '../../../src/storage/kv/balance/rules.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import type { Boundary } from '../../../src/storage/kv/kv.js';
 import type { Playable } from '../playable.js';
 import { played } from '../played.js';
 import { SeededRandom } from '../random.js';

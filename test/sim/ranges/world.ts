@@ -1,13 +1,17 @@
-import type { ReportedLoad } from '../../../src/kv/balance/own-status.js';
-import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
-import { encodeOverrides, RULES_KEY, type RuleOverrides } from '../../../src/kv/balance/rules-entry.js';
-import type { Attempt } from '../../../src/kv/client/client.js';
-import { SERVICE as SERVICES } from '../../../src/kv/keys.js';
-import { type Boundary, wholeService } from '../../../src/kv/kv.js';
-import type { RaftTiming } from '../../../src/kv/raft/settings.js';
-import type { ReplicaLimits } from '../../../src/kv/replicated/replica.js';
-import type { SnapshotLimits } from '../../../src/kv/replicated/snapshot.js';
-import { stateSpans } from '../../../src/kv/replicated/spans.js';
+import type { ReportedLoad } from '../../../src/storage/kv/balance/own-status.js';
+import { DEFAULT_RULES, type Rules } from '../../../src/storage/kv/balance/rules.js';
+import {
+  encodeOverrides,
+  RULES_KEY,
+  type RuleOverrides,
+} from '../../../src/storage/kv/balance/rules-entry.js';
+import type { Attempt } from '../../../src/storage/kv/client/client.js';
+import { SERVICE as SERVICES } from '../../../src/storage/kv/keys.js';
+import { type Boundary, wholeService } from '../../../src/storage/kv/kv.js';
+import type { RaftTiming } from '../../../src/storage/kv/raft/settings.js';
+import type { ReplicaLimits } from '../../../src/storage/kv/replicated/replica.js';
+import type { SnapshotLimits } from '../../../src/storage/kv/replicated/snapshot.js';
+import { stateSpans } from '../../../src/storage/kv/replicated/spans.js';
 import { type KeyedOperation, operationWords } from '../linearizability.js';
 import { Network } from '../network.js';
 import { NodeClock, type SimNode } from '../node.js';

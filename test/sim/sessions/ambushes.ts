@@ -1,7 +1,7 @@
 /**
  * Faults that are timed for the few milliseconds in which they do harm. Random faults hardly ever hit those moments.
  */
-import type { Sessions } from '../../../src/inbox/state/sessions.js';
+import type { Sessions } from '../../../src/storage/inbox/state/sessions.js';
 import type { Client } from './client.js';
 import { cutOff, reshape, startAgain } from './faults.js';
 import type { StoreNode } from './node.js';

@@ -1,11 +1,11 @@
-import { ShoalError } from '../../../src/base/errors.js';
+import { ShoalError } from '../../../src/common/base/errors.js';
 import type {
   EngineSnapshot,
   EntryVisitor,
   KvWriter,
   SnapshotEngine,
-} from '../../../src/kv/engine/engine.js';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
+} from '../../../src/storage/kv/engine/engine.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
 import type { SeededRandom } from '../random.js';
 import { copyInto } from '../ranges/disk.js';
 

@@ -1,9 +1,9 @@
-import type { RangeLocation } from '../../../src/kv/client/range-cache.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { ROLE } from '../../../src/kv/replicated/descriptor.js';
-import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
-import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
-import { keyOf } from '../../../src/ops/storage/ranges.js';
+import { keyOf } from '../../../src/admin/ops/storage/ranges.js';
+import type { RangeLocation } from '../../../src/storage/kv/client/range-cache.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { ROLE } from '../../../src/storage/kv/replicated/descriptor.js';
+import type { RaftStore } from '../../../src/storage/kv/replicated/raft-store.js';
+import { RANGE_VERSION } from '../../../src/storage/kv/replicated/records.js';
 import { LAN } from '../network.js';
 import { TENANT } from './front.js';
 import type { StoreNode } from './node.js';

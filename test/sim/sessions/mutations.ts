@@ -7,14 +7,20 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'the receipt of a QoS 2 message is not recorded',
     scenario: 'session-crashes',
     edits: [
-      edit('src/inbox/state/insertion', 'return journal.addReceipt(session, packetId, writer);', 'return;'),
+      edit(
+        'src/storage/inbox/state/insertion',
+        'return journal.addReceipt(session, packetId, writer);',
+        'return;',
+      ),
     ],
   },
   {
     name: 'burst-cut-short',
     about: 'a range queues only the first two messages of a burst',
     scenario: 'session-peace',
-    edits: [edit('src/inbox/state/insertion', 'at < request.count;', 'at < request.count && at < 2;')],
+    edits: [
+      edit('src/storage/inbox/state/insertion', 'at < request.count;', 'at < request.count && at < 2;'),
+    ],
   },
   {
     name: 'own-settings',
@@ -22,7 +28,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'session-peace',
     edits: [
       edit(
-        'src/inbox/state/lifecycle',
+        'src/storage/inbox/state/lifecycle',
         'const lastAttachment = this.meta.nextNumber();',
         'const lastAttachment = this.meta.nextNumber() + (this.sessions.hashKeys[0] & 1);',
       ),
@@ -33,7 +39,11 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'messages that were sent to a lost connection are not sent again',
     scenario: 'session-peace',
     edits: [
-      edit('src/inbox/push/dispatcher', 'if (seq > sentSeq && this.isExpired(value))', 'if (seq <= sentSeq)'),
+      edit(
+        'src/storage/inbox/push/dispatcher',
+        'if (seq > sentSeq && this.isExpired(value))',
+        'if (seq <= sentSeq)',
+      ),
     ],
   },
   {
@@ -42,7 +52,11 @@ export const MUTATIONS: readonly Mutation[] = [
       'a restarted node does not detach the clients of its previous incarnation, so their wills are never published',
     scenario: 'session-crashes',
     edits: [
-      edit('src/inbox/attach/restart', 'const detachStore =', 'if (!isAlone) return; const detachStore ='),
+      edit(
+        'src/storage/inbox/attach/restart',
+        'const detachStore =',
+        'if (!isAlone) return; const detachStore =',
+      ),
     ],
   },
   {
@@ -51,7 +65,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'session-squall',
     edits: [
       edit(
-        'src/inbox/state/lifecycle',
+        'src/storage/inbox/state/lifecycle',
         'this.unscheduleWill(session, writer);\n        writer.remove(this.willKey(KIND.WILL, session));\n        session.hasWill = session.isWillDeferred = false;',
         '',
       ),
@@ -61,13 +75,17 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'clean-keeps-queue',
     about: 'a clean start keeps the existing session',
     scenario: 'session-peace',
-    edits: [edit('src/inbox/state/lifecycle', "request.cleanStart ? 'discarded' : undefined", 'undefined')],
+    edits: [
+      edit('src/storage/inbox/state/lifecycle', "request.cleanStart ? 'discarded' : undefined", 'undefined'),
+    ],
   },
   {
     name: 'subscriptions-forgotten',
     about: 'a session that is loaded from disk has no subscriptions',
     scenario: 'session-crashes',
-    edits: [edit('src/inbox/state/session-loader', 'instance === session.instance', 'instance === -1')],
+    edits: [
+      edit('src/storage/inbox/state/session-loader', 'instance === session.instance', 'instance === -1'),
+    ],
   },
   {
     name: 'last-chunk-forgotten',
@@ -75,7 +93,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'session-peace',
     edits: [
       edit(
-        'src/inbox/insert/chunked-fanout',
+        'src/storage/inbox/insert/chunked-fanout',
         '++section.chunksDone > section.bounds!.length',
         '++section.chunksDone >= section.bounds!.length',
       ),
@@ -85,7 +103,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'will-forgotten',
     about: 'a range does not record which sessions have received a will',
     scenario: 'session-ambushes',
-    edits: [edit('src/inbox/state/insertion', 'join(before.delivered, now)', 'before.delivered')],
+    edits: [edit('src/storage/inbox/state/insertion', 'join(before.delivered, now)', 'before.delivered')],
   },
   {
     name: 'gone-is-unfenced',
@@ -94,7 +112,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'session-ambushes',
     edits: [
       edit(
-        'src/mqtt/dispatch/insert-call',
+        'src/broker/mqtt/dispatch/insert-call',
         'this.publication.kind.isWill ? 0',
         'this.publication.kind.isWill || (this.publisher.ended && this.mark === 0) ? 0',
       ),
@@ -104,13 +122,13 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'sent-returned',
     about: 'a QoS 2 message is returned to its group although it was sent to a member',
     scenario: 'session-returns',
-    edits: [edit('src/inbox/state/group-messages', 'entry[0] === 2 && seq <= sentSeq', 'false')],
+    edits: [edit('src/storage/inbox/state/group-messages', 'entry[0] === 2 && seq <= sentSeq', 'false')],
   },
   {
     name: 'ended-keeps-messages',
     about: 'the messages of a shared group are deleted with the session of a member',
     scenario: 'session-returns',
-    edits: [edit('src/inbox/state/garbage', 'hasGroupMessages && messages > 0', 'false')],
+    edits: [edit('src/storage/inbox/state/garbage', 'hasGroupMessages && messages > 0', 'false')],
   },
   {
     name: 'due-without-number',
@@ -118,7 +136,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'session-delays',
     edits: [
       edit(
-        'src/mqtt/auth/due-messages',
+        'src/broker/mqtt/auth/due-messages',
         'publication.deduplicationId = deduplicationId',
         'publication.deduplicationId = 0',
       ),

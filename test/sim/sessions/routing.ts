@@ -1,6 +1,6 @@
 /** Scenarios and checkers for the routing of messages to the ranges of a split tenant, with shared groups. */
-import { notesIn, readNote } from '../../../src/inbox/state/publisher-dedup.js';
-import { SERVICE } from '../../../src/kv/keys.js';
+import { notesIn, readNote } from '../../../src/storage/inbox/state/publisher-dedup.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
 import { fail } from '../underlay/checkers.js';
 import type { Client } from './client.js';
 import {

@@ -1,4 +1,4 @@
-import { RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
+import { RANGE_VERSION_MIN } from '../../../src/storage/kv/replicated/records.js';
 import { type Outcome, played } from '../played.js';
 import { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';

@@ -1,10 +1,10 @@
-import type { SessionRecord } from '../../../src/inbox/state/session-record.js';
-import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
-import { recordSpan, SERVICE, TENANT_SERVICES } from '../../../src/kv/keys.js';
-import { isEmpty } from '../../../src/kv/kv.js';
-import { RECORD } from '../../../src/kv/replicated/records.js';
-import { stateSpans } from '../../../src/kv/replicated/spans.js';
-import type { StoreTuning } from '../../../src/store/store.js';
+import type { SessionRecord } from '../../../src/storage/inbox/state/session-record.js';
+import { DEFAULT_RULES, type Rules } from '../../../src/storage/kv/balance/rules.js';
+import { recordSpan, SERVICE, TENANT_SERVICES } from '../../../src/storage/kv/keys.js';
+import { isEmpty } from '../../../src/storage/kv/kv.js';
+import { RECORD } from '../../../src/storage/kv/replicated/records.js';
+import { stateSpans } from '../../../src/storage/kv/replicated/spans.js';
+import type { StoreTuning } from '../../../src/storage/store/store.js';
 import { LAN, type LinkSettings, Network } from '../network.js';
 import { NodeClock, type SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';

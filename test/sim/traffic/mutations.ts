@@ -1,6 +1,6 @@
 import { edit, type Mutation } from '../mutation.js';
 
-const STATUSES = 'src/mqtt/status/statuses';
+const STATUSES = 'src/broker/mqtt/status/statuses';
 
 /** Mutants that lose, repeat and reorder ordinary messages, and mutants of the repair of statuses. */
 export const MUTATIONS: readonly Mutation[] = [
@@ -11,7 +11,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'traffic-kills',
     edits: [
       edit(
-        'src/mqtt/dispatch/dispatcher',
+        'src/broker/mqtt/dispatch/dispatcher',
         'this.toThisNode(publication, topic, source); if (hosts.length > 0',
         `if (hosts.length !== 1 || publication.retain || publication.kind.isWill) this.toThisNode(publication, topic, source);
          if (hosts.length > 0`,
@@ -24,7 +24,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'traffic-stalls',
     edits: [
       edit(
-        'src/mqtt/dispatch/egress',
+        'src/broker/mqtt/dispatch/egress',
         'this.expired += publication.count; this.source.settle(publication);',
         `if (publication.retain) this.source.settle(publication);
          else this.egress.onLost(publication, this.source, this.target);`,
@@ -37,7 +37,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'traffic-node',
     edits: [
       edit(
-        'src/mqtt/delivery/send-queue',
+        'src/broker/mqtt/delivery/send-queue',
         'this.queue.push(this.added(entry));',
         'this.queue.push(this.added(entry)); if (!this.first.publication.retain) this.queue.push(this.added(this.shift()));',
       ),
@@ -71,6 +71,6 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'cut-hides-status',
     about: 'a node that returns is not sent the statuses that it has missed',
     scenario: 'traffic-cuts',
-    edits: [edit('src/mqtt/status/resends', 'isSame ? hasReturned : !logged.hasPredecessor', 'true')],
+    edits: [edit('src/broker/mqtt/status/resends', 'isSame ? hasReturned : !logged.hasPredecessor', 'true')],
   },
 ];

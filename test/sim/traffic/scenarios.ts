@@ -2,7 +2,7 @@
  * Plays the traffic of test/model/life on simulated nodes, and has the same oracle judge it. Faults take the place of the operator's
  * actions, because stops, restores and upgrades need real nodes. The seed draws the clients, the nodes, the faults and every delay.
  */
-import { STATUS_REPEATS } from '../../../src/base/metrics.js';
+import { STATUS_REPEATS } from '../../../src/common/base/metrics.js';
 import { connect } from '../../e2e/client/client.js';
 import { describeHistory } from '../../model/life/evidence.js';
 import { type Effects, pairsOf } from '../../model/life/history.js';

@@ -1,6 +1,6 @@
-import { DROP, DROPS, LINK_DROPS, WAIT, WAIT_TIMEOUTS } from '../../../src/base/metrics.js';
-import { rendezvousPick } from '../../../src/base/rendezvous.js';
-import { OP } from '../../../src/contract/contract.js';
+import { DROP, DROPS, LINK_DROPS, WAIT, WAIT_TIMEOUTS } from '../../../src/common/base/metrics.js';
+import { rendezvousPick } from '../../../src/common/base/rendezvous.js';
+import { OP } from '../../../src/common/contract/contract.js';
 import { until } from '../../e2e/deadline.js';
 import { strictlyRising } from '../../model/life/client.js';
 import type { Effects } from '../../model/life/history.js';

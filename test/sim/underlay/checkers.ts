@@ -1,5 +1,5 @@
-import type { HostId, HostRecord } from '../../../src/underlay/message.js';
-import type { HostEvent, HostView } from '../../../src/underlay/underlay.js';
+import type { HostId, HostRecord } from '../../../src/cluster/underlay/message.js';
+import type { HostEvent, HostView } from '../../../src/cluster/underlay/underlay.js';
 
 /**
  * Thrown when a checked property is violated. The message names the host and the time, and the runner adds the seed and

@@ -1,4 +1,4 @@
-import type { HostId } from '../../../src/underlay/message.js';
+import type { HostId } from '../../../src/cluster/underlay/message.js';
 import { LAN } from '../network.js';
 import { fail, percentile } from './checkers.js';
 import { type Figure, joinMaxMs, MERGE_MS, MINUTE_MS, type Scenario, seconds, up } from './story.js';

@@ -1,8 +1,5 @@
-import { CommonTime } from '../../../src/base/common-time.js';
-import type { Env } from '../../../src/base/env.js';
-import { HybridClock } from '../../../src/base/hlc.js';
-import type { Address, Message, Packet, Path } from '../../../src/underlay/message.js';
-import { DATAGRAM_BYTES_MAX, STREAM_PACKET_BYTES_MAX } from '../../../src/underlay/transport.js';
+import type { Address, Message, Packet, Path } from '../../../src/cluster/underlay/message.js';
+import { DATAGRAM_BYTES_MAX, STREAM_PACKET_BYTES_MAX } from '../../../src/cluster/underlay/transport.js';
 import {
   type HostEvent,
   type Ready,
@@ -10,10 +7,13 @@ import {
   Underlay,
   type UnderlayMachine,
   type UnderlayOptions,
-} from '../../../src/underlay/underlay.js';
-import { decodePacket, encodePacket } from '../../../src/underlay/wire/codec.js';
-import { environmentHash } from '../../../src/underlay/wire/environment.js';
-import { messageBytes, PACKET_BYTES } from '../../../src/underlay/wire/message-size.js';
+} from '../../../src/cluster/underlay/underlay.js';
+import { decodePacket, encodePacket } from '../../../src/cluster/underlay/wire/codec.js';
+import { environmentHash } from '../../../src/cluster/underlay/wire/environment.js';
+import { messageBytes, PACKET_BYTES } from '../../../src/cluster/underlay/wire/message-size.js';
+import { CommonTime } from '../../../src/common/base/common-time.js';
+import type { Env } from '../../../src/common/base/env.js';
+import { HybridClock } from '../../../src/common/base/hlc.js';
 import type { Network } from '../network.js';
 import type { Process, SimNode } from '../node.js';
 import { ViewReplay } from './checkers.js';

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import type { Env } from '../../../src/base/env.js';
-import type { HostEvent, Ready, Underlay, UnderlayTiming } from '../../../src/underlay/underlay.js';
-import type { View } from '../../../src/underlay/view/view.js';
+import type { HostEvent, Ready, Underlay, UnderlayTiming } from '../../../src/cluster/underlay/underlay.js';
+import type { View } from '../../../src/cluster/underlay/view/view.js';
+import type { Env } from '../../../src/common/base/env.js';
 import { LONG } from '../../e2e/tiers.js';
 import type { SimMachine, Upper } from './host.js';
 import { play, SCENARIOS } from './scenarios.js';

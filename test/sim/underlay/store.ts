@@ -1,5 +1,5 @@
-import type { DataSource, KnownKeySpace } from '../../../src/underlay/admission/data-identity.js';
-import type { HostId } from '../../../src/underlay/message.js';
+import type { DataSource, KnownKeySpace } from '../../../src/cluster/underlay/admission/data-identity.js';
+import type { HostId } from '../../../src/cluster/underlay/message.js';
 import type { Cluster, Seat } from './world.js';
 
 /**

@@ -1,6 +1,6 @@
-import type { HostId, Message, Packet } from '../../../src/underlay/message.js';
-import type { HostEvent } from '../../../src/underlay/underlay.js';
-import { decodePacket } from '../../../src/underlay/wire/codec.js';
+import type { HostId, Message, Packet } from '../../../src/cluster/underlay/message.js';
+import type { HostEvent } from '../../../src/cluster/underlay/underlay.js';
+import { decodePacket } from '../../../src/cluster/underlay/wire/codec.js';
 import { newsWords } from '../../underlay/words.js';
 
 /** A packet as network.ts records it in the trace. */

@@ -1,6 +1,6 @@
-import type { Address, HostId } from '../../../src/underlay/message.js';
-import { DEFAULT_TIMING } from '../../../src/underlay/timing.js';
-import type { HostEvent, UnderlayTiming } from '../../../src/underlay/underlay.js';
+import type { Address, HostId } from '../../../src/cluster/underlay/message.js';
+import { DEFAULT_TIMING } from '../../../src/cluster/underlay/timing.js';
+import type { HostEvent, UnderlayTiming } from '../../../src/cluster/underlay/underlay.js';
 import { Network } from '../network.js';
 import { NodeClock, type SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';

@@ -5,8 +5,8 @@ import type { AddressInfo } from 'node:net';
 import { createServer, type TLSSocket } from 'node:tls';
 import { Connection } from '@platformatic/kafka';
 import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
-import { bridges } from '../../../src/config/bridges.js';
-import { openTarget } from '../../../src/sink/io/targets.js';
+import { bridges } from '../../../src/broker/config/bridges.js';
+import { openTarget } from '../../../src/integrations/sink/io/targets.js';
 import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
 import { AUTHENTICATE, int, responsesOf } from './kafka-responses.js';
 

@@ -2,9 +2,9 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { expect, it, onTestFinished } from 'vitest';
-import { bridges } from '../../../src/config/bridges.js';
-import type { SinkRecord } from '../../../src/connector/sink-record.js';
-import { openTarget } from '../../../src/sink/io/targets.js';
+import { bridges } from '../../../src/broker/config/bridges.js';
+import type { SinkRecord } from '../../../src/integrations/connector/sink-record.js';
+import { openTarget } from '../../../src/integrations/sink/io/targets.js';
 import { int, PRODUCE, responsesOf } from './kafka-responses.js';
 
 const [UNKNOWN, NONE, CORRUPT, TIMED_OUT, TOO_LARGE, FEW_REPLICAS, INVALID] = [0xffff, 0, 2, 7, 10, 19, 87];

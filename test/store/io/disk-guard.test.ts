@@ -1,9 +1,9 @@
 import { tmpdir } from 'node:os';
 import { describe, expect, it } from 'vitest';
-import { ByteWriter } from '../../../src/base/bytes.js';
-import { CounterBlock, STORE_FULL } from '../../../src/base/metrics.js';
-import { DISK_FULL, OP, STATUS } from '../../../src/contract/contract.js';
-import { DiskGuard } from '../../../src/store/io/disk-guard.js';
+import { ByteWriter } from '../../../src/common/base/bytes.js';
+import { CounterBlock, STORE_FULL } from '../../../src/common/base/metrics.js';
+import { DISK_FULL, OP, STATUS } from '../../../src/common/contract/contract.js';
+import { DiskGuard } from '../../../src/storage/store/io/disk-guard.js';
 import { attachRequest, insertRequest, subscribeRequest, to } from '../../inbox/inbox-calls.js';
 import { message } from '../../kv/store-harness.js';
 import { setRequest } from '../../retain/retain-calls.js';

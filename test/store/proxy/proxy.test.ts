@@ -1,14 +1,14 @@
 /** Tests a frontend and its backends together, over a network that the test controls. */
 import { beforeEach, describe, expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../../src/contract/hosts.js';
-import { readAttach, WAITS, writeAttach } from '../../../src/contract/inbox.js';
-import { writeInsert } from '../../../src/contract/inbox-messages.js';
-import { Message } from '../../../src/contract/message.js';
-import { BACKEND_STATE } from '../../../src/contract/store-proxy.js';
-import { StoreProxyClient } from '../../../src/store/proxy/client.js';
-import { StoreProxyServer } from '../../../src/store/proxy/server.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../../src/common/contract/hosts.js';
+import { readAttach, WAITS, writeAttach } from '../../../src/common/contract/inbox.js';
+import { writeInsert } from '../../../src/common/contract/inbox-messages.js';
+import { Message } from '../../../src/common/contract/message.js';
+import { BACKEND_STATE } from '../../../src/common/contract/store-proxy.js';
+import { StoreProxyClient } from '../../../src/storage/store/proxy/client.js';
+import { StoreProxyServer } from '../../../src/storage/store/proxy/server.js';
 import { QUIET_LOG } from '../../kv/replicated/cluster.js';
 
 const MQTT = 1;

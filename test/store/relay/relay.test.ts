@@ -2,17 +2,26 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { ByteReader } from '../../../src/base/bytes.js';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { CALL_EVENT, CALLER_WANTS } from '../../../src/contract/kv-relay.js';
-import { decodeOrder, encodeResponse, type OrderResponse } from '../../../src/kv/balance/order-codec.js';
-import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../../src/kv/balance/status-codec.js';
-import { CALL_KIND } from '../../../src/kv/client/client.js';
-import { kvService, serverIdOf } from '../../../src/kv/client/service.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { wholeService } from '../../../src/kv/kv.js';
-import type { RpcResult } from '../../../src/rpc/failure.js';
-import { BootstrapMarker } from '../../../src/store/relay/bootstrap-marker.js';
+import type { RpcResult } from '../../../src/cluster/rpc/failure.js';
+import { ByteReader } from '../../../src/common/base/bytes.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { CALL_EVENT, CALLER_WANTS } from '../../../src/common/contract/kv-relay.js';
+import {
+  decodeOrder,
+  encodeResponse,
+  type OrderResponse,
+} from '../../../src/storage/kv/balance/order-codec.js';
+import {
+  encodeReplica,
+  encodeStore,
+  replicaKey,
+  storeKey,
+} from '../../../src/storage/kv/balance/status-codec.js';
+import { CALL_KIND } from '../../../src/storage/kv/client/client.js';
+import { kvService, serverIdOf } from '../../../src/storage/kv/client/service.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { wholeService } from '../../../src/storage/kv/kv.js';
+import { BootstrapMarker } from '../../../src/storage/store/relay/bootstrap-marker.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { World } from '../../rpc/world.js';
 import { APPLY, closeRelays, MATCH, Relayed, silentEnv, two } from './relayed.js';

@@ -1,7 +1,7 @@
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import type { Env } from '../../../src/base/env.js';
-import { OP } from '../../../src/contract/contract.js';
-import { KvRelay, STANDALONE_STATUS } from '../../../src/store/relay/relay.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import type { Env } from '../../../src/common/base/env.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { KvRelay, STANDALONE_STATUS } from '../../../src/storage/store/relay/relay.js';
 import { type Node, World } from '../../rpc/world.js';
 
 /** A frame that the main thread has sent to a store thread. */

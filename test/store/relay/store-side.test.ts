@@ -1,17 +1,22 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { ByteWriter } from '../../../src/base/bytes.js';
-import { ShoalError } from '../../../src/base/errors.js';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { CALL_EVENT, CALLER_WANTS } from '../../../src/contract/kv-relay.js';
-import { leadersOf } from '../../../src/kv/balance/cluster-view.js';
-import { decodeResponse, encodeOrder } from '../../../src/kv/balance/order-codec.js';
-import { decodeReplica, decodeStore, replicaKey, storeKey } from '../../../src/kv/balance/status-codec.js';
-import { CALL_KIND } from '../../../src/kv/client/client.js';
-import type { KvWriter } from '../../../src/kv/engine/engine.js';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { OUTCOME } from '../../../src/kv/replicated/commands.js';
-import { KvThread } from '../../../src/store/relay/store-side.js';
+import { ByteWriter } from '../../../src/common/base/bytes.js';
+import { ShoalError } from '../../../src/common/base/errors.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { CALL_EVENT, CALLER_WANTS } from '../../../src/common/contract/kv-relay.js';
+import { leadersOf } from '../../../src/storage/kv/balance/cluster-view.js';
+import { decodeResponse, encodeOrder } from '../../../src/storage/kv/balance/order-codec.js';
+import {
+  decodeReplica,
+  decodeStore,
+  replicaKey,
+  storeKey,
+} from '../../../src/storage/kv/balance/status-codec.js';
+import { CALL_KIND } from '../../../src/storage/kv/client/client.js';
+import type { KvWriter } from '../../../src/storage/kv/engine/engine.js';
+import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { OUTCOME } from '../../../src/storage/kv/replicated/commands.js';
+import { KvThread } from '../../../src/storage/store/relay/store-side.js';
 import { mapAnswer, ThreadNode, ThreadWorld } from '../thread-world.js';
 
 beforeEach(() => {

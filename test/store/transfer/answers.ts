@@ -1,4 +1,4 @@
-import type { TransferHandler } from '../../../src/store/transfer/handler.js';
+import type { TransferHandler } from '../../../src/storage/store/transfer/handler.js';
 
 /** Sends a request to a store, and runs the stores of `world` until it answers. */
 export function answerOf(

@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { ownLimits } from '../../../src/base/queue-limits.js';
-import { OP, STATUS } from '../../../src/contract/contract.js';
-import { queueFlagsOf, writeQueueLimits } from '../../../src/contract/inbox.js';
-import { SET_BY, writeRetain } from '../../../src/contract/retain.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { ownLimits } from '../../../src/common/base/queue-limits.js';
+import { OP, STATUS } from '../../../src/common/contract/contract.js';
+import { queueFlagsOf, writeQueueLimits } from '../../../src/common/contract/inbox.js';
+import { SET_BY, writeRetain } from '../../../src/common/contract/retain.js';
 import {
   encodeStateRequest,
   type ImportStatus,
@@ -16,19 +16,19 @@ import {
   type StatePage,
   type StateRecord,
   writeRecord,
-} from '../../../src/contract/state.js';
-import { readStoredWill, writeStoredWill } from '../../../src/contract/will.js';
-import { readSessionExport, writeSessionExport } from '../../../src/inbox/format/import-commands.js';
-import { readWillValue } from '../../../src/inbox/format/values.js';
-import { PINNED_SECONDS } from '../../../src/inbox/state/body-pins.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { wholeService } from '../../../src/kv/kv.js';
-import { setterOf } from '../../../src/retain/setter.js';
-import { CHAIN_GUARD } from '../../../src/store/migrate/chain-guard.js';
-import { cleanWillRecord } from '../../../src/store/transfer/clean-wills.js';
-import { recordsOf } from '../../../src/store/transfer/export.js';
-import { TransferHandler } from '../../../src/store/transfer/handler.js';
-import { CURRENT_LAYOUT, StoredState } from '../../../src/store/transfer/reader.js';
+} from '../../../src/common/contract/state.js';
+import { readStoredWill, writeStoredWill } from '../../../src/common/contract/will.js';
+import { readSessionExport, writeSessionExport } from '../../../src/storage/inbox/format/import-commands.js';
+import { readWillValue } from '../../../src/storage/inbox/format/values.js';
+import { PINNED_SECONDS } from '../../../src/storage/inbox/state/body-pins.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { wholeService } from '../../../src/storage/kv/kv.js';
+import { setterOf } from '../../../src/storage/retain/setter.js';
+import { CHAIN_GUARD } from '../../../src/storage/store/migrate/chain-guard.js';
+import { cleanWillRecord } from '../../../src/storage/store/transfer/clean-wills.js';
+import { recordsOf } from '../../../src/storage/store/transfer/export.js';
+import { TransferHandler } from '../../../src/storage/store/transfer/handler.js';
+import { CURRENT_LAYOUT, StoredState } from '../../../src/storage/store/transfer/reader.js';
 import { bodyCounts } from '../../inbox/body-counts.js';
 import {
   acked,

@@ -1,20 +1,20 @@
 import { describe, expect, it } from 'vitest';
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { OP } from '../../../src/contract/contract.js';
-import { writeSeqs } from '../../../src/contract/inbox-messages.js';
-import { RecordReader, writeRecord } from '../../../src/contract/state.js';
-import { readSessionExport } from '../../../src/inbox/format/import-commands.js';
-import { PINNED_SECONDS } from '../../../src/inbox/state/body-pins.js';
-import { SERVICE } from '../../../src/kv/keys.js';
-import { assertComplete, newestRanges } from '../../../src/offline/stored-ranges.js';
-import { importState } from '../../../src/ops/backups/commands.js';
+import { importState } from '../../../src/admin/ops/backups/commands.js';
 import {
   EXPORT_START,
   type ExportPosition,
   readExport,
   type Stores,
-} from '../../../src/ops/storage/store-requests.js';
-import { TransferHandler } from '../../../src/store/transfer/handler.js';
+} from '../../../src/admin/ops/storage/store-requests.js';
+import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
+import { OP } from '../../../src/common/contract/contract.js';
+import { writeSeqs } from '../../../src/common/contract/inbox-messages.js';
+import { RecordReader, writeRecord } from '../../../src/common/contract/state.js';
+import { assertComplete, newestRanges } from '../../../src/program/offline/stored-ranges.js';
+import { readSessionExport } from '../../../src/storage/inbox/format/import-commands.js';
+import { PINNED_SECONDS } from '../../../src/storage/inbox/state/body-pins.js';
+import { SERVICE } from '../../../src/storage/kv/keys.js';
+import { TransferHandler } from '../../../src/storage/store/transfer/handler.js';
 import { bodyCounts } from '../../inbox/body-counts.js';
 import { GatewayCluster } from '../../inbox/gateway-cluster.js';
 import { readReadReply } from '../../inbox/inbox-calls.js';

@@ -3,8 +3,8 @@ import { fstatSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
-import { openSharedPort, openSharedSocket } from '../../../src/transport/io/shared-port.js';
-import { listenTcp } from '../../../src/transport/io/tcp/tcp.js';
+import { openSharedPort, openSharedSocket } from '../../../src/broker/transport/io/shared-port.js';
+import { listenTcp } from '../../../src/broker/transport/io/tcp/tcp.js';
 import { tcpOptions } from './options.js';
 
 const HANDLER = new Proxy({}, { get: () => () => undefined });

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { openSharedPort } from '../../../src/transport/io/shared-port.js';
-import { listenTcp } from '../../../src/transport/io/tcp/tcp.js';
+import { openSharedPort } from '../../../src/broker/transport/io/shared-port.js';
+import { listenTcp } from '../../../src/broker/transport/io/tcp/tcp.js';
 import { until } from '../transport.contract.js';
 import { connectBytes } from './byte-client.js';
 import { tcpOptions } from './options.js';

@@ -1,8 +1,8 @@
 /** A bug that one connection meets in its handshake ends only that connection. */
 import { describe, expect, it, vi } from 'vitest';
-import { ProxyHeaderParser } from '../../../src/transport/io/proxy-protocol.js';
-import { TlsContext } from '../../../src/transport/io/tls/tls-context.js';
-import { FrameReader } from '../../../src/transport/io/ws/ws-frames.js';
+import { ProxyHeaderParser } from '../../../src/broker/transport/io/proxy-protocol.js';
+import { TlsContext } from '../../../src/broker/transport/io/tls/tls-context.js';
+import { FrameReader } from '../../../src/broker/transport/io/ws/ws-frames.js';
 import { until } from '../transport.contract.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from './listener-rig.js';
 

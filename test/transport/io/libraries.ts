@@ -1,5 +1,5 @@
 /** The WebSocket libraries that the tests cover. With `SHOALMQ_REQUIRE_UWS=1`, which CI sets, they fail without uWebSockets.js. */
-import { chooseWebSockets, type WebSocketLibrary } from '../../../src/transport/io/ws/ws.js';
+import { chooseWebSockets, type WebSocketLibrary } from '../../../src/broker/transport/io/ws/ws.js';
 import { SKIP_NOTICE } from '../../requirements.js';
 import { wsOptions } from './options.js';
 

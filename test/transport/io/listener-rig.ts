@@ -1,9 +1,9 @@
 /** Opens a listener of any implementation for one test, and records its peers and its refusals. */
 import { afterAll, onTestFinished } from 'vitest';
-import { listenTcp } from '../../../src/transport/io/tcp/tcp.js';
-import { listenTls } from '../../../src/transport/io/tls/tls.js';
-import { listenWs, type WsListenOptions } from '../../../src/transport/io/ws/ws.js';
-import type { Accept, ClientSocket, Listener } from '../../../src/transport/transport.js';
+import { listenTcp } from '../../../src/broker/transport/io/tcp/tcp.js';
+import { listenTls } from '../../../src/broker/transport/io/tls/tls.js';
+import { listenWs, type WsListenOptions } from '../../../src/broker/transport/io/ws/ws.js';
+import type { Accept, ClientSocket, Listener } from '../../../src/broker/transport/transport.js';
 import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
 import { Recorder, until } from '../transport.contract.js';
 import { type ConnectOptions, connectBytes } from './byte-client.js';

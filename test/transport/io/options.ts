@@ -1,4 +1,4 @@
-import { Admission, admissionMemory } from '../../../src/mqtt/connection/admission.js';
+import { Admission, admissionMemory } from '../../../src/broker/mqtt/connection/admission.js';
 import { NEVER_MS, type TransportSettings } from '../transport.contract.js';
 
 /** Returns the slots of one listener: `connectionsMax` for admitted clients, and one for a client that is being refused. */

@@ -1,7 +1,7 @@
 // One thread that accepts on a shared port, for shared-port.test.ts: tells each client which thread it got.
 import { parentPort, workerData } from 'node:worker_threads';
-import { listenTcp } from '../../../dist/src/transport/io/tcp/tcp.js';
-import { ReceiveMemory } from '../../../dist/src/transport/receive-memory.js';
+import { listenTcp } from '../../../dist/src/broker/transport/io/tcp/tcp.js';
+import { ReceiveMemory } from '../../../dist/src/broker/transport/receive-memory.js';
 
 const { fd, name, options, implementation } = workerData;
 const slots = { take: () => 1, release: () => {} };

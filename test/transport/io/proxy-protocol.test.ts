@@ -1,10 +1,14 @@
 import { isIPv6 } from 'node:net';
 import * as fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
-import { ipv6Text, type ProxyHeader, ProxyHeaderParser } from '../../../src/transport/io/proxy-protocol.js';
-import { listenTcpHandle } from '../../../src/transport/io/tcp/tcp-handle.js';
-import { listenTcpNet } from '../../../src/transport/io/tcp/tcp-net.js';
-import type { Listener } from '../../../src/transport/transport.js';
+import {
+  ipv6Text,
+  type ProxyHeader,
+  ProxyHeaderParser,
+} from '../../../src/broker/transport/io/proxy-protocol.js';
+import { listenTcpHandle } from '../../../src/broker/transport/io/tcp/tcp-handle.js';
+import { listenTcpNet } from '../../../src/broker/transport/io/tcp/tcp-net.js';
+import type { Listener } from '../../../src/broker/transport/transport.js';
 import { cases } from '../../seed.js';
 import { NEVER_MS, pause, Recorder, until } from '../transport.contract.js';
 import { type ByteClient, connectBytes } from './byte-client.js';

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { closeSync, fstatSync } from 'node:fs';
 import { Worker } from 'node:worker_threads';
 import { afterEach, describe, expect, it } from 'vitest';
-import { openSharedPort, type SharedPort } from '../../../src/transport/io/shared-port.js';
+import { openSharedPort, type SharedPort } from '../../../src/broker/transport/io/shared-port.js';
 import { pause, until } from '../transport.contract.js';
 import { type ByteClient, connectBytes } from './byte-client.js';
 import { tcpOptions } from './options.js';

@@ -3,8 +3,8 @@ import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { WebSocket } from 'ws';
-import { Outbox } from '../../../src/mqtt/output/outbox.js';
-import { PacketBoundaries } from '../../../src/transport/io/packet-boundaries.js';
+import { Outbox } from '../../../src/broker/mqtt/output/outbox.js';
+import { PacketBoundaries } from '../../../src/broker/transport/io/packet-boundaries.js';
 import {
   FAST_BYTES,
   FAST_WITHIN_MS,
@@ -13,7 +13,7 @@ import {
   SMALL_SLICES_MAX,
   TlsSlices,
   TRIALS_MAX,
-} from '../../../src/transport/io/tls/tls-slices.js';
+} from '../../../src/broker/transport/io/tls/tls-slices.js';
 import { Sink } from '../../mqtt/output/sink.js';
 import { cases } from '../../seed.js';
 import { type Recorder, until } from '../transport.contract.js';

@@ -1,12 +1,12 @@
 /** The guard on real sockets. The container is a number: a fixed use, plus what the kernel's table shows for the listener. */
 import { readFileSync } from 'node:fs';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import type { MemoryGauge } from '../../../src/base/memory-pressure.js';
-import { DROP, MEMORY_DISCONNECTS, MEMORY_SUSPENDED } from '../../../src/base/metrics.js';
-import { parseSocketTable, readSocketTable } from '../../../src/transport/io/socket-table.js';
-import { listenTcp } from '../../../src/transport/io/tcp/tcp.js';
-import { listenTls } from '../../../src/transport/io/tls/tls.js';
-import { listenWs } from '../../../src/transport/io/ws/ws.js';
+import { parseSocketTable, readSocketTable } from '../../../src/broker/transport/io/socket-table.js';
+import { listenTcp } from '../../../src/broker/transport/io/tcp/tcp.js';
+import { listenTls } from '../../../src/broker/transport/io/tls/tls.js';
+import { listenWs } from '../../../src/broker/transport/io/ws/ws.js';
+import type { MemoryGauge } from '../../../src/common/base/memory-pressure.js';
+import { DROP, MEMORY_DISCONNECTS, MEMORY_SUSPENDED } from '../../../src/common/base/metrics.js';
 import type { Transport } from '../../e2e/client/wire.js';
 import { LoadClient, numberedPayload } from '../../model/loads/load-client.js';
 import { Broker } from '../../mqtt/harness.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { RANK } from '../../../src/underlay/admission/conflicts.js';
+import { RANK } from '../../../src/cluster/underlay/admission/conflicts.js';
 import { Harness, record } from '../harness.js';
 
 /** Starts host a with data and without statuses. It remembers host b, and its seed s has begun other data alone. */

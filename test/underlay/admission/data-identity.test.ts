@@ -3,7 +3,7 @@ import {
   DataIdentity,
   isOtherData,
   type KnownKeySpace,
-} from '../../../src/underlay/admission/data-identity.js';
+} from '../../../src/cluster/underlay/admission/data-identity.js';
 
 const [SESSIONS, RETAINED, OF_GROUP] = [1, 2, 0x101];
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { HostId } from '../../../src/underlay/message.js';
+import type { HostId } from '../../../src/cluster/underlay/message.js';
 import { SEED } from '../../seed.js';
 import { Harness, record } from '../harness.js';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { plainAddress } from '../../../src/base/ip.js';
-import { formatAddress, parseAddress } from '../../../src/underlay/io/address.js';
+import { formatAddress, parseAddress } from '../../../src/cluster/underlay/io/address.js';
+import { plainAddress } from '../../../src/common/base/ip.js';
 
 describe('addresses', () => {
   it('are names, IPv4 or IPv6 with a port', () => {

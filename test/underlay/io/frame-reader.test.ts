@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { FrameReader } from '../../../src/underlay/io/frame-reader.js';
+import { FrameReader } from '../../../src/cluster/underlay/io/frame-reader.js';
 
 function framed(bytes: Uint8Array): Buffer {
   const header = Buffer.alloc(4);

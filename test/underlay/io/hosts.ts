@@ -1,7 +1,7 @@
-import type { Env } from '../../../src/base/env.js';
-import { UnderlayDriver } from '../../../src/underlay/io/driver.js';
-import type { StreamTls } from '../../../src/underlay/io/stream-tls.js';
-import { type HostEvent, Underlay, type UnderlayTiming } from '../../../src/underlay/underlay.js';
+import { UnderlayDriver } from '../../../src/cluster/underlay/io/driver.js';
+import type { StreamTls } from '../../../src/cluster/underlay/io/stream-tls.js';
+import { type HostEvent, Underlay, type UnderlayTiming } from '../../../src/cluster/underlay/underlay.js';
+import type { Env } from '../../../src/common/base/env.js';
 import { randomFor } from '../../seed.js';
 import { freePort } from './socket-world.js';
 

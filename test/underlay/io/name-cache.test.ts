@@ -1,5 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import { NAME_FAILED_MS, NAME_FRESH_MS, NAMES_MAX, NameCache } from '../../../src/underlay/io/name-cache.js';
+import {
+  NAME_FAILED_MS,
+  NAME_FRESH_MS,
+  NAMES_MAX,
+  NameCache,
+} from '../../../src/cluster/underlay/io/name-cache.js';
 import { useLocalNames } from './local-names.js';
 import { until } from './socket-world.js';
 

@@ -5,7 +5,7 @@ import {
   RESOLVE_RETRY_MS,
   SeedResolver,
   type SeedResolverOptions,
-} from '../../../src/underlay/io/resolve.js';
+} from '../../../src/cluster/underlay/io/resolve.js';
 import { DnsServer } from './dns-server.js';
 import { useLocalNames } from './local-names.js';
 import { until } from './socket-world.js';

@@ -4,8 +4,8 @@ import {
   REPLAY_SENDERS_MAX,
   REPLAY_WINDOW_PACKETS,
   ReplayWindow,
-} from '../../../src/underlay/io/replay-window.js';
-import { FRESH_MS, Seal } from '../../../src/underlay/io/seal.js';
+} from '../../../src/cluster/underlay/io/replay-window.js';
+import { FRESH_MS, Seal } from '../../../src/cluster/underlay/io/seal.js';
 import { seededKey } from '../../base/seeded-bytes.js';
 import { cases } from '../../seed.js';
 

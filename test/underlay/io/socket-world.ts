@@ -1,8 +1,12 @@
 import { createServer } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { openSockets, type SocketOptions, type SocketTransport } from '../../../src/underlay/io/sockets.js';
-import type { Address } from '../../../src/underlay/message.js';
-import type { TransportSink } from '../../../src/underlay/transport.js';
+import {
+  openSockets,
+  type SocketOptions,
+  type SocketTransport,
+} from '../../../src/cluster/underlay/io/sockets.js';
+import type { Address } from '../../../src/cluster/underlay/message.js';
+import type { TransportSink } from '../../../src/cluster/underlay/transport.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import type { TransportWorld } from '../transport-contract.js';
 

@@ -6,7 +6,7 @@ import {
   LINK_BYTES_MAX,
   LINK_IDLE_MS,
   StreamLink,
-} from '../../../src/underlay/io/stream-link.js';
+} from '../../../src/cluster/underlay/io/stream-link.js';
 import { until } from './socket-world.js';
 
 /** A link to a peer that acknowledges only when the test says so. */

@@ -1,16 +1,16 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { NameCache } from '../../../src/underlay/io/name-cache.js';
-import { LINK_BYTES_MAX } from '../../../src/underlay/io/stream-link.js';
-import { POOL_BYTES_MAX, StreamPool } from '../../../src/underlay/io/stream-pool.js';
+import { NameCache } from '../../../src/cluster/underlay/io/name-cache.js';
+import { LINK_BYTES_MAX } from '../../../src/cluster/underlay/io/stream-link.js';
+import { POOL_BYTES_MAX, StreamPool } from '../../../src/cluster/underlay/io/stream-pool.js';
 import {
   FRAME_TIMEOUT_MS,
   INBOUND_IDLE_MS,
   PARTIAL_BYTES_MAX,
   StreamServer,
-} from '../../../src/underlay/io/stream-server.js';
-import { streamSecurity } from '../../../src/underlay/io/stream-tls.js';
-import { STREAM_PACKET_BYTES_MAX } from '../../../src/underlay/transport.js';
+} from '../../../src/cluster/underlay/io/stream-server.js';
+import { streamSecurity } from '../../../src/cluster/underlay/io/stream-tls.js';
+import { STREAM_PACKET_BYTES_MAX } from '../../../src/cluster/underlay/transport.js';
 import { authority } from './certificates.js';
 import { until } from './socket-world.js';
 

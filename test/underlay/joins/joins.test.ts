@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { meshNeighbours } from '../../../src/crdt/mesh.js';
-import { Seeds } from '../../../src/underlay/joins/seeds.js';
-import type { GoneReason, Message } from '../../../src/underlay/message.js';
-import { DEFAULT_TIMING } from '../../../src/underlay/timing.js';
-import { environmentHash } from '../../../src/underlay/wire/environment.js';
+import { meshNeighbours } from '../../../src/cluster/crdt/mesh.js';
+import { Seeds } from '../../../src/cluster/underlay/joins/seeds.js';
+import type { GoneReason, Message } from '../../../src/cluster/underlay/message.js';
+import { DEFAULT_TIMING } from '../../../src/cluster/underlay/timing.js';
+import { environmentHash } from '../../../src/cluster/underlay/wire/environment.js';
 import { cases } from '../../seed.js';
 import { SeededRandom } from '../../sim/random.js';
 import { Harness, record } from '../harness.js';

@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { GoneReason, HostRecord, Message } from '../../../src/underlay/message.js';
+import type { GoneReason, HostRecord, Message } from '../../../src/cluster/underlay/message.js';
 import { cases } from '../../seed.js';
 import { Harness, record } from '../harness.js';
 

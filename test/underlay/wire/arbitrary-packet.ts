@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
-import type { CrdtMessage, Entry } from '../../../src/crdt/message.js';
-import type { GoneReason, HostRecord, Message, Packet } from '../../../src/underlay/message.js';
+import type { CrdtMessage, Entry } from '../../../src/cluster/crdt/message.js';
+import type { GoneReason, HostRecord, Message, Packet } from '../../../src/cluster/underlay/message.js';
 
 /** Any packet that a host may send, for the tests of all that carries packets. */
 

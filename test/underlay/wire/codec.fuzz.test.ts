@@ -1,6 +1,6 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { decodePacket, encodePacket, PACKET_MESSAGES_MAX } from '../../../src/underlay/wire/codec.js';
+import { decodePacket, encodePacket, PACKET_MESSAGES_MAX } from '../../../src/cluster/underlay/wire/codec.js';
 import { cases } from '../../seed.js';
 import { packet } from './arbitrary-packet.js';
 

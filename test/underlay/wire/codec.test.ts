@@ -1,12 +1,12 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { Message, Packet } from '../../../src/underlay/message.js';
-import { decodePacket, encodePacket } from '../../../src/underlay/wire/codec.js';
+import type { Message, Packet } from '../../../src/cluster/underlay/message.js';
+import { decodePacket, encodePacket } from '../../../src/cluster/underlay/wire/codec.js';
 import {
   decodeHostRecord,
   encodeHostRecord,
   INCARNATION_MAX,
-} from '../../../src/underlay/wire/codec-parts.js';
+} from '../../../src/cluster/underlay/wire/codec-parts.js';
 import { cases } from '../../seed.js';
 import { hostRecord, packet } from './arbitrary-packet.js';
 

@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type Entry, entryBytes } from '../../../src/crdt/message.js';
-import type { Message } from '../../../src/underlay/message.js';
-import { encodePacket } from '../../../src/underlay/wire/codec.js';
-import { messageBytes, PACKET_BYTES } from '../../../src/underlay/wire/message-size.js';
+import { type Entry, entryBytes } from '../../../src/cluster/crdt/message.js';
+import type { Message } from '../../../src/cluster/underlay/message.js';
+import { encodePacket } from '../../../src/cluster/underlay/wire/codec.js';
+import { messageBytes, PACKET_BYTES } from '../../../src/cluster/underlay/wire/message-size.js';
 import { cases } from '../../seed.js';
 import { entry, message } from './arbitrary-packet.js';
 

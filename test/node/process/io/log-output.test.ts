@@ -10,7 +10,7 @@ import { lacksProc } from '../../../requirements.js';
 
 const folder = mkdtempSync(join(tmpdir(), 'shoalmq-log-'));
 afterAll(() => rmSync(folder, { recursive: true }));
-const moduleUrl = (name: string) => pathToFileURL(resolve(`dist/src/node/process/${name}.js`)).href;
+const moduleUrl = (name: string) => pathToFileURL(resolve(`dist/src/program/node/process/${name}.js`)).href;
 
 /** `logIn(name, count, bytes)` logs numbered lines in a worker thread, and resolves when that thread has ended. */
 const PRELUDE = `

@@ -2,7 +2,7 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, wri
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { DeviceFile } from '../../../../src/ops/devices/file.js';
+import { DeviceFile } from '../../../../src/admin/ops/devices/file.js';
 import { DeviceRig } from '../rig.js';
 
 let folder: string;

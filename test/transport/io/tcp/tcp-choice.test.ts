@@ -1,6 +1,6 @@
 import { afterEach, expect, it, vi } from 'vitest';
-import { ReceiveMemory } from '../../../../src/transport/receive-memory.js';
-import type { Listener } from '../../../../src/transport/transport.js';
+import { ReceiveMemory } from '../../../../src/broker/transport/receive-memory.js';
+import type { Listener } from '../../../../src/broker/transport/transport.js';
 import { SILENT } from '../../../api/calls.js';
 import { connectBytes } from '../byte-client.js';
 import { tcpOptions } from '../options.js';
@@ -21,11 +21,11 @@ afterEach(async () => {
 async function implementationOf(binding: Binding | undefined): Promise<string> {
   host.binding = binding as Binding;
   vi.resetModules();
-  const { choosePath } = await import('../../../../src/node/listener-paths.js');
+  const { choosePath } = await import('../../../../src/program/node/listener-paths.js');
   const settings = { name: 'tcp', kind: 'tcp', host: '127.0.0.1', port: 0 };
   const path = await choosePath(settings, { internalBindings: true, threads: 1 }, SILENT);
   await path.socket?.close();
-  const { listenTcp } = await import('../../../../src/transport/io/tcp/tcp.js');
+  const { listenTcp } = await import('../../../../src/broker/transport/io/tcp/tcp.js');
   listener = await listenTcp(
     tcpOptions(),
     socket => ({

@@ -1,7 +1,7 @@
 import { connect } from 'node:net';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { listenTcpHandle } from '../../../../src/transport/io/tcp/tcp-handle.js';
-import { probeHandle } from '../../../../src/transport/io/tcp/tcp-probe.js';
+import { listenTcpHandle } from '../../../../src/broker/transport/io/tcp/tcp-handle.js';
+import { probeHandle } from '../../../../src/broker/transport/io/tcp/tcp-probe.js';
 
 it('the probe of the TCP handle succeeds on a machine that needs two seconds for each read', async () => {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });

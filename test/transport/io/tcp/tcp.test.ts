@@ -1,5 +1,5 @@
-import { listenTcpHandle } from '../../../../src/transport/io/tcp/tcp-handle.js';
-import { listenTcpNet } from '../../../../src/transport/io/tcp/tcp-net.js';
+import { listenTcpHandle } from '../../../../src/broker/transport/io/tcp/tcp-handle.js';
+import { listenTcpNet } from '../../../../src/broker/transport/io/tcp/tcp-net.js';
 import { transportContract } from '../../transport.contract.js';
 import { connectBytes } from '../byte-client.js';
 import { tcpOptions } from '../options.js';

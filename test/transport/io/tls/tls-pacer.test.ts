@@ -6,7 +6,7 @@ import {
   TlsPacer,
   WAITING_MAX,
   WINDOW,
-} from '../../../../src/transport/io/tls/tls-pacer.js';
+} from '../../../../src/broker/transport/io/tls/tls-pacer.js';
 
 afterEach(() => {
   vi.restoreAllMocks();

@@ -2,11 +2,11 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { ConnectionOptions } from 'node:tls';
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
-import { listenTls } from '../../../../src/transport/io/tls/tls.js';
-import type { Resumption, TlsOptions } from '../../../../src/transport/io/tls/tls-context.js';
-import { checkTlsFiles } from '../../../../src/transport/io/tls/tls-files.js';
-import { listenWs } from '../../../../src/transport/io/ws/ws.js';
-import type { Accept, ClientCertificate, Listener } from '../../../../src/transport/transport.js';
+import { listenTls } from '../../../../src/broker/transport/io/tls/tls.js';
+import type { Resumption, TlsOptions } from '../../../../src/broker/transport/io/tls/tls-context.js';
+import { checkTlsFiles } from '../../../../src/broker/transport/io/tls/tls-files.js';
+import { listenWs } from '../../../../src/broker/transport/io/ws/ws.js';
+import type { Accept, ClientCertificate, Listener } from '../../../../src/broker/transport/transport.js';
 import {
   IS_AUTHORITY,
   IS_CLIENT,

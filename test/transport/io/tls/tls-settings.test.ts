@@ -3,9 +3,9 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { TLSSocket } from 'node:tls';
 import { describe, expect, it } from 'vitest';
-import { openSslNameOf } from '../../../../src/transport/io/tls/tls-ciphers.js';
-import { protocolOptions } from '../../../../src/transport/io/tls/tls-protocol.js';
-import { readPskFile } from '../../../../src/transport/io/tls/tls-psk.js';
+import { openSslNameOf } from '../../../../src/broker/transport/io/tls/tls-ciphers.js';
+import { protocolOptions } from '../../../../src/broker/transport/io/tls/tls-protocol.js';
+import { readPskFile } from '../../../../src/broker/transport/io/tls/tls-psk.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, useListeners } from '../listener-rig.js';
 
 const { certificates, files, open } = useListeners();

@@ -3,7 +3,7 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
-import { parseRange } from '../../../../src/base/address.js';
+import { parseRange } from '../../../../src/common/base/address.js';
 import { pattern, pause, until } from '../../transport.contract.js';
 import { frame } from '../byte-client.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from '../listener-rig.js';

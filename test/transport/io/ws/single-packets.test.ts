@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { SinglePackets } from '../../../../src/transport/io/ws/ws-single-packets.js';
+import { SinglePackets } from '../../../../src/broker/transport/io/ws/ws-single-packets.js';
 import { until } from '../../transport.contract.js';
 import { IMPLEMENTATIONS, isSecure, isWeb, useListeners } from '../listener-rig.js';
 import { CLIENTS } from './requests.js';

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { viewOf } from '../../../../src/base/word-copy.js';
-import { FrameReader } from '../../../../src/transport/io/ws/ws-frames.js';
+import { FrameReader } from '../../../../src/broker/transport/io/ws/ws-frames.js';
+import { viewOf } from '../../../../src/common/base/word-copy.js';
 import { cases, randomFor } from '../../../seed.js';
 import { pattern } from '../../transport.contract.js';
 import { frame } from '../byte-client.js';

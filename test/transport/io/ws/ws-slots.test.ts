@@ -1,8 +1,8 @@
 import { connect as dial, type Socket } from 'node:net';
 import { afterAll, afterEach, describe, expect, it } from 'vitest';
-import type { Admission } from '../../../../src/mqtt/connection/admission.js';
-import { listenWs } from '../../../../src/transport/io/ws/ws.js';
-import type { Listener } from '../../../../src/transport/transport.js';
+import type { Admission } from '../../../../src/broker/mqtt/connection/admission.js';
+import { listenWs } from '../../../../src/broker/transport/io/ws/ws.js';
+import type { Listener } from '../../../../src/broker/transport/transport.js';
 import { makeCertificates, removeCertificates } from '../../../e2e/certificates.js';
 import { Recorder, until } from '../../transport.contract.js';
 import { connectBytes } from '../byte-client.js';

@@ -1,7 +1,7 @@
 // One thread that accepts WebSockets, for ws.test.ts: tells each client its name, and ends as it is told.
 import { parentPort, workerData } from 'node:worker_threads';
-import { listenWs } from '../../../../dist/src/transport/io/ws/ws.js';
-import { ReceiveMemory } from '../../../../dist/src/transport/receive-memory.js';
+import { listenWs } from '../../../../dist/src/broker/transport/io/ws/ws.js';
+import { ReceiveMemory } from '../../../../dist/src/broker/transport/receive-memory.js';
 
 const { options, name } = workerData;
 const slots = { take: () => 1, release: () => {} };

@@ -1,0 +1,140 @@
+import { REASON } from '../../../broker/codec/codec.js';
+import type { RefusalGroup, RefusalKind } from '../../../common/clients/refusals.js';
+
+const SEE_STATUS = 'Run "shoalmq status" to see what the cluster lacks. The client can try again.';
+const SWITCHED_OFF =
+  'Let the client do without it, or switch it on in the features of the node or the tenant.';
+const BAD_PACKET = 'Check that the client speaks MQTT, and uses TLS or WebSocket only where the port does.';
+const BAD_PACKET_IN_SESSION =
+  'The client has logged in, and has then sent a packet that MQTT forbids. Correct the client, or update its MQTT library.';
+const BAD_TOPIC = 'Correct the topic, or raise limits.topicBytesMax, topicLevelsMax or topicLevelBytesMax.';
+const REVOKED =
+  'Give the device a new certificate. If you have revoked this one because it was stolen, nothing needs to be done.';
+const WEAK_CERTIFICATE =
+  "Give the device a certificate with an RSA key of at least 2,048 bits or an elliptic curve, signed with SHA-256. Until then, lower OpenSSL's security level in the listener's key ciphers: DEFAULT:@SECLEVEL=1 admits keys of 1,024 bits, and DEFAULT:@SECLEVEL=0 also SHA-1.";
+const DENIED =
+  'Correct the topic in the client, or change the rules. If a deny rule is for all tenants, no allow rule of a tenant overrides it.';
+const ELSEWHERE = 'Let the client connect to another node.';
+
+/** These causes share their reason code with others, or have none. A detail in parentheses is not searched. */
+const BY_CAUSE: readonly (readonly [RegExp, string])[] = [
+  [
+    /^an internal error/,
+    'This is a bug in ShoalMQ. Please report it, with the line of the log that names the error.',
+  ],
+  [/^anonymous clients/, 'Give the client a user name and a password, or set auth.anonymous.'],
+  [
+    /^the login server|^the rights cannot/,
+    'Check that the server runs, and that the source has its address and login.',
+  ],
+  [/^logins are required/, 'Let the client connect again with a user name and a password.'],
+  [/^the source of the login/, 'Let the client connect again with a login that the present sources know.'],
+  [/has been revoked$/, 'Give the client a new certificate or key.'],
+  [/origin .* is not allowed/, "If the page is yours, add its origin to the listener's key origins."],
+  [/login has expired/, 'Let the client connect with a new token.'],
+  [
+    /belongs to another user$/,
+    'Give the client an id of its own. If the device has a new user, run "shoalmq clients pass-sessions --from OLD --to NEW", which keeps its queue, or discard its session with End session on its page or "shoalmq clients kick ID --end-session". Ban the old user first if it keeps reconnecting. If your user names change regularly, set features.takeoverByOtherUsers.',
+  ],
+  [/^another user is opening/, 'Let the client try again. If this lasts, give it an id of its own.'],
+  [
+    /may not take the jobs/,
+    'If the client is a worker, give its user the rule "allow subscribe $queue/NAME". In an ACL file, that is "topic read $queue/NAME".',
+  ],
+  [/is banned$/, 'If the ban is a mistake, end it in the dashboard or with "shoalmq ban remove".'],
+  [
+    /tenant is (suspended|being deleted)/,
+    'See the state of the tenant in the dashboard or with "shoalmq tenants show".',
+  ],
+  [/settings have changed/, 'Let the client connect again.'],
+  [
+    /\bquotas\./,
+    'Raise that quota in the dashboard or with "shoalmq tenants set", or let the tenant use less.',
+  ],
+  [
+    /connectTimeoutMs/,
+    'Check that the client sends CONNECT at once, and that the sources of logins answer in time.',
+  ],
+  [
+    /have not logged in hold/,
+    'Look for clients that leave their handshakes unfinished, or give the node more memory.',
+  ],
+  [
+    /without waiting for the CONNACK/,
+    'Let the client wait for the CONNACK, or raise limits.connectBytesMax.',
+  ],
+  [/memory/, 'Give the node more memory, or add a node.'],
+  [
+    /queue is full/,
+    'Find the receiver with "shoalmq clients list --largest-queues", and run "shoalmq status".',
+  ],
+  [/\$delayed/, 'Publish to $delayed/SECONDS/TOPIC.'],
+  [/plugin|^authentication is not possible/, "Check the plugin, and look for its errors in the node's log."],
+  [
+    /TLS/,
+    'Check that the client and the port both use TLS, and that each trusts the certificate of the other.',
+  ],
+];
+
+const BY_CODE: Readonly<Record<number, string>> = {
+  [REASON.malformedPacket]: BAD_PACKET,
+  [REASON.protocolError]: BAD_PACKET,
+  [REASON.unsupportedProtocolVersion]:
+    'Let the client use a version of MQTT that is switched on: 3.1, 3.1.1 or 5.',
+  [REASON.clientIdentifierNotValid]: 'Give the client another id, within limits.clientIdBytesMax.',
+  [REASON.badUserNameOrPassword]:
+    "Correct the client's user name and password, or set them in the source of logins. A tenant's stored user logs in as TENANT/USER.",
+  [REASON.badAuthenticationMethod]:
+    'Let the client log in with a password, or with a method that a source of logins has.',
+  [REASON.topicFilterInvalid]:
+    'Correct the filter. A + or # must be a whole level, # must come last, and a queue must exist.',
+  [REASON.topicNameInvalid]: BAD_TOPIC,
+  [REASON.topicAliasInvalid]: 'Let the client use fewer topic aliases, or raise limits.topicAliasMax.',
+  [REASON.packetTooLarge]: 'Let the client send smaller packets, or raise limits.packetBytesMax.',
+  [REASON.quotaExceeded]:
+    'Raise that limit, or let the clients use less. "shoalmq config-keys" lists the limits.',
+  [REASON.payloadFormatInvalid]: 'Let the client send UTF-8, or leave out the Payload Format Indicator.',
+  [REASON.qosNotSupported]: 'Let the client use a lower QoS, or raise limits.qosMax.',
+  [REASON.connectionRateExceeded]:
+    'Let the clients retry after a random delay, or raise limits.connectRatePerSecondMax.',
+  [REASON.useAnotherServer]: ELSEWHERE,
+  [REASON.serverMoved]: ELSEWHERE,
+  [REASON.retainNotSupported]: SWITCHED_OFF,
+  [REASON.sharedSubscriptionsNotSupported]: SWITCHED_OFF,
+  [REASON.subscriptionIdentifiersNotSupported]: SWITCHED_OFF,
+  [REASON.wildcardSubscriptionsNotSupported]: SWITCHED_OFF,
+};
+
+const NOT_AUTHORIZED: Readonly<Record<RefusalKind, string>> = {
+  connection: "Check that the client's login is valid, and that it may publish to the topic of its will.",
+  subscription: 'Allow its user to subscribe to the whole filter, or let the client use a narrower one.',
+  message: 'Allow its user to publish there, or correct the topic in the client.',
+};
+
+export function remedyOf({
+  kind,
+  reasonCode,
+  cause,
+  tenant,
+  clients = [],
+}: Pick<RefusalGroup, 'kind' | 'reasonCode' | 'cause' | 'tenant'> & Partial<RefusalGroup>): string {
+  if (cause.endsWith('is not accepted (CERT_REVOKED)')) return REVOKED;
+  if (cause.endsWith('the token has expired)'))
+    return 'Let the client fetch a new token for each connection.';
+  if (/is not accepted \(.*too (weak|small)\)$/.test(cause)) return WEAK_CERTIFICATE;
+  // Node.js keeps only this code if it has closed the socket itself.
+  if (cause.endsWith('is not accepted (UNSPECIFIED)'))
+    return `Run "openssl verify -auth_level 2" on the certificate to see the cause. If it is too weak: ${WEAK_CERTIFICATE}`;
+  const words = cause.split(' (', 1)[0]!;
+  const special = BY_CAUSE.find(([pattern]) => pattern.test(words));
+  if (special !== undefined) return special[1];
+  if (reasonCode === undefined)
+    return "Check that the client's port, scheme and path are those of the listener.";
+  if (reasonCode === REASON.notAuthorized)
+    return clients.some(({ detail }) => detail?.startsWith('the rule "deny '))
+      ? DENIED
+      : NOT_AUTHORIZED[kind];
+  const remedy = BY_CODE[reasonCode] ?? SEE_STATUS;
+  // Only a client that has logged in has a tenant, so its port and its transport are right.
+  return remedy === BAD_PACKET && tenant !== undefined ? BAD_PACKET_IN_SESSION : remedy;
+}

@@ -1,0 +1,147 @@
+import { Fifo } from '../../../common/base/fifo.js';
+import { ENTRY_BYTES } from '../message/copy-memory.js';
+import type { Publication } from '../message/publication.js';
+import type { Receiver, Sender } from './sender.js';
+
+/** A connection as its overflow sees it. */
+export interface Reader extends Receiver {
+  readonly io: { readonly sender: Sender };
+  overflow: Overflow | null;
+  starved: boolean;
+  readonly isBufferFull: boolean;
+  readonly unsentBytes: number;
+  dropQos0(publication: Publication): void;
+  onMissed(publication: Publication): void;
+  resumeSending(): void;
+}
+
+/** The account of the droppable messages of all overflows (overflow-budget.ts). */
+interface Budget {
+  readonly ticks: number;
+  add(copy: Publication): void;
+  remove(copy: Publication): void;
+}
+
+interface Entry {
+  readonly copy: Publication;
+  readonly qos: number;
+  readonly packetId: number;
+  readonly dup: number;
+  readonly retain: number;
+  readonly ids: readonly number[] | null;
+  /** The tick of the budget in which a droppable message arrived, or COMMITTED. */
+  readonly tick: number;
+}
+
+const COMMITTED = -1;
+
+/**
+ * The messages that wait behind a connection's full output buffer. They are not encoded yet, so they can still be dropped,
+ * and acknowledgements and pings pass them. The object exists only while it has messages.
+ *
+ * Live QoS 0 messages are *droppable*, and count against the node's budget. Any other PUBLISH joins the same line, so that
+ * it neither overtakes them nor waits for later ones. It is *committed*: its sender regards it as written, and
+ * `connectionBufferBytesMax` bounds the sum of such messages.
+ */
+export class Overflow {
+  readonly openedAtTick: number;
+  droppableBytes = 0;
+  committedBytes = 0;
+  private readonly entries = new Fifo<Entry>();
+  private readonly reader: Reader;
+  private readonly budget: Budget;
+
+  constructor(reader: Reader, budget: Budget) {
+    this.reader = reader;
+    this.budget = budget;
+    this.openedAtTick = budget.ticks;
+  }
+
+  /** The number of ticks for which the oldest droppable message has waited. */
+  get waitedTicks(): number {
+    if (this.droppableBytes === 0) return 0;
+    let at = 0;
+    while (this.entries.at(at)!.tick === COMMITTED) at++;
+    return this.budget.ticks - this.entries.at(at)!.tick;
+  }
+
+  /** Appends a droppable message, or a batch that the client takes in its received bytes. */
+  keep(publication: Publication, retain: number, ids: readonly number[] | null): void {
+    const copy = publication.compactCopy();
+    this.entries.push({ copy, qos: 0, packetId: 0, dup: 0, retain, ids, tick: this.budget.ticks });
+    this.droppableBytes += bytesOf(copy);
+    this.budget.add(copy);
+    this.reader.starved = true;
+  }
+
+  /** Appends a committed message. The arguments and the result are those of `Sender.send`. */
+  commit(
+    publication: Publication,
+    qos: number,
+    packetId: number,
+    dup: number,
+    retain: number,
+    ids: readonly number[] | null,
+  ): boolean {
+    if (!this.reader.io.sender.approve(publication, this.reader, qos, dup, ids)) return false;
+    const copy = publication.compactCopy();
+    this.entries.push({ copy, qos, packetId, dup, retain, ids, tick: COMMITTED });
+    this.committedBytes += bytesOf(copy);
+    return true;
+  }
+
+  /** Moves messages into the output buffer until that is full. It resumes no sender, so it may run within a delivery. */
+  pump(): void {
+    const { entries, reader } = this;
+    while (entries.length > 0 && !reader.isBufferFull) {
+      const { copy, qos, packetId, dup, retain, ids, tick } = entries.shift()!;
+      const isCommitted = tick === COMMITTED;
+      if (isCommitted) this.committedBytes -= bytesOf(copy);
+      else this.release(copy);
+      // The tenant's next messages pay for one with RETAIN, whose repeat could not be ordered among the rest.
+      if (!isCommitted && !copy.retain && reader.throttle?.holdsOutput) reader.dropQos0(copy);
+      else reader.io.sender.send(copy, reader, qos, packetId, dup, retain, ids, isCommitted);
+    }
+    if (entries.length === 0) reader.overflow = null;
+    else reader.starved = true;
+  }
+
+  /** Drops the newest droppable messages, so that at most `bytesMax` of them remain. */
+  shorten(bytesMax: number): void {
+    const { entries, reader } = this;
+    const dropped: Publication[] = [];
+    // The last dropped message with RETAIN of each topic, unless a later message of the topic stays.
+    const missed = new Map<string, Publication>();
+    let bytes = 0;
+    for (const entry of entries.takeAll()) {
+      const { copy, tick } = entry;
+      const stays = tick === COMMITTED || (bytes += bytesOf(copy)) <= bytesMax;
+      if (stays) entries.push(entry);
+      else dropped.push(copy);
+      if (copy.count > 1 || (missed.size === 0 && (stays || !copy.retain))) continue;
+      const topic = copy.topicBytes.toString('utf8');
+      if (stays) missed.delete(topic);
+      else if (copy.retain) missed.set(topic, copy);
+    }
+    for (const copy of dropped) this.release(copy);
+    if (entries.length === 0) reader.overflow = null;
+    for (const copy of dropped) reader.dropQos0(copy);
+    for (const copy of missed.values()) reader.onMissed(copy);
+  }
+
+  /** Drops the QoS 0 messages of a connection that ends. The session's queue accounts for the others. */
+  close(): void {
+    this.shorten(0);
+    this.reader.overflow = null;
+    for (const { copy, qos } of this.entries.takeAll()) if (qos === 0) this.reader.dropQos0(copy);
+  }
+
+  private release(copy: Publication): void {
+    this.droppableBytes -= bytesOf(copy);
+    this.budget.remove(copy);
+  }
+}
+
+function bytesOf(copy: Publication): number {
+  return ENTRY_BYTES + copy.costBytes;
+}

@@ -1,0 +1,662 @@
+import type { ByteReader } from '../../../common/base/bytes.js';
+import { Fifo } from '../../../common/base/fifo.js';
+import { OP, STATUS, type Status } from '../../../common/contract/contract.js';
+import { type AttachReply, writeDetach } from '../../../common/contract/inbox.js';
+import { writeSeqList, writeSeqs } from '../../../common/contract/inbox-messages.js';
+import { creditFor, recipientOf, writePull } from '../../../common/contract/inbox-push.js';
+import { MessageHead } from '../../../common/contract/message.js';
+import { QOS0_MODE } from '../../../common/contract/qos0.js';
+import { EntryHead, isReferenceAt } from '../../../common/contract/queue-entry.js';
+import { awaitsRetained, OPTION } from '../../../common/contract/subscription.js';
+import { PUBREL } from '../../codec/codec.js';
+import type { LocalGroup } from '../message/local-group.js';
+import { isLookedUp } from '../message/looked-up.js';
+import type { Publication } from '../message/publication.js';
+import { StoreRoute } from '../message/source.js';
+import type { StoredQueue } from '../message/subscriber.js';
+import type { Subscription } from '../message/subscription.js';
+import { callback } from '../peers/caller.js';
+import { lossOf } from '../peers/store-loss.js';
+import type { CopyBalance } from './copy-balance.js';
+import type { Handover } from './handover.js';
+import type { InboxQueues } from './inbox-queues.js';
+import { deleteSubscriptions, type QueueMark, releaseReceived, setQueueLimits } from './inbox-requests.js';
+import { AWAITING } from './inflight-out.js';
+import { Prefetched } from './prefetched.js';
+import { Qos0Paths, queuesQos0 } from './qos0-paths.js';
+import { countDenied } from './read-acl.js';
+import type { RetainedProgress } from './retained-progress.js';
+import { type QueueOwner, SessionQueue } from './session-queue.js';
+import { type PushedEntry, StoredDelivery } from './stored-delivery.js';
+import { UnsentReturns } from './unsent-returns.js';
+
+/** The credit beyond the in-flight limit, so that the next message is always at hand. */
+const CREDIT_AHEAD = 64; // @tiny 1 4
+/** Near the memory limit, a connection gets only this credit, and only when it has sent all that it has. */
+const CREDIT_MIN = 8;
+const NAMED_MS = 1000;
+/** One request releases at most this many packet ids. */
+const RELEASED_MAX = 1024; // @tiny 2 4
+/** The number of packet ids. */
+const IDS = 65_535;
+/** All idle queues share these two lists, which stay empty. */
+const NO_SEQS: number[] = [];
+const NO_DELIVERIES: StoredDelivery[] = [];
+const MESSAGE = new MessageHead();
+
+/**
+ * The queue of a persistent session, which is its inbox in the store. A packet id is derived from the
+ * message's sequence number (contract/inbox.ts), so a message keeps its id when it is resent after a reconnect or a
+ * crash [MQTT-4.4.0-1]. The inbox keeps each message until it is finished.
+ */
+export class InboxQueue extends SessionQueue implements StoredQueue {
+  readonly attachment: number;
+  /** The mesh peer of the store thread that holds the session. */
+  readonly store: number;
+  /** The digest of the tenant and the client id, which pushes for this connection carry. */
+  readonly recipient: number;
+  /** A packet id in flight plus this multiple of `IDS` is its sequence number, unless `otherSeqs` has the id. */
+  private seqBase = 0;
+  /** The sequence numbers of the packet ids that were in flight when `seqBase` changed. */
+  private otherSeqs: Map<number, number> | null = null;
+  /** The highest sequence number ever sent. A message up to this number is a redelivery when it is sent again. */
+  sentSeq: number;
+  /** The `sentSeq` with which the connection began. */
+  readonly redeliverTo: number;
+  private readonly all: InboxQueues;
+  /** The sequence number of the last message that was queued when the connection began, or 0 if there was none. */
+  readonly resumedSeq: number;
+  /** True if a repair replaces the messages of lookups up to `resumedSeq` (contract/queue-repair.ts). */
+  private readonly resumesRepair: boolean;
+  private waiting = NO_DELIVERIES;
+  private head = 0;
+  /** The live messages that retained ones may pass (held-messages.ts). */
+  private overtaken: Fifo<StoredDelivery> | null = null;
+  /** The inbox has pushed or skipped every message up to this sequence number. */
+  private pushedSeq = 0;
+  /** The size of the waiting deliveries in units of credit. */
+  private waitingCredit = 0;
+  /** True while the queue waits for the content of a message (message-reader.ts). */
+  isReading = false;
+  private credit = 0;
+  /** The further credit of a fast client, which lasts while the store is busy with a turn (inbox-queues.ts). */
+  extraCredit = 0;
+  /** The messages behind the waiting ones that have no objects yet. There are such messages only while some wait. */
+  private prefetched: Prefetched | null = null;
+  /** The shared-group messages for this session whose INBOX_INSERT is still unanswered. */
+  pendingShared = 0;
+  /**
+   * The shared-group messages that other threads were told to store for this session. They count until `namedUntilMs`.
+   */
+  private pendingNamed = 0;
+  private namedUntilMs = 0;
+  /** Set while a change of subscriptions moves topics between the live path and the inbox. */
+  handover: Handover | null = null;
+  declare qos0Paths: Qos0Paths | null;
+  /** True while a handover delays the inbox's messages (handover.ts). */
+  isPaused = false;
+  /** True while the inbox is told that the client has stopped reading (inbox-queues.ts). */
+  isStalled = false;
+  /** Knows the messages that were delivered live during a handover. Null if none is expected from the inbox. */
+  copyBalance: CopyBalance | null = null;
+  /** Null unless a subscription is stored with `OPTION.AWAITS_RETAINED`. */
+  retainedProgress: RetainedProgress | null = null;
+  /** The filters that an earlier connection has left with that mark, until the queue starts. */
+  private unfinishedFilters: readonly string[] | null = null;
+  private readonly creditMax: number;
+  /** The sequence numbers of finished messages, which are reported to the inbox at the end of the turn. */
+  private finished = NO_SEQS;
+  /** The ids whose PUBREC is reported with them. */
+  private received: number[] | null = null;
+  /** The ids of the client's own QoS 2 messages whose PUBREL is reported with them. */
+  private released: number[] | null = null;
+  /** Null until the client leaves a shared group, or yields messages to idle members. */
+  private returns: UnsentReturns | null = null;
+
+  constructor(
+    session: QueueOwner,
+    receiveMax: number,
+    all: InboxQueues,
+    store: number,
+    attached: AttachReply,
+  ) {
+    super(session, receiveMax);
+    this.all = all;
+    this.store = store;
+    this.attachment = attached.attachment;
+    this.recipient = recipientOf(session.tenant.name, session.clientId);
+    this.sentSeq = this.redeliverTo = attached.sentSeq;
+    this.resumedSeq = attached.lastQueuedSeq;
+    this.resumesRepair = attached.isRepairDue === true;
+    this.creditMax = Math.min(this.inflightMax, session.prefetchMax) + CREDIT_AHEAD;
+    if (attached.subscriptions.some(({ options }) => (options & OPTION.QUEUES_QOS0) !== 0))
+      this.qos0Paths = new Qos0Paths(this, QOS0_MODE.QUEUED, attached.nextSeq);
+    if (attached.subscriptions.some(awaitsRetained))
+      this.unfinishedFilters = attached.subscriptions.filter(awaitsRetained).map(({ filter }) => filter);
+  }
+
+  get isStored(): boolean {
+    return true;
+  }
+
+  get storeRoute(): StoreRoute {
+    return (this.route ??= StoreRoute.fixedAt(this.store));
+  }
+
+  get queuedCount(): number {
+    return 0;
+  }
+
+  get queuedBytes(): number {
+    return 0;
+  }
+
+  get nextPublishedAtMs(): number | undefined {
+    return this.nextToSend?.entry.message.publishedAtMs;
+  }
+
+  protected get isEmpty(): boolean {
+    return this.head === this.waiting.length;
+  }
+
+  hasSpareCapacity(): boolean {
+    return true;
+  }
+
+  offer(): boolean {
+    return true;
+  }
+
+  /** The store gives the queue the same messages. Only a handover needs to see them. */
+  offerBatch(): boolean {
+    return this.handover === null;
+  }
+
+  /** The oldest message that has been pushed and not sent. */
+  get nextToSend(): StoredDelivery | undefined {
+    return this.waiting[this.head];
+  }
+
+  /** The messages before this sequence number have been sent or skipped. */
+  get nextSeqToSend(): number {
+    return this.nextToSend?.seq ?? this.pushedSeq + 1;
+  }
+
+  /** True once the messages up to `resumedSeq` have been sent. */
+  get hasResumed(): boolean {
+    return this.nextSeqToSend > this.resumedSeq;
+  }
+
+  override get freeForShared(): number {
+    if (this.pendingNamed > 0 && this.session.turns.monotonicMs() > this.namedUntilMs) this.pendingNamed = 0;
+    return this.inflightMax - this.inflightCount - this.pendingShared - this.pendingNamed;
+  }
+
+  /**
+   * Counts a message that another thread will store for this session. The count expires, because a failure is not
+   * reported.
+   */
+  expectNamed(): void {
+    this.pendingNamed++;
+    this.namedUntilMs = this.session.turns.monotonicMs() + NAMED_MS;
+  }
+
+  override takeForHandover(publication: Publication, subscription: Subscription): boolean {
+    return this.handover?.take(publication, subscription) === true;
+  }
+
+  override dropSubscription(filter: string): void {
+    deleteSubscriptions(this, [filter], () => {});
+  }
+
+  override detach(will: number, seconds: number, closedMs: number, done: () => void): void {
+    const later = () => this.detach(will, seconds, closedMs, done);
+    if (this.retainedProgress?.defers(later) || this.qos0Paths?.defers(later)) return;
+    const { attachment, sentSeq, session } = this;
+    const { caller } = session.router;
+    const { version, policy } = session.connection;
+    // An MQTT 3 client has agreed on no expiry, so it gets a limit that has been raised since its CONNECT.
+    const expirySeconds =
+      version < 5 && seconds > 0 ? Math.max(seconds, policy.limits.sessionExpirySecondsMax) : seconds;
+    const writer = caller.begin(OP.INBOX_DETACH, callback(done, done));
+    writeDetach(writer, { attachment, expirySeconds, sentSeq, nowMs: closedMs, will });
+    caller.send(this.store);
+  }
+
+  override storeLimits(): void {
+    setQueueLimits(this, this.isStalled, () => this.all.storeLimitsLater(this));
+  }
+
+  /** Returns whether the messages up to a mark have been sent or held. */
+  hasReached({ lastSeq, dueMs }: QueueMark): boolean {
+    if (Math.max(this.sentSeq, this.session.outputOrder?.held.lastSeq ?? 0) >= lastSeq) return true;
+    if (this.nextToSend !== undefined) return false;
+    return this.pushedSeq >= lastSeq || this.session.turns.monotonicMs() >= dueMs;
+  }
+
+  /** Resends the PUBRELs that are owed [MQTT-4.4.0-1] and asks for the queue from its beginning. */
+  start(pendingPubrels: readonly number[]): void {
+    for (const seq of pendingPubrels) {
+      this.takeSeq(seq, AWAITING.PUBCOMP);
+      this.session.connection.sendAck(PUBREL, idOf(seq), 0);
+    }
+    if (this.unfinishedFilters !== null) this.session.resumeRetained(this.unfinishedFilters);
+    this.unfinishedFilters = null;
+    // A PULL from 0 would continue where the last push ended. The lowest possible sequence number is 1.
+    this.pull(1);
+    this.qos0Paths?.resume();
+    this.followQos0Setting();
+  }
+
+  /** Tells the inbox whether to queue QoS 0 when the client is away, if that has changed. */
+  followQos0Setting(): void {
+    if (queuesQos0(this.session)) this.qos0Paths ??= new Qos0Paths(this, QOS0_MODE.OFF, 0);
+    this.qos0Paths?.followSetting();
+  }
+
+  /** Renews the credit when half of it is used, unless too many messages wait. */
+  private pull(fromSeq: number): void {
+    const { router } = this.session;
+    const { mayReadAhead } = this.session.io.pressure;
+    const credit = mayReadAhead ? this.creditMax + this.extraCredit : CREDIT_MIN;
+    const waitingMax = mayReadAhead ? CREDIT_AHEAD + this.extraCredit : 1;
+    if (this.credit > credit >> 1 || this.waitingCredit >= waitingMax) return;
+    const grant = credit - this.credit;
+    this.credit = credit;
+    writePull(router.caller.begin(OP.INBOX_PULL, null), this.attachment, fromSeq, grant);
+    router.caller.send(this.store);
+  }
+
+  override reportEnd(timesOut: boolean): void {
+    this.flushFinished();
+    if (!timesOut) return;
+    const { caller } = this.session.router;
+    writePull(caller.begin(OP.INBOX_PULL, null), this.attachment, 0, 0);
+    caller.send(this.store);
+  }
+
+  /** Sends or keeps the pushed entry that `reader` spans, without an object. If it returns false, the caller must `add` it. */
+  takePushed(seq: number, reader: ByteReader): boolean {
+    if (this.isEmpty) {
+      if (!this.sendPushed(seq, reader)) return false;
+    } else {
+      if (this.extraCredit === 0 || isReferenceAt(reader)) return false;
+      if (!(this.prefetched ??= new Prefetched(this.all)).push(seq, reader)) return false;
+      this.waitingCredit += creditFor(reader.remaining);
+    }
+    this.onArrived(seq);
+    return true;
+  }
+
+  private onArrived(seq: number): void {
+    this.pushedSeq = seq;
+    if (this.pendingNamed > 0) this.pendingNamed--;
+  }
+
+  /** Returns false if the entry has to wait or to be checked. */
+  private sendPushed(seq: number, reader: ByteReader): boolean {
+    const id = idOf(seq);
+    if (seq <= this.sentSeq || !this.canSendNow(1) || this.mustCheck(seq)) return false;
+    const head = new EntryHead(reader, false);
+    if (head.qos === 0 || head.isReference || this.stateOf(id) !== AWAITING.NOTHING) return false;
+    MESSAGE.read(reader);
+    if (!this.session.writeStored(reader.bytes, MESSAGE, head, id, seq)) return false;
+    this.takeSeq(seq, head.qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC);
+    this.sentSeq = seq;
+    return true;
+  }
+
+  /** Sends prefetched messages, and lets the first one that cannot be sent so wait. Returns false if there is none. */
+  private sendPrefetched(): boolean {
+    const { prefetched } = this;
+    if (prefetched === null) return false;
+    for (; !prefetched.isEmpty; this.waitingCredit -= prefetched.shift())
+      if (!this.sendPushed(prefetched.seq, prefetched.entry)) return this.unpackOne(prefetched);
+    this.prefetched = null;
+    return false;
+  }
+
+  private unpackOne(prefetched: Prefetched): true {
+    const entry = this.all.readEntry(prefetched.entry);
+    this.addWaiting(prefetched.seq, entry);
+    this.all.cache.settle(entry.message);
+    this.waitingCredit -= prefetched.shift();
+    return true;
+  }
+
+  private unpackAll(): void {
+    const { prefetched } = this;
+    while (prefetched?.isEmpty === false) this.unpackOne(prefetched);
+    this.prefetched = null;
+  }
+
+  /** Returns true if a message may be held back, returned or dropped although the window and the socket have room. */
+  private mustCheck(seq: number): boolean {
+    const { outputOrder, readAcl, retainedFeed } = this.session;
+    if (this.isPaused || readAcl?.allowsAny(seq) === false) return true;
+    return (this.returns ?? this.copyBalance ?? outputOrder ?? retainedFeed) !== null;
+  }
+
+  /** Adds a pushed message. `onPushed` follows after the last one of a push. */
+  add(seq: number, entry: PushedEntry): void {
+    this.unpackAll();
+    this.onArrived(seq);
+    this.addWaiting(seq, entry);
+  }
+
+  private addWaiting(seq: number, entry: PushedEntry): void {
+    this.all.cache.hold(entry.message);
+    this.waitingCredit += entry.credit;
+    const delivery = new StoredDelivery(seq, entry);
+    if (this.waiting === NO_DELIVERIES) this.waiting = [delivery];
+    else this.waiting.push(delivery);
+  }
+
+  /** Notes that the messages up to `seq` which have not arrived have expired or are gone. `onPushed` follows. */
+  skipTo(seq: number): void {
+    this.pushedSeq = Math.max(this.pushedSeq, seq);
+  }
+
+  onPushed(usedCredit: number): void {
+    this.credit -= usedCredit;
+    this.onArrival();
+  }
+
+  onRead(): void {
+    this.isReading = false;
+    if (!this.session.ended) this.onArrival();
+  }
+
+  private onArrival(): void {
+    this.returns?.returnOfLeft();
+    this.pump();
+    this.session.resumeOrdered();
+  }
+
+  read(deliveries: readonly StoredDelivery[], from: number, countMax: number): void {
+    if (this.isReading) return;
+    const { mayReadAhead } = this.session.io.pressure;
+    this.isReading = true;
+    this.all.reader.read(
+      this,
+      deliveries,
+      from,
+      Math.min(deliveries.length, from + (mayReadAhead ? countMax : 1)),
+    );
+  }
+
+  private forget({ entry }: StoredDelivery): void {
+    this.waitingCredit -= entry.credit;
+    this.all.cache.release(entry.message);
+  }
+
+  override shrink(): void {
+    super.shrink();
+    if (this.waiting.length === 0) this.waiting = NO_DELIVERIES;
+    if (this.finished.length === 0) this.finished = NO_SEQS;
+  }
+
+  /** The unsent messages stay in the inbox. */
+  close(): void {
+    this.all.remove(this);
+    this.followed?.abandon();
+    this.prefetched?.abandon();
+    this.prefetched = null;
+    while (this.head < this.waiting.length) this.forget(this.waiting[this.head++]!);
+    for (const { entry } of this.overtaken?.takeAll() ?? []) this.all.cache.release(entry.message);
+  }
+
+  // -- shared groups -----------------------------------------------------------------------------------------
+
+  returnInFlight(): void {}
+
+  /** Returns the messages now, and as they arrive from the inbox. */
+  protected returnUnsent({ filter }: LocalGroup): void {
+    (this.returns ??= new UnsentReturns(this, this.all.cache)).addLeft(filter);
+    this.onArrival();
+  }
+
+  /** Returns the unsent messages of the shared group `key` that the inbox has pushed so far. */
+  yieldToIdle(key: string, done: () => void): void {
+    (this.returns ??= new UnsentReturns(this, this.all.cache)).returnOfGroup(key);
+    this.pump();
+    done();
+  }
+
+  removeUnsent(isReturned: (delivery: StoredDelivery) => boolean): void {
+    this.unpackAll();
+    const { returned = [], kept = [] } = Object.groupBy(this.waiting.slice(this.head), delivery =>
+      isReturned(delivery) ? 'returned' : 'kept',
+    );
+    this.waiting = kept;
+    this.head = 0;
+    for (const delivery of returned) this.forget(delivery);
+    if (returned.length > 0) this.all.reportLater(this);
+  }
+
+  // -- sending -----------------------------------------------------------------------------------------------
+
+  /** Sends waiting messages while the in-flight limit and the socket allow, and pulls more when credit runs low. */
+  pump(): void {
+    const { waiting, session } = this;
+    if (this.isPaused) return;
+    while ((!this.isEmpty || this.sendPrefetched()) && !this.isWindowFull && session.canWrite()) {
+      const next = waiting[this.head]!;
+      if (next.isDropped) this.head++;
+      else if (!this.send(next)) break;
+      this.forget(next);
+    }
+    if (this.head === waiting.length) {
+      empty(waiting);
+      this.head = 0;
+      if (this.copyBalance?.isObsolete(session.turns.monotonicMs())) this.copyBalance = null;
+    } else {
+      this.all.watch(this);
+      if (this.head > 512) {
+        waiting.splice(0, this.head);
+        this.head = 0;
+      }
+    }
+    if (!session.ended) this.pull(0);
+    this.qos0Paths?.onPumped();
+  }
+
+  /** Sends the oldest waiting message, or finishes it unsent. Returns false if it must go on waiting. */
+  private send(delivery: StoredDelivery): boolean {
+    const { session } = this;
+    const { seq, entry } = delivery;
+    const { head, message } = entry;
+    const { qos, retain, ids, isShared } = head;
+    const publication = this.all.cache.get(message);
+    if (publication === null) {
+      this.read(this.waiting, this.head, this.inflightMax - this.inflightCount);
+      return false;
+    }
+    const verdict = session.outputOrder?.judgeStored(delivery, publication) ?? 'send';
+    if (verdict !== 'send') return verdict === 'held' && this.setAside(delivery);
+    const mayRead =
+      session.readAcl === null || session.readAcl.allowsQueued({ publication, qos, ids, isShared, seq });
+    if (mayRead === undefined) return false;
+    if (qos === 0) return this.sendQos0(delivery, publication, mayRead);
+    const id = this.takeSeq(seq, qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC)
+      ? idOf(seq)
+      : this.takeOtherId(seq, qos);
+    if (id === 0) return false;
+    this.head++;
+    const dup = seq <= this.redeliverTo ? 1 : 0;
+    if (seq > this.sentSeq) this.sentSeq = seq;
+    // A redelivery is sent even if it is superseded, because the client may have begun to receive it.
+    const isNeedless = !this.isNews(publication, head, seq) && dup === 0;
+    if (!isNeedless && !mayRead) countDenied(session, publication);
+    if (isNeedless || !mayRead || !session.write(publication, qos, id, dup, retain, ids)) {
+      session.hooks.deliveries?.unsent(this, publication, seq);
+      this.finish(id);
+    } else session.hooks.deliveries?.sent(this, publication, seq, id, isShared);
+    return true;
+  }
+
+  /** A message at QoS 0 is finished when it is sent. */
+  private sendQos0(
+    { seq, entry: { head } }: StoredDelivery,
+    publication: Publication,
+    mayRead: boolean,
+  ): true {
+    const { session } = this;
+    this.head++;
+    if (seq > this.sentSeq) this.sentSeq = seq;
+    if (!head.isShared) this.qos0Paths?.noteStored(publication, head.ids);
+    if (!mayRead) countDenied(session, publication);
+    else if (this.qos0Paths?.isTooLate(publication, seq)) session.connection.dropQos0(publication);
+    else if (this.isNews(publication, head, seq)) session.write(publication, 0, 0, 0, head.retain, head.ids);
+    this.finishSeq(seq);
+    return true;
+  }
+
+  private setAside(delivery: StoredDelivery): true {
+    this.head++;
+    this.all.cache.hold(delivery.entry.message);
+    (this.overtaken ??= new Fifo()).push(delivery);
+    return true;
+  }
+
+  /** Returns the oldest message that was set aside to its place among the waiting ones. */
+  sendOvertaken(): void {
+    const { waiting } = this;
+    const delivery = this.overtaken!.shift()!;
+    let at = this.head;
+    while (at < waiting.length && waiting[at]!.seq < delivery.seq) at++;
+    if (waiting === NO_DELIVERIES) this.waiting = [delivery];
+    else waiting.splice(at, 0, delivery);
+    this.waitingCredit += delivery.entry.credit;
+    this.pump();
+  }
+
+  /** Returns false if the client already has this message, or a newer one in place of a retained message. */
+  private isNews(publication: Publication, { retain, ids, isShared }: EntryHead, seq: number): boolean {
+    // A shared group's copy has no live counterpart, and does not stand for the copy of any other subscription.
+    if (isShared) return true;
+    if (this.resumesRepair && seq <= this.resumedSeq && isLookedUp(publication, retain)) return false;
+    if (this.copyBalance?.admitsStored(publication, ids) === false) return false;
+    return this.session.retainedFeed?.shouldSendStored(publication, retain, ids, seq) !== false;
+  }
+
+  private takeSeq(seq: number, state: number): boolean {
+    const id = idOf(seq);
+    if (seq - id !== this.seqBase) {
+      this.otherSeqs = new Map(this.someIds(IDS).map(other => [other, this.seqOf(other)]));
+      this.seqBase = seq - id;
+    }
+    return this.take(id, state);
+  }
+
+  /**
+   * Returns 0 for a message whose id is still used by the one 65,535 earlier, because a client needs the same id at each
+   * redelivery. A receiver inside the broker does not, and may keep one message for a long time.
+   */
+  private takeOtherId(seq: number, qos: number): number {
+    if (qos !== 1 || !this.session.takesAnyPacketId) return 0;
+    const id = this.takeSpareId(() => 0);
+    (this.otherSeqs ??= new Map()).set(id, seq);
+    return id;
+  }
+
+  /** Returns the sequence number of a message in flight. */
+  seqOf(id: number): number {
+    return this.otherSeqs?.get(id) ?? this.seqBase + id;
+  }
+
+  // -- acknowledgements --------------------------------------------------------------------------------------
+
+  /** PUBREL is sent only after the inbox has durably recorded the receipt. */
+  protected onReceived(id: number): void {
+    this.advance(id, AWAITING.STORED_PUBREC);
+    if (this.received === null) this.all.reportLater(this);
+    (this.received ??= []).push(id);
+  }
+
+  private flushReceived(ids: readonly number[]): void {
+    const { session } = this;
+    const { caller } = session.router;
+    const onReply = (status: Status) => {
+      if (session.ended) return;
+      if (status !== STATUS.OK) return session.onStoreLost(lossOf(status));
+      for (const id of ids) this.sendPubrel(id);
+    };
+    const call = callback(onReply, reason => session.onStoreLost(reason));
+    this.received = null;
+    writeSeqs(
+      caller.begin(OP.INBOX_RECEIVED, call),
+      this.attachment,
+      ids.map(id => this.seqOf(id)),
+    );
+    caller.send(this.store);
+  }
+
+  /** Has the inbox forget a packet id of the client. The PUBRELs of a turn share a request if the store allows that. */
+  releaseLater(packetId: number): void {
+    if (this.released === null) this.all.reportLater(this);
+    const countMax = this.session.dispatcher.inserts.takesSourcesAt(this.store) ? RELEASED_MAX : 1;
+    if ((this.released ??= []).push(packetId) >= countMax) this.flushReleased(this.released);
+  }
+
+  private flushReleased(packetIds: readonly number[]): void {
+    const { session } = this;
+    this.released = null;
+    releaseReceived(this, packetIds, loss => {
+      if (session.ended) return;
+      if (loss !== undefined) return session.onStoreLost(loss);
+      for (const packetId of packetIds) session.onReleased(packetId);
+    });
+  }
+
+  protected onFinished(id: number): void {
+    this.finish(id);
+  }
+
+  private finish(id: number): void {
+    this.finishSeq(this.seqOf(id));
+    this.release(id);
+  }
+
+  private finishSeq(seq: number): void {
+    if (this.finished.length === 0) this.all.reportLater(this);
+    if (this.finished === NO_SEQS) this.finished = [seq];
+    else this.finished.push(seq);
+  }
+
+  /** The id is far from those of the next and the last messages. */
+  takeSpareId(draw: () => number): number {
+    return this.takeNext(this.sentSeq + (IDS >> 2) + (draw() % (IDS >> 1)), AWAITING.PUBACK);
+  }
+
+  override release(id: number): void {
+    if (this.otherSeqs?.delete(id) && this.otherSeqs.size === 0) this.otherSeqs = null;
+    super.release(id);
+  }
+
+  /** Reports the received, released, finished and returned messages to the inbox, at the end of the turn and before a detach. */
+  flushFinished(): void {
+    if (this.received !== null) this.flushReceived(this.received);
+    if (this.released !== null) this.flushReleased(this.released);
+    const { finished } = this;
+    const returned = this.returns?.seqs ?? NO_SEQS;
+    if (finished.length + returned.length === 0) return;
+    this.all.countFinished(this, finished.length);
+    const { router } = this.session;
+    const writer = router.caller.begin(OP.INBOX_ACKED, null);
+    writeSeqs(writer, this.attachment, finished);
+    if (returned.length > 0) writeSeqList(writer, returned);
+    router.caller.send(this.store);
+    empty(finished);
+    empty(returned);
+  }
+}
+
+/** Empties an array. Setting its length would call into the engine, and make the next push allocate. */
+function empty(items: unknown[]): void {
+  while (items.length > 0) items.pop();
+}
+
+function idOf(seq: number): number {
+  return ((seq - 1) % IDS) + 1;
+}

@@ -1,0 +1,178 @@
+import { PRESSURE } from '../../../common/base/memory-pressure.js';
+import { REASON } from '../../codec/codec.js';
+import type { Publication } from '../message/publication.js';
+import type { Subscription } from '../message/subscription.js';
+import { copiesOf } from '../routing/subscriber-list.js';
+import { MemoryQueue } from './memory-queue.js';
+import { sendQos0 } from './qos0.js';
+import { ordinarySubscriptionsTo } from './read-acl.js';
+import type { DropPlace, QueueOwner } from './session-queue.js';
+
+/** The memory for the missed messages of all sessions of a thread. A message counts once for each session. */
+const BYTES_MAX = 64 * 1024 * 1024;
+/** A session with more subscriptions has all of them looked up again, because matching each dropped message would be slow. */
+const MATCHED_MAX = 64; // @tiny 1 2
+const LOST_DELETIONS =
+  'this client has missed more deletions of retained messages than the node can repeat; connect and subscribe again';
+
+interface Missed {
+  readonly copy: Publication;
+  readonly place: DropPlace;
+  /** The subscription for which a lookup has found the message. */
+  readonly lookedUpFor: Subscription | undefined;
+}
+
+/** The sessions of one thread that have missed messages. */
+export class MissedBudget {
+  bytes = 0;
+  readonly sessions = new Set<QueueOwner>();
+
+  /** A buffer that new messages keep filled never drains, so nothing else may resume such a session. */
+  tick(): void {
+    for (const session of this.sessions) if (!session.connection.isFull) session.connection.resumeSending();
+  }
+}
+
+/**
+ * Makes a slow subscriber end with the true state. It keeps the latest message of each topic on which a message with RETAIN
+ * was dropped, and sends it when the session has room. A later message on the topic takes its place.
+ *
+ * The messages take at most `connectionBufferBytesMax`. Beyond that, the retained messages of their subscriptions are
+ * looked up again instead. A lookup cannot find a deletion, so those stay. If even they do not fit, the client is
+ * disconnected when it has caught up. The object exists only while something is owed.
+ */
+export class MissedMessages {
+  private readonly session: QueueOwner;
+  private readonly budget: MissedBudget;
+  private readonly byTopic = new Map<string, Missed>();
+  private bytes = 0;
+  /** The filters that must be looked up again. Null while the messages fit. */
+  private outdated: Set<string> | null = null;
+  private hasLostDeletion = false;
+  /** The copy of the live message that has last taken the place of a missed one. */
+  private successor: Publication | null = null;
+
+  constructor(session: QueueOwner, budget: MissedBudget) {
+    this.session = session;
+    this.budget = budget;
+    budget.sessions.add(session);
+  }
+
+  /** Returns whether a dropped message without RETAIN must be noted, because it is the latest of a missed topic. */
+  isSuccessor(publication: Publication): boolean {
+    return this.successor !== null && this.successor === publication.compactCopy();
+  }
+
+  /** Notes a dropped message. Several that leave the end of a line together must be noted newest first. */
+  note(publication: Publication, place: DropPlace, lookedUpFor: Subscription | undefined): void {
+    const topic = nameOf(publication);
+    if (this.byTopic.get(topic)?.place === 'newest') return;
+    this.remove(topic);
+    const isDeletion = publication.payloadBytes === 0;
+    if (this.outdated === null && !this.fits(publication)) this.giveUpMessages();
+    if (this.outdated !== null && !isDeletion) this.markOutdated(publication);
+    else if (!this.fits(publication)) this.hasLostDeletion = true;
+    else {
+      const copy = publication.compactCopy();
+      this.byTopic.set(topic, { copy, place, lookedUpFor });
+      this.count(copy.costBytes);
+    }
+  }
+
+  private fits({ costBytes, payloadBytes }: Publication): boolean {
+    const { connection, io } = this.session;
+    if (payloadBytes > 0 && io.pressure.memoryPressure >= PRESSURE.NO_BUFFERING) return false;
+    // Deletions have the second half of the thread's memory to themselves.
+    return (
+      this.bytes + costBytes <= connection.policy.limits.connectionBufferBytesMax &&
+      this.budget.bytes + costBytes <= (payloadBytes > 0 ? BYTES_MAX / 2 : BYTES_MAX)
+    );
+  }
+
+  private giveUpMessages(): void {
+    const { subscriptions } = this.session;
+    this.outdated = new Set(subscriptions.size > MATCHED_MAX ? subscriptions.filters() : []);
+    for (const [topic, { copy }] of this.byTopic) {
+      if (copy.payloadBytes === 0) continue;
+      this.markOutdated(copy);
+      this.remove(topic);
+    }
+  }
+
+  private markOutdated(publication: Publication): void {
+    if (this.outdated!.size >= this.session.subscriptions.size) return;
+    for (const { filter } of ordinarySubscriptionsTo(this.session, publication)) this.outdated!.add(filter);
+  }
+
+  private remove(topic: string): void {
+    const missed = this.byTopic.get(topic);
+    if (missed !== undefined) this.count(-missed.copy.costBytes);
+    this.byTopic.delete(topic);
+  }
+
+  private count(bytes: number): void {
+    this.bytes += bytes;
+    this.budget.bytes += bytes;
+  }
+
+  /** Must be called for each live message before it is sent, queued or dropped. */
+  forget(publication: Publication): void {
+    const topic = nameOf(publication);
+    const missed = this.byTopic.get(topic);
+    // A session with several copies of a message may just have missed an earlier one.
+    if (missed === undefined || missed.copy === publication.compactCopy()) return;
+    this.remove(topic);
+    this.successor = publication.compactCopy();
+  }
+
+  /** A message that is sent after another was displaced from the head of the queue is the newer one. */
+  onWritten(publication: Publication): void {
+    const topic = nameOf(publication);
+    if (this.byTopic.get(topic)?.place === 'oldest') this.remove(topic);
+  }
+
+  /** Sends what the session has room for. */
+  pump(): void {
+    const { session } = this;
+    for (const [topic, missed] of this.byTopic) if (!this.send(topic, missed)) return;
+    const { outdated, hasLostDeletion } = this;
+    if (outdated !== null && !(session.queue.canSendNow(1) && session.retainedFeed === null)) return;
+    if (hasLostDeletion && session.connection.unsentBytes + session.queue.inflightCount > 0) return;
+    this.close();
+    if (hasLostDeletion) {
+      session.io.clientLog.rejected(session.connection, { reasonCode: REASON.quotaExceeded }, LOST_DELETIONS);
+      session.connection.disconnect(REASON.quotaExceeded, LOST_DELETIONS, 'keep-will');
+    } else if (outdated !== null) session.lookUpAgain([...outdated]);
+  }
+
+  /** Returns false if the message must go on waiting. */
+  private send(topic: string, { copy, lookedUpFor, place }: Missed): boolean {
+    const { session } = this;
+    const { queue, readAcl } = session;
+    if (!session.canWrite() || session.outputOrder !== null || queue.qos0Paths?.isMoving) return false;
+    const readable = ordinarySubscriptionsTo(session, copy).filter(
+      one => (lookedUpFor ?? one).filter === one.filter && readAcl?.allows(one, topic) !== false,
+    );
+    const copies = copiesOf(readable);
+    const needsQueue = !queue.isStored && copy.qos > 0 && copies.some(({ qos }) => qos > 0);
+    if ((needsQueue || place === 'oldest') && !queue.canSendNow(1)) return false;
+    this.remove(topic);
+    for (const subscription of copies) {
+      const qos = Math.min(copy.qos, subscription.qos);
+      if (qos === 0) sendQos0(session, copy, subscription);
+      else if (lookedUpFor !== undefined && queue instanceof MemoryQueue)
+        queue.offerRetained(copy, subscription, qos);
+      else queue.offer(copy, subscription, qos);
+    }
+    return true;
+  }
+
+  close(): void {
+    this.count(-this.bytes);
+    this.byTopic.clear();
+    this.budget.sessions.delete(this.session);
+    this.session.missed = null;
+  }
+}
+
+const nameOf = ({ topic, topicBytes }: Publication): string => topic?.name ?? topicBytes.toString('utf8');

@@ -1,0 +1,452 @@
+import type { ByteReader } from '../../../common/base/bytes.js';
+import { type CounterBlock, HOST_HOPS } from '../../../common/base/metrics.js';
+import { OP, STATUS, type Status } from '../../../common/contract/contract.js';
+import { WANTS } from '../../../common/contract/interest.js';
+import {
+  countWithoutReply,
+  encodeTake,
+  isPacket,
+  readStatuses,
+  writeHostPublish,
+} from '../../../common/contract/remote.js';
+import type { Drops } from '../message/drops.js';
+import { failureOf } from '../message/failure.js';
+import type { Publication } from '../message/publication.js';
+import type { HostTarget } from '../message/receivers.js';
+import type { Source } from '../message/source.js';
+import type { Topic } from '../message/topic.js';
+import type { Offer } from '../message/topic-group.js';
+import type { Call, Caller } from '../peers/caller.js';
+import type { Remote } from '../peers/remote.js';
+import type { Router } from '../routing/router.js';
+
+/** The WANTS bits that decide whether a node gets a message and must reply (contract/interest.ts). */
+const { LIVE, QUEUED } = WANTS;
+
+/**
+ * The time for which another node's reply is awaited. The publisher is then acknowledged, because the link has the
+ * message.
+ */
+export const REPLY_TIMEOUT_MS = 750;
+/** Publishers of QoS 0 no longer pause for a full link that has made no progress for this many tenths of a second. */
+const STUCK_TICKS = 2;
+
+/** Messages of one source in one frame, whose reply is waited for until `dueMs`, by the monotonic clock. */
+export interface FrameCall extends Call {
+  readonly source: Source;
+  /** True once the reply has arrived or is no longer awaited. */
+  readonly isDone: boolean;
+  dueMs: number;
+  add(publication: Publication): void;
+  expire(): void;
+}
+
+/** Describes the last frame sent to a node, so that matching messages can be appended to it. */
+class OpenFrame {
+  /** The link's id for the frame, or 0 if there is none. */
+  id = 0;
+  topic: Topic | null = null;
+  /** Identifies the frame's publisher and the MQTT version of its packets. */
+  key = 0;
+  /** The timestamp that the frame's messages share, or 0 if they need none. */
+  stampMs = 0;
+  offer: Offer | null = null;
+  call: FrameCall | null = null;
+}
+
+/** A QoS 1 or 2 message that waits for a full link to drain. */
+interface Waiting {
+  readonly publication: Publication;
+  readonly source: Source;
+  readonly target: HostTarget;
+}
+
+/**
+ * Sends messages to other nodes: one copy to each node with subscribers, which finds them itself (ingress.ts).
+ *
+ * If the link has capacity, the message is sent. If a subscriber there wants QoS 1 or 2, the node replies when it has
+ * queued the message. If the link is full, the outcome depends on those subscribers:
+ *
+ * - If all want QoS 0, the message is sent, and the publisher's reading pauses for at most 200 ms. If the link has made
+ *   no progress for that long, or holds twice its limit, the message needs the node's memory for bursts
+ *   (connection/overflow-budget.ts). Without that it is dropped and counted.
+ * - If one wants QoS 1 or 2, the message waits here in order, and `pendingPublishMax` eventually pauses its publisher.
+ *
+ * A reply is awaited for at most 750 ms after the link has taken the message. After that the message is lost only if
+ * this process dies before the link has delivered it, or if the link is given up (links/links.ts). The messages of such a
+ * link are counted as dropped, although some may have arrived, and so are later ones, for which nobody waits.
+ *
+ * If the receiving thread dies, its unanswered QoS 1 messages are resent. QoS 2 messages are not, because they must not
+ * arrive twice.
+ */
+export class Egress {
+  /** True if the current input went to a full link, so that its source must be paused. */
+  hitFullLink = false;
+  /** The nodes whose process keeps standing still (ops/serving). No publisher waits for their replies. */
+  slowPeers: readonly number[] = [];
+  private readonly remote: Remote;
+  private readonly caller: Caller;
+  private readonly counters: CounterBlock;
+  private readonly drops: Drops;
+  private readonly clusterMs: () => number;
+  private readonly monotonicMs: () => number;
+  private readonly mayOverflow: (peer: number) => boolean;
+  /** The last frame to each peer since the last flush. */
+  private readonly frames = new Map<number, OpenFrame>();
+  /** The messages that wait for a full link, by peer. A peer without any has no entry. */
+  private readonly waiting = new Map<number, Waiting[]>();
+  /** The calls with a reply time-out, in the order in which they were sent. */
+  private readonly timedCalls: FrameCall[] = [];
+  private timedHead = 0;
+
+  constructor(
+    remote: Remote,
+    { caller, counters }: Pick<Router, 'caller' | 'counters'>,
+    drops: Drops,
+    clusterMs: () => number,
+    monotonicMs: () => number,
+    mayOverflow: (peer: number) => boolean,
+  ) {
+    this.remote = remote;
+    this.mayOverflow = mayOverflow;
+    this.caller = caller;
+    this.counters = counters;
+    this.drops = drops;
+    this.clusterMs = clusterMs;
+    this.monotonicMs = monotonicMs;
+  }
+
+  /** Sends a message to all nodes that want its topic, and counts the awaited replies in `waits`. */
+  forward(publication: Publication, source: Source): void {
+    const { hosts } = publication.topic!.receivers;
+    publication.receivers += hosts.length;
+    let isWritten = false;
+    for (const target of hosts) {
+      const { peer } = target;
+      // Stored sessions on that node get the message from their inbox instead.
+      if (publication.qos > 0 && (target.wants & LIVE) === 0) continue;
+      if (!this.remote.has(peer)) {
+        this.drops.drop('link_lost', publication, source);
+        continue;
+      }
+      const isQueued = publication.qos > 0 && (target.wants & QUEUED) !== 0;
+      const isFull = this.remote.congested(peer);
+      if (isQueued && (isFull || this.waiting.has(peer))) {
+        publication.waits++;
+        this.wait(publication, source, target);
+        continue;
+      }
+      if (isFull && !this.admitsQos0(peer)) {
+        this.drops.drop('link_congested', publication, source);
+        continue;
+      }
+      // The wait for a node that is already late would only end in its time-out.
+      const needsReply = isQueued && !this.remote.isLate(peer) && !this.slowPeers.includes(peer);
+      if (needsReply) publication.waits++;
+      if (this.appendToFrame(publication, source, peer, null, needsReply)) continue;
+      const call = needsReply ? this.callFor(publication, source, target) : null;
+      if (isWritten) this.caller.repeat(call);
+      else this.write(publication, source, null, call);
+      isWritten = true;
+      this.send(publication, source, peer, null, call);
+    }
+  }
+
+  /**
+   * Appends the message to the last frame, if that frame holds messages of the same publisher and topic. Returns false
+   * if the message needs its own frame.
+   */
+  appendToFrame(
+    publication: Publication,
+    source: Source,
+    peer: number,
+    offer: Offer | null,
+    needsReply: boolean,
+  ): boolean {
+    const frame = this.frames.get(peer);
+    if (frame === undefined || frame.topic !== publication.topic || frame.offer !== offer) return false;
+    if (publication.count > 1) return false;
+    const { call } = frame;
+    if (frame.key !== keyOf(publication, source) || needsReply !== (call !== null) || !isPacket(publication))
+      return false;
+    if (frame.stampMs !== stampOf(publication, offer)) return false;
+    if (call !== null && (call.isDone || call.source !== source)) return false;
+    const { buffer, passStart, passEnd } = publication;
+    if (!this.remote.extend(peer, frame.id, buffer, passStart, passEnd)) return false;
+    call?.add(publication);
+    this.counters.values[HOST_HOPS]! += 1;
+    return true;
+  }
+
+  private write(
+    publication: Publication,
+    source: Source,
+    offer: Offer | null,
+    call: Call | null,
+    requestsName = false,
+  ): void {
+    const isBatch = publication.count > 1;
+    const writer = this.caller.begin(isBatch ? OP.HOST_BATCH : OP.HOST_PUBLISH, call);
+    const { nameBytes } = publication.topic!.tenant;
+    const key = offer === null ? source.sourceKey : offer.group.sourceOf(source);
+    const group = requestsName ? { keyBytes: offer!.keyBytes, take: encodeTake(offer!.take, true) } : offer;
+    const deduplicationId = offer === null ? publication.deduplicationId : 0;
+    const isStamped = stampOf(publication, offer) !== 0;
+    writeHostPublish(
+      writer,
+      nameBytes,
+      key,
+      this.clusterMs(),
+      publication,
+      group,
+      deduplicationId,
+      isStamped,
+      isBatch,
+    );
+  }
+
+  /** Sends the frame that `write` has prepared, and remembers it so that later messages can be appended. */
+  private send(
+    publication: Publication,
+    source: Source,
+    peer: number,
+    offer: Offer | null,
+    call: FrameCall | null,
+  ): void {
+    this.caller.send(peer);
+    this.counters.values[HOST_HOPS]! += publication.count;
+    let frame = this.frames.get(peer);
+    if (frame === undefined) this.frames.set(peer, (frame = new OpenFrame()));
+    frame.id = this.remote.lastFrame(peer);
+    frame.topic = isPacket(publication) && publication.count === 1 ? publication.topic : null;
+    frame.key = keyOf(publication, source);
+    frame.stampMs = stampOf(publication, offer);
+    frame.offer = offer;
+    frame.call = call;
+  }
+
+  /**
+   * Returns whether the link to a node can take a shared-group offer. A full link takes it only if `isLast` says that
+   * no other destination can.
+   */
+  admits(peer: number, isLast: boolean, qos: number): boolean {
+    if (!this.remote.has(peer)) return false;
+    if (!this.remote.congested(peer)) return true;
+    if (!isLast) return false;
+    if (this.remote.overfull(peer)) return qos === 0 && this.admitsQos0(peer);
+    this.hitFullLink = true;
+    return true;
+  }
+
+  /** Returns whether a node exists and its link is full. */
+  isFull(peer: number): boolean {
+    return this.remote.has(peer) && this.remote.congested(peer);
+  }
+
+  /** Offers a message to a shared group's members on another node; `call` is null where no reply is wanted. */
+  offer(
+    publication: Publication,
+    source: Source,
+    peer: number,
+    offer: Offer,
+    call: FrameCall | null,
+    requestsName: boolean,
+  ): void {
+    this.write(publication, source, offer, call, requestsName);
+    if (call !== null) this.awaitResponse(call);
+    this.send(publication, source, peer, offer, call);
+    if (requestsName) this.frames.get(peer)!.topic = null;
+  }
+
+  /** Sends a stored status to one node, and awaits no reply. */
+  resend(status: Publication, tenant: string, peer: number): void {
+    const writer = this.caller.begin(OP.HOST_PUBLISH, null);
+    writeHostPublish(
+      writer,
+      Buffer.from(tenant),
+      0,
+      this.clusterMs(),
+      status,
+      null,
+      status.deduplicationId,
+      true,
+    );
+    this.caller.send(peer);
+    this.counters.values[HOST_HOPS]! += 1;
+  }
+
+  /** Starts the reply time-out, after which `call.expire` is called. */
+  awaitResponse(call: FrameCall): void {
+    call.dueMs = this.monotonicMs() + REPLY_TIMEOUT_MS;
+    this.timedCalls.push(call);
+  }
+
+  /** Returns whether a QoS 0 message may be added to a full link. */
+  private admitsQos0(peer: number): boolean {
+    const isStuck = this.remote.stuckTicks(peer) >= STUCK_TICKS;
+    if ((isStuck || this.remote.overfull(peer)) && !this.mayOverflow(peer)) return false;
+    if (!isStuck) this.hitFullLink = true;
+    return true;
+  }
+
+  private wait(publication: Publication, source: Source, target: HostTarget): void {
+    const queue = this.waiting.get(target.peer);
+    const entry = { publication, source, target };
+    if (queue === undefined) this.waiting.set(target.peer, [entry]);
+    else queue.push(entry);
+  }
+
+  private callFor(publication: Publication, source: Source, target: HostTarget): HostCall {
+    const call = new HostCall(this, publication, source, target, this.monotonicMs() + REPLY_TIMEOUT_MS);
+    this.timedCalls.push(call);
+    return call;
+  }
+
+  /** Sends the waiting messages after the link to `peer` has drained or has been replaced. */
+  onDrained(peer: number): void {
+    const queue = this.waiting.get(peer);
+    if (queue === undefined) return;
+    this.waiting.delete(peer);
+    let sent = 0;
+    while (sent < queue.length && !this.remote.congested(peer)) this.sendWaiting(queue[sent++]!);
+    if (sent < queue.length) this.waiting.set(peer, queue.slice(sent));
+  }
+
+  private sendWaiting({ publication, source, target }: Waiting): void {
+    const { peer } = target;
+    if (this.appendToFrame(publication, source, peer, null, true)) return;
+    const call = this.callFor(publication, source, target);
+    this.write(publication, source, null, call);
+    this.send(publication, source, peer, null, call);
+  }
+
+  /**
+   * Handles a message whose receiving node or thread died before replying. Only QoS 1 is resent, and only to a node
+   * that still exists.
+   */
+  onLost(publication: Publication, source: Source, target: HostTarget): void {
+    if (publication.qos === 1 && this.remote.has(target.peer))
+      return this.sendWaiting({ publication, source, target });
+    this.drops.drop('link_lost', publication, source);
+    source.settle(publication);
+  }
+
+  countLost(messages: number): void {
+    this.drops.count('link_lost', messages);
+  }
+
+  /** Handles a frame of a discarded link. Messages that await a reply are left to their calls. */
+  onDiscarded(bytes: Buffer, start: number, end: number): void {
+    if (bytes[start] === OP.HOST_PUBLISH || bytes[start] === OP.HOST_BATCH)
+      this.countLost(countWithoutReply(bytes, start, end));
+  }
+
+  /** Returns the peers that were sent a message since the last call. */
+  takeUsedLinks(): number[] {
+    const peers = [...this.frames.keys()];
+    this.frames.clear();
+    return peers;
+  }
+
+  /** Stops waiting for a node that has left the cluster or was given up. */
+  lose(peer: number): void {
+    this.frames.delete(peer);
+    const queue = this.waiting.get(peer) ?? [];
+    this.waiting.delete(peer);
+    for (const { publication, source, target } of queue) this.onLost(publication, source, target);
+  }
+
+  tick(): void {
+    const { timedCalls } = this;
+    const nowMs = this.monotonicMs();
+    while (this.timedHead < timedCalls.length) {
+      const call = timedCalls[this.timedHead]!;
+      if (!call.isDone && call.dueMs > nowMs) break;
+      this.timedHead++;
+      call.expire();
+    }
+    if (this.timedHead * 2 < timedCalls.length) return;
+    timedCalls.splice(0, this.timedHead);
+    this.timedHead = 0;
+  }
+}
+
+/** Returns a key that is equal for packets of the same publisher and MQTT version, which may share a frame. */
+function keyOf({ passIsV5 }: Publication, { sourceKey }: Source): number {
+  return sourceKey * 2 + (passIsV5 ? 1 : 0);
+}
+
+/**
+ * Returns the time of a message's arrival if the message expires, or if a session may get another copy of it,
+ * stored or retained. Otherwise it returns 0.
+ */
+function stampOf(
+  { qos, retain, topic, publishedAtMs, expirySeconds }: Publication,
+  offer: Offer | null,
+): number {
+  if (expirySeconds > 0 || retain) return publishedAtMs;
+  const isQueued = topic!.receivers.spans !== null && (qos > 0 || topic!.tenant.queuesQos0);
+  return offer === null && isQueued ? publishedAtMs : 0;
+}
+
+/** Awaits another node's reply that its connected sessions have the messages of one frame. */
+class HostCall implements FrameCall {
+  readonly dueMs: number;
+  isDone = false;
+  private publications: Publication[];
+  /** The number of messages that were acknowledged without a reply. */
+  private expired = 0;
+  readonly source: Source;
+  private readonly target: HostTarget;
+  private readonly egress: Egress;
+
+  constructor(egress: Egress, publication: Publication, source: Source, target: HostTarget, dueMs: number) {
+    this.egress = egress;
+    this.publications = [publication];
+    this.source = source;
+    this.target = target;
+    this.dueMs = dueMs;
+  }
+
+  add(publication: Publication): void {
+    this.publications.push(publication);
+  }
+
+  onReply(status: Status, body: ByteReader): void {
+    const publications = this.end();
+    if (status !== STATUS.OK || body.remaining > 0) {
+      const statuses = readStatuses(
+        body,
+        publications.reduce((sum, { count }) => sum + count, 0),
+        status,
+      );
+      for (const publication of publications)
+        for (const [at, one] of statuses.splice(0, publication.count).entries()) {
+          if (one === STATUS.FULL) publication.refuseForFullQueue(at);
+          else if (one !== STATUS.OK) publication.refuse(failureOf(one));
+        }
+    }
+    for (const publication of publications) this.source.settle(publication);
+  }
+
+  onLost(): void {
+    this.egress.countLost(this.expired);
+    for (const publication of this.end()) this.egress.onLost(publication, this.source, this.target);
+  }
+
+  /** Acknowledges the messages without a reply, because the time-out has passed. */
+  expire(): void {
+    for (const publication of this.end()) {
+      this.expired += publication.count;
+      this.source.settle(publication);
+    }
+  }
+
+  /** Ends the call and returns the messages that were waiting for it. */
+  private end(): Publication[] {
+    const { publications } = this;
+    this.isDone = true;
+    this.publications = [];
+    return publications;
+  }
+}

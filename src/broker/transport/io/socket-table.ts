@@ -1,0 +1,57 @@
+/** Reads the queues of all TCP sockets from Linux's tables, because Node.js cannot ask a socket for its own. */
+
+import { closeSync, openSync, readSync } from 'node:fs';
+import { plainAddress } from '../../../common/base/ip.js';
+import type { SocketQueues, SocketTable } from '../transport.js';
+import { ipv6Text } from './proxy-protocol.js';
+
+const FILES = ['/proc/self/net/tcp', '/proc/self/net/tcp6'];
+/** The kernel returns a page of whole lines for each read. */
+const READ_BYTES = 64 * 1024;
+/** Matches the local port, the remote address and port, and both queues, unless the socket listens or they are empty. */
+const ROW = /:(\w{4}) (\w+):(\w{4}) (?!0A)\w\w (?!0{8}:0{8})(\w{8}):(\w{8})/g;
+
+/** Returns the sockets of this network namespace that have a queue now. A table that cannot be read has none. */
+export function readSocketTable(): SocketTable {
+  return parseSocketTable(readPages());
+}
+
+function* readPages(): Generator<string> {
+  const buffer = Buffer.allocUnsafe(READ_BYTES);
+  for (const file of FILES) {
+    let fd: number | undefined;
+    try {
+      fd = openSync(file, 'r');
+      for (let length = readSync(fd, buffer); length > 0; length = readSync(fd, buffer))
+        yield buffer.toString('latin1', 0, length);
+    } catch {
+      // A kernel without IPv6 has no second table.
+    } finally {
+      if (fd !== undefined) closeSync(fd);
+    }
+  }
+}
+
+export function parseSocketTable(pages: Iterable<string>): SocketTable {
+  const sockets = new Map<string, SocketQueues>();
+  for (const page of pages)
+    for (const [, localPort, address, port, send, receive] of page.matchAll(ROW)) {
+      const queues = { sendBytes: hex(send!), receiveBytes: hex(receive!) };
+      const client = `${hex(localPort!)} ${addressOf(address!)}`;
+      sockets.set(`${client} ${hex(port!)}`, queues);
+      if (queues.sendBytes > (sockets.get(`${client} 0`)?.sendBytes ?? 0))
+        sockets.set(`${client} 0`, { sendBytes: queues.sendBytes, receiveBytes: 0 });
+    }
+  return {
+    find: (localPort, address, port) =>
+      sockets.get(`${localPort} ${plainAddress(address.split('%', 1)[0]!)} ${port}`),
+  };
+}
+
+const hex = (digits: string): number => Number.parseInt(digits, 16);
+
+/** The table shows an address as words of 32 bits in the machine's byte order. */
+function addressOf(digits: string): string {
+  const bytes = new Uint8Array(Uint32Array.from(digits.match(/\w{8}/g) ?? [], hex).buffer);
+  return bytes.length === 16 ? plainAddress(ipv6Text(bytes, 0)) : bytes.join('.');
+}

@@ -1,0 +1,591 @@
+/** WebSockets on uWebSockets.js; `ws.ts` says what is special about it. */
+
+import { containErrors } from '../../../../common/base/connection-error.js';
+import { ShoalError } from '../../../../common/base/errors.js';
+import { plainAddress } from '../../../../common/base/ip.js';
+import { listenError } from '../../../../common/base/listen-error.js';
+import { HIDDEN_INPUT, type InputHolder, TOO_MUCH_HIDDEN } from '../../hidden-input.js';
+import {
+  type Accept,
+  type Gatherer,
+  type Listener,
+  type ListenerCounters,
+  SLOT,
+  type Slot,
+  type SocketQueues,
+  type SocketTable,
+} from '../../transport.js';
+import { freePort, isPortInUse, listenFailure, newCounters, resolveHost } from '../listening.js';
+import { ipv6Text } from '../proxy-protocol.js';
+import { checkTlsFiles, type TlsFiles } from '../tls/tls-files.js';
+import { TlsSlices } from '../tls/tls-slices.js';
+import {
+  type HttpRequest,
+  type HttpResponse,
+  type ListenSocket,
+  loadUws,
+  type SocketContext,
+  type TemplatedApp,
+  type WebSocket,
+} from './uws.js';
+import type { WsListenOptions } from './ws.js';
+import { GATHERED_MESSAGE_BYTES_MAX, type Gathered, Gathering } from './ws-gathering.js';
+import {
+  failsAtPing,
+  forwardedAddress,
+  type HeaderOf,
+  type HttpRefusal,
+  handshakeResponse,
+  needsSinglePackets,
+  REFUSALS,
+  recordBytesFor,
+  servedPaths,
+  upgradeFailure,
+  wrongPath,
+} from './ws-handshake.js';
+import { Receipts } from './ws-receipts.js';
+import type { PacketBatch } from './ws-single-packets.js';
+import { type WsClient, WsSocket, type WsSocketOwner } from './ws-socket.js';
+
+const uWS = loadUws();
+
+const SEND_DONE = 1;
+/** The code that uWS reports if no close frame arrived. If uWS itself closed the socket, its message says why. */
+const CLOSED_WITHOUT_FRAME = 1006;
+const TOO_BIG = 'Received too big message';
+
+/** uWS closes a socket without a request after 8 to 12 seconds. */
+const REQUEST_TIMEOUT_MS_MIN = 7500;
+const TIMED_OUT = { text: 'It has timed out.' };
+const CLOSED_EARLY =
+  'a connection closed before its WebSocket handshake: unless it is a health check, its TLS has failed or its request is not HTTP/1.1 (nginx needs "proxy_http_version 1.1"); "library: ws" accepts more requests, and names the cause';
+const CLOSED_EARLY_LOG_MS = 3_600_000;
+
+/** uWS copies this onto its own object of the socket, which is what `getUserData` returns. */
+interface UserData {
+  readonly socket: NativeWsSocket;
+}
+
+/**
+ * Without TLS, uWS copies only what the kernel does not take of a slice, but keeps that buffer until the socket closes.
+ * When this many sockets have such a buffer, the others get narrow slices.
+ */
+const BUFFERING_MAX = 64;
+const WIDE_SLICE_BYTES = 256 * 1024;
+const NARROW_SLICE_BYTES = 16_000;
+/**
+ * With its frame's header, a small slice fits into 1,024 bytes. A device with 2 kB requests that fragment length, but cannot
+ * negotiate it with uWS (RFC 6066, 4).
+ */
+const SMALL_SLICE_BYTES = 1020;
+/** uWS answers each ping, and would buffer without a limit for a client that reads no pong. */
+const BLOCKED_PINGS_MAX = 2048;
+const buffering = new Set<WsSocket>();
+
+class NativeWsSocket extends WsSocket implements Gathered, InputHolder {
+  declare protected readonly owner: NativeListener;
+  largestMessageBytes = 0;
+  /** Must not be touched after uWS's close handler has run. */
+  #ws: WebSocket<UserData> | undefined = undefined;
+  #pingedSecond: number | undefined = undefined;
+  /** The state of the last ping that `queuesIn` has sent. */
+  #ping: 'none' | 'sent' | 'answered' = 'none';
+  /** The output since the client's last message. It is counted only for a client that fails at a ping. */
+  #unansweredBytes = 0;
+  /** They are the only measure of the kernel's buffer, because uWS hides its descriptors. */
+  #receipts: Receipts | undefined = undefined;
+  /** The client's pings since the kernel last took all output. */
+  #blockedPings = 0;
+  /** The other end of the TCP connection. It is read before the upgrade, in which uWS 20.69 forgets it. */
+  readonly #peerAddress: string;
+
+  constructor(owner: NativeListener, client: WsClient, peerAddress: string) {
+    super(owner, { ...client, address: client.address ?? peerAddress });
+    this.#peerAddress = peerAddress;
+  }
+
+  open(ws: WebSocket<UserData>, accept: Accept): void {
+    this.#ws = ws;
+    HIDDEN_INPUT.add(this);
+    this.start(accept);
+  }
+
+  get hiddenBytesMax(): number {
+    return this.owner.options.messageBytesMax;
+  }
+
+  closeForMemory(): void {
+    this.cause ??= { kind: 'limit', reason: TOO_MUCH_HIDDEN };
+    this.destroy();
+  }
+
+  get sliceBytes(): number {
+    if (this.slices !== undefined) return this.slices.bytes;
+    return buffering.size < BUFFERING_MAX || buffering.has(this) ? WIDE_SLICE_BYTES : NARROW_SLICE_BYTES;
+  }
+
+  /** uWS has no TCP keep-alive. The kernel gives up a ping that nobody acknowledges, so the client need not answer. */
+  probe(seconds: number): void {
+    const second = Math.floor(performance.now() / 1000);
+    if (!this.acceptsInput || second - (this.#pingedSecond ?? -seconds) < seconds) return;
+    this.#pingedSecond = second;
+    this.ping();
+  }
+
+  /**
+   * Not every uWS tells the client's port, so the table gives only the longest queue to its address. That is not this
+   * client's if it has answered the previous call's ping, which it finds behind all earlier output. If a client cannot be
+   * pinged, any message counts as its response until its socket blocks.
+   */
+  queuesIn(sockets: SocketTable): SocketQueues | undefined {
+    if (!this.acceptsInput) return undefined;
+    const longest = sockets.find(this.owner.port, this.readAddress(), 0);
+    if (this.failsAtPing) {
+      if (longest === undefined || this.bufferedBytes() > 0) return longest;
+      return { ...longest, sendBytes: Math.min(longest.sendBytes, this.#unansweredBytes) };
+    }
+    const ping = this.#ping;
+    if (longest === undefined || ping === 'sent') return longest;
+    this.#ping = 'sent';
+    this.#ws!.ping();
+    return ping === 'answered' ? undefined : longest;
+  }
+
+  pinged(): void {
+    if (!this.acceptsInput || this.bufferedBytes() === 0 || ++this.#blockedPings <= BLOCKED_PINGS_MAX) return;
+    this.cause ??= { kind: 'limit', reason: 'sent too many pings without reading' };
+    this.destroy();
+  }
+
+  ponged(data: Buffer): void {
+    HIDDEN_INPUT.heard(this);
+    this.#receipts?.onPong(data);
+    if (this.#ping !== 'sent' || data.length > 0) return;
+    this.#ping = 'answered';
+    this.caughtUp();
+  }
+
+  override write(bytes: Buffer): number {
+    if (this.failsAtPing) this.#unansweredBytes += bytes.length;
+    const pendingBytes = super.write(bytes);
+    this.#receipts?.onWritten(bytes.length);
+    return pendingBytes;
+  }
+
+  followDelivery(): void {
+    if (!this.failsAtPing) this.#openReceipts().isContinuous = true;
+  }
+
+  undeliveredBytes(): number {
+    if (!this.acceptsInput || this.failsAtPing) return 0;
+    return Math.max(0, this.#openReceipts().measure() - this.bufferedBytes());
+  }
+
+  #openReceipts(): Receipts {
+    return (this.#receipts ??= new Receipts(data => this.acceptsInput && this.#ws!.ping(data)));
+  }
+
+  protected bufferedBytes(): number {
+    return this.#ws!.getBufferedAmount();
+  }
+
+  protected sendMessage(bytes: Buffer): number {
+    const pending = this.#ws!.send(bytes, true, false) === SEND_DONE ? 0 : this.#ws!.getBufferedAmount();
+    if (pending > 0 && this.slices === undefined && bytes.length > NARROW_SLICE_BYTES) buffering.add(this);
+    return pending;
+  }
+
+  protected sendBatch({ messages }: PacketBatch): void {
+    const ws = this.#ws!;
+    ws.cork(() => {
+      for (const message of messages) ws.send(message, true, false);
+    });
+    const pending = ws.getBufferedAmount();
+    if (pending > NARROW_SLICE_BYTES && this.slices === undefined) buffering.add(this);
+  }
+
+  protected sendPing(): void {
+    this.#ws!.ping();
+  }
+
+  protected endFrame(code: number, reason: string): void {
+    this.#ws!.end(code, reason);
+  }
+
+  protected abort(): void {
+    this.#ws!.close();
+  }
+
+  protected readAddress(): string {
+    return this.#peerAddress;
+  }
+
+  announce(gatherer: Gatherer): void {
+    this.handler.onGathering(gatherer);
+  }
+
+  received(message: ArrayBuffer, isBinary: boolean): void {
+    const length = message.byteLength;
+    HIDDEN_INPUT.heard(this);
+    if (length > this.largestMessageBytes) this.largestMessageBytes = length;
+    if (!this.acceptsInput || (isBinary && length === 0)) return;
+    if (this.#unansweredBytes > 0 && this.bufferedBytes() === 0) {
+      this.#unansweredBytes = 0;
+      this.caughtUp();
+    }
+    const { gathering } = this.owner;
+    if (isBinary && length <= GATHERED_MESSAGE_BYTES_MAX) return gathering.add(this, new Uint8Array(message));
+    gathering.end();
+    if (!isBinary) return this.refuseText();
+    // The message is uWS's own memory, for as long as this call lasts.
+    const own = Buffer.allocUnsafeSlow(length);
+    own.set(new Uint8Array(message));
+    this.deliver(own, 0, length);
+  }
+
+  /** If a large send blocks within uWS's drain handler, uWS stops polling the socket, and no further drain follows. */
+  hasDrained(): void {
+    if (this.pendingBytes > 0) return;
+    this.#blockedPings = 0;
+    setImmediate(() => this.drained());
+  }
+
+  hasClosed(code: number, message: string): void {
+    this.#ws = undefined;
+    if (code === CLOSED_WITHOUT_FRAME && message === TOO_BIG) this.reportOversize();
+    buffering.delete(this);
+    HIDDEN_INPUT.delete(this);
+    if (code === CLOSED_WITHOUT_FRAME && this.takesCause) this.cause ??= causeOf(message);
+    this.closed(this.owner.gathering.takeLast(this));
+  }
+}
+
+/** A uWS app, which has a fixed TLS certificate, and its listening socket. */
+class NativeApp {
+  readonly routes: TemplatedApp;
+  /** The number of open sockets, upgraded or not. */
+  sockets = 0;
+  #listening: ListenSocket | undefined = undefined;
+
+  constructor(tls: TlsFiles | undefined) {
+    if (tls === undefined) this.routes = uWS.App();
+    else {
+      this.routes = uWS.SSLApp({
+        key_file_name: tls.keyFile!,
+        cert_file_name: tls.certificateFile!,
+        ...(tls.passphrase === undefined ? {} : { passphrase: tls.passphrase }),
+      });
+    }
+  }
+
+  listen(address: string, port: number): boolean {
+    this.routes.listen(address, port, socket => {
+      if (socket !== false) this.#listening = socket;
+    });
+    return this.#listening !== undefined;
+  }
+
+  stopListening(): void {
+    if (this.#listening !== undefined) uWS.us_listen_socket_close(this.#listening);
+    this.#listening = undefined;
+  }
+
+  /** Closes the app and all of its sockets. */
+  close(): void {
+    this.#listening = undefined;
+    this.routes.close();
+  }
+}
+
+class NativeListener implements Listener, WsSocketOwner {
+  readonly transport: 'ws' | 'wss';
+  readonly host: string;
+  readonly counters: ListenerCounters = newCounters();
+  readonly endTimeoutMs: number;
+  readonly gathering = new Gathering();
+  connections = 0;
+  heldBytes = 0;
+  readonly closeHeld = new Set<WsSocket>();
+  destroying = false;
+  readonly options: WsListenOptions;
+  readonly #accept: Accept;
+  /** The app that accepts new connections. */
+  #app: NativeApp;
+  /** The apps with an older certificate, which are kept while they have open sockets. */
+  readonly #retired = new Set<NativeApp>();
+  /**
+   * Count the sockets that are not upgraded yet, by kind of slot. `#shed` counts those being closed because they got
+   * none.
+   */
+  #admittedSockets = 0;
+  #refusedSockets = 0;
+  #shed = 0;
+  #closedEarlyLoggedMs = Number.NEGATIVE_INFINITY;
+  #address = '';
+  #port = 0;
+  #isClosed = false;
+  #destroyed: Promise<void> | undefined = undefined;
+  #whenEmpty: (() => void) | undefined = undefined;
+  readonly #onThreadExit = (): void => this.#closeApp();
+
+  constructor(options: WsListenOptions, accept: Accept) {
+    this.options = options;
+    this.#accept = accept;
+    this.transport = options.tls === undefined ? 'ws' : 'wss';
+    this.host = options.host;
+    this.endTimeoutMs = options.endTimeoutMs;
+    this.#app = this.#newApp(options.tls);
+  }
+
+  get port(): number {
+    return this.#port;
+  }
+
+  async listen(): Promise<void> {
+    const { host, port, exclusive } = this.options;
+    const address = await resolveHost(this.transport, host, port);
+    if (exclusive && port !== 0 && (await isPortInUse(address, port))) {
+      throw listenError(this.transport, host, port, 'EADDRINUSE');
+    }
+    // Asked for port 0, uWS leaves out SO_REUSEADDR and SO_REUSEPORT, so nobody could join the port or reopen it.
+    const chosen = port === 0 ? await freePort(this.transport, host, address) : port;
+    if (!this.#app.listen(address, chosen)) {
+      this.#app.close();
+      throw listenError(this.transport, host, port, await listenFailure(address, port));
+    }
+    this.#address = address;
+    this.#port = chosen;
+    process.once('exit', this.#onThreadExit);
+  }
+
+  /** Starts a second app on the same port, because uWS cannot change an app's certificate. */
+  async renewTls(files: TlsFiles): Promise<void> {
+    await checkTlsFiles(files);
+    if (this.#isClosed) return;
+    const next = this.#newApp(files);
+    if (!next.listen(this.#address, this.#port)) {
+      next.close();
+      throw new ShoalError('SHOAL_TLS_CERTIFICATE', `${this.transport}: a second listener cannot be opened`);
+    }
+    const last = this.#app;
+    this.#app = next;
+    this.#retired.add(last);
+    last.stopListening();
+    this.#closeEmpty(last);
+  }
+
+  /** Closes a retired app once its last socket has closed. */
+  #closeEmpty(app: NativeApp): void {
+    if (app.sockets === 0 && this.#retired.delete(app)) setImmediate(() => app.close());
+  }
+
+  mayHold(socketBytes: number, bytes: number): boolean {
+    return (
+      socketBytes + bytes <= this.options.heldBytesMax &&
+      this.heldBytes + bytes <= this.options.heldTotalBytesMax
+    );
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    this.#app.stopListening();
+  }
+
+  destroy(): Promise<void> {
+    this.#destroyed ??= this.#destroyAll();
+    return this.#destroyed;
+  }
+
+  forget(socket: WsSocket): void {
+    this.connections--;
+    this.options.slots.release(socket.slot);
+  }
+
+  settle(): void {
+    if (this.connections === 0) this.#whenEmpty?.();
+  }
+
+  async #destroyAll(): Promise<void> {
+    await this.close();
+    process.off('exit', this.#onThreadExit);
+    this.#closeApp();
+    if (this.connections > 0) {
+      await new Promise<void>(resolve => {
+        this.#whenEmpty = resolve;
+      });
+    }
+    // uWS frees closed sockets at the end of a loop iteration; a thread must not end before.
+    await new Promise(resolve => setImmediate(() => setImmediate(resolve)));
+  }
+
+  #closeApp(): void {
+    this.destroying = true;
+    for (const socket of this.closeHeld) socket.destroy();
+    for (const app of [...this.#retired, this.#app]) app.close();
+  }
+
+  /** Handles uWS's notice of a newly accepted socket (`change` is 1), or of one that closed without an upgrade (-1). */
+  #onSocket(app: NativeApp, response: HttpResponse, change: number): void {
+    app.sockets += change;
+    if (change < 0 && this.#shed > 0) this.#shed--;
+    else if (change < 0) this.options.slots.release(this.#takeSocketSlot(true));
+    else {
+      const slot = this.destroying ? SLOT.NONE : this.options.slots.take();
+      if (slot === SLOT.ADMITTED) this.#admittedSockets++;
+      else if (slot === SLOT.REFUSAL) this.#refusedSockets++;
+      else {
+        this.counters.refusedAtLimit++;
+        this.#shed++;
+        response.close();
+      }
+      if (slot !== SLOT.NONE) this.#watchHandshake(response);
+    }
+    if (change < 0) this.#closeEmpty(app);
+  }
+
+  /**
+   * Reports a socket that closes before any handler has answered it. uWS does not tell whether it has refused the request
+   * itself, so an early close may be a health check. That is not counted, and is logged only once an hour.
+   */
+  #watchHandshake(response: HttpResponse): void {
+    const address = addressOf(response);
+    const openedMs = performance.now();
+    response.onAborted(() => {
+      if (this.destroying) return;
+      const nowMs = performance.now();
+      if (nowMs - openedMs >= REQUEST_TIMEOUT_MS_MIN) this.#report(address, TIMED_OUT);
+      else if (nowMs - this.#closedEarlyLoggedMs >= CLOSED_EARLY_LOG_MS) {
+        this.#closedEarlyLoggedMs = nowMs;
+        this.options.onRejected?.(address, undefined, CLOSED_EARLY);
+      }
+    });
+  }
+
+  /** Takes a slot out of the pool for a socket that is upgraded or closes. */
+  #takeSocketSlot(closes: boolean): Slot {
+    const isAdmitted = this.#admittedSockets > 0 && !(closes && this.#refusedSockets > 0);
+    if (isAdmitted) this.#admittedSockets--;
+    else this.#refusedSockets--;
+    return isAdmitted ? SLOT.ADMITTED : SLOT.REFUSAL;
+  }
+
+  #newApp(tls: TlsFiles | undefined): NativeApp {
+    const options = this.options;
+    const app = new NativeApp(tls);
+    const { routes } = app;
+    routes.filter((response, change) => this.#onSocket(app, response, change));
+    const paths = servedPaths(options.path);
+    for (const path of paths ?? ['/*']) {
+      routes.ws<UserData>(path, {
+        compression: uWS.DISABLED,
+        maxPayloadLength: options.messageBytesMax,
+        // With 0, uWS never drops output. `Connection` enforces the limit instead.
+        maxBackpressure: 0,
+        // MQTT's keep-alive decides about silence. uWS still limits the wait for the end of a closed socket.
+        idleTimeout: 0,
+        sendPingsAutomatically: false,
+        upgrade: (response, request, context) => this.#upgrade(response, request, context),
+        open: ws => ws.getUserData().socket.open(ws, this.#accept),
+        message: (ws, message, isBinary) => ws.getUserData().socket.received(message, isBinary),
+        ping: ws => ws.getUserData().socket.pinged(),
+        pong: (ws, message) => ws.getUserData().socket.ponged(Buffer.from(message)),
+        drain: ws => ws.getUserData().socket.hasDrained(),
+        close: (ws, code, message) => {
+          app.sockets--;
+          ws.getUserData().socket.hasClosed(code, Buffer.from(message).toString());
+          this.#closeEmpty(app);
+        },
+      });
+    }
+    routes.any('/*', (response, request) => {
+      const path = request.getUrl();
+      const refusal = paths?.has(path) === false ? wrongPath(options.path, path) : REFUSALS.plain;
+      // A request without a key is a health check or a visitor, and not a failed upgrade.
+      if (request.getHeader('sec-websocket-key') !== '') this.#report(addressOf(response), refusal);
+      refuse(response, refusal);
+    });
+    return app;
+  }
+
+  #report(address: string, refusal: Omit<HttpRefusal, 'status'>): void {
+    this.counters.handshakeFailed++;
+    this.options.onRejected?.(address, undefined, upgradeFailure(refusal));
+  }
+
+  #slicesFor(header: HeaderOf): TlsSlices | undefined {
+    if (this.transport === 'ws') return undefined;
+    const recordBytes = recordBytesFor(this.options.recordBytes, header);
+    return new TlsSlices(undefined, recordBytes, SMALL_SLICE_BYTES);
+  }
+
+  #upgrade(response: HttpResponse, request: HttpRequest, context: SocketContext): void {
+    const header = headersOf(request);
+    const peerAddress = addressOf(response);
+    const fail = (refusal: HttpRefusal): void => {
+      this.#report(peerAddress, refusal);
+      refuse(response, refusal);
+    };
+    containErrors(
+      () => {
+        const result = handshakeResponse(this.options, header);
+        if (typeof result !== 'string') return fail(result);
+        const address = forwardedAddress(this.options, () => peerAddress, header);
+        const client = {
+          address,
+          port: address === undefined ? (response.getRemotePort?.() ?? 0) : 0,
+          slices: this.#slicesFor(header),
+          needsSinglePackets: needsSinglePackets(header),
+          failsAtPing: failsAtPing(header),
+        };
+        this.counters.accepted++;
+        this.connections++;
+        const socket = new NativeWsSocket(
+          this,
+          { ...client, slot: this.#takeSocketSlot(false) },
+          peerAddress,
+        );
+        response.upgrade({ socket }, request.getHeader('sec-websocket-key'), result, '', context);
+      },
+      reason => {
+        this.counters.handshakeFailed++;
+        this.options.onRejected?.(peerAddress, undefined, reason);
+        refuse(response, { status: '500 Internal Server Error', text: 'The handshake has failed.' });
+      },
+    );
+  }
+}
+
+function addressOf(response: HttpResponse): string {
+  const bytes = new Uint8Array(response.getRemoteAddress());
+  if (bytes.length === 4) return bytes.join('.');
+  return bytes.length === 16 ? plainAddress(ipv6Text(bytes, 0)) : '';
+}
+
+/** Reads all headers, because `getHeader` returns only the first line of a name. */
+function headersOf(request: HttpRequest): HeaderOf {
+  const headers = new Map<string, string>();
+  request.forEach((name, value) => {
+    headers.set(name, headers.has(name) ? `${headers.get(name)},${value}` : value);
+  });
+  return name => headers.get(name) ?? '';
+}
+
+function refuse(response: HttpResponse, refusal: HttpRefusal): void {
+  response.writeStatus(refusal.status).writeHeader('content-type', 'text/plain');
+  if (refusal === REFUSALS.plain) response.writeHeader('upgrade', 'websocket');
+  response.end(refusal.text, true);
+}
+
+/** Converts uWS's close message into a cause. The message is empty alike for a FIN, a reset and a malformed frame. */
+function causeOf(message: string) {
+  if (message === '') return { kind: 'error', code: 'WS_CLOSED_ABNORMALLY' } as const;
+  return { kind: 'protocol', reason: message } as const;
+}
+
+/** Listens by uWebSockets.js. Throws SHOAL_LISTEN_IN_USE, SHOAL_LISTEN_FAILED or SHOAL_TLS_CERTIFICATE. */
+export async function listenWsNative(options: WsListenOptions, accept: Accept): Promise<Listener> {
+  if (options.tls !== undefined) await checkTlsFiles(options.tls);
+  const listener = new NativeListener(options, accept);
+  await listener.listen();
+  return listener;
+}

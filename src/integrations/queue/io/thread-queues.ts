@@ -1,0 +1,170 @@
+import { isDeepStrictEqual } from 'node:util';
+import { Publication } from '../../../broker/mqtt/message/publication.js';
+import type { Shard } from '../../../broker/mqtt/shard.js';
+import type { ClusterEnv } from '../../../common/base/env.js';
+import { OP } from '../../../common/contract/contract.js';
+import { HOST_PEER, isRemote } from '../../../common/contract/hosts.js';
+import { Message } from '../../../common/contract/message.js';
+import {
+  type AssignedQueue,
+  type MemberReport,
+  QUEUE_FRAME,
+  type QueueFrame,
+  type QueueName,
+  type QueueStatus,
+  queueKey,
+  readQueueFrame,
+  writeQueueFrame,
+} from '../../../common/contract/queues.js';
+import { Members } from '../members.js';
+import { type Address, QueueRunner } from './runner.js';
+
+const TICK_MS = 100;
+const TICKS_PER_REPORT = 10;
+/** The runners of a thread share this much memory for jobs, and each may use at least the minimum. */
+const HELD_BYTES = 64 * 2 ** 20;
+const HELD_BYTES_MIN = 2 ** 20;
+
+/** The runners and the members of queues on one mqtt thread. */
+export class ThreadQueues {
+  private readonly shard: Shard;
+  private readonly env: ClusterEnv;
+  private readonly report: (statuses: readonly QueueStatus[]) => void;
+  private readonly members: Members;
+  private readonly runners = new Map<string, QueueRunner>();
+  private assigned = new Map<string, AssignedQueue>();
+  /** The mesh peer of this thread. */
+  private readonly self: number;
+  /** The calls between the runners and members of this thread. They wait for a turn of their own, so that none is entered twice. */
+  private readonly localCalls: (() => void)[] = [];
+  private localTurn: NodeJS.Immediate | undefined;
+  private lastKey = { tenant: '', name: '', key: '' };
+  private timer: NodeJS.Timeout | undefined;
+  private ticks = 0;
+
+  /** `report` receives the status of this thread's runners once a second, and at each change of state. */
+  constructor(shard: Shard, env: ClusterEnv, report: ThreadQueues['report']) {
+    this.shard = shard;
+    this.env = env;
+    this.report = report;
+    this.self = shard.links.shards[shard.links.shard]!;
+    this.members = new Members(shard, env, (queue, member, body) => this.toRunner(queue, member, body));
+    shard.sessions.queueMembers = this.members;
+    shard.frames.onQueueFrame = (peer, reader) => {
+      this.onFrame(peer, readQueueFrame(reader));
+      shard.turns.endTurn();
+    };
+  }
+
+  /** Replaces the list of all queues. A runner whose settings are the same as before continues. */
+  assign(queues: readonly AssignedQueue[]): void {
+    const { shard, runners } = this;
+    shard.turns.beginTurn();
+    this.assigned = new Map(queues.map(one => [queueKey(one.queue), one]));
+    const own = new Map([...this.assigned].filter(([, one]) => this.peerOf(one) === this.self));
+    for (const [key, runner] of runners) {
+      if (isDeepStrictEqual(runner.queue, own.get(key)?.queue)) continue;
+      runner.close();
+      runners.delete(key);
+    }
+    for (const [key, one] of own) if (!runners.has(key)) runners.set(key, this.create(one));
+    this.members.onQueuesChanged();
+    clearInterval(this.timer);
+    if (queues.length > 0) this.timer = setInterval(this.tick, TICK_MS);
+    this.tick();
+    this.reportAll();
+  }
+
+  private create({ queue }: AssignedQueue): QueueRunner {
+    return new QueueRunner({
+      shard: this.shard,
+      env: this.env,
+      queue,
+      bytesMax: () => Math.max(HELD_BYTES_MIN, HELD_BYTES / this.runners.size),
+      send: (address, member, token, job) => this.toMember(address, queue, member, token, job),
+      onStateChanged: this.reportAll,
+    });
+  }
+
+  private readonly tick = (): void => {
+    this.shard.turns.beginTurn();
+    for (const runner of this.runners.values()) runner.tick();
+    this.members.tick();
+    this.shard.turns.endTurn();
+    if (++this.ticks % TICKS_PER_REPORT === 0 && this.runners.size > 0) this.reportAll();
+  };
+
+  private readonly reportAll = (): void => {
+    this.report(Array.from(this.runners.values(), ({ status }) => status));
+  };
+
+  /** Returns the peer through which a queue's runner is reached, or undefined while no node runs it. */
+  private peerOf({ host, thread }: AssignedQueue): number | undefined {
+    if (host === undefined) return undefined;
+    return host === 0 ? this.shard.links.shards[thread] : HOST_PEER + host;
+  }
+
+  /** Most frames follow one of the same queue, and a new key would have to be hashed again. */
+  private keyOf(queue: QueueName): string {
+    const { tenant, name } = queue;
+    if (tenant !== this.lastKey.tenant || name !== this.lastKey.name)
+      this.lastKey = { tenant, name, key: queueKey(queue) };
+    return this.lastKey.key;
+  }
+
+  private toMember(
+    address: Address,
+    queue: QueueName,
+    member: number,
+    token: number,
+    job: Publication,
+  ): void {
+    const { peer, relayed } = address;
+    // The member gets a clone, so that its encoded packet does not stay in memory with the job.
+    if (peer === this.self && relayed === 0)
+      return this.callLater(() => this.members.onJob(queue, member, token, job.cloneForRepublish()));
+    const body = { kind: QUEUE_FRAME.JOB, token, message: job.toMessage(new Message()) };
+    this.send(peer, { relayed, queue, member, body });
+  }
+
+  private toRunner(queue: QueueName, member: number, body: MemberReport): void {
+    const assigned = this.assigned.get(this.keyOf(queue));
+    const peer = assigned && this.peerOf(assigned);
+    if (peer !== undefined) this.send(peer, { relayed: 0, queue, member, body });
+  }
+
+  private send(peer: number, frame: QueueFrame): void {
+    if (peer === this.self) return this.callLater(() => this.onFrame(peer, frame));
+    writeQueueFrame(this.shard.caller.begin(OP.QUEUE, null), frame);
+    this.shard.caller.send(peer);
+  }
+
+  private callLater(call: () => void): void {
+    this.localCalls.push(call);
+    this.localTurn ??= setImmediate(this.runLocalCalls);
+  }
+
+  private readonly runLocalCalls = (): void => {
+    this.shard.turns.beginTurn();
+    // The outcomes of the first round lead to the jobs of the second.
+    for (let round = 0; round < 2; round++) for (const call of this.localCalls.splice(0)) call();
+    this.localTurn = this.localCalls.length > 0 ? setImmediate(this.runLocalCalls) : undefined;
+    this.shard.turns.endTurn();
+  };
+
+  private onFrame(peer: number, frame: QueueFrame | undefined): void {
+    if (frame === undefined) return;
+    const { relayed, queue, member, body } = frame;
+    if (body.kind === QUEUE_FRAME.JOB) {
+      if (relayed === 0) this.members.onJob(queue, member, body.token, Publication.of(body.message));
+      else this.send(relayed, { ...frame, relayed: 0 });
+      return;
+    }
+    const key = this.keyOf(queue);
+    const runner = this.runners.get(key);
+    if (runner !== undefined) return runner.onReport({ peer, relayed }, member, body);
+    const assigned = this.assigned.get(key);
+    if (isRemote(peer) && assigned?.host === 0)
+      this.send(this.peerOf(assigned)!, { ...frame, relayed: peer });
+  }
+}

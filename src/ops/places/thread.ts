@@ -1,9 +1,0 @@
-import { type ThreadFeature, threadMessage } from '../../control/worker.js';
-import type { StorePeers } from '../../mqtt/peers/thread-peers.js';
-
-/** The store thread of each tenant that is not in the default group. */
-export const PLACES = threadMessage<StorePeers>('places');
-
-export const placesInThread: ThreadFeature = ({ main, shard }) => {
-  main.on(PLACES, places => shard.onTenantsMoved(places));
-};

@@ -1,0 +1,168 @@
+/**
+ * Ends abandoned sessions while something is short, the largest first. No index holds sessions by their age or size, so a
+ * shortage starts a search of the store's replicas, in steps, and nothing else has a cost.
+ *
+ * A store searches all its replicas, because its own disk or memory may be the one that is short. The replicas of a range
+ * choose the same sessions, and each command checks again that its sessions are abandoned.
+ */
+import { isQuota, type Shortage, type ShortageKind } from '../../../common/contract/shortages.js';
+import type { KvReader } from '../../kv/engine/engine.js';
+import { intersection, overlap } from '../../kv/kv.js';
+import type { DueStep, DueWork } from '../../kv/propose/due-work.js';
+import type { RangeProposer } from '../../kv/propose/range-proposer.js';
+import type { Replica } from '../../kv/replicated/replica.js';
+import { type Client, InboxKeys, KIND } from '../format/keys.js';
+import { evictCommand } from '../format/queue-commands.js';
+import type { InboxCoprocessor } from '../inbox.js';
+import { recordsByClient } from '../state/client-walk.js';
+import { isAbandoned } from '../state/growth.js';
+import { diskBytesOfQueue } from '../state/queue-space.js';
+import { memoryBytesOf } from '../state/session-memory.js';
+import type { SessionRecord } from '../state/session-record.js';
+import type { Sessions } from '../state/sessions.js';
+
+export interface EvictionsContext {
+  readonly proposer: RangeProposer<InboxCoprocessor>;
+  readonly engine: KvReader;
+  readonly dueWork: DueWork;
+  /** Without a disk, queues take memory. */
+  readonly hasDisk: boolean;
+  sessions(): Sessions;
+  replicaOf(client: Client): Replica | undefined;
+  nowMs(): number;
+  monotonicMs(): number;
+}
+
+/** An abandoned session, with the amount that its end would free. */
+interface Candidate extends Client {
+  readonly detachedAtMs: number;
+  readonly amount: number;
+}
+
+type Pause = { untilMs: number };
+
+/** Each `yield` waits for a step that has units left. */
+type Work = Generator<undefined, void, DueStep>;
+
+/** One search ends at most this many sessions, which bounds its memory. */
+const EVICTED_MAX = 8192; // @tiny 2 8
+const EVICTED_PER_COMMAND = 20; // @tiny 1 2
+/** The work of reading or ending a session. That makes garbage for each filter, of which short memory can take little. */
+const unitsOf = (kind: ShortageKind): number => (kind === 'memory' ? 64 : kind === 'time' ? 1 : 8);
+/** Memory cannot wait for a longer search, so that ends as soon as it has found enough. */
+const MEMORY_SEARCH_MS = 1000;
+/** After an eviction, the measurements of all threads and nodes need this long to show what it has freed. */
+const SETTLE_MS = 3000;
+/** A search without a result is repeated only after a pause, which grows with the number of sessions. */
+const PAUSE_MS_PER_SESSION = 1;
+
+export class Evictions {
+  private readonly context: EvictionsContext;
+  private readonly keys = new InboxKeys();
+  /** The time until which each shortage gets no search. The object also owns its job, so that it has one at most. */
+  private readonly pauses = new Map<string, Pause>();
+
+  constructor(context: EvictionsContext) {
+    this.context = context;
+  }
+
+  /** Starts a search, unless the same shortage has just had one. Call it again for as long as the shortage lasts. */
+  relieve(shortage: Shortage): void {
+    const pause = this.pauseOf(shortage.kind, shortage.tenant);
+    const nowMs = this.context.monotonicMs();
+    if (pause.untilMs <= nowMs) this.start(pause, this.search(shortage, pause, nowMs));
+  }
+
+  /** Ends the sessions that take the store's time (write-load.ts). */
+  relieveTime(clients: readonly Client[]): void {
+    this.start(this, this.end('time', clients));
+  }
+
+  /** Takes note of an eviction by any store. It outdates the searches for that shortage. */
+  evicted(kind: ShortageKind, tenant: string): void {
+    this.pauseOf(kind, tenant).untilMs = this.context.monotonicMs() + SETTLE_MS;
+  }
+
+  private pauseOf(kind: ShortageKind, tenant = ''): Pause {
+    return this.pauses.getOrInsert(isQuota(kind) ? `${kind} ${tenant}` : kind, { untilMs: 0 });
+  }
+
+  private start(owner: object, work: Work): void {
+    this.context.dueWork.add('cleanup', owner, step => {
+      while (step.left > 0) if (work.next(step).done) return false;
+      return true;
+    });
+  }
+
+  private *search(
+    { kind, tenant: only, amount: wanted, amountMin }: Shortage,
+    pause: Pause,
+    beganMs: number,
+  ): Work {
+    const { monotonicMs, nowMs } = this.context;
+    const largest: Candidate[] = [];
+    const trim = () => largest.sort(byRank).splice(EVICTED_MAX);
+    let [visited, total] = [0, 0];
+    for (const session of this.sessionsOf(only)) {
+      const { tenant, clientId, detachedAtMs } = session;
+      const amount = isAbandoned(session, nowMs()) ? this.amountOf(session, kind) : 0;
+      visited++;
+      total += amount;
+      if (amount > 0 && largest.push({ tenant, clientId, detachedAtMs, amount }) > 2 * EVICTED_MAX) trim();
+      if (kind === 'memory' && total >= wanted && monotonicMs() >= beganMs + MEMORY_SEARCH_MS) break;
+      (yield).left -= unitsOf(kind);
+    }
+    if (pause.untilMs > beganMs) return;
+    pause.untilMs = monotonicMs() + SETTLE_MS + (total < amountMin ? visited * PAUSE_MS_PER_SESSION : 0);
+    if (total < amountMin) return;
+    trim();
+    let freed = 0;
+    const last = largest.findIndex(({ amount }) => (freed += amount) >= wanted);
+    yield* this.end(kind, last < 0 ? largest : largest.slice(0, last + 1));
+  }
+
+  private *end(kind: ShortageKind, all: readonly Client[]): Work {
+    const { proposer, replicaOf, nowMs } = this.context;
+    for (const [range, ofRange] of Map.groupBy(all, client => replicaOf(client)?.heldBoundary))
+      for (let at = 0; at < ofRange.length && range !== undefined; at += EVICTED_PER_COMMAND) {
+        const clients = ofRange.slice(at, at + EVICTED_PER_COMMAND);
+        const step = yield;
+        step.left -= clients.length * unitsOf(kind);
+        step.propose(proposer, range, evictCommand({ nowMs: nowMs(), kind, clients }));
+      }
+  }
+
+  /** Reads the sessions of one tenant, or of all, in the local replicas. It skips the tenants that have none offline. */
+  private *sessionsOf(only: string | undefined): Generator<SessionRecord> {
+    const { proposer, engine, sessions } = this.context;
+    const tenants = only === undefined ? [...sessions().tenantStates.keys()] : [only];
+    const ranges = proposer.directory.replicas.map(
+      ({ heldBoundary, state }) => [heldBoundary!, state!.coprocessor as InboxCoprocessor] as const,
+    );
+    for (const [range, { placements, tally }] of ranges)
+      for (const tenant of tenants) {
+        const clients = this.keys.ofKind(tenant, KIND.CLIENTS);
+        if (placements.isMovedOut(tenant) || !overlap(clients, range)) continue;
+        // The walk copies the oldest messages of each queue, which a node that is short of memory can ill afford.
+        const totals = tally.isExact ? tally.byTenant.get(tenant) : undefined;
+        if (totals !== undefined && totals.attached === totals.sessions) continue;
+        for (const [clientId, record] of recordsByClient(engine, intersection(clients, range)))
+          yield sessions().journal.readSession(tenant, clientId, true, record);
+      }
+  }
+
+  private amountOf(session: SessionRecord, kind: Shortage['kind']): number {
+    const { engine, hasDisk } = this.context;
+    const sessions = this.context.sessions();
+    if (kind === 'persistentSessions') return 1;
+    if (kind === 'queuedBytes') return session.queueBytes;
+    if (kind === 'disk') return diskBytesOfQueue(session, sessions.journal, engine);
+    const subscriptions = sessions.subscriptions(session, engine);
+    if (kind === 'subscriptions') return subscriptions.length;
+    return memoryBytesOf(subscriptions) + (hasDisk ? 0 : diskBytesOfQueue(session, sessions.journal, engine));
+  }
+}
+
+function byRank(one: Candidate, other: Candidate): number {
+  return other.amount - one.amount || one.detachedAtMs - other.detachedAtMs;
+}

@@ -1,0 +1,98 @@
+import type { Log } from '../../../common/base/env.js';
+import { LimitedLog } from '../../../common/base/limited-log.js';
+import { type CounterBlock, SESSIONS_EVICTED } from '../../../common/base/metrics.js';
+import {
+  type Eviction,
+  type OfflineReport,
+  SHORTAGES,
+  type ShortageKind,
+  shortageText,
+} from '../../../common/contract/shortages.js';
+import { YIELD_VERSION } from '../../kv/replicated/records.js';
+import { Evictions, type EvictionsContext } from '../background/evictions.js';
+import { WriteLoad } from '../background/write-load.js';
+import type { Backlogs } from '../backlog/backlogs.js';
+import type { CapacityGrants } from '../backlog/capacity-grants.js';
+import { diskBytesOf } from '../state/backlog-capacity.js';
+import type { SessionRecord } from '../state/session-record.js';
+
+export interface ShortageWatchContext extends EvictionsContext {
+  readonly grants: CapacityGrants;
+  readonly backlogs: Backlogs;
+  readonly log: Log;
+  /** Returns the share of the last second in which the store's thread was busy. */
+  readonly busyShare?: (() => number) | undefined;
+  readonly onOfflineReport?: ((report: OfflineReport) => void) | undefined;
+}
+
+const LINES_PER_SECOND_MAX = 20;
+
+/** Starts evictions when room or time runs short, and reports all evictions: in the log, the metrics and the alarm. */
+export class ShortageWatch {
+  readonly evictions: Evictions;
+  readonly writeLoad = new WriteLoad();
+  private readonly context: ShortageWatchContext;
+  private readonly log: LimitedLog;
+  /** The evictions since the last `measure`, by the positions in SHORTAGES, and those since the last `second`. */
+  private readonly counts: number[] = SHORTAGES.map(() => 0);
+  private unreported: Eviction | undefined;
+
+  constructor(context: ShortageWatchContext) {
+    this.context = context;
+    this.evictions = new Evictions(context);
+    const warn = (fields: object, message: string) => context.log.warn(fields, message);
+    this.log = new LimitedLog(warn, LINES_PER_SECOND_MAX, context.monotonicMs);
+  }
+
+  /** Only the leader of the session's range calls this, so that an eviction counts once. */
+  report(
+    { tenant, clientId, queueMessages: messages, detachedAtMs }: SessionRecord,
+    kind: ShortageKind,
+  ): void {
+    this.counts[SHORTAGES.indexOf(kind)]!++;
+    this.unreported = { count: (this.unreported?.count ?? 0) + 1, kind, tenant, clientId };
+    this.log.write(
+      () => ({
+        tenant,
+        clientId,
+        messages,
+        offlineSeconds: Math.floor((this.context.nowMs() - detachedAtMs) / 1000),
+      }),
+      `a session that has been offline for over seven days was ended, because ${shortageText(kind)} ran short`,
+    );
+  }
+
+  measure(counters: CounterBlock): void {
+    for (const [at, count] of this.counts.entries()) counters.values[SESSIONS_EVICTED + at]! += count;
+    this.counts.fill(0);
+  }
+
+  /** Call it after the grants and the backlogs have measured this second. */
+  second(): void {
+    const { grants, backlogs, sessions, engine, hasDisk, onOfflineReport } = this.context;
+    const room = grants.ownRoom;
+    const { undeleted, tallies } = sessions();
+    // The totals are old while a range is being counted, and the disk does not yet show what ended sessions will free.
+    const isMeasured = hasDisk && room.offlineBytes > 0 && !tallies.hasWork;
+    const freeingBytes = diskBytesOf(undeleted.total(engine), undeleted.bytes);
+    for (const one of backlogs.needs.take(room))
+      if (one.kind !== 'disk' || (isMeasured && freeingBytes < one.amountMin)) this.evictions.relieve(one);
+    this.relieveTime();
+    const isFull = hasDisk && (room.isOfflinePartFull || backlogs.hasStoppedOffline);
+    const full = isFull ? { usedBytes: room.offlineBytes, bytesMax: room.offlineBytesMax } : undefined;
+    if (isFull || this.unreported !== undefined) onOfflineReport?.({ full, evicted: this.unreported });
+    this.unreported = undefined;
+  }
+
+  /** Only a leader acts, because a follower that catches up is busy at any rate of messages. */
+  private relieveTime(): void {
+    const { replicaOf, busyShare } = this.context;
+    const sessions = this.context.sessions();
+    const clients = this.writeLoad.second(sessions.offered, busyShare?.() ?? 0).filter(client => {
+      const replica = replicaOf(client);
+      return replica?.isLeader && replica.descriptor!.version >= YIELD_VERSION;
+    });
+    sessions.offered = 0;
+    if (clients.length > 0) this.evictions.relieveTime(clients);
+  }
+}

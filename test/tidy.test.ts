@@ -105,6 +105,14 @@ const CIRCLE_FILES_MAX = 6;
 
 /** Packages that pure code may use, and the folder in which it may. */
 const PURE_PACKAGES: Readonly<Record<string, string | string[]>> = {
+  // It reads a clock only for a `ttl`, which these caches do not set.
+  'lru-cache': [
+    'src/common/sparkplug/',
+    'src/storage/retain/',
+    'src/broker/auth/chain/',
+    'src/broker/mqtt/connection/',
+    'src/broker/session-dict/',
+  ],
   'mqtt-packet': 'src/',
   flatbuffers: 'src/common/schema/',
   protobufjs: 'src/common/sparkplug/schema.ts',
@@ -162,6 +170,7 @@ const RETIRED_WORD = new RegExp(
 /** Comments name these identifiers of other programs. */
 const FOREIGN_NAMES: readonly string[] = [
   'TypedArray',
+  'AsyncDisposableStack',
   'SHOALMQ_PORT',
   'fsGroup',
   'latin1Slice',

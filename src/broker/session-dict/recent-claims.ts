@@ -1,4 +1,4 @@
-import { RecentMap } from '../../common/base/recent-map.js';
+import { LRUCache } from 'lru-cache';
 import { isNewer } from '../../common/contract/fence.js';
 
 const BYTES_MAX = 8 * 1024 * 1024;
@@ -16,10 +16,13 @@ interface Claims {
 /**
  * Remembers the claims that this host has granted since another host was missed. That host may only be paused, and may still
  * have unread input of older connections, even when the newer ones have ended (mqtt/server/pause-checks.ts).
- * At the bound, the older half is forgotten.
+ * At the bound, those that were used longest ago are forgotten.
  */
 export class RecentClaims {
-  private readonly byKey = new RecentMap<Claims>(BYTES_MAX / 2, key => ENTRY_BYTES + key.length);
+  private readonly byKey = new LRUCache<string, Claims>({
+    maxSize: BYTES_MAX,
+    sizeCalculation: (_, key) => ENTRY_BYTES + key.length,
+  });
   private notesUntilMs = Number.NEGATIVE_INFINITY;
 
   /** Call it when a host has failed, or a claim has stopped waiting. */

@@ -3,7 +3,12 @@ export interface Closable {
   close(): void | Promise<void>;
 }
 
-/** Owns closables and closes them in the reverse of the order in which they came, each exactly once. */
+/**
+ * Owns closables and closes them in the reverse of the order in which they came, each exactly once.
+ *
+ * A stop may interrupt a start, or another stop. Unlike `AsyncDisposableStack`, a scope therefore still takes closables
+ * while it closes, and lets every call of `close` wait for the end.
+ */
 export class Scope implements Closable {
   private owned: Closable[] = [];
   private closing: Promise<void> | undefined;

@@ -10,9 +10,10 @@
  * Certificates supply the births from before the stream's first message of an edge node. They are not used
  * after a loss, because the certificate of the lost birth may have been lost too.
  */
+
+import { LRUCache } from 'lru-cache';
 import { bufferOf } from '../base/bytes.js';
 import { Birth, type Definition } from './birth.js';
-import { BoundedMap } from './bounded-map.js';
 import { PayloadDecoder } from './decode.js';
 import type { Counts } from './message-counts.js';
 import { type Payload, PayloadError } from './sparkplug.js';
@@ -81,20 +82,25 @@ const NODE_BYTES = 600;
 const SEQ_COUNT = 256;
 
 export class EdgeNodes {
-  private readonly nodes: BoundedMap<EdgeNode>;
+  private readonly nodes: LRUCache<string, EdgeNode>;
   /** The devices with a new birth, for each edge node that has changed since `takeChanges`. */
   private readonly changed = new Map<string, Set<string> | 'whole'>();
 
   /** Beyond `bytesMax`, the edge node that has been silent longest is forgotten. */
   constructor(bytesMax = BYTES_MAX) {
-    this.nodes = new BoundedMap(bytesMax);
+    this.nodes = new LRUCache({
+      maxSize: bytesMax,
+      dispose: (_, key, reason) => {
+        if (reason === 'evict') this.changed.set(key, 'whole');
+      },
+    });
   }
 
   /** Returns the topics of the births whose certificates `decode` would use for a message. */
   certificatesFor(message: StreamMessage): string[] {
     const { topic } = message;
     if (topic.type !== 'NDATA' && topic.type !== 'DDATA') return [];
-    const node = this.nodes.get(edgeNodeOf(topic));
+    const node = this.nodes.peek(edgeNodeOf(topic));
     const joinedAtMs = node === undefined ? joinTimeOf(message) : node.progress.joinedAtMs;
     if (joinedAtMs === undefined || node?.births.has(topic.device ?? '')) return [];
     return [birthTopicOf({ ...topic, device: undefined }), birthTopicOf(topic)];
@@ -103,7 +109,7 @@ export class EdgeNodes {
   /** `certificates` must have those that `certificatesFor` names. @throws PayloadError. */
   decode(message: StreamMessage, certificates?: Certificates): Payload {
     const { topic, payload, publishedAtMs } = message;
-    const node = this.nodes.get(edgeNodeOf(topic));
+    const node = this.nodes.peek(edgeNodeOf(topic));
     const isNew = node === undefined || isAfter(message, node.progress);
     if (isNew && isSequenced(topic)) return this.decodeNext(message, certificates);
     const valid = isBirth(topic) ? undefined : node?.births.get(topic.device ?? '');
@@ -129,7 +135,7 @@ export class EdgeNodes {
       );
     }
     if (certificates !== undefined) this.adopt(message, certificates);
-    const node = isSure ? this.nodes.get(edgeNodeOf(topic)) : undefined;
+    const node = isSure ? this.nodes.peek(edgeNodeOf(topic)) : undefined;
     return payload ?? decoder.decode(node?.births.get(topic.device ?? '')?.birth);
   }
 
@@ -137,7 +143,7 @@ export class EdgeNodes {
   private adopt(message: StreamMessage, certificates: Certificates): void {
     const wanted = this.certificatesFor(message);
     const key = edgeNodeOf(message.topic);
-    const node = this.nodes.get(key);
+    const node = this.nodes.peek(key);
     if (wanted.length === 0 || node === undefined) return;
     const [ofNode, own] = wanted.map(topic => certificates.get(topic));
     const joinedAtMs = node.progress.joinedAtMs!;
@@ -159,7 +165,7 @@ export class EdgeNodes {
   private advance(message: StreamMessage, seq: number | undefined, birth: Birth | undefined): boolean {
     const { topic, position, isMoved, publishedAtMs, counts } = message;
     const key = edgeNodeOf(topic);
-    const known = this.nodes.get(key);
+    const known = this.nodes.peek(key);
     const last = known?.progress;
     const order = last === undefined || topic.type === 'NBIRTH' ? 'gap' : orderOf(message, seq, last);
     const isKept = order === 'follows' || (order === 'unknown' && birth === undefined);
@@ -185,14 +191,17 @@ export class EdgeNodes {
   }
 
   private keep(key: string, node: EdgeNode): void {
-    for (const forgotten of this.nodes.set(key, node, node.bytes)) this.changed.set(forgotten, 'whole');
+    // The cache would ignore the new size of an object that it has already.
+    this.nodes.delete(key);
+    this.nodes.set(key, node, { size: node.bytes + 2 * key.length });
+    if (!this.nodes.has(key)) this.changed.set(key, 'whole');
   }
 
   /** Returns the changes since the last call, or with `isSnapshot` all that is known. */
   takeChanges(isSnapshot: boolean): Change[] {
     const { nodes, changed } = this;
     const changes = [...(isSnapshot ? nodes.keys() : changed.keys())].map((edgeNode): Change => {
-      const node = nodes.get(edgeNode);
+      const node = nodes.peek(edgeNode);
       const devices = isSnapshot ? 'whole' : changed.get(edgeNode)!;
       const births = [...(devices === 'whole' ? (node?.births.keys() ?? []) : devices)].map(device => {
         const { birth, sinceMs } = node!.births.get(device)!;
@@ -207,7 +216,7 @@ export class EdgeNodes {
   /** Applies a snapshot to a new object, and then the later changes in their order. */
   apply(changes: readonly Change[]): void {
     for (const { edgeNode, progress, isWhole, births } of changes) {
-      const known = isWhole ? undefined : this.nodes.get(edgeNode);
+      const known = isWhole ? undefined : this.nodes.peek(edgeNode);
       this.nodes.delete(edgeNode);
       if (progress === undefined) continue;
       const node = { births: new Map(), bytes: NODE_BYTES, ...known, progress };

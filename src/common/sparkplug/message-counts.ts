@@ -2,8 +2,9 @@
  * A sink cannot tell from sequence numbers alone whether the messages that its queue has lost included a birth. The
  * publisher's thread has seen them all, so it counts them, and stores the counts with the sink's copy of each message.
  */
+
+import { LRUCache } from 'lru-cache';
 import type { Env } from '../base/env.js';
-import { BoundedMap } from './bounded-map.js';
 import { edgeNodeOf, isBirth, isSequenced, parseTopic } from './topics.js';
 
 /**
@@ -30,7 +31,10 @@ const ENTRY_BYTES = 200;
 export class MessageCounter {
   private readonly random: Env['random'];
   private readonly connections = new WeakMap<object, Publisher>();
-  private readonly counts = new BoundedMap<Counts>(BYTES_MAX);
+  private readonly counts = new LRUCache<string, Counts>({
+    maxSize: BYTES_MAX,
+    sizeCalculation: (_, key) => ENTRY_BYTES + 2 * key.length,
+  });
   private lastConnection = 0;
 
   constructor(random: Env['random']) {
@@ -52,14 +56,14 @@ export class MessageCounter {
     const key = `${sink}/${publisher.id}/${edgeNode}`;
     const [id, births, messages] = this.counts.get(key) ?? [this.random.u32(), 0, 0];
     const counts = [id, births + Number(isBirth(topic)), messages + 1] as const;
-    this.counts.set(key, counts, ENTRY_BYTES);
+    this.counts.set(key, counts);
     const isDirect = isLossless && publisher.edgeNode !== undefined;
     return `${id} ${counts[1]} ${isDirect ? '0' : ''}${counts[2]}`;
   }
 
   /** Call it when messages may pass without being counted for a sink. Its counts then begin anew. */
   forget(sink: string): void {
-    for (const key of this.counts.keys()) if (key.startsWith(`${sink}/`)) this.counts.delete(key);
+    for (const key of [...this.counts.keys()]) if (key.startsWith(`${sink}/`)) this.counts.delete(key);
   }
 }
 

@@ -1,5 +1,5 @@
 /** Tracks the edge nodes whose data lacks a valid birth, and makes the command that asks one for a new birth. */
-import { BoundedMap } from './bounded-map.js';
+import { LRUCache } from 'lru-cache';
 import { NAMESPACE } from './topics.js';
 
 const METRIC_NAME = 'Node Control/Rebirth';
@@ -56,32 +56,36 @@ interface Entry {
 
 /** Beyond its bound, it forgets the edge node whose data is oldest. */
 export class MissingBirths {
-  private readonly entries = new BoundedMap<Entry>(BYTES_MAX);
+  private readonly entries = new LRUCache<string, Entry>({
+    maxSize: BYTES_MAX,
+    sizeCalculation: (_, key) => ENTRY_BYTES + 2 * key.length,
+  });
 
   onMissing(edgeNode: string, nowMs: number): void {
-    const { isMissing = false, dueMs = 0, waitMs = REPEAT_MS.min } = this.entries.get(edgeNode) ?? {};
+    const { isMissing = false, dueMs = 0, waitMs = REPEAT_MS.min } = this.entries.peek(edgeNode) ?? {};
     const entry = { isMissing: true, wantsRequest: true, seenMs: nowMs, dueMs, waitMs };
     if (!isMissing) entry.dueMs = Math.max(dueMs, nowMs + FIRST_WAIT_MS);
-    this.entries.set(edgeNode, entry, ENTRY_BYTES);
+    this.entries.set(edgeNode, entry);
   }
 
   /** Call it for a birth or a death. */
   onSettled(edgeNode: string): void {
-    const entry = this.entries.get(edgeNode);
+    const entry = this.entries.peek(edgeNode);
     if (entry !== undefined) entry.isMissing = false;
   }
 
   list(nowMs: number): string[] {
     const { entries } = this;
-    for (const key of entries.keys()) if (nowMs - entries.get(key)!.seenMs > FORGET_MS) entries.delete(key);
-    return [...entries.keys()].filter(key => entries.get(key)!.isMissing);
+    for (const key of [...entries.keys()])
+      if (nowMs - entries.peek(key)!.seenMs > FORGET_MS) entries.delete(key);
+    return [...entries.rkeys()].filter(key => entries.peek(key)!.isMissing);
   }
 
   /** Returns the edge nodes to ask for a rebirth now, and takes them as asked. */
   takeDue(nowMs: number, countMax: number): string[] {
     const due: string[] = [];
     for (const edgeNode of this.list(nowMs)) {
-      const entry = this.entries.get(edgeNode)!;
+      const entry = this.entries.peek(edgeNode)!;
       if (!entry.wantsRequest || nowMs < entry.dueMs) continue;
       entry.wantsRequest = false;
       entry.dueMs = nowMs + entry.waitMs;

@@ -12,7 +12,6 @@
  * | message-counts.ts | the counts by which the reader of a stream recognises a lost birth |
  * | rebirths.ts | the edge nodes that lack a valid birth, and the command that asks for one |
  * | words.ts | metrics as text |
- * | bounded-map.ts | the bound for what is kept about edge nodes |
  *
  * | type | JSON |
  * | --- | --- |

@@ -1,4 +1,4 @@
-import { RecentMap } from '../../common/base/recent-map.js';
+import { LRUCache } from 'lru-cache';
 import { latin1 } from '../kv/keys.js';
 
 const BYTES_MAX = 4 * 1024 * 1024;
@@ -17,10 +17,13 @@ interface Note {
  * The next status of such a topic can outdate the will although it was published before it. A subscriber that has got the
  * will last needs that status again, and its thread waits until the store shows the will's time (mqtt/status/checks.ts).
  *
- * Only lookups read these notes, so replicas stay deterministic. At the bound, the older half is forgotten.
+ * Only lookups read these notes, so replicas stay deterministic. At the bound, the oldest are forgotten.
  */
 export class LateWills {
-  private readonly notes = new RecentMap<Note>(BYTES_MAX / 2, name => NOTE_BYTES + name.length);
+  private readonly notes = new LRUCache<string, Note>({
+    maxSize: BYTES_MAX,
+    sizeCalculation: (_, name) => NOTE_BYTES + name.length,
+  });
 
   /** Notes that a topic without a setter has decided on messages up to `decidedMs`, of which none was due after `dueMs`. */
   note(key: Uint8Array, dueMs: number, decidedMs: number): void {
@@ -35,7 +38,7 @@ export class LateWills {
 
   /** Returns the time of the noted wills if a status that was due at `dueMs` outdates them, and otherwise 0. */
   decidedMsFor(key: Uint8Array, dueMs: number): number {
-    const note = this.notes.isEmpty ? undefined : this.notes.get(latin1(key));
+    const note = this.notes.size === 0 ? undefined : this.notes.peek(latin1(key));
     return note !== undefined && note.dueMs <= dueMs ? note.decidedMs : 0;
   }
 }

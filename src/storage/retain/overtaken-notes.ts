@@ -1,4 +1,4 @@
-import { RecentMap } from '../../common/base/recent-map.js';
+import { LRUCache } from 'lru-cache';
 import type { RetainReader } from '../../common/contract/retain.js';
 import { latin1 } from '../kv/keys.js';
 
@@ -12,11 +12,11 @@ const IDLE_TICKS_MAX = 10;
  * Remembers the requests whose topics have kept a later message (fence.ts), until the service has answered them. The output
  * of a command cannot say so, because it must be the same on the replicas of all releases.
  *
- * Every replica makes these notes, and only that of the proposing store reads them. At the bound, the older half is forgotten.
+ * Every replica makes these notes, and only that of the proposing store reads them. At the bound, the oldest are forgotten.
  */
 export class OvertakenNotes {
   /** The number of such requests by their names. Undefined while there are none, which spares other requests the search. */
-  private counts: RecentMap<number> | undefined;
+  private counts: LRUCache<string, number> | undefined;
   private idleTicks = 0;
 
   get isEmpty(): boolean {
@@ -25,7 +25,10 @@ export class OvertakenNotes {
 
   add(request: RetainReader): void {
     const name = nameOf(request);
-    this.counts ??= new RecentMap(BYTES_MAX / 2, key => NOTE_BYTES + key.length);
+    this.counts ??= new LRUCache({
+      maxSize: BYTES_MAX,
+      sizeCalculation: (_, key) => NOTE_BYTES + key.length,
+    });
     this.counts.set(name, (this.counts.get(name) ?? 0) + 1);
     this.idleTicks = 0;
   }

@@ -3,11 +3,11 @@
  * runs (mqtt/monitor/sparkplug-payloads.ts). An earlier birth is read from its certificate.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
+import { LRUCache } from 'lru-cache';
 import type { MonotonicClock } from '../../../common/base/env.js';
 import { ClientsError } from '../../../common/clients/clients.js';
 import type { NodeEvent, SparkplugView, TraceEvent } from '../../../common/contract/trace.js';
 import type { Birth } from '../../../common/sparkplug/birth.js';
-import { BoundedMap } from '../../../common/sparkplug/bounded-map.js';
 import {
   birthTopicOf,
   CERTIFICATES,
@@ -49,7 +49,7 @@ const TOO_LARGE = 'the payload is not decoded, because it exceeds 512 KiB or the
 export class SparkplugTrace {
   private readonly options: SparkplugTraceOptions;
   /** The births by tenant and topic, oldest first. A topic is absent until its certificate has been looked for. */
-  private births = new BoundedMap<readonly KnownBirth[]>(BYTES_MAX);
+  private readonly births = new LRUCache<string, readonly KnownBirth[]>({ maxSize: BYTES_MAX });
   private birthCount = 0;
   private readonly arrivals = new WeakMap<NodeEvent, { readonly atMs: number; readonly order: number }>();
   private pauseMs = 0;
@@ -65,7 +65,7 @@ export class SparkplugTrace {
       this.arrivals.set(event, { atMs: this.options.clock.monotonicMs(), order: this.birthCount });
     if (birth === undefined) return true;
     const { base64: content, publishedAtMs } = birth;
-    if (content === undefined) this.births = new BoundedMap(BYTES_MAX);
+    if (content === undefined) this.births.clear();
     else {
       const key = keyOf(tenant!, topic!);
       const all = [...(this.births.get(key) ?? []), { order: this.birthCount++, publishedAtMs, content }];
@@ -133,11 +133,8 @@ export class SparkplugTrace {
   private keep(key: string, all: readonly KnownBirth[]): void {
     const bytesOf = ({ content }: KnownBirth) =>
       typeof content === 'string' ? content.length : content.bytes;
-    this.births.set(
-      key,
-      all,
-      all.reduce((sum, one) => sum + ENTRY_BYTES + bytesOf(one), ENTRY_BYTES),
-    );
+    const size = all.reduce((sum, one) => sum + ENTRY_BYTES + bytesOf(one), ENTRY_BYTES + 2 * key.length);
+    this.births.set(key, all, { size });
   }
 
   private timed<Result>(work: () => Result): Result {

@@ -1,3 +1,4 @@
+import { LRUCache } from 'lru-cache';
 import type { Clock } from '../../../common/base/env.js';
 
 /** A response to a longer question is not kept, so that the number of entries also bounds their bytes. */
@@ -6,7 +7,6 @@ const KEY_LENGTH_MAX = 1024;
 interface Entry<Response> {
   readonly answer: Response;
   readonly untilMs: number;
-  readonly weight: number;
 }
 
 export interface CacheTerms<Response> {
@@ -25,21 +25,19 @@ export class ResponseCache<Response> {
   private readonly entriesMax: number;
   private readonly terms: CacheTerms<Response>;
   private readonly underWay = new Map<string, Promise<Response>>();
-  /** New entries go to `young`. When it holds half of the allowed entries, it replaces `old`. */
-  private young = new Map<string, Entry<Response>>();
-  private old: typeof this.young = new Map();
-  private youngWeight = 0;
+  private readonly entries: LRUCache<string, Entry<Response>>;
 
   constructor(clock: Clock, seconds: number, entriesMax: number, terms: CacheTerms<Response> = {}) {
     this.clock = clock;
     this.keptMs = seconds * 1_000;
     this.entriesMax = entriesMax;
     this.terms = terms;
+    this.entries = new LRUCache({ maxSize: Math.max(1, entriesMax) });
   }
 
   /** Returns a kept answer at once, or else the promise of a request. */
   get(key: string, request: () => Promise<Response>): Response | Promise<Response> {
-    const entry = this.young.get(key) ?? this.old.get(key);
+    const entry = this.entries.get(key);
     const nowMs = this.clock.monotonicMs();
     if (entry !== undefined && nowMs < entry.untilMs) {
       this.lastUntilMs = entry.untilMs;
@@ -59,13 +57,7 @@ export class ResponseCache<Response> {
     const keptMs = Math.min(this.keptMs, this.terms.remainingMsOf?.(response) ?? this.keptMs);
     const weight = this.terms.weightOf?.(response) ?? 1;
     if (!(keptMs > 0) || key.length > KEY_LENGTH_MAX || 2 * weight > this.entriesMax) return response;
-    this.youngWeight += weight - (this.young.get(key)?.weight ?? 0);
-    if (2 * this.youngWeight > this.entriesMax) {
-      this.old = this.young;
-      this.young = new Map();
-      this.youngWeight = weight;
-    }
-    this.young.set(key, { answer: response, untilMs: requestedMs + keptMs, weight });
+    this.entries.set(key, { answer: response, untilMs: requestedMs + keptMs }, { size: Math.max(1, weight) });
     return response;
   }
 }

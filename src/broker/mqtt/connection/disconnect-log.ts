@@ -1,4 +1,4 @@
-import { RecentMap } from '../../../common/base/recent-map.js';
+import { LRUCache } from 'lru-cache';
 import type { Disconnect } from '../../../common/clients/clients.js';
 import { deviceKey } from '../../../common/clients/device-record.js';
 import type { ClientKey } from '../../../common/clients/scan.js';
@@ -9,9 +9,9 @@ import type { Connection } from './connection.js';
 import type { EndedConnections } from './ended-connections.js';
 import type { ListenerAccess } from './listener-access.js';
 
-/** A thread remembers at least this many logins and refusals, and at most twice as many. */
-const LOGINS_MIN = 4_096;
-const REFUSALS_MIN = 512;
+/** A thread remembers this many logins and refusals. Unlike `max`, `maxSize` allocates nothing ahead. */
+const LOGINS_MAX = 8_192;
+const REFUSALS_MAX = 1_024;
 /** A refused client may have sent any length of user name, so a longer one is not kept. */
 const REFUSED_USER_LENGTH_MAX = 256;
 /** Stands for the tenant of a client that was refused before it was authenticated. */
@@ -33,8 +33,14 @@ interface LastLogin {
 export class DisconnectLog {
   /** Null if the node keeps no records. */
   ended: EndedConnections | null = null;
-  private readonly logins = new RecentMap<LastLogin>(LOGINS_MIN);
-  private readonly refusals = new RecentMap<Refusal>(REFUSALS_MIN);
+  private readonly logins = new LRUCache<string, LastLogin>({
+    maxSize: LOGINS_MAX,
+    sizeCalculation: () => 1,
+  });
+  private readonly refusals = new LRUCache<string, Refusal>({
+    maxSize: REFUSALS_MAX,
+    sizeCalculation: () => 1,
+  });
   private readonly limits: TenantLimits;
 
   /** `limits` are those of a client without a tenant. */
@@ -65,19 +71,19 @@ export class DisconnectLog {
   }
 
   lastLogin(client: ClientKey): LastLogin | undefined {
-    return this.logins.get(deviceKey(client));
+    return this.logins.peek(deviceKey(client));
   }
 
   /** Returns the latest refusal. `seesAllTenants` includes those of unknown tenants. */
   last(client: ClientKey, seesAllTenants: boolean): Refusal | undefined {
-    const own = this.refusals.get(deviceKey(client));
-    const stranger = seesAllTenants && this.refusals.get(deviceKey({ ...client, tenant: UNKNOWN_TENANT }));
+    const own = this.refusals.peek(deviceKey(client));
+    const stranger = seesAllTenants && this.refusals.peek(deviceKey({ ...client, tenant: UNKNOWN_TENANT }));
     return stranger && stranger.atMs >= (own?.atMs ?? 0) ? stranger : own;
   }
 
   /** Forgets the clients whose keys begin with `prefix`. */
   forget(prefix: string): void {
-    this.logins.deleteAll(prefix);
-    this.refusals.deleteAll(prefix);
+    for (const cache of [this.logins, this.refusals])
+      for (const key of [...cache.keys()]) if (key.startsWith(prefix)) cache.delete(key);
   }
 }

@@ -113,15 +113,13 @@ export class Origin {
   }
 
   private change(tenant: string, filter: string, wants: number): void {
-    let filters = this.changes.get(tenant);
-    if (filters === undefined) this.changes.set(tenant, (filters = new Map()));
+    const filters = this.changes.getOrInsertComputed(tenant, () => new Map());
     filters.set(filter, wants);
   }
 
   private joined(tenant: string, route: Route, previousMembers: number): void {
     const key = keyOf(tenant, route);
-    let group = this.groups.get(key);
-    if (group === undefined) this.groups.set(key, (group = new OwnGroup(tenant, route)));
+    const group = this.groups.getOrInsertComputed(key, () => new OwnGroup(tenant, route));
     group.live += route.members - Math.max(previousMembers, 0);
     this.weigh(group);
     if (group.announced > this.requiredSeq) this.requiredSeq = group.announced;

@@ -254,11 +254,7 @@ export class OrMap {
   }
 
   private drop(replica: number, from: number, to: number, applied: Applied): void {
-    let origin = this.origins.get(replica);
-    if (origin === undefined) {
-      origin = new Origin([], []);
-      this.origins.set(replica, origin);
-    }
+    const origin = this.origins.getOrInsertComputed(replica, () => new Origin([], []));
     const dots = origin.drop(from, to);
     if (dots === undefined) return;
     for (const dot of dots) this.end(dot, applied);

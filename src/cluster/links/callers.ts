@@ -68,9 +68,11 @@ export class Callers implements AcceptorOwner {
     const number = owner.numberOf(hello.from);
     if (number === 0) return null;
     const callers = this.byHost.getOrInsertComputed(number, () => new Map());
-    let caller = callers.get(hello.shard);
-    if (caller === undefined)
-      callers.set(hello.shard, (caller = { incarnation: owner.newIncarnation(), link: null, order: 0 }));
+    const caller = callers.getOrInsertComputed(hello.shard, () => ({
+      incarnation: owner.newIncarnation(),
+      link: null,
+      order: 0,
+    }));
     acceptor.order = ++this.greetings;
     const received = caller.link?.incarnation === hello.incarnation ? caller.link.incoming.received : 0;
     return {

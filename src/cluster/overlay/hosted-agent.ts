@@ -153,12 +153,7 @@ export class HostedAgent implements Agent {
 
   map(name: string): SharedMap {
     assert(isName(name), `"${name}" is not a valid map name: 1 to 64 of a-z 0-9 . _ -`);
-    let map = this.maps.get(name);
-    if (map === undefined) {
-      map = new RegistryMap(name, this.registry, this);
-      this.maps.set(name, map);
-    }
-    return map;
+    return this.maps.getOrInsertComputed(name, () => new RegistryMap(name, this.registry, this));
   }
 
   private checkMessage(from: string, bytes: Uint8Array): void {
@@ -302,11 +297,7 @@ export class HostedAgent implements Agent {
   onEntry(before: Visible | undefined, after: Visible | undefined): void {
     const entry = after ?? before!;
     if (entry.map === MEMBERS) this.onMember(entry, before !== undefined, after !== undefined);
-    else {
-      const keys = this.changedKeys.get(entry.map);
-      if (keys === undefined) this.changedKeys.set(entry.map, new Set([entry.key]));
-      else keys.add(entry.key);
-    }
+    else this.changedKeys.getOrInsertComputed(entry.map, () => new Set()).add(entry.key);
   }
 
   private onMember({ key, owner, stamp, bytes }: Visible, wasThere: boolean, isThere: boolean): void {

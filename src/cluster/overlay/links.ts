@@ -98,12 +98,7 @@ export class Links {
   }
 
   private linkTo(host: HostId): OutLink {
-    let link = this.outs.get(host);
-    if (link === undefined) {
-      link = new OutLink(host, this.context.nextEpoch());
-      this.outs.set(host, link);
-    }
-    return link;
+    return this.outs.getOrInsertComputed(host, () => new OutLink(host, this.context.nextEpoch()));
   }
 
   private pump(link: OutLink, nowMs: number): void {

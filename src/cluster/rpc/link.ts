@@ -107,11 +107,10 @@ export class RpcLinks {
   }
 
   acquire(address: string, watcher: LinkWatcher): RpcLink {
-    let link = this.links.get(address);
-    if (link === undefined) {
-      link = new RpcLink(address, this.transport, this.agenda, this.random);
-      this.links.set(address, link);
-    }
+    const link = this.links.getOrInsertComputed(
+      address,
+      () => new RpcLink(address, this.transport, this.agenda, this.random),
+    );
     link.watchers.set(watcher, (link.watchers.get(watcher) ?? 0) + 1);
     return link;
   }

@@ -51,12 +51,7 @@ export class Directives {
     for (let i = 0; i < prefix.length; i++) {
       const unit = prefix.charCodeAt(i);
       node.next ??= new Map();
-      let child = node.next.get(unit);
-      if (child === undefined) {
-        child = { directive: undefined, next: undefined };
-        node.next.set(unit, child);
-      }
-      node = child;
+      node = node.next.getOrInsertComputed(unit, () => ({ directive: undefined, next: undefined }));
     }
     node.directive = directive;
     return true;

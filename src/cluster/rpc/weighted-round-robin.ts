@@ -26,11 +26,7 @@ export class WeightedRoundRobin {
    */
   constructor(weights: readonly number[], start: number) {
     const byWeight = new Map<number, number[]>();
-    weights.forEach((weight, index) => {
-      const members = byWeight.get(weight);
-      if (members === undefined) byWeight.set(weight, [index]);
-      else members.push(index);
-    });
+    for (const [index, weight] of weights.entries()) byWeight.getOrInsert(weight, []).push(index);
     this.rings = [...byWeight].map(([weight, members]) => ({
       members,
       weight: weight * members.length,

@@ -13,8 +13,7 @@ export class StoredSenders {
 
   /** Returns the token to store with the client's message. */
   add(client: ClientInfo): string {
-    const token = this.tokens.get(client) ?? randomUUID();
-    this.tokens.set(client, token);
+    const token = this.tokens.getOrInsertComputed(client, () => randomUUID());
     if (!this.byToken.delete(token)) this.bytes += bytesOf(client);
     this.byToken.set(token, client);
     while (this.bytes > BYTES_MAX) {

@@ -122,7 +122,7 @@ class Converter {
     const first = new Map(this.found.retained.map(message => [message.topic.toString(), message]));
     const tenants = new Map([[DEFAULT_TENANT, first]]);
     for (const { tenant, topic, message } of this.undelivered)
-      if (message.retain) tenants.set(tenant, (tenants.get(tenant) ?? new Map()).set(topic, message));
+      if (message.retain) tenants.getOrInsertComputed(tenant, () => new Map()).set(topic, message);
     return [...tenants].map(([tenant, topics]) => [
       tenant,
       [...topics.values()]

@@ -43,14 +43,11 @@ export class ResponseCache<Response> {
       this.lastUntilMs = entry.untilMs;
       return entry.answer;
     }
-    let pending = this.underWay.get(key);
-    if (pending === undefined) {
-      pending = request()
+    return this.underWay.getOrInsertComputed(key, () =>
+      request()
         .then(response => this.keep(key, response, nowMs))
-        .finally(() => this.underWay.delete(key));
-      this.underWay.set(key, pending);
-    }
-    return pending;
+        .finally(() => this.underWay.delete(key)),
+    );
   }
 
   private keep(key: string, response: Response, requestedMs: number): Response {

@@ -38,9 +38,7 @@ const HELD = new WeakMap<StoreStatus, readonly HeldKeySpace[]>();
 
 /** Returns the key spaces of a store. They are computed once for each status. */
 export function heldBy(status: StoreStatus): readonly HeldKeySpace[] {
-  let held = HELD.get(status);
-  if (held === undefined) HELD.set(status, (held = keySpacesOf(status.replicas)));
-  return held;
+  return HELD.getOrInsertComputed(status, () => keySpacesOf(status.replicas));
 }
 
 /** Returns the stores that are not alive although a replica on a live store counts them as members. */

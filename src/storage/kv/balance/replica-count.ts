@@ -49,8 +49,7 @@ export const replicaCount: Balancer = {
         continue;
       }
       const service = serviceOf(replica);
-      const candidates = byService.get(service) ?? byCost(input, service);
-      byService.set(service, candidates);
+      const candidates = byService.getOrInsertComputed(service, () => byCost(input, service));
       const voters = votersWanted(input, replica, candidates);
       const learners = learnersWanted(input, replica, voters, candidates);
       const { range, members, membersAt } = replica;

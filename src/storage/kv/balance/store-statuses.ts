@@ -177,9 +177,7 @@ export class StoreStatuses {
   }
 
   private knownOf(store: number, nowMs: number): Known {
-    let known = this.known.get(store);
-    if (known === undefined) this.known.set(store, (known = newKnown(nowMs, false)));
-    return known;
+    return this.known.getOrInsertComputed(store, () => newKnown(nowMs, false));
   }
 
   /** Sets the hosts that are in the underlay's view, and updates which stores are alive. */

@@ -48,7 +48,7 @@ export function findRoots(fd: number, fileBytes: number, onProgress?: OnProgress
     const byTxn = new Map<number, number[]>();
     for (let number = 2; (number + 1) * pageBytes <= fileBytes; number++) {
       const txnId = pages.read(number)?.txnId;
-      if (txnId !== undefined) (byTxn.get(txnId) ?? byTxn.set(txnId, []).get(txnId)!).push(number);
+      if (txnId !== undefined) byTxn.getOrInsert(txnId, []).push(number);
       if (byTxn.size > COMMITS_MAX) byTxn.delete(Math.min(...byTxn.keys()));
       onProgress?.(number * pageBytes, fileBytes);
     }

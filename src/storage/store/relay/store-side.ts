@@ -165,12 +165,7 @@ export class KvThread implements Closable {
   }
 
   private callerOf(number: number, host: StoreHandler): RelayedCaller {
-    let caller = this.callers.get(number);
-    if (caller === undefined) {
-      caller = new RelayedCaller(this, number, host);
-      this.callers.set(number, caller);
-    }
-    return caller;
+    return this.callers.getOrInsertComputed(number, () => new RelayedCaller(this, number, host));
   }
 
   private callEvent(number: number, event: number): void {

@@ -24,7 +24,7 @@ export interface Fault {
 const OF_PRODUCT: readonly Fault[] = [
   {
     about: 'the second lookup of a replaced subscription sent its replacement a retained message twice',
-    file: 'test/mqtt/retained/same-millisecond.test',
+    file: 'test/unit/broker/mqtt/retained/same-millisecond.test',
     test: 'a replaced subscription leaves',
     edits: [
       edit(
@@ -54,7 +54,7 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a takeover discarded the messages of a waiting client',
-    file: 'test/mqtt/server/read-ahead.test',
+    file: 'test/unit/broker/mqtt/server/read-ahead.test',
     test: 'returns while its DISCONNECT is kept',
     edits: [
       edit(
@@ -72,13 +72,13 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a ban skipped quiet clients',
-    file: 'test/mqtt/connection/quiet.test',
+    file: 'test/unit/broker/mqtt/connection/quiet.test',
     test: 'is closed when its client is banned',
     edits: [edit('src/broker/mqtt/server/server', 'this.checksBans || version', 'version')],
   },
   {
     about: "a retained message that drained a full ring was overwritten by another tenant's message",
-    file: 'test/mqtt/retained/retained.test',
+    file: 'test/unit/broker/mqtt/retained/retained.test',
     test: 'when they drain a full ring, with 2',
     edits: [
       edit(
@@ -98,7 +98,7 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a learner that had lost its leader in a cut never retained a message or a will again',
-    file: 'test/retain/fence.test',
+    file: 'test/unit/storage/retain/fence.test',
     test: 'a learner retains messages again',
     edits: [edit('src/storage/kv/replicated/replica', '|| this.reportedLeader !== this.raft.leader', '')],
   },
@@ -128,7 +128,7 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a client that subscribed between two attempts at a stored will kept the old status',
-    file: 'test/mqtt/session/will-once.test',
+    file: 'test/unit/broker/mqtt/session/will-once.test',
     test: 'between two attempts',
     edits: [edit('src/broker/mqtt/dispatch/status-writes', 'stamp !== null &&', 'false &&')],
   },
@@ -144,13 +144,13 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a node that was cut off dropped a will that its backup had never received',
-    file: 'test/session-dict/wills.test',
+    file: 'test/unit/broker/session-dict/wills.test',
     test: 'has never confirmed it; both saw the cut: true',
     edits: [edit('src/broker/session-dict/own-wills', 'backup !== will.unconfirmed', 'true')],
   },
   {
     about: 'the move of a tenant dropped the retained wills of its clean sessions',
-    file: 'test/mqtt/routing/serving-stores.test',
+    file: 'test/unit/broker/mqtt/routing/serving-stores.test',
     test: 'at QoS 1 follows its tenant',
     edits: [edit('src/broker/mqtt/dispatch/ack-call', 'repeats = this.isLastStatus ||', 'repeats =')],
   },
@@ -210,7 +210,7 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a status that followed the end of a connection was taken for overtaken',
-    file: 'test/mqtt/status/statuses.test',
+    file: 'test/unit/broker/mqtt/status/statuses.test',
     test: 'at QoS 1 that has followed its end',
     edits: [edit('src/broker/mqtt/status/checks', ' && wasSent', '')],
   },
@@ -276,7 +276,7 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a filter that gained an identifier left its RETAIN flag in the copy of another',
-    file: 'test/mqtt/delivery/handover.test',
+    file: 'test/unit/broker/mqtt/delivery/handover.test',
     test: 'gains an identifier',
     edits: [edit('src/broker/mqtt/delivery/handover', '|| old.hasOwnCopy !== now.hasOwnCopy', '')],
   },
@@ -290,7 +290,7 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a session that changed an identifier during its return got messages twice',
-    file: 'test/mqtt/delivery/qos0-paths.test',
+    file: 'test/unit/broker/mqtt/delivery/qos0-paths.test',
     test: 'changes an identifier while it returns',
     edits: [edit('src/broker/mqtt/subscriptions/control', 'paths?.delaysChanges', 'false')],
   },
@@ -308,13 +308,13 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a subscriber waited in vain for the second attempt of a will',
-    file: 'test/mqtt/status/statuses.test',
+    file: 'test/unit/broker/mqtt/status/statuses.test',
     test: 'has dropped as a duplicate',
     edits: [edit('src/broker/mqtt/status/checks', 'check.expectedTick ||=', 'check.expectedTick =')],
   },
   {
     about: 'the delay of a first batch let an older connection take over',
-    file: 'test/session-dict/links.test',
+    file: 'test/unit/broker/session-dict/links.test',
     test: 'tell the true age of a connection',
     edits: [edit('src/broker/session-dict/links', 'link.sequence === 0', 'false')],
   },
@@ -326,14 +326,14 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'at the end of a cut, the smaller side published the wills of healthy nodes',
-    file: 'test/session-dict/wills.test',
+    file: 'test/unit/broker/session-dict/wills.test',
     test: 'before the other has rejoined',
     edits: [edit('src/broker/session-dict/will-backup', 'if (wasCutOff)', 'if (false)')],
   },
   {
     about:
       'a clean start that had waited for a hung store ended the session that its client had begun elsewhere',
-    file: 'test/inbox/gateway.test',
+    file: 'test/unit/storage/inbox/gateway.test',
     test: 'does not let a clean start that was held up',
     edits: [
       edit(
@@ -346,19 +346,19 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a client that only listened was not told that its session had been detached during a partition',
-    file: 'test/inbox/gateway.test',
+    file: 'test/unit/storage/inbox/gateway.test',
     test: 'a detachment that it learns from the log',
     edits: [edit('src/storage/inbox/service/service', 'this.dispatcher.notifyLost(owner);', '')],
   },
   {
     about: 'a client that only listened was not told of a detachment that came with a snapshot',
-    file: 'test/inbox/gateway.test',
+    file: 'test/unit/storage/inbox/gateway.test',
     test: 'a detachment that it learns from a snapshot',
     edits: [edit('src/storage/inbox/push/pull-server', 'else context.lost(attachment);', '')],
   },
   {
     about: 'a SUBACK waited 5 s for a replaced match thread that had fallen silent',
-    file: 'test/routes/interest.test',
+    file: 'test/unit/broker/routes/interest.test',
     test: 'whose greeting came between the two notices',
     edits: [
       edit(
@@ -370,7 +370,7 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a thread that paused while it looked up the receivers of a topic used the outdated answer',
-    file: 'test/mqtt/routing/route-cache.test',
+    file: 'test/unit/broker/mqtt/routing/route-cache.test',
     test: 'must renew the lease before a thread that has paused',
     edits: [
       edit('src/broker/mqtt/publish/publisher', 'if (!this.router.cacheLease.isCurrent)', 'if (false)'),
@@ -378,19 +378,19 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a host that had missed a leave was not told of it by the hosts that it asked',
-    file: 'test/underlay/view/view.test',
+    file: 'test/unit/cluster/underlay/view/view.test',
     test: 'has missed its leave and asks for a probe',
     edits: [edit('src/cluster/underlay/reception', 'joins.correct(message.target, 0, by, to);', '')],
   },
   {
     about: 'a host that was suspected during a partition was not asked to refute that afterwards',
-    file: 'test/underlay/view/view.test',
+    file: 'test/unit/cluster/underlay/view/view.test',
     test: 'from a partition is refuted',
     edits: [edit('src/cluster/underlay/view/view', 'if (awaitsPingReply) remind(member);', '')],
   },
   {
     about: 'the hosts with the data yielded to their emptied seed',
-    file: 'test/underlay/admission/conflicts.test',
+    file: 'test/unit/cluster/underlay/admission/conflicts.test',
     test: 'yields only if its own data has no replicas',
     edits: [
       edit('src/cluster/underlay/admission/conflicts', "kind === 'data' && identity.isReplicated", 'false'),
@@ -398,19 +398,19 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'the hosts with the data never found each other without their seed',
-    file: 'test/underlay/admission/conflicts.test',
+    file: 'test/unit/cluster/underlay/admission/conflicts.test',
     test: 'asks the members that it remembers',
     edits: [edit('src/cluster/underlay/joins/missing-stores', ', ...this.someOf(this.remembered)', '')],
   },
   {
     about: 'a message for a host reached its successor at the same address',
-    file: 'test/overlay/messages.test',
+    file: 'test/unit/cluster/overlay/messages.test',
     test: 'do not reach its successor',
     edits: [edit('src/cluster/overlay/overlay', 'message.target === this.context.own', 'true')],
   },
   {
     about: 'a host lost sight of its own registrations while two halves were joined',
-    file: 'test/overlay/registry.test',
+    file: 'test/unit/cluster/overlay/registry.test',
     test: 'stays visible when the other half',
     edits: [
       edit(
@@ -422,13 +422,13 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a leader forgot a follower whose window was full of lost appends, once the log was compacted',
-    file: 'test/kv/raft/golden.test',
+    file: 'test/unit/storage/kv/raft/golden.test',
     test: 'compacted-window.txt',
     edits: [edit('src/storage/kv/raft/replication', 'wantSnapshot(core, follower); return;', 'return;')],
   },
   {
     about: 'entries counted as applied when the message that replaced them also committed their indexes',
-    file: 'test/kv/replicated/raft-store.test',
+    file: 'test/unit/storage/kv/replicated/raft-store.test',
     test: 'replaces the entries of a former leader',
     edits: [
       edit(
@@ -440,32 +440,32 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'nobody retired a replica that was removed while its range was changing',
-    file: 'test/kv/balance/balance.test',
+    file: 'test/unit/storage/kv/balance/balance.test',
     test: 'retires a replica that the leader no longer counts',
     edits: [edit('src/storage/kv/balance/redundant', 'leader.changing ||', 'replica.changing ||')],
   },
   {
     about:
       'a node that had seen only empty ranges restarted behind a partition, and bootstrapped a second one',
-    file: 'test/store/relay/relay.test',
+    file: 'test/unit/storage/store/relay/relay.test',
     test: 'lists every service ever seen bootstrapped',
     edits: [edit('src/storage/kv/balance/bootstrap', '!isEmpty || members.length > 1', '!isEmpty')],
   },
   {
     about: 'a store that had just started detached the clients of a peer whose host it had not seen yet',
-    file: 'test/kv/balance/store-statuses.test',
+    file: 'test/unit/storage/kv/balance/store-statuses.test',
     test: 'whose status arrives before its host',
     edits: [edit('src/storage/kv/balance/store-statuses', '&& known.seenHost === known.store.host', '')],
   },
   {
     about: 'the new half of a split waited for an election time-out',
-    file: 'test/kv/replicated/transitions.test',
+    file: 'test/unit/storage/kv/replicated/transitions.test',
     test: 'needs no election time-out',
     edits: [edit('src/storage/kv/replicated/raft-store', 'this.repeatFirstCampaigns(nowMs);', '')],
   },
   {
     about: 'the new half of a split never got a leader, because most of its voters had skipped the split',
-    file: 'test/kv/replicated/transitions.test',
+    file: 'test/unit/storage/kv/replicated/transitions.test',
     test: 'a majority of its voters has skipped the split',
     edits: [
       edit(
@@ -477,7 +477,7 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a publisher missed both filters of a client that swapped them between two probes',
-    file: 'test/mqtt/routing/thread-filters.test',
+    file: 'test/unit/broker/mqtt/routing/thread-filters.test',
     test: 'gets the message after one swap',
     edits: [
       edit(
@@ -489,7 +489,7 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'an UNSUBSCRIBE took effect before the SUBSCRIBE that preceded it',
-    file: 'test/mqtt/subscriptions/filter-swap.test',
+    file: 'test/unit/broker/mqtt/subscriptions/filter-swap.test',
     test: 'if only the new filter goes through the match thread',
     edits: [
       edit(
@@ -501,19 +501,19 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'equal messages of one millisecond cancelled each other while a session left',
-    file: 'test/mqtt/delivery/qos0-paths.test',
+    file: 'test/unit/broker/mqtt/delivery/qos0-paths.test',
     test: 'the session leaves among them',
     edits: [edit('src/broker/mqtt/thread/fixed-delay', 'if (this.setTimer === undefined)', 'if (true)')],
   },
   {
     about: 'equal messages of one millisecond cancelled each other while a session returned',
-    file: 'test/mqtt/delivery/qos0-paths.test',
+    file: 'test/unit/broker/mqtt/delivery/qos0-paths.test',
     test: 'the session returns among them',
     edits: [edit('src/broker/mqtt/thread/fixed-delay', 'if (this.setTimer === undefined)', 'if (true)')],
   },
   {
     about: 'the store reordered equal messages of one millisecond when it inserted late copies',
-    file: 'test/mqtt/delivery/qos0-paths.test',
+    file: 'test/unit/broker/mqtt/delivery/qos0-paths.test',
     test: 'the session leaves among them',
     edits: [
       edit('src/storage/inbox/state/qos0-queues', '.reverse(), later, writer).reverse()', ', later, writer)'),
@@ -521,25 +521,25 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a higher QoS lost equal messages of one millisecond',
-    file: 'test/mqtt/delivery/handover.test',
+    file: 'test/unit/broker/mqtt/delivery/handover.test',
     test: 'one millisecond across a higher QoS',
     edits: [edit('src/broker/mqtt/delivery/handover', 'store, gap,', 'store,')],
   },
   {
     about: 'a lower QoS lost equal messages of one millisecond',
-    file: 'test/mqtt/delivery/handover.test',
+    file: 'test/unit/broker/mqtt/delivery/handover.test',
     test: 'one millisecond across a lower QoS',
     edits: [edit('src/broker/mqtt/delivery/handover', 'hold, gap,', 'hold,')],
   },
   {
     about: 'a SUBSCRIBE overtook the later parts of a long UNSUBSCRIBE, which then removed its filter',
-    file: 'test/mqtt/subscriptions/packet-order.test',
+    file: 'test/unit/broker/mqtt/subscriptions/packet-order.test',
     test: 'the later parts of a long UNSUBSCRIBE',
     edits: [edit('src/broker/mqtt/subscriptions/control', 'this.isBlocked = true;', '')],
   },
   {
     about: 'the handover of a persistent session began before a pipelined subscription had its route',
-    file: 'test/mqtt/subscriptions/filter-swap.test',
+    file: 'test/unit/broker/mqtt/subscriptions/filter-swap.test',
     test: 'if the handover of its persistent session',
     edits: [
       edit(
@@ -551,7 +551,7 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: "a tenant's quota counted the connections of another tenant that had got its entry",
-    file: 'test/tenants/admissions.test',
+    file: 'test/unit/broker/tenants/admissions.test',
     test: 'goes to another tenant while it is read',
     edits: [
       edit(

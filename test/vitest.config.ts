@@ -41,29 +41,29 @@ const COMMON = {
  */
 const ISOLATED = [
   'test/tidy.test.ts',
-  'test/topic/memory.test.ts',
-  'test/{rpc,underlay}/io/hostile.test.ts',
-  'test/codec/decoder.fuzz.test.ts',
+  'test/unit/common/topic/memory.test.ts',
+  'test/unit/cluster/{rpc,underlay}/io/hostile.test.ts',
+  'test/unit/broker/codec/decoder.fuzz.test.ts',
   // These count fake timers while real time passes, so they would also count those that an earlier suite's libraries set.
-  'test/underlay/io/resolve.test.ts',
-  'test/transport/io/accept-pacer.test.ts',
+  'test/unit/cluster/underlay/io/resolve.test.ts',
+  'test/unit/broker/transport/io/accept-pacer.test.ts',
 ];
 
 /** These unit tests replace modules, or test files that are not in dist, so vitest must load the source for them. */
 const WITH_MOCKS = [
-  'test/dashboard/forms.test.ts',
-  'test/dashboard/values.test.ts',
-  'test/kv/replicated/versions.test.ts',
-  'test/transport/io/tcp/tcp-choice.test.ts',
-  'test/node/process/garbage.test.ts',
-  'test/node/process/memory-watch.test.ts',
+  'test/unit/admin/dashboard/forms.test.ts',
+  'test/unit/admin/dashboard/values.test.ts',
+  'test/unit/storage/kv/replicated/versions.test.ts',
+  'test/unit/broker/transport/io/tcp/tcp-choice.test.ts',
+  'test/unit/program/node/process/garbage.test.ts',
+  'test/unit/program/node/process/memory-watch.test.ts',
 ];
 
 /** These tests use real sockets, files and clocks, so they wait more than they compute. */
 const WITH_IO = ['test/**/io/**/*.test.ts'];
 
 /** These suites run the command or an embedded broker. */
-const COMMANDS = ['test/{cli,embed}/*.test.ts'];
+const COMMANDS = ['test/unit/program/{cli,embed}/*.test.ts'];
 
 /** `npm test` runs only these suites of test/e2e, which need one broker and one cluster of three. */
 const ON_SHARED_BROKERS = ['test/e2e/{protocol,three-nodes}.test.ts'];

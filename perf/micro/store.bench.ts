@@ -3,9 +3,15 @@ import { ByteWriter } from '../../src/common/base/bytes.js';
 import { OP } from '../../src/common/contract/contract.js';
 import { writeSeqs } from '../../src/common/contract/inbox-messages.js';
 import { writePull } from '../../src/common/contract/inbox-push.js';
-import { attach, insertRequest, subscribe, subscribeRequest, to } from '../../test/inbox/inbox-calls.js';
-import { message, StoreHarness } from '../../test/kv/store-harness.js';
-import { page, setRequest } from '../../test/retain/retain-calls.js';
+import {
+  attach,
+  insertRequest,
+  subscribe,
+  subscribeRequest,
+  to,
+} from '../../test/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness } from '../../test/unit/storage/kv/store-harness.js';
+import { page, setRequest } from '../../test/unit/storage/retain/retain-calls.js';
 
 const SUBSCRIPTIONS = 200_000;
 const RETAINED = 100_000;

@@ -1,8 +1,14 @@
-/** The message archive of three nodes. test/archive/io/node-archive.test.ts lists whom it could harm. */
+/** The message archive of three nodes. test/unit/integrations/archive/io/node-archive.test.ts lists whom it could harm. */
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { faultsOf } from '../archive/ledger.js';
+import { ApiClient } from '../e2e/api-client.js';
+import { connect } from '../e2e/client/client.js';
+import { type ClusterHost, expectWhole, useCluster } from '../e2e/cluster-host.js';
+import { eventually } from '../e2e/deadline.js';
+import { lacksProgram } from '../requirements.js';
+import { randomFor } from '../seed.js';
+import { faultsOf } from '../unit/integrations/archive/ledger.js';
 import {
   expectRows,
   expectTexts,
@@ -12,13 +18,7 @@ import {
   rowsInFiles,
   SteadyPublisher,
   sorted,
-} from '../archive/traffic.js';
-import { ApiClient } from '../e2e/api-client.js';
-import { connect } from '../e2e/client/client.js';
-import { type ClusterHost, expectWhole, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { lacksProgram } from '../requirements.js';
-import { randomFor } from '../seed.js';
+} from '../unit/integrations/archive/traffic.js';
 
 const dirOf = ({ dataDir }: ClusterHost) => join(dataDir, 'archive');
 

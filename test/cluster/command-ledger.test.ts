@@ -1,7 +1,6 @@
 /** A ledger of commands to sleeping devices: each state in a timeline is right, or unknown within a reported gap. */
 import { describe, expect, it } from 'vitest';
 import type { Command, EventPage } from '../../src/integrations/archive/timeline.js';
-import { recordingSince } from '../archive/traffic.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { connect, sleep, type TestClient } from '../e2e/client/client.js';
 import {
@@ -15,6 +14,7 @@ import {
 } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { randomFor } from '../seed.js';
+import { recordingSince } from '../unit/integrations/archive/traffic.js';
 
 const SETTINGS = {
   'threads.mqtt': 1,

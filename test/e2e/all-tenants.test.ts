@@ -1,7 +1,7 @@
 /** One sink and one set of rules for all tenants, and commands that find a device's tenant. */
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { runInProcess } from '../cli/in-process.js';
+import { runInProcess } from '../unit/program/cli/in-process.js';
 import { freePort } from './broker.js';
 import { connect } from './client/client.js';
 import { at, FileBroker, passwordsOf } from './config-file.js';

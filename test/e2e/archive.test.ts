@@ -1,9 +1,11 @@
-/** The message archive of a standalone node. test/archive/io/node-archive.test.ts lists whom it could harm. */
+/** The message archive of a standalone node. test/unit/integrations/archive/io/node-archive.test.ts lists whom it could harm. */
 import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { startBroker } from 'shoalmq';
 import { expect, it, onTestFinished } from 'vitest';
-import { temporaryFolder } from '../archive/io/test-node.js';
+import { lacksProgram } from '../requirements.js';
+import { randomFor } from '../seed.js';
+import { temporaryFolder } from '../unit/integrations/archive/io/test-node.js';
 import {
   expectRows,
   expectTexts,
@@ -14,9 +16,7 @@ import {
   rowOf,
   rowsInFiles,
   sorted,
-} from '../archive/traffic.js';
-import { lacksProgram } from '../requirements.js';
-import { randomFor } from '../seed.js';
+} from '../unit/integrations/archive/traffic.js';
 import { ApiClient } from './api-client.js';
 import { Broker, freePort, useBrokers } from './broker.js';
 import { connect, sleep } from './client/client.js';

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import type { Command } from 'commander';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { commandLine } from '../../src/program/cli/command-line.js';
-import { runInProcess } from '../cli/in-process.js';
+import { runInProcess } from '../unit/program/cli/in-process.js';
 import { ApiClient } from './api-client.js';
 import { freePort, useBroker } from './broker.js';
 import { connect } from './client/client.js';

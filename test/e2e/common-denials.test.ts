@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { callWithBytes, streamAdmin } from '../../src/admin/api/io/client.js';
 import { messagesIn } from '../../src/integrations/archive/slices.js';
-import { recordingSince } from '../archive/traffic.js';
+import { recordingSince } from '../unit/integrations/archive/traffic.js';
 import { ApiClient } from './api-client.js';
 import { useBroker } from './broker.js';
 import { connect } from './client/client.js';

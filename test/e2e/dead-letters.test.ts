@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import type { SinkRecord } from '../../src/integrations/connector/sink-record.js';
-import { runInProcess } from '../cli/in-process.js';
+import { runInProcess } from '../unit/program/cli/in-process.js';
 import { freePort, get } from './broker.js';
 import { connect, type TestClient } from './client/client.js';
 import { at, FileBroker } from './config-file.js';

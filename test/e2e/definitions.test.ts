@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { HIDDEN } from '../../src/broker/config/redaction.js';
-import { serve } from '../auth/chain/rig.js';
+import { serve } from '../unit/broker/auth/chain/rig.js';
 import { ApiClient } from './api-client.js';
 import { Broker, freePort, runCli } from './broker.js';
 import { connect, cutAllClients } from './client/client.js';

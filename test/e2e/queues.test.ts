@@ -1,7 +1,7 @@
 /** Queues on one node with two mqtt threads. test/long/queues.test.ts has a cluster and its faults. */
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { runInProcess } from '../cli/in-process.js';
+import { runInProcess } from '../unit/program/cli/in-process.js';
 import { freePort } from './broker.js';
 import { type ConnectOptions, connect, type TestClient, unique } from './client/client.js';
 import { at, FileBroker, passwordsOf } from './config-file.js';

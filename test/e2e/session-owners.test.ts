@@ -1,4 +1,4 @@
-/** Tests with real logins that a session belongs to its user. test/mqtt/server/owners.test.ts has the races. */
+/** Tests with real logins that a session belongs to its user. test/unit/broker/mqtt/server/owners.test.ts has the races. */
 import { join } from 'node:path';
 import { SignJWT } from 'jose';
 import { expect, it } from 'vitest';

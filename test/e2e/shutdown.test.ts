@@ -72,7 +72,7 @@ describe('SIGTERM', () => {
     expect(texts).toEqual(Array.from({ length: texts.length }, (_, index) => `${index}`));
   });
 
-  // test/cli covers both signals in CI.
+  // test/unit/program/cli covers both signals in CI.
   it('SIGINT does the same', LONG, async () => {
     const broker = await start();
     await connect(broker);
@@ -238,7 +238,7 @@ describe('a stop with many clients', () => {
   });
 });
 
-// test/cli/start.test.ts covers the common refusals in CI.
+// test/unit/program/cli/start.test.ts covers the common refusals in CI.
 describe('a broker that cannot start prints one line and exits with 1', LONG, () => {
   const broker = useBroker();
 

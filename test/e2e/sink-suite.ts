@@ -1,8 +1,8 @@
 /** The behaviour that sinks of all kinds share, against a real server. */
 import { afterEach, expect, it, type TestOptions } from 'vitest';
 import type { SinkRecord } from '../../src/integrations/connector/sink-record.js';
-import { bridgeSettings } from '../bridge/settings.js';
 import { bridgesOf, expectConnected } from '../long/bridge-rig.js';
+import { bridgeSettings } from '../unit/integrations/bridge/settings.js';
 import { Broker, type Settings } from './broker.js';
 import { connect, cutAllClients } from './client/client.js';
 import { eventually } from './deadline.js';

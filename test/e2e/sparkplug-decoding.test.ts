@@ -3,7 +3,7 @@ import { bridgeFindings } from '../../src/admin/ops/bridges/report.js';
 import { bridgeErrors } from '../../src/broker/config/bridges.js';
 import { traceLine } from '../../src/program/cli/tables/trace.js';
 import { bridgesOf, expectConnected } from '../long/bridge-rig.js';
-import { birthOf, dataOf } from '../sparkplug/payloads.js';
+import { birthOf, dataOf } from '../unit/common/sparkplug/payloads.js';
 import { ApiClient } from './api-client.js';
 import { connect } from './client/client.js';
 import { eventually } from './deadline.js';

@@ -1,6 +1,6 @@
 /** The list and the deletion of retained messages by age. long/stale-retained.test.ts adds clusters and backups. */
 import { beforeAll, expect, it } from 'vitest';
-import { runInProcess } from '../cli/in-process.js';
+import { runInProcess } from '../unit/program/cli/in-process.js';
 import { ApiClient } from './api-client.js';
 import { useBroker } from './broker.js';
 import { DAY_MS, restartBehind, retain } from './past-messages.js';

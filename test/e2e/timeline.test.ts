@@ -1,6 +1,6 @@
 /** The events of commands and the timeline on one real node. test/cluster/command-ledger.test.ts adds failures. */
 import { expect, it } from 'vitest';
-import { findAll } from '../archive/traffic.js';
+import { findAll } from '../unit/integrations/archive/traffic.js';
 import { ApiClient } from './api-client.js';
 import { freePort, useBroker } from './broker.js';
 import { connect, sleep } from './client/client.js';

@@ -1,4 +1,4 @@
-/** Slow subscribers on real sockets. The rules are in test/mqtt/delivery/conflation.test.ts. */
+/** Slow subscribers on real sockets. The rules are in test/unit/broker/mqtt/delivery/conflation.test.ts. */
 import { expect, it } from 'vitest';
 import { cases, randomFor, sized } from '../seed.js';
 import { ApiClient } from './api-client.js';

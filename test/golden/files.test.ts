@@ -70,7 +70,7 @@ import {
 } from '../../src/storage/kv/io/format.js';
 import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
 import { BootstrapMarker } from '../../src/storage/store/relay/bootstrap-marker.js';
-import { NO_LOG } from '../kv/store-harness.js';
+import { NO_LOG } from '../unit/storage/kv/store-harness.js';
 import { Golden, textOf } from './golden.js';
 import { NOW_MS, TENANT, utf8 } from './values.js';
 

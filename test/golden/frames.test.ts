@@ -91,8 +91,8 @@ import { StoreWire } from '../../src/storage/store/peer-links.js';
 import { StoreProxyClient } from '../../src/storage/store/proxy/client.js';
 import { ProxyCredit } from '../../src/storage/store/proxy/credit.js';
 import { StoreProxyServer } from '../../src/storage/store/proxy/server.js';
-import { NO_LOG } from '../kv/store-harness.js';
-import { KEYS, shardRoute } from '../routes/route-calls.js';
+import { KEYS, shardRoute } from '../unit/broker/routes/route-calls.js';
+import { NO_LOG } from '../unit/storage/kv/store-harness.js';
 import { type Codec, fields, Golden, textOf } from './golden.js';
 import {
   BOUNDARY,

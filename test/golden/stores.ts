@@ -27,9 +27,9 @@ import { readFrameHead } from '../../src/storage/kv/replicated/frames.js';
 import { openIdentity } from '../../src/storage/kv/replicated/identity.js';
 import { RetainCoprocessor } from '../../src/storage/retain/retain.js';
 import { StoreRanges, type StoreRangesOptions } from '../../src/storage/store/store.js';
-import { serveOldFormats } from '../kv/old-formats.js';
-import { NO_LOG } from '../kv/store-harness.js';
-import { passBarrier } from '../routes/instant-barrier.js';
+import { passBarrier } from '../unit/broker/routes/instant-barrier.js';
+import { serveOldFormats } from '../unit/storage/kv/old-formats.js';
+import { NO_LOG } from '../unit/storage/kv/store-harness.js';
 import { type Golden, textOf } from './golden.js';
 import { NOW_MS } from './values.js';
 

@@ -5,7 +5,6 @@
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFailed, onTestFinished } from 'vitest';
-import { lacksSmallDisk, SmallDisk } from '../archive/small-disk.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, type Settings } from '../e2e/broker.js';
 import {
@@ -19,6 +18,7 @@ import {
 import { useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { sized } from '../seed.js';
+import { lacksSmallDisk, SmallDisk } from '../unit/integrations/archive/small-disk.js';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;

@@ -1,4 +1,4 @@
-/** `features.queueQos0` on real nodes. The rules are in test/mqtt/delivery/qos0-paths.test.ts. */
+/** `features.queueQos0` on real nodes. The rules are in test/unit/broker/mqtt/delivery/qos0-paths.test.ts. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

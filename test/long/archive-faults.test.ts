@@ -1,13 +1,9 @@
-/** The message archive of real nodes under faults. test/archive/io/node-archive.test.ts lists whom it could harm. */
+/** The message archive of real nodes under faults. test/unit/integrations/archive/io/node-archive.test.ts lists whom it could harm. */
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { temporaryFolder } from '../archive/io/test-node.js';
-import { faultsOf, LOST_MS_MAX } from '../archive/ledger.js';
-import { lacksSmallDisk, SmallDisk } from '../archive/small-disk.js';
-import { expectTexts, type Found, findAll, recordingSince, SteadyPublisher } from '../archive/traffic.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { BREAKING_TOPIC, breakingPlugin, threadBreaker } from '../e2e/breakage.js';
 import { Broker, type BrokerOptions, type Settings, useBrokers } from '../e2e/broker.js';
@@ -17,6 +13,16 @@ import { DEADLINE_MS, eventually, until } from '../e2e/deadline.js';
 import { MachineClocks } from '../e2e/machine-clocks.js';
 import { lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
+import { temporaryFolder } from '../unit/integrations/archive/io/test-node.js';
+import { faultsOf, LOST_MS_MAX } from '../unit/integrations/archive/ledger.js';
+import { lacksSmallDisk, SmallDisk } from '../unit/integrations/archive/small-disk.js';
+import {
+  expectTexts,
+  type Found,
+  findAll,
+  recordingSince,
+  SteadyPublisher,
+} from '../unit/integrations/archive/traffic.js';
 
 const brokers = useBrokers();
 const [MIB, DAY_MS] = [2 ** 20, 86_400_000];

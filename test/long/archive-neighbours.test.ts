@@ -6,8 +6,14 @@ import { writeUuid } from '../../src/common/base/uuid.js';
 import { LOG_BYTES_MAX } from '../../src/integrations/archive/archive.js';
 import { appendBlock } from '../../src/integrations/archive/io/log-file.js';
 import { RecordView } from '../../src/integrations/archive/record.js';
-import { temporaryFolder } from '../archive/io/test-node.js';
-import { faultsOf } from '../archive/ledger.js';
+import { ApiClient } from '../e2e/api-client.js';
+import { Broker, type Settings, useBrokers } from '../e2e/broker.js';
+import { connect } from '../e2e/client/client.js';
+import { ClusterHost, expectWhole, startAll } from '../e2e/cluster-host.js';
+import { eventually } from '../e2e/deadline.js';
+import { randomFor } from '../seed.js';
+import { temporaryFolder } from '../unit/integrations/archive/io/test-node.js';
+import { faultsOf } from '../unit/integrations/archive/ledger.js';
 import {
   expectRows,
   expectTexts,
@@ -16,13 +22,7 @@ import {
   recordingSince,
   SteadyPublisher,
   sorted,
-} from '../archive/traffic.js';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker, type Settings, useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectWhole, startAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { randomFor } from '../seed.js';
+} from '../unit/integrations/archive/traffic.js';
 import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
 
 const brokers = useBrokers();

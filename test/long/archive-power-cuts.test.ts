@@ -6,14 +6,14 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { NodeArchive } from '../../src/integrations/archive/io/node-archive.js';
-import { readArchive, SETTINGS } from '../archive/io/test-node.js';
-import { type Entry, faultsOf, LOST_MS_MAX } from '../archive/ledger.js';
-import { recordingSince, SteadyPublisher } from '../archive/traffic.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker } from '../e2e/broker.js';
 import { sleep } from '../e2e/client/client.js';
 import { lacksProc, lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
+import { readArchive, SETTINGS } from '../unit/integrations/archive/io/test-node.js';
+import { type Entry, faultsOf, LOST_MS_MAX } from '../unit/integrations/archive/ledger.js';
+import { recordingSince, SteadyPublisher } from '../unit/integrations/archive/traffic.js';
 import { CachedDisk } from './power/cached-disk.js';
 import { type DiskEvent, Recording } from './power/recording.js';
 

@@ -3,8 +3,6 @@ import { execFileSync } from 'node:child_process';
 import { cpSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { duckdb } from '../archive/duckdb.js';
-import { findAll, recordingSince } from '../archive/traffic.js';
 import { ARCHIVE_SET } from '../cluster/stored/archive.js';
 import { unpack } from '../cluster/stored/data.js';
 import { ApiClient } from '../e2e/api-client.js';
@@ -13,6 +11,8 @@ import { connect } from '../e2e/client/client.js';
 import { until } from '../e2e/deadline.js';
 import { blocks } from '../markdown.js';
 import { lacksProgram } from '../requirements.js';
+import { duckdb } from '../unit/integrations/archive/duckdb.js';
+import { findAll, recordingSince } from '../unit/integrations/archive/traffic.js';
 
 const PAGE = 'docs/archive.md';
 const brokers = useBrokers();

@@ -8,7 +8,6 @@ import { statfsSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { runInProcess } from '../cli/in-process.js';
 import { freePort, type Settings } from '../e2e/broker.js';
 import { connect, type TestClient } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';
@@ -19,6 +18,7 @@ import { Operator, pathOf } from '../e2e/operator.js';
 import { anonymousBytesOf } from '../model/loads/play.js';
 import { lacks } from '../requirements.js';
 import { sized } from '../seed.js';
+import { runInProcess } from '../unit/program/cli/in-process.js';
 import { scratchFolder } from './backups.js';
 
 const MIB = 2 ** 20;

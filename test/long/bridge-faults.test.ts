@@ -6,7 +6,6 @@
 import mqtt from 'mqtt';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { BridgesReport } from '../../src/common/contract/bridges.js';
-import { bridgeSettings } from '../bridge/settings.js';
 import { sleep } from '../e2e/client/client.js';
 import type { Target } from '../e2e/client/wire.js';
 import {
@@ -20,6 +19,7 @@ import {
 import { eventually, until } from '../e2e/deadline.js';
 import { HUNG_MS } from '../hung.js';
 import { lacksProgram } from '../requirements.js';
+import { bridgeSettings } from '../unit/integrations/bridge/settings.js';
 import { Mosquitto, Relay } from './bridge-rig.js';
 
 const CUT_MS = 1_000 * Number(process.env.SHOALMQ_CUT_SECONDS ?? 4);

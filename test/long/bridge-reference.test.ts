@@ -4,12 +4,12 @@
  * difference that docs/internals/mosquitto-import.md allows here is that ShoalMQ keeps a newer value where mosquitto restores an older one.
  */
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { COMMAND, RunningCommand } from '../cli/command.js';
 import { connect, cutAllClients, type TestClient, unique } from '../e2e/client/client.js';
 import { eventually } from '../e2e/deadline.js';
 import { lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
 import type { SeededRandom } from '../sim/random.js';
+import { COMMAND, RunningCommand } from '../unit/program/cli/command.js';
 import { Mosquitto, Relay } from './bridge-rig.js';
 
 const SIDES = ['near', 'far'] as const;

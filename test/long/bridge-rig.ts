@@ -7,12 +7,12 @@ import { expect } from 'vitest';
 import { call, findAdmin } from '../../src/admin/api/io/client.js';
 import { loadConfig } from '../../src/broker/config/config.js';
 import type { BridgesReport } from '../../src/common/contract/bridges.js';
-import { RunningCommand } from '../cli/command.js';
 import { type Broker, freePort, runCli } from '../e2e/broker.js';
 import type { Certificates } from '../e2e/certificates.js';
 import type { Target, Transport } from '../e2e/client/wire.js';
 import { eventually } from '../e2e/deadline.js';
 import { findProgram } from '../requirements.js';
+import { RunningCommand } from '../unit/program/cli/command.js';
 
 export class Mosquitto implements Target {
   readonly host = '127.0.0.1';

@@ -5,7 +5,6 @@ import { join } from 'node:path';
 import tls from 'node:tls';
 import { chromium } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { bridgeSettings } from '../bridge/settings.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, freePort, runCli } from '../e2e/broker.js';
 import { attempt, connackCode, connect, cutAllClients, type TestClient } from '../e2e/client/client.js';
@@ -14,6 +13,7 @@ import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { SMOKE } from '../e2e/tiers.js';
 import { findProgram, lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
+import { bridgeSettings } from '../unit/integrations/bridge/settings.js';
 import { bridgesCommand, bridgesOf, expectConnected, Mosquitto, Relay } from './bridge-rig.js';
 import { QUIET } from './browser.js';
 

@@ -5,9 +5,9 @@
 import { readFileSync } from 'node:fs';
 import type { Locator, Page } from 'playwright-core';
 import { expect } from 'vitest';
-import { csvRecords } from '../cli/exported.js';
 import { eventually } from '../e2e/deadline.js';
 import { cases, type randomFor } from '../seed.js';
+import { csvRecords } from '../unit/program/cli/exported.js';
 
 type Random = ReturnType<typeof randomFor>;
 export type Fields = Readonly<Record<string, string>>;

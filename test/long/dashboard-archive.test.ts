@@ -10,7 +10,6 @@ import { parquetReadObjects } from 'hyparquet';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
-import { csvRecords, payloadOfRecord } from '../cli/exported.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker } from '../e2e/broker.js';
 import { connect, cutAllClients, sleep } from '../e2e/client/client.js';
@@ -18,6 +17,7 @@ import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/clu
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { MachineClocks } from '../e2e/machine-clocks.js';
 import { findProgram, lacksProgram } from '../requirements.js';
+import { csvRecords, payloadOfRecord } from '../unit/program/cli/exported.js';
 import { QUIET } from './browser.js';
 
 const STEP_MS = 1_800_000;

@@ -5,12 +5,12 @@
 import { join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { runInProcess } from '../cli/in-process.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker } from '../e2e/broker.js';
 import { connect, cutAllClients } from '../e2e/client/client.js';
 import { DEADLINE_MS } from '../e2e/deadline.js';
 import { findProgram, lacksProgram } from '../requirements.js';
+import { runInProcess } from '../unit/program/cli/in-process.js';
 import { QUIET } from './browser.js';
 
 const SETUP = `

@@ -5,7 +5,6 @@
 import { join } from 'node:path';
 import { type Browser, chromium, type Locator, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { $ } from '../auth/chain/rig.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker } from '../e2e/broker.js';
 import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
@@ -13,6 +12,7 @@ import { connect, cutAllClients } from '../e2e/client/client.js';
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { ANN, loginCode } from '../e2e/definitions.js';
 import { findProgram, lacksProgram } from '../requirements.js';
+import { $ } from '../unit/broker/auth/chain/rig.js';
 import { Mosquitto } from './bridge-rig.js';
 import { QUIET } from './browser.js';
 import { lacksPostgres, Postgres } from './sinks/postgres.js';

@@ -1,4 +1,4 @@
-/** Delayed messages on real nodes: kills, backups and commands. The rules are in test/inbox/delayed-messages.test.ts. */
+/** Delayed messages on real nodes: kills, backups and commands. The rules are in test/unit/storage/inbox/delayed-messages.test.ts. */
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { ApiClient } from '../e2e/api-client.js';

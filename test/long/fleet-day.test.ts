@@ -7,12 +7,12 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { Day } from '../../perf/fleet-day/day.js';
 import { FleetNode } from '../../perf/fleet-day/fleet-node.js';
 import { shapeOf } from '../../perf/shape.js';
-import { COMMAND, RunningCommand } from '../cli/command.js';
 import { eventually, until } from '../e2e/deadline.js';
 import { ROOT } from '../project-files.js';
 import { lacks } from '../requirements.js';
 import { randomFor, sized } from '../seed.js';
 import { tinyCommand } from '../tiny/command.js';
+import { COMMAND, RunningCommand } from '../unit/program/cli/command.js';
 
 const lacksProc = lacks(process.platform === 'linux' ? undefined : 'it reads /proc');
 

@@ -5,13 +5,13 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { SignJWT } from 'jose';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { $, serve } from '../auth/chain/rig.js';
 import { BREAKING_TOPIC, breakingPlugin } from '../e2e/breakage.js';
 import { freePort } from '../e2e/broker.js';
 import { attempt, type ConnectOptions, connackCode, connect } from '../e2e/client/client.js';
 import { at, FileBroker, passwordsOf } from '../e2e/config-file.js';
 import { eventually } from '../e2e/deadline.js';
 import { blocks } from '../markdown.js';
+import { $, serve } from '../unit/broker/auth/chain/rig.js';
 
 const host = '127.0.0.1';
 const PLUGIN = breakingPlugin();

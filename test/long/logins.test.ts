@@ -6,13 +6,13 @@ import { SignJWT } from 'jose';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
 import { setPassword } from '../../src/broker/auth/io/password-edit.js';
-import { $, fileWith, serve } from '../auth/chain/rig.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, runCli, type Settings } from '../e2e/broker.js';
 import { attempt, connackCode, connect, cutAllClients, sleep } from '../e2e/client/client.js';
 import { ClusterHost, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { blocks } from '../markdown.js';
+import { $, fileWith, serve } from '../unit/broker/auth/chain/rig.js';
 
 const SECRET = 'a secret of more than thirty-two bytes';
 const STORED = { 'auth.login': '[{kind: users}]', 'auth.rights': '[{kind: rules}]' };

@@ -4,12 +4,12 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
-import { COMMAND } from '../cli/command.js';
 import { freePort } from '../e2e/broker.js';
 import { attempt, connackCode, connect } from '../e2e/client/client.js';
 import { at, FileBroker } from '../e2e/config-file.js';
 import { eventually } from '../e2e/deadline.js';
 import { lacksProgram } from '../requirements.js';
+import { COMMAND } from '../unit/program/cli/command.js';
 import { Mosquitto } from './bridge-rig.js';
 
 const RETAINED = 3_000;

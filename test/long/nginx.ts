@@ -6,12 +6,12 @@ import { connect } from 'node:net';
 import { userInfo } from 'node:os';
 import { join } from 'node:path';
 import { parse } from 'yaml';
-import { RunningCommand } from '../cli/command.js';
 import type { Settings } from '../e2e/broker.js';
 import type { Certificates } from '../e2e/certificates.js';
 import { eventually } from '../e2e/deadline.js';
 import { blocks } from '../markdown.js';
 import { findProgram, lacks } from '../requirements.js';
+import { RunningCommand } from '../unit/program/cli/command.js';
 
 const PAGE = 'docs/install.md';
 const STREAM_MODULE = '/usr/lib/nginx/modules/ngx_stream_module.so';

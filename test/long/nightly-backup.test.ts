@@ -5,12 +5,12 @@ import { join, resolve } from 'node:path';
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { parseAllDocuments } from 'yaml';
 import { freeBytesOf } from '../../src/storage/kv/io/disk.js';
-import { RunningCommand } from '../cli/command.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { type Broker, freePort, runCli } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { eventually } from '../e2e/deadline.js';
 import { lacks, lacksProgram } from '../requirements.js';
+import { RunningCommand } from '../unit/program/cli/command.js';
 import { dataOf, openAlone, run, scratchFolder } from './backups.js';
 
 const deployed = (name: string) => readFileSync(join('docs/deploy', name), 'utf8');

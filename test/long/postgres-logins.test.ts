@@ -6,7 +6,6 @@ import { generate } from 'mqtt-packet';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { parse } from 'yaml';
 import { openAuth } from '../../src/broker/auth/io/open-auth.js';
-import { $, configWith, fileWith, startRig } from '../auth/chain/rig.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, runCli } from '../e2e/broker.js';
 import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
@@ -14,6 +13,7 @@ import { sleep } from '../e2e/client/client.js';
 import { eventually, until } from '../e2e/deadline.js';
 import { SMOKE } from '../e2e/tiers.js';
 import { blocks } from '../markdown.js';
+import { $, configWith, fileWith, startRig } from '../unit/broker/auth/chain/rig.js';
 import { lacksPostgres, Postgres } from './sinks/postgres.js';
 
 const PAGE = 'docs/authentication.md';

@@ -2,9 +2,9 @@
 import { spawnSync } from 'node:child_process';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { HUNG_MS } from '../hung.js';
-import type { Cluster } from '../kv/replicated/cluster.js';
 import { lacksProc, lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
+import type { Cluster } from '../unit/storage/kv/replicated/cluster.js';
 import { CachedDisk } from './power/cached-disk.js';
 import { contentOf, keyOf, LEAVES_AT, openCluster, RANGE, RETURNS_AT } from './power/healing-cluster.js';
 import { Recording } from './power/recording.js';

@@ -4,9 +4,9 @@ import { connect } from '../e2e/client/client.js';
 import { TRANSPORTS } from '../e2e/client/wire.js';
 import { eventually } from '../e2e/deadline.js';
 import { lacksProc } from '../requirements.js';
-import { hasKeepAliveTimer } from '../transport/io/keep-alive-timer.js';
+import { hasKeepAliveTimer } from '../unit/broker/transport/io/keep-alive-timer.js';
 
-// test/transport/io/silence.test.ts has the pings of uWebSockets.js.
+// test/unit/broker/transport/io/silence.test.ts has the pings of uWebSockets.js.
 describe.skipIf(lacksProc())('probeAllClients', () => {
   const broker = useBroker({
     transports: TRANSPORTS,

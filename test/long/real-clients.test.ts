@@ -12,10 +12,10 @@ import mqtt, { type MqttClient } from 'mqtt';
 import { generate } from 'mqtt-packet';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { WebSocket } from 'ws';
-import { RunningCommand } from '../cli/command.js';
 import { Broker, freePort } from '../e2e/broker.js';
 import { until } from '../e2e/deadline.js';
 import { lacksProgram } from '../requirements.js';
+import { RunningCommand } from '../unit/program/cli/command.js';
 import { Mosquitto } from './bridge-rig.js';
 import { httpRecipe, lacksStreamModule, listenerSettings, startNginx, streamRecipe } from './nginx.js';
 

@@ -4,7 +4,6 @@ import { join, resolve } from 'node:path';
 import mqtt from 'mqtt';
 import { chromium } from 'playwright-core';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { RunningCommand } from '../cli/command.js';
 import { useNetnsCluster } from '../cluster/netns/cluster.js';
 import { lacksNamespaces } from '../cluster/netns/required.js';
 import { ApiClient } from '../e2e/api-client.js';
@@ -14,6 +13,7 @@ import { BACKEND, ClusterHost, expectWhole, startAll, useCluster } from '../e2e/
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { blocks } from '../markdown.js';
 import { findProgram, lacksProgram } from '../requirements.js';
+import { RunningCommand } from '../unit/program/cli/command.js';
 import { QUIET } from './browser.js';
 
 const ASK = 'POST /api/v1/request';

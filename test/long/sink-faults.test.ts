@@ -5,12 +5,12 @@
 import mqtt from 'mqtt';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { BridgesReport } from '../../src/common/contract/bridges.js';
-import { bridgeSettings } from '../bridge/settings.js';
 import { sleep } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
 import { eventually, until } from '../e2e/deadline.js';
 import { HttpServer } from '../e2e/http-target.js';
 import { HUNG_MS } from '../hung.js';
+import { bridgeSettings } from '../unit/integrations/bridge/settings.js';
 import { Kafka, lacksKafka } from './sinks/kafka.js';
 import { lacksPostgres, Postgres } from './sinks/postgres.js';
 

@@ -5,7 +5,7 @@ import { generate } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import { useBroker } from '../e2e/broker.js';
 import { connect, sleep, unique } from '../e2e/client/client.js';
-import { UPGRADE } from '../transport/io/tls/tls-visit.js';
+import { UPGRADE } from '../unit/broker/transport/io/tls/tls-visit.js';
 
 const KEEP_ALIVE_SECONDS = 4;
 const PAYLOAD_BYTES = 4000;

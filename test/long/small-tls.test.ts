@@ -6,12 +6,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { SMALL_BYTES } from '../../src/broker/transport/io/tls/tls-slices.js';
-import { COMMAND, RunningCommand } from '../cli/command.js';
 import { freePort, useBroker } from '../e2e/broker.js';
 import { connect, unique } from '../e2e/client/client.js';
 import type { Target } from '../e2e/client/wire.js';
 import { eventually } from '../e2e/deadline.js';
 import { lacks, lacksProgram } from '../requirements.js';
+import { COMMAND, RunningCommand } from '../unit/program/cli/command.js';
 
 const LIBRARIES = { mbedtls: ['-lmbedtls', '-lmbedx509', '-lmbedcrypto'], bearssl: ['-lbearssl'] };
 const HAS_HEADERS = Object.keys(LIBRARIES).every(name => existsSync(`/usr/include/${name}`));

@@ -1,6 +1,6 @@
 /**
  * The mandatory statements for an MQTT server in chapter 10 of the Sparkplug specification 3.0, by their ids. The rights and
- * the protection of certificates are in test/mqtt/publish/certificates.test.ts.
+ * the protection of certificates are in test/unit/broker/mqtt/publish/certificates.test.ts.
  */
 import { describe, expect, it } from 'vitest';
 import { runCli, useBroker } from '../e2e/broker.js';

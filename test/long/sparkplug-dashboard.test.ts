@@ -7,7 +7,7 @@ import { useBroker } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { DEADLINE_MS } from '../e2e/deadline.js';
 import { findProgram, lacksProgram } from '../requirements.js';
-import { encode, encodeFields, Long } from '../sparkplug/payloads.js';
+import { encode, encodeFields, Long } from '../unit/common/sparkplug/payloads.js';
 import { QUIET } from './browser.js';
 
 const MARKUP = '<img src=x onerror=alert(1)>';

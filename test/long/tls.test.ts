@@ -8,7 +8,7 @@ import { freePort, useBroker } from '../e2e/broker.js';
 import { makeCertificates, removeCertificates, revoke } from '../e2e/certificates.js';
 import { ClusterHost, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
-import { UPGRADE, type Visit, visit } from '../transport/io/tls/tls-visit.js';
+import { UPGRADE, type Visit, visit } from '../unit/broker/transport/io/tls/tls-visit.js';
 
 const certificates = makeCertificates();
 const { ca, client, authority, directory } = certificates;

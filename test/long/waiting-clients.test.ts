@@ -1,4 +1,4 @@
-/** Clients wait for a full queue on real sockets. test/mqtt/server/read-ahead.test.ts has the other reasons for a pause. */
+/** Clients wait for a full queue on real sockets. test/unit/broker/mqtt/server/read-ahead.test.ts has the other reasons for a pause. */
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { ApiClient } from '../e2e/api-client.js';
 import { useBroker } from '../e2e/broker.js';

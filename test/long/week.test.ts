@@ -8,11 +8,11 @@
  * With SHOALMQ_CLI, the nodes and the commands are those of another build.
  */
 import { describe, expect, it } from 'vitest';
-import { lacksSmallDisk, SmallDisk } from '../archive/small-disk.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { type ConnectOptions, connect, sleep, type TestClient } from '../e2e/client/client.js';
 import { eventually, until } from '../e2e/deadline.js';
 import { lacksProgram } from '../requirements.js';
+import { lacksSmallDisk, SmallDisk } from '../unit/integrations/archive/small-disk.js';
 import { Program } from './week/clients.js';
 import { PASSWORD, Plant } from './week/plant.js';
 

@@ -40,7 +40,7 @@ function simulations(): Job[] {
 function tests(): Job[] {
   const names = filesIn('test')
     .filter(path => isTestFile(path) && path !== OPERATOR_TEST)
-    .map(path => (WITH_PROCESSES.test(path) ? path : /^test\/[^/]+\/?/.exec(path)![0]));
+    .map(path => (WITH_PROCESSES.test(path) ? path : /^test\/(unit\/[^/]+\/)?[^/]+\/?/.exec(path)![0]));
   return [...new Set(names)].map(name => ({
     kind: name.includes('model-tiny') ? 'tiny' : WITH_PROCESSES.test(name) ? 'processes' : 'units',
     name,

@@ -15,7 +15,11 @@ function temporaryFile(): string {
 }
 
 describe('a change repeats', () => {
-  const [PLAIN, READER, TIDY] = ['test/kv/plain.test.ts', 'test/kv/reader.test.ts', 'test/tidy.test.ts'];
+  const [PLAIN, READER, TIDY] = [
+    'test/unit/storage/kv/plain.test.ts',
+    'test/unit/storage/kv/reader.test.ts',
+    'test/tidy.test.ts',
+  ];
   const sources = { [PLAIN]: '', [READER]: "read('docs/kv.md')", [TIDY]: '' };
   const repeated = (changes: Record<string, string>, env = {}) => {
     const before = fingerprintsOf(new Map(Object.entries(sources)), {});
@@ -27,7 +31,7 @@ describe('a change repeats', () => {
     [PLAIN, [PLAIN, TIDY]],
     ['docs/kv.md', [READER, TIDY]],
     ['src/storage/kv/kv.ts', [PLAIN, READER, TIDY]],
-    ['test/kv/harness.ts', [PLAIN, READER, TIDY]],
+    ['test/unit/storage/kv/harness.ts', [PLAIN, READER, TIDY]],
   ])('the tests that depend on %s', (path, tests) => {
     expect(repeated({ [path]: 'changed' })).toEqual(tests);
   });

@@ -1,7 +1,7 @@
 import { expect } from 'vitest';
 import type { Address } from '../../src/cluster/underlay/message.js';
 import type { Transport, TransportSink } from '../../src/cluster/underlay/transport.js';
-import { type TransportWorld, transportContract } from '../underlay/transport-contract.js';
+import { type TransportWorld, transportContract } from '../unit/cluster/underlay/transport-contract.js';
 import { Network } from './network.js';
 import { SimTransport } from './sim-transport.js';
 import { World } from './world.js';

@@ -37,7 +37,7 @@ import {
  * properties run past the block, reads any non-zero byte as true, loses the order of user properties among
  * each other, keeps reading after an error in DISCONNECT, and accepts a SUBSCRIBE without filters and a packet identifier 0.
  * Patching each of these around it needs all offsets again, hence a second parser. mqtt-packet writes the control
- * packets that leave (encoder.ts) and is the oracle in test/codec: all that it generates is read alike here.
+ * packets that leave (encoder.ts) and is the oracle in test/unit/broker/codec: all that it generates is read alike here.
  *
  * Reason codes: 0x81 for what cannot be read as the specification says, 0x82 for what it forbids to say (1.2).
  */

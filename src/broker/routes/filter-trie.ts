@@ -39,7 +39,7 @@ const SWEEP_NODES = 1024;
 
 /**
  * Holds many filter sets in one trie for each tenant, and keeps the classes of their filters current.
- * An ordinary filter costs 80 to 120 bytes in the pages of the trie (test/topic/memory.test.ts).
+ * An ordinary filter costs 80 to 120 bytes in the pages of the trie (test/unit/common/topic/memory.test.ts).
  *
  * A class names receivers and not sets, so a set that repeats the ordinary filters of another one changes no class. The
  * entries of a dropped set are removed by `sweep`, in steps, and the ordinary ones count until then.

@@ -1,7 +1,7 @@
 /**
  * The transports accept clients and carry their bytes. They know nothing of sessions, tenants or the content of packets.
  * This file is the interface between a connection and its socket. TCP, TLS, WS and WSS implement it under `io/`, and one
- * contract suite (`test/transport/transport.contract.ts`) tests them all against these rules.
+ * contract suite (`test/unit/broker/transport/transport.contract.ts`) tests them all against these rules.
  *
  * Everything on the data path is a plain synchronous call, without events, promises or closures per packet. An accepted
  * connection is one `ClientSocket`, the acceptor returns one `SocketHandler` for it, and each calls the other's methods.

@@ -11,7 +11,7 @@ import { lowerBound } from '../../common/base/search.js';
  * changes its neighbours' links only (hops of fixed length over the ring would shift one or two links of every host
  * each time). A cluster of up to seven is linked each to each.
  *
- * Measured over random sets of ids (test/crdt/mesh.test.ts holds the bounds):
+ * Measured over random sets of ids (test/unit/cluster/crdt/mesh.test.ts holds the bounds):
  *
  * | hosts | neighbours, mean | most | longest path in hops | mean path |
  * | ---: | ---: | ---: | ---: | ---: |

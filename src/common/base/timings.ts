@@ -1,6 +1,6 @@
 /**
  * The times by which a cluster detects failures and reacts to them. They depend on each other, so they stand in one place
- * and only ever change together; `test/base/timings.test.ts` checks the ratios on which safety rests.
+ * and only ever change together; `test/unit/common/base/timings.test.ts` checks the ratios on which safety rests.
  *
  * Tests with real nodes shorten all of them with `SHOALMQ_TIME_SCALE`. Times that tolerate a slow or stalled thread (the
  * leases of routes/interest.ts, the barriers of kv/propose, the wait before a bootstrap) and those of TCP are not here,

@@ -32,7 +32,7 @@ import { DOLLAR, PLUS, POUND, SEPARATOR, TextScratch } from './level-key.js';
  * ## Why typed arrays
  *
  * The garbage collector visits every object of a trie in every full collection of every shard. Here a node is 32
- * bytes that it never visits, and a short filter takes 50 to 90 bytes in total (test/topic/memory.test.ts holds the bound).
+ * bytes that it never visits, and a short filter takes 50 to 90 bytes in total (test/unit/common/topic/memory.test.ts holds the bound).
  *
  * ## Hash flooding
  *

@@ -6,11 +6,11 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'vitest';
 import type { EventPage } from '../../../src/integrations/archive/timeline.js';
-import { type Found, findAll, recordingSince } from '../../archive/traffic.js';
 import { ApiClient } from '../../e2e/api-client.js';
 import type { Broker } from '../../e2e/broker.js';
 import { connect } from '../../e2e/client/client.js';
 import { eventually, until } from '../../e2e/deadline.js';
+import { type Found, findAll, recordingSince } from '../../unit/integrations/archive/traffic.js';
 import { RICH } from './contents.js';
 
 export const ARCHIVE_SET = {

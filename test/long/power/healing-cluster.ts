@@ -1,7 +1,7 @@
 /** The cluster of power-cuts-healing.test.ts: three stores on real databases, in one process. */
 import { join } from 'node:path';
 import { LmdbEngine } from '../../../src/storage/kv/io/lmdb-engine.js';
-import { Cluster } from '../../kv/replicated/cluster.js';
+import { Cluster } from '../../unit/storage/kv/replicated/cluster.js';
 
 export const RANGE = 5;
 /** One store misses the writes between these two numbers. */

@@ -4,7 +4,7 @@
  */
 import { writeSync } from 'node:fs';
 import { RANGE_VERSION } from '../../../src/storage/kv/replicated/records.js';
-import { delay } from '../../kv/replicated/delays.js';
+import { delay } from '../../unit/storage/kv/replicated/delays.js';
 import { contentOf, keyOf, LEAVES_AT, openCluster, RANGE, RETURNS_AT } from './healing-cluster.js';
 
 const [folder, way] = process.argv.slice(2);

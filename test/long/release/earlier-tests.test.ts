@@ -11,8 +11,8 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { configMarkdown } from '../../../src/broker/config/keys.js';
-import { RunningCommand } from '../../cli/command.js';
 import { SEED } from '../../seed.js';
+import { RunningCommand } from '../../unit/program/cli/command.js';
 import { lacksCommit, PREVIOUS_RELEASE } from '../old-releases.js';
 import { EXCEPTIONS, SUITES } from './earlier-tests.js';
 

@@ -11,7 +11,6 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { $ } from '../../auth/chain/rig.js';
 import { ApiClient } from '../../e2e/api-client.js';
 import { Broker, type Settings, useBroker } from '../../e2e/broker.js';
 import {
@@ -26,7 +25,8 @@ import { eventually } from '../../e2e/deadline.js';
 import { ANN, addAnn, define, loginCode, USERS } from '../../e2e/definitions.js';
 import { HttpServer, type SinkTarget } from '../../e2e/http-target.js';
 import { readWhenThere } from '../../e2e/sink-suite.js';
-import { birthOf, dataOf } from '../../sparkplug/payloads.js';
+import { $ } from '../../unit/broker/auth/chain/rig.js';
+import { birthOf, dataOf } from '../../unit/common/sparkplug/payloads.js';
 import { TestProvider } from '../identity-provider.js';
 import { Kafka, lacksKafka } from '../sinks/kafka.js';
 import { lacksPostgres, Postgres } from '../sinks/postgres.js';

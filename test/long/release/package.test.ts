@@ -9,10 +9,10 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { RunningCommand } from '../../cli/command.js';
 import { SMOKE } from '../../e2e/tiers.js';
 import { linksOf } from '../../markdown.js';
 import { lacksProgram } from '../../requirements.js';
+import { RunningCommand } from '../../unit/program/cli/command.js';
 import { featureSuite } from './features.js';
 
 const INSTALLED_MB_MAX = 170;

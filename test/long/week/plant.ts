@@ -2,11 +2,11 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { expect, onTestFinished } from 'vitest';
-import type { SmallDisk } from '../../archive/small-disk.js';
 import { Broker, freePort, get, runCli, STOPPED } from '../../e2e/broker.js';
 import { eventually, until } from '../../e2e/deadline.js';
 import { HttpServer } from '../../e2e/http-target.js';
 import { MachineClocks } from '../../e2e/machine-clocks.js';
+import type { SmallDisk } from '../../unit/integrations/archive/small-disk.js';
 import { Mosquitto } from '../bridge-rig.js';
 
 export const PASSWORD = 'correct horse';

@@ -7,9 +7,9 @@
  */
 import { resolve } from 'node:path';
 import { afterAll, beforeAll, expect } from 'vitest';
-import { bridgeSettings } from '../../bridge/settings.js';
 import { type Broker, freePort, type Settings } from '../../e2e/broker.js';
 import { randomFor } from '../../seed.js';
+import { bridgeSettings } from '../../unit/integrations/bridge/settings.js';
 import { CASES } from './cases.js';
 import { FarBroker } from './far-broker.js';
 import { BridgeRunner, ClientRunner } from './runner.js';

@@ -1,6 +1,6 @@
 /** A client of a mixed load. It has no clock and no socket of its own, so it runs in the simulator and on real nodes. */
 import { generate } from 'mqtt-packet';
-import type { AnyPacket } from '../../mqtt/fake-socket.js';
+import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
 import {
   type Debt,
   describe,

@@ -2,8 +2,8 @@
 import { describe, expect, it } from 'vitest';
 import { SERVICE } from '../../../src/storage/kv/keys.js';
 import { LONG } from '../../e2e/tiers.js';
-import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import { cases, SEED } from '../../seed.js';
+import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
 import type { WholeNode } from './node.js';
 import { ClientSocket } from './socket.js';
 import { DeviceWorld } from './world.js';

@@ -1,5 +1,5 @@
 import { REASON } from '../../../src/broker/codec/codec.js';
-import type { AnyPacket } from '../../mqtt/fake-socket.js';
+import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 import { ClientSocket } from './socket.js';

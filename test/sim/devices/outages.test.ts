@@ -1,8 +1,8 @@
 /** Clients publish while the store's refusals for a missing majority are on their way. All times are virtual. */
 import { expect, it } from 'vitest';
 import { TIMINGS } from '../../../src/common/base/timings.js';
-import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import { randomFor } from '../../seed.js';
+import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
 import { PEER } from '../sessions/front.js';
 import type { WholeNode } from './node.js';
 import { ClientSocket } from './socket.js';

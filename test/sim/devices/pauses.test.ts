@@ -1,8 +1,8 @@
 /** The statuses of devices whose node is paused or killed, on three whole nodes. All times are virtual. */
 import { describe, expect, it } from 'vitest';
 import { DROP, DROPS } from '../../../src/common/base/metrics.js';
-import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import { randomFor } from '../../seed.js';
+import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
 import type { WholeNode } from './node.js';
 import { ClientSocket } from './socket.js';
 import { DeviceWorld } from './world.js';

@@ -1,7 +1,7 @@
 /** The faults of old connections, step by step on three whole nodes. All times are virtual. */
 import { describe, expect, it, vi } from 'vitest';
 import { DROP, DROPS, WILLS } from '../../../src/common/base/metrics.js';
-import type { AnyPacket } from '../../mqtt/fake-socket.js';
+import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
 import { PEER } from '../sessions/front.js';
 import { STEADY_DELAYS } from './delays.js';
 import type { WholeNode } from './node.js';

@@ -1,4 +1,4 @@
-import { type AnyPacket, FakeSocket, type Version } from '../../mqtt/fake-socket.js';
+import { type AnyPacket, FakeSocket, type Version } from '../../unit/broker/mqtt/fake-socket.js';
 import type { WholeNode } from './node.js';
 import type { Thread } from './thread.js';
 

@@ -1,5 +1,5 @@
 import type { VirtualTarget, Wire } from '../../e2e/client/wire.js';
-import { FakeSocket } from '../../mqtt/fake-socket.js';
+import { FakeSocket } from '../../unit/broker/mqtt/fake-socket.js';
 import type { WholeNode } from './node.js';
 import type { Thread } from './thread.js';
 import type { DeviceWorld } from './world.js';

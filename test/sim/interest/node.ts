@@ -1,6 +1,6 @@
 import { FRAME_VERSION, HOST_PEER, type HostList, MODULE } from '../../../src/common/contract/hosts.js';
 import { type HashKeys, hashKeys } from '../../../src/common/topic/hash.js';
-import { weakKeys } from '../../topic/weak-keys.js';
+import { weakKeys } from '../../unit/common/topic/weak-keys.js';
 import type { SeededRandom } from '../random.js';
 import { SimMatch, STORE_PEER } from './match-thread.js';
 import { SimMqtt } from './mqtt-thread.js';

@@ -1,7 +1,7 @@
 import type { AgentOutput } from '../../../src/cluster/overlay/agent.js';
 import type { Overlay } from '../../../src/cluster/overlay/overlay.js';
 import type { HostId } from '../../../src/cluster/underlay/message.js';
-import { Replay } from '../../overlay/replay.js';
+import { Replay } from '../../unit/cluster/overlay/replay.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 import type { Mail } from './mail.js';

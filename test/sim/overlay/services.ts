@@ -4,7 +4,7 @@ import { Rpc, type RunningServer } from '../../../src/cluster/rpc/rpc.js';
 import { defineService, unary } from '../../../src/cluster/rpc/service.js';
 import type { RpcChannel } from '../../../src/cluster/rpc/transport.js';
 import type { Env } from '../../../src/common/base/env.js';
-import { nothing } from '../../rpc/bank.js';
+import { nothing } from '../../unit/cluster/rpc/bank.js';
 import type { SeededRandom } from '../random.js';
 
 /** The service is never called, because the simulation covers only service discovery. */

@@ -4,7 +4,7 @@ import { POLL_FRAMES_MAX, RING_BYTES } from '../../../src/common/rings/rings.js'
 import type { Socket, SocketHandler } from '../../model/mixed/client.js';
 import { DROP_REASONS, drawLimits, MixedLoad } from '../../model/mixed/mixed.js';
 import { hooks } from '../../model/mixed/plugin.js';
-import { InlineNode } from '../../mqtt/inline-node.js';
+import { InlineNode } from '../../unit/broker/mqtt/inline-node.js';
 import { DeviceWorld } from '../devices/world.js';
 import type { RunSettings } from '../playable.js';
 import { type Outcome, played } from '../played.js';

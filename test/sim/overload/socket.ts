@@ -1,5 +1,5 @@
 import type { Socket, SocketHandler } from '../../model/mixed/client.js';
-import { FakeSocket } from '../../mqtt/fake-socket.js';
+import { FakeSocket } from '../../unit/broker/mqtt/fake-socket.js';
 import type { SeededRandom } from '../random.js';
 
 /** Both ends of a connection of the mixed load. Nothing crosses it until the simulation calls `up` or `down`. */

@@ -6,7 +6,7 @@ import { type Boundary, type Coprocessor, wholeService } from '../../../src/stor
 import { ProposalQueue, type ProposalQueueOwner } from '../../../src/storage/kv/propose/proposal-queue.js';
 import { randomU53 } from '../../../src/storage/kv/replicated/identity.js';
 import type { RaftStore } from '../../../src/storage/kv/replicated/raft-store.js';
-import { localTarget } from '../../kv/propose/local-target.js';
+import { localTarget } from '../../unit/storage/kv/propose/local-target.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 

@@ -1,6 +1,6 @@
 /** Converts the packets of the model clients to and from those of mqtt-packet. */
 import { generate } from 'mqtt-packet';
-import type { AnyPacket } from '../../mqtt/fake-socket.js';
+import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
 import type { Packet, Publish } from './link.js';
 
 const RECEIVE_MAX = 20;

@@ -1,7 +1,7 @@
 import type { HostId, Message, Packet } from '../../../src/cluster/underlay/message.js';
 import type { HostEvent } from '../../../src/cluster/underlay/underlay.js';
 import { decodePacket } from '../../../src/cluster/underlay/wire/codec.js';
-import { newsWords } from '../../underlay/words.js';
+import { newsWords } from '../../unit/cluster/underlay/words.js';
 
 /** A packet as network.ts records it in the trace. */
 interface Sent {

@@ -7,7 +7,7 @@ import { HostTarget, NONE, type Receivers } from '../message/receivers.js';
 import { TopicGroup } from '../message/topic-group.js';
 import type { Links } from '../peers/thread-peers.js';
 
-// Estimated sizes in bytes. test/mqtt/routing/route-cache.test.ts compares their sum with the heap.
+// Estimated sizes in bytes. test/unit/broker/mqtt/routing/route-cache.test.ts compares their sum with the heap.
 const RESPONSE_BYTES = 350;
 const HOST_BYTES = 50;
 const GROUP_BYTES = 1100;

@@ -3,7 +3,7 @@ import type { HostRecord, Message } from '../message.js';
 
 /**
  * How many bytes a message takes in an encoded packet, so that the machine can fill a datagram without encoding.
- * Estimates: `test/underlay/wire/message-size.test.ts` holds them to the codec. A packet that is too large anyway is
+ * Estimates: `test/unit/cluster/underlay/wire/message-size.test.ts` holds them to the codec. A packet that is too large anyway is
  * split by the driver.
  */
 

@@ -1,0 +1,133 @@
+/** With the default settings, a slow subscriber gets its retained messages, and ends with the true state. */
+import { afterEach, describe, expect, it } from 'vitest';
+import { DROP } from '../../../../../src/common/base/metrics.js';
+import { Broker, type BrokerOptions } from '../harness.js';
+import { runLinks, SlowClient } from '../slow-link.js';
+import type { PublishOptions, TestClient } from '../test-client.js';
+
+const BUFFER = { connectionBufferBytesMax: 16 * 1024 };
+const QUEUE = { ...BUFFER, queueMessagesMax: 100, inflightOutboundMax: 16 };
+let broker: Broker;
+let publisher: TestClient;
+
+afterEach(() => {
+  broker.close();
+  expect(broker.shards[0]!.sessions.missed.bytes).toBe(0);
+});
+
+function open(limits: BrokerOptions['limits']): void {
+  broker = new Broker({ limits: { ...limits } });
+  publisher = broker.connect();
+}
+
+const range = (count: number) => Array.from({ length: count }, (_, at) => at);
+const send = (topic: string, value: unknown, options?: PublishOptions) =>
+  publisher.sendPublish(topic, value === '' ? '' : `${value}`.padEnd(120), options);
+const metersOf = ({ state }: SlowClient) => new Map([...state].filter(([topic]) => topic.startsWith('m/')));
+
+describe('on a link that live messages overload', { tags: 'slow' }, () => {
+  it.each([
+    ['QoS 1', {}, 1, 1, undefined],
+    ['a persistent session', {}, 1, 1, 60],
+    ['a short queue', QUEUE, 1, 1, undefined],
+    ['a short queue that drops the oldest', { ...QUEUE, queueDropPolicy: 'oldest' }, 1, 1, undefined],
+    ['QoS 0', BUFFER, 0, 0, undefined],
+    ['live messages at QoS 0', { ...BUFFER, burstBytesMax: 32_768 }, 1, 0, undefined],
+  ] as const)('retained messages get their share with %s', (_, limits, qos, liveQos, expiry) => {
+    open(limits);
+    for (const at of range(600)) send(`m/${at}`, 'ok', { retain: true, qos: 1 });
+    broker.advance(2000);
+    const viewer = new SlowClient(broker, 24_000, { expiry, properties: { receiveMaximum: 32 } }, 4096);
+    viewer.client.sendSubscribe(['v/#', 'm/#'], { qos });
+    runLinks(broker, [viewer], liveQos < qos ? 20 : 14, () => {
+      for (const at of range(30)) send(`v/${at}`, at, { qos: liveQos });
+    });
+    expect(metersOf(viewer).size).toBe(600);
+    const lastMeter = viewer.messages.findLastIndex(({ topic }) => topic.startsWith('m/'));
+    expect(lastMeter).toBeGreaterThan(700);
+  });
+});
+
+describe.for([
+  ['its buffer', BUFFER, 0],
+  ['its overflow', { ...BUFFER, burstBytesMax: 1e6 }, 0],
+  ['its queue', QUEUE, 1],
+  ['the head of its queue', { ...QUEUE, queueDropPolicy: 'oldest' }, 1],
+] as const)('a subscriber that loses messages from %s', ([, limits, qos]) => {
+  /** Returns a subscriber for which `publish` has run in a tunnel. */
+  function throughTunnel(publish: () => void, expiry?: number): SlowClient {
+    open(limits);
+    const viewer = new SlowClient(broker, 0, { expiry }, 4096);
+    const flood = () => range(300).map(at => send('v', at, { qos }));
+    viewer.client.sendSubscribe(['v', 'm/#'], { qos });
+    broker.pump();
+    flood();
+    publish();
+    flood();
+    runLinks(broker, [viewer], 12);
+    expect(broker.drops(DROP.SLOW_CONSUMER) + broker.drops(DROP.QUEUE_FULL)).toBeGreaterThan(300);
+    viewer.bytesPerSecond = 1e6;
+    runLinks(broker, [viewer], 10);
+    return viewer;
+  }
+  const retain = (topic: string, value: unknown) => send(topic, value, { retain: true, qos });
+
+  it.each(qos === 0 ? [undefined, 60] : [undefined])(
+    'gets the latest message and each deletion, once (expiry %s)',
+    expiry => {
+      const viewer = throughTunnel(() => {
+        for (const value of ['ok', 'fault']) for (const at of range(3)) retain(`m/${at}`, value);
+        retain('m/1', '');
+      }, expiry);
+      const got = viewer.messages.filter(({ topic }) => topic !== 'v');
+      expect(got.map(({ topic, payload }) => `${topic} ${payload}`.trim()).sort()).toEqual([
+        'm/0 fault',
+        'm/1',
+        'm/2 fault',
+      ]);
+    },
+  );
+
+  it('gets the retained messages again if it has missed more than the broker keeps', () => {
+    const viewer = throughTunnel(() => {
+      retain('m/gone', '');
+      for (const at of range(200)) retain(`m/${at}`, at);
+    });
+    expect(metersOf(viewer)).toEqual(
+      new Map([['m/gone', ''], ...range(200).map(at => [`m/${at}`, `${at}`] as const)]),
+    );
+  });
+
+  it('is disconnected if it has missed more deletions than the broker keeps', () => {
+    const viewer = throughTunnel(() => range(200).map(at => retain(`m/${at}`, '')));
+    expect(viewer.arrived.at(-1)).toMatchObject({ cmd: 'disconnect', reasonCode: 0x97 });
+  });
+});
+
+it('a displaced message is not repeated after a newer one that has stayed in the queue', () => {
+  open({ ...QUEUE, queueDropPolicy: 'oldest' });
+  const viewer = new SlowClient(broker, 0);
+  viewer.client.sendSubscribe('m/1', { qos: 1 });
+  for (const at of range(200)) send('m/1', at, { qos: 1, retain: true });
+  broker.pump();
+  viewer.bytesPerSecond = 1e6;
+  runLinks(broker, [viewer], 3);
+  const values = viewer.messages.map(({ payload }) => Number(payload));
+  expect(values).toEqual([...range(16), ...range(200).slice(100)]);
+});
+
+it('a repeat of all retained messages takes only the room that live messages leave', { tags: 'slow' }, () => {
+  open(BUFFER);
+  const viewer = new SlowClient(broker, 0, {}, 4096);
+  viewer.client.sendSubscribe('m/#');
+  broker.pump();
+  for (const at of range(600)) send(`m/${at}`, 0, { retain: true });
+  viewer.bytesPerSecond = 24_000;
+  let dropped = 0;
+  runLinks(broker, [viewer], 30, tick => {
+    // The live messages need two thirds of the link.
+    for (const at of range(12)) send(`m/${(tick * 12 + at) % 100}`, tick, { retain: true });
+    if (tick === 200) dropped = broker.drops(DROP.SLOW_CONSUMER);
+  });
+  expect([metersOf(viewer).size, broker.drops(DROP.SLOW_CONSUMER)]).toEqual([600, dropped]);
+});

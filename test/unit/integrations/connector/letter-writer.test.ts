@@ -1,0 +1,88 @@
+import { setImmediate as settled } from 'node:timers/promises';
+import { expect, it } from 'vitest';
+import type { QueueLimits } from '../../../../src/common/base/queue-limits.js';
+import type { Appended } from '../../../../src/common/clients/raw-entries.js';
+import { Message } from '../../../../src/common/contract/message.js';
+import { LetterWriter, type OnNoRoom } from '../../../../src/integrations/connector/letter-writer.js';
+
+/** A writer before a store that gives every letter the same answer. */
+function rigOf(answer: Appended, bytesMax = 1_000) {
+  let resume = (): void => undefined;
+  const writer = new LetterWriter({
+    clock: { monotonicMs: () => rig.nowMs },
+    bytesMax: () => bytesMax,
+    renew: async limits => rig.renewals.push(limits) > 0,
+    append: async () => rig.answer,
+    onDropped: () => rig.reports.push('dropped'),
+    onDroppedForRoom: () => rig.reports.push('no room'),
+    onFull: () => rig.reports.push('full'),
+    pause: () => new Promise(done => (resume = done)),
+  });
+  const rig = {
+    writer,
+    answer,
+    nowMs: 0,
+    done: [] as string[],
+    reports: [] as string[],
+    renewals: [] as QueueLimits[],
+    keep(name: string, isStored = true, onNoRoom?: OnNoRoom): Promise<void> {
+      writer.keep({ message: new Message(), id: [], isStored, onNoRoom, done: () => rig.done.push(name) });
+      return settled();
+    },
+    async retry(times: number, next: Appended): Promise<void> {
+      rig.answer = next;
+      for (let left = times; left > 0; left--) await settled(resume());
+    },
+  };
+  return rig;
+}
+
+it.each(['failed', 'gone', 'full'] as const)(
+  'finishes no stored letter while the answer is %s',
+  async answer => {
+    const rig = rigOf(answer);
+    await Promise.all([rig.keep('a'), rig.keep('b')]);
+    await rig.retry(20, answer);
+    expect(rig.done).toEqual([]);
+    await rig.retry(1, 'queued');
+    expect([rig.done, rig.reports]).toEqual([['a', 'b'], answer === 'full' ? ['full'] : []]);
+  },
+);
+
+it.each([
+  [Number.POSITIVE_INFINITY, { mayGrow: true }],
+  [1_000, { mayGrow: false, queueBytesMax: 1_000 }],
+])('replaces no letter with the limit %d', async (bytesMax, limits) => {
+  const rig = rigOf('queued', bytesMax);
+  await rig.keep('a');
+  expect(rig.renewals).toMatchObject([{ ...limits, queueDropPolicy: 'newest' }]);
+});
+
+it('drops a letter without room as soon as its source allows it, and only under fresh limits', async () => {
+  const rig = rigOf('full');
+  let verdict: ReturnType<OnNoRoom> = 'wait';
+  await rig.keep('a', true, () => verdict);
+  expect(rig.done).toEqual([]);
+  verdict = 'drop';
+  await rig.retry(1, 'full');
+  await Promise.all(['b', 'c'].map(name => rig.keep(name, true, () => verdict)));
+  expect([rig.done, rig.renewals.length]).toEqual([['a', 'b', 'c'], 2]);
+  rig.nowMs = 5_000;
+  await rig.keep('d', true, () => verdict);
+  expect([rig.reports, rig.renewals.length]).toEqual([['full', ...Array(4).fill('no room')], 3]);
+});
+
+it('renews the session once a minute, so that it outlives its letters', async () => {
+  const rig = rigOf('queued');
+  for (rig.nowMs of [0, 59_000, 60_000]) await rig.keep('a');
+  expect(rig.renewals).toHaveLength(2);
+});
+
+it('gives up letters that only memory has when the store stays away, and never finishes a forgotten one', async () => {
+  const rig = rigOf('failed');
+  await Promise.all([rig.keep('stored'), rig.keep('unstored', false)]);
+  await rig.retry(5, 'failed');
+  rig.writer.forget(({ isStored }) => isStored);
+  await rig.retry(1, 'queued');
+  expect([rig.done, rig.reports]).toEqual([['unstored'], ['dropped']]);
+});

@@ -1,0 +1,18 @@
+import { expect, it } from 'vitest';
+import type { Client } from '../../../../../src/common/clients/clients.js';
+import { clientsText } from '../../../../../src/program/cli/tables/clients.js';
+
+it.each([
+  ['lamp', true, 'connected'],
+  ['$bridge/cloud', true, 'internal'],
+  ['$bridge/removed', false, 'disconnected'],
+])('the list shows %s, whose connected is %s, as %s', (clientId, connected, state) => {
+  const client = {
+    tenant: 'default',
+    clientId,
+    connected,
+    subscriptionCount: 0,
+    queuedMessages: 0,
+  } as Client;
+  expect(clientsText([client], '').split('\n')[1]!.split(/ +/)).toContain(state);
+});

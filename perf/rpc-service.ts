@@ -5,7 +5,7 @@ import { type AgentHost, Rpc } from '../src/cluster/rpc/rpc.js';
 import { bidiStream, defineService, opaque, unary } from '../src/cluster/rpc/service.js';
 import type { RpcTransport } from '../src/cluster/rpc/transport.js';
 import type { Env } from '../src/common/base/env.js';
-import { MuteAgent } from '../test/unit/cluster/rpc/mute-agent.js';
+import { MuteAgent } from '../test/support/unit/cluster/rpc/mute-agent.js';
 import { CHUNK_BYTES } from './rpc-scenarios.js';
 
 /** The measured service echoes bytes, and has streams whose chunks the receiver discards. */

@@ -4,8 +4,8 @@ import { dirname } from 'node:path/posix';
 import { expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { packageVersion } from '../src/common/base/io/version.js';
-import { anchorsOf, linksOf } from './markdown.js';
-import { filesIn } from './project-files.js';
+import { anchorsOf, linksOf } from './support/markdown.js';
+import { filesIn } from './support/project-files.js';
 
 const PAGES = [...readdirSync('.'), ...filesIn('docs', '.github')].filter(path => path.endsWith('.md'));
 

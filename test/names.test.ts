@@ -26,8 +26,8 @@ import { readPublishTenant } from '../src/common/contract/shard.js';
 import { commandLine } from '../src/program/cli/command-line.js';
 import { listenerMetrics } from '../src/program/node/metrics/listeners.js';
 import { releaseMetric } from '../src/program/node/metrics/server.js';
-import { configReference, paragraphsOf } from './config-reference.js';
-import { parseSource, type SyntaxNode } from './tidy/source-tree.js';
+import { configReference, paragraphsOf } from './support/config-reference.js';
+import { parseSource, type SyntaxNode } from './support/tidy/source-tree.js';
 
 /**
  * Holds docs/commands.md, docs/configuration.md and docs/metrics.md to the names that others program against. One that is missing

@@ -7,10 +7,10 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
 import type { JsonAssertionResult } from 'vitest/reporters';
-import { HUNG_MS } from './hung.js';
-import { FAULTS } from './past-faults.js';
-import { ROOT } from './project-files.js';
-import { applyEdits, bundle } from './sim/bundle.js';
+import { HUNG_MS } from './support/hung.js';
+import { FAULTS } from './support/past-faults.js';
+import { ROOT } from './support/project-files.js';
+import { applyEdits, bundle } from './support/sim/bundle.js';
 
 const escaped = (text: string) => text.replace(/\W/g, '\\$&');
 /** An edited bundle runs only the test of its own fault. */

@@ -3,8 +3,8 @@ import { existsSync, statSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { configLeaves } from '../src/broker/config/keys.js';
 import { METRICS } from '../src/common/base/metrics.js';
-import { filesIn } from './project-files.js';
-import { lacks } from './requirements.js';
+import { filesIn } from './support/project-files.js';
+import { lacks } from './support/requirements.js';
 import {
   comments,
   exportedNames,
@@ -22,7 +22,7 @@ import {
   type SyntaxNode,
   wordsInCode,
   wordsOf,
-} from './tidy/source-tree.js';
+} from './support/tidy/source-tree.js';
 
 /**
  * The project's rules that the compiler and the linter do not know. Each check lists all offenders at once. Exceptions stand
@@ -422,7 +422,7 @@ describe('words', () => {
   it('uses no retired word in a name', () => {
     const faults = offenders(everything, function* (file) {
       // The word is retired as a name for an incarnation. The test of an operator's life has it only in its paths.
-      const path = file.path.replace(/^test\/(model|long)\/life\b/, '');
+      const path = file.path.replace(/^test\/(support\/model|model|long)\/life\b/, '');
       for (const name of new Set([path, ...identifiers(file)]))
         if (wordsOf(name).some(word => RETIRED_WORD.test(word))) yield name;
     });

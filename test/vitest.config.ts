@@ -5,8 +5,8 @@ import { dirname, join, relative, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { defineConfig, type Plugin } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
-import { HUNG_MS } from './hung.js';
-import { NODE_FLAGS } from './node-flags.js';
+import { HUNG_MS } from './support/hung.js';
+import { NODE_FLAGS } from './support/node-flags.js';
 
 // `npm test` asks for fewer generated cases by an argument, because the shell of Windows cannot set a variable for one command.
 const isQuick = process.argv.includes('--mode=quick');
@@ -17,7 +17,7 @@ const normalized = (path: string) => path.replaceAll(sep, '/');
 
 const COMMON = {
   root: fileURLToPath(new URL('..', import.meta.url)),
-  setupFiles: ['test/leaks.ts', 'test/setup.ts'],
+  setupFiles: ['test/support/leaks.ts', 'test/support/setup.ts'],
   pool: 'forks',
   // The projects share the transformed source through this cache.
   fsModuleCache: true,
@@ -87,7 +87,7 @@ const OPTIMISE_LATE = { execArgv: [...NODE_FLAGS] };
 const WITH_BROKERS = { env: env(FAST), maxConcurrency: 40, ...SHARED, ...OPTIMISE_LATE };
 const ownClusters = (jobs: number) => ({
   maxWorkers: Number(process.env.SHOALMQ_JOBS ?? jobs),
-  globalSetup: ['test/programs.ts'],
+  globalSetup: ['test/support/programs.ts'],
   ...OPTIMISE_LATE,
 });
 
@@ -150,7 +150,7 @@ export default defineConfig({
       reporters: ['default', ['json', { outputFile: join(REPORTS, `${process.pid}.json`) }]],
     }),
     sequence: { sequencer: LongestFirst },
-    globalSetup: ['test/runner/watch.ts'],
+    globalSetup: ['test/support/runner/watch.ts'],
     // Vitest does not see which tests depend on a source file, because they import its build.
     forceRerunTriggers: [normalized(join(COMMON.root, '{src,workers}/**'))],
     coverage: {

@@ -9,9 +9,9 @@ import {
   subscribe,
   subscribeRequest,
   to,
-} from '../../test/unit/storage/inbox/inbox-calls.js';
-import { message, StoreHarness } from '../../test/unit/storage/kv/store-harness.js';
-import { page, setRequest } from '../../test/unit/storage/retain/retain-calls.js';
+} from '../../test/support/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness } from '../../test/support/unit/storage/kv/store-harness.js';
+import { page, setRequest } from '../../test/support/unit/storage/retain/retain-calls.js';
 
 const SUBSCRIPTIONS = 200_000;
 const RETAINED = 100_000;

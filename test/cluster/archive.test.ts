@@ -2,13 +2,13 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { connect } from '../e2e/client/client.js';
-import { type ClusterHost, expectWhole, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { lacksProgram } from '../requirements.js';
-import { randomFor } from '../seed.js';
-import { faultsOf } from '../unit/integrations/archive/ledger.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { connect } from '../support/e2e/client/client.js';
+import { type ClusterHost, expectWhole, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { lacksProgram } from '../support/requirements.js';
+import { randomFor } from '../support/seed.js';
+import { faultsOf } from '../support/unit/integrations/archive/ledger.js';
 import {
   expectRows,
   expectTexts,
@@ -18,7 +18,7 @@ import {
   rowsInFiles,
   SteadyPublisher,
   sorted,
-} from '../unit/integrations/archive/traffic.js';
+} from '../support/unit/integrations/archive/traffic.js';
 
 const dirOf = ({ dataDir }: ClusterHost) => join(dataDir, 'archive');
 

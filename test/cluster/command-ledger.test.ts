@@ -1,8 +1,8 @@
 /** A ledger of commands to sleeping devices: each state in a timeline is right, or unknown within a reported gap. */
 import { describe, expect, it } from 'vitest';
 import type { Command, EventPage } from '../../src/integrations/archive/timeline.js';
-import { ApiClient } from '../e2e/api-client.js';
-import { connect, sleep, type TestClient } from '../e2e/client/client.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { connect, sleep, type TestClient } from '../support/e2e/client/client.js';
 import {
   BACKEND,
   ClusterHost,
@@ -11,10 +11,10 @@ import {
   FRONTEND,
   startAll,
   stopAfterAll,
-} from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { randomFor } from '../seed.js';
-import { recordingSince } from '../unit/integrations/archive/traffic.js';
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { randomFor } from '../support/seed.js';
+import { recordingSince } from '../support/unit/integrations/archive/traffic.js';
 
 const SETTINGS = {
   'threads.mqtt': 1,

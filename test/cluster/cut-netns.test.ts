@@ -1,12 +1,12 @@
 /** One of three nodes in network namespaces is cut off from the others, while clients still reach all of them. */
 import { describe, expect, it } from 'vitest';
-import { attempt, connect } from '../e2e/client/client.js';
-import { expectReplicated, expectWhole, LARGE_QUEUES } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { MapLoad } from './map-load.js';
-import { useNetnsCluster } from './netns/cluster.js';
-import { lacksNamespaces } from './netns/required.js';
-import { RoamingClients } from './roaming-clients.js';
+import { MapLoad } from '../support/cluster/map-load.js';
+import { useNetnsCluster } from '../support/cluster/netns/cluster.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { RoamingClients } from '../support/cluster/roaming-clients.js';
+import { attempt, connect } from '../support/e2e/client/client.js';
+import { expectReplicated, expectWhole, LARGE_QUEUES } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const SERVER_UNAVAILABLE = 0x88;
 

@@ -1,11 +1,11 @@
 /** An operator drains nodes of a cluster behind a load balancer. The last test leaves only one node. */
 import { expect, it } from 'vitest';
-import { connect, unique } from '../e2e/client/client.js';
-import { type ClusterHost, LARGE_QUEUES, storageNodesOf, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { LONG } from '../e2e/tiers.js';
-import { CleanClients, drain, expectInRotation, useLoadBalancer } from './maintenance.js';
-import { RoamingClients } from './roaming-clients.js';
+import { CleanClients, drain, expectInRotation, useLoadBalancer } from '../support/cluster/maintenance.js';
+import { RoamingClients } from '../support/cluster/roaming-clients.js';
+import { connect, unique } from '../support/e2e/client/client.js';
+import { type ClusterHost, LARGE_QUEUES, storageNodesOf, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { LONG } from '../support/e2e/tiers.js';
 
 const hosts = useCluster(LARGE_QUEUES);
 const balancer = useLoadBalancer(hosts);

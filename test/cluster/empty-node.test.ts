@@ -2,10 +2,10 @@
 import { rmSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import type { Status } from '../../src/admin/ops/health/routes.js';
-import { freePort, get } from '../e2e/broker.js';
-import { attempt, connackCode, connect } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, FRONTEND, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { freePort, get } from '../support/e2e/broker.js';
+import { attempt, connackCode, connect } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated, FRONTEND, stopAfterAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const USE_ANOTHER_SERVER = 0x9c;
 const FIRST_ERROR = 0x80;

@@ -1,14 +1,14 @@
 /** One of three nodes is frozen with SIGSTOP. */
 import { describe, expect, it } from 'vitest';
-import { connect, sleep, unique } from '../e2e/client/client.js';
+import { connect, sleep, unique } from '../support/e2e/client/client.js';
 import {
   type ClusterHost,
   expectReplicated,
   expectWhole,
   PRODUCTION_TIMING,
   useCluster,
-} from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 describe('a node that stays frozen until the others declare it dead', () => {
   const hosts = useCluster();

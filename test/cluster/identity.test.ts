@@ -1,8 +1,6 @@
 /** A node with data of its own is given the seed of a cluster that has data too. */
 import { renameSync } from 'node:fs';
 import { expect, it } from 'vitest';
-import { runCli, useBrokers } from '../e2e/broker.js';
-import { ClusterHost, expectWhole, startAll } from '../e2e/cluster-host.js';
 import {
   expectOutOfService,
   expectProblem,
@@ -12,7 +10,9 @@ import {
   launchUnready,
   problemsOf,
   store,
-} from './identity.js';
+} from '../support/cluster/identity.js';
+import { runCli, useBrokers } from '../support/e2e/broker.js';
+import { ClusterHost, expectWhole, startAll } from '../support/e2e/cluster-host.js';
 
 const brokers = useBrokers();
 

@@ -1,7 +1,7 @@
 /** One of three nodes is killed. Each test starts it again, so all share one cluster. */
 
 import { afterEach, describe, expect, it } from 'vitest';
-import { connect, sleep, type TestClient, unique } from '../e2e/client/client.js';
+import { connect, sleep, type TestClient, unique } from '../support/e2e/client/client.js';
 import {
   type ClusterHost,
   expectReplicated,
@@ -9,9 +9,9 @@ import {
   expectWhole,
   PRODUCTION_TIMING,
   useCluster,
-} from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { LONG } from '../e2e/tiers.js';
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { LONG } from '../support/e2e/tiers.js';
 
 const DEVICES = 24;
 /** A node copies a will to another node within two ticks of its client's CONNECT. Nothing shows when that has happened. */

@@ -1,8 +1,8 @@
 /** A few generated programs in which rights change, on three nodes. */
 import { it } from 'vitest';
-import { PRODUCTION_TIMING, useCluster } from '../e2e/cluster-host.js';
-import { expectRightsPrograms, rightsSettings } from '../model/rights/rights.js';
-import { cases } from '../seed.js';
+import { PRODUCTION_TIMING, useCluster } from '../support/e2e/cluster-host.js';
+import { expectRightsPrograms, rightsSettings } from '../support/model/rights/rights.js';
+import { cases } from '../support/seed.js';
 
 const hosts = useCluster(rightsSettings(true), PRODUCTION_TIMING);
 

@@ -2,8 +2,8 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { get } from '../e2e/broker.js';
-import { type ConnectOptions, connect, type TestClient, unique } from '../e2e/client/client.js';
+import { get } from '../support/e2e/broker.js';
+import { type ConnectOptions, connect, type TestClient, unique } from '../support/e2e/client/client.js';
 import {
   BACKEND,
   ClusterHost,
@@ -13,10 +13,10 @@ import {
   FRONTEND,
   startAll,
   stopAfterAll,
-} from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { clusterOf, expectPrograms } from '../model/model.js';
-import { cases, randomFor } from '../seed.js';
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { clusterOf, expectPrograms } from '../support/model/model.js';
+import { cases, randomFor } from '../support/seed.js';
 
 const TAKEN_OVER = 0x8e;
 

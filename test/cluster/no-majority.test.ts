@@ -1,11 +1,11 @@
 /** Two of the three nodes that store are killed, and start again. */
 
 import { expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { get } from '../e2e/broker.js';
-import { type ConnectOptions, connect, open, type TestClient, unique } from '../e2e/client/client.js';
-import { expectReplicated, storageNodesOf, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { get } from '../support/e2e/broker.js';
+import { type ConnectOptions, connect, open, type TestClient, unique } from '../support/e2e/client/client.js';
+import { expectReplicated, storageNodesOf, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const QUOTA_EXCEEDED = 0x97;
 const SERVER_UNAVAILABLE = 0x88;

@@ -6,17 +6,17 @@
  */
 
 import { expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker, useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectWhole, startAll } from '../e2e/cluster-host.js';
-import { offline, resume } from '../e2e/protocol/sessions.js';
-import { ARCHIVE_SET, EVENTS_SET, expectArchive, expectEvents } from './stored/archive.js';
-import { COPIES, expectEntries, expectStored } from './stored/contents.js';
-import { settings, unpack } from './stored/data.js';
-import { expectFleet, hasFleet } from './stored/fleet.js';
-import { expectAfterStop, STOPPED_SET } from './stored/stopped-node.js';
-import { expectLastStates, isWithinWriteBack, WRITE_BACK_SET } from './stored/write-back.js';
+import { ARCHIVE_SET, EVENTS_SET, expectArchive, expectEvents } from '../support/cluster/stored/archive.js';
+import { COPIES, expectEntries, expectStored } from '../support/cluster/stored/contents.js';
+import { settings, unpack } from '../support/cluster/stored/data.js';
+import { expectFleet, hasFleet } from '../support/cluster/stored/fleet.js';
+import { expectAfterStop, STOPPED_SET } from '../support/cluster/stored/stopped-node.js';
+import { expectLastStates, isWithinWriteBack, WRITE_BACK_SET } from '../support/cluster/stored/write-back.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { ClusterHost, expectWhole, startAll } from '../support/e2e/cluster-host.js';
+import { offline, resume } from '../support/e2e/protocol/sessions.js';
 
 const SET = await settings();
 

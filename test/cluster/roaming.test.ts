@@ -6,7 +6,9 @@
  */
 import { expect, it, onTestFinished } from 'vitest';
 import { TIMINGS } from '../../src/common/base/timings.js';
-import { sleep } from '../e2e/client/client.js';
+import { awaitDelivery, faultsOf, percentile } from '../support/cluster/roaming-clients.js';
+import { WillClients } from '../support/cluster/will-clients.js';
+import { sleep } from '../support/e2e/client/client.js';
 import {
   type ClusterHost,
   expectReplicated,
@@ -14,13 +16,11 @@ import {
   LARGE_QUEUES,
   storageNodesOf,
   useCluster,
-} from '../e2e/cluster-host.js';
-import { Member, Publisher, Subscriber } from '../e2e/crash-load.js';
-import { eventually } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
-import { randomFor } from '../seed.js';
-import { awaitDelivery, faultsOf, percentile } from './roaming-clients.js';
-import { WillClients } from './will-clients.js';
+} from '../support/e2e/cluster-host.js';
+import { Member, Publisher, Subscriber } from '../support/e2e/crash-load.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
+import { randomFor } from '../support/seed.js';
 
 const FAULTS = Number(process.env.SHOALMQ_FAULTS ?? 2);
 /** The cluster is left alone for this long before each fault, and a killed node stays down for as long. */

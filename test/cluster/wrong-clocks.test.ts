@@ -1,6 +1,6 @@
 /** Three nodes whose machines have clocks of their own. test/e2e/wrong-clocks.test.ts has a standalone node. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { connect, sleep } from '../e2e/client/client.js';
+import { connect, sleep } from '../support/e2e/client/client.js';
 import {
   ClusterHost,
   expectReplicated,
@@ -8,11 +8,11 @@ import {
   FRONTEND,
   startAll,
   stopAfterAll,
-} from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { MachineClocks } from '../e2e/machine-clocks.js';
-import { Operator } from '../e2e/operator.js';
-import { IS_POSIX } from '../requirements.js';
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { MachineClocks } from '../support/e2e/machine-clocks.js';
+import { Operator } from '../support/e2e/operator.js';
+import { IS_POSIX } from '../support/requirements.js';
 
 const HOUR_MS = 3_600_000;
 const RETAINED = { qos: 1, retain: true } as const;

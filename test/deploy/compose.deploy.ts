@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
-import { docker, IMAGE, uniqueName } from './docker.js';
-import { expectData, storeData } from './stored-data.js';
+import { docker, IMAGE, uniqueName } from '../support/deploy/docker.js';
+import { expectData, storeData } from '../support/deploy/stored-data.js';
 
 /** Both files publish their first two nodes for clients at these ports. */
 const FIRST = { host: '127.0.0.1', ports: { tcp: 1883, ws: 8080 } };

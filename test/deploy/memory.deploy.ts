@@ -2,12 +2,12 @@
 import { chmodSync, readdirSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
-import type { Target, Transport } from '../e2e/client/wire.js';
-import { eventually, until } from '../e2e/deadline.js';
-import { LoadClient, type LoadClientOptions, numberedPayload } from '../model/loads/load-client.js';
-import { type Container, startNode } from './container.js';
-import { docker } from './docker.js';
+import { type Container, startNode } from '../support/deploy/container.js';
+import { docker } from '../support/deploy/docker.js';
+import { makeCertificates, removeCertificates } from '../support/e2e/certificates.js';
+import type { Target, Transport } from '../support/e2e/client/wire.js';
+import { eventually, until } from '../support/e2e/deadline.js';
+import { LoadClient, type LoadClientOptions, numberedPayload } from '../support/model/loads/load-client.js';
 
 const MIB = 2 ** 20;
 /** On a slow engine, shared memory can first fill the container until logins have only this many MiB below the limit. */

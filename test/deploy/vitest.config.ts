@@ -12,13 +12,13 @@
  */
 import { fileURLToPath } from 'node:url';
 import { defineConfig } from 'vitest/config';
-import { HUNG_MS } from '../hung.js';
+import { HUNG_MS } from '../support/hung.js';
 
 export default defineConfig({
   test: {
     root: fileURLToPath(new URL('../..', import.meta.url)),
     include: ['test/deploy/*.deploy.ts'],
-    globalSetup: ['test/deploy/build-image.ts'],
+    globalSetup: ['test/support/deploy/build-image.ts'],
     // The manual and the Compose files publish the same ports.
     fileParallelism: false,
     isolate: false,

@@ -1,13 +1,13 @@
 /** One sink and one set of rules for all tenants, and commands that find a device's tenant. */
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { runInProcess } from '../unit/program/cli/in-process.js';
-import { freePort } from './broker.js';
-import { connect } from './client/client.js';
-import { at, FileBroker, passwordsOf } from './config-file.js';
-import { eventually } from './deadline.js';
-import { define } from './definitions.js';
-import { HttpServer } from './http-target.js';
+import { freePort } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { at, FileBroker, passwordsOf } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { define } from '../support/e2e/definitions.js';
+import { HttpServer } from '../support/e2e/http-target.js';
+import { runInProcess } from '../support/unit/program/cli/in-process.js';
 
 const target = new HttpServer();
 const topics = [{ filter: 'up/#' }];

@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { ApiClient } from './api-client.js';
-import { walkSuite } from './api-walk.js';
-import { useBroker } from './broker.js';
-import { connect } from './client/client.js';
-import { eventually } from './deadline.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { walkSuite } from '../support/e2e/api-walk.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const RETAINED_BYTES_MAX = 10_000;
 const broker = useBroker({

@@ -10,12 +10,12 @@ import { makeChanges } from '../../src/program/cli/setup/apply.js';
 import { SetupDocument } from '../../src/program/cli/setup/document.js';
 import { setupSchema } from '../../src/program/cli/setup/kinds.js';
 import { planChanges } from '../../src/program/cli/setup/plan.js';
-import { blocks } from '../markdown.js';
-import { runInProcess } from '../unit/program/cli/in-process.js';
-import { ApiClient } from './api-client.js';
-import { useBroker } from './broker.js';
-import { connect } from './client/client.js';
-import { eventually } from './deadline.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { blocks } from '../support/markdown.js';
+import { runInProcess } from '../support/unit/program/cli/in-process.js';
 
 const broker = useBroker({ set: { 'threads.mqtt': 1, 'admin.port': 0, 'log.level': 'info' } });
 const api = new ApiClient(broker);

@@ -3,8 +3,8 @@ import { randomBytes } from 'node:crypto';
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { FileBroker } from './config-file.js';
-import { eventually } from './deadline.js';
+import { FileBroker } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const MIB = 2 ** 20;
 const MESSAGES = 60;

@@ -3,9 +3,15 @@ import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSyn
 import { join } from 'node:path';
 import { startBroker } from 'shoalmq';
 import { expect, it, onTestFinished } from 'vitest';
-import { lacksProgram } from '../requirements.js';
-import { randomFor } from '../seed.js';
-import { temporaryFolder } from '../unit/integrations/archive/io/test-node.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker, freePort, useBrokers } from '../support/e2e/broker.js';
+import { connect, sleep } from '../support/e2e/client/client.js';
+import { at, FileBroker } from '../support/e2e/config-file.js';
+import { eventually, until } from '../support/e2e/deadline.js';
+import { MachineClocks } from '../support/e2e/machine-clocks.js';
+import { lacksProgram } from '../support/requirements.js';
+import { randomFor } from '../support/seed.js';
+import { temporaryFolder } from '../support/unit/integrations/archive/io/test-node.js';
 import {
   expectRows,
   expectTexts,
@@ -16,13 +22,7 @@ import {
   rowOf,
   rowsInFiles,
   sorted,
-} from '../unit/integrations/archive/traffic.js';
-import { ApiClient } from './api-client.js';
-import { Broker, freePort, useBrokers } from './broker.js';
-import { connect, sleep } from './client/client.js';
-import { at, FileBroker } from './config-file.js';
-import { eventually, until } from './deadline.js';
-import { MachineClocks } from './machine-clocks.js';
+} from '../support/unit/integrations/archive/traffic.js';
 
 const brokers = useBrokers();
 const MIB = 2 ** 20;

@@ -3,10 +3,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { setPassword } from '../../src/broker/auth/io/password-edit.js';
-import { useBroker } from './broker.js';
-import { attempt, connackCode, connect, open, unique, VERSIONS } from './client/client.js';
-import { eventually } from './deadline.js';
-import { LONG } from './tiers.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { attempt, connackCode, connect, open, unique, VERSIONS } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { LONG } from '../support/e2e/tiers.js';
 
 const directory = mkdtempSync(join(tmpdir(), 'shoalmq-auth-'));
 const passwordFile = join(directory, 'passwords');

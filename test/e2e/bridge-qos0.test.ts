@@ -3,9 +3,9 @@ import net from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { Broker, freePort, useBrokers } from './broker.js';
-import { connect } from './client/client.js';
-import { until } from './deadline.js';
+import { Broker, freePort, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { until } from '../support/e2e/deadline.js';
 
 const brokers = useBrokers();
 

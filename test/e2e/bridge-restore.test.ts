@@ -1,11 +1,11 @@
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import type { BridgeRow } from '../../src/common/contract/bridges.js';
-import { freePort } from './broker.js';
-import { connect } from './client/client.js';
-import { at, FileBroker } from './config-file.js';
-import { eventually } from './deadline.js';
-import { HttpServer } from './http-target.js';
+import { freePort } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { at, FileBroker } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HttpServer } from '../support/e2e/http-target.js';
 import { readWhenThere } from './sink-suite.js';
 
 async function rowsOf({ api }: FileBroker): Promise<Record<string, BridgeRow>> {

@@ -8,11 +8,11 @@ import { join } from 'node:path';
 import type { Command } from 'commander';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { commandLine } from '../../src/program/cli/command-line.js';
-import { runInProcess } from '../unit/program/cli/in-process.js';
-import { ApiClient } from './api-client.js';
-import { freePort, useBroker } from './broker.js';
-import { connect } from './client/client.js';
-import { eventually } from './deadline.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { freePort, useBroker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { runInProcess } from '../support/unit/program/cli/in-process.js';
 
 const broker = useBroker({ set: { 'threads.mqtt': 1, 'admin.port': 0 } });
 const api = new ApiClient(broker);

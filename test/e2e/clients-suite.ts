@@ -1,9 +1,9 @@
 /** An operator sees and steers clients and messages. The suite runs unchanged on one node and on clusters. */
 import { describe, expect, it } from 'vitest';
-import type { Broker } from './broker.js';
-import { type ConnectOptions, connect, unique } from './client/client.js';
-import { eventually } from './deadline.js';
-import { type Operator, pathOf } from './operator.js';
+import type { Broker } from '../support/e2e/broker.js';
+import { type ConnectOptions, connect, unique } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { type Operator, pathOf } from '../support/e2e/operator.js';
 
 export interface Deployment {
   /** Returns a node that takes clients. Numbers beyond the last node begin again. */

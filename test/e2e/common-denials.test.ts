@@ -2,11 +2,11 @@
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { callWithBytes, streamAdmin } from '../../src/admin/api/io/client.js';
 import { messagesIn } from '../../src/integrations/archive/slices.js';
-import { recordingSince } from '../unit/integrations/archive/traffic.js';
-import { ApiClient } from './api-client.js';
-import { useBroker } from './broker.js';
-import { connect } from './client/client.js';
-import { eventually } from './deadline.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { recordingSince } from '../support/unit/integrations/archive/traffic.js';
 
 const broker = useBroker({
   set: {

@@ -1,11 +1,19 @@
 import net from 'node:net';
 import { afterEach, describe, expect, it } from 'vitest';
-import { BREAKING_TOPIC, breakingPlugin } from './breakage.js';
-import { get, useBroker } from './broker.js';
-import { attempt, connackCode, connect, open, sleep, type TestClient, unique } from './client/client.js';
-import { TRANSPORTS } from './client/wire.js';
-import { until } from './deadline.js';
-import { LONG } from './tiers.js';
+import { BREAKING_TOPIC, breakingPlugin } from '../support/e2e/breakage.js';
+import { get, useBroker } from '../support/e2e/broker.js';
+import {
+  attempt,
+  connackCode,
+  connect,
+  open,
+  sleep,
+  type TestClient,
+  unique,
+} from '../support/e2e/client/client.js';
+import { TRANSPORTS } from '../support/e2e/client/wire.js';
+import { until } from '../support/e2e/deadline.js';
+import { LONG } from '../support/e2e/tiers.js';
 
 const MAX = 12;
 

@@ -4,10 +4,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { PRESSURE } from '../../src/common/base/memory-pressure.js';
-import { lacksProc } from '../requirements.js';
-import { useBroker } from './broker.js';
-import { connect } from './client/client.js';
-import { until } from './deadline.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { until } from '../support/e2e/deadline.js';
+import { lacksProc } from '../support/requirements.js';
 
 const MIB = 2 ** 20;
 const directory = mkdtempSync(join(tmpdir(), 'shoalmq-group-'));

@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { randomFor } from '../seed.js';
-import { type Broker, useBroker } from './broker.js';
-import { connect, cutAllClients, sleep } from './client/client.js';
-import { eventually, Member, Publisher, Subscriber } from './crash-load.js';
-import { LONG } from './tiers.js';
+import { type Broker, useBroker } from '../support/e2e/broker.js';
+import { connect, cutAllClients, sleep } from '../support/e2e/client/client.js';
+import { eventually, Member, Publisher, Subscriber } from '../support/e2e/crash-load.js';
+import { LONG } from '../support/e2e/tiers.js';
+import { randomFor } from '../support/seed.js';
 
 /** Every so many kills, and after the last, all clients catch up and their messages are counted. */
 const CHECK_EVERY = 11;

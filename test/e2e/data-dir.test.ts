@@ -2,8 +2,8 @@
 import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { useBroker } from './broker.js';
-import { connect, unique } from './client/client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect, unique } from '../support/e2e/client/client.js';
 
 describe('a data directory', () => {
   const broker = useBroker({ set: { 'threads.mqtt': 1 }, logsErrors: true });

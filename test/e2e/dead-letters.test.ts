@@ -2,14 +2,14 @@
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import type { SinkRecord } from '../../src/integrations/connector/sink-record.js';
-import { runInProcess } from '../unit/program/cli/in-process.js';
-import { freePort, get } from './broker.js';
-import { connect, type TestClient } from './client/client.js';
-import { at, FileBroker } from './config-file.js';
-import { eventually } from './deadline.js';
-import { HttpServer } from './http-target.js';
+import { freePort, get } from '../support/e2e/broker.js';
+import { connect, type TestClient } from '../support/e2e/client/client.js';
+import { at, FileBroker } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HttpServer } from '../support/e2e/http-target.js';
+import { LONG } from '../support/e2e/tiers.js';
+import { runInProcess } from '../support/unit/program/cli/in-process.js';
 import { readWhenThere } from './sink-suite.js';
-import { LONG } from './tiers.js';
 
 const RESEND = 'POST /api/v1/dead-letters/resend';
 const numbered = (count: number, bytes = 0) =>

@@ -1,11 +1,17 @@
 /** The safeguards that a node has without being told. The unit tests have their special cases. */
 import { expect, it, onTestFinished } from 'vitest';
-import { freePort } from './broker.js';
-import { IS_CLIENT, issue, makeCertificates, removeCertificates, revoke } from './certificates.js';
-import { connect } from './client/client.js';
-import { at, FileBroker, passwordsOf } from './config-file.js';
-import { eventually } from './deadline.js';
-import { define, USERS } from './definitions.js';
+import { freePort } from '../support/e2e/broker.js';
+import {
+  IS_CLIENT,
+  issue,
+  makeCertificates,
+  removeCertificates,
+  revoke,
+} from '../support/e2e/certificates.js';
+import { connect } from '../support/e2e/client/client.js';
+import { at, FileBroker, passwordsOf } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { define, USERS } from '../support/e2e/definitions.js';
 
 const rule = (permission: string, topic: string) => ({ permission, action: 'all', topic });
 const DENIED = 0x87;

@@ -5,14 +5,23 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { HIDDEN } from '../../src/broker/config/redaction.js';
-import { serve } from '../unit/broker/auth/chain/rig.js';
-import { ApiClient } from './api-client.js';
-import { Broker, freePort, runCli } from './broker.js';
-import { connect, cutAllClients } from './client/client.js';
-import { at, FileBroker, passwordsOf } from './config-file.js';
-import { eventually } from './deadline.js';
-import { ANN, addAnn, alarmsOf, define, expectWritten, loginCode, RULES, USERS } from './definitions.js';
-import { HttpServer } from './http-target.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker, freePort, runCli } from '../support/e2e/broker.js';
+import { connect, cutAllClients } from '../support/e2e/client/client.js';
+import { at, FileBroker, passwordsOf } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
+import {
+  ANN,
+  addAnn,
+  alarmsOf,
+  define,
+  expectWritten,
+  loginCode,
+  RULES,
+  USERS,
+} from '../support/e2e/definitions.js';
+import { HttpServer } from '../support/e2e/http-target.js';
+import { serve } from '../support/unit/broker/auth/chain/rig.js';
 
 const SECRET = 'sesame-has-more-than-thirty-two-bytes';
 const WRONG = { ...ANN, password: 'wrong' };

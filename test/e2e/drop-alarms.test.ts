@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { ApiClient } from './api-client.js';
-import { useBroker } from './broker.js';
-import { connect } from './client/client.js';
-import { eventually } from './deadline.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const broker = useBroker({
   set: {

@@ -2,8 +2,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { useBroker } from './broker.js';
-import { open, type TestClient, unique } from './client/client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { open, type TestClient, unique } from '../support/e2e/client/client.js';
 
 /** Sends two challenges, each of which the client must return reversed. */
 const PLUGIN = `

@@ -4,11 +4,11 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { json } from 'node:stream/consumers';
 import { expect, it, onTestFinished } from 'vitest';
-import { freePort } from './broker.js';
-import { connect } from './client/client.js';
-import { at, FileBroker } from './config-file.js';
-import { eventually } from './deadline.js';
-import { LONG } from './tiers.js';
+import { freePort } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { at, FileBroker } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { LONG } from '../support/e2e/tiers.js';
 
 it('a reload turns events on, changes and removes their webhook, and disconnects nobody', LONG, async () => {
   const posted: string[] = [];

@@ -1,12 +1,12 @@
 /** A few generated situations in which Explain is compared with a real publish. */
 import { expect, it } from 'vitest';
-import { FULL_ABSENT_MEMBER } from '../model/explain/cases.js';
-import { useComparison } from '../model/explain/explain.js';
-import { ClientRunner } from '../model/explain/runner.js';
-import { cases } from '../seed.js';
-import { Broker, useBrokers } from './broker.js';
-import { usualShape } from './shapes.js';
-import { LONG } from './tiers.js';
+import { Broker, useBrokers } from '../support/e2e/broker.js';
+import { usualShape } from '../support/e2e/shapes.js';
+import { LONG } from '../support/e2e/tiers.js';
+import { FULL_ABSENT_MEMBER } from '../support/model/explain/cases.js';
+import { useComparison } from '../support/model/explain/explain.js';
+import { ClientRunner } from '../support/model/explain/runner.js';
+import { cases } from '../support/seed.js';
 
 const { settings, expectAgreement } = await useComparison('a few', 'filter');
 const brokers = useBrokers();

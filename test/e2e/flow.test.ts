@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { useBroker } from './broker.js';
-import { connect, type TestClient, unique } from './client/client.js';
-import { TRANSPORTS } from './client/wire.js';
-import { until } from './deadline.js';
-import { LONG } from './tiers.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect, type TestClient, unique } from '../support/e2e/client/client.js';
+import { TRANSPORTS } from '../support/e2e/client/wire.js';
+import { until } from '../support/e2e/deadline.js';
+import { LONG } from '../support/e2e/tiers.js';
 
 const broker = useBroker({
   transports: TRANSPORTS,

@@ -3,11 +3,11 @@ import { mkdtempSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { lacks } from '../requirements.js';
-import { Broker, get } from './broker.js';
-import { connect, cutAllClients } from './client/client.js';
-import { eventually } from './deadline.js';
-import { LONG } from './tiers.js';
+import { Broker, get } from '../support/e2e/broker.js';
+import { connect, cutAllClients } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { LONG } from '../support/e2e/tiers.js';
+import { lacks } from '../support/requirements.js';
 
 const disk = mkdtempSync(join(tmpdir(), 'shoal-full-'));
 const isMounted = spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=8m', 'tmpfs', disk]).status === 0;

@@ -1,14 +1,14 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { bridgesCommand, expectConnected } from '../long/bridge-rig.js';
-import { freePort } from './broker.js';
-import { makeCertificates, removeCertificates } from './certificates.js';
-import { connect } from './client/client.js';
-import { at, FileBroker } from './config-file.js';
-import { HttpServer } from './http-target.js';
+import { freePort } from '../support/e2e/broker.js';
+import { makeCertificates, removeCertificates } from '../support/e2e/certificates.js';
+import { connect } from '../support/e2e/client/client.js';
+import { at, FileBroker } from '../support/e2e/config-file.js';
+import { HttpServer } from '../support/e2e/http-target.js';
+import { LONG } from '../support/e2e/tiers.js';
+import { bridgesCommand, expectConnected } from '../support/long/bridge-rig.js';
 import { expectDeadLetter, expectProblem, readWhenThere, sinkSuite, useSinkBrokers } from './sink-suite.js';
-import { LONG } from './tiers.js';
 
 describe('a bridge to HTTP', () => {
   const certificates = makeCertificates();

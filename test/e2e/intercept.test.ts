@@ -1,10 +1,10 @@
 /** The hook `intercept` in a plugin file, with the examples of the manual, on a broker that has a bridge. */
 import { expect, it } from 'vitest';
-import { blocks } from '../markdown.js';
-import { freePort, useBroker } from './broker.js';
-import { connect } from './client/client.js';
-import { at, FileBroker } from './config-file.js';
-import { eventually } from './deadline.js';
+import { freePort, useBroker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { at, FileBroker } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { blocks } from '../support/markdown.js';
 
 const [, VALIDATING, MOVING] = blocks('docs/plugins.md', 'js');
 const REFUSED = 0x83;

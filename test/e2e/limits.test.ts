@@ -1,10 +1,10 @@
 /** One broker with low limits and with features turned off. */
 import { describe, expect, it } from 'vitest';
-import { useBroker } from './broker.js';
-import { connectBytes, field, packet, properties } from './client/bytes.js';
-import { connect, open, unique } from './client/client.js';
-import { offline, resume } from './protocol/sessions.js';
-import { LONG } from './tiers.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connectBytes, field, packet, properties } from '../support/e2e/client/bytes.js';
+import { connect, open, unique } from '../support/e2e/client/client.js';
+import { offline, resume } from '../support/e2e/protocol/sessions.js';
+import { LONG } from '../support/e2e/tiers.js';
 
 const broker = useBroker({
   transports: ['tcp', 'ws'],

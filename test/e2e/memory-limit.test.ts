@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
 import { PRESSURE } from '../../src/common/base/memory-pressure.js';
-import { LoadClient, numberedPayload } from '../model/loads/load-client.js';
-import { useBroker } from './broker.js';
-import { until } from './deadline.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { until } from '../support/e2e/deadline.js';
+import { LoadClient, numberedPayload } from '../support/model/loads/load-client.js';
 
 const MIB = 2 ** 20;
 // The budget of the queues is larger than the node, so only the memory limit stops the publisher.

@@ -1,8 +1,8 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import { get, useBroker } from './broker.js';
-import { packet } from './client/bytes.js';
-import { attempt, connect, unique } from './client/client.js';
-import { eventually } from './deadline.js';
+import { get, useBroker } from '../support/e2e/broker.js';
+import { packet } from '../support/e2e/client/bytes.js';
+import { attempt, connect, unique } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const THREADS = ['main', 'mqtt-0', 'mqtt-1', 'match-0', 'apply-0'];
 const QUEUE_MAX = 5;

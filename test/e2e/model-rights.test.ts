@@ -1,9 +1,9 @@
 /** A few generated programs in which rights change, on one node. */
 import { it } from 'vitest';
-import { expectRightsPrograms, rightsSettings } from '../model/rights/rights.js';
-import { cases } from '../seed.js';
-import { useBroker } from './broker.js';
-import { usualShape } from './shapes.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { usualShape } from '../support/e2e/shapes.js';
+import { expectRightsPrograms, rightsSettings } from '../support/model/rights/rights.js';
+import { cases } from '../support/seed.js';
 
 const broker = useBroker({ set: rightsSettings(false), shape: usualShape(2) });
 

@@ -2,11 +2,11 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, describe, expect, it } from 'vitest';
-import { runCli, useBroker } from './broker.js';
-import { connect, open, unique } from './client/client.js';
-import type { Transport } from './client/wire.js';
-import { PRODUCTION_TIMING } from './cluster-host.js';
-import { LONG } from './tiers.js';
+import { runCli, useBroker } from '../support/e2e/broker.js';
+import { connect, open, unique } from '../support/e2e/client/client.js';
+import type { Transport } from '../support/e2e/client/wire.js';
+import { PRODUCTION_TIMING } from '../support/e2e/cluster-host.js';
+import { LONG } from '../support/e2e/tiers.js';
 
 /**
  * Covers what depends on the version of Node.js and on the system: every transport, each native module, several threads on

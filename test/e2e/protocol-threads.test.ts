@@ -1,10 +1,10 @@
 /** Runs the protocol suites on one broker with the threads of eight cores. */
-import { describeSuites, useBroker } from './broker.js';
-import { TRANSPORTS } from './client/wire.js';
+import { describeSuites, useBroker } from '../support/e2e/broker.js';
+import { TRANSPORTS } from '../support/e2e/client/wire.js';
+import { usualShape } from '../support/e2e/shapes.js';
 import { conformanceSuite } from './protocol/conformance-suite.js';
 import { protocolSuites } from './protocol/suites.js';
 import { willSuite } from './protocol/will-suite.js';
-import { usualShape } from './shapes.js';
 
 // The conformance suite goes beyond both limits.
 const set = {

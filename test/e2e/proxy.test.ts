@@ -1,7 +1,7 @@
 import { describe, it } from 'vitest';
-import { useBroker } from './broker.js';
-import { connectBytes, u16 } from './client/bytes.js';
-import { connect, open, unique } from './client/client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connectBytes, u16 } from '../support/e2e/client/bytes.js';
+import { connect, open, unique } from '../support/e2e/client/client.js';
 
 const SIGNATURE = Buffer.from('0d0a0d0a000d0a515549540a', 'hex');
 

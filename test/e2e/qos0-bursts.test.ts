@@ -1,8 +1,8 @@
 import { expect, it, onTestFinished } from 'vitest';
-import { LoadClient, numberedPayload } from '../model/loads/load-client.js';
-import { useBroker } from './broker.js';
-import { TRANSPORTS, type Transport } from './client/wire.js';
-import { until } from './deadline.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { TRANSPORTS, type Transport } from '../support/e2e/client/wire.js';
+import { until } from '../support/e2e/deadline.js';
+import { LoadClient, numberedPayload } from '../support/model/loads/load-client.js';
 
 const broker = useBroker({ transports: TRANSPORTS, set: { 'threads.mqtt': 2 } });
 const [DEVICES, EACH, PAYLOAD_BYTES] = [30, 25, 20_000];

@@ -1,11 +1,11 @@
 /** Queues on one node with two mqtt threads. test/long/queues.test.ts has a cluster and its faults. */
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { runInProcess } from '../unit/program/cli/in-process.js';
-import { freePort } from './broker.js';
-import { type ConnectOptions, connect, type TestClient, unique } from './client/client.js';
-import { at, FileBroker, passwordsOf } from './config-file.js';
-import { eventually } from './deadline.js';
+import { freePort } from '../support/e2e/broker.js';
+import { type ConnectOptions, connect, type TestClient, unique } from '../support/e2e/client/client.js';
+import { at, FileBroker, passwordsOf } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { runInProcess } from '../support/unit/program/cli/in-process.js';
 
 const ACL =
   'user all\ntopic #\ntopic $queue/#\ntopic $dead-letters/#\nuser some\ntopic read jobs/open/#\ntopic read $queue/crew\n' +

@@ -4,11 +4,11 @@ import { expect, it } from 'vitest';
 import { RECORD } from '../../src/common/contract/state.js';
 import { readBackup } from '../../src/program/cli/state/backup-file.js';
 import { readChecked } from '../../src/storage/store/transfer/record-check.js';
-import { freePort, runCli } from './broker.js';
-import { connect } from './client/client.js';
-import { at, FileBroker } from './config-file.js';
-import { eventually } from './deadline.js';
-import { LONG } from './tiers.js';
+import { freePort, runCli } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { at, FileBroker } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { LONG } from '../support/e2e/tiers.js';
 
 it('an absent MQTT 3 client gets a raised limit, also in a backup and after a restart', LONG, async () => {
   const [broker, port] = [new FileBroker({ 'admin.port': 0 }), await freePort()];

@@ -3,11 +3,11 @@ import { writeFileSync } from 'node:fs';
 import { connect as openTcp } from 'node:net';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { ApiClient } from './api-client.js';
-import { useBroker } from './broker.js';
-import { attempt, connect } from './client/client.js';
-import { eventually } from './deadline.js';
-import { LONG } from './tiers.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { attempt, connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { LONG } from '../support/e2e/tiers.js';
 
 const broker = useBroker({
   transports: ['tcp', 'tls', 'ws'],

@@ -3,10 +3,10 @@ import { join } from 'node:path';
 import type { IPublishPacket } from 'mqtt-packet';
 import { afterEach, expect, it } from 'vitest';
 import { TENANT_LOAD_MAX } from '../../src/admin/ops/requests/waiting-calls.js';
-import { ApiClient, type Response } from './api-client.js';
-import { Broker, useBroker, useBrokers } from './broker.js';
-import { type ConnectOptions, connect, type TestClient, unique } from './client/client.js';
-import { eventually } from './deadline.js';
+import { ApiClient, type Response } from '../support/e2e/api-client.js';
+import { Broker, useBroker, useBrokers } from '../support/e2e/broker.js';
+import { type ConnectOptions, connect, type TestClient, unique } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const LONG = { tags: ['long'] };
 const broker = useBroker({ set: { 'threads.mqtt': 2, 'admin.port': 0 } });

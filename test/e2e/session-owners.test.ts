@@ -2,10 +2,10 @@
 import { join } from 'node:path';
 import { SignJWT } from 'jose';
 import { expect, it } from 'vitest';
-import { freePort } from './broker.js';
-import { attempt, type ConnectOptions, connackCode, connect } from './client/client.js';
-import { at, FileBroker, passwordsOf } from './config-file.js';
-import { eventually } from './deadline.js';
+import { freePort } from '../support/e2e/broker.js';
+import { attempt, type ConnectOptions, connackCode, connect } from '../support/e2e/client/client.js';
+import { at, FileBroker, passwordsOf } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const ID_REFUSED = 2;
 const SECRET = 'a secret of at least thirty-two bytes';

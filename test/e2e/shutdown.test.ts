@@ -11,13 +11,21 @@ import net from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
-import { Broker, type BrokerOptions, get, runCli, type Settings, useBroker, useBrokers } from './broker.js';
-import { connect, open, unique } from './client/client.js';
-import { TRANSPORTS } from './client/wire.js';
-import { until } from './deadline.js';
-import { offline, resume } from './protocol/sessions.js';
-import { connectFleet, hasStopRecord, slowStop, TOPICS } from './stop-fleet.js';
-import { LONG } from './tiers.js';
+import {
+  Broker,
+  type BrokerOptions,
+  get,
+  runCli,
+  type Settings,
+  useBroker,
+  useBrokers,
+} from '../support/e2e/broker.js';
+import { connect, open, unique } from '../support/e2e/client/client.js';
+import { TRANSPORTS } from '../support/e2e/client/wire.js';
+import { until } from '../support/e2e/deadline.js';
+import { offline, resume } from '../support/e2e/protocol/sessions.js';
+import { connectFleet, hasStopRecord, slowStop, TOPICS } from '../support/e2e/stop-fleet.js';
+import { LONG } from '../support/e2e/tiers.js';
 
 const brokers = useBrokers();
 

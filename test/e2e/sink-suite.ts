@@ -1,12 +1,12 @@
 /** The behaviour that sinks of all kinds share, against a real server. */
 import { afterEach, expect, it, type TestOptions } from 'vitest';
 import type { SinkRecord } from '../../src/integrations/connector/sink-record.js';
-import { bridgesOf, expectConnected } from '../long/bridge-rig.js';
-import { bridgeSettings } from '../unit/integrations/bridge/settings.js';
-import { Broker, type Settings } from './broker.js';
-import { connect, cutAllClients } from './client/client.js';
-import { eventually } from './deadline.js';
-import type { SinkTarget } from './http-target.js';
+import { Broker, type Settings } from '../support/e2e/broker.js';
+import { connect, cutAllClients } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import type { SinkTarget } from '../support/e2e/http-target.js';
+import { bridgesOf, expectConnected } from '../support/long/bridge-rig.js';
+import { bridgeSettings } from '../support/unit/integrations/bridge/settings.js';
 
 /** Returns a function that starts a broker with these bridges, whose topics are `NAME/#` unless they have others. */
 export function useSinkBrokers() {

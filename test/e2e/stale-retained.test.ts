@@ -1,9 +1,9 @@
 /** The list and the deletion of retained messages by age. long/stale-retained.test.ts adds clusters and backups. */
 import { beforeAll, expect, it } from 'vitest';
-import { runInProcess } from '../unit/program/cli/in-process.js';
-import { ApiClient } from './api-client.js';
-import { useBroker } from './broker.js';
-import { DAY_MS, restartBehind, retain } from './past-messages.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { DAY_MS, restartBehind, retain } from '../support/e2e/past-messages.js';
+import { runInProcess } from '../support/unit/program/cli/in-process.js';
 
 const STALE = '/api/v1/retained/stale';
 const MONTH = 'olderThanSeconds=2592000';

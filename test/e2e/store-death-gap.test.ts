@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { ApiClient } from './api-client.js';
-import { threadBreaker } from './breakage.js';
-import { useBroker } from './broker.js';
-import { eventually } from './deadline.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { threadBreaker } from '../support/e2e/breakage.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 /** It follows the two mqtt threads and the match thread. */
 const STORE_THREAD = 4;

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { get, useBroker } from './broker.js';
-import { connect, unique } from './client/client.js';
-import { eventually } from './deadline.js';
+import { get, useBroker } from '../support/e2e/broker.js';
+import { connect, unique } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const broker = useBroker({ transports: ['tcp', 'ws'], set: { 'sys.intervalSeconds': 1 } });
 

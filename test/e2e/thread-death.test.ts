@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { BREAKING_TOPIC, breakingPlugin, threadBreaker } from './breakage.js';
-import { get, useBroker } from './broker.js';
-import { connect, type TestClient, unique } from './client/client.js';
-import { until } from './deadline.js';
-import { LONG } from './tiers.js';
+import { BREAKING_TOPIC, breakingPlugin, threadBreaker } from '../support/e2e/breakage.js';
+import { get, useBroker } from '../support/e2e/broker.js';
+import { connect, type TestClient, unique } from '../support/e2e/client/client.js';
+import { until } from '../support/e2e/deadline.js';
+import { LONG } from '../support/e2e/tiers.js';
 
 async function alive(client: TestClient): Promise<boolean> {
   try {

@@ -1,8 +1,8 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import { lacks } from '../requirements.js';
-import { useBroker } from './broker.js';
-import { connect, unique } from './client/client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect, unique } from '../support/e2e/client/client.js';
+import { lacks } from '../support/requirements.js';
 
 /** Returns the CPUs that each thread of a process may run on, in the kernel's list format. */
 function allowedCpus(pid: number | 'self'): string[] {

@@ -1,17 +1,24 @@
 /** Three unequal nodes behave as one broker. No test here causes a fault, so all share one cluster. */
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import { clusterOf, expectPrograms } from '../model/model.js';
-import { cases } from '../seed.js';
-import { ApiClient } from './api-client.js';
-import { get } from './broker.js';
-import { type ConnectOptions, connect, sleep, type TestClient, unique, VERSIONS } from './client/client.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { get } from '../support/e2e/broker.js';
+import {
+  type ConnectOptions,
+  connect,
+  sleep,
+  type TestClient,
+  unique,
+  VERSIONS,
+} from '../support/e2e/client/client.js';
+import { PRODUCTION_TIMING, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { Operator } from '../support/e2e/operator.js';
+import { raceRetained } from '../support/e2e/retained-race.js';
+import { shapeOf } from '../support/e2e/shapes.js';
+import { clusterOf, expectPrograms } from '../support/model/model.js';
+import { cases } from '../support/seed.js';
 import { clientsSuite } from './clients-suite.js';
-import { PRODUCTION_TIMING, useCluster } from './cluster-host.js';
-import { eventually } from './deadline.js';
-import { Operator } from './operator.js';
-import { raceRetained } from './retained-race.js';
-import { shapeOf } from './shapes.js';
 
 const SUBACK_TRIALS = Number(process.env.SHOALMQ_TRIALS ?? cases(120));
 const RETAINED_TRIALS = Number(process.env.SHOALMQ_TRIALS ?? cases(15));

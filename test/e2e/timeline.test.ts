@@ -1,11 +1,11 @@
 /** The events of commands and the timeline on one real node. test/cluster/command-ledger.test.ts adds failures. */
 import { expect, it } from 'vitest';
-import { findAll } from '../unit/integrations/archive/traffic.js';
-import { ApiClient } from './api-client.js';
-import { freePort, useBroker } from './broker.js';
-import { connect, sleep } from './client/client.js';
-import { at, FileBroker } from './config-file.js';
-import { eventually } from './deadline.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { freePort, useBroker } from '../support/e2e/broker.js';
+import { connect, sleep } from '../support/e2e/client/client.js';
+import { at, FileBroker } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { findAll } from '../support/unit/integrations/archive/traffic.js';
 
 const TRACKER = { version: 4, clientId: 'tracker/17', clean: false } as const;
 const broker = useBroker({

@@ -3,11 +3,11 @@ import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
-import { useBroker } from './broker.js';
-import { makeCertificates, protectKey, removeCertificates } from './certificates.js';
-import { connect, unique } from './client/client.js';
-import { eventually } from './deadline.js';
-import { LONG } from './tiers.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { makeCertificates, protectKey, removeCertificates } from '../support/e2e/certificates.js';
+import { connect, unique } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { LONG } from '../support/e2e/tiers.js';
 
 const SECURE = ['tls', 'wss'] as const;
 

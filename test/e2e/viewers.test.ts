@@ -1,12 +1,12 @@
 /** Slow subscribers on real sockets. The rules are in test/unit/broker/mqtt/delivery/conflation.test.ts. */
 import { expect, it } from 'vitest';
-import { cases, randomFor, sized } from '../seed.js';
-import { ApiClient } from './api-client.js';
-import { useBroker } from './broker.js';
-import { connect, unique } from './client/client.js';
-import { TRANSPORTS } from './client/wire.js';
-import { eventually } from './deadline.js';
-import { playViewers, VIEWER_SETTINGS } from './generated-viewers.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect, unique } from '../support/e2e/client/client.js';
+import { TRANSPORTS } from '../support/e2e/client/wire.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { playViewers, VIEWER_SETTINGS } from '../support/e2e/generated-viewers.js';
+import { cases, randomFor, sized } from '../support/seed.js';
 
 const broker = useBroker({ transports: TRANSPORTS, set: { ...VIEWER_SETTINGS, 'threads.mqtt': 3 } });
 

@@ -10,17 +10,23 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { lacksProc, lacksProgram } from '../requirements.js';
-import { cases, randomFor } from '../seed.js';
-import type { SeededRandom } from '../sim/random.js';
-import { freePort, get, STOPPED } from './broker.js';
-import { connect, cutAllClients, type TestClient, unique } from './client/client.js';
-import { encodeFrame, OPCODE } from './client/web-wire.js';
-import { TRANSPORTS } from './client/wire.js';
-import { ClusterHost } from './cluster-host.js';
-import { mutated, pieces } from './visitors/mutations.js';
-import { OTHER_PROTOCOLS, PROXY_HEADERS, REQUESTS, SESSIONS, UPGRADE } from './visitors/samples.js';
-import { portsOf, type Visit, visit } from './visitors/visit.js';
+import { freePort, get, STOPPED } from '../support/e2e/broker.js';
+import { connect, cutAllClients, type TestClient, unique } from '../support/e2e/client/client.js';
+import { encodeFrame, OPCODE } from '../support/e2e/client/web-wire.js';
+import { TRANSPORTS } from '../support/e2e/client/wire.js';
+import { ClusterHost } from '../support/e2e/cluster-host.js';
+import { mutated, pieces } from '../support/e2e/visitors/mutations.js';
+import {
+  OTHER_PROTOCOLS,
+  PROXY_HEADERS,
+  REQUESTS,
+  SESSIONS,
+  UPGRADE,
+} from '../support/e2e/visitors/samples.js';
+import { portsOf, type Visit, visit } from '../support/e2e/visitors/visit.js';
+import { lacksProc, lacksProgram } from '../support/requirements.js';
+import { cases, randomFor } from '../support/seed.js';
+import type { SeededRandom } from '../support/sim/random.js';
 
 const SAMPLES = Object.values({ ...REQUESTS, ...OTHER_PROTOCOLS, ...SESSIONS });
 /** The API's port admits 64 connections. */

@@ -2,9 +2,9 @@ import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import { runCli, useBroker } from './broker.js';
-import { makeCertificates, removeCertificates } from './certificates.js';
-import { eventually } from './deadline.js';
+import { runCli, useBroker } from '../support/e2e/broker.js';
+import { makeCertificates, removeCertificates } from '../support/e2e/certificates.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const directory = mkdtempSync(join(tmpdir(), 'shoalmq-watched-'));
 const [admin, next] = [makeCertificates(), makeCertificates()];

@@ -4,12 +4,12 @@ import { join } from 'node:path';
 import { SignJWT } from 'jose';
 import { expect, it, onTestFinished } from 'vitest';
 import type { SinkRecord } from '../../src/integrations/connector/sink-record.js';
-import { ApiClient } from './api-client.js';
-import { Broker, type Settings, useBrokers } from './broker.js';
-import { attempt, connect } from './client/client.js';
-import { eventually } from './deadline.js';
-import { HttpServer } from './http-target.js';
-import { MachineClocks } from './machine-clocks.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker, type Settings, useBrokers } from '../support/e2e/broker.js';
+import { attempt, connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HttpServer } from '../support/e2e/http-target.js';
+import { MachineClocks } from '../support/e2e/machine-clocks.js';
 
 const HOUR_MS = 3_600_000;
 const RETAINED = { qos: 1, retain: true } as const;

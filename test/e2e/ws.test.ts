@@ -1,10 +1,10 @@
 /** The choice of the WebSocket library. protocol.test.ts has the protocol. */
 import { fileURLToPath } from 'node:url';
 import { expect, it } from 'vitest';
-import { Broker, useBrokers } from './broker.js';
-import { connect } from './client/client.js';
+import { Broker, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
 
-const STAND_IN = fileURLToPath(new URL('uws-stand-in.cjs', import.meta.url));
+const STAND_IN = fileURLToPath(new URL('../support/e2e/uws-stand-in.cjs', import.meta.url));
 const brokers = useBrokers();
 
 it.each([

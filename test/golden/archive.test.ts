@@ -24,8 +24,8 @@ import {
 } from '../../src/integrations/archive/io/watermark.js';
 import { blockOf, RecordView, recordOf } from '../../src/integrations/archive/record.js';
 import { positionOf } from '../../src/integrations/archive/slices.js';
-import { Golden } from './golden.js';
-import { NOW_MS, TENANT } from './values.js';
+import { Golden } from '../support/golden/golden.js';
+import { NOW_MS, TENANT } from '../support/golden/values.js';
 
 const golden = new Golden('archive');
 let folder: string;

@@ -57,8 +57,8 @@ import { recordIdOf, uuidOf } from '../../src/integrations/connector/sink-record
 import { StoredData } from '../../src/program/node/cluster/stored-data.js';
 import { kvService, serverIdOf } from '../../src/storage/kv/client/service.js';
 import { crc32c } from '../../src/storage/kv/engine/crc32c.js';
-import { Golden } from './golden.js';
-import { CLUSTER_KEY, FULL_MESSAGE, NOW_MS, TENANT, utf8 } from './values.js';
+import { Golden } from '../support/golden/golden.js';
+import { CLUSTER_KEY, FULL_MESSAGE, NOW_MS, TENANT, utf8 } from '../support/golden/values.js';
 
 const golden = new Golden('cluster');
 

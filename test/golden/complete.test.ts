@@ -16,8 +16,8 @@ import { MESSAGE } from '../../src/storage/kv/raft/message.js';
 import { COMMAND } from '../../src/storage/kv/replicated/commands.js';
 import { RECORD } from '../../src/storage/kv/replicated/records.js';
 import { RETAIN_COMMAND } from '../../src/storage/retain/commands.js';
-import { filesIn } from '../project-files.js';
-import { allWith } from './golden.js';
+import { allWith } from '../support/golden/golden.js';
+import { filesIn } from '../support/project-files.js';
 
 /** These frames never leave their process, so a release may change them. */
 const LOCAL_FRAMES = [

@@ -14,8 +14,8 @@ import {
   writeRow,
 } from '../../src/common/clients/device-record.js';
 import type { ClientKey } from '../../src/common/clients/scan.js';
-import { Golden } from './golden.js';
-import { NOW_MS } from './values.js';
+import { Golden } from '../support/golden/golden.js';
+import { NOW_MS } from '../support/golden/values.js';
 
 const golden = new Golden('devices');
 

@@ -11,8 +11,8 @@ import { recordsFeature } from '../../src/admin/ops/records/feature.js';
 import { ticketsFeature } from '../../src/admin/ops/tickets/feature.js';
 import { AMOUNT, RATE, RESOURCES, STATISTIC } from '../../src/broker/tenants/tenants.js';
 import type { Codec } from '../../src/cluster/rpc/service.js';
-import { Golden } from './golden.js';
-import { NOW_MS, utf8 } from './values.js';
+import { Golden } from '../support/golden/golden.js';
+import { NOW_MS, utf8 } from '../support/golden/values.js';
 
 const golden = new Golden('features');
 

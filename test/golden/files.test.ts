@@ -70,9 +70,9 @@ import {
 } from '../../src/storage/kv/io/format.js';
 import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
 import { BootstrapMarker } from '../../src/storage/store/relay/bootstrap-marker.js';
-import { NO_LOG } from '../unit/storage/kv/store-harness.js';
-import { Golden, textOf } from './golden.js';
-import { NOW_MS, TENANT, utf8 } from './values.js';
+import { Golden, textOf } from '../support/golden/golden.js';
+import { NOW_MS, TENANT, utf8 } from '../support/golden/values.js';
+import { NO_LOG } from '../support/unit/storage/kv/store-harness.js';
 
 const golden = new Golden('files');
 let folder: string;

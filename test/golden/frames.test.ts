@@ -91,9 +91,7 @@ import { StoreWire } from '../../src/storage/store/peer-links.js';
 import { StoreProxyClient } from '../../src/storage/store/proxy/client.js';
 import { ProxyCredit } from '../../src/storage/store/proxy/credit.js';
 import { StoreProxyServer } from '../../src/storage/store/proxy/server.js';
-import { KEYS, shardRoute } from '../unit/broker/routes/route-calls.js';
-import { NO_LOG } from '../unit/storage/kv/store-harness.js';
-import { type Codec, fields, Golden, textOf } from './golden.js';
+import { type Codec, fields, Golden, textOf } from '../support/golden/golden.js';
 import {
   BOUNDARY,
   CLUSTER_KEY,
@@ -104,7 +102,9 @@ import {
   SUBSCRIPTIONS,
   TENANT,
   utf8,
-} from './values.js';
+} from '../support/golden/values.js';
+import { KEYS, shardRoute } from '../support/unit/broker/routes/route-calls.js';
+import { NO_LOG } from '../support/unit/storage/kv/store-harness.js';
 
 const golden = new Golden('frames');
 

@@ -97,8 +97,8 @@ import { ITEM } from '../../src/storage/kv/replicated/frames.js';
 import { RECORD } from '../../src/storage/kv/replicated/records.js';
 import { RETAIN_COMMAND } from '../../src/storage/retain/commands.js';
 import { TransferHandler } from '../../src/storage/store/transfer/handler.js';
-import { Golden } from './golden.js';
-import { type Selector, type Store, Stores } from './stores.js';
+import { Golden } from '../support/golden/golden.js';
+import { type Selector, type Store, Stores } from '../support/golden/stores.js';
 import {
   FULL_MESSAGE,
   message,
@@ -109,7 +109,7 @@ import {
   TENANT,
   utf8,
   WILL_ORIGIN,
-} from './values.js';
+} from '../support/golden/values.js';
 
 const [SESSIONS_RANGE, UPPER_RANGE, RETAINED_RANGE] = [0xa1, 0xa2, 0xa3];
 const GROUP = '$share/crew/jobs';

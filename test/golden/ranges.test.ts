@@ -86,9 +86,17 @@ import {
   PROGRESS,
 } from '../../src/storage/kv/replicated/snapshot.js';
 import { TimeMark } from '../../src/storage/kv/replicated/time-mark.js';
-import { type Codec, fields, Golden, textOf } from './golden.js';
-import { type Selector, type Store, Stores } from './stores.js';
-import { BOUNDARY, NOW_MS, PLACEMENT, QUEUE_LIMITS, SUBSCRIPTIONS, TENANT, utf8 } from './values.js';
+import { type Codec, fields, Golden, textOf } from '../support/golden/golden.js';
+import { type Selector, type Store, Stores } from '../support/golden/stores.js';
+import {
+  BOUNDARY,
+  NOW_MS,
+  PLACEMENT,
+  QUEUE_LIMITS,
+  SUBSCRIPTIONS,
+  TENANT,
+  utf8,
+} from '../support/golden/values.js';
 
 const golden = new Golden('ranges');
 

@@ -1,9 +1,9 @@
 /** Compares the explorer, which skips most schedules, with a search that plays every one. */
 import { expect, it } from 'vitest';
-import { cases, randomFor } from '../seed.js';
-import { explore } from './explorer.js';
-import type { Protocol, Scenario } from './protocol.js';
-import { GLOBALS } from './shared-memory.js';
+import { explore } from '../support/interleavings/explorer.js';
+import type { Protocol, Scenario } from '../support/interleavings/protocol.js';
+import { GLOBALS } from '../support/interleavings/shared-memory.js';
+import { cases, randomFor } from '../support/seed.js';
 
 const shared = GLOBALS as unknown as typeof globalThis;
 const WORDS = 3;

@@ -1,12 +1,12 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import { filesIn } from '../project-files.js';
-import { cases, randomFor } from '../seed.js';
-import { applyEdits } from '../sim/bundle.js';
-import type { Edit } from '../sim/mutation.js';
-import { explore, loadProtocol, Violation } from './explorer.js';
-import type { Protocol } from './protocol.js';
-import { SUBJECTS, WITHOUT_PROTOCOL } from './protocols.js';
+import { explore, loadProtocol, Violation } from '../support/interleavings/explorer.js';
+import type { Protocol } from '../support/interleavings/protocol.js';
+import { SUBJECTS, WITHOUT_PROTOCOL } from '../support/interleavings/protocols.js';
+import { filesIn } from '../support/project-files.js';
+import { cases, randomFor } from '../support/seed.js';
+import { applyEdits } from '../support/sim/bundle.js';
+import type { Edit } from '../support/sim/mutation.js';
 
 /** Returns all cases with at most `size` operations, the smallest first. */
 const casesUpTo = (protocol: Protocol<unknown>, size: number) =>
@@ -33,7 +33,8 @@ function exploreAll(protocol: Protocol<unknown>, all: readonly unknown[]): strin
 
 for (const { name, edits, quick, size, larger, mutants } of SUBJECTS)
   describe(name, () => {
-    const load = (...faults: Edit[]) => loadProtocol(`test/interleavings/${name}`, [...edits, ...faults]);
+    const load = (...faults: Edit[]) =>
+      loadProtocol(`test/support/interleavings/${name}`, [...edits, ...faults]);
 
     for (const [about, sample, options] of [
       ['small', quick, {}],

@@ -5,8 +5,8 @@
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFailed, onTestFinished } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker, type Settings } from '../e2e/broker.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker, type Settings } from '../support/e2e/broker.js';
 import {
   attempt,
   connackCode,
@@ -14,11 +14,11 @@ import {
   cutAllClients,
   sleep,
   type TestClient,
-} from '../e2e/client/client.js';
-import { useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { sized } from '../seed.js';
-import { lacksSmallDisk, SmallDisk } from '../unit/integrations/archive/small-disk.js';
+} from '../support/e2e/client/client.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { sized } from '../support/seed.js';
+import { lacksSmallDisk, SmallDisk } from '../support/unit/integrations/archive/small-disk.js';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;

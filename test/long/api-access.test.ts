@@ -4,12 +4,18 @@ import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { connect as connectTls } from 'node:tls';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker, runCli, type Settings } from '../e2e/broker.js';
-import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
-import { attempt, connackCode, connect, cutAllClients } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker, runCli, type Settings } from '../support/e2e/broker.js';
+import { makeCertificates, removeCertificates } from '../support/e2e/certificates.js';
+import { attempt, connackCode, connect, cutAllClients } from '../support/e2e/client/client.js';
+import {
+  ClusterHost,
+  expectReplicated,
+  expectWhole,
+  startAll,
+  stopAfterAll,
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const BANNED = 0x8a;
 

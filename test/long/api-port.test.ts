@@ -4,11 +4,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { startBroker } from 'shoalmq';
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker, useBrokers } from '../e2e/broker.js';
-import { ClusterHost } from '../e2e/cluster-host.js';
-import { lacksProgram } from '../requirements.js';
-import { COMMAND, RunningCommand } from '../unit/program/cli/command.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker, useBrokers } from '../support/e2e/broker.js';
+import { ClusterHost } from '../support/e2e/cluster-host.js';
+import { lacksProgram } from '../support/requirements.js';
+import { COMMAND, RunningCommand } from '../support/unit/program/cli/command.js';
 
 const brokers = useBrokers();
 let directory: string;

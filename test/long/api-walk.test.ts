@@ -1,5 +1,5 @@
-import { walkSuite } from '../e2e/api-walk.js';
-import { useCluster } from '../e2e/cluster-host.js';
+import { walkSuite } from '../support/e2e/api-walk.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
 
 const hosts = useCluster();
 

@@ -2,11 +2,11 @@
 import { afterAll, expect, it } from 'vitest';
 import { stringify } from 'yaml';
 import { escaped } from '../../src/broker/config/variables.js';
-import { type Broker, useBroker } from '../e2e/broker.js';
-import { useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { cases, randomFor } from '../seed.js';
-import { runInProcess } from '../unit/program/cli/in-process.js';
+import { type Broker, useBroker } from '../support/e2e/broker.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { cases, randomFor } from '../support/seed.js';
+import { runInProcess } from '../support/unit/program/cli/in-process.js';
 
 const LOGS_AUDIT = { 'log.level': 'info' };
 const source = useBroker({ set: { 'admin.port': 0, 'threads.mqtt': 1 } });

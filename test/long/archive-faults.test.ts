@@ -4,25 +4,25 @@ import { randomBytes } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { BREAKING_TOPIC, breakingPlugin, threadBreaker } from '../e2e/breakage.js';
-import { Broker, type BrokerOptions, type Settings, useBrokers } from '../e2e/broker.js';
-import { connect, sleep } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
-import { DEADLINE_MS, eventually, until } from '../e2e/deadline.js';
-import { MachineClocks } from '../e2e/machine-clocks.js';
-import { lacksProgram } from '../requirements.js';
-import { cases, randomFor } from '../seed.js';
-import { temporaryFolder } from '../unit/integrations/archive/io/test-node.js';
-import { faultsOf, LOST_MS_MAX } from '../unit/integrations/archive/ledger.js';
-import { lacksSmallDisk, SmallDisk } from '../unit/integrations/archive/small-disk.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { BREAKING_TOPIC, breakingPlugin, threadBreaker } from '../support/e2e/breakage.js';
+import { Broker, type BrokerOptions, type Settings, useBrokers } from '../support/e2e/broker.js';
+import { connect, sleep } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated, expectWhole, startAll } from '../support/e2e/cluster-host.js';
+import { DEADLINE_MS, eventually, until } from '../support/e2e/deadline.js';
+import { MachineClocks } from '../support/e2e/machine-clocks.js';
+import { lacksProgram } from '../support/requirements.js';
+import { cases, randomFor } from '../support/seed.js';
+import { temporaryFolder } from '../support/unit/integrations/archive/io/test-node.js';
+import { faultsOf, LOST_MS_MAX } from '../support/unit/integrations/archive/ledger.js';
+import { lacksSmallDisk, SmallDisk } from '../support/unit/integrations/archive/small-disk.js';
 import {
   expectTexts,
   type Found,
   findAll,
   recordingSince,
   SteadyPublisher,
-} from '../unit/integrations/archive/traffic.js';
+} from '../support/unit/integrations/archive/traffic.js';
 
 const brokers = useBrokers();
 const [MIB, DAY_MS] = [2 ** 20, 86_400_000];

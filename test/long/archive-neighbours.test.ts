@@ -6,14 +6,15 @@ import { writeUuid } from '../../src/common/base/uuid.js';
 import { LOG_BYTES_MAX } from '../../src/integrations/archive/archive.js';
 import { appendBlock } from '../../src/integrations/archive/io/log-file.js';
 import { RecordView } from '../../src/integrations/archive/record.js';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker, type Settings, useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectWhole, startAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { randomFor } from '../seed.js';
-import { temporaryFolder } from '../unit/integrations/archive/io/test-node.js';
-import { faultsOf } from '../unit/integrations/archive/ledger.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker, type Settings, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { ClusterHost, expectWhole, startAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE } from '../support/long/old-releases.js';
+import { randomFor } from '../support/seed.js';
+import { temporaryFolder } from '../support/unit/integrations/archive/io/test-node.js';
+import { faultsOf } from '../support/unit/integrations/archive/ledger.js';
 import {
   expectRows,
   expectTexts,
@@ -22,8 +23,7 @@ import {
   recordingSince,
   SteadyPublisher,
   sorted,
-} from '../unit/integrations/archive/traffic.js';
-import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
+} from '../support/unit/integrations/archive/traffic.js';
 
 const brokers = useBrokers();
 const ON = { 'archive.filters': '#' };

@@ -6,16 +6,16 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { NodeArchive } from '../../src/integrations/archive/io/node-archive.js';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker } from '../e2e/broker.js';
-import { sleep } from '../e2e/client/client.js';
-import { lacksProc, lacksProgram } from '../requirements.js';
-import { cases, randomFor } from '../seed.js';
-import { readArchive, SETTINGS } from '../unit/integrations/archive/io/test-node.js';
-import { type Entry, faultsOf, LOST_MS_MAX } from '../unit/integrations/archive/ledger.js';
-import { recordingSince, SteadyPublisher } from '../unit/integrations/archive/traffic.js';
-import { CachedDisk } from './power/cached-disk.js';
-import { type DiskEvent, Recording } from './power/recording.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker } from '../support/e2e/broker.js';
+import { sleep } from '../support/e2e/client/client.js';
+import { CachedDisk } from '../support/long/power/cached-disk.js';
+import { type DiskEvent, Recording } from '../support/long/power/recording.js';
+import { lacksProc, lacksProgram } from '../support/requirements.js';
+import { cases, randomFor } from '../support/seed.js';
+import { readArchive, SETTINGS } from '../support/unit/integrations/archive/io/test-node.js';
+import { type Entry, faultsOf, LOST_MS_MAX } from '../support/unit/integrations/archive/ledger.js';
+import { recordingSince, SteadyPublisher } from '../support/unit/integrations/archive/traffic.js';
 
 describe.skipIf(lacksProgram('cc') || lacksProc())('a power cut', () => {
   let recording: Recording;

@@ -25,20 +25,20 @@ import {
   expectStored,
   SHORT_EXPIRY_MS,
   store,
-} from '../cluster/stored/contents.js';
-import { settings, unpack, unpackBackup } from '../cluster/stored/data.js';
-import { expectFleet, hasFleet } from '../cluster/stored/fleet.js';
-import { addMany } from '../cluster/stored/many.js';
-import { ApiClient } from '../e2e/api-client.js';
-import { type Broker, runCli, useBrokers } from '../e2e/broker.js';
-import { connect, sleep } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
-import { lacks } from '../requirements.js';
-import { dataOf, openAlone, openCluster, refused, run, scratchFolder } from './backups.js';
-import { expectBusy, storeBusy } from './busy-state.js';
-import { SmallDisk } from './netns/small-disk.js';
+} from '../support/cluster/stored/contents.js';
+import { settings, unpack, unpackBackup } from '../support/cluster/stored/data.js';
+import { expectFleet, hasFleet } from '../support/cluster/stored/fleet.js';
+import { addMany } from '../support/cluster/stored/many.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { type Broker, runCli, useBrokers } from '../support/e2e/broker.js';
+import { connect, sleep } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
+import { dataOf, openAlone, openCluster, refused, run, scratchFolder } from '../support/long/backups.js';
+import { expectBusy, storeBusy } from '../support/long/busy-state.js';
+import { SmallDisk } from '../support/long/netns/small-disk.js';
+import { lacks } from '../support/requirements.js';
 
 /** A run with 100,000 sessions takes a minute and a half. */
 const SESSIONS = Number(process.env.E2E_BACKUP_SESSIONS ?? 2_000);

@@ -1,13 +1,13 @@
 /** Links between five nodes in namespaces work in one direction, for one protocol, or only at times. No node is given up. */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { TIMINGS } from '../../src/common/base/timings.js';
-import { placesOf } from '../cluster/netns/cluster.js';
-import type { NetnsNode } from '../cluster/netns/node.js';
-import { lacksNamespaces } from '../cluster/netns/required.js';
-import { sleep } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
-import { timeOf, useMeasurements } from './measurements.js';
-import { useFleet } from './netns/fleet.js';
+import { placesOf } from '../support/cluster/netns/cluster.js';
+import type { NetnsNode } from '../support/cluster/netns/node.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { sleep } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { timeOf, useMeasurements } from '../support/long/measurements.js';
+import { useFleet } from '../support/long/netns/fleet.js';
 
 /** A dead node would be given up at least twice in this time. */
 const FAULT_MS = 15 * TIMINGS.probeIntervalMs;

@@ -6,8 +6,8 @@
 import mqtt from 'mqtt';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { BridgesReport } from '../../src/common/contract/bridges.js';
-import { sleep } from '../e2e/client/client.js';
-import type { Target } from '../e2e/client/wire.js';
+import { sleep } from '../support/e2e/client/client.js';
+import type { Target } from '../support/e2e/client/wire.js';
 import {
   ClusterHost,
   expectReplicated,
@@ -15,12 +15,12 @@ import {
   LARGE_QUEUES,
   startAll,
   stopAfterAll,
-} from '../e2e/cluster-host.js';
-import { eventually, until } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
-import { lacksProgram } from '../requirements.js';
-import { bridgeSettings } from '../unit/integrations/bridge/settings.js';
-import { Mosquitto, Relay } from './bridge-rig.js';
+} from '../support/e2e/cluster-host.js';
+import { eventually, until } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
+import { Mosquitto, Relay } from '../support/long/bridge-rig.js';
+import { lacksProgram } from '../support/requirements.js';
+import { bridgeSettings } from '../support/unit/integrations/bridge/settings.js';
 
 const CUT_MS = 1_000 * Number(process.env.SHOALMQ_CUT_SECONDS ?? 4);
 const RATE = Number(process.env.SHOALMQ_BRIDGE_RATE ?? 200);

@@ -1,12 +1,12 @@
 /** The client ids that the broker chooses for bridges, with real clusters and with nodes of the previous release. */
 import { describe, expect, it } from 'vitest';
-import { Broker, useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, startAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { bridgeSettings } from '../unit/integrations/bridge/settings.js';
-import { bridgesOf } from './bridge-rig.js';
-import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
+import { Broker, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated, startAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { bridgesOf } from '../support/long/bridge-rig.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE } from '../support/long/old-releases.js';
+import { bridgeSettings } from '../support/unit/integrations/bridge/settings.js';
 
 const brokers = useBrokers();
 

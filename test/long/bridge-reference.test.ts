@@ -4,13 +4,13 @@
  * difference that docs/internals/mosquitto-import.md allows here is that ShoalMQ keeps a newer value where mosquitto restores an older one.
  */
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { connect, cutAllClients, type TestClient, unique } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
-import { lacksProgram } from '../requirements.js';
-import { cases, randomFor } from '../seed.js';
-import type { SeededRandom } from '../sim/random.js';
-import { COMMAND, RunningCommand } from '../unit/program/cli/command.js';
-import { Mosquitto, Relay } from './bridge-rig.js';
+import { connect, cutAllClients, type TestClient, unique } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { Mosquitto, Relay } from '../support/long/bridge-rig.js';
+import { lacksProgram } from '../support/requirements.js';
+import { cases, randomFor } from '../support/seed.js';
+import type { SeededRandom } from '../support/sim/random.js';
+import { COMMAND, RunningCommand } from '../support/unit/program/cli/command.js';
 
 const SIDES = ['near', 'far'] as const;
 const FAULTS = ['cut', 'restart here', 'restart there', 'cut and restart here'] as const;

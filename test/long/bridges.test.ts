@@ -5,17 +5,23 @@ import { join } from 'node:path';
 import tls from 'node:tls';
 import { chromium } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker, freePort, runCli } from '../e2e/broker.js';
-import { attempt, connackCode, connect, cutAllClients, type TestClient } from '../e2e/client/client.js';
-import type { Target } from '../e2e/client/wire.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { SMOKE } from '../e2e/tiers.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { cases, randomFor } from '../seed.js';
-import { bridgeSettings } from '../unit/integrations/bridge/settings.js';
-import { bridgesCommand, bridgesOf, expectConnected, Mosquitto, Relay } from './bridge-rig.js';
-import { QUIET } from './browser.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker, freePort, runCli } from '../support/e2e/broker.js';
+import {
+  attempt,
+  connackCode,
+  connect,
+  cutAllClients,
+  type TestClient,
+} from '../support/e2e/client/client.js';
+import type { Target } from '../support/e2e/client/wire.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { SMOKE } from '../support/e2e/tiers.js';
+import { bridgesCommand, bridgesOf, expectConnected, Mosquitto, Relay } from '../support/long/bridge-rig.js';
+import { QUIET } from '../support/long/browser.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
+import { cases, randomFor } from '../support/seed.js';
+import { bridgeSettings } from '../support/unit/integrations/bridge/settings.js';
 
 const SCHEMES = { tcp: 'mqtt', tls: 'mqtts', ws: 'ws', wss: 'wss' } as const;
 const TRANSPORTS = ['tcp', 'tls', 'ws', 'wss'] as const;

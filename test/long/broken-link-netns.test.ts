@@ -2,15 +2,15 @@
 import { describe, expect, it, onTestFinished } from 'vitest';
 import type { Status } from '../../src/admin/ops/health/routes.js';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
-import { MapLoad } from '../cluster/map-load.js';
-import { type NetnsCluster, useNetnsCluster } from '../cluster/netns/cluster.js';
-import type { NetnsNode } from '../cluster/netns/node.js';
-import { lacksNamespaces } from '../cluster/netns/required.js';
-import { RoamingClients } from '../cluster/roaming-clients.js';
-import { connect, unique } from '../e2e/client/client.js';
-import { expectReplicated, expectWhole, LARGE_QUEUES } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { timeOf, useMeasurements } from './measurements.js';
+import { MapLoad } from '../support/cluster/map-load.js';
+import { type NetnsCluster, useNetnsCluster } from '../support/cluster/netns/cluster.js';
+import type { NetnsNode } from '../support/cluster/netns/node.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { RoamingClients } from '../support/cluster/roaming-clients.js';
+import { connect, unique } from '../support/e2e/client/client.js';
+import { expectReplicated, expectWhole, LARGE_QUEUES } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { timeOf, useMeasurements } from '../support/long/measurements.js';
 
 const FIRST_ERROR = 0x80;
 const USE_ANOTHER_SERVER = 0x9c;

@@ -15,9 +15,9 @@ import {
   type Received,
   type TestClient,
   unique,
-} from '../e2e/client/client.js';
-import { type ClusterHost, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+} from '../support/e2e/client/client.js';
+import { type ClusterHost, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 /** The number of client ids. */
 const FIGHTERS = Number(process.env.SHOALMQ_FIGHTERS ?? 200);

@@ -1,8 +1,8 @@
 /** An operator's view of clusters whose nodes have different modules, or are frozen. */
 import { beforeAll, describe, expect, it } from 'vitest';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
-import { connect, unique } from '../e2e/client/client.js';
 import { clientsSuite } from '../e2e/clients-suite.js';
+import { connect, unique } from '../support/e2e/client/client.js';
 import {
   BACKEND,
   ClusterHost,
@@ -12,9 +12,9 @@ import {
   FRONTEND,
   startAll,
   stopAfterAll,
-} from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { Operator, pathOf } from '../e2e/operator.js';
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { Operator, pathOf } from '../support/e2e/operator.js';
 
 describe('a node with the api module alone', () => {
   const hosts: ClusterHost[] = [];

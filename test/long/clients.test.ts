@@ -6,11 +6,11 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { findAdmin } from '../../src/admin/api/io/client.js';
 import { setPassword } from '../../src/broker/auth/io/password-edit.js';
 import { loadConfig } from '../../src/broker/config/config.js';
-import { type Broker, runCli, useBroker } from '../e2e/broker.js';
-import { attempt, type ConnectOptions, connect, unique } from '../e2e/client/client.js';
 import { clientsSuite } from '../e2e/clients-suite.js';
-import { eventually } from '../e2e/deadline.js';
-import { Operator, pathOf } from '../e2e/operator.js';
+import { type Broker, runCli, useBroker } from '../support/e2e/broker.js';
+import { attempt, type ConnectOptions, connect, unique } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { Operator, pathOf } from '../support/e2e/operator.js';
 
 const NODE = { 'node.name': 'lone', 'admin.enabled': true, 'admin.port': 0, 'threads.mqtt': 2 };
 const dataDirOf = (broker: Broker) => `node.dataDir=${join(broker.dataDir, 'data')}`;

@@ -1,9 +1,15 @@
 /** A thread or a whole node of a cluster dies, and no later change of subscriptions happens to repair the routes. */
 import { beforeAll, expect, it } from 'vitest';
-import { threadBreaker } from '../e2e/breakage.js';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { threadBreaker } from '../support/e2e/breakage.js';
+import { connect } from '../support/e2e/client/client.js';
+import {
+  ClusterHost,
+  expectReplicated,
+  expectWhole,
+  startAll,
+  stopAfterAll,
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const breaker = threadBreaker();
 const hosts: ClusterHost[] = [];

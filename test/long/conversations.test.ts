@@ -1,14 +1,14 @@
 /** A device sees the same packets in the same order as with mosquitto, but for the differences in docs/migrate.md. */
 import { beforeAll, describe, expect, it } from 'vitest';
-import { useBroker } from '../e2e/broker.js';
-import type { Received } from '../e2e/client/client.js';
-import type { Target } from '../e2e/client/wire.js';
-import { useCluster } from '../e2e/cluster-host.js';
-import { shapeOf } from '../e2e/shapes.js';
-import { conversationOf, play } from '../model/conversations/conversation.js';
-import { useMosquitto } from '../model/mosquitto.js';
-import { lacksProgram } from '../requirements.js';
-import { cases, SEED } from '../seed.js';
+import { useBroker } from '../support/e2e/broker.js';
+import type { Received } from '../support/e2e/client/client.js';
+import type { Target } from '../support/e2e/client/wire.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { shapeOf } from '../support/e2e/shapes.js';
+import { conversationOf, play } from '../support/model/conversations/conversation.js';
+import { useMosquitto } from '../support/model/mosquitto.js';
+import { lacksProgram } from '../support/requirements.js';
+import { cases, SEED } from '../support/seed.js';
 
 const CONVERSATIONS = Array.from({ length: cases(200) }, (_, at) => conversationOf(SEED + at));
 const AT_ONCE = 8;

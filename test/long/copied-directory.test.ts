@@ -11,9 +11,9 @@ import {
   startCopy,
   store,
   useHosts,
-} from '../cluster/identity.js';
-import { expectReplicated, expectWhole } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+} from '../support/cluster/identity.js';
+import { expectReplicated, expectWhole } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const { make, clusterOf, brokers } = useHosts();
 

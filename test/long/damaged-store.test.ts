@@ -1,10 +1,10 @@
 import { readFileSync, renameSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { Broker, useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { SMOKE } from '../e2e/tiers.js';
-import { runInProcess } from '../unit/program/cli/in-process.js';
+import { Broker, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { SMOKE } from '../support/e2e/tiers.js';
+import { runInProcess } from '../support/unit/program/cli/in-process.js';
 
 const brokers = useBrokers();
 

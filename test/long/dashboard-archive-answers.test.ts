@@ -6,16 +6,16 @@ import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { type Browser, type BrowserContext, chromium, type Page, type Route } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker } from '../e2e/broker.js';
-import { connect, cutAllClients, sleep } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { MachineClocks } from '../e2e/machine-clocks.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { cases, randomFor } from '../seed.js';
-import { QUIET } from './browser.js';
-import { clickThrough, exportedPayloads, type Fields } from './clicks.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker } from '../support/e2e/broker.js';
+import { connect, cutAllClients, sleep } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated, expectWhole, startAll } from '../support/e2e/cluster-host.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { MachineClocks } from '../support/e2e/machine-clocks.js';
+import { QUIET } from '../support/long/browser.js';
+import { clickThrough, exportedPayloads, type Fields } from '../support/long/clicks.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
+import { cases, randomFor } from '../support/seed.js';
 
 const HOUR_MS = 3_600_000;
 /** The ledger has a burst of messages at each full hour of age. A search begins and ends between two of them. */

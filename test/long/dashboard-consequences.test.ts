@@ -5,13 +5,13 @@
 import { join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker } from '../e2e/broker.js';
-import { connect, cutAllClients } from '../e2e/client/client.js';
-import { DEADLINE_MS } from '../e2e/deadline.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { runInProcess } from '../unit/program/cli/in-process.js';
-import { QUIET } from './browser.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker } from '../support/e2e/broker.js';
+import { connect, cutAllClients } from '../support/e2e/client/client.js';
+import { DEADLINE_MS } from '../support/e2e/deadline.js';
+import { QUIET } from '../support/long/browser.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
+import { runInProcess } from '../support/unit/program/cli/in-process.js';
 
 const SETUP = `
 auth: { login: [{ kind: users }] }

@@ -7,12 +7,12 @@ import { join } from 'node:path';
 import { generate } from 'mqtt-packet';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker } from '../e2e/broker.js';
-import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { QUIET } from './browser.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker } from '../support/e2e/broker.js';
+import { ClusterHost, expectReplicated, expectWhole, startAll } from '../support/e2e/cluster-host.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { QUIET } from '../support/long/browser.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
 
 const SENSORS = Array.from({ length: 295 }, (_, at) => `sensor-${at + 100}`);
 const DEAD = [...SENSORS.slice(0, 7), '<img src=x onerror=alert(1)>', '=1+1', 'red\u001b[31m\u202e'];

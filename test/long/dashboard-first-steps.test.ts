@@ -9,10 +9,10 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { chromium } from 'playwright-core';
 import { expect, it, onTestFinished } from 'vitest';
-import { freePort } from '../e2e/broker.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { QUIET } from './browser.js';
+import { freePort } from '../support/e2e/broker.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { QUIET } from '../support/long/browser.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
 
 const PORT_KEYS = ['admin', 'metrics', 'listeners.tcp', 'listeners.ws', 'listeners.tls'];
 

@@ -5,13 +5,13 @@
 import { join } from 'node:path';
 import { type Browser, chromium, type Locator, type Page, type Route } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker } from '../e2e/broker.js';
-import { connect, cutAllClients } from '../e2e/client/client.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { HttpServer } from '../e2e/http-target.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { QUIET } from './browser.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker } from '../support/e2e/broker.js';
+import { connect, cutAllClients } from '../support/e2e/client/client.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { HttpServer } from '../support/e2e/http-target.js';
+import { QUIET } from '../support/long/browser.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
 
 describe.skipIf(lacksProgram('chromium'))('the form', () => {
   const broker = new Broker({ transports: ['tcp', 'ws', 'tls'], set: { 'admin.port': 0 } });

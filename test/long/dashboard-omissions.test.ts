@@ -8,13 +8,13 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker } from '../e2e/broker.js';
-import { connect, cutAllClients } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, startAll } from '../e2e/cluster-host.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { QUIET } from './browser.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker } from '../support/e2e/broker.js';
+import { connect, cutAllClients } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated, startAll } from '../support/e2e/cluster-host.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { QUIET } from '../support/long/browser.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
 
 /** Starts a server that rejects every record of a sink. */
 async function rejectingPort(): Promise<number> {

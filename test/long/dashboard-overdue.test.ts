@@ -5,14 +5,14 @@
 import { join } from 'node:path';
 import { type Browser, chromium, type Locator, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, startAll } from '../e2e/cluster-host.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { QUIET } from './browser.js';
-import { type Habit, PeriodicDevice } from './periodic-device.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated, startAll } from '../support/e2e/cluster-host.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { QUIET } from '../support/long/browser.js';
+import { type Habit, PeriodicDevice } from '../support/long/periodic-device.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
 
 const names = (prefix: string, count: number) =>
   Array.from({ length: count }, (_, at) => `${prefix}${at + 100}`);

@@ -5,13 +5,13 @@
 import { join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker, freePort } from '../e2e/broker.js';
-import { connect, cutAllClients, sleep } from '../e2e/client/client.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { DAY_MS, restartBehind, retain } from '../e2e/past-messages.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { QUIET } from './browser.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker, freePort } from '../support/e2e/broker.js';
+import { connect, cutAllClients, sleep } from '../support/e2e/client/client.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { DAY_MS, restartBehind, retain } from '../support/e2e/past-messages.js';
+import { QUIET } from '../support/long/browser.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
 
 const PICTURES = process.env.SHOALMQ_SCREENSHOTS;
 

@@ -5,17 +5,17 @@
 import { join } from 'node:path';
 import { type Browser, chromium, type Locator, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker } from '../e2e/broker.js';
-import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
-import { connect, cutAllClients } from '../e2e/client/client.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { ANN, loginCode } from '../e2e/definitions.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { $ } from '../unit/broker/auth/chain/rig.js';
-import { Mosquitto } from './bridge-rig.js';
-import { QUIET } from './browser.js';
-import { lacksPostgres, Postgres } from './sinks/postgres.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker } from '../support/e2e/broker.js';
+import { makeCertificates, removeCertificates } from '../support/e2e/certificates.js';
+import { connect, cutAllClients } from '../support/e2e/client/client.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { ANN, loginCode } from '../support/e2e/definitions.js';
+import { Mosquitto } from '../support/long/bridge-rig.js';
+import { QUIET } from '../support/long/browser.js';
+import { lacksPostgres, Postgres } from '../support/long/sinks/postgres.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
+import { $ } from '../support/unit/broker/auth/chain/rig.js';
 
 /** This text must stay text as a user name, a client id, a topic and the name of a table. */
 const ODD = `'"); drop table t; --<img src=x onerror=alert(1)>`;

@@ -5,13 +5,13 @@
 import { join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { MachineClocks } from '../e2e/machine-clocks.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { QUIET } from './browser.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { MachineClocks } from '../support/e2e/machine-clocks.js';
+import { QUIET } from '../support/long/browser.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
 
 const MINUTE_MS = 60_000;
 const TRACKER = { version: 4, clientId: 'tracker-17', clean: false } as const;

@@ -5,16 +5,16 @@
 import { join } from 'node:path';
 import { type Browser, chromium, type Locator, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { freePort, runCli } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, startAll, stopAfterAll } from '../e2e/cluster-host.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { Operator } from '../e2e/operator.js';
-import { SMOKE } from '../e2e/tiers.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { QUIET } from './browser.js';
-import { Fleet } from './fleet.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { freePort, runCli } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated, startAll, stopAfterAll } from '../support/e2e/cluster-host.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { Operator } from '../support/e2e/operator.js';
+import { SMOKE } from '../support/e2e/tiers.js';
+import { QUIET } from '../support/long/browser.js';
+import { Fleet } from '../support/long/fleet.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
 
 const CLIENTS = 5_000;
 const MARKUP = '<img src=x onerror=alert(1)>';

@@ -1,14 +1,14 @@
 /** Dead letters in a cluster whose majority runs the last release. */
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, startAll, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { HttpServer } from '../e2e/http-target.js';
-import { Operator } from '../e2e/operator.js';
 import { readWhenThere } from '../e2e/sink-suite.js';
-import { bridgeSettings } from '../unit/integrations/bridge/settings.js';
-import { expectConnected } from './bridge-rig.js';
-import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
+import { connect } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated, startAll, stopAfterAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HttpServer } from '../support/e2e/http-target.js';
+import { Operator } from '../support/e2e/operator.js';
+import { expectConnected } from '../support/long/bridge-rig.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE } from '../support/long/old-releases.js';
+import { bridgeSettings } from '../support/unit/integrations/bridge/settings.js';
 
 /** This is more than a session holds by default, and takes several slices. */
 const LETTERS = 1_100;

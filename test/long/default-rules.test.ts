@@ -1,12 +1,12 @@
 /** Stored rules without a chain, in a cluster and beside the previous release. */
 import { expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { type Broker, useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, startAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { loginCode } from '../e2e/definitions.js';
-import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { type Broker, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated, startAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { loginCode } from '../support/e2e/definitions.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE } from '../support/long/old-releases.js';
 
 const brokers = useBrokers();
 

@@ -3,16 +3,25 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { type Broker, type Settings, useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { ANN, addAnn, alarmsOf, define, expectWritten, loginCode, RULES, USERS } from '../e2e/definitions.js';
-import { lacksProgram } from '../requirements.js';
-import { run, scratchFolder } from './backups.js';
-import { Mosquitto } from './bridge-rig.js';
-import { lacksPostgres, Postgres } from './sinks/postgres.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { type Broker, type Settings, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated, expectWhole, startAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import {
+  ANN,
+  addAnn,
+  alarmsOf,
+  define,
+  expectWritten,
+  loginCode,
+  RULES,
+  USERS,
+} from '../support/e2e/definitions.js';
+import { run, scratchFolder } from '../support/long/backups.js';
+import { Mosquitto } from '../support/long/bridge-rig.js';
+import { lacksPostgres, Postgres } from '../support/long/sinks/postgres.js';
+import { lacksProgram } from '../support/requirements.js';
 
 const SET: Settings = { 'threads.mqtt': 1, 'admin.port': 0 };
 const WRONG = { ...ANN, password: 'wrong' };

@@ -11,23 +11,29 @@ import { createServer } from 'node:http';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFailed, onTestFinished } from 'vitest';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
-import { NetnsCluster } from '../cluster/netns/cluster.js';
-import { lacksNamespaces } from '../cluster/netns/required.js';
-import { get, type Settings } from '../e2e/broker.js';
-import { connect, cutAllClients, open, sleep } from '../e2e/client/client.js';
-import type { Target } from '../e2e/client/wire.js';
+import { NetnsCluster } from '../support/cluster/netns/cluster.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { get, type Settings } from '../support/e2e/broker.js';
+import { connect, cutAllClients, open, sleep } from '../support/e2e/client/client.js';
+import type { Target } from '../support/e2e/client/wire.js';
 import {
   ClusterHost,
   expectReplicated,
   expectSessionDictionary,
   expectWhole,
   startAll,
-} from '../e2e/cluster-host.js';
-import { HttpServer } from '../e2e/http-target.js';
-import { MachineClocks } from '../e2e/machine-clocks.js';
-import { lacks, lacksProgram } from '../requirements.js';
-import { BlockingPlugin, DnsOutage, limitOpenFiles, temporaryFolder, Volume } from './degraded/faults.js';
-import { Probes } from './degraded/probes.js';
+} from '../support/e2e/cluster-host.js';
+import { HttpServer } from '../support/e2e/http-target.js';
+import { MachineClocks } from '../support/e2e/machine-clocks.js';
+import {
+  BlockingPlugin,
+  DnsOutage,
+  limitOpenFiles,
+  temporaryFolder,
+  Volume,
+} from '../support/long/degraded/faults.js';
+import { Probes } from '../support/long/degraded/probes.js';
+import { lacks, lacksProgram } from '../support/requirements.js';
 
 const HOUR_MS = 3_600_000;
 

@@ -1,11 +1,11 @@
 /** Delayed messages on real nodes: kills, backups and commands. The rules are in test/unit/storage/inbox/delayed-messages.test.ts. */
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { connect, sleep } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
-import { offline, resume } from '../e2e/protocol/sessions.js';
-import { openAlone, openCluster, refused, run, scratchFolder } from './backups.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { connect, sleep } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { offline, resume } from '../support/e2e/protocol/sessions.js';
+import { openAlone, openCluster, refused, run, scratchFolder } from '../support/long/backups.js';
 
 const STORED_RULES = { 'auth.rights': '[{kind: rules}]' };
 const MESSAGES = 300;

@@ -6,12 +6,12 @@ import { join } from 'node:path';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import type { DeviceRanking } from '../../src/common/clients/devices.js';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker, type Settings, useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { expectWhole, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { randomFor } from '../seed.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker, type Settings, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { expectWhole, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { randomFor } from '../support/seed.js';
 
 /** Returns the gone devices, each also as a text with its id and its state. */
 async function gone(broker: Broker, query = '') {

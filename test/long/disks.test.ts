@@ -2,9 +2,9 @@
 import { cpSync, renameSync, rmSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
-import { connect, unique } from '../e2e/client/client.js';
-import { type ClusterHost, expectReplicated, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { connect, unique } from '../support/e2e/client/client.js';
+import { type ClusterHost, expectReplicated, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const hosts = useCluster();
 

@@ -2,13 +2,13 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { expectProblem, problemsOf } from '../cluster/identity.js';
-import { useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { lacks } from '../requirements.js';
-import { SmallDisk } from './netns/small-disk.js';
+import { expectProblem, problemsOf } from '../support/cluster/identity.js';
+import { useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated, expectWhole, startAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { SmallDisk } from '../support/long/netns/small-disk.js';
+import { lacks } from '../support/requirements.js';
 
 const brokers = useBrokers();
 

@@ -4,13 +4,13 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { freePort, get } from '../e2e/broker.js';
-import { attempt, type ConnectOptions, connackCode, connect } from '../e2e/client/client.js';
-import { useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { SMOKE } from '../e2e/tiers.js';
-import { lacksProgram } from '../requirements.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { freePort, get } from '../support/e2e/broker.js';
+import { attempt, type ConnectOptions, connackCode, connect } from '../support/e2e/client/client.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { SMOKE } from '../support/e2e/tiers.js';
+import { lacksProgram } from '../support/requirements.js';
 
 const TIME = expect.stringMatching(/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}\+00:00$/);
 

@@ -1,10 +1,10 @@
 /** Explain is compared with a real publish in generated situations, on one node and on three. */
 import { describe, expect, it } from 'vitest';
-import { Broker, useBrokers } from '../e2e/broker.js';
-import { useCluster } from '../e2e/cluster-host.js';
-import { drawShape, drawShapes } from '../e2e/shapes.js';
-import { useComparison } from '../model/explain/explain.js';
-import { cases } from '../seed.js';
+import { Broker, useBrokers } from '../support/e2e/broker.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { drawShape, drawShapes } from '../support/e2e/shapes.js';
+import { useComparison } from '../support/model/explain/explain.js';
+import { cases } from '../support/seed.js';
 
 describe('on one node', async () => {
   const { settings, expectAgreement } = await useComparison('one', 'filter');

@@ -4,8 +4,8 @@ import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { lacksProc, lacksProgram } from '../requirements.js';
-import { withSmallSegments } from './power/small-segments.js';
+import { withSmallSegments } from '../support/long/power/small-segments.js';
+import { lacksProc, lacksProgram } from '../support/requirements.js';
 
 const ENGINE = 'src/storage/kv/io/lmdb-engine';
 
@@ -60,7 +60,7 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))('an operation that fails once
 
   beforeAll(() => {
     root = realpathSync(mkdtempSync(join(tmpdir(), 'shoal-failing-')));
-    const source = new URL('power/failing-disk.c', import.meta.url).pathname;
+    const source = new URL('../support/long/power/failing-disk.c', import.meta.url).pathname;
     execFileSync('cc', ['-shared', '-fPIC', '-o', join(root, 'failing.so'), source]);
   });
   afterAll(() => rmSync(root, { recursive: true }));

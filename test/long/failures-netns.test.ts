@@ -1,12 +1,12 @@
 /** Nodes of a cluster of five in network namespaces die, freeze, restart and are evicted. The others agree on each event. */
 import { describe, expect, it } from 'vitest';
 import { TIMINGS } from '../../src/common/base/timings.js';
-import type { NetnsNode } from '../cluster/netns/node.js';
-import { lacksNamespaces } from '../cluster/netns/required.js';
-import { sleep } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
-import { useMeasurements } from './measurements.js';
-import { HOSTS, useFleet } from './netns/fleet.js';
+import type { NetnsNode } from '../support/cluster/netns/node.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { sleep } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { useMeasurements } from '../support/long/measurements.js';
+import { HOSTS, useFleet } from '../support/long/netns/fleet.js';
 
 /** This is longer than a join, a probe and a round of gossip take. */
 const STAYS_OUT_MS = 4 * TIMINGS.probeIntervalMs;

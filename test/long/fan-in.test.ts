@@ -3,12 +3,12 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { findAdmin } from '../../src/admin/api/io/client.js';
 import { loadConfig } from '../../src/broker/config/config.js';
-import { type Broker, useBroker } from '../e2e/broker.js';
-import { type ConnectOptions, connect, type TestClient, unique } from '../e2e/client/client.js';
-import { useCluster } from '../e2e/cluster-host.js';
-import { eventually, until } from '../e2e/deadline.js';
-import { Operator } from '../e2e/operator.js';
-import { sized } from '../seed.js';
+import { type Broker, useBroker } from '../support/e2e/broker.js';
+import { type ConnectOptions, connect, type TestClient, unique } from '../support/e2e/client/client.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { eventually, until } from '../support/e2e/deadline.js';
+import { Operator } from '../support/e2e/operator.js';
+import { sized } from '../support/seed.js';
 
 const DEVICES = sized(3_000, 15_000);
 const ROUNDS = sized(3, 10);

@@ -1,4 +1,4 @@
-/** A small form of `npm run perf -- fleet-day`, on a tiny build (test/tiny) in which every limit of work is reached. */
+/** A small form of `npm run perf -- fleet-day`, on a tiny build (test/support/tiny) in which every limit of work is reached. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
@@ -7,12 +7,12 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { Day } from '../../perf/fleet-day/day.js';
 import { FleetNode } from '../../perf/fleet-day/fleet-node.js';
 import { shapeOf } from '../../perf/shape.js';
-import { eventually, until } from '../e2e/deadline.js';
-import { ROOT } from '../project-files.js';
-import { lacks } from '../requirements.js';
-import { randomFor, sized } from '../seed.js';
-import { tinyCommand } from '../tiny/command.js';
-import { COMMAND, RunningCommand } from '../unit/program/cli/command.js';
+import { eventually, until } from '../support/e2e/deadline.js';
+import { ROOT } from '../support/project-files.js';
+import { lacks } from '../support/requirements.js';
+import { randomFor, sized } from '../support/seed.js';
+import { tinyCommand } from '../support/tiny/command.js';
+import { COMMAND, RunningCommand } from '../support/unit/program/cli/command.js';
 
 const lacksProc = lacks(process.platform === 'linux' ? undefined : 'it reads /proc');
 

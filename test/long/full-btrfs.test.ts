@@ -4,10 +4,10 @@ import { appendFileSync, mkdirSync, mkdtempSync, rmSync, truncateSync, writeFile
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { Broker, type BrokerOptions, runCli } from '../e2e/broker.js';
-import { connect, cutAllClients } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
-import { findProgram, lacks, lacksProgram } from '../requirements.js';
+import { Broker, type BrokerOptions, runCli } from '../support/e2e/broker.js';
+import { connect, cutAllClients } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { findProgram, lacks, lacksProgram } from '../support/requirements.js';
 
 describe.skipIf(lacksProgram('mkfs.btrfs'))('a node on btrfs', () => {
   let [root, disk, filler] = ['', '', ''];

@@ -4,11 +4,11 @@ import { generate } from 'mqtt-packet';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { MemoryGroup } from '../../perf/volumes/host-limits.js';
 import { openFilesMax } from '../../src/program/node/process/file-limit.js';
-import { Broker } from '../e2e/broker.js';
-import { openWire, TRANSPORTS, type Transport } from '../e2e/client/wire.js';
-import { until } from '../e2e/deadline.js';
-import { LoadClient, numberedPayload } from '../model/loads/load-client.js';
-import { lacks } from '../requirements.js';
+import { Broker } from '../support/e2e/broker.js';
+import { openWire, TRANSPORTS, type Transport } from '../support/e2e/client/wire.js';
+import { until } from '../support/e2e/deadline.js';
+import { LoadClient, numberedPayload } from '../support/model/loads/load-client.js';
+import { lacks } from '../support/requirements.js';
 
 const MESSAGES = 20;
 const STRANGERS = 2000;

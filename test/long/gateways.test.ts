@@ -2,9 +2,15 @@
 import { beforeAll, expect, it } from 'vitest';
 import type { RangeRow, RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { DEFAULT_TENANT } from '../../src/common/plugin/plugin.js';
-import { connect, sleep, unique } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { connect, sleep, unique } from '../support/e2e/client/client.js';
+import {
+  ClusterHost,
+  expectReplicated,
+  expectWhole,
+  startAll,
+  stopAfterAll,
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 /** The time after which a request without a majority is refused, and a little more. */
 const REFUSED_MS = 12_000;

@@ -3,12 +3,12 @@
  * ranges. `SHOALMQ_TURNOVER_SECONDS=300` makes that last five minutes.
  */
 import { expect, it } from 'vitest';
-import { connect, type Received, sleep, type TestClient } from '../e2e/client/client.js';
-import { expectReplicated, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
-import { splitTenant } from '../model/split.js';
-import { randomFor, sized } from '../seed.js';
+import { connect, type Received, sleep, type TestClient } from '../support/e2e/client/client.js';
+import { expectReplicated, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
+import { splitTenant } from '../support/model/split.js';
+import { randomFor, sized } from '../support/seed.js';
 
 const RUN_MS = 1000 * Number(process.env.SHOALMQ_TURNOVER_SECONDS ?? sized(15, 60));
 const GROUP = '$share/backend/reports/#';

@@ -4,13 +4,13 @@
  */
 import { expect, it } from 'vitest';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
-import { RoamingClients } from '../cluster/roaming-clients.js';
-import { useBrokers } from '../e2e/broker.js';
-import { connect, sleep } from '../e2e/client/client.js';
-import { ClusterHost, expectWhole, LARGE_QUEUES, startAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
-import { randomFor } from '../seed.js';
+import { RoamingClients } from '../support/cluster/roaming-clients.js';
+import { useBrokers } from '../support/e2e/broker.js';
+import { connect, sleep } from '../support/e2e/client/client.js';
+import { ClusterHost, expectWhole, LARGE_QUEUES, startAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
+import { randomFor } from '../support/seed.js';
 
 /** The successive sizes of the cluster. */
 const SIZES = (process.env.SHOALMQ_SIZES ?? '1,3,1').split(',').map(Number);

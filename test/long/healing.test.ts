@@ -4,12 +4,12 @@ import { statfsSync } from 'node:fs';
 import { chromium } from 'playwright-core';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
-import { get } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { type ClusterHost, expectReplicated, useCluster } from '../e2e/cluster-host.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { findProgram, lacks, lacksProgram } from '../requirements.js';
-import { QUIET } from './browser.js';
+import { get } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { type ClusterHost, expectReplicated, useCluster } from '../support/e2e/cluster-host.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { QUIET } from '../support/long/browser.js';
+import { findProgram, lacks, lacksProgram } from '../support/requirements.js';
 
 const MESSAGES = 400;
 const PAYLOAD_BYTES = 60_000;

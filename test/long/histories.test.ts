@@ -3,13 +3,13 @@
  * harmed. `SHOALMQ_HISTORIES=10` plays ten, and `-t "history 3:"` replays one.
  */
 import { expect, it, onTestFinished } from 'vitest';
-import { sleep } from '../e2e/client/client.js';
-import { eventually, until } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
-import { randomFor, sized } from '../seed.js';
-import type { SeededRandom } from '../sim/random.js';
-import { type Behaviour, FAULTS, isBad, Parties } from './histories/parties.js';
-import { Site } from './histories/site.js';
+import { sleep } from '../support/e2e/client/client.js';
+import { eventually, until } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
+import { type Behaviour, FAULTS, isBad, Parties } from '../support/long/histories/parties.js';
+import { Site } from '../support/long/histories/site.js';
+import { randomFor, sized } from '../support/seed.js';
+import type { SeededRandom } from '../support/sim/random.js';
 
 const HISTORIES = Number(process.env.SHOALMQ_HISTORIES ?? sized(1, 10));
 const EVENTS = ['rename', 'reload', 'restore', 'move', 'kill'] as const;

@@ -2,12 +2,12 @@
 import { execFileSync } from 'node:child_process';
 import { expect, it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
-import { Broker, useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
-import { blocks } from '../markdown.js';
-import { lacksProgram } from '../requirements.js';
-import { lacksPostgres, Postgres } from './sinks/postgres.js';
+import { Broker, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { lacksPostgres, Postgres } from '../support/long/sinks/postgres.js';
+import { blocks } from '../support/markdown.js';
+import { lacksProgram } from '../support/requirements.js';
 
 const PAGE = 'docs/recipes.md';
 const brokers = useBrokers();

@@ -10,8 +10,8 @@ import {
   expectRetained,
   store,
   useHosts,
-} from '../cluster/identity.js';
-import { type ClusterHost, expectReplicated, expectWhole, FRONTEND } from '../e2e/cluster-host.js';
+} from '../support/cluster/identity.js';
+import { type ClusterHost, expectReplicated, expectWhole, FRONTEND } from '../support/e2e/cluster-host.js';
 
 const { make, clusterOf } = useHosts();
 

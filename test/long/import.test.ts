@@ -2,11 +2,11 @@
 import { cpSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, it } from 'vitest';
-import { EVERYWHERE, expectRestored, expectStored } from '../cluster/stored/contents.js';
-import { unpack } from '../cluster/stored/data.js';
-import { connect } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
-import { dataOf, openAlone, openCluster, refused, run, scratchFolder } from './backups.js';
+import { EVERYWHERE, expectRestored, expectStored } from '../support/cluster/stored/contents.js';
+import { unpack } from '../support/cluster/stored/data.js';
+import { connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { dataOf, openAlone, openCluster, refused, run, scratchFolder } from '../support/long/backups.js';
 
 let folder: string;
 beforeEach(() => {

@@ -8,11 +8,11 @@ import { expect, it, onTestFinished } from 'vitest';
 import { bridges } from '../../src/broker/config/bridges.js';
 import type { SinkRecord } from '../../src/integrations/connector/sink-record.js';
 import { openTarget } from '../../src/integrations/sink/io/targets.js';
-import { freePort } from '../e2e/broker.js';
-import { eventually } from '../e2e/deadline.js';
-import { lacksProgram } from '../requirements.js';
-import { cases } from '../seed.js';
-import { scratchFolder } from './backups.js';
+import { freePort } from '../support/e2e/broker.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { scratchFolder } from '../support/long/backups.js';
+import { lacksProgram } from '../support/requirements.js';
+import { cases } from '../support/seed.js';
 
 async function startInflux() {
   const [folder, port, rpcPort] = [scratchFolder(), await freePort(), await freePort()];

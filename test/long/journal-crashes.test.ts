@@ -5,10 +5,10 @@ import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
 import { recordSpan, SERVICE } from '../../src/storage/kv/keys.js';
 import { entriesIn, wholeService } from '../../src/storage/kv/kv.js';
 import { RECORD } from '../../src/storage/kv/replicated/records.js';
-import { writeBreaker } from '../e2e/breakage.js';
-import { Broker, useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { HUNG_MS } from '../hung.js';
+import { writeBreaker } from '../support/e2e/breakage.js';
+import { Broker, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { HUNG_MS } from '../support/hung.js';
 
 const CLIENTS = Array.from({ length: 8 }, (_, at) => `client-${at}`);
 /** Two of these queues fill one step of a checkpoint. They share the first and the last message, and have copies of the others. */

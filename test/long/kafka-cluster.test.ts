@@ -1,9 +1,9 @@
 /** A sink writes to three Kafka servers, and the one that its URL names fails. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { connect } from '../e2e/client/client.js';
-import { until } from '../e2e/deadline.js';
 import { readWhenThere, useSinkBrokers } from '../e2e/sink-suite.js';
-import { Kafka, lacksKafka, PARTITIONS } from './sinks/kafka.js';
+import { connect } from '../support/e2e/client/client.js';
+import { until } from '../support/e2e/deadline.js';
+import { Kafka, lacksKafka, PARTITIONS } from '../support/long/sinks/kafka.js';
 
 const TOPICS = 30;
 

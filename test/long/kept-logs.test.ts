@@ -1,10 +1,10 @@
 /** Each node has two stores on one small disk, and one of them keeps a log for an absent node. */
 import { expect, it } from 'vitest';
-import type { ClusterHost } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { Ledger } from './procedures/ledger.js';
-import { lacksRoot, Site } from './procedures/site.js';
-import { rangesOf, spreadSessions } from './spread.js';
+import type { ClusterHost } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { Ledger } from '../support/long/procedures/ledger.js';
+import { lacksRoot, Site } from '../support/long/procedures/site.js';
+import { rangesOf, spreadSessions } from '../support/long/spread.js';
 
 /** Puts the clients before "m" into the first store of each node, and the others into the second. */
 async function separateStores(host: ClusterHost): Promise<void> {

@@ -8,17 +8,17 @@
  * the faults, but not their timing.
  */
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { MapLoad } from '../cluster/map-load.js';
-import { NetnsCluster, placesOf } from '../cluster/netns/cluster.js';
-import type { NetnsNode } from '../cluster/netns/node.js';
-import { lacksNamespaces } from '../cluster/netns/required.js';
-import { sleep } from '../e2e/client/client.js';
-import { expectReplicated, FRONTEND } from '../e2e/cluster-host.js';
-import { HUNG_MS } from '../hung.js';
-import { randomFor } from '../seed.js';
-import type { SeededRandom } from '../sim/random.js';
-import { seconds } from './measurements.js';
-import { SmallDisk } from './netns/small-disk.js';
+import { MapLoad } from '../support/cluster/map-load.js';
+import { NetnsCluster, placesOf } from '../support/cluster/netns/cluster.js';
+import type { NetnsNode } from '../support/cluster/netns/node.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { sleep } from '../support/e2e/client/client.js';
+import { expectReplicated, FRONTEND } from '../support/e2e/cluster-host.js';
+import { HUNG_MS } from '../support/hung.js';
+import { seconds } from '../support/long/measurements.js';
+import { SmallDisk } from '../support/long/netns/small-disk.js';
+import { randomFor } from '../support/seed.js';
+import type { SeededRandom } from '../support/sim/random.js';
 
 const DURATION_MS = 1_000 * Number(process.env.SHOALMQ_KV_SECONDS ?? 20);
 const FRONTENDS = 2;

@@ -4,11 +4,17 @@
  */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { RangeRow, RangesReport, StoresReport } from '../../src/admin/ops/storage/ranges.js';
-import { MapLoad } from '../cluster/map-load.js';
-import { threadBreaker } from '../e2e/breakage.js';
-import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { seconds, timeOf, useMeasurements } from './measurements.js';
+import { MapLoad } from '../support/cluster/map-load.js';
+import { threadBreaker } from '../support/e2e/breakage.js';
+import {
+  ClusterHost,
+  expectReplicated,
+  expectWhole,
+  startAll,
+  stopAfterAll,
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { seconds, timeOf, useMeasurements } from '../support/long/measurements.js';
 
 const LEADER_KILLS = 3;
 /** A process numbers its threads in the order of their start: mqtt-0, match-0, apply-0. */

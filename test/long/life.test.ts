@@ -1,13 +1,13 @@
-/** Plays an operator's life on each topology. test/model/life/play.ts describes the model. */
+/** Plays an operator's life on each topology. test/support/model/life/play.ts describes the model. */
 import { describe, it } from 'vitest';
-import { ACTIONS, type Action, drawPlan, TOPOLOGIES, type Topology } from '../model/life/plan.js';
-import { play } from '../model/life/play.js';
-import { playOnReference } from '../model/life/reference.js';
-import { useMosquitto } from '../model/mosquitto.js';
-import { lacksProgram } from '../requirements.js';
-import { CASES, randomFor, SEED, sized } from '../seed.js';
-import type { SeededRandom } from '../sim/random.js';
-import { lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
+import { lacksCommit, PREVIOUS_RELEASE } from '../support/long/old-releases.js';
+import { ACTIONS, type Action, drawPlan, TOPOLOGIES, type Topology } from '../support/model/life/plan.js';
+import { play } from '../support/model/life/play.js';
+import { playOnReference } from '../support/model/life/reference.js';
+import { useMosquitto } from '../support/model/mosquitto.js';
+import { lacksProgram } from '../support/requirements.js';
+import { CASES, randomFor, SEED, sized } from '../support/seed.js';
+import type { SeededRandom } from '../support/sim/random.js';
 
 /** The tests play each action on one topology. The search draws this many actions for any topology. */
 const BRIEF_ACTIONS: Readonly<Record<Topology, readonly Action[]>> = {

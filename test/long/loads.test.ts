@@ -4,13 +4,13 @@
  * Loads need the cores for themselves, or the nodes' time-outs refuse messages.
  */
 import { describe, it } from 'vitest';
-import { type Broker, useBroker } from '../e2e/broker.js';
-import { TRANSPORTS } from '../e2e/client/wire.js';
-import { PRODUCTION_TIMING, useCluster } from '../e2e/cluster-host.js';
-import { drawLoad, FIXED_LOADS, MEMORY_BYTES_MAX, PACKET_BYTES_MAX } from '../model/loads/load.js';
-import { playLoad } from '../model/loads/play.js';
-import { lacksProc } from '../requirements.js';
-import { cases, randomFor } from '../seed.js';
+import { type Broker, useBroker } from '../support/e2e/broker.js';
+import { TRANSPORTS } from '../support/e2e/client/wire.js';
+import { PRODUCTION_TIMING, useCluster } from '../support/e2e/cluster-host.js';
+import { drawLoad, FIXED_LOADS, MEMORY_BYTES_MAX, PACKET_BYTES_MAX } from '../support/model/loads/load.js';
+import { playLoad } from '../support/model/loads/play.js';
+import { lacksProc } from '../support/requirements.js';
+import { cases, randomFor } from '../support/seed.js';
 
 const SETTINGS = { 'node.memoryBytesMax': MEMORY_BYTES_MAX, 'limits.packetBytesMax': PACKET_BYTES_MAX };
 

@@ -10,11 +10,11 @@ import {
   problemsOf,
   store,
   useHosts,
-} from '../cluster/identity.js';
-import { runCli } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { expectReplicated, expectWhole } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+} from '../support/cluster/identity.js';
+import { runCli } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { expectReplicated, expectWhole } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const { clusterOf } = useHosts();
 

@@ -1,10 +1,10 @@
 /** One of two ranges of sessions loses all its replicas, and the operator does what the doctor says. */
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { connect } from '../e2e/client/client.js';
-import { useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { rangesOf, spreadSessions } from './spread.js';
+import { connect } from '../support/e2e/client/client.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { rangesOf, spreadSessions } from '../support/long/spread.js';
 
 const LOST = 'the sessions of the tenant default from m on, and of all tenants after default';
 

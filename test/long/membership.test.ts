@@ -4,10 +4,16 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { TIMINGS } from '../../src/common/base/timings.js';
-import { get, type Settings } from '../e2e/broker.js';
-import { connect, open, sleep } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { get, type Settings } from '../support/e2e/broker.js';
+import { connect, open, sleep } from '../support/e2e/client/client.js';
+import {
+  ClusterHost,
+  expectReplicated,
+  expectWhole,
+  startAll,
+  stopAfterAll,
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const USE_ANOTHER_SERVER = 0x9c;
 

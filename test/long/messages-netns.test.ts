@@ -4,13 +4,13 @@
  */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { TIMINGS } from '../../src/common/base/timings.js';
-import { useNetnsCluster } from '../cluster/netns/cluster.js';
-import type { NetnsNode } from '../cluster/netns/node.js';
-import { lacksNamespaces } from '../cluster/netns/required.js';
-import { expectReplicated, expectWhole } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { timeOf, useMeasurements } from './measurements.js';
-import { type Flow, Traffic } from './netns/traffic.js';
+import { useNetnsCluster } from '../support/cluster/netns/cluster.js';
+import type { NetnsNode } from '../support/cluster/netns/node.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { expectReplicated, expectWhole } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { timeOf, useMeasurements } from '../support/long/measurements.js';
+import { type Flow, Traffic } from '../support/long/netns/traffic.js';
 
 /** A flow sends this many messages in one probe interval. */
 const MESSAGES = (50 * TIMINGS.probeIntervalMs) / 1_000;

@@ -1,12 +1,12 @@
 /** Generated programs run against one node, and against mosquitto, which shows that the model describes MQTT and not ShoalMQ. */
 import { describe, it } from 'vitest';
-import { useBroker } from '../e2e/broker.js';
-import { CHOSEN_SHAPE, shapeOf } from '../e2e/shapes.js';
-import { brokerOf, expectCases, expectPrograms, MOSQUITTO } from '../model/model.js';
-import { useMosquitto } from '../model/mosquitto.js';
-import { SHOALMQ } from '../model/server.js';
-import { lacksProgram } from '../requirements.js';
-import { cases, SEED } from '../seed.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { CHOSEN_SHAPE, shapeOf } from '../support/e2e/shapes.js';
+import { brokerOf, expectCases, expectPrograms, MOSQUITTO } from '../support/model/model.js';
+import { useMosquitto } from '../support/model/mosquitto.js';
+import { SHOALMQ } from '../support/model/server.js';
+import { lacksProgram } from '../support/requirements.js';
+import { cases, SEED } from '../support/seed.js';
 
 const SETUPS = (CHOSEN_SHAPE ? [CHOSEN_SHAPE] : [2, 4, 8, 16].map(shapeOf)).map((shape, at) => ({
   shape,

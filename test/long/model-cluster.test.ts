@@ -1,9 +1,9 @@
 /** Generated programs run against three nodes with drawn numbers of threads, and pause single nodes. */
 import { it } from 'vitest';
-import { useCluster } from '../e2e/cluster-host.js';
-import { drawShapes, usualShape } from '../e2e/shapes.js';
-import { clusterOf, expectCases, expectPrograms } from '../model/model.js';
-import { cases, SEED } from '../seed.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { drawShapes, usualShape } from '../support/e2e/shapes.js';
+import { clusterOf, expectCases, expectPrograms } from '../support/model/model.js';
+import { cases, SEED } from '../support/seed.js';
 
 const queuesQos0 = SEED % 2 === 0;
 const hosts = useCluster({ 'features.queueQos0': queuesQos0 }, {}, [

@@ -1,8 +1,8 @@
 /** Generated programs run against three nodes that serve clients, while three other nodes store for them. */
 import { it, vi } from 'vitest';
-import { useCluster } from '../e2e/cluster-host.js';
-import { clusterOf, expectCases, expectPrograms } from '../model/model.js';
-import { cases } from '../seed.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { clusterOf, expectCases, expectPrograms } from '../support/model/model.js';
+import { cases } from '../support/seed.js';
 
 vi.stubEnv('SHOALMQ_DEPLOYMENT', 'independent');
 const hosts = useCluster();

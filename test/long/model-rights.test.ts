@@ -1,10 +1,10 @@
 /** Generated programs in which rights change, with both values of `auth.widerSubscriptions`. */
 import { describe, it } from 'vitest';
-import { useBroker } from '../e2e/broker.js';
-import { useCluster } from '../e2e/cluster-host.js';
-import { drawShape, drawShapes } from '../e2e/shapes.js';
-import { expectRightsPrograms, rightsSettings } from '../model/rights/rights.js';
-import { cases } from '../seed.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { drawShape, drawShapes } from '../support/e2e/shapes.js';
+import { expectRightsPrograms, rightsSettings } from '../support/model/rights/rights.js';
+import { cases } from '../support/seed.js';
 
 describe.for(['refuse', 'filter'])('with widerSubscriptions %s', mode => {
   const takesWider = mode === 'filter';

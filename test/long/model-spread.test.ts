@@ -1,9 +1,9 @@
 /** Generated programs run against five nodes, none of which holds all ranges of their sessions. */
 import { beforeAll, it } from 'vitest';
-import { useCluster } from '../e2e/cluster-host.js';
-import { clusterOf, expectCases, expectPrograms } from '../model/model.js';
-import { cases } from '../seed.js';
-import { spreadSessions } from './spread.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { spreadSessions } from '../support/long/spread.js';
+import { clusterOf, expectCases, expectPrograms } from '../support/model/model.js';
+import { cases } from '../support/seed.js';
 
 const hosts = useCluster({}, {}, 5);
 const cluster = () => clusterOf(hosts, { mayPause: true });

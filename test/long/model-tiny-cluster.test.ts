@@ -1,10 +1,10 @@
-/** Mixed loads and generated programs run against a cluster of a tiny build (test/tiny), whose links and logs fill too. */
+/** Mixed loads and generated programs run against a cluster of a tiny build (test/support/tiny), whose links and logs fill too. */
 import { describe, it } from 'vitest';
-import { useCluster } from '../e2e/cluster-host.js';
-import { drawShapes } from '../e2e/shapes.js';
-import { drawSetup, expectMixedLoads } from '../model/mixed/sockets.js';
-import { clusterOf, expectPrograms } from '../model/model.js';
-import { sized } from '../seed.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { drawShapes } from '../support/e2e/shapes.js';
+import { drawSetup, expectMixedLoads } from '../support/model/mixed/sockets.js';
+import { clusterOf, expectPrograms } from '../support/model/model.js';
+import { sized } from '../support/seed.js';
 
 describe.for(Array.from({ length: sized(1, 3) }, (_, at) => at))('cluster %i with tiny sizes', at => {
   const setup = drawSetup(`cluster ${at}`);

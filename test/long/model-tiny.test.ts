@@ -1,11 +1,11 @@
-/** Mixed loads and generated programs run against one node of a tiny build (test/tiny), whose buffers are full all the time. */
+/** Mixed loads and generated programs run against one node of a tiny build (test/support/tiny), whose buffers are full all the time. */
 import { describe, it } from 'vitest';
-import { useBroker } from '../e2e/broker.js';
-import { CHOSEN_SHAPE, shapeOf } from '../e2e/shapes.js';
-import { SMOKE } from '../e2e/tiers.js';
-import { drawSetup, expectMixedLoads } from '../model/mixed/sockets.js';
-import { brokerOf, expectPrograms } from '../model/model.js';
-import { sized } from '../seed.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { CHOSEN_SHAPE, shapeOf } from '../support/e2e/shapes.js';
+import { SMOKE } from '../support/e2e/tiers.js';
+import { drawSetup, expectMixedLoads } from '../support/model/mixed/sockets.js';
+import { brokerOf, expectPrograms } from '../support/model/model.js';
+import { sized } from '../support/seed.js';
 
 const SHAPES = CHOSEN_SHAPE ? [CHOSEN_SHAPE] : [8, 4, 2].map(shapeOf);
 

@@ -6,10 +6,10 @@ import { afterAll, expect, it } from 'vitest';
 import type { ResultOf } from '../../src/admin/api/calls.js';
 import type { StatsReport } from '../../src/admin/ops/monitor/reports.js';
 import type { ClientEvent } from '../../src/common/contract/events.js';
-import { freePort } from '../e2e/broker.js';
-import { connect, unique } from '../e2e/client/client.js';
-import { useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { freePort } from '../support/e2e/broker.js';
+import { connect, unique } from '../support/e2e/client/client.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const posted = new Map<unknown, ClientEvent>();
 const port = await freePort();

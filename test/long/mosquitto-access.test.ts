@@ -9,13 +9,13 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync
 import { userInfo } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { freePort } from '../e2e/broker.js';
-import { type Certificates, makeCertificates, removeCertificates } from '../e2e/certificates.js';
-import { attempt, type ConnectOptions, connackCode, cutAllClients } from '../e2e/client/client.js';
-import type { Transport } from '../e2e/client/wire.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { cases, randomFor } from '../seed.js';
-import { COMMAND, RunningCommand } from '../unit/program/cli/command.js';
+import { freePort } from '../support/e2e/broker.js';
+import { type Certificates, makeCertificates, removeCertificates } from '../support/e2e/certificates.js';
+import { attempt, type ConnectOptions, connackCode, cutAllClients } from '../support/e2e/client/client.js';
+import type { Transport } from '../support/e2e/client/wire.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
+import { cases, randomFor } from '../support/seed.js';
+import { COMMAND, RunningCommand } from '../support/unit/program/cli/command.js';
 
 interface Port {
   readonly address: string;

@@ -3,11 +3,11 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir, userInfo } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
-import { freePort } from '../e2e/broker.js';
-import { connect, cutAllClients } from '../e2e/client/client.js';
-import { offline, resume as resumeSession } from '../e2e/protocol/sessions.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { COMMAND, RunningCommand } from '../unit/program/cli/command.js';
+import { freePort } from '../support/e2e/broker.js';
+import { connect, cutAllClients } from '../support/e2e/client/client.js';
+import { offline, resume as resumeSession } from '../support/e2e/protocol/sessions.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
+import { COMMAND, RunningCommand } from '../support/unit/program/cli/command.js';
 
 describe.skipIf(lacksProgram('mosquitto'))('sessions after an import from mosquitto', () => {
   let directory: string;

@@ -8,10 +8,10 @@ import { text } from 'node:stream/consumers';
 import mqtt from 'mqtt';
 import { expect, it, onTestFinished } from 'vitest';
 import { WebSocket } from 'ws';
-import { Broker, freePort } from '../e2e/broker.js';
-import { eventually } from '../e2e/deadline.js';
-import { lacksProgram } from '../requirements.js';
-import { httpRecipe, listenerSettings, startNginx } from './nginx.js';
+import { Broker, freePort } from '../support/e2e/broker.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { httpRecipe, listenerSettings, startNginx } from '../support/long/nginx.js';
+import { lacksProgram } from '../support/requirements.js';
 
 async function startBroker(adminPort: number): Promise<Broker> {
   const set = { ...listenerSettings(), 'listeners.ws.pingSeconds': 1, 'admin.port': adminPort };

@@ -5,13 +5,13 @@ import { join, resolve } from 'node:path';
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { parseAllDocuments } from 'yaml';
 import { freeBytesOf } from '../../src/storage/kv/io/disk.js';
-import { ApiClient } from '../e2e/api-client.js';
-import { type Broker, freePort, runCli } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
-import { lacks, lacksProgram } from '../requirements.js';
-import { RunningCommand } from '../unit/program/cli/command.js';
-import { dataOf, openAlone, run, scratchFolder } from './backups.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { type Broker, freePort, runCli } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { dataOf, openAlone, run, scratchFolder } from '../support/long/backups.js';
+import { lacks, lacksProgram } from '../support/requirements.js';
+import { RunningCommand } from '../support/unit/program/cli/command.js';
 
 const deployed = (name: string) => readFileSync(join('docs/deploy', name), 'utf8');
 

@@ -2,12 +2,12 @@
 import { spawn } from 'node:child_process';
 import { expect, it, onTestFinished } from 'vitest';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
-import { RoamingClients } from '../cluster/roaming-clients.js';
-import { sleep } from '../e2e/client/client.js';
-import { expectReplicated, LARGE_QUEUES, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
-import { sized } from '../seed.js';
+import { RoamingClients } from '../support/cluster/roaming-clients.js';
+import { sleep } from '../support/e2e/client/client.js';
+import { expectReplicated, LARGE_QUEUES, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
+import { sized } from '../support/seed.js';
 
 const DURATION_MS = Number(process.env.SHOALMQ_BUSY_SECONDS ?? sized(12, 120)) * 1_000;
 const BUSY_LOOP = `for (const end = Date.now() + ${DURATION_MS}; Date.now() < end; );`;

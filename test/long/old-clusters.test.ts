@@ -5,14 +5,14 @@
 import { expect, it } from 'vitest';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../src/storage/kv/replicated/records.js';
-import { expectEntries, expectStored } from '../cluster/stored/contents.js';
-import { settings } from '../cluster/stored/data.js';
-import { expectFleet, hasFleet } from '../cluster/stored/fleet.js';
-import { expectFlow, makeHosts, unpackCluster } from '../cluster/stored/killed-cluster.js';
-import { useBrokers } from '../e2e/broker.js';
-import { type ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { commandOf, lacksCommit, PREVIOUS_RELEASE, RELEASES } from './old-releases.js';
+import { expectEntries, expectStored } from '../support/cluster/stored/contents.js';
+import { settings } from '../support/cluster/stored/data.js';
+import { expectFleet, hasFleet } from '../support/cluster/stored/fleet.js';
+import { expectFlow, makeHosts, unpackCluster } from '../support/cluster/stored/killed-cluster.js';
+import { useBrokers } from '../support/e2e/broker.js';
+import { type ClusterHost, expectReplicated, expectWhole, startAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE, RELEASES } from '../support/long/old-releases.js';
 
 const SET = await settings();
 /** CI opens the oldest cluster, which needs every conversion. The newest is upgraded in upgrade.test.ts. */

@@ -8,14 +8,14 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { V2Store } from '../../src/program/node/migrate/v2-store.js';
-import { EVERYWHERE, expectStored } from '../cluster/stored/contents.js';
-import { settings, unpack } from '../cluster/stored/data.js';
-import { type WriteBreaker, writeBreaker } from '../e2e/breakage.js';
-import { Broker, useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectWhole } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
+import { EVERYWHERE, expectStored } from '../support/cluster/stored/contents.js';
+import { settings, unpack } from '../support/cluster/stored/data.js';
+import { type WriteBreaker, writeBreaker } from '../support/e2e/breakage.js';
+import { Broker, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { ClusterHost, expectWhole } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
 
 /** The number of data directories. The first crashes again and again, and each further one once, a write later. */
 const DIRECTORIES = Number(process.env.E2E_OLD_DATA_CRASHED ?? 1);

@@ -4,10 +4,10 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { useBroker } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { lacksProgram } from '../requirements.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { lacksProgram } from '../support/requirements.js';
 
 const broker = useBroker({ set: { 'threads.mqtt': 1, 'admin.port': 0 } });
 

@@ -10,17 +10,17 @@ import { createServer } from 'node:http';
 import { resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished } from 'vitest';
-import { freePort, get } from '../e2e/broker.js';
-import { attempt, connackCode } from '../e2e/client/client.js';
-import { at, FileBroker } from '../e2e/config-file.js';
-import { eventually } from '../e2e/deadline.js';
-import { ANN } from '../e2e/definitions.js';
-import type { SinkTarget } from '../e2e/http-target.js';
-import { lacksProgram } from '../requirements.js';
-import { $ } from '../unit/broker/auth/chain/rig.js';
-import { Mosquitto } from './bridge-rig.js';
-import { Kafka, lacksKafka } from './sinks/kafka.js';
-import { lacksPostgres, Postgres } from './sinks/postgres.js';
+import { freePort, get } from '../support/e2e/broker.js';
+import { attempt, connackCode } from '../support/e2e/client/client.js';
+import { at, FileBroker } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { ANN } from '../support/e2e/definitions.js';
+import type { SinkTarget } from '../support/e2e/http-target.js';
+import { Mosquitto } from '../support/long/bridge-rig.js';
+import { Kafka, lacksKafka } from '../support/long/sinks/kafka.js';
+import { lacksPostgres, Postgres } from '../support/long/sinks/postgres.js';
+import { lacksProgram } from '../support/requirements.js';
+import { $ } from '../support/unit/broker/auth/chain/rig.js';
 
 interface Breakable {
   readonly settings: { readonly url?: string };

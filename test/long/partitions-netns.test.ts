@@ -1,10 +1,10 @@
 /** The network of five nodes in namespaces is cut into parts. Each part sees only itself, and all merge after the heal. */
 import { describe, expect, it } from 'vitest';
-import type { NetnsNode } from '../cluster/netns/node.js';
-import { lacksNamespaces } from '../cluster/netns/required.js';
-import { eventually } from '../e2e/deadline.js';
-import { useMeasurements } from './measurements.js';
-import { useFleet } from './netns/fleet.js';
+import type { NetnsNode } from '../support/cluster/netns/node.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { useMeasurements } from '../support/long/measurements.js';
+import { useFleet } from '../support/long/netns/fleet.js';
 
 /** Returns the log events in which each node of one part names each node of the other. */
 function across(left: readonly NetnsNode[], right: readonly NetnsNode[], kind: string): string[] {

@@ -8,12 +8,18 @@ import type { PlacesReport } from '../../src/admin/ops/places/places.js';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { ofGroup } from '../../src/program/cli/node-requests.js';
 import { RANGE_VERSION } from '../../src/storage/kv/replicated/records.js';
-import { awaitDelivery } from '../cluster/roaming-clients.js';
-import { connect, sleep } from '../e2e/client/client.js';
-import { ClusterHost, expectWhole, LARGE_QUEUES, startAll, stopAfterAll } from '../e2e/cluster-host.js';
-import { Publisher, Subscriber } from '../e2e/crash-load.js';
-import { eventually } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
+import { awaitDelivery } from '../support/cluster/roaming-clients.js';
+import { connect, sleep } from '../support/e2e/client/client.js';
+import {
+  ClusterHost,
+  expectWhole,
+  LARGE_QUEUES,
+  startAll,
+  stopAfterAll,
+} from '../support/e2e/cluster-host.js';
+import { Publisher, Subscriber } from '../support/e2e/crash-load.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
 
 const MOVES = Number(process.env.SHOALMQ_MOVES ?? 2);
 

@@ -14,15 +14,15 @@ import { FileJournal } from '../../src/broker/records/io/journal.js';
 import { prepareStoreFolders } from '../../src/program/node/store-folders.js';
 import { openEngine } from '../../src/program/node/threads/open-engine.js';
 import { DataDir } from '../../src/storage/kv/io/data-dir.js';
-import { Broker, freePort, type Settings } from '../e2e/broker.js';
-import { connect, cutAllClients } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
-import { lacksProc, lacksProgram } from '../requirements.js';
-import { cases, randomFor } from '../seed.js';
-import { CachedDisk, DATABASE_FILE } from './power/cached-disk.js';
-import { numbersIn } from './power/messages.js';
-import { type DiskEvent, Recording } from './power/recording.js';
+import { Broker, freePort, type Settings } from '../support/e2e/broker.js';
+import { connect, cutAllClients } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
+import { CachedDisk, DATABASE_FILE } from '../support/long/power/cached-disk.js';
+import { numbersIn } from '../support/long/power/messages.js';
+import { type DiskEvent, Recording } from '../support/long/power/recording.js';
+import { lacksProc, lacksProgram } from '../support/requirements.js';
+import { cases, randomFor } from '../support/seed.js';
 
 /** The node creates the parent too. */
 const DATA = 'var/data';

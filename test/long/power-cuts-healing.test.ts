@@ -1,14 +1,21 @@
 /** Cuts the power of three stores at once, while two keep their logs for the third, and while it receives a copy. */
 import { spawnSync } from 'node:child_process';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { HUNG_MS } from '../hung.js';
-import { lacksProc, lacksProgram } from '../requirements.js';
-import { cases, randomFor } from '../seed.js';
-import type { Cluster } from '../unit/storage/kv/replicated/cluster.js';
-import { CachedDisk } from './power/cached-disk.js';
-import { contentOf, keyOf, LEAVES_AT, openCluster, RANGE, RETURNS_AT } from './power/healing-cluster.js';
-import { Recording } from './power/recording.js';
-import { withSmallSegments } from './power/small-segments.js';
+import { HUNG_MS } from '../support/hung.js';
+import { CachedDisk } from '../support/long/power/cached-disk.js';
+import {
+  contentOf,
+  keyOf,
+  LEAVES_AT,
+  openCluster,
+  RANGE,
+  RETURNS_AT,
+} from '../support/long/power/healing-cluster.js';
+import { Recording } from '../support/long/power/recording.js';
+import { withSmallSegments } from '../support/long/power/small-segments.js';
+import { lacksProc, lacksProgram } from '../support/requirements.js';
+import { cases, randomFor } from '../support/seed.js';
+import type { Cluster } from '../support/unit/storage/kv/replicated/cluster.js';
 
 function statesOf({ hosts }: Cluster): string[] {
   return hosts.flatMap(({ store }) => {
@@ -41,8 +48,10 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
     ])('while $when', async ({ way, from, states }) => {
       const recording = new Recording();
       onTestFinished(() => recording.close());
-      const { status, stderr } = await withSmallSegments('test/long/power/healing-writes', [], script =>
-        spawnSync(process.execPath, [script, recording.root, way], { env: recording.env }),
+      const { status, stderr } = await withSmallSegments(
+        'test/support/long/power/healing-writes',
+        [],
+        script => spawnSync(process.execPath, [script, recording.root, way], { env: recording.env }),
       );
       expect([status, `${stderr}`]).toEqual([0, '']);
       const events = recording.events();

@@ -9,15 +9,15 @@ import { LmdbEngine } from '../../src/storage/kv/io/lmdb-engine.js';
 import { logFilesIn } from '../../src/storage/kv/io/redo-log.js';
 import { latin1 } from '../../src/storage/kv/keys.js';
 import { entriesIn } from '../../src/storage/kv/kv.js';
-import { SMOKE } from '../e2e/tiers.js';
-import { HUNG_MS } from '../hung.js';
-import { lacksProc, lacksProgram } from '../requirements.js';
-import { cases, randomFor } from '../seed.js';
-import type { Edit } from '../sim/mutation.js';
-import { COUNT_KEY, changesOf } from './power/busy-writes.js';
-import { CachedDisk } from './power/cached-disk.js';
-import { type DiskEvent, Recording } from './power/recording.js';
-import { engineEdit, withSmallSegments } from './power/small-segments.js';
+import { SMOKE } from '../support/e2e/tiers.js';
+import { HUNG_MS } from '../support/hung.js';
+import { COUNT_KEY, changesOf } from '../support/long/power/busy-writes.js';
+import { CachedDisk } from '../support/long/power/cached-disk.js';
+import { type DiskEvent, Recording } from '../support/long/power/recording.js';
+import { engineEdit, withSmallSegments } from '../support/long/power/small-segments.js';
+import { lacksProc, lacksProgram } from '../support/requirements.js';
+import { cases, randomFor } from '../support/seed.js';
+import type { Edit } from '../support/sim/mutation.js';
 
 const RUNS = 3;
 const ALL = { start: Buffer.of(0x10), end: Buffer.of(0xff) };
@@ -89,7 +89,7 @@ async function record(durability: string, ...edits: Edit[]): Promise<DiskEvent[]
   const random = randomFor(`kills of a busy store with ${durability}`);
   const recording = new Recording();
   recordings.push(recording);
-  await withSmallSegments('test/long/power/busy-store', edits, script => {
+  await withSmallSegments('test/support/long/power/busy-store', edits, script => {
     for (let run = 1; run <= RUNS; run++) {
       const isKilled = run < RUNS && faults.length === 0;
       const env = { ...recording.env, RECORDER_EVENTS: `${isKilled ? 900 + random.below(300) : -1}` };

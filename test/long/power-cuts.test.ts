@@ -7,16 +7,16 @@
 import { existsSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { Broker } from '../e2e/broker.js';
-import { connect, cutAllClients, type TestClient } from '../e2e/client/client.js';
-import { until } from '../e2e/deadline.js';
-import { SMOKE } from '../e2e/tiers.js';
-import { HUNG_MS } from '../hung.js';
-import { lacksProc, lacksProgram } from '../requirements.js';
-import { cases, randomFor } from '../seed.js';
-import { CachedDisk } from './power/cached-disk.js';
-import { numbersIn } from './power/messages.js';
-import { type DiskEvent, Recording } from './power/recording.js';
+import { Broker } from '../support/e2e/broker.js';
+import { connect, cutAllClients, type TestClient } from '../support/e2e/client/client.js';
+import { until } from '../support/e2e/deadline.js';
+import { SMOKE } from '../support/e2e/tiers.js';
+import { HUNG_MS } from '../support/hung.js';
+import { CachedDisk } from '../support/long/power/cached-disk.js';
+import { numbersIn } from '../support/long/power/messages.js';
+import { type DiskEvent, Recording } from '../support/long/power/recording.js';
+import { lacksProc, lacksProgram } from '../support/requirements.js';
+import { cases, randomFor } from '../support/seed.js';
 
 const RUNS = 3;
 /** A message of this size is too large for the log, so LMDB commits. */

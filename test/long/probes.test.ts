@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import { useBroker } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { TRANSPORTS } from '../e2e/client/wire.js';
-import { eventually } from '../e2e/deadline.js';
-import { lacksProc } from '../requirements.js';
-import { hasKeepAliveTimer } from '../unit/broker/transport/io/keep-alive-timer.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { TRANSPORTS } from '../support/e2e/client/wire.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { lacksProc } from '../support/requirements.js';
+import { hasKeepAliveTimer } from '../support/unit/broker/transport/io/keep-alive-timer.js';
 
 // test/unit/broker/transport/io/silence.test.ts has the pings of uWebSockets.js.
 describe.skipIf(lacksProc())('probeAllClients', () => {

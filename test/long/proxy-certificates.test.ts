@@ -2,11 +2,11 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { freePort, useBroker } from '../e2e/broker.js';
-import { attempt, type ConnectOptions, connackCode, connect } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { RunningCommand } from '../unit/program/cli/command.js';
+import { freePort, useBroker } from '../support/e2e/broker.js';
+import { attempt, type ConnectOptions, connackCode, connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
+import { RunningCommand } from '../support/unit/program/cli/command.js';
 
 const NOT_AUTHORIZED = 0x87;
 

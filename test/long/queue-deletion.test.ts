@@ -1,9 +1,9 @@
 /** `shoalmq queues delete` at a terminal, which `script` provides. */
 import { describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { useBroker } from '../e2e/broker.js';
-import { lacksProgram } from '../requirements.js';
-import { COMMAND, RunningCommand } from '../unit/program/cli/command.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { lacksProgram } from '../support/requirements.js';
+import { COMMAND, RunningCommand } from '../support/unit/program/cli/command.js';
 
 describe.skipIf(lacksProgram('script'))('queues delete at a terminal', () => {
   const broker = useBroker({ set: { 'admin.port': 0 } });

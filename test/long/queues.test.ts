@@ -4,7 +4,7 @@
  */
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
+import { ApiClient } from '../support/e2e/api-client.js';
 import {
   type ConnectOptions,
   connect,
@@ -12,13 +12,13 @@ import {
   type TestClient,
   unique,
   VERSIONS,
-} from '../e2e/client/client.js';
-import { expectReplicated, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
-import { randomFor, sized } from '../seed.js';
-import { openAlone, run, scratchFolder } from './backups.js';
-import { Fleet } from './queue-workers.js';
+} from '../support/e2e/client/client.js';
+import { expectReplicated, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
+import { openAlone, run, scratchFolder } from '../support/long/backups.js';
+import { Fleet } from '../support/long/queue-workers.js';
+import { randomFor, sized } from '../support/seed.js';
 
 const RUN_MS = 1000 * Number(process.env.SHOALMQ_QUEUE_SECONDS ?? sized(15, 45));
 

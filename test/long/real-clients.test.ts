@@ -12,12 +12,18 @@ import mqtt, { type MqttClient } from 'mqtt';
 import { generate } from 'mqtt-packet';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { WebSocket } from 'ws';
-import { Broker, freePort } from '../e2e/broker.js';
-import { until } from '../e2e/deadline.js';
-import { lacksProgram } from '../requirements.js';
-import { RunningCommand } from '../unit/program/cli/command.js';
-import { Mosquitto } from './bridge-rig.js';
-import { httpRecipe, lacksStreamModule, listenerSettings, startNginx, streamRecipe } from './nginx.js';
+import { Broker, freePort } from '../support/e2e/broker.js';
+import { until } from '../support/e2e/deadline.js';
+import { Mosquitto } from '../support/long/bridge-rig.js';
+import {
+  httpRecipe,
+  lacksStreamModule,
+  listenerSettings,
+  startNginx,
+  streamRecipe,
+} from '../support/long/nginx.js';
+import { lacksProgram } from '../support/requirements.js';
+import { RunningCommand } from '../support/unit/program/cli/command.js';
 
 const ROUTES = ['TCP', 'WebSocket', 'TCP through nginx', 'WebSocket through nginx'] as const;
 const PROGRAMS = ['MQTT.js', 'Paho for Python', 'Paho C'] as const;
@@ -104,7 +110,7 @@ async function startBrokers(): Promise<void> {
 
 function commandOf(role: 'subscribe' | 'publish', { program, url, version, qos, topic }: Run): string[] {
   const words = [role, url, `${version}`, `${qos}`, topic, caFile];
-  const source = (name: string) => join(import.meta.dirname, 'real-clients', name);
+  const source = (name: string) => join(import.meta.dirname, '../support/long/real-clients', name);
   if (program === 'MQTT.js') return [process.execPath, source('client.mjs'), ...words];
   if (program === 'Paho for Python') return [join(folder, 'venv/bin/python'), source('client.py'), ...words];
   const options = ['-c', url, '-V', version === 5 ? '5' : '311', '-q', `${qos}`, '-t', topic, '-k', '600'];

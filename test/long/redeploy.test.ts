@@ -4,8 +4,8 @@
  */
 import { expect, it } from 'vitest';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
-import { RoamingClients } from '../cluster/roaming-clients.js';
-import type { Settings } from '../e2e/broker.js';
+import { RoamingClients } from '../support/cluster/roaming-clients.js';
+import type { Settings } from '../support/e2e/broker.js';
 import {
   BACKEND,
   ClusterHost,
@@ -14,9 +14,9 @@ import {
   LARGE_QUEUES,
   startAll,
   stopAfterAll,
-} from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { randomFor } from '../seed.js';
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { randomFor } from '../support/seed.js';
 
 const ALL_MODULES = { 'services.inbox.enabled': true, 'services.retain.enabled': true };
 

@@ -17,12 +17,12 @@ import { tmpdir, userInfo } from 'node:os';
 import { join } from 'node:path';
 import { connect as connectTls } from 'node:tls';
 import { expect, it, onTestFinished } from 'vitest';
-import { Broker, freePort, useBrokers } from '../e2e/broker.js';
-import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
-import { connect } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
-import { blocks } from '../markdown.js';
-import { findProgram, lacks, lacksProgram } from '../requirements.js';
+import { Broker, freePort, useBrokers } from '../support/e2e/broker.js';
+import { makeCertificates, removeCertificates } from '../support/e2e/certificates.js';
+import { connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { blocks } from '../support/markdown.js';
+import { findProgram, lacks, lacksProgram } from '../support/requirements.js';
 
 const brokers = useBrokers();
 
@@ -131,7 +131,7 @@ it.skipIf(lacksMbedTls)(
   async () => {
     const folder = newFolder();
     const shell = (lines: string) => execFileSync('sh', ['-ec', lines], { cwd: folder, stdio: 'pipe' });
-    const sources = join(import.meta.dirname, 'small-tls');
+    const sources = join(import.meta.dirname, '../support/long/small-tls');
     shell(`cc -o device "${sources}/device.c" "${sources}/mbedtls.c" -lmbedtls -lmbedx509 -lmbedcrypto`);
     const ofCard = blocks('docs/tutorial.md')
       .find(block => block.includes('ca.key'))!

@@ -4,17 +4,17 @@ import { join, resolve } from 'node:path';
 import mqtt from 'mqtt';
 import { chromium } from 'playwright-core';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { useNetnsCluster } from '../cluster/netns/cluster.js';
-import { lacksNamespaces } from '../cluster/netns/required.js';
-import { ApiClient } from '../e2e/api-client.js';
-import { type Broker, useBroker, useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { BACKEND, ClusterHost, expectWhole, startAll, useCluster } from '../e2e/cluster-host.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { blocks } from '../markdown.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { RunningCommand } from '../unit/program/cli/command.js';
-import { QUIET } from './browser.js';
+import { useNetnsCluster } from '../support/cluster/netns/cluster.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { type Broker, useBroker, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { BACKEND, ClusterHost, expectWhole, startAll, useCluster } from '../support/e2e/cluster-host.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { QUIET } from '../support/long/browser.js';
+import { blocks } from '../support/markdown.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
+import { RunningCommand } from '../support/unit/program/cli/command.js';
 
 const ASK = 'POST /api/v1/request';
 
@@ -43,7 +43,7 @@ function installPaho(folder: string): StartDevice {
   execFileSync('venv/bin/pip', ['install', '--quiet', 'paho-mqtt==2.2.0'], { cwd: folder });
   return async (broker, version, topic) => {
     const words = [
-      resolve('test/long/real-clients/responder.py'),
+      resolve('test/support/long/real-clients/responder.py'),
       `${broker.ports.tcp}`,
       `${version}`,
       topic,

@@ -1,11 +1,11 @@
 /** A backup is older than its clients, and its original may still run. Its restore must harm neither. */
 import { join } from 'node:path';
 import { beforeEach, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import type { Broker } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
-import { dataOf, openAlone, openCluster, run, scratchFolder } from './backups.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import type { Broker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { dataOf, openAlone, openCluster, run, scratchFolder } from '../support/long/backups.js';
 
 const persistent = (clientId: string) => ({ version: 5, clean: false, clientId, expiry: 600 }) as const;
 

@@ -2,10 +2,10 @@
 import { cpSync, renameSync, rmSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import type { StoresReport } from '../../src/admin/ops/storage/ranges.js';
-import { get } from '../e2e/broker.js';
-import { connect, sleep } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { get } from '../support/e2e/broker.js';
+import { connect, sleep } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated, stopAfterAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 /** The restored node is alone for so long that it stops waiting for others, and runs its balancers. */
 const ALONE_MS = 6_000;

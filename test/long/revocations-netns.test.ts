@@ -2,12 +2,12 @@
 import { rmSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
-import { placesOf, useNetnsCluster } from '../cluster/netns/cluster.js';
-import type { NetnsNode } from '../cluster/netns/node.js';
-import { lacksNamespaces } from '../cluster/netns/required.js';
-import { attempt, connackCode, connect, unique } from '../e2e/client/client.js';
-import { expectReplicated, expectWhole } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { placesOf, useNetnsCluster } from '../support/cluster/netns/cluster.js';
+import type { NetnsNode } from '../support/cluster/netns/node.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { attempt, connackCode, connect, unique } from '../support/e2e/client/client.js';
+import { expectReplicated, expectWhole } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const SERVER_UNAVAILABLE = 0x88;
 const NOT_AUTHORIZED = 0x87;

@@ -5,14 +5,14 @@
  * `SHOALMQ_FAULTS_SECONDS=600` makes a long run.
  */
 import { describe, expect, it } from 'vitest';
-import { useNetnsCluster } from '../cluster/netns/cluster.js';
-import { lacksNamespaces } from '../cluster/netns/required.js';
-import { RoamingClients } from '../cluster/roaming-clients.js';
-import { WillClients } from '../cluster/will-clients.js';
-import { expectReplicated, LARGE_QUEUES } from '../e2e/cluster-host.js';
-import { HUNG_MS } from '../hung.js';
-import { randomFor } from '../seed.js';
-import { causeFaults } from './netns/faults.js';
+import { useNetnsCluster } from '../support/cluster/netns/cluster.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { RoamingClients } from '../support/cluster/roaming-clients.js';
+import { WillClients } from '../support/cluster/will-clients.js';
+import { expectReplicated, LARGE_QUEUES } from '../support/e2e/cluster-host.js';
+import { HUNG_MS } from '../support/hung.js';
+import { causeFaults } from '../support/long/netns/faults.js';
+import { randomFor } from '../support/seed.js';
 
 /** New faults begin for this long. */
 const DURATION_MS = Number(process.env.SHOALMQ_FAULTS_SECONDS ?? 20) * 1000;

@@ -3,11 +3,11 @@
  * subscribe. Nothing acknowledged is lost. SHOALMQ_ROLLS and SHOALMQ_CLIENTS make the test longer and larger.
  */
 import { expect, it } from 'vitest';
-import { CleanClients, drain, expectInRotation, useLoadBalancer } from '../cluster/maintenance.js';
-import { percentile, RoamingClients } from '../cluster/roaming-clients.js';
-import { expectWhole, LARGE_QUEUES, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
+import { CleanClients, drain, expectInRotation, useLoadBalancer } from '../support/cluster/maintenance.js';
+import { percentile, RoamingClients } from '../support/cluster/roaming-clients.js';
+import { expectWhole, LARGE_QUEUES, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
 
 const ROLLS = Number(process.env.SHOALMQ_ROLLS ?? 1);
 const CLIENTS = Number(process.env.SHOALMQ_CLIENTS ?? 60);

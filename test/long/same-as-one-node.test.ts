@@ -1,8 +1,14 @@
 /** Clients change their subscriptions and their nodes while messages flow, and notice nothing of the cluster. */
 import { expect, it } from 'vitest';
-import { type ConnectOptions, connect, sleep, type TestClient, unique } from '../e2e/client/client.js';
-import { PRODUCTION_TIMING, useCluster } from '../e2e/cluster-host.js';
-import { until } from '../e2e/deadline.js';
+import {
+  type ConnectOptions,
+  connect,
+  sleep,
+  type TestClient,
+  unique,
+} from '../support/e2e/client/client.js';
+import { PRODUCTION_TIMING, useCluster } from '../support/e2e/cluster-host.js';
+import { until } from '../support/e2e/deadline.js';
 
 const ROUNDS = 6;
 const BATCH = 3;

@@ -5,11 +5,11 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { TIMINGS } from '../../src/common/base/timings.js';
-import { freePort } from '../e2e/broker.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { EchoFleet, expectNoFailures, type Samples } from './echo/echo-fleet.js';
-import { EchoProcess } from './echo/echo-process.js';
-import { useMeasurements } from './measurements.js';
+import { freePort } from '../support/e2e/broker.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { EchoFleet, expectNoFailures, type Samples } from '../support/long/echo/echo-fleet.js';
+import { EchoProcess } from '../support/long/echo/echo-process.js';
+import { useMeasurements } from '../support/long/measurements.js';
 
 /** In this time the other hosts declare a frozen host dead and close their connections to it. */
 const FROZEN_MS = 8 * TIMINGS.probeIntervalMs;

@@ -6,12 +6,12 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { TIMINGS } from '../../src/common/base/timings.js';
-import { ipOf, Network, type Place } from '../cluster/netns/network.js';
-import { lacksNamespaces } from '../cluster/netns/required.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { EchoFleet, expectClearFailures, expectNoFailures } from './echo/echo-fleet.js';
-import { EchoProcess } from './echo/echo-process.js';
-import { seconds, timeOf, useMeasurements } from './measurements.js';
+import { ipOf, Network, type Place } from '../support/cluster/netns/network.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { EchoFleet, expectClearFailures, expectNoFailures } from '../support/long/echo/echo-fleet.js';
+import { EchoProcess } from '../support/long/echo/echo-process.js';
+import { seconds, timeOf, useMeasurements } from '../support/long/measurements.js';
 
 const HOSTS = 5;
 const PORT = 4_800;

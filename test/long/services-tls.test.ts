@@ -3,10 +3,10 @@ import { join } from 'node:path';
 import { connect } from 'node:tls';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ServicesReport } from '../../src/admin/ops/members/services.js';
-import type { Settings } from '../e2e/broker.js';
-import { type Certificates, makeCertificates, removeCertificates } from '../e2e/certificates.js';
-import { ClusterHost, expectWhole, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import type { Settings } from '../support/e2e/broker.js';
+import { type Certificates, makeCertificates, removeCertificates } from '../support/e2e/certificates.js';
+import { ClusterHost, expectWhole, stopAfterAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 let certificates: Certificates;
 const all: ClusterHost[] = [];

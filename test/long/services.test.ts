@@ -2,9 +2,9 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import type { ServicesReport } from '../../src/admin/ops/members/services.js';
 import type { TrafficReport } from '../../src/admin/ops/members/traffic.js';
-import { freePort, type Settings } from '../e2e/broker.js';
-import { ClusterHost, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { freePort, type Settings } from '../support/e2e/broker.js';
+import { ClusterHost, expectWhole, startAll, stopAfterAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 let a: ClusterHost;
 let b: ClusterHost;

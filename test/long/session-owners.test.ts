@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { attempt, connackCode, connect } from '../e2e/client/client.js';
+import { attempt, connackCode, connect } from '../support/e2e/client/client.js';
 import {
   ClusterHost,
   expectReplicated,
@@ -12,9 +12,9 @@ import {
   startAll,
   stopAfterAll,
   useCluster,
-} from '../e2e/cluster-host.js';
-import { passwordsOf } from '../e2e/config-file.js';
-import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
+} from '../support/e2e/cluster-host.js';
+import { passwordsOf } from '../support/e2e/config-file.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE } from '../support/long/old-releases.js';
 
 const ID_REFUSED = 2;
 const folder = mkdtempSync(join(tmpdir(), 'shoalmq-owners-'));

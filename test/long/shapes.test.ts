@@ -1,12 +1,12 @@
 /** A setting means the same with the threads of any host. The unit tests of each component have the finer cases. */
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker, type BrokerOptions, useBrokers } from '../e2e/broker.js';
-import { attempt, connackCode, connect } from '../e2e/client/client.js';
-import { until } from '../e2e/deadline.js';
-import { shapeOf } from '../e2e/shapes.js';
-import { lacksProc } from '../requirements.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker, type BrokerOptions, useBrokers } from '../support/e2e/broker.js';
+import { attempt, connackCode, connect } from '../support/e2e/client/client.js';
+import { until } from '../support/e2e/deadline.js';
+import { shapeOf } from '../support/e2e/shapes.js';
+import { lacksProc } from '../support/requirements.js';
 
 const QUOTA_EXCEEDED = 0x97;
 const MIB = 2 ** 20;

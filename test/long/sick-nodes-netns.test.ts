@@ -5,20 +5,20 @@
  * `SHOALMQ_FAULTS=20` makes the full run.
  */
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { placesOf, useNetnsCluster } from '../cluster/netns/cluster.js';
-import type { NetnsNode } from '../cluster/netns/node.js';
-import { lacksNamespaces } from '../cluster/netns/required.js';
-import { percentile } from '../cluster/roaming-clients.js';
-import { connect, sleep, unique } from '../e2e/client/client.js';
-import { expectReplicated, expectWhole, LARGE_QUEUES } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
-import { lacksProgram } from '../requirements.js';
-import { randomFor, sized } from '../seed.js';
-import { timeOf, useMeasurements } from './measurements.js';
-import { AnnouncingDevice } from './netns/announcing-device.js';
-import { SlowDiskCluster } from './netns/slow-disks.js';
-import { rangesOf, spreadSessions, votersOf } from './spread.js';
+import { placesOf, useNetnsCluster } from '../support/cluster/netns/cluster.js';
+import type { NetnsNode } from '../support/cluster/netns/node.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { percentile } from '../support/cluster/roaming-clients.js';
+import { connect, sleep, unique } from '../support/e2e/client/client.js';
+import { expectReplicated, expectWhole, LARGE_QUEUES } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
+import { timeOf, useMeasurements } from '../support/long/measurements.js';
+import { AnnouncingDevice } from '../support/long/netns/announcing-device.js';
+import { SlowDiskCluster } from '../support/long/netns/slow-disks.js';
+import { rangesOf, spreadSessions, votersOf } from '../support/long/spread.js';
+import { lacksProgram } from '../support/requirements.js';
+import { randomFor, sized } from '../support/seed.js';
 
 const FAULTS = Number(process.env.SHOALMQ_FAULTS ?? sized(1, 20));
 const MEASURED_FROM_MS = 15_000;

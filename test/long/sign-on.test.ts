@@ -5,14 +5,14 @@
 import { join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { freePort } from '../e2e/broker.js';
-import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
-import { FileBroker } from '../e2e/config-file.js';
-import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { QUIET } from './browser.js';
-import { TestProvider } from './identity-provider.js';
-import { httpRecipe, startNginx } from './nginx.js';
+import { freePort } from '../support/e2e/broker.js';
+import { makeCertificates, removeCertificates } from '../support/e2e/certificates.js';
+import { FileBroker } from '../support/e2e/config-file.js';
+import { DEADLINE_MS, eventually } from '../support/e2e/deadline.js';
+import { QUIET } from '../support/long/browser.js';
+import { TestProvider } from '../support/long/identity-provider.js';
+import { httpRecipe, startNginx } from '../support/long/nginx.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
 
 let browser: Browser;
 

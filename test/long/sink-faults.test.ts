@@ -5,14 +5,20 @@
 import mqtt from 'mqtt';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { BridgesReport } from '../../src/common/contract/bridges.js';
-import { sleep } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually, until } from '../e2e/deadline.js';
-import { HttpServer } from '../e2e/http-target.js';
-import { HUNG_MS } from '../hung.js';
-import { bridgeSettings } from '../unit/integrations/bridge/settings.js';
-import { Kafka, lacksKafka } from './sinks/kafka.js';
-import { lacksPostgres, Postgres } from './sinks/postgres.js';
+import { sleep } from '../support/e2e/client/client.js';
+import {
+  ClusterHost,
+  expectReplicated,
+  expectWhole,
+  startAll,
+  stopAfterAll,
+} from '../support/e2e/cluster-host.js';
+import { eventually, until } from '../support/e2e/deadline.js';
+import { HttpServer } from '../support/e2e/http-target.js';
+import { HUNG_MS } from '../support/hung.js';
+import { Kafka, lacksKafka } from '../support/long/sinks/kafka.js';
+import { lacksPostgres, Postgres } from '../support/long/sinks/postgres.js';
+import { bridgeSettings } from '../support/unit/integrations/bridge/settings.js';
 
 const CUT_MS = 1_000 * Number(process.env.SHOALMQ_CUT_SECONDS ?? 4);
 const DEVICES = 12;

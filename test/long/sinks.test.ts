@@ -3,10 +3,6 @@ import { createHash } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
-import { connect } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
 import {
   expectDeadLetter,
   expectProblem,
@@ -14,10 +10,14 @@ import {
   sinkSuite,
   useSinkBrokers,
 } from '../e2e/sink-suite.js';
-import { SMOKE } from '../e2e/tiers.js';
-import { bridgesCommand, bridgesOf, expectConnected } from './bridge-rig.js';
-import { Kafka, lacksKafka, PARTITIONS } from './sinks/kafka.js';
-import { lacksPostgres, Postgres } from './sinks/postgres.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { makeCertificates, removeCertificates } from '../support/e2e/certificates.js';
+import { connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { SMOKE } from '../support/e2e/tiers.js';
+import { bridgesCommand, bridgesOf, expectConnected } from '../support/long/bridge-rig.js';
+import { Kafka, lacksKafka, PARTITIONS } from '../support/long/sinks/kafka.js';
+import { lacksPostgres, Postgres } from '../support/long/sinks/postgres.js';
 
 const certificates = makeCertificates();
 const { caFile } = certificates;

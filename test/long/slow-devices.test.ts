@@ -3,9 +3,9 @@ import { Duplex, Writable } from 'node:stream';
 import { connect as secure } from 'node:tls';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
-import { useBroker } from '../e2e/broker.js';
-import { connect, sleep, unique } from '../e2e/client/client.js';
-import { UPGRADE } from '../unit/broker/transport/io/tls/tls-visit.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect, sleep, unique } from '../support/e2e/client/client.js';
+import { UPGRADE } from '../support/unit/broker/transport/io/tls/tls-visit.js';
 
 const KEEP_ALIVE_SECONDS = 4;
 const PAYLOAD_BYTES = 4000;

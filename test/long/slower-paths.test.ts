@@ -3,10 +3,10 @@ import { existsSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import { Broker, runCli, type Settings, useBrokers } from '../e2e/broker.js';
-import { connect, unique } from '../e2e/client/client.js';
-import { TRANSPORTS } from '../e2e/client/wire.js';
-import { at } from '../e2e/config-file.js';
+import { Broker, runCli, type Settings, useBrokers } from '../support/e2e/broker.js';
+import { connect, unique } from '../support/e2e/client/client.js';
+import { TRANSPORTS } from '../support/e2e/client/wire.js';
+import { at } from '../support/e2e/config-file.js';
 
 const folder = mkdtempSync(join(tmpdir(), 'shoalmq-paths-'));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));

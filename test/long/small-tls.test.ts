@@ -6,12 +6,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { SMALL_BYTES } from '../../src/broker/transport/io/tls/tls-slices.js';
-import { freePort, useBroker } from '../e2e/broker.js';
-import { connect, unique } from '../e2e/client/client.js';
-import type { Target } from '../e2e/client/wire.js';
-import { eventually } from '../e2e/deadline.js';
-import { lacks, lacksProgram } from '../requirements.js';
-import { COMMAND, RunningCommand } from '../unit/program/cli/command.js';
+import { freePort, useBroker } from '../support/e2e/broker.js';
+import { connect, unique } from '../support/e2e/client/client.js';
+import type { Target } from '../support/e2e/client/wire.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { lacks, lacksProgram } from '../support/requirements.js';
+import { COMMAND, RunningCommand } from '../support/unit/program/cli/command.js';
 
 const LIBRARIES = { mbedtls: ['-lmbedtls', '-lmbedx509', '-lmbedcrypto'], bearssl: ['-lbearssl'] };
 const HAS_HEADERS = Object.keys(LIBRARIES).every(name => existsSync(`/usr/include/${name}`));
@@ -28,7 +28,7 @@ describe.skipIf(isSkipped)('a device with 2 kB for TLS', () => {
     directory = mkdtempSync(join(tmpdir(), 'shoalmq-devices-'));
     for (const [name, flags] of Object.entries(LIBRARIES))
       execFileSync('cc', ['-Wall', '-o', path(name), 'device.c', `${name}.c`, ...flags], {
-        cwd: join(import.meta.dirname, 'small-tls'),
+        cwd: join(import.meta.dirname, '../support/long/small-tls'),
       });
   });
   afterAll(() => rmSync(directory, { recursive: true, force: true }));

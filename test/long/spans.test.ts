@@ -2,12 +2,12 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { DEFAULT_TENANT } from '../../src/common/plugin/plugin.js';
-import { connect, sleep, unique } from '../e2e/client/client.js';
-import { expectReplicated, storageNodesOf, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { clusterOf, expectPrograms } from '../model/model.js';
-import { splitTenant } from '../model/split.js';
-import { cases } from '../seed.js';
+import { connect, sleep, unique } from '../support/e2e/client/client.js';
+import { expectReplicated, storageNodesOf, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { clusterOf, expectPrograms } from '../support/model/model.js';
+import { splitTenant } from '../support/model/split.js';
+import { cases } from '../support/seed.js';
 
 /** The first letter of a client id in each range. */
 const LETTERS = ['a', 'c', 'm', 't'];

@@ -3,11 +3,11 @@
  * the protection of certificates are in test/unit/broker/mqtt/publish/certificates.test.ts.
  */
 import { describe, expect, it } from 'vitest';
-import { runCli, useBroker } from '../e2e/broker.js';
-import { connect, unique } from '../e2e/client/client.js';
-import { useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { openAlone, refused, run } from './backups.js';
+import { runCli, useBroker } from '../support/e2e/broker.js';
+import { connect, unique } from '../support/e2e/client/client.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { openAlone, refused, run } from '../support/long/backups.js';
 
 const SET = { 'features.sparkplugAware': true, 'threads.mqtt': 2 };
 const CERTIFICATES = '$sparkplug/certificates/';

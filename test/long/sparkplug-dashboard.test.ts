@@ -2,13 +2,13 @@
 import { join } from 'node:path';
 import { chromium } from 'playwright-core';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { useBroker } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { DEADLINE_MS } from '../e2e/deadline.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-import { encode, encodeFields, Long } from '../unit/common/sparkplug/payloads.js';
-import { QUIET } from './browser.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { DEADLINE_MS } from '../support/e2e/deadline.js';
+import { QUIET } from '../support/long/browser.js';
+import { findProgram, lacksProgram } from '../support/requirements.js';
+import { encode, encodeFields, Long } from '../support/unit/common/sparkplug/payloads.js';
 
 const MARKUP = '<img src=x onerror=alert(1)>';
 const DBIRTH = 'spBv1.0/plant/DBIRTH/press/pump';

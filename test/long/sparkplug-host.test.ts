@@ -6,14 +6,14 @@ import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { newClient } from 'sparkplug-client';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { type Broker, useBroker } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { PRODUCTION_TIMING, useCluster } from '../e2e/cluster-host.js';
-import { until } from '../e2e/deadline.js';
-import { lacksProgram } from '../requirements.js';
+import { type Broker, useBroker } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { PRODUCTION_TIMING, useCluster } from '../support/e2e/cluster-host.js';
+import { until } from '../support/e2e/deadline.js';
+import { lacksProgram } from '../support/requirements.js';
 
 const SET = { 'features.sparkplugAware': true };
-const FOLDER = join(import.meta.dirname, 'sparkplug');
+const FOLDER = join(import.meta.dirname, '../support/long/sparkplug');
 const [EDGE_NODES, METRICS, ROUNDS] = [150, 760, 10];
 
 const urlOf = ({ host, ports }: Broker) => `tcp://${host}:${ports.tcp}`;

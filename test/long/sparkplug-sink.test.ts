@@ -4,15 +4,21 @@ import { newClient } from 'sparkplug-client';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { METRICS_TABLE } from '../../src/integrations/sink/io/postgres-metrics.js';
 import { createTable } from '../../src/integrations/sink/io/postgres-statement.js';
-import { ApiClient } from '../e2e/api-client.js';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually, until } from '../e2e/deadline.js';
 import { useSinkBrokers } from '../e2e/sink-suite.js';
-import { birthOf, dataOf, encode, encodeFields, Long } from '../unit/common/sparkplug/payloads.js';
-import { bridgeSettings } from '../unit/integrations/bridge/settings.js';
-import { bridgesOf, expectConnected } from './bridge-rig.js';
-import { lacksPostgres, Postgres } from './sinks/postgres.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { connect } from '../support/e2e/client/client.js';
+import {
+  ClusterHost,
+  expectReplicated,
+  expectWhole,
+  startAll,
+  stopAfterAll,
+} from '../support/e2e/cluster-host.js';
+import { eventually, until } from '../support/e2e/deadline.js';
+import { bridgesOf, expectConnected } from '../support/long/bridge-rig.js';
+import { lacksPostgres, Postgres } from '../support/long/sinks/postgres.js';
+import { birthOf, dataOf, encode, encodeFields, Long } from '../support/unit/common/sparkplug/payloads.js';
+import { bridgeSettings } from '../support/unit/integrations/bridge/settings.js';
 
 const ROWS = { sparkplug: 'rows', storeQos0: true, topics: [{ filter: 'spBv1.0/#' }] };
 const NAMES = ['flow', 'level', 'pressure', 'speed', 'torque'];

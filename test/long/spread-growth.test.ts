@@ -3,12 +3,12 @@
  * of one tenant spread over all nodes and gather again, and no client loses its connection.
  */
 import { expect, it } from 'vitest';
-import { RoamingClients } from '../cluster/roaming-clients.js';
-import { useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { ClusterHost, expectWhole, LARGE_QUEUES, startAll, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { expectNoLearners, votersOf } from './spread.js';
+import { RoamingClients } from '../support/cluster/roaming-clients.js';
+import { useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { ClusterHost, expectWhole, LARGE_QUEUES, startAll, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { expectNoLearners, votersOf } from '../support/long/spread.js';
 
 const IDLE_SESSIONS = 120;
 const VOTERS = 3;

@@ -1,11 +1,11 @@
 /** One of two ranges of sessions loses its majority, while the other keeps serving. */
 import { expect, it } from 'vitest';
-import { RoamingClients } from '../cluster/roaming-clients.js';
-import { connect, open } from '../e2e/client/client.js';
-import { LARGE_QUEUES, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { Operator } from '../e2e/operator.js';
-import { rangesOf, spreadSessions, votersOf } from './spread.js';
+import { RoamingClients } from '../support/cluster/roaming-clients.js';
+import { connect, open } from '../support/e2e/client/client.js';
+import { LARGE_QUEUES, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { Operator } from '../support/e2e/operator.js';
+import { rangesOf, spreadSessions, votersOf } from '../support/long/spread.js';
 
 const QUOTA_EXCEEDED = 0x97;
 const SERVER_UNAVAILABLE = 0x88;

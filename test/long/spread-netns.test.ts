@@ -3,17 +3,17 @@
  * ranges split, merge and move. SHOALMQ_FAULTS_SECONDS=600 is the full run.
  */
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { useNetnsCluster } from '../cluster/netns/cluster.js';
-import { lacksNamespaces } from '../cluster/netns/required.js';
-import { RoamingClients } from '../cluster/roaming-clients.js';
-import { WillClients } from '../cluster/will-clients.js';
-import { sleep } from '../e2e/client/client.js';
-import { expectReplicated, LARGE_QUEUES } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
-import { randomFor, sized } from '../seed.js';
-import { causeFaults } from './netns/faults.js';
-import { Reshaper, spreadSessions } from './spread.js';
+import { useNetnsCluster } from '../support/cluster/netns/cluster.js';
+import { lacksNamespaces } from '../support/cluster/netns/required.js';
+import { RoamingClients } from '../support/cluster/roaming-clients.js';
+import { WillClients } from '../support/cluster/will-clients.js';
+import { sleep } from '../support/e2e/client/client.js';
+import { expectReplicated, LARGE_QUEUES } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
+import { causeFaults } from '../support/long/netns/faults.js';
+import { Reshaper, spreadSessions } from '../support/long/spread.js';
+import { randomFor, sized } from '../support/seed.js';
 
 /** New faults begin for this long. */
 const DURATION_MS = Number(process.env.SHOALMQ_FAULTS_SECONDS ?? sized(20, 75)) * 1000;

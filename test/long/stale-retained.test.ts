@@ -1,12 +1,12 @@
 /** The deletion of retained messages by age, after a restore. */
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { Broker, useBrokers } from '../e2e/broker.js';
-import { eventually } from '../e2e/deadline.js';
-import { DAY_MS, restartBehind, retain } from '../e2e/past-messages.js';
-import { lacksProgram } from '../requirements.js';
-import { COMMAND, RunningCommand } from '../unit/program/cli/command.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { Broker, useBrokers } from '../support/e2e/broker.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { DAY_MS, restartBehind, retain } from '../support/e2e/past-messages.js';
+import { lacksProgram } from '../support/requirements.js';
+import { COMMAND, RunningCommand } from '../support/unit/program/cli/command.js';
 
 const brokers = useBrokers();
 

@@ -1,12 +1,12 @@
 /** A node without a quorum may have outdated rules. That concerns only the tenants that have any. */
 import { expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { useBrokers } from '../e2e/broker.js';
-import { ClusterHost, expectReplicated, startAll } from '../e2e/cluster-host.js';
-import { passwordsOf } from '../e2e/config-file.js';
-import { eventually } from '../e2e/deadline.js';
-import { loginCode } from '../e2e/definitions.js';
-import { fileWith } from '../unit/broker/auth/chain/rig.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { useBrokers } from '../support/e2e/broker.js';
+import { ClusterHost, expectReplicated, startAll } from '../support/e2e/cluster-host.js';
+import { passwordsOf } from '../support/e2e/config-file.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { loginCode } from '../support/e2e/definitions.js';
+import { fileWith } from '../support/unit/broker/auth/chain/rig.js';
 
 const brokers = useBrokers();
 

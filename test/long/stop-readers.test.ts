@@ -2,11 +2,11 @@
 import { renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { Broker, runCli, type Settings, useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
-import { until } from '../e2e/deadline.js';
-import { connectFleet, hasStopRecord, slowStop, TOPICS } from '../e2e/stop-fleet.js';
-import { commandOf, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
+import { Broker, runCli, type Settings, useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
+import { until } from '../support/e2e/deadline.js';
+import { connectFleet, hasStopRecord, slowStop, TOPICS } from '../support/e2e/stop-fleet.js';
+import { commandOf, lacksCommit, PREVIOUS_RELEASE } from '../support/long/old-releases.js';
 
 const brokers = useBrokers();
 const dirOf = (broker: Broker) => join(broker.dataDir, 'data');

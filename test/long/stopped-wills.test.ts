@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import { connect, type TestClient } from '../e2e/client/client.js';
-import { type ClusterHost, PRODUCTION_TIMING, useCluster } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { connect, type TestClient } from '../support/e2e/client/client.js';
+import { type ClusterHost, PRODUCTION_TIMING, useCluster } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const DEVICES = 20;
 

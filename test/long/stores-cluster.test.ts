@@ -1,10 +1,10 @@
 /** The nodes of a cluster have several stores each (`threads.apply`). */
 import { expect, it } from 'vitest';
 import type { RangesReport, StoresReport } from '../../src/admin/ops/storage/ranges.js';
-import { useBrokers } from '../e2e/broker.js';
-import { ClusterHost, expectWhole, LARGE_QUEUES, startAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { expectFilled, fill, roam, TIMEOUT } from './devices.js';
+import { useBrokers } from '../support/e2e/broker.js';
+import { ClusterHost, expectWhole, LARGE_QUEUES, startAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { expectFilled, fill, roam, TIMEOUT } from '../support/long/devices.js';
 
 const brokers = useBrokers();
 

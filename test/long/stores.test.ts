@@ -2,12 +2,12 @@
 import { existsSync, mkdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { threadBreaker } from '../e2e/breakage.js';
-import { Broker, useBrokers } from '../e2e/broker.js';
-import { LARGE_QUEUES } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { DEVICES, expectFilled, fill, roam, TIMEOUT } from './devices.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { threadBreaker } from '../support/e2e/breakage.js';
+import { Broker, useBrokers } from '../support/e2e/broker.js';
+import { LARGE_QUEUES } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { DEVICES, expectFilled, fill, roam, TIMEOUT } from '../support/long/devices.js';
 
 const brokers = useBrokers();
 

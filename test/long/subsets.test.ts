@@ -1,8 +1,8 @@
 /** Nodes run unusual combinations of modules, and still form one cluster. */
 import { beforeAll, expect, it } from 'vitest';
-import { type ConnectOptions, connect, type TestClient, unique } from '../e2e/client/client.js';
-import { ClusterHost, expectWhole, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { type ConnectOptions, connect, type TestClient, unique } from '../support/e2e/client/client.js';
+import { ClusterHost, expectWhole, stopAfterAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
 
 const MODULES = ['mqtt', 'inbox', 'retain', 'api'];
 /** The modules of each node. All nodes also have the administration port, through which the test queries them. */

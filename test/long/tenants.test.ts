@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { SECTIONS, SETTINGS } from '../../src/broker/tenants/settings.js';
-import { ApiClient } from '../e2e/api-client.js';
+import { ApiClient } from '../support/e2e/api-client.js';
 import {
   attempt,
   type ConnectOptions,
@@ -12,10 +12,10 @@ import {
   connect,
   type TestClient,
   unique,
-} from '../e2e/client/client.js';
-import { useCluster } from '../e2e/cluster-host.js';
-import { eventually, until } from '../e2e/deadline.js';
-import { SMOKE } from '../e2e/tiers.js';
+} from '../support/e2e/client/client.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { eventually, until } from '../support/e2e/deadline.js';
+import { SMOKE } from '../support/e2e/tiers.js';
 
 const QUOTA_EXCEEDED = 0x97;
 const NO_SUBSCRIBERS = 0x10;

@@ -4,11 +4,11 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
 import { afterAll, describe, expect, it } from 'vitest';
-import { freePort, useBroker } from '../e2e/broker.js';
-import { makeCertificates, removeCertificates, revoke } from '../e2e/certificates.js';
-import { ClusterHost, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { UPGRADE, type Visit, visit } from '../unit/broker/transport/io/tls/tls-visit.js';
+import { freePort, useBroker } from '../support/e2e/broker.js';
+import { makeCertificates, removeCertificates, revoke } from '../support/e2e/certificates.js';
+import { ClusterHost, expectWhole, startAll, stopAfterAll } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { UPGRADE, type Visit, visit } from '../support/unit/broker/transport/io/tls/tls-visit.js';
 
 const certificates = makeCertificates();
 const { ca, client, authority, directory } = certificates;

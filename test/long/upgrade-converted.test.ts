@@ -9,9 +9,9 @@ import { RangeLog } from '../../src/storage/kv/replicated/log.js';
 import { RANGE_VERSION } from '../../src/storage/kv/replicated/records.js';
 import { stateSpans } from '../../src/storage/kv/replicated/spans.js';
 import { heldRanges } from '../../src/storage/store/transfer/held-ranges.js';
-import { RoamingClients } from '../cluster/roaming-clients.js';
-import { useBrokers } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
+import { RoamingClients } from '../support/cluster/roaming-clients.js';
+import { useBrokers } from '../support/e2e/broker.js';
+import { connect } from '../support/e2e/client/client.js';
 import {
   ClusterHost,
   expectReplicated,
@@ -19,11 +19,11 @@ import {
   LARGE_QUEUES,
   PRODUCTION_TIMING,
   startAll,
-} from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { randomFor } from '../seed.js';
-import { commandOf, lacksCommit, RELEASES } from './old-releases.js';
-import { rangesOf } from './spread.js';
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { commandOf, lacksCommit, RELEASES } from '../support/long/old-releases.js';
+import { rangesOf } from '../support/long/spread.js';
+import { randomFor } from '../support/seed.js';
 
 const SECOND_RELEASE = RELEASES['0.2.0'];
 /** Four subscribers, two members of a group, two publishers, and the two receivers of the last message. */

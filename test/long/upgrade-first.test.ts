@@ -1,21 +1,21 @@
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { RoamingClients } from '../cluster/roaming-clients.js';
+import { RoamingClients } from '../support/cluster/roaming-clients.js';
 import {
   expectEntries,
   expectStored,
   SHORT_EXPIRY_MS,
   store,
   storeEntries,
-} from '../cluster/stored/contents.js';
-import { settings } from '../cluster/stored/data.js';
-import { writeBreaker } from '../e2e/breakage.js';
-import { useBrokers } from '../e2e/broker.js';
-import { sleep } from '../e2e/client/client.js';
-import { ClusterHost, expectWhole, LARGE_QUEUES, PRODUCTION_TIMING } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { randomFor } from '../seed.js';
-import { commandOf, lacksCommit, RELEASES } from './old-releases.js';
+} from '../support/cluster/stored/contents.js';
+import { settings } from '../support/cluster/stored/data.js';
+import { writeBreaker } from '../support/e2e/breakage.js';
+import { useBrokers } from '../support/e2e/broker.js';
+import { sleep } from '../support/e2e/client/client.js';
+import { ClusterHost, expectWhole, LARGE_QUEUES, PRODUCTION_TIMING } from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { commandOf, lacksCommit, RELEASES } from '../support/long/old-releases.js';
+import { randomFor } from '../support/seed.js';
 
 const FIRST_RELEASE = RELEASES['0.1.0'];
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 500);

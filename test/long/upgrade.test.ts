@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import type { RangesReport } from '../../src/admin/ops/storage/ranges.js';
 import { RANGE_VERSION } from '../../src/storage/kv/replicated/records.js';
-import { RoamingClients } from '../cluster/roaming-clients.js';
-import { Broker, useBrokers } from '../e2e/broker.js';
-import { connect, sleep } from '../e2e/client/client.js';
+import { RoamingClients } from '../support/cluster/roaming-clients.js';
+import { Broker, useBrokers } from '../support/e2e/broker.js';
+import { connect, sleep } from '../support/e2e/client/client.js';
 import {
   ClusterHost,
   expectReplicated,
@@ -12,12 +12,12 @@ import {
   LARGE_QUEUES,
   PRODUCTION_TIMING,
   startAll,
-} from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
-import { HUNG_MS } from '../hung.js';
-import { CASES, randomFor } from '../seed.js';
-import { Broadcasts } from './broadcasts.js';
-import { commandOf, commandOfNext, lacksCommit, PREVIOUS_RELEASE } from './old-releases.js';
+} from '../support/e2e/cluster-host.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { HUNG_MS } from '../support/hung.js';
+import { Broadcasts } from '../support/long/broadcasts.js';
+import { commandOf, commandOfNext, lacksCommit, PREVIOUS_RELEASE } from '../support/long/old-releases.js';
+import { CASES, randomFor } from '../support/seed.js';
 
 /** Each mixture of releases stays under load for this long. */
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 1_000);

@@ -1,8 +1,8 @@
 /** The generated viewers of test/e2e/viewers.test.ts, on three nodes. */
 import { it } from 'vitest';
-import { useCluster } from '../e2e/cluster-host.js';
-import { playViewers, VIEWER_SETTINGS } from '../e2e/generated-viewers.js';
-import { cases, randomFor } from '../seed.js';
+import { useCluster } from '../support/e2e/cluster-host.js';
+import { playViewers, VIEWER_SETTINGS } from '../support/e2e/generated-viewers.js';
+import { cases, randomFor } from '../support/seed.js';
 
 const TRANSPORTS = ['tcp', 'ws'] as const;
 const hosts = useCluster({ ...VIEWER_SETTINGS, 'threads.mqtt': 2 }, {}, 3, TRANSPORTS);

@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest';
 import { AT_FULL_SPEED, States } from '../../perf/volumes/states.js';
 import { VolumeNodes } from '../../perf/volumes/volume-nodes.js';
-import { lacksProc, lacksProgram } from '../requirements.js';
+import { lacksProc, lacksProgram } from '../support/requirements.js';
 
 const DEVICES = 50_000;
 const STATES = 100_000;

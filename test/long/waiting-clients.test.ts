@@ -1,11 +1,11 @@
 /** Clients wait for a full queue on real sockets. test/unit/broker/mqtt/server/read-ahead.test.ts has the other reasons for a pause. */
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { useBroker } from '../e2e/broker.js';
-import { connect, type TestClient, unique, VERSIONS } from '../e2e/client/client.js';
-import { TRANSPORTS } from '../e2e/client/wire.js';
-import { eventually } from '../e2e/deadline.js';
-import { cases, randomFor } from '../seed.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { useBroker } from '../support/e2e/broker.js';
+import { connect, type TestClient, unique, VERSIONS } from '../support/e2e/client/client.js';
+import { TRANSPORTS } from '../support/e2e/client/wire.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { cases, randomFor } from '../support/seed.js';
 
 const JOBS = 25;
 /** One WebSocket message must not be much larger than a packet may be. */

@@ -8,13 +8,13 @@
  * With SHOALMQ_CLI, the nodes and the commands are those of another build.
  */
 import { describe, expect, it } from 'vitest';
-import { ApiClient } from '../e2e/api-client.js';
-import { type ConnectOptions, connect, sleep, type TestClient } from '../e2e/client/client.js';
-import { eventually, until } from '../e2e/deadline.js';
-import { lacksProgram } from '../requirements.js';
-import { lacksSmallDisk, SmallDisk } from '../unit/integrations/archive/small-disk.js';
-import { Program } from './week/clients.js';
-import { PASSWORD, Plant } from './week/plant.js';
+import { ApiClient } from '../support/e2e/api-client.js';
+import { type ConnectOptions, connect, sleep, type TestClient } from '../support/e2e/client/client.js';
+import { eventually, until } from '../support/e2e/deadline.js';
+import { Program } from '../support/long/week/clients.js';
+import { PASSWORD, Plant } from '../support/long/week/plant.js';
+import { lacksProgram } from '../support/requirements.js';
+import { lacksSmallDisk, SmallDisk } from '../support/unit/integrations/archive/small-disk.js';
 
 const DAY_HOURS = 24;
 /** A node that starts alone stops waiting for the others within this time. */

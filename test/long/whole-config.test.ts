@@ -3,11 +3,11 @@ import { writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { SignJWT } from 'jose';
 import { expect, it, onTestFinished } from 'vitest';
-import { Broker, freePort, useBrokers } from '../e2e/broker.js';
-import { attempt, connackCode, connect } from '../e2e/client/client.js';
-import { eventually } from '../e2e/deadline.js';
-import { $, fileWith, serve } from '../unit/broker/auth/chain/rig.js';
-import { RunningCommand } from '../unit/program/cli/command.js';
+import { Broker, freePort, useBrokers } from '../support/e2e/broker.js';
+import { attempt, connackCode, connect } from '../support/e2e/client/client.js';
+import { eventually } from '../support/e2e/deadline.js';
+import { $, fileWith, serve } from '../support/unit/broker/auth/chain/rig.js';
+import { RunningCommand } from '../support/unit/program/cli/command.js';
 
 const SECRET = 'a secret of more than thirty-two bytes';
 const FILE = `listeners:

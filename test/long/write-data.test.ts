@@ -22,30 +22,35 @@ import {
   expectEvents,
   storeArchive,
   storeEvents,
-} from '../cluster/stored/archive.js';
+} from '../support/cluster/stored/archive.js';
 import {
   expectEntries,
   expectStored,
   SHORT_EXPIRY_MS,
   store,
   storeEntries,
-} from '../cluster/stored/contents.js';
-import { pack, packBackup, settings } from '../cluster/stored/data.js';
-import { expectFleet, storeFleet } from '../cluster/stored/fleet.js';
-import { expectFlow, killUnderLoad, makeHosts, packCluster } from '../cluster/stored/killed-cluster.js';
-import { addMany } from '../cluster/stored/many.js';
-import { expectAfterStop, STOPPED_SET, storeBeforeStop } from '../cluster/stored/stopped-node.js';
+} from '../support/cluster/stored/contents.js';
+import { pack, packBackup, settings } from '../support/cluster/stored/data.js';
+import { expectFleet, storeFleet } from '../support/cluster/stored/fleet.js';
+import {
+  expectFlow,
+  killUnderLoad,
+  makeHosts,
+  packCluster,
+} from '../support/cluster/stored/killed-cluster.js';
+import { addMany } from '../support/cluster/stored/many.js';
+import { expectAfterStop, STOPPED_SET, storeBeforeStop } from '../support/cluster/stored/stopped-node.js';
 import {
   expectLastStates,
   isWithinWriteBack,
   storeFirstStates,
   storeSecondStates,
   WRITE_BACK_SET,
-} from '../cluster/stored/write-back.js';
-import { Broker, runCli, useBrokers } from '../e2e/broker.js';
-import { sleep } from '../e2e/client/client.js';
-import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
-import { until } from '../e2e/deadline.js';
+} from '../support/cluster/stored/write-back.js';
+import { Broker, runCli, useBrokers } from '../support/e2e/broker.js';
+import { sleep } from '../support/e2e/client/client.js';
+import { ClusterHost, expectReplicated, expectWhole, startAll } from '../support/e2e/cluster-host.js';
+import { until } from '../support/e2e/deadline.js';
 
 const NAME = process.env.E2E_STORE;
 const MANY = Number(process.env.E2E_STORE_MANY ?? 0);

@@ -1,12 +1,12 @@
 /** The checker must reject wrong histories, or the programs would pass against any broker. */
 import { describe, expect, it } from 'vitest';
-import { randomFor } from '../seed.js';
-import { check } from './checker.js';
-import { generateProgram } from './generator.js';
-import { History, type Received, type Sent } from './history.js';
-import type { ClientName, Program } from './program.js';
-import type { Request, Subscription } from './server.js';
-import { shrink } from './shrink.js';
+import { check } from '../support/model/checker.js';
+import { generateProgram } from '../support/model/generator.js';
+import { History, type Received, type Sent } from '../support/model/history.js';
+import type { ClientName, Program } from '../support/model/program.js';
+import type { Request, Subscription } from '../support/model/server.js';
+import { shrink } from '../support/model/shrink.js';
+import { randomFor } from '../support/seed.js';
 
 /** Writes a history in which every request is answered at once. `a` publishes, and `b` and `c` subscribe. */
 class Script {

@@ -11,7 +11,7 @@ import { type Run, summarize, textOf } from '../../perf/fleet/summary.js';
 import { describeMachine } from '../../perf/machine.js';
 import { faults } from '../../perf/measurement.js';
 import { metric } from '../../perf/statistics.js';
-import { lacksProgram } from '../requirements.js';
+import { lacksProgram } from '../support/requirements.js';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { LoopDisk, MemoryGroup } from '../../perf/volumes/host-limits.js';
-import { lacks } from '../requirements.js';
+import { lacks } from '../support/requirements.js';
 
 let folder = '';
 beforeEach(() => {

@@ -3,7 +3,7 @@ import { type AddressInfo, createServer, type Server } from 'node:net';
 import path from 'node:path';
 import mqtt, { type Packet } from 'mqtt-packet';
 import { afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { lacksProgram } from '../requirements.js';
+import { lacksProgram } from '../support/requirements.js';
 
 const NATIVE = path.resolve(import.meta.dirname, '../../native-bench');
 

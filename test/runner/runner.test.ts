@@ -2,11 +2,11 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { formatTally, sumTallies } from '../sim/tally.js';
-import { fingerprintsOf } from './fingerprints.js';
-import { runLogged } from './logged-command.js';
-import { Results } from './results.js';
-import { type Job, search } from './search.js';
+import { fingerprintsOf } from '../support/runner/fingerprints.js';
+import { runLogged } from '../support/runner/logged-command.js';
+import { Results } from '../support/runner/results.js';
+import { type Job, search } from '../support/runner/search.js';
+import { formatTally, sumTallies } from '../support/sim/tally.js';
 
 function temporaryFile(): string {
   const folder = mkdtempSync(join(tmpdir(), 'shoalmq-results-'));

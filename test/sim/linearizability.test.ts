@@ -1,8 +1,14 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { cases } from '../seed.js';
-import { checkByKey, checkRegister, OPERATION, type Operation, verdictWords } from './linearizability.js';
-import { SeededRandom } from './random.js';
+import { cases } from '../support/seed.js';
+import {
+  checkByKey,
+  checkRegister,
+  OPERATION,
+  type Operation,
+  verdictWords,
+} from '../support/sim/linearizability.js';
+import { SeededRandom } from '../support/sim/random.js';
 
 const NEVER = Number.POSITIVE_INFINITY;
 

@@ -1,7 +1,7 @@
 /** Checks that the mutants fit the source. The release tests play them. */
 import { describe, expect, it } from 'vitest';
-import { applyEdits, sourceOf } from './bundle.js';
-import { MUTABLE_SUITES, mutationsOf } from './mutants.js';
+import { applyEdits, sourceOf } from '../support/sim/bundle.js';
+import { MUTABLE_SUITES, mutationsOf } from '../support/sim/mutants.js';
 
 /** Words that an edit may use although the edited file does not. */
 const FOREIGN_WORDS = ['true', 'false', 'Set', 'VOTE_RESPONSE', 'hashKeys', 'ended'];

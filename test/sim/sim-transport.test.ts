@@ -1,10 +1,10 @@
 import { expect } from 'vitest';
 import type { Address } from '../../src/cluster/underlay/message.js';
 import type { Transport, TransportSink } from '../../src/cluster/underlay/transport.js';
+import { Network } from '../support/sim/network.js';
+import { SimTransport } from '../support/sim/sim-transport.js';
+import { World } from '../support/sim/world.js';
 import { type TransportWorld, transportContract } from '../unit/cluster/underlay/transport-contract.js';
-import { Network } from './network.js';
-import { SimTransport } from './sim-transport.js';
-import { World } from './world.js';
 
 class SimTransportWorld implements TransportWorld {
   readonly #world = new World(1);

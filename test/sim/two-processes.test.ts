@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it, onTestFinished } from 'vitest';
-import { ROOT } from '../project-files.js';
-import { SEED } from '../seed.js';
-import { bundle } from './bundle.js';
+import { ROOT } from '../support/project-files.js';
+import { SEED } from '../support/seed.js';
+import { bundle } from '../support/sim/bundle.js';
 
 /** Plays the seeds in its arguments, and prints the whole history of the last. */
 const MAIN = `
@@ -24,7 +24,7 @@ it.for([
     const folder = mkdtempSync(join(tmpdir(), 'shoalmq-sim-'));
     onTestFinished(() => rmSync(folder, { recursive: true }));
     symlinkSync(join(ROOT, 'node_modules'), join(folder, 'node_modules'), 'junction');
-    writeFileSync(join(folder, 'suite.mjs'), await bundle(`test/sim/${suite}/suite`, [], 'esm'));
+    writeFileSync(join(folder, 'suite.mjs'), await bundle(`test/support/sim/${suite}/suite`, [], 'esm'));
     writeFileSync(join(folder, 'main.mjs'), MAIN);
     const historyOf = async (...seeds: number[]) => {
       const args = [join(folder, 'main.mjs'), scenario, ...seeds.map(String)];

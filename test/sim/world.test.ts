@@ -1,11 +1,11 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { Address, Path } from '../../src/cluster/underlay/message.js';
-import { EventQueue } from './event-queue.js';
-import { Network } from './network.js';
-import { NodeClock, type Process, type SimNode } from './node.js';
-import { SeededRandom } from './random.js';
-import { World } from './world.js';
+import { EventQueue } from '../support/sim/event-queue.js';
+import { Network } from '../support/sim/network.js';
+import { NodeClock, type Process, type SimNode } from '../support/sim/node.js';
+import { SeededRandom } from '../support/sim/random.js';
+import { World } from '../support/sim/world.js';
 
 /** Sends a number to all nodes at intervals, on both paths, and records what it receives. */
 class Talker implements Process {

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
-import { filesIn } from '../project-files.js';
-import { drawSize } from './sizes.js';
-import { allBounds, tinySource } from './tiny.js';
+import { filesIn } from '../support/project-files.js';
+import { drawSize } from '../support/tiny/sizes.js';
+import { allBounds, tinySource } from '../support/tiny/tiny.js';
 
 const PATH = 'src/storage/retain/scan.ts';
 
@@ -28,7 +28,9 @@ it.for([
   ['a = Math.min(b, STEPS_MAX);', `a = tiny.limited('${PATH}:1', 1, b, STEPS_MAX);`],
   ['a = "é";\n// @full', `a = "é";\ntiny.reached('${PATH}:2'); // @full`],
 ])('rewrites %j', ([source, expected]) => {
-  expect(tinySource(PATH, source)).toBe(`import * as tiny from '../../../test/tiny/sizes.js'; ${expected}`);
+  expect(tinySource(PATH, source)).toBe(
+    `import * as tiny from '../../../test/support/tiny/sizes.js'; ${expected}`,
+  );
 });
 
 it('leaves a bound of another file alone', () => {

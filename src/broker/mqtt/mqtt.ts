@@ -120,7 +120,7 @@
  *
  * 4. Keep it free while it is off: its state is a field that stays null, and a message allocates nothing. Report each dropped
  *    message to `Drops`.
- * 5. Test it with `Broker` of test/unit/broker/mqtt/harness.ts, for a clean and for a persistent session. That runs the shards, the match
+ * 5. Test it with `Broker` of test/support/unit/broker/mqtt/harness.ts, for a clean and for a persistent session. That runs the shards, the match
  *    thread and a store in one thread, with a clock that the test advances.
  */
 

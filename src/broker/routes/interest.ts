@@ -62,7 +62,7 @@ import { RangeSender } from './range-sender.js';
  * `isOpen` tells when it is ready.
  *
  * The guarantee excludes subscriptions made during a partition between two nodes, while the partition lasts, and those
- * of nodes that lag by more than 5 s. test/sim/interest simulates all this.
+ * of nodes that lag by more than 5 s. test/support/sim/interest simulates all this.
  *
  * Limits: a full link is sent no changes, and gets the whole set again when it drains. Each node's set costs 80 to 120
  * bytes per filter here, and 8 at its origin. A filter is withdrawn 30 s after its last subscriber has left.

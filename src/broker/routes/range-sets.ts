@@ -68,7 +68,7 @@ class KeySpace {
  * 5. A SUBACK waits until the range's leader, after a linearizable read, has seen its filters pass the same barrier as
  *    those of a live subscription (own-ranges.ts). Any later leader has them in its set from the start.
  *
- * test/sim/interest breaks each rule in turn.
+ * test/support/sim/interest breaks each rule in turn.
  *
  * Limits: the exceptions of the barrier apply (interest.ts). A node that a barrier has not reached lacks the filter until
  * it hears from a leader of the range. A leader's node holds a set twice, because it must be able to list it.

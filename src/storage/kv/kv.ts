@@ -21,7 +21,7 @@ import { compareKeys, copyOf } from './keys.js';
  *   client/        the client and server that carry commands from any node to any range
  *   map/           a small key-value map for operators
  *
- * Both engines pass one contract suite (test/unit/storage/kv/engine.ts).
+ * Both engines pass one contract suite (test/support/unit/storage/kv/engine.ts).
  *
  * Invariants
  * - A reply is sent only after the change it reports is on the disks of a majority, as durable as `storage.durability`

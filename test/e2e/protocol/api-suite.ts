@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { ApiClient } from '../api-client.js';
-import type { Broker } from '../broker.js';
-import { attempt, connackCode, connect, unique } from '../client/client.js';
-import { expectNoWill } from './markers.js';
-import { watcher } from './sessions.js';
+import { ApiClient } from '../../support/e2e/api-client.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { attempt, connackCode, connect, unique } from '../../support/e2e/client/client.js';
+import { expectNoWill } from '../../support/e2e/protocol/markers.js';
+import { watcher } from '../../support/e2e/protocol/sessions.js';
 
 const BANNED = 0x8a;
 const NOT_AUTHORIZED_V3 = 5;

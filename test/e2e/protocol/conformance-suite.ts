@@ -1,9 +1,16 @@
 import { describe, expect, it } from 'vitest';
-import type { Broker } from '../broker.js';
-import { connectBytes, field, packet, properties, u8, u16 } from '../client/bytes.js';
-import { type ConnectOptions, connect, open, unique, VERSION_NAMES, VERSIONS } from '../client/client.js';
-import { TRANSPORTS } from '../client/wire.js';
-import { oneQuick } from '../tiers.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { connectBytes, field, packet, properties, u8, u16 } from '../../support/e2e/client/bytes.js';
+import {
+  type ConnectOptions,
+  connect,
+  open,
+  unique,
+  VERSION_NAMES,
+  VERSIONS,
+} from '../../support/e2e/client/client.js';
+import { TRANSPORTS } from '../../support/e2e/client/wire.js';
+import { oneQuick } from '../../support/e2e/tiers.js';
 
 const QOS = [0, 1, 2] as const;
 const KIB = 1024;

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import type { Broker } from '../broker.js';
-import { connectBytes, field, packet, properties, u8, u16 } from '../client/bytes.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { connectBytes, field, packet, properties, u8, u16 } from '../../support/e2e/client/bytes.js';
 import {
   attempt,
   type ConnectOptions,
@@ -9,8 +9,8 @@ import {
   open,
   unique,
   VERSIONS,
-} from '../client/client.js';
-import { TRANSPORTS } from '../client/wire.js';
+} from '../../support/e2e/client/client.js';
+import { TRANSPORTS } from '../../support/e2e/client/wire.js';
 
 export function connectSuite(broker: Broker): void {
   describe.each(TRANSPORTS)('CONNECT over %s', transport => {

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import type { Broker } from '../broker.js';
-import { connect, sleep, type TestClient, unique, VERSIONS } from '../client/client.js';
-import { expectNoWill, startTimer } from './markers.js';
-import { delayedWill, offline, resume, watcher } from './sessions.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { connect, sleep, type TestClient, unique, VERSIONS } from '../../support/e2e/client/client.js';
+import { expectNoWill, startTimer } from '../../support/e2e/protocol/markers.js';
+import { delayedWill, offline, resume, watcher } from '../../support/e2e/protocol/sessions.js';
 
 /** These tests wait for real time to pass, so declare them in a concurrent block. */
 export function expirySuite(broker: Broker): void {

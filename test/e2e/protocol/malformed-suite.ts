@@ -1,10 +1,10 @@
 import { describe, it } from 'vitest';
-import { cases, randomFor } from '../../seed.js';
-import type { Broker } from '../broker.js';
-import { field, packet, properties, u8, u16 } from '../client/bytes.js';
-import { connect, open, sleep, type TestClient, unique } from '../client/client.js';
-import { TRANSPORTS } from '../client/wire.js';
-import { oneQuick } from '../tiers.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { field, packet, properties, u8, u16 } from '../../support/e2e/client/bytes.js';
+import { connect, open, sleep, type TestClient, unique } from '../../support/e2e/client/client.js';
+import { TRANSPORTS } from '../../support/e2e/client/wire.js';
+import { oneQuick } from '../../support/e2e/tiers.js';
+import { cases, randomFor } from '../../support/seed.js';
 
 const none = Buffer.alloc(0);
 

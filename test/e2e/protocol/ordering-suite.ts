@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import type { Broker } from '../broker.js';
-import { connect, unique } from '../client/client.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { connect, unique } from '../../support/e2e/client/client.js';
 
 export function orderingSuite(broker: Broker): void {
   it.each([0, 1, 2] as const)(

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { type Broker, PEER } from '../broker.js';
-import { field, packet, properties, u16, userProperty } from '../client/bytes.js';
-import { connect, unique, VERSIONS } from '../client/client.js';
-import { TRANSPORTS } from '../client/wire.js';
+import { type Broker, PEER } from '../../support/e2e/broker.js';
+import { field, packet, properties, u16, userProperty } from '../../support/e2e/client/bytes.js';
+import { connect, unique, VERSIONS } from '../../support/e2e/client/client.js';
+import { TRANSPORTS } from '../../support/e2e/client/wire.js';
 
 const QOS = [0, 1, 2] as const;
 

@@ -4,11 +4,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import mqtt from 'mqtt';
 import { afterEach, describe, expect, it } from 'vitest';
-import { findProgram, lacksProgram } from '../../requirements.js';
-import { type Broker, freePort, PEER } from '../broker.js';
-import { connect, unique } from '../client/client.js';
-import { eventually, until } from '../deadline.js';
-import { oneQuick } from '../tiers.js';
+import { type Broker, freePort, PEER } from '../../support/e2e/broker.js';
+import { connect, unique } from '../../support/e2e/client/client.js';
+import { eventually, until } from '../../support/e2e/deadline.js';
+import { oneQuick } from '../../support/e2e/tiers.js';
+import { findProgram, lacksProgram } from '../../support/requirements.js';
 
 export function realClientsSuite(broker: Broker): void {
   describe('MQTT.js', () => {

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import type { Broker } from '../broker.js';
-import { connect, unique } from '../client/client.js';
-import { SLOW } from '../tiers.js';
-import { delayedWill, offline, resume } from './sessions.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { connect, unique } from '../../support/e2e/client/client.js';
+import { delayedWill, offline, resume } from '../../support/e2e/protocol/sessions.js';
+import { SLOW } from '../../support/e2e/tiers.js';
 
 /** Stores something in a broker, and returns the check to make after the restart. */
 type Preparation = (broker: Broker) => Promise<() => Promise<void>>;

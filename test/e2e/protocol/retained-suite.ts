@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import type { Broker } from '../broker.js';
-import { connect, unique, VERSIONS } from '../client/client.js';
-import { LONG } from '../tiers.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { connect, unique, VERSIONS } from '../../support/e2e/client/client.js';
+import { LONG } from '../../support/e2e/tiers.js';
 
 export function retainedSuite(broker: Broker): void {
   it.each(VERSIONS)(

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import type { Broker } from '../broker.js';
-import { connect, unique, VERSIONS } from '../client/client.js';
-import { offline, resume } from './sessions.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { connect, unique, VERSIONS } from '../../support/e2e/client/client.js';
+import { offline, resume } from '../../support/e2e/protocol/sessions.js';
 
 const QOS = [1, 2] as const;
 /** This is more than the default of limits.queueMessagesMax. */

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import type { Broker } from '../broker.js';
-import { connect, type TestClient, unique, VERSIONS } from '../client/client.js';
-import { until } from '../deadline.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { connect, type TestClient, unique, VERSIONS } from '../../support/e2e/client/client.js';
+import { until } from '../../support/e2e/deadline.js';
 
 /** Receives and acknowledges messages until the clients have `count` together and no more are on their way. */
 async function drainUntil(clients: TestClient[], count: number): Promise<string[][]> {

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import type { Broker } from '../broker.js';
-import { field, packet, properties, u8, u16 } from '../client/bytes.js';
-import { connect, type TestClient, unique, VERSIONS } from '../client/client.js';
-import { TRANSPORTS } from '../client/wire.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { field, packet, properties, u8, u16 } from '../../support/e2e/client/bytes.js';
+import { connect, type TestClient, unique, VERSIONS } from '../../support/e2e/client/client.js';
+import { TRANSPORTS } from '../../support/e2e/client/wire.js';
 
 /** Publishes to each topic and returns the topics that reached the client, in order. */
 async function reaching(client: TestClient, topics: string[]): Promise<string[]> {

@@ -1,8 +1,8 @@
 import { describe, it } from 'vitest';
-import { brokerOf, expectPrograms } from '../../model/model.js';
-import { cases } from '../../seed.js';
-import type { Broker } from '../broker.js';
-import { SLOW } from '../tiers.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { SLOW } from '../../support/e2e/tiers.js';
+import { brokerOf, expectPrograms } from '../../support/model/model.js';
+import { cases } from '../../support/seed.js';
 import { apiSuite } from './api-suite.js';
 import { connectSuite } from './connect-suite.js';
 import { expirySuite } from './expiry-suite.js';

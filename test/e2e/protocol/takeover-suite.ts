@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import type { Broker } from '../broker.js';
-import { connect, open, unique, VERSIONS } from '../client/client.js';
-import { until } from '../deadline.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { connect, open, unique, VERSIONS } from '../../support/e2e/client/client.js';
+import { until } from '../../support/e2e/deadline.js';
 
 export function takeoverSuite(broker: Broker): void {
   it.each(VERSIONS)(

@@ -1,7 +1,7 @@
 import tls from 'node:tls';
 import { expect, it } from 'vitest';
-import type { Broker } from '../broker.js';
-import { connect, open } from '../client/client.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { connect, open } from '../../support/e2e/client/client.js';
 
 const SECURE = ['tls', 'wss'] as const;
 

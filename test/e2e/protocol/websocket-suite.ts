@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import type { Broker } from '../broker.js';
-import { connectBytes, field, packet, u8, u16 } from '../client/bytes.js';
-import { attempt, connect, open, type TestClient, unique } from '../client/client.js';
-import { OPCODE, UpgradeRefused, type WebWire } from '../client/web-wire.js';
-import { until } from '../deadline.js';
-import { expectNoWill } from './markers.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { connectBytes, field, packet, u8, u16 } from '../../support/e2e/client/bytes.js';
+import { attempt, connect, open, type TestClient, unique } from '../../support/e2e/client/client.js';
+import { OPCODE, UpgradeRefused, type WebWire } from '../../support/e2e/client/web-wire.js';
+import { until } from '../../support/e2e/deadline.js';
+import { expectNoWill } from '../../support/e2e/protocol/markers.js';
 
 function webWire(client: TestClient): WebWire {
   return client.wire as WebWire;

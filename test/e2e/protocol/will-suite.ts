@@ -1,10 +1,10 @@
 import mqtt, { type MqttClient } from 'mqtt';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { blocks } from '../../markdown.js';
-import type { Broker } from '../broker.js';
-import { attempt, connackCode, connect, unique, VERSIONS } from '../client/client.js';
-import { expectNoWill } from './markers.js';
-import { delayedWill, watcher } from './sessions.js';
+import type { Broker } from '../../support/e2e/broker.js';
+import { attempt, connackCode, connect, unique, VERSIONS } from '../../support/e2e/client/client.js';
+import { expectNoWill } from '../../support/e2e/protocol/markers.js';
+import { delayedWill, watcher } from '../../support/e2e/protocol/sessions.js';
+import { blocks } from '../../support/markdown.js';
 
 export function willSuite(broker: Broker): void {
   it("shows a device's status as the manual's recipe says", async () => {

@@ -5,11 +5,11 @@ import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { parseAllDocuments } from 'yaml';
-import { blocks } from '../../markdown.js';
-import { lacks } from '../../requirements.js';
-import { imageOf, quoted } from './image.js';
-import { findKubernetes, KubernetesApi } from './kubernetes.js';
-import { lacksShell, MACHINES, paste } from './shell.js';
+import { imageOf, quoted } from '../../support/long/release/image.js';
+import { findKubernetes, KubernetesApi } from '../../support/long/release/kubernetes.js';
+import { lacksShell, MACHINES, paste } from '../../support/long/release/shell.js';
+import { blocks } from '../../support/markdown.js';
+import { lacks } from '../../support/requirements.js';
 
 const CHART = resolve('docs/deploy/helm');
 /** The name is short because it becomes part of the name of a network interface. */

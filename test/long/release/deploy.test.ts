@@ -10,12 +10,12 @@ import { join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
-import { sleep } from '../../e2e/client/client.js';
-import { eventually } from '../../e2e/deadline.js';
-import { blocks } from '../../markdown.js';
-import { lacksProgram } from '../../requirements.js';
-import { imageOf, quoted } from './image.js';
-import { lacksShell, MACHINES, paste } from './shell.js';
+import { sleep } from '../../support/e2e/client/client.js';
+import { eventually } from '../../support/e2e/deadline.js';
+import { imageOf, quoted } from '../../support/long/release/image.js';
+import { lacksShell, MACHINES, paste } from '../../support/long/release/shell.js';
+import { blocks } from '../../support/markdown.js';
+import { lacksProgram } from '../../support/requirements.js';
 
 const HEARTBEAT = 'WATCHDOG=1';
 const WATCHDOG_MS = 400;

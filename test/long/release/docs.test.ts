@@ -9,10 +9,10 @@ import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { packageVersion } from '../../../src/common/base/io/version.js';
-import { SMOKE } from '../../e2e/tiers.js';
-import { blocks } from '../../markdown.js';
-import { lacksProgram } from '../../requirements.js';
-import { lacksShell, MACHINES, paste as runPasted } from './shell.js';
+import { SMOKE } from '../../support/e2e/tiers.js';
+import { lacksShell, MACHINES, paste as runPasted } from '../../support/long/release/shell.js';
+import { blocks } from '../../support/markdown.js';
+import { lacksProgram } from '../../support/requirements.js';
 
 const noShell = await lacksShell();
 let directory: string;

@@ -1,7 +1,7 @@
 /** The configuration with which earlier-tests.test.ts runs vitest in the files of the previous release. */
 import { realpathSync } from 'node:fs';
 import { defineConfig, type Plugin } from 'vitest/config';
-import { DEADLINE_MS } from '../../e2e/deadline.js';
+import { DEADLINE_MS } from '../../support/e2e/deadline.js';
 
 /**
  * Tests call the commands and the plugin interface through these modules, which come from today's build. All other source

@@ -11,10 +11,10 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { configMarkdown } from '../../../src/broker/config/keys.js';
-import { SEED } from '../../seed.js';
-import { RunningCommand } from '../../unit/program/cli/command.js';
-import { lacksCommit, PREVIOUS_RELEASE } from '../old-releases.js';
-import { EXCEPTIONS, SUITES } from './earlier-tests.js';
+import { lacksCommit, PREVIOUS_RELEASE } from '../../support/long/old-releases.js';
+import { EXCEPTIONS, SUITES } from '../../support/long/release/earlier-tests.js';
+import { SEED } from '../../support/seed.js';
+import { RunningCommand } from '../../support/unit/program/cli/command.js';
 
 /** Returns a folder with the release's files, in which `dist` and the name `shoalmq` lead to today's build. */
 function unpack(): string {

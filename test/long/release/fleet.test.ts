@@ -4,8 +4,8 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { blocks } from '../../markdown.js';
-import { lacksShell, paste } from './shell.js';
+import { lacksShell, paste } from '../../support/long/release/shell.js';
+import { blocks } from '../../support/markdown.js';
 
 const PAGE = 'docs/fleet.md';
 const IMAGE = 'tracker-2.1.bin';

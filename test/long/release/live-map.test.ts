@@ -11,20 +11,20 @@ import { join, resolve } from 'node:path';
 import { SignJWT } from 'jose';
 import { chromium, type Page } from 'playwright-core';
 import { afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { ApiClient } from '../../e2e/api-client.js';
-import { freePort } from '../../e2e/broker.js';
-import { connect } from '../../e2e/client/client.js';
+import { ApiClient } from '../../support/e2e/api-client.js';
+import { freePort } from '../../support/e2e/broker.js';
+import { connect } from '../../support/e2e/client/client.js';
 import {
   ClusterHost,
   expectReplicated,
   expectWhole,
   startAll,
   stopAfterAll,
-} from '../../e2e/cluster-host.js';
-import { eventually } from '../../e2e/deadline.js';
-import { blocks } from '../../markdown.js';
-import { findProgram, lacksProgram } from '../../requirements.js';
-import { QUIET } from '../browser.js';
+} from '../../support/e2e/cluster-host.js';
+import { eventually } from '../../support/e2e/deadline.js';
+import { QUIET } from '../../support/long/browser.js';
+import { blocks } from '../../support/markdown.js';
+import { findProgram, lacksProgram } from '../../support/requirements.js';
 
 const PAGE = 'docs/live-map.md';
 const KEY = 'f'.repeat(64);

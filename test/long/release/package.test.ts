@@ -9,11 +9,11 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { SMOKE } from '../../e2e/tiers.js';
-import { linksOf } from '../../markdown.js';
-import { lacksProgram } from '../../requirements.js';
-import { RunningCommand } from '../../unit/program/cli/command.js';
-import { featureSuite } from './features.js';
+import { SMOKE } from '../../support/e2e/tiers.js';
+import { featureSuite } from '../../support/long/release/features.js';
+import { linksOf } from '../../support/markdown.js';
+import { lacksProgram } from '../../support/requirements.js';
+import { RunningCommand } from '../../support/unit/program/cli/command.js';
 
 const INSTALLED_MB_MAX = 170;
 const FREE_PORTS = ['listeners.tcp.port=0', 'listeners.ws.port=0', 'metrics.port=0'];

@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { lacksProgram } from '../../requirements.js';
+import { lacksProgram } from '../../support/requirements.js';
 
 const RULES = resolve('docs/deploy/prometheus-alerts.yaml');
 

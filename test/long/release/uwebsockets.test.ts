@@ -4,7 +4,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { lacksProgram } from '../../requirements.js';
+import { lacksProgram } from '../../support/requirements.js';
 
 const DOCKERFILE = readFileSync('docs/deploy/Dockerfile', 'utf8').replaceAll('\\\n', '');
 const ARGS = Object.fromEntries([...DOCKERFILE.matchAll(/^ARG (\w+)=(.*)$/gm)].map(([, ...pair]) => pair));

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { sectionOf } from '../../markdown.js';
-import { ALLOWANCES } from './allowances.js';
-import { judge } from './oracle.js';
-import { Scene } from './scene.js';
+import { sectionOf } from '../../support/markdown.js';
+import { ALLOWANCES } from '../../support/model/life/allowances.js';
+import { judge } from '../../support/model/life/oracle.js';
+import { Scene } from '../../support/model/life/scene.js';
 
 it('gives each allowance its own name', () => {
   expect(new Set(ALLOWANCES.map(({ name }) => name)).size).toBe(ALLOWANCES.length);

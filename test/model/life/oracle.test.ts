@@ -1,9 +1,9 @@
 /** Shows that each rule of the oracle can fail. The table in allowances.ts has the counter-tests of its exceptions. */
 import { describe, expect, it } from 'vitest';
-import type { Connection, Round } from './history.js';
-import { judge } from './oracle.js';
-import { SMALL_TENANT } from './plan.js';
-import { CLEAN, killOf, lossOf, PROFILE, Scene } from './scene.js';
+import type { Connection, Round } from '../../support/model/life/history.js';
+import { judge } from '../../support/model/life/oracle.js';
+import { SMALL_TENANT } from '../../support/model/life/plan.js';
+import { CLEAN, killOf, lossOf, PROFILE, Scene } from '../../support/model/life/scene.js';
 
 /** Returns the rules that a scene breaks if its round has these further properties. */
 function broken(scene: Scene, effects: Partial<Round> = {}): string[] {

@@ -3,9 +3,9 @@ import { HostLinks, InboundLink } from '../../../src/broker/session-dict/links.j
 import { BATCH_VERSION } from '../../../src/broker/session-dict/messages.js';
 import { Registrar } from '../../../src/broker/session-dict/registrar.js';
 import { SessionDict } from '../../../src/broker/session-dict/session-dict.js';
-import { SEED } from '../../seed.js';
-import { mustHold, mustRepeat } from '../replay.js';
-import { IDS_SCENARIOS, playIds } from './scenarios.js';
+import { SEED } from '../../support/seed.js';
+import { IDS_SCENARIOS, playIds } from '../../support/sim/client-ids/scenarios.js';
+import { mustHold, mustRepeat } from '../../support/sim/replay.js';
 
 /** The number of further seeds that the release tests play of a scenario, if it is more than one. */
 const LONG_SEEDS: Readonly<Record<string, number>> = { 'ids-chaos': 20 };

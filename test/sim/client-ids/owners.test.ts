@@ -8,8 +8,8 @@ import {
   overriding,
   UNCHECKED,
 } from '../../../src/common/contract/owner.js';
-import type { IdsHost, SimConnection } from './host.js';
-import { IdsWorld } from './world.js';
+import type { IdsHost, SimConnection } from '../../support/sim/client-ids/host.js';
+import { IdsWorld } from '../../support/sim/client-ids/world.js';
 
 function open() {
   const world = new IdsWorld({ seed: 1, hosts: 3 }, 12);

@@ -1,12 +1,12 @@
 /** Links between single nodes break while clients publish on every node. All times are virtual. */
 import { describe, expect, it } from 'vitest';
 import { SERVICE } from '../../../src/storage/kv/keys.js';
-import { LONG } from '../../e2e/tiers.js';
-import { cases, SEED } from '../../seed.js';
-import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
-import type { WholeNode } from './node.js';
-import { ClientSocket } from './socket.js';
-import { DeviceWorld } from './world.js';
+import { LONG } from '../../support/e2e/tiers.js';
+import { cases, SEED } from '../../support/seed.js';
+import type { WholeNode } from '../../support/sim/devices/node.js';
+import { ClientSocket } from '../../support/sim/devices/socket.js';
+import { DeviceWorld } from '../../support/sim/devices/world.js';
+import type { AnyPacket } from '../../support/unit/broker/mqtt/fake-socket.js';
 
 const SERVED_MS = 20_000;
 /** A publisher whose next node has a broken link too waits there for up to this long, and then moves again. */

@@ -2,10 +2,10 @@
 import { expect, it } from 'vitest';
 import { TIMINGS } from '../../../src/common/base/timings.js';
 import { ATTACHES_MAX } from '../../../src/storage/inbox/attach/attach-lines.js';
-import { LONG } from '../../e2e/tiers.js';
-import { randomFor } from '../../seed.js';
-import { ClientSocket } from './socket.js';
-import { DeviceWorld } from './world.js';
+import { LONG } from '../../support/e2e/tiers.js';
+import { randomFor } from '../../support/seed.js';
+import { ClientSocket } from '../../support/sim/devices/socket.js';
+import { DeviceWorld } from '../../support/sim/devices/world.js';
 
 const PERSISTENT = { protocolVersion: 5, clean: false, properties: { sessionExpiryInterval: 3600 } };
 const willOf = (at: number) => ({ topic: `device ${at}`, payload: 'offline', qos: 1, retain: true });

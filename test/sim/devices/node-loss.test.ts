@@ -4,12 +4,12 @@ import { expect, it } from 'vitest';
 import { STOP_SLICE } from '../../../src/broker/mqtt/server/thread-stop.js';
 import { ENDS_AT_STOP_MAX } from '../../../src/broker/mqtt/session/closing.js';
 import { STOP_GRACE_MS } from '../../../src/common/contract/session-dict.js';
-import { randomFor } from '../../seed.js';
-import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
-import { PEER } from '../sessions/front.js';
-import type { WholeNode } from './node.js';
-import { ClientSocket } from './socket.js';
-import { DeviceWorld } from './world.js';
+import { randomFor } from '../../support/seed.js';
+import type { WholeNode } from '../../support/sim/devices/node.js';
+import { ClientSocket } from '../../support/sim/devices/socket.js';
+import { DeviceWorld } from '../../support/sim/devices/world.js';
+import { PEER } from '../../support/sim/sessions/front.js';
+import type { AnyPacket } from '../../support/unit/broker/mqtt/fake-socket.js';
 
 const PERSISTENT = { clean: false, properties: { sessionExpiryInterval: 3600 } };
 /** The others notice the loss of a node, and publish its due wills, within this time. */

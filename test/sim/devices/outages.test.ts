@@ -1,12 +1,12 @@
 /** Clients publish while the store's refusals for a missing majority are on their way. All times are virtual. */
 import { expect, it } from 'vitest';
 import { TIMINGS } from '../../../src/common/base/timings.js';
-import { randomFor } from '../../seed.js';
-import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
-import { PEER } from '../sessions/front.js';
-import type { WholeNode } from './node.js';
-import { ClientSocket } from './socket.js';
-import { DeviceWorld } from './world.js';
+import { randomFor } from '../../support/seed.js';
+import type { WholeNode } from '../../support/sim/devices/node.js';
+import { ClientSocket } from '../../support/sim/devices/socket.js';
+import { DeviceWorld } from '../../support/sim/devices/world.js';
+import { PEER } from '../../support/sim/sessions/front.js';
+import type { AnyPacket } from '../../support/unit/broker/mqtt/fake-socket.js';
 
 const STEP_MS = 50;
 const STEPS = 16;

@@ -1,11 +1,11 @@
 /** The statuses of devices whose node is paused or killed, on three whole nodes. All times are virtual. */
 import { describe, expect, it } from 'vitest';
 import { DROP, DROPS } from '../../../src/common/base/metrics.js';
-import { randomFor } from '../../seed.js';
-import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
-import type { WholeNode } from './node.js';
-import { ClientSocket } from './socket.js';
-import { DeviceWorld } from './world.js';
+import { randomFor } from '../../support/seed.js';
+import type { WholeNode } from '../../support/sim/devices/node.js';
+import { ClientSocket } from '../../support/sim/devices/socket.js';
+import { DeviceWorld } from '../../support/sim/devices/world.js';
+import type { AnyPacket } from '../../support/unit/broker/mqtt/fake-socket.js';
 
 const PERSISTENT = { clean: false, properties: { sessionExpiryInterval: 3600 } };
 /** The others notice the loss of a node, and publish its due wills, within this time. */

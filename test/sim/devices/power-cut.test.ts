@@ -4,11 +4,11 @@ import { expect, it } from 'vitest';
 import { DEFAULT_GRACE } from '../../../src/common/base/reconnect-grace.js';
 import { type Authenticator, acceptAll } from '../../../src/common/plugin/plugin.js';
 import { SERVICE } from '../../../src/storage/kv/keys.js';
-import { randomFor } from '../../seed.js';
-import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
-import type { WholeNode } from './node.js';
-import { ClientSocket } from './socket.js';
-import { DeviceWorld, type NodeSettings } from './world.js';
+import { randomFor } from '../../support/seed.js';
+import type { WholeNode } from '../../support/sim/devices/node.js';
+import { ClientSocket } from '../../support/sim/devices/socket.js';
+import { DeviceWorld, type NodeSettings } from '../../support/sim/devices/world.js';
+import type { AnyPacket } from '../../support/unit/broker/mqtt/fake-socket.js';
 
 /** A cluster forms again, and publishes the wills that are due, within this time. */
 const PUBLISHED_MS = 30_000;

@@ -1,8 +1,8 @@
 /** Races of a SUBSCRIBE with retained messages from another node. All times are virtual. */
 import { expect, it } from 'vitest';
-import { connect, cutAllClients } from '../../e2e/client/client.js';
-import { targetOf } from './wire.js';
-import { DeviceWorld } from './world.js';
+import { connect, cutAllClients } from '../../support/e2e/client/client.js';
+import { targetOf } from '../../support/sim/devices/wire.js';
+import { DeviceWorld } from '../../support/sim/devices/world.js';
 
 const LINK_MS = 5;
 

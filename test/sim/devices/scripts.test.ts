@@ -1,12 +1,12 @@
 /** The faults of old connections, step by step on three whole nodes. All times are virtual. */
 import { describe, expect, it, vi } from 'vitest';
 import { DROP, DROPS, WILLS } from '../../../src/common/base/metrics.js';
-import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
-import { PEER } from '../sessions/front.js';
-import { STEADY_DELAYS } from './delays.js';
-import type { WholeNode } from './node.js';
-import { ClientSocket } from './socket.js';
-import { DeviceWorld } from './world.js';
+import { STEADY_DELAYS } from '../../support/sim/devices/delays.js';
+import type { WholeNode } from '../../support/sim/devices/node.js';
+import { ClientSocket } from '../../support/sim/devices/socket.js';
+import { DeviceWorld } from '../../support/sim/devices/world.js';
+import { PEER } from '../../support/sim/sessions/front.js';
+import type { AnyPacket } from '../../support/unit/broker/mqtt/fake-socket.js';
 
 const LONG = { tags: ['long'] };
 const PERSISTENT = { clean: false, properties: { sessionExpiryInterval: 3600 } };

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { lose } from './scenarios.js';
-import { DisasterWorld } from './world.js';
+import { lose } from '../../support/sim/disasters/scenarios.js';
+import { DisasterWorld } from '../../support/sim/disasters/world.js';
 
 describe('a lost node', { tags: 'long' }, () => {
   it('returns with its disk only if the cluster has not recreated its data', () => {

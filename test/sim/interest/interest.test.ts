@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import { flagsOf, playRun } from '../playable.js';
-import { mustHold } from '../replay.js';
-import { describeSuite } from '../tiers.js';
+import { flagsOf, playRun } from '../../support/sim/playable.js';
+import { mustHold } from '../../support/sim/replay.js';
+import { describeSuite } from '../../support/sim/tiers.js';
 
 const suite = await describeSuite('interest');
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { World } from '../world.js';
-import { SimThread } from './thread.js';
-import { InterestWorld } from './world.js';
+import { SimThread } from '../../support/sim/interest/thread.js';
+import { InterestWorld } from '../../support/sim/interest/world.js';
+import { World } from '../../support/sim/world.js';
 
 describe('a simulated thread', () => {
   it('keeps the order of a source at the moment at which its pause ends', () => {

@@ -12,9 +12,9 @@ import { Directives } from '../../../src/cluster/rpc/traffic.js';
 import type { Underlay } from '../../../src/cluster/underlay/underlay.js';
 import type { Env } from '../../../src/common/base/env.js';
 import type { HybridClock } from '../../../src/common/base/hlc.js';
-import { Mail } from './mail.js';
-import { Riders } from './riders.js';
-import { OVERLAY_SCENARIOS, playOverlay } from './scenarios.js';
+import { Mail } from '../../support/sim/overlay/mail.js';
+import { Riders } from '../../support/sim/overlay/riders.js';
+import { OVERLAY_SCENARIOS, playOverlay } from '../../support/sim/overlay/scenarios.js';
 
 /** Changes the outputs of an overlay on their way to the rider. */
 type Change = (outputs: readonly AgentOutput[]) => readonly AgentOutput[];

@@ -1,3 +1,3 @@
-import { describeSuite } from '../tiers.js';
+import { describeSuite } from '../../support/sim/tiers.js';
 
 await describeSuite('kv');

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { MemoryEngine } from '../../../src/storage/kv/engine/memory-engine.js';
 import { wholeService } from '../../../src/storage/kv/kv.js';
-import { LEDGER, LedgerRange, LedgerTruth } from './ledger.js';
+import { LEDGER, LedgerRange, LedgerTruth } from '../../support/sim/ranges/ledger.js';
 
 const QUEUE = 7;
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { Link, type LinkClient } from './link.js';
-import { RULES, SessionWorld } from './world.js';
+import { Link, type LinkClient } from '../../support/sim/sessions/link.js';
+import { RULES, SessionWorld } from '../../support/sim/sessions/world.js';
 
 /** Connects a client to one node, and lets a CONNECT of the same client at another node take its session. */
 function takeSession(isAbandoned: boolean): Link {

@@ -2,7 +2,7 @@ import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { HostRecord } from '../../../src/cluster/underlay/message.js';
 import type { HostEvent, HostView } from '../../../src/cluster/underlay/underlay.js';
-import { idHash, percentile, ViewReplay } from './checkers.js';
+import { idHash, percentile, ViewReplay } from '../../support/sim/underlay/checkers.js';
 
 const SELF = 1;
 

@@ -2,9 +2,9 @@ import { describe, expect, it } from 'vitest';
 import type { HostEvent, Ready, Underlay, UnderlayTiming } from '../../../src/cluster/underlay/underlay.js';
 import type { View } from '../../../src/cluster/underlay/view/view.js';
 import type { Env } from '../../../src/common/base/env.js';
-import { LONG } from '../../e2e/tiers.js';
-import type { SimMachine, Upper } from './host.js';
-import { play, SCENARIOS } from './scenarios.js';
+import { LONG } from '../../support/e2e/tiers.js';
+import type { SimMachine, Upper } from '../../support/sim/underlay/host.js';
+import { play, SCENARIOS } from '../../support/sim/underlay/scenarios.js';
 
 /**
  * Shows that the checkers can fail. Each test gives the underlay one defect, and the scenario must report it with the

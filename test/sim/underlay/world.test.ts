@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from 'vitest';
-import { up } from './story.js';
-import { Cluster } from './world.js';
+import { up } from '../../support/sim/underlay/story.js';
+import { Cluster } from '../../support/sim/underlay/world.js';
 
 describe('a simulated host', () => {
   it('splits a datagram that is larger than its estimate', () => {

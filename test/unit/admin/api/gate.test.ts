@@ -18,7 +18,7 @@ import { sessionRoutes } from '../../../../src/admin/api/session-routes.js';
 import { route } from '../../../../src/admin/control/route.js';
 import { ApiKeys, parseKeysFile } from '../../../../src/admin/ops/access/keys.js';
 import { Records, RecordsError } from '../../../../src/broker/records/records.js';
-import { call, SILENT } from './calls.js';
+import { call, SILENT } from '../../../support/unit/admin/api/calls.js';
 
 const TOKEN = 't'.repeat(43);
 const HERE = '10.0.0.1';

@@ -4,7 +4,7 @@ import { z } from 'zod';
 import { BODY_DEPTH_MAX, BODY_VALUES_MAX, bodyShapeError } from '../../../../src/admin/api/body-shape.js';
 import { routeTable } from '../../../../src/admin/api/table.js';
 import { RECORDS_MAX } from '../../../../src/broker/records/budgets.js';
-import { call } from './calls.js';
+import { call } from '../../../support/unit/admin/api/calls.js';
 
 const ROUTES = await routeTable({ context: { use: () => ({}) } } as never);
 const routeOf = (path: string) => ROUTES.find(one => one.method === 'POST' && one.path === path)!;

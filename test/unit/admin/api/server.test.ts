@@ -24,10 +24,10 @@ import {
   tokenFile,
 } from '../../../../src/admin/api/io/token.js';
 import { loadConfig } from '../../../../src/broker/config/config.js';
-import { freePort } from '../../../e2e/broker.js';
-import { DEADLINE_MS, eventually } from '../../../e2e/deadline.js';
-import { IS_POSIX } from '../../../requirements.js';
-import { type Handler, serveHandlers } from './calls.js';
+import { freePort } from '../../../support/e2e/broker.js';
+import { DEADLINE_MS, eventually } from '../../../support/e2e/deadline.js';
+import { IS_POSIX } from '../../../support/requirements.js';
+import { type Handler, serveHandlers } from '../../../support/unit/admin/api/calls.js';
 
 const TOKEN = 'a'.repeat(43);
 const bodies: unknown[] = [];

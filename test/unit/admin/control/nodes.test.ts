@@ -4,10 +4,10 @@ import { z } from 'zod';
 import type { ClusterContext } from '../../../../src/admin/control/cluster.js';
 import { NOTHING, Nodes, nodeRequest, type ServiceOptions } from '../../../../src/admin/control/nodes.js';
 import { AssertionError } from '../../../../src/common/base/assert.js';
-import { SEED } from '../../../seed.js';
-import { Cluster, type Host } from '../../cluster/overlay/cluster.js';
-import { World } from '../../cluster/rpc/world.js';
-import { NO_LOG } from '../../storage/kv/store-harness.js';
+import { SEED } from '../../../support/seed.js';
+import { Cluster, type Host } from '../../../support/unit/cluster/overlay/cluster.js';
+import { World } from '../../../support/unit/cluster/rpc/world.js';
+import { NO_LOG } from '../../../support/unit/storage/kv/store-harness.js';
 
 const greeting = (handle: (name: string) => string | undefined | Promise<string>) => ({
   greet: nodeRequest({

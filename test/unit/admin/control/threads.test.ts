@@ -5,7 +5,7 @@ import { type Envelope, MainThread, threadMessage } from '../../../../src/admin/
 import { AssertionError } from '../../../../src/common/base/assert.js';
 import { ShoalError } from '../../../../src/common/base/errors.js';
 import { CounterBlock } from '../../../../src/common/base/metrics.js';
-import { NO_LOG } from '../../storage/kv/store-harness.js';
+import { NO_LOG } from '../../../support/unit/storage/kv/store-harness.js';
 
 const DOUBLE = threadMessage<number, number>('double');
 const BANS = threadMessage<string[]>('bans');

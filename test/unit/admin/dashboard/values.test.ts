@@ -15,7 +15,7 @@ import {
 } from '../../../../src/admin/dashboard/values/live-tree.js';
 import { amountText, parseAmount } from '../../../../src/common/base/units.js';
 import { matches as brokerMatches } from '../../../../src/common/topic/topic.js';
-import { blocks } from '../../../markdown.js';
+import { blocks } from '../../../support/markdown.js';
 
 const joined = (text: string, isCut = false) =>
   jsonLines(text, isCut)

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { AclAuthorizer } from '../../../../src/broker/auth/acl.js';
 import { DENY, parseAcl, READ } from '../../../../src/broker/auth/acl-file.js';
 import type { Identity } from '../../../../src/common/plugin/plugin.js';
-import { cases } from '../../../seed.js';
+import { cases } from '../../../support/seed.js';
 
 function client(user: string, clientId = 'c1', tenant = 'default'): Identity {
   return { tenant, user, clientId, attributes: {} };

@@ -3,7 +3,7 @@ import { withPermits } from '../../../../src/broker/auth/permits.js';
 import { restoreLogin, saveLogin } from '../../../../src/broker/auth/saved-login.js';
 import { DROP, DROPS } from '../../../../src/common/base/metrics.js';
 import { acceptAll, type Identity } from '../../../../src/common/plugin/plugin.js';
-import { fileWith, startRig } from './chain/rig.js';
+import { fileWith, startRig } from '../../../support/unit/broker/auth/chain/rig.js';
 
 const WILL = { topic: 'door', payload: 'gone', qos: 1, retain: false };
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { Decoder } from '../../../../src/broker/codec/decoder.js';
-import { RecordingSink } from './recording-sink.js';
+import { RecordingSink } from '../../../support/unit/broker/codec/recording-sink.js';
 
 const LIMITS = { packetBytesMax: 100, connectBytesMax: 50 };
 

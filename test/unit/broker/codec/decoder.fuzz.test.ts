@@ -2,9 +2,15 @@ import * as fc from 'fast-check';
 import { generate, type Packet } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import { Decoder } from '../../../../src/broker/codec/decoder.js';
-import { cases, SEED } from '../../../seed.js';
-import { clientPacket, connectPacket } from './packet-arbitrary.js';
-import { CONNECT_BYTES, connected, decodeAll, type Recorded, RecordingSink } from './recording-sink.js';
+import { cases, SEED } from '../../../support/seed.js';
+import { clientPacket, connectPacket } from '../../../support/unit/broker/codec/packet-arbitrary.js';
+import {
+  CONNECT_BYTES,
+  connected,
+  decodeAll,
+  type Recorded,
+  RecordingSink,
+} from '../../../support/unit/broker/codec/recording-sink.js';
 
 /** Hostile and torn input: nothing throws, nothing hangs, memory stays with what arrived, one violation at most. */
 

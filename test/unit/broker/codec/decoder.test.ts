@@ -1,7 +1,13 @@
 import { describe, expect, it } from 'vitest';
 import type { ConnectPacket, ControlPacket } from '../../../../src/broker/codec/codec.js';
 import { Decoder } from '../../../../src/broker/codec/decoder.js';
-import { CONNECT_BYTES, connected, decodeAll, LIMITS, RecordingSink } from './recording-sink.js';
+import {
+  CONNECT_BYTES,
+  connected,
+  decodeAll,
+  LIMITS,
+  RecordingSink,
+} from '../../../support/unit/broker/codec/recording-sink.js';
 
 type Version = 0 | 3 | 4 | 5;
 

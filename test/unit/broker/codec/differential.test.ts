@@ -2,9 +2,13 @@ import * as fc from 'fast-check';
 import { generate, type Packet } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import type { UserProperty } from '../../../../src/broker/codec/codec.js';
-import { cases } from '../../../seed.js';
-import { clientPacket, connectPacket, type Version } from './packet-arbitrary.js';
-import { decodeAll, type Recorded } from './recording-sink.js';
+import { cases } from '../../../support/seed.js';
+import {
+  clientPacket,
+  connectPacket,
+  type Version,
+} from '../../../support/unit/broker/codec/packet-arbitrary.js';
+import { decodeAll, type Recorded } from '../../../support/unit/broker/codec/recording-sink.js';
 
 /**
  * Checks that the decoder reads every packet that mqtt-packet generates. encoder.test.ts covers the other direction.

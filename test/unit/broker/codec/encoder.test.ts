@@ -21,8 +21,14 @@ import {
   encodeUnsupportedVersion,
   PINGRESP_BYTES,
 } from '../../../../src/broker/codec/encoder.js';
-import { cases } from '../../../seed.js';
-import { authInput, connackInput, disconnectInput, packetId, versions } from './packet-arbitrary.js';
+import { cases } from '../../../support/seed.js';
+import {
+  authInput,
+  connackInput,
+  disconnectInput,
+  packetId,
+  versions,
+} from '../../../support/unit/broker/codec/packet-arbitrary.js';
 
 // biome-ignore lint/suspicious/noExplicitAny: the shapes are mqtt-packet's, which differ by command.
 type AnyPacket = any;

@@ -8,9 +8,9 @@ import {
   writePublish,
 } from '../../../../src/broker/codec/publish-encoder.js';
 import { canPassThrough, type PublishView } from '../../../../src/broker/codec/publish-view.js';
-import { cases } from '../../../seed.js';
-import { outgoing, publishPacket, versions } from './packet-arbitrary.js';
-import { connected } from './recording-sink.js';
+import { cases } from '../../../support/seed.js';
+import { outgoing, publishPacket, versions } from '../../../support/unit/broker/codec/packet-arbitrary.js';
+import { connected } from '../../../support/unit/broker/codec/recording-sink.js';
 
 /** Where the property block of a PUBLISH that mqtt-packet generated lies. */
 function viewOf(version: 3 | 4 | 5, packet: Buffer): PublishView {

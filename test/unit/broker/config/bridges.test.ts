@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { loadConfig, withoutSecrets } from '../../../../src/broker/config/config.js';
 import { translateBridges } from '../../../../src/broker/config/mosquitto-bridges.js';
 import { parseMosquittoConf } from '../../../../src/broker/config/mosquitto-conf.js';
-import { bridgeSettings } from '../../integrations/bridge/settings.js';
+import { bridgeSettings } from '../../../support/unit/integrations/bridge/settings.js';
 
 const VALID = { url: 'mqtt://far', topics: [{ filter: 'a/#' }], username: 'u', password: 'hunter2' };
 const load = (more: object) =>

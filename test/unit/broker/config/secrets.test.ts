@@ -11,9 +11,9 @@ import { readSecrets } from '../../../../src/integrations/connector/io/secrets.j
 import { readLine } from '../../../../src/program/cli/prompt.js';
 import { suggestionFor, withoutOptionValue } from '../../../../src/program/cli/suggestions.js';
 import { checkListenerFiles } from '../../../../src/program/node/threads/listeners.js';
-import { makeCertificates, protectKey, removeCertificates } from '../../../e2e/certificates.js';
-import { cases } from '../../../seed.js';
-import { fileWith, startRig } from '../auth/chain/rig.js';
+import { makeCertificates, protectKey, removeCertificates } from '../../../support/e2e/certificates.js';
+import { cases } from '../../../support/seed.js';
+import { fileWith, startRig } from '../../../support/unit/broker/auth/chain/rig.js';
 
 const load = (input: Partial<ConfigInput>) => loadConfig({ set: [], env: {}, ...input });
 

@@ -7,8 +7,8 @@ import { cutSecrets, loadConfig } from '../../../../src/broker/config/config.js'
 import { YamlFile, type YamlNode } from '../../../../src/broker/config/yaml-file.js';
 import { SetupDocument } from '../../../../src/program/cli/setup/document.js';
 import { setupSchema } from '../../../../src/program/cli/setup/kinds.js';
-import { cases } from '../../../seed.js';
-import { fileWith } from '../auth/chain/rig.js';
+import { cases } from '../../../support/seed.js';
+import { fileWith } from '../../../support/unit/broker/auth/chain/rig.js';
 
 const setupOf = (text: string, env = {}) => new SetupDocument('file', text, env).parse(setupSchema);
 const configOf = (text: string, env = {}) => loadConfig({ file: fileWith(text), set: [], env });

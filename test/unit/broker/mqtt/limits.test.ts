@@ -9,7 +9,7 @@ import {
   VIOLATION,
   VIOLATIONS,
 } from '../../../../src/common/base/metrics.js';
-import { Broker, type BrokerOptions } from './harness.js';
+import { Broker, type BrokerOptions } from '../../../support/unit/broker/mqtt/harness.js';
 
 let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));

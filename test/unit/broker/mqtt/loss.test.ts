@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { OP, STATUS } from '../../../../src/common/contract/contract.js';
 import { RetainService } from '../../../../src/storage/retain/service.js';
-import { Broker, type BrokerOptions } from './harness.js';
+import { Broker, type BrokerOptions } from '../../../support/unit/broker/mqtt/harness.js';
 
 let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));

@@ -2,7 +2,7 @@ import { BlockList } from 'node:net';
 import { describe, expect, it } from 'vitest';
 import { BAN, type Ban, BanList, banId, canonicalRange } from '../../../../src/broker/records/bans.js';
 import { prefixOf, type RecordChange } from '../../../../src/broker/records/records.js';
-import { cases, randomFor } from '../../../seed.js';
+import { cases, randomFor } from '../../../support/seed.js';
 
 function change(target: Partial<Ban>): RecordChange {
   const ban = { kind: 'clientId', who: 'a', reason: '', by: 'test', atMs: 0, ...target } as Ban;

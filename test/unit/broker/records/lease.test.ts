@@ -5,8 +5,8 @@ import { Announcements } from '../../../../src/broker/records/announcements.js';
 import { LEASE_MS, STALL_MS, TICK_MS, WAIT_MS } from '../../../../src/broker/records/lease.js';
 import { RECORD_PREFIX, Records, RecordsError } from '../../../../src/broker/records/records.js';
 import { Replication } from '../../../../src/broker/records/replication.js';
-import { cases, randomFor } from '../../../seed.js';
-import { SILENT } from '../../admin/api/calls.js';
+import { cases, randomFor } from '../../../support/seed.js';
+import { SILENT } from '../../../support/unit/admin/api/calls.js';
 
 const STEP_MS = 100;
 const CALL_MS = 5_000;

@@ -3,8 +3,8 @@ import { ruleRoutes } from '../../../../src/admin/ops/access/routes.js';
 import { banId } from '../../../../src/broker/records/bans.js';
 import { RECORDS_BYTES_MAX, RECORDS_MAX } from '../../../../src/broker/records/budgets.js';
 import { Records } from '../../../../src/broker/records/records.js';
-import { call, SILENT } from '../../admin/api/calls.js';
-import { ruleSources } from '../../admin/ops/access/sources.js';
+import { call, SILENT } from '../../../support/unit/admin/api/calls.js';
+import { ruleSources } from '../../../support/unit/admin/ops/access/sources.js';
 
 const MIB = 2 ** 20;
 

@@ -13,9 +13,9 @@ import { beforeEach, describe, expect, it, vi } from 'vitest';
 import { FileJournal } from '../../../../src/broker/records/io/journal.js';
 import { type RecordKind, Records, RecordsError } from '../../../../src/broker/records/records.js';
 import { type RecordMap, Replication } from '../../../../src/broker/records/replication.js';
-import { IS_POSIX } from '../../../requirements.js';
-import { cases, randomFor } from '../../../seed.js';
-import { SILENT } from '../../admin/api/calls.js';
+import { IS_POSIX } from '../../../support/requirements.js';
+import { cases, randomFor } from '../../../support/seed.js';
+import { SILENT } from '../../../support/unit/admin/api/calls.js';
 
 const COUNT: RecordKind<number> = {
   name: 'count',

@@ -4,9 +4,9 @@ import { ruleRoutes } from '../../../../src/admin/ops/access/routes.js';
 import { readState } from '../../../../src/admin/ops/backups/commands.js';
 import { BAN, banId } from '../../../../src/broker/records/bans.js';
 import { type RecordKind, Records } from '../../../../src/broker/records/records.js';
-import { randomFor } from '../../../seed.js';
-import { call, SILENT } from '../../admin/api/calls.js';
-import { ruleSources } from '../../admin/ops/access/sources.js';
+import { randomFor } from '../../../support/seed.js';
+import { call, SILENT } from '../../../support/unit/admin/api/calls.js';
+import { ruleSources } from '../../../support/unit/admin/ops/access/sources.js';
 
 const NAME: RecordKind<string> = { name: 'name', read: json => json as string };
 

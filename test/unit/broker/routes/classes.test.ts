@@ -3,7 +3,7 @@ import { Classes, ClassTable } from '../../../../src/broker/routes/classes.js';
 import { ByteReader } from '../../../../src/common/base/bytes.js';
 import { readTableChanges } from '../../../../src/common/contract/route-table.js';
 import { FilterTable } from '../../../../src/common/topic/filter-table.js';
-import { KEYS, TENANT } from './route-calls.js';
+import { KEYS, TENANT } from '../../../support/unit/broker/routes/route-calls.js';
 
 let table: ClassTable;
 let classes: Classes<string>;

@@ -15,7 +15,7 @@ import {
   writeMatch,
   writeRouteChange,
 } from '../../../../src/common/contract/routes.js';
-import { KEYS, shardRoute, TENANT } from './route-calls.js';
+import { KEYS, shardRoute, TENANT } from '../../../support/unit/broker/routes/route-calls.js';
 
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
 const { LIVE, QUEUED, ONLINE, STORED } = WANTS;

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { Origin } from '../../../../src/broker/routes/origin.js';
 import { WANTS } from '../../../../src/common/contract/interest.js';
-import { cases, randomFor } from '../../../seed.js';
+import { cases, randomFor } from '../../../support/seed.js';
 
 const STATE = { wants: 0, announced: 0, isEmpty: false };
 const routeOf = (members: number, shard = 0) => ({

@@ -12,7 +12,7 @@ import { readSpans } from '../../../../src/common/contract/spans.js';
 import { RangeAnnouncer } from '../../../../src/storage/inbox/announce/range-announcer.js';
 import { InboxKeys } from '../../../../src/storage/inbox/format/keys.js';
 import { Subscribers } from '../../../../src/storage/inbox/state/subscribers.js';
-import { KEYS, MatchThread, STORE_PEER, TENANT } from './route-calls.js';
+import { KEYS, MatchThread, STORE_PEER, TENANT } from '../../../support/unit/broker/routes/route-calls.js';
 
 const KEY_SPACE_ID = 5;
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };

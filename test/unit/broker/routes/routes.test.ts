@@ -5,8 +5,8 @@ import { RouteTable } from '../../../../src/broker/routes/route-table.js';
 import { OP } from '../../../../src/common/contract/contract.js';
 import { WANTS } from '../../../../src/common/contract/interest.js';
 import { ROUTE_RESULT, writeRouteChange } from '../../../../src/common/contract/routes.js';
-import { cases } from '../../../seed.js';
-import { KEYS, MatchThread, shardRoute, TENANT } from './route-calls.js';
+import { cases } from '../../../support/seed.js';
+import { KEYS, MatchThread, shardRoute, TENANT } from '../../../support/unit/broker/routes/route-calls.js';
 
 /** The rules of MQTT 5 section 4.7, level by level. */
 function matches(filter: string, topic: string): boolean {

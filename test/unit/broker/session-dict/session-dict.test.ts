@@ -5,7 +5,7 @@ import { SessionDict } from '../../../../src/broker/session-dict/session-dict.js
 import { ByteReader, ByteWriter } from '../../../../src/common/base/bytes.js';
 import { OP, STATUS } from '../../../../src/common/contract/contract.js';
 import { writeOwnership } from '../../../../src/common/contract/session-dict.js';
-import { cases } from '../../../seed.js';
+import { cases } from '../../../support/seed.js';
 
 interface Kick {
   peer: number;

@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest';
 import { dictService } from '../../../../src/broker/session-dict/service.js';
 import { BatchStreams, batchHandlers } from '../../../../src/broker/session-dict/streams.js';
 import { TIMINGS } from '../../../../src/common/base/timings.js';
-import { SEED } from '../../../seed.js';
-import { World } from '../../cluster/rpc/world.js';
+import { SEED } from '../../../support/seed.js';
+import { World } from '../../../support/unit/cluster/rpc/world.js';
 
 const HOST = 2;
 /** The server refuses a batch that consists of this byte, and answers any other byte with its double. */

@@ -4,7 +4,7 @@ import { configSchema } from '../../../../src/broker/config/schema.js';
 import { UsageExchange } from '../../../../src/broker/tenants/exchange.js';
 import { changeSettings, NO_SETTINGS, SETTINGS } from '../../../../src/broker/tenants/settings.js';
 import { SharedRate } from '../../../../src/broker/tenants/shared-rate.js';
-import { cases, randomFor } from '../../../seed.js';
+import { cases, randomFor } from '../../../support/seed.js';
 
 describe('a shared rate', () => {
   /** Returns what each thread gets per second after ten seconds. Threads learn of each other 300 ms late. */

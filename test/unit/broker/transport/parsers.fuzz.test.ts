@@ -9,9 +9,9 @@ import {
 } from '../../../../src/broker/transport/io/ws/ws-handshake.js';
 import { readHello, writeHello } from '../../../../src/cluster/links/frames.js';
 import { parseRange } from '../../../../src/common/base/address.js';
-import { mutated, pieces } from '../../../e2e/visitors/mutations.js';
-import { BROWSER_HEADERS, PROXY_HEADERS, REQUESTS } from '../../../e2e/visitors/samples.js';
-import { cases, randomFor } from '../../../seed.js';
+import { mutated, pieces } from '../../../support/e2e/visitors/mutations.js';
+import { BROWSER_HEADERS, PROXY_HEADERS, REQUESTS } from '../../../support/e2e/visitors/samples.js';
+import { cases, randomFor } from '../../../support/seed.js';
 
 const LOOPBACK = [parseRange('127.0.0.0/8')!];
 const HELLO = {

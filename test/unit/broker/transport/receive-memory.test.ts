@@ -2,7 +2,7 @@ import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { ReceiveMemory, sameWords } from '../../../../src/broker/transport/receive-memory.js';
 import { BUFFERS } from '../../../../src/common/base/buffer-pool.js';
-import { cases } from '../../../seed.js';
+import { cases } from '../../../support/seed.js';
 
 /** A read, and where it was put. */
 interface Taken {

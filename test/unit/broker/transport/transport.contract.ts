@@ -11,10 +11,10 @@ import type {
   SocketHandler,
   TransportName,
 } from '../../../../src/broker/transport/transport.js';
-import { DEADLINE_MS } from '../../../e2e/deadline.js';
-import { cases } from '../../../seed.js';
-import { Sink } from '../mqtt/output/sink.js';
-import type { ByteClient } from './io/byte-client.js';
+import { DEADLINE_MS } from '../../../support/e2e/deadline.js';
+import { cases } from '../../../support/seed.js';
+import { Sink } from '../../../support/unit/broker/mqtt/output/sink.js';
+import type { ByteClient } from '../../../support/unit/broker/transport/io/byte-client.js';
 
 export interface TransportSettings {
   readonly port: number;

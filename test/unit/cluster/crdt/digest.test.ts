@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest';
 import { DigestIndex } from '../../../../src/cluster/crdt/digest.js';
 import { BUCKETS_MAX } from '../../../../src/cluster/crdt/message.js';
 import { Dot } from '../../../../src/cluster/crdt/origin.js';
-import { SEED } from '../../../seed.js';
-import { SeededRandom } from './seeded.js';
+import { SEED } from '../../../support/seed.js';
+import { SeededRandom } from '../../../support/unit/cluster/crdt/seeded.js';
 
 function randomDots(random: SeededRandom, count: number): Dot[] {
   return Array.from({ length: count }, (_, i) => {

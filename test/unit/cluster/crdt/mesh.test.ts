@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { meshNeighbours } from '../../../../src/cluster/crdt/mesh.js';
-import { cases, SEED } from '../../../seed.js';
-import { SeededRandom } from './seeded.js';
+import { cases, SEED } from '../../../support/seed.js';
+import { SeededRandom } from '../../../support/unit/cluster/crdt/seeded.js';
 
 function randomIds(seed: number, count: number): number[] {
   const random = new SeededRandom(seed);

@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { cases } from '../../../seed.js';
-import { canonical, joined, play, REPLICAS, steps } from './map-history.js';
-import { NaiveMap, sortedContents } from './naive-map.js';
+import { cases } from '../../../support/seed.js';
+import { canonical, joined, play, REPLICAS, steps } from '../../../support/unit/cluster/crdt/map-history.js';
+import { NaiveMap, sortedContents } from '../../../support/unit/cluster/crdt/naive-map.js';
 
 describe('OrMap.apply', () => {
   it('is commutative, associative and idempotent', async () => {

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { COUNTER_MAX } from '../../../../src/cluster/crdt/crdt.js';
 import type { Delta, Entry } from '../../../../src/cluster/crdt/message.js';
 import { OrMap } from '../../../../src/cluster/crdt/or-map.js';
-import { bytes, text } from './seeded.js';
+import { bytes, text } from '../../../support/unit/cluster/crdt/seeded.js';
 
 const NOTHING: Delta = { entries: [], dropped: [] };
 

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { rangesAdd, rangesCover } from '../../../../src/cluster/crdt/ranges.js';
-import { cases } from '../../../seed.js';
+import { cases } from '../../../support/seed.js';
 
 it('ranges behave as a set of integers, in the shortest form', async () => {
   const range = fc.tuple(fc.integer({ min: 1, max: 60 }), fc.nat(8));

@@ -3,10 +3,10 @@ import { describe, expect, it } from 'vitest';
 import { Replicator } from '../../../../src/cluster/crdt/anti-entropy.js';
 import { type CrdtMessage, crdtMessageBytes, isCrdtMessage } from '../../../../src/cluster/crdt/message.js';
 import { OrMap } from '../../../../src/cluster/crdt/or-map.js';
-import { cases, SEED } from '../../../seed.js';
-import { canonical } from './map-history.js';
-import { contents, Network } from './network.js';
-import { bytes, SeededRandom } from './seeded.js';
+import { cases, SEED } from '../../../support/seed.js';
+import { canonical } from '../../../support/unit/cluster/crdt/map-history.js';
+import { contents, Network } from '../../../support/unit/cluster/crdt/network.js';
+import { bytes, SeededRandom } from '../../../support/unit/cluster/crdt/seeded.js';
 
 const LIMITS = {
   keysMax: 50,

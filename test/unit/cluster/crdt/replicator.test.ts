@@ -4,10 +4,10 @@ import type { ReplicatorOptions } from '../../../../src/cluster/crdt/crdt.js';
 import { crdtMessageBytes } from '../../../../src/cluster/crdt/message.js';
 import { OrMap } from '../../../../src/cluster/crdt/or-map.js';
 import { AssertionError } from '../../../../src/common/base/assert.js';
-import { cases, SEED } from '../../../seed.js';
-import { canonical } from './map-history.js';
-import { contents, Network } from './network.js';
-import { bytes, SeededRandom, text } from './seeded.js';
+import { cases, SEED } from '../../../support/seed.js';
+import { canonical } from '../../../support/unit/cluster/crdt/map-history.js';
+import { contents, Network } from '../../../support/unit/cluster/crdt/network.js';
+import { bytes, SeededRandom, text } from '../../../support/unit/cluster/crdt/seeded.js';
 
 /** Windows, logs and pages so small that every bound is met. */
 const TIGHT: Partial<ReplicatorOptions> = {

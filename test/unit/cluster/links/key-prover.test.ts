@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { KeyProver } from '../../../../src/cluster/links/io/key-prover.js';
-import { seededKey } from '../../common/base/seeded-bytes.js';
+import { seededKey } from '../../../support/unit/common/base/seeded-bytes.js';
 
 const REALMS = ['', 'gold', 'silver'];
 const SAID = [0, Buffer.from('hello'), Buffer.from('welcome')] as const;

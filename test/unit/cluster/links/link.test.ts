@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { Link } from '../../../../src/cluster/links/link.js';
-import { heldBytes } from '../../common/base/held-bytes.js';
+import { heldBytes } from '../../../support/unit/common/base/held-bytes.js';
 
 function linkWith(frameBytes: number): Link {
   const link = new Link({ onFrame() {}, onDrained() {}, onDirty() {} }, 1, 1, 1, 1024);

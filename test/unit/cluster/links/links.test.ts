@@ -1,8 +1,8 @@
 import { describe, expect, it, vi } from 'vitest';
 import { callerPeer } from '../../../../src/common/contract/hosts.js';
-import { cases, SEED } from '../../../seed.js';
-import { SeededRandom } from '../../../sim/random.js';
-import { pair, peerOf, type Thread, World } from './world.js';
+import { cases, SEED } from '../../../support/seed.js';
+import { SeededRandom } from '../../../support/sim/random.js';
+import { pair, peerOf, type Thread, World } from '../../../support/unit/cluster/links/world.js';
 
 function sendAll(world: World, chance: number): void {
   const { random } = world;

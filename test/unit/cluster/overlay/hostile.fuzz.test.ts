@@ -8,8 +8,8 @@ import {
   type LinkMessage,
 } from '../../../../src/cluster/overlay/codec.js';
 import type { Message } from '../../../../src/cluster/underlay/message.js';
-import { cases } from '../../../seed.js';
-import { Cluster, type Host, text } from './cluster.js';
+import { cases } from '../../../support/seed.js';
+import { Cluster, type Host, text } from '../../../support/unit/cluster/overlay/cluster.js';
 
 const count = fc.integer({ min: 1, max: 2 ** 53 - 1 });
 const member = fc.string({ minLength: 1, maxLength: 20 });

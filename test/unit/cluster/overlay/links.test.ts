@@ -4,8 +4,8 @@ import { decodeLinkMessage, type LinkMessage } from '../../../../src/cluster/ove
 import type { Context } from '../../../../src/cluster/overlay/context.js';
 import { GONE_LINKS_MAX, Links } from '../../../../src/cluster/overlay/links.js';
 import { HybridClock } from '../../../../src/common/base/hlc.js';
-import { cases } from '../../../seed.js';
-import { seededRandom } from '../underlay/loop.js';
+import { cases } from '../../../support/seed.js';
+import { seededRandom } from '../../../support/unit/cluster/underlay/loop.js';
 
 interface Parcel {
   readonly message: LinkMessage;

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { Agent, SharedMap } from '../../../../src/cluster/overlay/agent.js';
-import { Cluster, type Host, halves, text } from './cluster.js';
+import { Cluster, type Host, halves, text } from '../../../support/unit/cluster/overlay/cluster.js';
 
 function start(count: number): { cluster: Cluster; hosts: Host[]; agents: Agent[]; maps: SharedMap[] } {
   const all = Cluster.of(count, 'kv');

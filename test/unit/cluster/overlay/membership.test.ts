@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import type { Agent } from '../../../../src/cluster/overlay/agent.js';
-import { Cluster, type Host, halves, text } from './cluster.js';
+import { Cluster, type Host, halves, text } from '../../../support/unit/cluster/overlay/cluster.js';
 
 const NONE = text('');
 let made: { hosts: Host[]; agents: Agent[] } | undefined;

@@ -2,8 +2,14 @@ import { describe, expect, it } from 'vitest';
 import type { Agent, AgentOutput } from '../../../../src/cluster/overlay/agent.js';
 import { decodeLinkMessage } from '../../../../src/cluster/overlay/codec.js';
 import { MESSAGE_BYTES_MAX } from '../../../../src/cluster/overlay/limits.js';
-import { SEED } from '../../../seed.js';
-import { Cluster, type Host, halves, type Sent, text } from './cluster.js';
+import { SEED } from '../../../support/seed.js';
+import {
+  Cluster,
+  type Host,
+  halves,
+  type Sent,
+  text,
+} from '../../../support/unit/cluster/overlay/cluster.js';
 
 const NONE = text('');
 

@@ -12,8 +12,8 @@ import {
 import { Registry } from '../../../../src/cluster/overlay/registry.js';
 import { Withdrawals } from '../../../../src/cluster/overlay/withdrawals.js';
 import { HLC_EPOCH_MS, HybridClock } from '../../../../src/common/base/hlc.js';
-import { seededRandom } from '../underlay/loop.js';
-import { text } from './cluster.js';
+import { text } from '../../../support/unit/cluster/overlay/cluster.js';
+import { seededRandom } from '../../../support/unit/cluster/underlay/loop.js';
 
 const OWN = 7;
 const OTHER = 36 ** 3;

@@ -6,10 +6,10 @@ import { UnderlayDriver } from '../../../../src/cluster/underlay/io/driver.js';
 import { DEFAULT_TIMING } from '../../../../src/cluster/underlay/timing.js';
 import { Underlay } from '../../../../src/cluster/underlay/underlay.js';
 import { HybridClock } from '../../../../src/common/base/hlc.js';
-import { randomFor } from '../../../seed.js';
-import { realEnv } from '../underlay/io/hosts.js';
-import { freePort, until } from '../underlay/io/socket-world.js';
-import { text } from './cluster.js';
+import { randomFor } from '../../../support/seed.js';
+import { text } from '../../../support/unit/cluster/overlay/cluster.js';
+import { realEnv } from '../../../support/unit/cluster/underlay/io/hosts.js';
+import { freePort, until } from '../../../support/unit/cluster/underlay/io/socket-world.js';
 
 const random = randomFor('overlay on sockets');
 const randomBytes = (length: number) => Buffer.alloc(length).map(() => random.below(256)) as Buffer;

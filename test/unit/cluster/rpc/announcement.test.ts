@@ -14,7 +14,7 @@ import { ServiceAnnouncement } from '../../../../src/common/schema/gen/service-a
 import { ServiceAttribute } from '../../../../src/common/schema/gen/service-attribute.js';
 import { TrafficDirective } from '../../../../src/common/schema/gen/traffic-directive.js';
 import { MessageBuilder } from '../../../../src/common/schema/schema.js';
-import { cases } from '../../../seed.js';
+import { cases } from '../../../support/seed.js';
 
 const ANNOUNCED: Announcement = {
   id: 's1',

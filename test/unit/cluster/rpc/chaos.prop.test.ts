@@ -2,9 +2,9 @@ import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { RpcResult } from '../../../../src/cluster/rpc/failure.js';
 import type { RunningServer } from '../../../../src/cluster/rpc/rpc.js';
-import { cases } from '../../../seed.js';
-import { bank, handlers } from './bank.js';
-import { type Node, World } from './world.js';
+import { cases } from '../../../support/seed.js';
+import { bank, handlers } from '../../../support/unit/cluster/rpc/bank.js';
+import { type Node, World } from '../../../support/unit/cluster/rpc/world.js';
 
 const DEADLINE_MS = 1_500;
 

@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest';
 import { type Announcement, encodeAnnouncement } from '../../../../src/cluster/rpc/announcement.js';
 import type { RpcResult } from '../../../../src/cluster/rpc/failure.js';
 import type { Reply } from '../../../../src/cluster/rpc/handler.js';
-import { bank, handlers } from './bank.js';
-import { World } from './world.js';
+import { bank, handlers } from '../../../support/unit/cluster/rpc/bank.js';
+import { World } from '../../../support/unit/cluster/rpc/world.js';
 
 const ANNOUNCED: Announcement = {
   id: 's1',

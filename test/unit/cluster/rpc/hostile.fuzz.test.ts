@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { RpcEndpoint, StreamSink } from '../../../../src/cluster/rpc/transport.js';
-import { cases } from '../../../seed.js';
-import { bank, handlers } from './bank.js';
-import { World } from './world.js';
+import { cases } from '../../../support/seed.js';
+import { bank, handlers } from '../../../support/unit/cluster/rpc/bank.js';
+import { World } from '../../../support/unit/cluster/rpc/world.js';
 
 const CONTEXT = { deadlineMs: 1_000, tenant: '', server: 's1' };
 

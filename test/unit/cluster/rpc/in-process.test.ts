@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import { Agenda } from '../../../../src/cluster/rpc/agenda.js';
 import type { RpcEndpoint } from '../../../../src/cluster/rpc/transport.js';
-import { InProcessTransport } from './one-process.js';
+import { InProcessTransport } from '../../../support/unit/cluster/rpc/one-process.js';
+import { CONTEXT, Hearing } from '../../../support/unit/cluster/rpc/transport-ends.js';
 import { transportContract } from './transport-contract.js';
-import { CONTEXT, Hearing } from './transport-ends.js';
 
 const clock = { monotonicMs: () => performance.now(), wallMs: () => 0 };
 

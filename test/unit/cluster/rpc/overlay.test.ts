@@ -3,10 +3,10 @@ import { Agenda } from '../../../../src/cluster/rpc/agenda.js';
 import type { RpcResult } from '../../../../src/cluster/rpc/failure.js';
 import { Rpc, type RunningServer } from '../../../../src/cluster/rpc/rpc.js';
 import type { RpcEndpoint } from '../../../../src/cluster/rpc/transport.js';
-import { Cluster, type Host, halves } from '../overlay/cluster.js';
-import { seededRandom } from '../underlay/loop.js';
-import { bank, handlers } from './bank.js';
-import { InProcessTransport } from './one-process.js';
+import { Cluster, type Host, halves } from '../../../support/unit/cluster/overlay/cluster.js';
+import { bank, handlers } from '../../../support/unit/cluster/rpc/bank.js';
+import { InProcessTransport } from '../../../support/unit/cluster/rpc/one-process.js';
+import { seededRandom } from '../../../support/unit/cluster/underlay/loop.js';
 
 /** Nodes whose agents are real, and whose calls go from hand to hand. */
 class Nodes {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { RpcResult } from '../../../../src/cluster/rpc/failure.js';
-import { bank, handlers, kinds } from './bank.js';
-import { type Node, World } from './world.js';
+import { bank, handlers, kinds } from '../../../support/unit/cluster/rpc/bank.js';
+import { type Node, World } from '../../../support/unit/cluster/rpc/world.js';
 
 /** Calls that are tried again because it is certain that nothing of them was begun; and when. */
 

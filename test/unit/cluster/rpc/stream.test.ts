@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { BidiWriter } from '../../../../src/cluster/rpc/handler.js';
-import { bank, handlers } from './bank.js';
-import { World } from './world.js';
+import { bank, handlers } from '../../../support/unit/cluster/rpc/bank.js';
+import { World } from '../../../support/unit/cluster/rpc/world.js';
 
 describe.each(['own process', 'other node'])('a stream both ways with the %s', where => {
   const setUp = (seed: number, isEcho = true) => {

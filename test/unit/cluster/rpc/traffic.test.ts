@@ -2,8 +2,8 @@ import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { RpcResult } from '../../../../src/cluster/rpc/failure.js';
 import { DIRECTIVES_MAX, Directives } from '../../../../src/cluster/rpc/traffic.js';
-import { bank, handlers } from './bank.js';
-import { World } from './world.js';
+import { bank, handlers } from '../../../support/unit/cluster/rpc/bank.js';
+import { World } from '../../../support/unit/cluster/rpc/world.js';
 
 describe('directives', () => {
   const prefixes = fc.string({ unit: fc.constantFrom('a', 'b', '/'), maxLength: 6 });

@@ -19,7 +19,7 @@ import {
   type StreamMethod,
   type UnaryMethod,
   until,
-} from './transport-ends.js';
+} from '../../../support/unit/cluster/rpc/transport-ends.js';
 
 /** One server and one channel to it; both are closed by `close`. */
 export interface RpcWorld {

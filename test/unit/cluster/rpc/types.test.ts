@@ -3,7 +3,7 @@ import type { Client } from '../../../../src/cluster/rpc/client.js';
 import type { RpcResult } from '../../../../src/cluster/rpc/failure.js';
 import type { Handlers } from '../../../../src/cluster/rpc/handler.js';
 import { bidiStream, defineService, opaque, unary } from '../../../../src/cluster/rpc/service.js';
-import { type Bank, number, textual } from './bank.js';
+import { type Bank, number, textual } from '../../../support/unit/cluster/rpc/bank.js';
 
 /** Never run: the compiler is the test. A wrong use that compiles leaves a directive without an error, which is one. */
 function wrongUses(client: Client<Bank>): void {

@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest';
 import { CALL_BYTES_MAX } from '../../../../src/cluster/rpc/client.js';
 import type { RpcResult } from '../../../../src/cluster/rpc/failure.js';
 import type { Reply } from '../../../../src/cluster/rpc/handler.js';
-import { bank, handlers, kinds } from './bank.js';
-import { type Node, World } from './world.js';
+import { bank, handlers, kinds } from '../../../support/unit/cluster/rpc/bank.js';
+import { type Node, World } from '../../../support/unit/cluster/rpc/world.js';
 
 function collect<T>(): { results: RpcResult<T>[]; done: (result: RpcResult<T>) => void } {
   const results: RpcResult<T>[] = [];

@@ -8,7 +8,7 @@ import { Pace } from '../../../../src/cluster/underlay/pace.js';
 import { MEMBERS_MAX, TOMBSTONES_MAX } from '../../../../src/cluster/underlay/view/members.js';
 import { RUMOURS_MAX } from '../../../../src/cluster/underlay/view/rumours.js';
 import { environmentHash } from '../../../../src/cluster/underlay/wire/environment.js';
-import { Harness, record } from './harness.js';
+import { Harness, record } from '../../../support/unit/cluster/underlay/harness.js';
 
 const other = (at: number) =>
   record('b', { id: 1_000 + at, name: `x${at}`, address: `x${at}:1`, startedMs: at });

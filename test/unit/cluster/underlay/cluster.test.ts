@@ -1,8 +1,8 @@
 import { describe, expect, it, vi } from 'vitest';
 import { Replicator } from '../../../../src/cluster/crdt/anti-entropy.js';
 import { rendezvousPick } from '../../../../src/common/base/rendezvous.js';
-import { cases, SEED } from '../../../seed.js';
-import { cluster, Loop, seeEachOther } from './loop.js';
+import { cases, SEED } from '../../../support/seed.js';
+import { cluster, Loop, seeEachOther } from '../../../support/unit/cluster/underlay/loop.js';
 
 describe('a cluster', () => {
   it('forms through one seed, with one event for each host', { tags: 'long' }, () => {

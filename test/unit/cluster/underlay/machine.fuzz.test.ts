@@ -5,9 +5,9 @@ import { DEFAULT_TIMING } from '../../../../src/cluster/underlay/timing.js';
 import { Underlay } from '../../../../src/cluster/underlay/underlay.js';
 import { decodePacket, encodePacket } from '../../../../src/cluster/underlay/wire/codec.js';
 import { environmentHash } from '../../../../src/cluster/underlay/wire/environment.js';
-import { cases } from '../../../seed.js';
-import { seededRandom } from './loop.js';
-import { packet } from './wire/arbitrary-packet.js';
+import { cases } from '../../../support/seed.js';
+import { seededRandom } from '../../../support/unit/cluster/underlay/loop.js';
+import { packet } from '../../../support/unit/cluster/underlay/wire/arbitrary-packet.js';
 
 /**
  * A machine among liars: any messages at any time, about a few hosts (itself among them) so that they meet. It must

@@ -6,7 +6,7 @@ import { SortedIds } from '../../../../src/cluster/underlay/sorted-ids.js';
 import { IdTable } from '../../../../src/cluster/underlay/view/id-table.js';
 import { Rumours, retransmitLimit } from '../../../../src/cluster/underlay/view/rumours.js';
 import { decodeRecord, encodeRecord } from '../../../../src/cluster/underlay/wire/record-bytes.js';
-import { record } from './harness.js';
+import { record } from '../../../support/unit/cluster/underlay/harness.js';
 
 /** Few low ones, so that they meet, and some of any size. */
 const id = fc.oneof(fc.integer({ min: 1, max: 40 }), fc.integer({ min: 1, max: 2 ** 53 - 1 }));

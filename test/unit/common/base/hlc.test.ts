@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { HLC_AHEAD_MAX_MS, HLC_EPOCH_MS, HybridClock } from '../../../../src/common/base/hlc.js';
-import { cases } from '../../../seed.js';
+import { cases } from '../../../support/seed.js';
 
 /** Returns the wall-clock part of a stamp. */
 const hlcWallMs = (stamp: number) => Math.floor(stamp / 4096) + HLC_EPOCH_MS;

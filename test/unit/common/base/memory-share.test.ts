@@ -2,7 +2,7 @@ import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { PRESSURE, verdictOf } from '../../../../src/common/base/memory-pressure.js';
 import { shareOf } from '../../../../src/common/base/memory-share.js';
-import { cases } from '../../../seed.js';
+import { cases } from '../../../support/seed.js';
 
 const MIB = 2 ** 20;
 const { NONE, SLOW_PUBLISHERS, NO_BUFFERING, NO_CONNECTIONS } = PRESSURE;

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { readUtf8, writeUtf8 } from '../../../../src/common/base/short-text.js';
-import { cases } from '../../../seed.js';
+import { cases } from '../../../support/seed.js';
 
 it('writes and reads any text as Node.js does', async () => {
   const texts = fc.oneof(

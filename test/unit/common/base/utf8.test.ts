@@ -2,7 +2,7 @@ import { isUtf8 } from 'node:buffer';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { isValidMqttUtf8 } from '../../../../src/common/base/utf8.js';
-import { cases } from '../../../seed.js';
+import { cases } from '../../../support/seed.js';
 
 function valid(bytes: Uint8Array): boolean {
   return isValidMqttUtf8(bytes, 0, bytes.length);

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { compacted, copyAll, duplicate, viewOf, WordCopy } from '../../../../src/common/base/word-copy.js';
-import { heldBytes } from './held-bytes.js';
+import { heldBytes } from '../../../support/unit/common/base/held-bytes.js';
 
 it('copies an extent of any length from any place to any other, and nothing beside it', async () => {
   const copier = new WordCopy();

@@ -9,7 +9,7 @@ import {
   positionOf,
   readSlice,
 } from '../../../../src/common/clients/scan.js';
-import { cases, randomFor } from '../../../seed.js';
+import { cases, randomFor } from '../../../support/seed.js';
 
 const text = (maxLength: number) =>
   fc.string({ unit: fc.constantFrom('\x01', 'a', 'b', '\uff5e', '\u{1f41f}'), maxLength });

@@ -2,9 +2,9 @@ import { describe, expect, it } from 'vitest';
 import { SessionReader } from '../../../../src/storage/inbox/operator/session-reader.js';
 import { ExpiryLimits } from '../../../../src/storage/inbox/state/expiry-limits.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
-import { attach, detach, insert, subscribe, to } from '../../storage/inbox/inbox-calls.js';
-import { StoreCluster } from '../../storage/kv/store-cluster.js';
-import { message, StoreHarness, TENANT } from '../../storage/kv/store-harness.js';
+import { attach, detach, insert, subscribe, to } from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { StoreCluster } from '../../../support/unit/storage/kv/store-cluster.js';
+import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
 
 function add(store, ...clientIds: string[]) {
   for (const clientId of clientIds) {

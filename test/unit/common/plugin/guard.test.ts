@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { closeHooks, guardHooks } from '../../../../src/common/plugin/guard.js';
 import type { Hooks } from '../../../../src/common/plugin/plugin.js';
-import { requestOf } from '../../broker/auth/request.js';
+import { requestOf } from '../../../support/unit/broker/auth/request.js';
 
 const identity = { tenant: 't', user: 'u', clientId: 'c', attributes: {} };
 const accept = { kind: 'accept', tenant: 't', user: 'u' };

@@ -5,7 +5,7 @@ import {
   acceptCertificates,
   permitAll,
 } from '../../../../src/common/plugin/plugin.js';
-import { requestOf } from '../../broker/auth/request.js';
+import { requestOf } from '../../../support/unit/broker/auth/request.js';
 
 const certificate = { commonName: 'meter-7', fingerprint256: 'AA', serialNumber: '01' };
 

@@ -2,8 +2,8 @@ import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AssertionError } from '../../../../src/common/base/assert.js';
 import { Backlog } from '../../../../src/common/rings/backlog.js';
-import { cases } from '../../../seed.js';
-import { heldBytes } from '../base/held-bytes.js';
+import { cases } from '../../../support/seed.js';
+import { heldBytes } from '../../../support/unit/common/base/held-bytes.js';
 
 describe('backlog', () => {
   it('is a queue of any sizes', async () => {

@@ -2,8 +2,8 @@ import * as fc from 'fast-check';
 import { describe, expect, it, vi } from 'vitest';
 import { createMesh, Mesh } from '../../../../src/common/rings/mesh.js';
 import type { Bell, MeshPart } from '../../../../src/common/rings/rings.js';
-import { cases } from '../../../seed.js';
-import { InlineMesh } from './inline-mesh.js';
+import { cases } from '../../../support/seed.js';
+import { InlineMesh } from '../../../support/unit/common/rings/inline-mesh.js';
 
 interface Arrival {
   readonly at: number;

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { AssertionError } from '../../../../src/common/base/assert.js';
 import { createRing, RingReader, RingWriter } from '../../../../src/common/rings/ring.js';
 import type { RingMemory } from '../../../../src/common/rings/rings.js';
-import { cases } from '../../../seed.js';
+import { cases } from '../../../support/seed.js';
 
 const NOTHING = () => {};
 

@@ -6,9 +6,9 @@ import { AsyncBell } from '../../../../src/common/rings/io/async-bell.js';
 import { TurnLoop } from '../../../../src/common/rings/io/loop.js';
 import { pinThread } from '../../../../src/common/rings/io/pin.js';
 import { createMesh, Mesh, type MeshMemory } from '../../../../src/common/rings/mesh.js';
-import { cases } from '../../../seed.js';
+import { cases } from '../../../support/seed.js';
 
-const WORKER = new URL('./mesh-worker.mjs', import.meta.url);
+const WORKER = new URL('../../../support/unit/common/rings/mesh-worker.mjs', import.meta.url);
 const threads: Worker[] = [];
 const failures: unknown[] = [];
 

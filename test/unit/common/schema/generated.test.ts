@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { lacks } from '../../../requirements.js';
+import { lacks } from '../../../support/requirements.js';
 
 /** The flatc version that `generate.sh` expects. Other versions lay out the code differently. */
 const FLATC = 'flatc version 2.0.8';
@@ -37,8 +37,8 @@ describe.skipIf(lacks(missing))('the schema', () => {
     ['underlay.fbs', 'next.fbs'],
     ['rpc.fbs', 'next-rpc.fbs'],
     ['kv.fbs', 'next-kv.fbs'],
-  ])('%s may become test/unit/common/schema/%s, which a test of evolution speaks', (now, later) => {
-    const next = fileURLToPath(new URL(later, import.meta.url));
+  ])('%s may become test/support/unit/common/schema/%s, which a test of evolution speaks', (now, later) => {
+    const next = fileURLToPath(new URL(`../../../support/unit/common/schema/${later}`, import.meta.url));
     const run = spawnSync('flatc', ['--conform', join(schemaFolder, now), next], { encoding: 'utf8' });
     expect([run.status, run.stdout, run.stderr]).toEqual([0, '', '']);
   });

@@ -7,8 +7,15 @@ import { Birth } from '../../../../src/common/sparkplug/birth.js';
 import { PayloadDecoder } from '../../../../src/common/sparkplug/decode.js';
 import { flatMetrics, PayloadError } from '../../../../src/common/sparkplug/sparkplug.js';
 import { parseTopic } from '../../../../src/common/sparkplug/topics.js';
-import { cases } from '../../../seed.js';
-import { birthOf, dataOf, encode, encodeFields, Long, tahu } from './payloads.js';
+import { cases } from '../../../support/seed.js';
+import {
+  birthOf,
+  dataOf,
+  encode,
+  encodeFields,
+  Long,
+  tahu,
+} from '../../../support/unit/common/sparkplug/payloads.js';
 
 /** Returns the JSON that a sink would write. */
 const decode = (bytes, birth?) => JSON.parse(JSON.stringify(new PayloadDecoder(bytes).decode(birth)));

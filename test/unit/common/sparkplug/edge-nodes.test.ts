@@ -3,8 +3,8 @@ import { describe, expect, it } from 'vitest';
 import { EdgeNodes } from '../../../../src/common/sparkplug/edge-nodes.js';
 import { MessageCounter, parseCounts } from '../../../../src/common/sparkplug/message-counts.js';
 import { parseTopic } from '../../../../src/common/sparkplug/topics.js';
-import { cases, randomFor } from '../../../seed.js';
-import { birthOf, dataOf } from './payloads.js';
+import { cases, randomFor } from '../../../support/seed.js';
+import { birthOf, dataOf } from '../../../support/unit/common/sparkplug/payloads.js';
 
 const NBIRTH = 'spBv1.0/g/NBIRTH/e';
 const NDATA = 'spBv1.0/g/NDATA/e';

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { MissingBirths, rebirthRequest } from '../../../../src/common/sparkplug/rebirths.js';
-import { encode } from './payloads.js';
+import { encode } from '../../../support/unit/common/sparkplug/payloads.js';
 
 it('encodes a request for a rebirth as Eclipse Tahu does', () => {
   const timestamp = 1_800_000_000_123;

@@ -8,9 +8,14 @@ import { type HashKeys, hashKeys } from '../../../../src/common/topic/hash.js';
 import { matches, matchesBytes } from '../../../../src/common/topic/topic.js';
 import { TopicTrie } from '../../../../src/common/topic/trie.js';
 import { ValueList } from '../../../../src/common/topic/value-list.js';
-import { cases } from '../../../seed.js';
-import { ADVERSARIAL_FILTERS, ADVERSARIAL_TOPICS, arbFilter, arbTopic } from './arbitrary.js';
-import { weakKeys } from './weak-keys.js';
+import { cases } from '../../../support/seed.js';
+import {
+  ADVERSARIAL_FILTERS,
+  ADVERSARIAL_TOPICS,
+  arbFilter,
+  arbTopic,
+} from '../../../support/unit/common/topic/arbitrary.js';
+import { weakKeys } from '../../../support/unit/common/topic/weak-keys.js';
 
 const KEYS = hashKeys(5);
 const TENANTS = ['', 'acme', 'other'];

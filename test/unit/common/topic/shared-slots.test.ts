@@ -5,7 +5,7 @@ import { expect, it } from 'vitest';
 import { mix } from '../../../../src/common/topic/hash.js';
 import { SharedSlots, sharedSlotsMemory } from '../../../../src/common/topic/shared-slots.js';
 import { ValueList } from '../../../../src/common/topic/value-list.js';
-import { cases, sized } from '../../../seed.js';
+import { cases, sized } from '../../../support/seed.js';
 
 const ascending = (a: number, b: number) => a - b;
 
@@ -74,7 +74,7 @@ it('stays right while real threads compete for the same slots', { tags: ['long']
   const [memory, fingerprints, threads] = [sharedSlotsMemory(), 6, 3];
   const arrived = new Int32Array(new SharedArrayBuffer(4));
   const steps = sized(1_000_000, 20_000_000);
-  const url = new URL('./shared-slots-worker.mjs', import.meta.url);
+  const url = new URL('../../../support/unit/common/topic/shared-slots-worker.mjs', import.meta.url);
   const start = (thread: number) =>
     new Worker(url, { workerData: { memory, thread, fingerprints, steps, arrived, threads } });
   await Promise.all(Array.from({ length: threads }, (_, thread) => once(start(thread), 'exit')));

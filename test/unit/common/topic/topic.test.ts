@@ -11,7 +11,7 @@ import {
   TOPIC_ERROR_TEXT,
   topicNameError,
 } from '../../../../src/common/topic/topic.js';
-import { ADVERSARIAL_FILTERS, ADVERSARIAL_TOPICS } from './arbitrary.js';
+import { ADVERSARIAL_FILTERS, ADVERSARIAL_TOPICS } from '../../../support/unit/common/topic/arbitrary.js';
 
 const limits = { levelsMax: 4, levelBytesMax: 6, topicBytesMax: 12 };
 

@@ -3,8 +3,13 @@ import { describe, expect, test } from 'vitest';
 import { hashKeys } from '../../../../src/common/topic/hash.js';
 import { matches } from '../../../../src/common/topic/topic.js';
 import { TopicTrie } from '../../../../src/common/topic/trie.js';
-import { cases } from '../../../seed.js';
-import { ADVERSARIAL_FILTERS, ADVERSARIAL_TOPICS, arbFilter, arbTopic } from './arbitrary.js';
+import { cases } from '../../../support/seed.js';
+import {
+  ADVERSARIAL_FILTERS,
+  ADVERSARIAL_TOPICS,
+  arbFilter,
+  arbTopic,
+} from '../../../support/unit/common/topic/arbitrary.js';
 
 const keys = hashKeys(7);
 

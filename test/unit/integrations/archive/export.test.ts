@@ -5,8 +5,8 @@ import type { ArchivedMessage } from '../../../../src/integrations/archive/archi
 import { formatterOf, rowOf, TEXT_FORMATS } from '../../../../src/integrations/archive/export.js';
 import { positionOf } from '../../../../src/integrations/archive/slices.js';
 import { pageWriterOf } from '../../../../src/program/cli/user-files/archive-formats.js';
-import { csvRecords, payloadOfRecord } from '../../program/cli/exported.js';
-import { entriesOf } from './entries.js';
+import { entriesOf } from '../../../support/unit/integrations/archive/entries.js';
+import { csvRecords, payloadOfRecord } from '../../../support/unit/program/cli/exported.js';
 
 const TIMESTAMP = 1_799_080_647_006;
 

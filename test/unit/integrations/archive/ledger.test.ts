@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { faultsOf } from './ledger.js';
+import { faultsOf } from '../../../support/unit/integrations/archive/ledger.js';
 
 const LEDGER = [
   { text: 'a', fromMs: 10, toMs: 11 },

@@ -12,7 +12,7 @@ import {
   startsIn,
   timestampOf,
 } from '../../../../src/integrations/archive/slices.js';
-import { entriesOf } from './entries.js';
+import { entriesOf } from '../../../support/unit/integrations/archive/entries.js';
 
 const messageAt = (timestamp: number, node: number, payloadBytes = 0): ArchivedMessage => ({
   id: `${positionOf(timestamp).slice(0, -1)}${node + 1}`,

@@ -4,7 +4,7 @@ import { bridges } from '../../../../src/broker/config/bridges.js';
 import { Bridge } from '../../../../src/integrations/bridge/bridge.js';
 import type { Stream, StreamHandler } from '../../../../src/integrations/connector/client.js';
 import { PacketSplitter } from '../../../../src/integrations/connector/packet-splitter.js';
-import { cases, randomFor } from '../../../seed.js';
+import { cases, randomFor } from '../../../support/seed.js';
 
 /** The broker's side of one connection, which a test plays packet by packet. */
 class Side implements Stream {

@@ -3,8 +3,8 @@ import { droppedOf } from '../../../../src/common/contract/bridges.js';
 import { encodeUserProperty } from '../../../../src/common/contract/origin.js';
 import { withResentDirection } from '../../../../src/integrations/bridge/letters.js';
 import { ownMessage } from '../../../../src/integrations/connector/packets.js';
-import { randomFor } from '../../../seed.js';
-import { type ModelBroker, World } from './world.js';
+import { randomFor } from '../../../support/seed.js';
+import { type ModelBroker, World } from '../../../support/unit/integrations/bridge/world.js';
 
 const TOPICS = ['out', 'in', 'both'].map(direction => ({ filter: `${direction}/#`, direction, qos: 2 }));
 const NOT_AUTHORIZED = 0x87;

@@ -1,9 +1,9 @@
 /** Plays generated schedules of messages, cuts and restarts through a bridge between two model brokers. */
 import { describe, expect, it } from 'vitest';
 import { droppedOf } from '../../../../src/common/contract/bridges.js';
-import { cases, randomFor } from '../../../seed.js';
-import type { SeededRandom } from '../../../sim/random.js';
-import { type ModelBroker, World } from './world.js';
+import { cases, randomFor } from '../../../support/seed.js';
+import type { SeededRandom } from '../../../support/sim/random.js';
+import { type ModelBroker, World } from '../../../support/unit/integrations/bridge/world.js';
 
 const TOPICS = ['out', 'in', 'both'].map(direction => ({ filter: `${direction}/#`, direction, qos: 2 }));
 

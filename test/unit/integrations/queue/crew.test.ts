@@ -2,8 +2,8 @@
 import { describe, expect, it } from 'vitest';
 import { OUTCOME } from '../../../../src/common/contract/queues.js';
 import type { Job, Rules } from '../../../../src/integrations/queue/queue.js';
-import { cases, randomFor } from '../../../seed.js';
-import { Bench, type Sent, TICK_MS } from './bench.js';
+import { cases, randomFor } from '../../../support/seed.js';
+import { Bench, type Sent, TICK_MS } from '../../../support/unit/integrations/queue/bench.js';
 
 const ATTEMPTS_DEFAULT = 5;
 const BAD = 'jobs/bad';

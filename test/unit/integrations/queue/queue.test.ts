@@ -3,9 +3,9 @@ import { describe, expect, it } from 'vitest';
 import { noQueueCounts, OUTCOME, type Outcome } from '../../../../src/common/contract/queues.js';
 import { matches } from '../../../../src/common/topic/topic.js';
 import { type Job, type Rules, SILENCE_MS_MAX } from '../../../../src/integrations/queue/queue.js';
-import { cases, randomFor } from '../../../seed.js';
-import type { SeededRandom } from '../../../sim/random.js';
-import { Bench, RULES, type Sent, TICK_MS } from './bench.js';
+import { cases, randomFor } from '../../../support/seed.js';
+import type { SeededRandom } from '../../../support/sim/random.js';
+import { Bench, RULES, type Sent, TICK_MS } from '../../../support/unit/integrations/queue/bench.js';
 
 describe('a queue', () => {
   it('hands its jobs to the members in turn, each within its window', () => {

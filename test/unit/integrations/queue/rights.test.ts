@@ -2,8 +2,8 @@
 import { describe, expect, it } from 'vitest';
 import { QUEUE_FRAME } from '../../../../src/common/contract/queues.js';
 import { Members } from '../../../../src/integrations/queue/members.js';
-import { fileWith, startRig, startRulesRig } from '../../broker/auth/chain/rig.js';
-import type { TestClient } from '../../broker/mqtt/test-client.js';
+import { fileWith, startRig, startRulesRig } from '../../../support/unit/broker/auth/chain/rig.js';
+import type { TestClient } from '../../../support/unit/broker/mqtt/test-client.js';
 
 const WHOLE = '$share/bills/meters/#';
 const READ = 'allow subscribe meters/#';

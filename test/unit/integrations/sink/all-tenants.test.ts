@@ -7,7 +7,7 @@ import { Message } from '../../../../src/common/contract/message.js';
 import { decodeBatch, type SinkRecord } from '../../../../src/integrations/connector/sink-record.js';
 import type { Outcome } from '../../../../src/integrations/sink/outcome.js';
 import { Sink } from '../../../../src/integrations/sink/sink.js';
-import { SILENT } from '../../admin/api/calls.js';
+import { SILENT } from '../../../support/unit/admin/api/calls.js';
 
 const SETTINGS = { url: 'http://far', topics: [{ filter: '#' }], allTenants: true };
 const STORED: Outcome = { kind: 'stored' };

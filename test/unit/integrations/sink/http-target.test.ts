@@ -10,7 +10,7 @@ import type { SinkRecord } from '../../../../src/integrations/connector/sink-rec
 import { BODY_FORMATS } from '../../../../src/integrations/sink/io/http-body.js';
 import { failureOf } from '../../../../src/integrations/sink/io/target.js';
 import { openTarget } from '../../../../src/integrations/sink/io/targets.js';
-import { cases } from '../../../seed.js';
+import { cases } from '../../../support/seed.js';
 
 const recordsOf = (...texts: string[]) =>
   texts.map(text => ({ topic: 't', payload: Buffer.from(text) }) as SinkRecord);

@@ -1,7 +1,7 @@
 import { createRecordsBatch } from '@platformatic/kafka';
 import { expect, it } from 'vitest';
 import { encodeRecordBatch } from '../../../../src/integrations/sink/io/kafka-batch.js';
-import { cases, randomFor } from '../../../seed.js';
+import { cases, randomFor } from '../../../support/seed.js';
 
 it("a record batch has the bytes that the library's encoder writes", () => {
   const random = randomFor('kafka batches');

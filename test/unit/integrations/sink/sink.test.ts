@@ -13,8 +13,8 @@ import {
 } from '../../../../src/integrations/connector/sink-record.js';
 import type { Outcome } from '../../../../src/integrations/sink/outcome.js';
 import { Sink } from '../../../../src/integrations/sink/sink.js';
-import { cases, randomFor } from '../../../seed.js';
-import type { SeededRandom } from '../../../sim/random.js';
+import { cases, randomFor } from '../../../support/seed.js';
+import type { SeededRandom } from '../../../support/sim/random.js';
 
 const publicationOf = (payload: string, more: Partial<Message> = {}) =>
   Publication.of(

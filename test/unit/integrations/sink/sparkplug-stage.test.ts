@@ -4,7 +4,7 @@ import { Publication } from '../../../../src/broker/mqtt/message/publication.js'
 import { Message } from '../../../../src/common/contract/message.js';
 import { SparkplugDecoder } from '../../../../src/integrations/sink/io/sparkplug-decoder.js';
 import { SparkplugStage } from '../../../../src/integrations/sink/sparkplug-stage.js';
-import { birthOf, dataOf } from '../../common/sparkplug/payloads.js';
+import { birthOf, dataOf } from '../../../support/unit/common/sparkplug/payloads.js';
 
 /** One connection of a sink, whose target and store answer when the test says so. */
 function connection(restored = []) {

@@ -4,12 +4,12 @@ import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { followPages, shareRead } from '../../../../src/integrations/archive/pages.js';
-import { ApiClient } from '../../../e2e/api-client.js';
-import { useBroker } from '../../../e2e/broker.js';
-import { connect, sleep } from '../../../e2e/client/client.js';
-import { eventually } from '../../../e2e/deadline.js';
-import { csvRecords, payloadOfRecord } from './exported.js';
-import { runInProcess } from './in-process.js';
+import { ApiClient } from '../../../support/e2e/api-client.js';
+import { useBroker } from '../../../support/e2e/broker.js';
+import { connect, sleep } from '../../../support/e2e/client/client.js';
+import { eventually } from '../../../support/e2e/deadline.js';
+import { csvRecords, payloadOfRecord } from '../../../support/unit/program/cli/exported.js';
+import { runInProcess } from '../../../support/unit/program/cli/in-process.js';
 
 const CLIENT_ID = '=cmd|"a",\u001b[31m';
 const PAYLOADS = [

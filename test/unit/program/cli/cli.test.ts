@@ -9,9 +9,9 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { parse } from 'yaml';
 import { parsePasswords } from '../../../../src/broker/auth/credentials.js';
 import { loadConfig } from '../../../../src/broker/config/config.js';
-import { lacksProgram } from '../../../requirements.js';
-import { COMMAND, type Outcome, RunningCommand } from './command.js';
-import { runInProcess } from './in-process.js';
+import { lacksProgram } from '../../../support/requirements.js';
+import { COMMAND, type Outcome, RunningCommand } from '../../../support/unit/program/cli/command.js';
+import { runInProcess } from '../../../support/unit/program/cli/in-process.js';
 
 let directory: string;
 beforeAll(() => {

@@ -6,13 +6,13 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { HttpListener } from '../../../../src/admin/api/io/http.js';
 import { announceUrl } from '../../../../src/admin/api/io/token.js';
-import { freePort } from '../../../e2e/broker.js';
-import { LONG } from '../../../e2e/tiers.js';
-import { lacksProgram } from '../../../requirements.js';
-import { type Handler, serveHandlers } from '../../admin/api/calls.js';
-import { member, report } from '../../admin/ops/members/member-rows.js';
-import { COMMAND, type Outcome, RunningCommand } from './command.js';
-import { runInProcess } from './in-process.js';
+import { freePort } from '../../../support/e2e/broker.js';
+import { LONG } from '../../../support/e2e/tiers.js';
+import { lacksProgram } from '../../../support/requirements.js';
+import { type Handler, serveHandlers } from '../../../support/unit/admin/api/calls.js';
+import { member, report } from '../../../support/unit/admin/ops/members/member-rows.js';
+import { COMMAND, type Outcome, RunningCommand } from '../../../support/unit/program/cli/command.js';
+import { runInProcess } from '../../../support/unit/program/cli/in-process.js';
 
 const SECRET = 'correct horse battery staple';
 const FREE_PORTS = [

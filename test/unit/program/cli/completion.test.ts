@@ -2,9 +2,9 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { lacksProgram } from '../../../requirements.js';
-import { COMMAND, RunningCommand } from './command.js';
-import { runInProcess } from './in-process.js';
+import { lacksProgram } from '../../../support/requirements.js';
+import { COMMAND, RunningCommand } from '../../../support/unit/program/cli/command.js';
+import { runInProcess } from '../../../support/unit/program/cli/in-process.js';
 
 let directory: string;
 beforeAll(() => {

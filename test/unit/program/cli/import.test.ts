@@ -5,9 +5,9 @@ import { join } from 'node:path';
 import mqtt from 'mqtt';
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { loadConfig } from '../../../../src/broker/config/config.js';
-import { eventually } from '../../../e2e/deadline.js';
-import { COMMAND, RunningCommand } from './command.js';
-import { runInProcess } from './in-process.js';
+import { eventually } from '../../../support/e2e/deadline.js';
+import { COMMAND, RunningCommand } from '../../../support/unit/program/cli/command.js';
+import { runInProcess } from '../../../support/unit/program/cli/in-process.js';
 
 const LOOPBACK = process.platform === 'darwin' ? 'lo0' : 'lo';
 

@@ -5,10 +5,10 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { HttpListener } from '../../../../src/admin/api/io/http.js';
 import type { Response } from '../../../../src/admin/control/response.js';
 import { rangesReport, storesReport } from '../../../../src/admin/ops/storage/ranges.js';
-import { type Handler, serveHandlers } from '../../admin/api/calls.js';
-import { NOW_MS, pictureOf } from '../../admin/ops/storage/stores.js';
-import { COMMAND, type Outcome, RunningCommand } from './command.js';
-import { runInProcess } from './in-process.js';
+import { type Handler, serveHandlers } from '../../../support/unit/admin/api/calls.js';
+import { NOW_MS, pictureOf } from '../../../support/unit/admin/ops/storage/stores.js';
+import { COMMAND, type Outcome, RunningCommand } from '../../../support/unit/program/cli/command.js';
+import { runInProcess } from '../../../support/unit/program/cli/in-process.js';
 
 const TOKEN = 'a'.repeat(43);
 

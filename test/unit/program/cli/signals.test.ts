@@ -2,8 +2,8 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { afterEach, expect, it } from 'vitest';
-import { lacks } from '../../../requirements.js';
-import { RunningCommand } from './command.js';
+import { lacks } from '../../../support/requirements.js';
+import { RunningCommand } from '../../../support/unit/program/cli/command.js';
 
 const MODULE = new URL('../../../../dist/src/program/cli/signals.js', import.meta.url);
 const QUIET = '{ debug() {}, info() {}, warn() {}, error() {} }';

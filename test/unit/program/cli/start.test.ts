@@ -3,8 +3,8 @@ import { createServer, type Server } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { COMMAND, RunningCommand } from './command.js';
-import { runInProcess } from './in-process.js';
+import { COMMAND, RunningCommand } from '../../../support/unit/program/cli/command.js';
+import { runInProcess } from '../../../support/unit/program/cli/in-process.js';
 
 let directory: string;
 let running: RunningCommand[];

@@ -16,11 +16,11 @@ import { OP } from '../../../../src/common/contract/contract.js';
 import { writeRetain } from '../../../../src/common/contract/retain.js';
 import { DataDir, STORAGE_VERSION } from '../../../../src/storage/kv/io/data-dir.js';
 import { LmdbEngine } from '../../../../src/storage/kv/io/lmdb-engine.js';
-import { cases, randomFor } from '../../../seed.js';
-import type { SeededRandom } from '../../../sim/random.js';
-import { attach, insert, subscribe, to } from '../../storage/inbox/inbox-calls.js';
-import { message, StoreHarness, TENANT } from '../../storage/kv/store-harness.js';
-import { runInProcess } from './in-process.js';
+import { cases, randomFor } from '../../../support/seed.js';
+import type { SeededRandom } from '../../../support/sim/random.js';
+import { runInProcess } from '../../../support/unit/program/cli/in-process.js';
+import { attach, insert, subscribe, to } from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-storage-'));
 const DATA = join(root, 'data/ranges/data.mdb');

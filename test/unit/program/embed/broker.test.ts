@@ -8,7 +8,7 @@ import { startBroker } from 'shoalmq';
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { setPassword } from '../../../../src/broker/auth/io/password-edit.js';
 import type { Broker, BrokerOptions, ReceivedMessage } from '../../../../src/program/embed/broker.js';
-import { DEADLINE_MS, until } from '../../../e2e/deadline.js';
+import { DEADLINE_MS, until } from '../../../support/e2e/deadline.js';
 
 const brokers: Broker[] = [];
 const clients: MqttClient[] = [];

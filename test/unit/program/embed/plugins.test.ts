@@ -7,7 +7,7 @@ import { join, resolve } from 'node:path';
 import { connectAsync } from 'mqtt';
 import { type BrokerOptions, startBroker } from 'shoalmq';
 import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
-import { blocks } from '../../../markdown.js';
+import { blocks } from '../../../support/markdown.js';
 
 const project = mkdtempSync(join(tmpdir(), 'shoalmq-plugins-'));
 mkdirSync(join(project, 'node_modules'));

@@ -17,7 +17,7 @@ it.each([
     await broker.close();`;
   const env = {
     ...process.env,
-    NODE_OPTIONS: `--require ${resolve('test/e2e/uws-stand-in.cjs')}`,
+    NODE_OPTIONS: `--require ${resolve('test/support/e2e/uws-stand-in.cjs')}`,
     UWS: 'broken',
   };
   expect(String(execFileSync(process.execPath, ['--input-type=module', '-e', program], { env }))).toBe(

@@ -2,8 +2,8 @@ import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect, it } from 'vitest';
-import { filesIn } from '../../../project-files.js';
-import { withSourceFrames } from '../../../source-frames.js';
+import { filesIn } from '../../../support/project-files.js';
+import { withSourceFrames } from '../../../support/source-frames.js';
 
 const CODE = 'new RangeError(';
 const SOURCE = 'src/common/base/io/time-scale.ts';

@@ -18,9 +18,9 @@ import {
   readAttachReply,
   subscribeRequest,
   to,
-} from '../../storage/inbox/inbox-calls.js';
-import { StoreCluster } from '../../storage/kv/store-cluster.js';
-import { message } from '../../storage/kv/store-harness.js';
+} from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { StoreCluster } from '../../../support/unit/storage/kv/store-cluster.js';
+import { message } from '../../../support/unit/storage/kv/store-harness.js';
 
 const EVERYTHING = { start: Uint8Array.of(0), end: Uint8Array.of(0xff) };
 

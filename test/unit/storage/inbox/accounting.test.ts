@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
 import { DROP } from '../../../../src/common/base/metrics.js';
 import { TIMINGS } from '../../../../src/common/base/timings.js';
-import { cases, SEED } from '../../../seed.js';
-import { SeededRandom } from '../../../sim/random.js';
-import { Broker } from '../../broker/mqtt/harness.js';
-import type { TestClient } from '../../broker/mqtt/test-client.js';
+import { cases, SEED } from '../../../support/seed.js';
+import { SeededRandom } from '../../../support/sim/random.js';
+import { Broker } from '../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../support/unit/broker/mqtt/test-client.js';
 
 const STEPS = 150;
 const CLIENTS = ['a', 'b', 'c', 'd'];

@@ -4,10 +4,10 @@ import { DROP } from '../../../../src/common/base/metrics.js';
 import { OP } from '../../../../src/common/contract/contract.js';
 import { capacityOf } from '../../../../src/storage/inbox/backlog/capacity-grants.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
-import { Broker, type BrokerOptions } from '../../broker/mqtt/harness.js';
-import { message } from '../kv/store-harness.js';
-import { GatewayCluster } from './gateway-cluster.js';
-import { insertRequest } from './inbox-calls.js';
+import { Broker, type BrokerOptions } from '../../../support/unit/broker/mqtt/harness.js';
+import { GatewayCluster } from '../../../support/unit/storage/inbox/gateway-cluster.js';
+import { insertRequest } from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { message } from '../../../support/unit/storage/kv/store-harness.js';
 
 const LIMITS = {
   queueMessagesMax: 2,

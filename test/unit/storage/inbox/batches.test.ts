@@ -18,9 +18,17 @@ import {
 import { writeMessage } from '../../../../src/common/contract/message.js';
 import { writeChunk } from '../../../../src/storage/inbox/format/message-commands.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
-import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
-import { GatewayCluster } from './gateway-cluster.js';
-import { attach, insert, insertRequest, payloads, pull, subscribe, to } from './inbox-calls.js';
+import { GatewayCluster } from '../../../support/unit/storage/inbox/gateway-cluster.js';
+import {
+  attach,
+  insert,
+  insertRequest,
+  payloads,
+  pull,
+  subscribe,
+  to,
+} from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
 
 const CLIENTS = ['ann', 'bob', 'cid', 'xia', 'yan', 'zoe'];
 

@@ -4,10 +4,9 @@ import { writeSeqs } from '../../../../src/common/contract/inbox-messages.js';
 import { CREDIT_BYTES } from '../../../../src/common/contract/inbox-push.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
 import { BODIES_VERSION } from '../../../../src/storage/kv/migrate/old-rules.js';
-import { cases, randomFor } from '../../../seed.js';
-import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
-import { bodyCounts } from './body-counts.js';
-import { GatewayCluster } from './gateway-cluster.js';
+import { cases, randomFor } from '../../../support/seed.js';
+import { bodyCounts } from '../../../support/unit/storage/inbox/body-counts.js';
+import { GatewayCluster } from '../../../support/unit/storage/inbox/gateway-cluster.js';
 import {
   acked,
   attach,
@@ -23,7 +22,8 @@ import {
   readReadReply,
   subscribe,
   to,
-} from './inbox-calls.js';
+} from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
 
 const FIRMWARE = 'f'.repeat(20_000);
 

@@ -12,9 +12,9 @@ import {
 } from '../../../../src/common/base/metrics.js';
 import { guardHooks } from '../../../../src/common/plugin/guard.js';
 import { DEFAULT_TENANT, permitAll } from '../../../../src/common/plugin/plugin.js';
-import { cases, SEED } from '../../../seed.js';
-import { Broker } from '../../broker/mqtt/harness.js';
-import type { ConnectOptions, TestClient } from '../../broker/mqtt/test-client.js';
+import { cases, SEED } from '../../../support/seed.js';
+import { Broker } from '../../../support/unit/broker/mqtt/harness.js';
+import type { ConnectOptions, TestClient } from '../../../support/unit/broker/mqtt/test-client.js';
 
 const STEP = Math.ceil(4 / cases(1));
 

@@ -3,8 +3,6 @@ import { CounterBlock, UNDELETED_BYTES, UNDELETED_ENTRIES } from '../../../../sr
 import { OP } from '../../../../src/common/contract/contract.js';
 import { WILL, writeDetach } from '../../../../src/common/contract/inbox.js';
 import { localKindOf, SERVICE } from '../../../../src/storage/kv/keys.js';
-import { serveOldFormats } from '../kv/old-formats.js';
-import { message, StoreHarness } from '../kv/store-harness.js';
 import {
   type Attach,
   attach,
@@ -14,7 +12,9 @@ import {
   readAttachReply,
   subscribe,
   to,
-} from './inbox-calls.js';
+} from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { serveOldFormats } from '../../../support/unit/storage/kv/old-formats.js';
+import { message, StoreHarness } from '../../../support/unit/storage/kv/store-harness.js';
 
 const WILL_IN_A_SECOND = { delaySeconds: 1, message: message('will', 'gone') };
 

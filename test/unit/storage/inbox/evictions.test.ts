@@ -11,10 +11,10 @@ import { ABANDONED_MS, type Shortage } from '../../../../src/common/contract/sho
 import { diskBytesOf } from '../../../../src/storage/inbox/state/backlog-capacity.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
 import { ROOM_VERSION } from '../../../../src/storage/kv/migrate/old-rules.js';
-import { Broker } from '../../broker/mqtt/harness.js';
-import { message, TENANT } from '../kv/store-harness.js';
-import { GatewayCluster } from './gateway-cluster.js';
-import { attachRequest, readAttachReply } from './inbox-calls.js';
+import { Broker } from '../../../support/unit/broker/mqtt/harness.js';
+import { GatewayCluster } from '../../../support/unit/storage/inbox/gateway-cluster.js';
+import { attachRequest, readAttachReply } from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;

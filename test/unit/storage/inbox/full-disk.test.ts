@@ -1,10 +1,16 @@
 import { describe, expect, it } from 'vitest';
 import { OP, STATUS } from '../../../../src/common/contract/contract.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
-import type { FullEngine } from '../kv/full-engine.js';
-import { message, TICK_MS } from '../kv/store-harness.js';
-import { GatewayCluster } from './gateway-cluster.js';
-import { attachRequest, insertRequest, payloads, pull, readAttachReply } from './inbox-calls.js';
+import { GatewayCluster } from '../../../support/unit/storage/inbox/gateway-cluster.js';
+import {
+  attachRequest,
+  insertRequest,
+  payloads,
+  pull,
+  readAttachReply,
+} from '../../../support/unit/storage/inbox/inbox-calls.js';
+import type { FullEngine } from '../../../support/unit/storage/kv/full-engine.js';
+import { message, TICK_MS } from '../../../support/unit/storage/kv/store-harness.js';
 
 /** Returns a cluster with a queued message for `ann`, and one of the voters, whose disk has just become full. */
 function withFullVoter(role: 'leader' | 'follower') {

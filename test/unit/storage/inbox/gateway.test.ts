@@ -9,8 +9,12 @@ import { SERVICE } from '../../../../src/storage/kv/keys.js';
 import { wholeService } from '../../../../src/storage/kv/kv.js';
 import { GATEWAY_MESSAGE } from '../../../../src/storage/kv/propose/gateway-wire.js';
 import { OUTCOME } from '../../../../src/storage/kv/replicated/commands.js';
-import { message, TENANT } from '../kv/store-harness.js';
-import { GATEWAY, GatewayCluster, holds, keyOfClient } from './gateway-cluster.js';
+import {
+  GATEWAY,
+  GatewayCluster,
+  holds,
+  keyOfClient,
+} from '../../../support/unit/storage/inbox/gateway-cluster.js';
 import {
   acked,
   attachRequest,
@@ -19,7 +23,8 @@ import {
   pull,
   readAttachReply,
   readInsertReply,
-} from './inbox-calls.js';
+} from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
 
 /** Loses the frames to the gateway that hold a message of this kind, and returns them. */
 function intercept(cluster, kind) {

@@ -6,11 +6,11 @@ import { TIMINGS } from '../../../../src/common/base/timings.js';
 import { OP } from '../../../../src/common/contract/contract.js';
 import { groupOfEntry, writeTargetPart } from '../../../../src/common/contract/queue-entry.js';
 import { DEFAULT_TENANT } from '../../../../src/common/plugin/plugin.js';
-import { cases, SEED } from '../../../seed.js';
-import { Broker } from '../../broker/mqtt/harness.js';
-import type { ConnectOptions, TestClient } from '../../broker/mqtt/test-client.js';
-import { message } from '../kv/store-harness.js';
-import { insertRequest } from './inbox-calls.js';
+import { cases, SEED } from '../../../support/seed.js';
+import { Broker } from '../../../support/unit/broker/mqtt/harness.js';
+import type { ConnectOptions, TestClient } from '../../../support/unit/broker/mqtt/test-client.js';
+import { insertRequest } from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { message } from '../../../support/unit/storage/kv/store-harness.js';
 
 const GROUP = '$share/g/jobs/+';
 const AWAY_MS = TIMINGS.memberAwayMs + 2000;

@@ -3,7 +3,6 @@ import { ByteWriter } from '../../../../src/common/base/bytes.js';
 import { OP, STATUS } from '../../../../src/common/contract/contract.js';
 import { INSERT_RESULT } from '../../../../src/common/contract/inbox.js';
 import { ordered53, SERVICE, tenantKey } from '../../../../src/storage/kv/keys.js';
-import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import {
   acked,
   attach,
@@ -20,7 +19,8 @@ import {
   subscribeRequest,
   to,
   unsubscribe,
-} from './inbox-calls.js';
+} from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
 
 const C = { targets: [{ clientId: 'c' }] };
 

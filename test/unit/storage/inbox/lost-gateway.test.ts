@@ -2,8 +2,8 @@ import { afterEach, describe, expect, it, vi } from 'vitest';
 import { OP } from '../../../../src/common/contract/contract.js';
 import { InboxCoprocessor } from '../../../../src/storage/inbox/inbox.js';
 import { STEP_UNITS } from '../../../../src/storage/kv/propose/due-work.js';
-import { GATEWAY, GatewayCluster } from './gateway-cluster.js';
-import { attachRequest } from './inbox-calls.js';
+import { GATEWAY, GatewayCluster } from '../../../support/unit/storage/inbox/gateway-cluster.js';
+import { attachRequest } from '../../../support/unit/storage/inbox/inbox-calls.js';
 
 const SESSIONS = STEP_UNITS + 100;
 

@@ -18,8 +18,8 @@ import {
   backlogUsageMemory,
   exchangeUsage,
 } from '../../../../src/storage/inbox/backlog/backlog-usage.js';
-import { cases, randomFor } from '../../../seed.js';
-import type { SeededRandom } from '../../../sim/random.js';
+import { cases, randomFor } from '../../../support/seed.js';
+import type { SeededRandom } from '../../../support/sim/random.js';
 
 const MIB = 2 ** 20;
 const NUMBERS = {

@@ -4,8 +4,8 @@ import { append, editQueue } from '../../../../src/broker/mqtt/operator/stored-q
 import { countedBytesOf } from '../../../../src/broker/tenants/queue-quota.js';
 import { usageOf } from '../../../../src/broker/tenants/tenants.js';
 import { DEAD_LETTERS_ID_PREFIX } from '../../../../src/common/contract/dead-letters.js';
-import { Broker } from '../../broker/mqtt/harness.js';
-import { message } from '../kv/store-harness.js';
+import { Broker } from '../../../support/unit/broker/mqtt/harness.js';
+import { message } from '../../../support/unit/storage/kv/store-harness.js';
 
 const QUOTA = 100_000;
 const PAYLOAD = 'x'.repeat(1000);

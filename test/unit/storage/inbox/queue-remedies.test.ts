@@ -9,8 +9,8 @@ import { STRICT } from '../../../../src/common/base/queue-limits.js';
 import { BRIDGE_ID_PREFIX } from '../../../../src/common/contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX } from '../../../../src/common/contract/dead-letters.js';
 import { QUEUE_ID_PREFIX } from '../../../../src/common/contract/queues.js';
-import { Broker, type BrokerOptions } from '../../broker/mqtt/harness.js';
-import { message } from '../kv/store-harness.js';
+import { Broker, type BrokerOptions } from '../../../support/unit/broker/mqtt/harness.js';
+import { message } from '../../../support/unit/storage/kv/store-harness.js';
 
 const PAYLOAD = 'x'.repeat(10_000);
 const GROWING = {

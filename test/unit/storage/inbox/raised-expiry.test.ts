@@ -3,10 +3,10 @@ import { afterEach, beforeEach, expect, it } from 'vitest';
 import { defaultConfig } from '../../../../src/broker/config/config.js';
 import { OP } from '../../../../src/common/contract/contract.js';
 import { EXPIRY_LIMIT_VERSION } from '../../../../src/storage/kv/migrate/old-rules.js';
-import { Broker } from '../../broker/mqtt/harness.js';
-import { TENANT } from '../kv/store-harness.js';
-import { GatewayCluster } from './gateway-cluster.js';
-import { attachRequest } from './inbox-calls.js';
+import { Broker } from '../../../support/unit/broker/mqtt/harness.js';
+import { GatewayCluster } from '../../../support/unit/storage/inbox/gateway-cluster.js';
+import { attachRequest } from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { TENANT } from '../../../support/unit/storage/kv/store-harness.js';
 
 let broker: Broker;
 beforeEach(() => {

@@ -3,9 +3,9 @@ import { ByteReader } from '../../../../src/common/base/bytes.js';
 import { OP, STATUS } from '../../../../src/common/contract/contract.js';
 import { readLost, recipientOf } from '../../../../src/common/contract/inbox-push.js';
 import { counterAfterLoss } from '../../../../src/storage/kv/kv.js';
-import { message, TENANT } from '../kv/store-harness.js';
-import { GatewayCluster } from './gateway-cluster.js';
-import { insertRequest, payloads, pushed } from './inbox-calls.js';
+import { GatewayCluster } from '../../../support/unit/storage/inbox/gateway-cluster.js';
+import { insertRequest, payloads, pushed } from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
 
 /** Recovers the range of a client on the store 2, after the loss of the stores 0 and 1. */
 function recover(cluster: GatewayCluster, clientId: string, end?: Uint8Array): void {

@@ -5,11 +5,17 @@ import { WILL, writeDetach } from '../../../../src/common/contract/inbox.js';
 import { writeReleased, writeSeqs } from '../../../../src/common/contract/inbox-messages.js';
 import { writeFilters } from '../../../../src/common/contract/subscription.js';
 import { TENANT_SERVICES } from '../../../../src/storage/kv/keys.js';
-import { cases, SEED } from '../../../seed.js';
-import { StoreCluster } from '../kv/store-cluster.js';
-import { message, type StoreHarness } from '../kv/store-harness.js';
-import { lookRequest, readPages, setRequest } from '../retain/retain-calls.js';
-import { attachRequest, insertRequest, readAttachReply, subscribeRequest, to } from './inbox-calls.js';
+import { cases, SEED } from '../../../support/seed.js';
+import {
+  attachRequest,
+  insertRequest,
+  readAttachReply,
+  subscribeRequest,
+  to,
+} from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { StoreCluster } from '../../../support/unit/storage/kv/store-cluster.js';
+import { message, type StoreHarness } from '../../../support/unit/storage/kv/store-harness.js';
+import { lookRequest, readPages, setRequest } from '../../../support/unit/storage/retain/retain-calls.js';
 
 const CLIENTS = 8;
 const TOPICS = ['a', 'a/b', 'b/b', 'c'];

@@ -4,7 +4,7 @@ import {
   SESSION_BYTES,
   SUBSCRIPTION_BYTES,
 } from '../../../../src/storage/inbox/state/session-memory.js';
-import { Broker } from '../../broker/mqtt/harness.js';
+import { Broker } from '../../../support/unit/broker/mqtt/harness.js';
 
 it('counts the stored sessions and their subscriptions, but not their messages', () => {
   const broker = new Broker();

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { cases, SEED } from '../../../seed.js';
-import { Broker } from '../../broker/mqtt/harness.js';
-import type { TestClient } from '../../broker/mqtt/test-client.js';
+import { cases, SEED } from '../../../support/seed.js';
+import { Broker } from '../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../support/unit/broker/mqtt/test-client.js';
 
 const MEMBER = { clientId: 'member', expiry: 1000, clean: false } as const;
 const PUBLISHER = { clientId: 'publisher', expiry: 1000, clean: false } as const;

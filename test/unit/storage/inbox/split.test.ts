@@ -6,8 +6,6 @@ import { SERVICE } from '../../../../src/storage/kv/keys.js';
 import { entriesIn } from '../../../../src/storage/kv/kv.js';
 import { localSpan } from '../../../../src/storage/kv/replicated/spans.js';
 import { CURRENT_LAYOUT, StoredState } from '../../../../src/storage/store/transfer/reader.js';
-import { StoreCluster } from '../kv/store-cluster.js';
-import { message, StoreHarness } from '../kv/store-harness.js';
 import {
   attach,
   attachRequest,
@@ -22,7 +20,9 @@ import {
   released,
   subscribe,
   to,
-} from './inbox-calls.js';
+} from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { StoreCluster } from '../../../support/unit/storage/kv/store-cluster.js';
+import { message, StoreHarness } from '../../../support/unit/storage/kv/store-harness.js';
 
 const { SESSIONS } = SERVICE;
 const GROUP = '$share/g/a/b';

@@ -7,8 +7,8 @@ import {
   storedClientsMemory,
 } from '../../../../src/common/contract/stored-clients.js';
 import { hashKeys } from '../../../../src/common/topic/hash.js';
-import { GatewayCluster } from './gateway-cluster.js';
-import { attachRequest } from './inbox-calls.js';
+import { GatewayCluster } from '../../../support/unit/storage/inbox/gateway-cluster.js';
+import { attachRequest } from '../../../support/unit/storage/inbox/inbox-calls.js';
 
 const KEYS = hashKeys(7);
 /** The indexes of the two stores that share the filter. */

@@ -7,8 +7,8 @@ import { ByteReader } from '../../../../src/common/base/bytes.js';
 import { ownLimits } from '../../../../src/common/base/queue-limits.js';
 import { limitsCommand, readLimits } from '../../../../src/storage/inbox/format/queue-commands.js';
 import { ROOM_VERSION } from '../../../../src/storage/kv/migrate/old-rules.js';
-import { Broker } from '../../broker/mqtt/harness.js';
-import { message } from '../kv/store-harness.js';
+import { Broker } from '../../../support/unit/broker/mqtt/harness.js';
+import { message } from '../../../support/unit/storage/kv/store-harness.js';
 
 const PAYLOAD = 'x'.repeat(1000);
 /** The guaranteed size of the limit that is not set is lowered, so that a few messages exceed it. */

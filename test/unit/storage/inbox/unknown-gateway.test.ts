@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { OP } from '../../../../src/common/contract/contract.js';
-import { message } from '../kv/store-harness.js';
-import { GATEWAY, GatewayCluster } from './gateway-cluster.js';
-import { attachRequest } from './inbox-calls.js';
+import { GATEWAY, GatewayCluster } from '../../../support/unit/storage/inbox/gateway-cluster.js';
+import { attachRequest } from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { message } from '../../../support/unit/storage/kv/store-harness.js';
 
 const WILL = { delaySeconds: 0, message: message('will', 'gone') };
 

@@ -4,8 +4,19 @@ import { TIMINGS } from '../../../../src/common/base/timings.js';
 import { OP, STATUS } from '../../../../src/common/contract/contract.js';
 import { WILL } from '../../../../src/common/contract/inbox.js';
 import { STOP_GRACE_MS } from '../../../../src/common/contract/session-dict.js';
-import { message, readMessageCopy, type Sent, StoreHarness, TENANT } from '../kv/store-harness.js';
-import { attach, attachRequest, detach, readAttachReply } from './inbox-calls.js';
+import {
+  attach,
+  attachRequest,
+  detach,
+  readAttachReply,
+} from '../../../support/unit/storage/inbox/inbox-calls.js';
+import {
+  message,
+  readMessageCopy,
+  type Sent,
+  StoreHarness,
+  TENANT,
+} from '../../../support/unit/storage/kv/store-harness.js';
 
 const DELAYED = { delaySeconds: 10, message: message('will', 'gone', { publishedAtMs: 0 }) };
 const PROMPT = { ...DELAYED, delaySeconds: 0 };

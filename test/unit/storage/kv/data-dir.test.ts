@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { ShoalError } from '../../../../src/common/base/errors.js';
 import { DataDir, STORAGE_VERSION } from '../../../../src/storage/kv/io/data-dir.js';
-import { lacksProc } from '../../../requirements.js';
+import { lacksProc } from '../../../support/requirements.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-dir-'));
 let made = 0;

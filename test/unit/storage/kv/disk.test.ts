@@ -10,7 +10,7 @@ import {
   releaseReserve,
   reserveBytesOf,
 } from '../../../../src/storage/kv/io/disk.js';
-import { lacksProc } from '../../../requirements.js';
+import { lacksProc } from '../../../support/requirements.js';
 
 const MOUNTS = `22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw
 40 22 0:35 / /srv rw,relatime shared:20 - ext4 /dev/sdb1 rw

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterAll } from 'vitest';
 import { MemoryEngine } from '../../../../src/storage/kv/engine/memory-engine.js';
 import { LmdbEngine } from '../../../../src/storage/kv/io/lmdb-engine.js';
-import { engineContract } from './engine.js';
+import { engineContract } from '../../../support/unit/storage/kv/engine.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-engine-'));
 let opened = 0;

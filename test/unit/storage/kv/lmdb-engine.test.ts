@@ -20,7 +20,7 @@ import type { KvWriter } from '../../../../src/storage/kv/engine/engine.js';
 import { DataFile } from '../../../../src/storage/kv/io/data-file.js';
 import { checkLmdbFile } from '../../../../src/storage/kv/io/lmdb-check.js';
 import { LmdbEngine } from '../../../../src/storage/kv/io/lmdb-engine.js';
-import { cases, randomFor } from '../../../seed.js';
+import { cases, randomFor } from '../../../support/seed.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-lmdb-'));
 let made = 0;
@@ -237,10 +237,13 @@ describe('LmdbEngine', () => {
     'is free for the next thread, with all writes, when one %s',
     async ending => {
       const path = fresh();
-      const thread = new Worker(new URL('./lmdb-thread.mjs', import.meta.url), {
-        workerData: { path, ending },
-        resourceLimits: { maxOldGenerationSizeMb: 16 },
-      });
+      const thread = new Worker(
+        new URL('../../../support/unit/storage/kv/lmdb-thread.mjs', import.meta.url),
+        {
+          workerData: { path, ending },
+          resourceLimits: { maxOldGenerationSizeMb: 16 },
+        },
+      );
       thread.on('message', () => thread.terminate());
       thread.on('error', () => undefined);
       await new Promise(resolve => thread.once('exit', resolve));

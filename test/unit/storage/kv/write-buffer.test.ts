@@ -4,7 +4,7 @@ import type { KvReader, KvWriter } from '../../../../src/storage/kv/engine/engin
 import { MemoryEngine } from '../../../../src/storage/kv/engine/memory-engine.js';
 import { WriteBuffer } from '../../../../src/storage/kv/engine/write-buffer.js';
 import { entriesIn } from '../../../../src/storage/kv/kv.js';
-import { cases, randomFor } from '../../../seed.js';
+import { cases, randomFor } from '../../../support/seed.js';
 
 type Change = readonly [key: Uint8Array, value: Uint8Array | null];
 

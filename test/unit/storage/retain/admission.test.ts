@@ -6,10 +6,10 @@ import { WILL_ID_MIN, writeDeduplicationId } from '../../../../src/common/contra
 import { MemoryEngine } from '../../../../src/storage/kv/engine/memory-engine.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
 import { Admissions, BRIDGE_STATES_BYTES } from '../../../../src/storage/retain/admission.js';
-import { cases, SEED } from '../../../seed.js';
-import { SeededRandom } from '../../../sim/random.js';
-import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
-import { page, set, setRequest } from './retain-calls.js';
+import { cases, SEED } from '../../../support/seed.js';
+import { SeededRandom } from '../../../support/sim/random.js';
+import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
+import { page, set, setRequest } from '../../../support/unit/storage/retain/retain-calls.js';
 
 const BYTES_MAX = 600;
 const TOPICS = [...'abcdef'];

@@ -5,9 +5,9 @@ import { ByteWriter } from '../../../../src/common/base/bytes.js';
 import { OP, STATUS } from '../../../../src/common/contract/contract.js';
 import { readPartReplies, SET_BY, writeRetain } from '../../../../src/common/contract/retain.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
-import { cases, SEED } from '../../../seed.js';
-import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
-import { page, set } from './retain-calls.js';
+import { cases, SEED } from '../../../support/seed.js';
+import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
+import { page, set } from '../../../support/unit/storage/retain/retain-calls.js';
 
 const NOW_MS = 100_000;
 const hex = bytes => Buffer.from(bytes).toString('hex');

@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
 import { OP } from '../../../../src/common/contract/contract.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
-import { StoreHarness, TENANT } from '../kv/store-harness.js';
-import { setRequest } from './retain-calls.js';
+import { StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
+import { setRequest } from '../../../support/unit/storage/retain/retain-calls.js';
 
 const COUNT = 4_500;
 

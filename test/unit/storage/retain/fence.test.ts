@@ -19,9 +19,9 @@ import {
   UNCERTAIN_WILL_VERSION,
 } from '../../../../src/storage/kv/migrate/old-rules.js';
 import { RANGE_VERSION } from '../../../../src/storage/kv/replicated/records.js';
-import { StoreCluster } from '../kv/store-cluster.js';
-import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
-import { page, setRequest } from './retain-calls.js';
+import { StoreCluster } from '../../../support/unit/storage/kv/store-cluster.js';
+import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
+import { page, setRequest } from '../../../support/unit/storage/retain/retain-calls.js';
 
 const { CLIENT, WILL, LATE_WILL } = SET_BY;
 const FIRST = { client: 1, nonce: 1, connectedMs: 100_000, atMs: 101_000, setBy: CLIENT as number };

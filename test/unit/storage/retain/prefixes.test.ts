@@ -7,8 +7,8 @@ import {
 } from '../../../../src/common/contract/retained-prefixes.js';
 import { hashKeys } from '../../../../src/common/topic/hash.js';
 import { matches } from '../../../../src/common/topic/topic.js';
-import { cases } from '../../../seed.js';
-import { Broker } from '../../broker/mqtt/harness.js';
+import { cases } from '../../../support/seed.js';
+import { Broker } from '../../../support/unit/broker/mqtt/harness.js';
 
 describe('the filter of retained topics', () => {
   it('misses no filter that matches, whether it got the topic or its key (property)', async () => {

@@ -4,11 +4,19 @@ import { ByteWriter } from '../../../../src/common/base/bytes.js';
 import { OP, STATUS } from '../../../../src/common/contract/contract.js';
 import { writeMessage } from '../../../../src/common/contract/message.js';
 import { WILL_ID_MIN, writeDeduplicationId } from '../../../../src/common/contract/will.js';
-import { cases } from '../../../seed.js';
-import { Broker } from '../../broker/mqtt/harness.js';
-import { StoreCluster } from '../kv/store-cluster.js';
-import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
-import { type Look, look, lookRequest, page, readPages, set, setRequest } from './retain-calls.js';
+import { cases } from '../../../support/seed.js';
+import { Broker } from '../../../support/unit/broker/mqtt/harness.js';
+import { StoreCluster } from '../../../support/unit/storage/kv/store-cluster.js';
+import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
+import {
+  type Look,
+  look,
+  lookRequest,
+  page,
+  readPages,
+  set,
+  setRequest,
+} from '../../../support/unit/storage/retain/retain-calls.js';
 
 const scan = (store: StoreHarness, filter: string, options?: Look) => look(store, [filter], options)[0]!;
 

@@ -5,8 +5,8 @@ import { STATUS } from '../../../../src/common/contract/contract.js';
 import { writeMessage } from '../../../../src/common/contract/message.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
 import { isEmpty, wholeService } from '../../../../src/storage/kv/kv.js';
-import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
-import { look, set } from './retain-calls.js';
+import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
+import { look, set } from '../../../support/unit/storage/retain/retain-calls.js';
 
 const { RETAINED } = SERVICE;
 const TOPICS = [...'abcdef'].map(letter => `${letter}/x`);

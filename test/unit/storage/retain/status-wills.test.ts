@@ -2,8 +2,8 @@
 import { expect, it } from 'vitest';
 import { OP, STATUS } from '../../../../src/common/contract/contract.js';
 import { type RetainQuotas, SET_BY, writeRetain } from '../../../../src/common/contract/retain.js';
-import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
-import { page } from './retain-calls.js';
+import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
+import { page } from '../../../support/unit/storage/retain/retain-calls.js';
 
 const BYTES_MAX = 10_000;
 const WILL = { host: 7, bytes: new Uint8Array(1000) };

@@ -5,9 +5,9 @@ import type { KvReader, SnapshotEngine } from '../../../../src/storage/kv/engine
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
 import { wholeService } from '../../../../src/storage/kv/kv.js';
 import { StateExport } from '../../../../src/storage/store/transfer/export.js';
-import { Cluster } from '../kv/replicated/cluster.js';
-import { StoreHarness } from '../kv/store-harness.js';
-import { set } from '../retain/retain-calls.js';
+import { Cluster } from '../../../support/unit/storage/kv/replicated/cluster.js';
+import { StoreHarness } from '../../../support/unit/storage/kv/store-harness.js';
+import { set } from '../../../support/unit/storage/retain/retain-calls.js';
 
 const KEYS = 60;
 

@@ -3,9 +3,9 @@ import { ByteWriter } from '../../../../src/common/base/bytes.js';
 import { OP } from '../../../../src/common/contract/contract.js';
 import { writeSeqs } from '../../../../src/common/contract/inbox-messages.js';
 import { writeRetain } from '../../../../src/common/contract/retain.js';
-import { acked, attach, insert, subscribe, to } from '../inbox/inbox-calls.js';
-import { StoreCluster } from '../kv/store-cluster.js';
-import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
+import { acked, attach, insert, subscribe, to } from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { StoreCluster } from '../../../support/unit/storage/kv/store-cluster.js';
+import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
 
 function retain(store: StoreHarness, qos: 0 | 1, payload = 'on', deduplicationId = 0): void {
   const retained = message('state', payload, { qos, retain: true });

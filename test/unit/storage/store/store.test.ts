@@ -8,7 +8,7 @@ import { SERVICE } from '../../../../src/storage/kv/keys.js';
 import { wholeService } from '../../../../src/storage/kv/kv.js';
 import { RANGE_VERSION } from '../../../../src/storage/kv/replicated/records.js';
 import { RetainCoprocessor } from '../../../../src/storage/retain/retain.js';
-import { cases } from '../../../seed.js';
+import { cases } from '../../../support/seed.js';
 import {
   acked,
   attach,
@@ -21,12 +21,12 @@ import {
   subscribe,
   subscribeRequest,
   to,
-} from '../inbox/inbox-calls.js';
-import { CrashEngine } from '../kv/crash-engine.js';
-import { FullEngine } from '../kv/full-engine.js';
-import { Cluster, SERVICE as OTHER_SERVICE } from '../kv/replicated/cluster.js';
-import { message, StoreHarness } from '../kv/store-harness.js';
-import { page, set, setRequest } from '../retain/retain-calls.js';
+} from '../../../support/unit/storage/inbox/inbox-calls.js';
+import { CrashEngine } from '../../../support/unit/storage/kv/crash-engine.js';
+import { FullEngine } from '../../../support/unit/storage/kv/full-engine.js';
+import { Cluster, SERVICE as OTHER_SERVICE } from '../../../support/unit/storage/kv/replicated/cluster.js';
+import { message, StoreHarness } from '../../../support/unit/storage/kv/store-harness.js';
+import { page, set, setRequest } from '../../../support/unit/storage/retain/retain-calls.js';
 
 const NO_CLOCK = { monotonicMs: () => 0 };
 

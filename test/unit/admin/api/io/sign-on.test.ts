@@ -20,8 +20,8 @@ import { ApiKeys } from '../../../../../src/admin/ops/access/keys.js';
 import { loadConfig } from '../../../../../src/broker/config/config.js';
 import type { OidcSettings } from '../../../../../src/broker/config/oidc.js';
 import { Records } from '../../../../../src/broker/records/records.js';
-import { makeCertificates, removeCertificates } from '../../../../e2e/certificates.js';
-import { SILENT } from '../calls.js';
+import { makeCertificates, removeCertificates } from '../../../../support/e2e/certificates.js';
+import { SILENT } from '../../../../support/unit/admin/api/calls.js';
 
 const HERE = '127.0.0.1';
 const DESCRIPTION = '/.well-known/openid-configuration';

@@ -11,9 +11,9 @@ import { authSettingsOf } from '../../../../../src/broker/config/listeners.js';
 import { applyAccess } from '../../../../../src/broker/records/access.js';
 import { Records } from '../../../../../src/broker/records/records.js';
 import { type Identity, permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { fileWith } from '../../../broker/auth/chain/rig.js';
-import { call, SILENT } from '../../api/calls.js';
-import { ruleSources } from './sources.js';
+import { call, SILENT } from '../../../../support/unit/admin/api/calls.js';
+import { ruleSources } from '../../../../support/unit/admin/ops/access/sources.js';
+import { fileWith } from '../../../../support/unit/broker/auth/chain/rig.js';
 
 const TOPICS = ['public', 'private', 'other'];
 

@@ -6,9 +6,9 @@ import { parseRule } from '../../../../../src/broker/auth/chain/rule-lines.js';
 import { StoredRules } from '../../../../../src/broker/auth/chain/stored-rules.js';
 import { applyAccess, ruleListId } from '../../../../../src/broker/records/access.js';
 import { Records } from '../../../../../src/broker/records/records.js';
-import { cases, randomFor } from '../../../../seed.js';
-import { $ } from '../../../broker/auth/chain/rig.js';
-import { SILENT } from '../../api/calls.js';
+import { cases, randomFor } from '../../../../support/seed.js';
+import { SILENT } from '../../../../support/unit/admin/api/calls.js';
+import { $ } from '../../../../support/unit/broker/auth/chain/rig.js';
 
 const SUBJECTS = ['acme', ''].flatMap(tenant =>
   (

@@ -5,8 +5,8 @@ import { applyAccess, USER } from '../../../../../src/broker/records/access.js';
 import { Records } from '../../../../../src/broker/records/records.js';
 import { TENANT } from '../../../../../src/broker/records/tenants.js';
 import { NO_SETTINGS } from '../../../../../src/broker/tenants/settings.js';
-import { call, SILENT } from '../../api/calls.js';
-import { ruleSources } from './sources.js';
+import { call, SILENT } from '../../../../support/unit/admin/api/calls.js';
+import { ruleSources } from '../../../../support/unit/admin/ops/access/sources.js';
 
 const RULES = [
   { permission: 'allow', action: 'all', topic: 'status' },

@@ -7,8 +7,8 @@ import { isPasswordOfSync } from '../../../../../src/broker/auth/io/password-has
 import { RECORDS_MAX } from '../../../../../src/broker/records/budgets.js';
 import { Records } from '../../../../../src/broker/records/records.js';
 import { type ImportOptions, readUsers } from '../../../../../src/program/cli/user-files/user-files.js';
-import { fileWith } from '../../../broker/auth/chain/rig.js';
-import { call, SILENT } from '../../api/calls.js';
+import { call, SILENT } from '../../../../support/unit/admin/api/calls.js';
+import { fileWith } from '../../../../support/unit/broker/auth/chain/rig.js';
 
 /** The digests of "abc" in FIPS 180 and RFC 1321. */
 const SHA256 = 'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad';

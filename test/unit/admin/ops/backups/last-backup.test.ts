@@ -5,7 +5,7 @@ import {
   recordBackup,
 } from '../../../../../src/admin/ops/backups/last-backup.js';
 import { Records } from '../../../../../src/broker/records/records.js';
-import { NO_LOG } from '../../../storage/kv/store-harness.js';
+import { NO_LOG } from '../../../../support/unit/storage/kv/store-harness.js';
 
 it('shows the age of the last backup, and warns only if an age has been set', async () => {
   const records = new Records(undefined, NO_LOG);

@@ -4,7 +4,7 @@ import { type ClientIdOptions, ClientIds } from '../../../../../src/admin/ops/br
 import { CLIENT_ID } from '../../../../../src/broker/records/definitions.js';
 import { Records } from '../../../../../src/broker/records/records.js';
 import { ClientsError } from '../../../../../src/common/clients/clients.js';
-import { randomFor } from '../../../../seed.js';
+import { randomFor } from '../../../../support/seed.js';
 
 const ignore = () => undefined;
 const LOG = { debug: ignore, info: ignore, warn: ignore, error: ignore };

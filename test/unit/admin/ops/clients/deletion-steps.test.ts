@@ -4,7 +4,7 @@ import { clusterClients } from '../../../../../src/admin/ops/clients/cluster-cli
 import { messageRoutes } from '../../../../../src/admin/ops/clients/message-routes.js';
 import type { ClusterAccess } from '../../../../../src/admin/ops/clients/request-context.js';
 import { PROTOCOL_TOPIC_LIMITS } from '../../../../../src/common/topic/topic.js';
-import { call } from '../../api/calls.js';
+import { call } from '../../../../support/unit/admin/api/calls.js';
 
 it('a long deletion answers after each second, and continues where it has stopped', async () => {
   let nowMs = 0;

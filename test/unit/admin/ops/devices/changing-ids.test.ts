@@ -4,10 +4,18 @@ import { ChangingIds } from '../../../../../src/admin/ops/devices/changing-ids.j
 import { stemOf, widened } from '../../../../../src/admin/ops/devices/id-shapes.js';
 import { Rules } from '../../../../../src/admin/ops/devices/rules.js';
 import { OUTCOME } from '../../../../../src/common/clients/device-record.js';
-import { SLOW } from '../../../../e2e/tiers.js';
-import { cases, randomFor } from '../../../../seed.js';
-import { DAY, Fleet, HOUR, MINUTE, SECOND, type SimulatedConnection, START_MS } from '../overdue/fleet.js';
-import { drawn, type Random, TAILS } from './id-tails.js';
+import { SLOW } from '../../../../support/e2e/tiers.js';
+import { cases, randomFor } from '../../../../support/seed.js';
+import { drawn, type Random, TAILS } from '../../../../support/unit/admin/ops/devices/id-tails.js';
+import {
+  DAY,
+  Fleet,
+  HOUR,
+  MINUTE,
+  SECOND,
+  type SimulatedConnection,
+  START_MS,
+} from '../../../../support/unit/admin/ops/overdue/fleet.js';
 
 const hashOf = (turn: number) => ((turn * 2_654_435_761) % 2 ** 24).toString(16).padStart(6, '0');
 

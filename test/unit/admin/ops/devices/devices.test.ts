@@ -18,8 +18,8 @@ import {
   EndedConnections,
 } from '../../../../../src/broker/mqtt/connection/ended-connections.js';
 import { historyText, rankingText } from '../../../../../src/program/cli/tables/devices.js';
-import { SLOW } from '../../../../e2e/tiers.js';
-import { DAY_MS, DeviceRig } from './rig.js';
+import { SLOW } from '../../../../support/e2e/tiers.js';
+import { DAY_MS, DeviceRig } from '../../../../support/unit/admin/ops/devices/rig.js';
 
 const RESET = { kind: 'error', code: 'ECONNRESET' } as const;
 

@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest';
 import { FixedIds } from '../../../../../src/admin/ops/devices/fixed-ids.js';
-import { Fleet, HOUR, MINUTE, SECOND } from '../overdue/fleet.js';
+import { Fleet, HOUR, MINUTE, SECOND } from '../../../../support/unit/admin/ops/overdue/fleet.js';
 
 function pages() {
   const fleet = new Fleet(1);

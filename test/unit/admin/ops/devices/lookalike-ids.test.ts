@@ -1,10 +1,17 @@
 /** Fixed ids that look like changing ones. Each has had one connection, and all share an address and a user. */
 import { describe, expect, it } from 'vitest';
 import { OUTCOME } from '../../../../../src/common/clients/device-record.js';
-import { SLOW } from '../../../../e2e/tiers.js';
-import { cases, randomFor } from '../../../../seed.js';
-import { DAY, Fleet, HOUR, MINUTE, SECOND, START_MS } from '../overdue/fleet.js';
-import { drawn, type Random, TAILS } from './id-tails.js';
+import { SLOW } from '../../../../support/e2e/tiers.js';
+import { cases, randomFor } from '../../../../support/seed.js';
+import { drawn, type Random, TAILS } from '../../../../support/unit/admin/ops/devices/id-tails.js';
+import {
+  DAY,
+  Fleet,
+  HOUR,
+  MINUTE,
+  SECOND,
+  START_MS,
+} from '../../../../support/unit/admin/ops/overdue/fleet.js';
 
 /** Lets an id have one connection with some reports, and returns the id. */
 function report(fleet: Fleet, id: string, fromMs: number, reports = 1, periodMs = SECOND): string {

@@ -12,7 +12,7 @@ import {
   writeConnection,
   writeRow,
 } from '../../../../../src/common/clients/device-record.js';
-import { randomFor } from '../../../../seed.js';
+import { randomFor } from '../../../../support/seed.js';
 
 const BYTES_MAX = 2 ** 17;
 const FLOOD = 4_000;

@@ -6,8 +6,8 @@ import type { StoreDrop } from '../../../../../src/admin/ops/events/thread-messa
 import { defaultConfig } from '../../../../../src/broker/config/config.js';
 import { ShardMonitor } from '../../../../../src/broker/mqtt/monitor/shard-monitor.js';
 import type { ClientEvent } from '../../../../../src/common/contract/events.js';
-import { Broker, type BrokerOptions } from '../../../broker/mqtt/harness.js';
-import type { TestClient } from '../../../broker/mqtt/test-client.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const SLEEPER = { clientId: 'tracker', clean: false, expiry: 3600 };
 const LONG_TOPIC = `down${`/${'x'.repeat(1000)}`.repeat(4)}`;

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { type Drain, Maintenance } from '../../../../../src/admin/ops/maintenance/plan.js';
-import { cases, SEED } from '../../../../seed.js';
-import { SeededRandom } from '../../../../sim/random.js';
-import { Nodes } from './maintenance-nodes.js';
+import { cases, SEED } from '../../../../support/seed.js';
+import { SeededRandom } from '../../../../support/sim/random.js';
+import { Nodes } from '../../../../support/unit/admin/ops/maintenance/maintenance-nodes.js';
 
 const DRAIN: Drain = { kind: 'drain', noticeMs: 10_000, clientsPerSecond: 100, isForGood: false };
 

@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { NodeMaintenance } from '../../../../../src/admin/ops/maintenance/feature.js';
 import type { Drain } from '../../../../../src/admin/ops/maintenance/plan.js';
-import { Broker } from '../../../broker/mqtt/harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const DRAIN: Drain = { kind: 'drain', noticeMs: 0, clientsPerSecond: 500, isForGood: false };
 

@@ -2,8 +2,8 @@ import { beforeEach, describe, expect, it } from 'vitest';
 import type { Route } from '../../../../../src/admin/control/route.js';
 import { maintenanceRoutes } from '../../../../../src/admin/ops/maintenance/routes.js';
 import { MOVES_VOTES } from '../../../../../src/storage/kv/balance/departure.js';
-import { call } from '../../api/calls.js';
-import { Nodes } from './maintenance-nodes.js';
+import { call } from '../../../../support/unit/admin/api/calls.js';
+import { Nodes } from '../../../../support/unit/admin/ops/maintenance/maintenance-nodes.js';
 
 let nodes: Nodes;
 let routes: Route[];

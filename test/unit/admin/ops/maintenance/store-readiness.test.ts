@@ -3,7 +3,7 @@ import { StoreReadiness } from '../../../../../src/admin/ops/maintenance/store-r
 import type { ClusterView } from '../../../../../src/storage/kv/balance/cluster-view.js';
 import { NO_OVERRIDES } from '../../../../../src/storage/kv/balance/rules-entry.js';
 import type { Lag } from '../../../../../src/storage/kv/replicated/lag.js';
-import { NOW_MS, pictureOf } from '../storage/stores.js';
+import { NOW_MS, pictureOf } from '../../../../support/unit/admin/ops/storage/stores.js';
 
 const HOST = 7;
 const LED = { id: 1, stores: [1, 2, 3] };

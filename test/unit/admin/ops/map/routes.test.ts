@@ -12,9 +12,9 @@ import {
 import { StoreStatuses } from '../../../../../src/storage/kv/balance/store-statuses.js';
 import type { CallSink } from '../../../../../src/storage/kv/client/client.js';
 import { CALL_KIND } from '../../../../../src/storage/kv/client/client.js';
-import { OneRange } from '../../../storage/kv/map/map-model.js';
-import { call } from '../../api/calls.js';
-import { pictureOf } from '../storage/stores.js';
+import { call } from '../../../../support/unit/admin/api/calls.js';
+import { pictureOf } from '../../../../support/unit/admin/ops/storage/stores.js';
+import { OneRange } from '../../../../support/unit/storage/kv/map/map-model.js';
 
 const CLOCK = { wallMs: () => 1_234, monotonicMs: () => 5_000 };
 

@@ -5,7 +5,7 @@ import { contactsOf } from '../../../../../src/admin/ops/members/contacts.js';
 import type { Reached } from '../../../../../src/admin/ops/members/reach.js';
 import type { RpcFailure } from '../../../../../src/cluster/rpc/failure.js';
 import type { ServerRow } from '../../../../../src/cluster/rpc/service-view.js';
-import { LOAD, member, NOW_MS, report } from './member-rows.js';
+import { LOAD, member, NOW_MS, report } from '../../../../support/unit/admin/ops/members/member-rows.js';
 
 const B = member('b');
 const PORT = '10.0.0.98:4801';

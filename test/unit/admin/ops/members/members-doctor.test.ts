@@ -6,7 +6,7 @@ import type { Reached } from '../../../../../src/admin/ops/members/reach.js';
 import { reach, worthReaching } from '../../../../../src/admin/ops/members/reach.js';
 import { fingerprint } from '../../../../../src/admin/ops/members/report.js';
 import type { Refusal } from '../../../../../src/cluster/underlay/underlay.js';
-import { member, NOW_MS, report } from './member-rows.js';
+import { member, NOW_MS, report } from '../../../../support/unit/admin/ops/members/member-rows.js';
 
 const B = member('b');
 const SEED = '10.0.0.98:4800';

@@ -4,9 +4,9 @@ import { membersFeature } from '../../../../../src/admin/ops/members/feature.js'
 import type { Closable } from '../../../../../src/common/base/scope.js';
 import type { ClusterMembership } from '../../../../../src/program/node/cluster/cluster.js';
 import { openMetricsServer } from '../../../../../src/program/node/metrics/server.js';
-import { freePort } from '../../../../e2e/broker.js';
-import { DEADLINE_MS } from '../../../../e2e/deadline.js';
-import { startCluster } from '../../../program/node/cluster-nodes.js';
+import { freePort } from '../../../../support/e2e/broker.js';
+import { DEADLINE_MS } from '../../../../support/e2e/deadline.js';
+import { startCluster } from '../../../../support/unit/program/node/cluster-nodes.js';
 
 const POLL = { timeout: DEADLINE_MS };
 const nothing = () => undefined;

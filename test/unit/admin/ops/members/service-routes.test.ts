@@ -9,9 +9,9 @@ import type { ServicesReport } from '../../../../../src/admin/ops/members/servic
 import { GrpcTransport } from '../../../../../src/cluster/rpc/io/grpc-transport.js';
 import { DIRECTIVES_MAX } from '../../../../../src/cluster/rpc/traffic.js';
 import type { ClusterMembership } from '../../../../../src/program/node/cluster/cluster.js';
-import { freePort } from '../../../../e2e/broker.js';
-import { startCluster } from '../../../program/node/cluster-nodes.js';
-import { call } from '../../api/calls.js';
+import { freePort } from '../../../../support/e2e/broker.js';
+import { call } from '../../../../support/unit/admin/api/calls.js';
+import { startCluster } from '../../../../support/unit/program/node/cluster-nodes.js';
 
 const NO_DIRECTIVES = {
   services: [

@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { History, windowOf } from '../../../../../src/admin/ops/monitor/history.js';
 import { HistoryFile } from '../../../../../src/admin/ops/monitor/history-file.js';
 import { eachStatistic } from '../../../../../src/admin/ops/monitor/meter.js';
-import { randomFor } from '../../../../seed.js';
+import { randomFor } from '../../../../support/seed.js';
 
 const START_MS = 1_800_000_000_000;
 const WEEK_MS = 604_800_000;

@@ -13,7 +13,7 @@ import {
   makeCertificates,
   removeCertificates,
   revoke,
-} from '../../../../e2e/certificates.js';
+} from '../../../../support/e2e/certificates.js';
 
 it('reads the lifetime of the certificates in use, and skips unreadable ones', async ({ onTestFinished }) => {
   const certificates = makeCertificates();

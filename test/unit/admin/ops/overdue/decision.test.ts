@@ -2,8 +2,15 @@ import { describe, expect, it } from 'vitest';
 import { Rules } from '../../../../../src/admin/ops/devices/rules.js';
 import { deviceKey } from '../../../../../src/common/clients/device-record.js';
 import { rankingText } from '../../../../../src/program/cli/tables/devices.js';
-import { cases, randomFor } from '../../../../seed.js';
-import { DAY, Fleet, HOUR, MINUTE, SECOND, type SimulatedConnection } from './fleet.js';
+import { cases, randomFor } from '../../../../support/seed.js';
+import {
+  DAY,
+  Fleet,
+  HOUR,
+  MINUTE,
+  SECOND,
+  type SimulatedConnection,
+} from '../../../../support/unit/admin/ops/overdue/fleet.js';
 
 /** Lets connections publish each minute. */
 function report(fleet: Fleet, minutes: number, ...connections: SimulatedConnection[]): void {

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import type { NodeRequestSpec } from '../../../../../src/admin/control/nodes.js';
 import { Watch } from '../../../../../src/admin/ops/overdue/watch.js';
-import { Fleet, HOUR, MINUTE } from './fleet.js';
+import { Fleet, HOUR, MINUTE } from '../../../../support/unit/admin/ops/overdue/fleet.js';
 
 type Handlers = Record<'state' | 'copy', NodeRequestSpec<object, unknown>>;
 

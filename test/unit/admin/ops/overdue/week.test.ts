@@ -1,8 +1,16 @@
 /** A generated fleet with known failures lives through a simulated week. Each connection goes to a random node. */
 import { expect, it } from 'vitest';
-import { SLOW } from '../../../../e2e/tiers.js';
-import { randomFor, sized } from '../../../../seed.js';
-import { DAY, Fleet, HOUR, MINUTE, SECOND, type SimulatedConnection, START_MS } from './fleet.js';
+import { SLOW } from '../../../../support/e2e/tiers.js';
+import { randomFor, sized } from '../../../../support/seed.js';
+import {
+  DAY,
+  Fleet,
+  HOUR,
+  MINUTE,
+  SECOND,
+  type SimulatedConnection,
+  START_MS,
+} from '../../../../support/unit/admin/ops/overdue/fleet.js';
 
 const END_MS = START_MS + 7 * DAY;
 const SAMPLE_MS = 23 * MINUTE;

@@ -6,8 +6,8 @@ import { OP, STATUS } from '../../../../../src/common/contract/contract.js';
 import { StoreStatuses } from '../../../../../src/storage/kv/balance/store-statuses.js';
 import { SERVICE, TENANT_SERVICES } from '../../../../../src/storage/kv/keys.js';
 import { TransferHandler } from '../../../../../src/storage/store/transfer/handler.js';
-import { cases, SEED } from '../../../../seed.js';
-import { SeededRandom } from '../../../../sim/random.js';
+import { cases, SEED } from '../../../../support/seed.js';
+import { SeededRandom } from '../../../../support/sim/random.js';
 import {
   attach,
   attachRequest,
@@ -22,10 +22,10 @@ import {
   readAttachReply,
   subscribe,
   to,
-} from '../../../storage/inbox/inbox-calls.js';
-import { message, NO_LOG, StoreHarness, TENANT } from '../../../storage/kv/store-harness.js';
-import { page, set, setRequest } from '../../../storage/retain/retain-calls.js';
-import { answerOf } from '../../../storage/store/transfer/answers.js';
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, NO_LOG, StoreHarness, TENANT } from '../../../../support/unit/storage/kv/store-harness.js';
+import { page, set, setRequest } from '../../../../support/unit/storage/retain/retain-calls.js';
+import { answerOf } from '../../../../support/unit/storage/store/transfer/answers.js';
 
 const STORE = 1;
 const PLACES = [TENANT, 'b', ...['c1', 'c3', 'r/1', 'r/3'].map(name => `${TENANT}/${name}`)];

@@ -11,8 +11,8 @@ import type { RefusalFilter } from '../../../../../src/common/clients/refusals.j
 import { acceptLogin } from '../../../../../src/common/plugin/login-name.js';
 import { acceptAll, permitAll, refuse } from '../../../../../src/common/plugin/plugin.js';
 import { refusalsText } from '../../../../../src/program/cli/tables/refusals.js';
-import { Broker, type BrokerOptions } from '../../../broker/mqtt/harness.js';
-import type { TestClient } from '../../../broker/mqtt/test-client.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const ALL = { seesAllTenants: true };
 const TOKEN = 'eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhbm4ifQ.c2lnbmF0dXJl';

@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { ResponseTopic } from '../../../../../src/admin/ops/requests/response-topic.js';
 import { Publication } from '../../../../../src/broker/mqtt/message/publication.js';
-import { Broker } from '../../../broker/mqtt/harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 it('a retained message is a response, unless the broker repeats it after an outage', () => {
   const broker = new Broker();

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest';
 import { Exchanges } from '../../../../../src/admin/ops/requests/exchanges.js';
 import type { DeviceRequest, TimedRequest } from '../../../../../src/admin/ops/requests/thread-messages.js';
 import { WaitingCalls } from '../../../../../src/admin/ops/requests/waiting-calls.js';
-import { Broker } from '../../../broker/mqtt/harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const REQUEST: DeviceRequest = {
   tenant: 'default',

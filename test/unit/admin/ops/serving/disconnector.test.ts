@@ -4,7 +4,7 @@ import { ALL_SESSIONS } from '../../../../../src/admin/ops/serving/unreached.js'
 import { DEFAULT_TENANT } from '../../../../../src/common/plugin/plugin.js';
 import { InboxKeys } from '../../../../../src/storage/inbox/format/keys.js';
 import { latin1 } from '../../../../../src/storage/kv/keys.js';
-import { Broker } from '../../../broker/mqtt/harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 function open() {
   const broker = new Broker({ shards: 1 });

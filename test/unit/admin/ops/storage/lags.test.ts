@@ -8,7 +8,7 @@ import { departure } from '../../../../../src/storage/kv/balance/departure.js';
 import { leaderSpread } from '../../../../../src/storage/kv/balance/leader-spread.js';
 import { DEFAULT_RULES } from '../../../../../src/storage/kv/balance/rules.js';
 import type { Lag } from '../../../../../src/storage/kv/replicated/lag.js';
-import { NOW_MS, pictureOf } from './stores.js';
+import { NOW_MS, pictureOf } from '../../../../support/unit/admin/ops/storage/stores.js';
 
 const MIB = 2 ** 20;
 const COPY: Lag = {

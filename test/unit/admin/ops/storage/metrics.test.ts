@@ -9,7 +9,7 @@ import {
   storeKey,
 } from '../../../../../src/storage/kv/balance/status-codec.js';
 import { StoreStatuses } from '../../../../../src/storage/kv/balance/store-statuses.js';
-import { pictureOf, type RangeSpec } from './stores.js';
+import { pictureOf, type RangeSpec } from '../../../../support/unit/admin/ops/storage/stores.js';
 
 const CLOCK = { wallMs: () => 1_234, monotonicMs: () => 5_000 };
 

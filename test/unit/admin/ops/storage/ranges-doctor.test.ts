@@ -5,7 +5,7 @@ import { type KvDoctorInput, kvFindings } from '../../../../../src/admin/ops/sto
 import type { ClusterView } from '../../../../../src/storage/kv/balance/cluster-view.js';
 import { DEFAULT_RULES } from '../../../../../src/storage/kv/balance/rules.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
-import { NOW_MS, pictureOf, type RangeSpec } from './stores.js';
+import { NOW_MS, pictureOf, type RangeSpec } from '../../../../support/unit/admin/ops/storage/stores.js';
 
 const WHOLE: RangeSpec = { id: 40, stores: [1, 2, 3] };
 const LOST = { alive: false, sinceMs: NOW_MS - 120_000 };

@@ -8,8 +8,8 @@ import { TIMERS } from '../../../../../src/admin/ops/storage/timers.js';
 import { rpcFailure } from '../../../../../src/cluster/rpc/failure.js';
 import { DEFAULT_RULES } from '../../../../../src/storage/kv/balance/rules.js';
 import { StoreStatuses } from '../../../../../src/storage/kv/balance/store-statuses.js';
-import { StoreManagers } from '../../../storage/kv/balance/store-managers.js';
-import { call } from '../../api/calls.js';
+import { call } from '../../../../support/unit/admin/api/calls.js';
+import { StoreManagers } from '../../../../support/unit/storage/kv/balance/store-managers.js';
 
 const RANGE = 40;
 

@@ -14,7 +14,7 @@ import {
   rulesText,
   storesText,
 } from '../../../../../src/program/cli/tables/kv.js';
-import { NOW_MS, pictureOf, type RangeSpec } from './stores.js';
+import { NOW_MS, pictureOf, type RangeSpec } from '../../../../support/unit/admin/ops/storage/stores.js';
 
 const WHOLE: RangeSpec = { id: 40, stores: [1, 2, 3] };
 const LOST = { alive: false };

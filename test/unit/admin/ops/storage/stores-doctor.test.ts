@@ -3,7 +3,7 @@ import { namedStore, rangesReport } from '../../../../../src/admin/ops/storage/r
 import { kvFindings } from '../../../../../src/admin/ops/storage/ranges-doctor.js';
 import type { ClusterView, ReplicaStatus } from '../../../../../src/storage/kv/balance/cluster-view.js';
 import { DEFAULT_RULES } from '../../../../../src/storage/kv/balance/rules.js';
-import { NOW_MS, pictureOf, type RangeSpec } from './stores.js';
+import { NOW_MS, pictureOf, type RangeSpec } from '../../../../support/unit/admin/ops/storage/stores.js';
 
 const RANGE: RangeSpec = { id: 1, stores: [1, 2, 3] };
 const RESTORED = { restored: true, catchingUp: true };

@@ -4,7 +4,7 @@ import { clusterClients } from '../../../../../src/admin/ops/clients/cluster-cli
 import type { ClusterAccess } from '../../../../../src/admin/ops/clients/request-context.js';
 import { type DeletionSources, deleteTenant } from '../../../../../src/admin/ops/tenants/deletion.js';
 import { Records } from '../../../../../src/broker/records/records.js';
-import { NO_LOG } from '../../../storage/kv/store-harness.js';
+import { NO_LOG } from '../../../../support/unit/storage/kv/store-harness.js';
 
 it('a deletion removes a key that the tenant makes before all nodes know of the deletion', async () => {
   const records = new Records(undefined, NO_LOG);

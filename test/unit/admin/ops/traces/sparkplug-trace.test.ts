@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { SparkplugTrace } from '../../../../../src/admin/ops/traces/sparkplug-trace.js';
-import { birthOf, dataOf } from '../../../common/sparkplug/payloads.js';
+import { birthOf, dataOf } from '../../../../support/unit/common/sparkplug/payloads.js';
 
 const base64Of = (name: string) => birthOf(0, [name]).toString('base64');
 const COMMON = { atMs: 0, node: 'a', tenant: 'acme', detail: '' };

@@ -9,10 +9,16 @@ import { withoutSecrets } from '../../../../../src/broker/config/config.js';
 import { applyAccess } from '../../../../../src/broker/records/access.js';
 import { Records } from '../../../../../src/broker/records/records.js';
 import { permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { call, SILENT } from '../../../admin/api/calls.js';
-import { ruleSources } from '../../../admin/ops/access/sources.js';
-import { requestOf } from '../request.js';
-import { $, configWith, fileWith, SOON_MS, startRig } from './rig.js';
+import { call, SILENT } from '../../../../support/unit/admin/api/calls.js';
+import { ruleSources } from '../../../../support/unit/admin/ops/access/sources.js';
+import {
+  $,
+  configWith,
+  fileWith,
+  SOON_MS,
+  startRig,
+} from '../../../../support/unit/broker/auth/chain/rig.js';
+import { requestOf } from '../../../../support/unit/broker/auth/request.js';
 
 /** Returns a line of a password file with mosquitto's cheapest hash. */
 const line = (login: string, password: string) =>

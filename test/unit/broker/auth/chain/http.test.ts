@@ -2,7 +2,14 @@ import { generate } from 'mqtt-packet';
 import { describe, expect, it, vi } from 'vitest';
 import { ResponseCache } from '../../../../../src/broker/auth/chain/response-cache.js';
 import { PublishAcl } from '../../../../../src/broker/mqtt/auth/publish-acl.js';
-import { $, fileWith, NOW_SECONDS, SOON_MS, serve, startRig } from './rig.js';
+import {
+  $,
+  fileWith,
+  NOW_SECONDS,
+  SOON_MS,
+  serve,
+  startRig,
+} from '../../../../support/unit/broker/auth/chain/rig.js';
 
 const ALLOW = { result: 'allow' };
 const CREDENTIALS = { username: $('username'), password: $('password') };

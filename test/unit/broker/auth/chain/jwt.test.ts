@@ -4,8 +4,15 @@ import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { SignJWT, UnsecuredJWT } from 'jose';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { makeCertificates, removeCertificates } from '../../../../e2e/certificates.js';
-import { $, fileWith, NOW_SECONDS, SOON_MS, serve, startRig } from './rig.js';
+import { makeCertificates, removeCertificates } from '../../../../support/e2e/certificates.js';
+import {
+  $,
+  fileWith,
+  NOW_SECONDS,
+  SOON_MS,
+  serve,
+  startRig,
+} from '../../../../support/unit/broker/auth/chain/rig.js';
 
 const SECRET = 'a secret of more than thirty-two bytes';
 const GOOD = { sub: 'ann', org: 'acme', iss: 'us', aud: 'broker', exp: NOW_SECONDS + 10 };

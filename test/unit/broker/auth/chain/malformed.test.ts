@@ -3,8 +3,8 @@ import { createHmac } from 'node:crypto';
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { readRules } from '../../../../../src/broker/auth/chain/topic-rules.js';
-import { cases } from '../../../../seed.js';
-import { fileWith, NOW_SECONDS, serve, startRig } from './rig.js';
+import { cases } from '../../../../support/seed.js';
+import { fileWith, NOW_SECONDS, serve, startRig } from '../../../../support/unit/broker/auth/chain/rig.js';
 
 const SECRET = 'a secret of more than thirty-two bytes';
 const END = NOW_SECONDS + 60;

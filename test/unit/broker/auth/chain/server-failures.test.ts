@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { $, serve, startRig } from './rig.js';
+import { $, serve, startRig } from '../../../../support/unit/broker/auth/chain/rig.js';
 
 /** Returns a function that logs a user in, and says how the source has judged the server's status. */
 async function startJudge(sourceOf: (url: string) => object, body: object, password = 'pw') {

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { ResponseCache } from '../../../../../src/broker/auth/chain/response-cache.js';
 import { bindQuery } from '../../../../../src/broker/auth/chain/sql-template.js';
-import { $, configWith } from './rig.js';
+import { $, configWith } from '../../../../support/unit/broker/auth/chain/rig.js';
 
 const USER = $('username');
 

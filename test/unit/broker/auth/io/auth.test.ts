@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { type Auth, type AuthSettings, openAuth } from '../../../../../src/broker/auth/io/open-auth.js';
 import { deletePassword, setPassword } from '../../../../../src/broker/auth/io/password-edit.js';
-import { requestOf } from '../request.js';
+import { requestOf } from '../../../../support/unit/broker/auth/request.js';
 
 let directory: string;
 let entries: string[];

@@ -5,7 +5,7 @@ import { type Credentials, parsePasswords } from '../../../../../src/broker/auth
 import { PasswordAuthenticator, type PasswordOptions } from '../../../../../src/broker/auth/io/password.js';
 import { deriveScramKeys, parseClientFirst, ScramExchange } from '../../../../../src/broker/auth/io/scram.js';
 import type { AuthDecision } from '../../../../../src/common/plugin/plugin.js';
-import { requestOf } from '../request.js';
+import { requestOf } from '../../../../support/unit/broker/auth/request.js';
 
 const CHEAP = { memoryCost: 8, timeCost: 1, parallelism: 1 };
 const bytes = (text: string) => Buffer.from(text);

@@ -7,7 +7,7 @@ import { openAuth } from '../../../../../src/broker/auth/io/open-auth.js';
 import { loadConfig } from '../../../../../src/broker/config/config.js';
 import { authSettingsOf } from '../../../../../src/broker/config/listeners.js';
 import { certificateNaming } from '../../../../../src/broker/transport/transport.js';
-import { requestOf } from '../request.js';
+import { requestOf } from '../../../../support/unit/broker/auth/request.js';
 
 const directory = mkdtempSync(join(tmpdir(), 'shoalmq-names-'));
 afterAll(() => rmSync(directory, { recursive: true }));

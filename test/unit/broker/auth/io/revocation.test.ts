@@ -5,10 +5,10 @@ import { openAuth } from '../../../../../src/broker/auth/io/open-auth.js';
 import { deletePassword, setPassword } from '../../../../../src/broker/auth/io/password-edit.js';
 import { Rehashes } from '../../../../../src/broker/auth/io/rehashes.js';
 import { WatchedFile } from '../../../../../src/common/base/io/watched-file.js';
-import { eventually } from '../../../../e2e/deadline.js';
-import { SILENT } from '../../../admin/api/calls.js';
-import { fileWith } from '../chain/rig.js';
-import { requestOf } from '../request.js';
+import { eventually } from '../../../../support/e2e/deadline.js';
+import { SILENT } from '../../../../support/unit/admin/api/calls.js';
+import { fileWith } from '../../../../support/unit/broker/auth/chain/rig.js';
+import { requestOf } from '../../../../support/unit/broker/auth/request.js';
 
 const env = { clock: { wallMs: () => 0, monotonicMs: () => 0 }, random: { u32: () => 0 }, log: SILENT };
 const limits = { authVerificationsMax: 2, authQueueMax: 9, authCacheEntriesMax: 9, authCacheSeconds: 60 };

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { type Observer, permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const FOREVER = 0xffff_ffff;
 const REFUSED = 0x87;

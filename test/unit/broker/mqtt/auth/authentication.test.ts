@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import type { AuthDecision, Authenticator } from '../../../../../src/common/plugin/plugin.js';
-import { Broker } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 let broker: Broker;
 afterEach(() => broker.close());

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { DROP, DROPS } from '../../../../../src/common/base/metrics.js';
 import { type Authorizer, permitAll, type TopicRule } from '../../../../../src/common/plugin/plugin.js';
-import { fileWith, SOON_MS, startRulesRig } from '../../auth/chain/rig.js';
-import { Broker } from '../harness.js';
+import { fileWith, SOON_MS, startRulesRig } from '../../../../support/unit/broker/auth/chain/rig.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const STORED = { clientId: 'kept', clean: false, expiry: 600 };
 const SLOW = { properties: { receiveMaximum: 1 } };

@@ -2,8 +2,8 @@ import { afterEach, expect, it } from 'vitest';
 import { DROP, DROPS } from '../../../../../src/common/base/metrics.js';
 import { guardHooks } from '../../../../../src/common/plugin/guard.js';
 import { type Hooks, permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { blocks } from '../../../../markdown.js';
-import { Broker, type BrokerOptions } from '../harness.js';
+import { blocks } from '../../../../support/markdown.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker: Broker;
 let errors: string[];

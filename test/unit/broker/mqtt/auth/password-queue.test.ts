@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { PasswordAuthenticator } from '../../../../../src/broker/auth/io/password.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker: Broker;
 /** The checks that have begun. Each ends when the test answers it. */

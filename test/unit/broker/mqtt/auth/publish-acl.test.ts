@@ -14,7 +14,7 @@ import {
 import { StoredRules } from '../../../../../src/broker/auth/chain/stored-rules.js';
 import { PublishAcl } from '../../../../../src/broker/mqtt/auth/publish-acl.js';
 import { permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { cases } from '../../../../seed.js';
+import { cases } from '../../../../support/seed.js';
 
 const levels = (...names) => fc.array(fc.constantFrom(...names), { minLength: 1, maxLength: 2 });
 const first = fc.constantFrom('a', 'a', 'a', '$b');

@@ -6,7 +6,7 @@ import { prefixOf } from '../../../../../src/broker/records/records.js';
 import { TENANT } from '../../../../../src/broker/records/tenants.js';
 import { DROP, DROPS } from '../../../../../src/common/base/metrics.js';
 import type { Grant, Identity } from '../../../../../src/common/plugin/plugin.js';
-import { $, serve, startRig, startRulesRig } from '../../auth/chain/rig.js';
+import { $, serve, startRig, startRulesRig } from '../../../../support/unit/broker/auth/chain/rig.js';
 
 type Rig = Awaited<ReturnType<typeof startRulesRig>>;
 

@@ -1,6 +1,6 @@
 import { afterEach, expect, it } from 'vitest';
 import { acceptAll, permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker: Broker;
 afterEach(() => broker.close());

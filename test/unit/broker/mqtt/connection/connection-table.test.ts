@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 describe('the checks of many connections', () => {
   it('are done in slices between turns, and miss no connection when others close meanwhile', () => {

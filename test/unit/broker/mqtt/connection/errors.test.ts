@@ -2,7 +2,7 @@ import { afterEach, describe, expect, it, vi } from 'vitest';
 import { ClientConnection } from '../../../../../src/broker/mqtt/server/client-connection.js';
 import { AssertionError } from '../../../../../src/common/base/assert.js';
 import { CONNECTION_ERROR } from '../../../../../src/common/base/connection-error.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker: Broker;
 

@@ -1,8 +1,8 @@
 import { generate } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
-import { heldBytes } from '../../../common/base/held-bytes.js';
-import { Broker } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
+import { heldBytes } from '../../../../support/unit/common/base/held-bytes.js';
 
 const LARGE = Buffer.alloc(300_000);
 const FEW_BYTES = 64 * 1024;

@@ -3,8 +3,8 @@ import { describe, expect, it } from 'vitest';
 import type { Connection } from '../../../../../src/broker/mqtt/connection/connection.js';
 import { type MemoryGauge, PRESSURE } from '../../../../../src/common/base/memory-pressure.js';
 import { DROP } from '../../../../../src/common/base/metrics.js';
-import { Broker } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 /** Returns a broker without free memory, which reads the minimum of 64 KiB in a tick. */
 function shortOfMemory() {

@@ -1,6 +1,6 @@
 import { afterEach, expect, it, vi } from 'vitest';
 import type { ClientConnection } from '../../../../../src/broker/mqtt/server/client-connection.js';
-import { Broker, type BrokerOptions } from '../harness.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));

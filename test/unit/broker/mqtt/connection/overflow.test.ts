@@ -2,8 +2,12 @@ import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
 import { PRESSURE } from '../../../../../src/common/base/memory-pressure.js';
 import { DELIVERIES, DROP } from '../../../../../src/common/base/metrics.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { ConnectOptions, PublishOptions, TestClient } from '../test-client.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type {
+  ConnectOptions,
+  PublishOptions,
+  TestClient,
+} from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const KIB = 1024;
 /** The output buffer holds at most this many of the messages. */

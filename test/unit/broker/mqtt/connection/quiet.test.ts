@@ -2,7 +2,7 @@ import { describe, expect, it, vi } from 'vitest';
 import { BAN, banId } from '../../../../../src/broker/records/bans.js';
 import { prefixOf } from '../../../../../src/broker/records/records.js';
 import { TENANT } from '../../../../../src/broker/records/tenants.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 /** A broker whose one subscriber has been silent for long enough to be skipped. */
 function open(keepalive = 600) {

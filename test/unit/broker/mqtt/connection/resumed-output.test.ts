@@ -1,6 +1,6 @@
 import { generate } from 'mqtt-packet';
 import { expect, it } from 'vitest';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 it('queued packets that are sent when a socket has drained outlast the end of that turn', () => {
   const broker = new Broker({ limits: { connectionBufferBytesMax: 16_384 } });

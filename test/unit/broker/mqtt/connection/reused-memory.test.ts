@@ -4,9 +4,9 @@ import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, vi } from 'vitest';
 import { permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { cases } from '../../../../seed.js';
-import { Broker } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { cases } from '../../../../support/seed.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const PUBLISHERS = 3;
 

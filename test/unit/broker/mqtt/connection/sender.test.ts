@@ -7,8 +7,8 @@ import { Publication } from '../../../../../src/broker/mqtt/message/publication.
 import { Outbox } from '../../../../../src/broker/mqtt/output/outbox.js';
 import { CounterBlock, DELIVERIES, DROP, DROPS } from '../../../../../src/common/base/metrics.js';
 import { Message } from '../../../../../src/common/contract/message.js';
-import { heldBytes } from '../../../common/base/held-bytes.js';
-import { Sink } from '../output/sink.js';
+import { Sink } from '../../../../support/unit/broker/mqtt/output/sink.js';
+import { heldBytes } from '../../../../support/unit/common/base/held-bytes.js';
 
 const NOW_MS = 1_700_000_000_000;
 

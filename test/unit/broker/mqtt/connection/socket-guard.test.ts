@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { GRACE_MS } from '../../../../../src/broker/mqtt/connection/socket-guard.js';
 import type { MemoryGauge } from '../../../../../src/common/base/memory-pressure.js';
 import { MEMORY_DISCONNECTS, MEMORY_SUSPENDED } from '../../../../../src/common/base/metrics.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const KIB = 1024;
 const LIMIT_BYTES = 4096 * KIB;

@@ -3,10 +3,10 @@ import { intern } from '../../../../../src/broker/mqtt/retained/interned-bytes.j
 import type { ClientConnection } from '../../../../../src/broker/mqtt/server/client-connection.js';
 import { QUEUE_BUDGET_BYTES } from '../../../../../src/common/base/metrics.js';
 import { OP } from '../../../../../src/common/contract/contract.js';
-import { heldBytes } from '../../../common/base/held-bytes.js';
-import { Broker } from '../harness.js';
-import type { TestClient } from '../test-client.js';
-import { queueAsObjects } from './object-queues.js';
+import { queueAsObjects } from '../../../../support/unit/broker/mqtt/delivery/object-queues.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
+import { heldBytes } from '../../../../support/unit/common/base/held-bytes.js';
 
 const FIRMWARE = 'firmware'.repeat(40_000);
 

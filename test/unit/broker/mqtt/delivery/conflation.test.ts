@@ -3,9 +3,14 @@ import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { Session } from '../../../../../src/broker/mqtt/session/session.js';
 import { CONFLATED, DELIVERIES, DROP } from '../../../../../src/common/base/metrics.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import { runLinks, SlowClient } from '../slow-link.js';
-import type { ConnectOptions, PublishOptions, SubscribeOptions, TestClient } from '../test-client.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import { runLinks, SlowClient } from '../../../../support/unit/broker/mqtt/slow-link.js';
+import type {
+  ConnectOptions,
+  PublishOptions,
+  SubscribeOptions,
+  TestClient,
+} from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const FAST = 1e9;
 let broker: Broker;

@@ -4,7 +4,7 @@ import { generate } from 'mqtt-packet';
 import { afterEach, expect, it, vi } from 'vitest';
 import { Prefetched } from '../../../../../src/broker/mqtt/delivery/prefetched.js';
 import { OP } from '../../../../../src/common/contract/contract.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const BACKEND = { clientId: 'backend', version: 5, clean: false, expiry: 600 };
 let broker;

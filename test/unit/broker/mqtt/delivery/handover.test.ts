@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { cases, SEED } from '../../../../seed.js';
-import { SeededRandom } from '../../../../sim/random.js';
-import { Broker } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { cases, SEED } from '../../../../support/seed.js';
+import { SeededRandom } from '../../../../support/sim/random.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 let broker: Broker;
 afterEach(() => broker.close());

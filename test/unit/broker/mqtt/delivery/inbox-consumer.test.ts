@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { REASON } from '../../../../../src/broker/codec/codec.js';
 import { recipientOf } from '../../../../../src/common/contract/inbox-push.js';
-import { Broker, type BrokerOptions } from '../harness.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));

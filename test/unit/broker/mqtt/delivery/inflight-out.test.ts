@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AWAITING, InflightOut } from '../../../../../src/broker/mqtt/delivery/inflight-out.js';
-import { cases } from '../../../../seed.js';
+import { cases } from '../../../../support/seed.js';
 
 describe('InflightOut', () => {
   it('behaves as a map does (property)', async () => {

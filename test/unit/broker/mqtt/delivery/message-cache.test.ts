@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { DROP } from '../../../../../src/common/base/metrics.js';
 import { OP } from '../../../../../src/common/contract/contract.js';
-import { heldBytes } from '../../../common/base/held-bytes.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import { heldBytes } from '../../../../support/unit/common/base/held-bytes.js';
 
 function device(broker: Broker, clientId: string, filter: string, receiveMaximum = 100) {
   const client = broker.connect({ clientId, expiry: 1000, clean: false, properties: { receiveMaximum } });

@@ -2,8 +2,8 @@
 
 import * as fc from 'fast-check';
 import { expect, it, vi } from 'vitest';
-import { cases } from '../../../../seed.js';
-import { Broker } from '../harness.js';
+import { cases } from '../../../../support/seed.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const PROPERTIES = [
   undefined,

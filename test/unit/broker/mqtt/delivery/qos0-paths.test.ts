@@ -4,10 +4,10 @@ import { ENDS_AT_STOP_MAX } from '../../../../../src/broker/mqtt/session/closing
 import { RESUME_HOLD_MS } from '../../../../../src/broker/mqtt/thread/turns.js';
 import { DROP } from '../../../../../src/common/base/metrics.js';
 import { acceptAll } from '../../../../../src/common/plugin/plugin.js';
-import { cases, SEED } from '../../../../seed.js';
-import { SeededRandom } from '../../../../sim/random.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { SubscribeOptions, TestClient } from '../test-client.js';
+import { cases, SEED } from '../../../../support/seed.js';
+import { SeededRandom } from '../../../../support/sim/random.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { SubscribeOptions, TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const STORED = { clientId: 'backend', clean: false, expiry: 600 };
 let broker: Broker;

@@ -1,8 +1,8 @@
 /** The queues of connected sessions, which the node's budget bounds in place of the limits of one session. */
 import { afterEach, describe, expect, it } from 'vitest';
 import { DROP, DROPS, QUEUE_BUDGET_BYTES } from '../../../../../src/common/base/metrics.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { ConnectOptions, TestClient } from '../test-client.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { ConnectOptions, TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const MIB = 2 ** 20;
 /** A client that takes nothing for this long has stopped reading. */

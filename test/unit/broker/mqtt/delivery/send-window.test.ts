@@ -2,7 +2,7 @@
 
 import { generate } from 'mqtt-packet';
 import { afterEach, expect, it } from 'vitest';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker;
 afterEach(() => broker.close());

@@ -2,8 +2,8 @@ import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { expect, it } from 'vitest';
 import { SharedInFlight } from '../../../../../src/broker/mqtt/delivery/shared-in-flight.js';
-import { cases } from '../../../../seed.js';
-import { Broker } from '../harness.js';
+import { cases } from '../../../../support/seed.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 it('keeps the shared messages in flight in their order, whichever are acknowledged (property)', async () => {
   await fc.assert(

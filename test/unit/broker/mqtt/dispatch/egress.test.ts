@@ -4,9 +4,9 @@ import { HostTarget } from '../../../../../src/broker/mqtt/message/receivers.js'
 import { DROP, HOST_HOPS, LINK_DROPS } from '../../../../../src/common/base/metrics.js';
 import { Message } from '../../../../../src/common/contract/message.js';
 import { DEFAULT_TENANT } from '../../../../../src/common/plugin/plugin.js';
-import type { Broker, BrokerOptions } from '../harness.js';
-import type { PublishOptions, TestClient } from '../test-client.js';
-import { A_AT_B, B, openPair, setReceivers } from '../two-nodes.js';
+import type { Broker, BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { PublishOptions, TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
+import { A_AT_B, B, openPair, setReceivers } from '../../../../support/unit/broker/mqtt/two-nodes.js';
 
 const TENANT = DEFAULT_TENANT;
 const QOS_0 = 1;

@@ -11,7 +11,7 @@ import { Message } from '../../../../../src/common/contract/message.js';
 import { TAKE } from '../../../../../src/common/contract/remote.js';
 import { DEFAULT_TENANT } from '../../../../../src/common/plugin/plugin.js';
 import { groupKey } from '../../../../../src/common/topic/topic.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 type KindName = keyof typeof KIND;
 type TargetName = keyof typeof TARGET;

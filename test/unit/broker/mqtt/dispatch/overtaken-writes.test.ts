@@ -1,7 +1,7 @@
 /** A retained message that meets one with a later time: from a node whose time lags, or after a delay in the broker. */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { DROP } from '../../../../../src/common/base/metrics.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const RETAINED = { qos: 1, retain: true };
 const WILL = { topic: 'state', payload: 'offline', ...RETAINED };

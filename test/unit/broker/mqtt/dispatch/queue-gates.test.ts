@@ -12,10 +12,10 @@ import { tapsOfBridge } from '../../../../../src/integrations/bridge/taps.js';
 import { Members } from '../../../../../src/integrations/queue/members.js';
 import type { InboxCoprocessor } from '../../../../../src/storage/inbox/inbox.js';
 import { CAPACITY_VERSION } from '../../../../../src/storage/kv/migrate/old-rules.js';
-import { randomFor } from '../../../../seed.js';
-import { Broker } from '../harness.js';
-import { openWaitingOwner } from '../publish/full-queue.js';
-import type { TestClient } from '../test-client.js';
+import { randomFor } from '../../../../support/seed.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import { openWaitingOwner } from '../../../../support/unit/broker/mqtt/publish/full-queue.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const OWNER = { tenant: 'default', clientId: '$bridge/hook' };
 let broker: Broker;

@@ -8,9 +8,9 @@ import {
   QUEUE_BUDGET_BYTES,
 } from '../../../../../src/common/base/metrics.js';
 import { WANTS } from '../../../../../src/common/contract/interest.js';
-import type { Broker, BrokerOptions } from '../harness.js';
-import type { TestClient } from '../test-client.js';
-import { B, openPair, receiversOf, setReceivers } from '../two-nodes.js';
+import type { Broker, BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
+import { B, openPair, receiversOf, setReceivers } from '../../../../support/unit/broker/mqtt/two-nodes.js';
 
 const LIVE = WANTS.LIVE | WANTS.QUEUED;
 

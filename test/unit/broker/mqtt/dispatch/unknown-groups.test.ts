@@ -10,8 +10,8 @@ import { TIMINGS } from '../../../../../src/common/base/timings.js';
 import { ChangesWriter, PLACE } from '../../../../../src/common/contract/interest.js';
 import { writeRangeSetId } from '../../../../../src/common/contract/range-sets.js';
 import { hashKeys } from '../../../../../src/common/topic/hash.js';
-import { Broker } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const QUOTA_EXCEEDED = 0x97;
 const WORKER = { clientId: 'worker', version: 4, clean: false } as const;

@@ -4,7 +4,7 @@ import { generate } from 'mqtt-packet';
 import { afterEach, expect, it, vi } from 'vitest';
 import { Publication } from '../../../../../src/broker/mqtt/message/publication.js';
 import { DROP, QUEUE_BUDGET_BYTES } from '../../../../../src/common/base/metrics.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker;
 afterEach(() => {

@@ -8,9 +8,9 @@ import { DROP, DROPS, READ_PAUSES } from '../../../../../src/common/base/metrics
 import { WANTS } from '../../../../../src/common/contract/interest.js';
 import { RecordView } from '../../../../../src/integrations/archive/record.js';
 import { Recorder } from '../../../../../src/integrations/archive/recorder.js';
-import { cases, randomFor } from '../../../../seed.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import { B, openPair, setReceivers } from '../two-nodes.js';
+import { cases, randomFor } from '../../../../support/seed.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import { B, openPair, setReceivers } from '../../../../support/unit/broker/mqtt/two-nodes.js';
 
 /**
  * All but `crew/a` have subscribers on node b. On a, `far/a` has none, `job/a` and `crew/a` a shared group, and `one/N`

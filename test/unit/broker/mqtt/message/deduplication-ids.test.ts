@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { DeduplicationIds } from '../../../../../src/broker/mqtt/message/deduplication-ids.js';
-import { randomFor } from '../../../../seed.js';
+import { randomFor } from '../../../../support/seed.js';
 
 it('tells an id from its neighbours, also after the memory has turned over', () => {
   const ids = new DeduplicationIds(randomFor('ids'));

@@ -9,9 +9,9 @@ import { generate } from 'mqtt-packet';
 import { expect, it, vi } from 'vitest';
 import { DROP } from '../../../../../src/common/base/metrics.js';
 import { acceptAll, permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { cases } from '../../../../seed.js';
-import { queueAsObjects } from '../delivery/object-queues.js';
-import { Broker } from '../harness.js';
+import { cases } from '../../../../support/seed.js';
+import { queueAsObjects } from '../../../../support/unit/broker/mqtt/delivery/object-queues.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const KEEP = { expiry: 1000, clean: false };
 const GROUP = '$share/g/job/#';

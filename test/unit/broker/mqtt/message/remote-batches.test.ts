@@ -7,7 +7,7 @@ import { TopicGroup } from '../../../../../src/broker/mqtt/message/topic-group.j
 import { ByteWriter } from '../../../../../src/common/base/bytes.js';
 import { OP, STATUS } from '../../../../../src/common/contract/contract.js';
 import { WANTS } from '../../../../../src/common/contract/interest.js';
-import { B, openPair, receiversOf, setReceivers } from '../two-nodes.js';
+import { B, openPair, receiversOf, setReceivers } from '../../../../support/unit/broker/mqtt/two-nodes.js';
 
 const TOPICS = ['far/1', 'far/22', 'far/333'];
 const LIVE = WANTS.LIVE | WANTS.QUEUED;

@@ -4,7 +4,7 @@ import { generate } from 'mqtt-packet';
 import { afterEach, expect, it, vi } from 'vitest';
 import { ByteWriter } from '../../../../../src/common/base/bytes.js';
 import { OP, STATUS } from '../../../../../src/common/contract/contract.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker;
 afterEach(() => broker.close());

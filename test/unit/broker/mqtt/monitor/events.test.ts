@@ -2,7 +2,7 @@ import { afterEach, expect, it } from 'vitest';
 import { defaultConfig } from '../../../../../src/broker/config/config.js';
 import { ShardMonitor } from '../../../../../src/broker/mqtt/monitor/shard-monitor.js';
 import type { ClientEvent } from '../../../../../src/common/contract/events.js';
-import { Broker, type BrokerOptions } from '../harness.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker: Broker;
 afterEach(() => broker.close());

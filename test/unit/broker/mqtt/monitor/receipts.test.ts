@@ -4,8 +4,8 @@ import { followTopics } from '../../../../../src/admin/ops/events/sent-messages.
 import { defaultConfig } from '../../../../../src/broker/config/config.js';
 import { ShardMonitor } from '../../../../../src/broker/mqtt/monitor/shard-monitor.js';
 import { DROP } from '../../../../../src/common/base/metrics.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const BACKEND = { clientId: 'backend', clean: false, expiry: 3600 };
 let broker: Broker;

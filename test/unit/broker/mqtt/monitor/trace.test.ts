@@ -6,7 +6,7 @@ import { shardResponder } from '../../../../../src/broker/mqtt/operator/responde
 import type { ThreadEvent, ThreadTrace } from '../../../../../src/common/contract/trace.js';
 import { matches, matchesBytes } from '../../../../../src/common/topic/topic.js';
 import { traceLine } from '../../../../../src/program/cli/tables/trace.js';
-import { Broker, type BrokerOptions } from '../harness.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker: Broker;
 afterEach(() => broker?.close());

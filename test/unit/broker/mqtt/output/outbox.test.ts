@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { Outbox } from '../../../../../src/broker/mqtt/output/outbox.js';
-import { cases } from '../../../../seed.js';
-import { heldBytes } from '../../../common/base/held-bytes.js';
-import { Sink } from './sink.js';
+import { cases } from '../../../../support/seed.js';
+import { Sink } from '../../../../support/unit/broker/mqtt/output/sink.js';
+import { heldBytes } from '../../../../support/unit/common/base/held-bytes.js';
 
 const slab = Buffer.from('abcdefghijklmnopqrstuvwxyz');
 

@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished } from 'vitest';
 import { OP } from '../../../../../src/common/contract/contract.js';
 import { MODULE } from '../../../../../src/common/contract/hosts.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 it('the loss of a backend is named to stored sessions, and a clean QoS 1 publisher does not notice it', () => {
   const broker = new Broker({ shards: 1 });

@@ -4,8 +4,8 @@ import { DROP } from '../../../../../src/common/base/metrics.js';
 import { acceptAll } from '../../../../../src/common/plugin/plugin.js';
 import { birthFilterOf } from '../../../../../src/common/sparkplug/topics.js';
 import { covers, matches } from '../../../../../src/common/topic/topic.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const NOT_AUTHORIZED = 0x87;
 const STORED = { clientId: 'stored', clean: false, expiry: 600 };

@@ -6,8 +6,8 @@ import { expect, it } from 'vitest';
 import { DROP } from '../../../../../src/common/base/metrics.js';
 import { OP } from '../../../../../src/common/contract/contract.js';
 import { DEFAULT_TENANT, permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { cases } from '../../../../seed.js';
-import { Broker, type BrokerOptions } from '../harness.js';
+import { cases } from '../../../../support/seed.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
 
 interface Sent {
   readonly topic: string;

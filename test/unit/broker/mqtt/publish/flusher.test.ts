@@ -3,8 +3,8 @@ import { HostTarget } from '../../../../../src/broker/mqtt/message/receivers.js'
 import { WAIT, WAIT_TIMEOUTS } from '../../../../../src/common/base/metrics.js';
 import { WANTS } from '../../../../../src/common/contract/interest.js';
 import { WHOLE_TENANT } from '../../../../../src/common/contract/spans.js';
-import { Broker } from '../harness.js';
-import { B, openPair, setReceivers } from '../two-nodes.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import { B, openPair, setReceivers } from '../../../../support/unit/broker/mqtt/two-nodes.js';
 
 const WILL = { topic: 't', payload: 'offline', qos: 0, retain: false };
 

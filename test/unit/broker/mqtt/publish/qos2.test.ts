@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { PUBLISHES } from '../../../../../src/common/base/metrics.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { ConnectOptions } from '../test-client.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { ConnectOptions } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));

@@ -9,9 +9,9 @@ import { DROP } from '../../../../../src/common/base/metrics.js';
 import { TIMINGS } from '../../../../../src/common/base/timings.js';
 import { OP, STATUS } from '../../../../../src/common/contract/contract.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
-import { cases } from '../../../../seed.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { cases } from '../../../../support/seed.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const KEEP = { expiry: 1000, clean: false } as const;
 const QOS1 = { qos: 1 } as const;

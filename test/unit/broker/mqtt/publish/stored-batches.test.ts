@@ -5,8 +5,8 @@ import { generate } from 'mqtt-packet';
 import { expect, it, onTestFinished } from 'vitest';
 import { DROP } from '../../../../../src/common/base/metrics.js';
 import { OP } from '../../../../../src/common/contract/contract.js';
-import { cases } from '../../../../seed.js';
-import { Broker, type BrokerOptions } from '../harness.js';
+import { cases } from '../../../../support/seed.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const KEEP = { expiry: 1000, clean: false } as const;
 

@@ -4,9 +4,9 @@ import { OP } from '../../../../../src/common/contract/contract.js';
 import { WANTS } from '../../../../../src/common/contract/interest.js';
 import { WHOLE_TENANT } from '../../../../../src/common/contract/spans.js';
 import { INBOX_COMMAND } from '../../../../../src/storage/inbox/format/commands.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { TestClient } from '../test-client.js';
-import { B, openPair, receiversOf, setReceivers } from '../two-nodes.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
+import { B, openPair, receiversOf, setReceivers } from '../../../../support/unit/broker/mqtt/two-nodes.js';
 
 let opened: Broker[] = [];
 afterEach(() => {

@@ -5,7 +5,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { DROP } from '../../../../../src/common/base/metrics.js';
 import { ownLimits } from '../../../../../src/common/base/queue-limits.js';
 import { OP } from '../../../../../src/common/contract/contract.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const PAYLOADS = Array.from({ length: 20 }, (_, at) => `m${at}`);
 const PACKETS = Buffer.concat(

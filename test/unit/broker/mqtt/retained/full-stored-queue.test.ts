@@ -1,10 +1,14 @@
 /** A persistent session whose full queue has dropped a message with RETAIN ends with the true state. */
 import { afterEach, describe, expect, it } from 'vitest';
 import { DROP } from '../../../../../src/common/base/metrics.js';
-import { cases, randomFor } from '../../../../seed.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import { runLinks, SlowClient } from '../slow-link.js';
-import type { PublishOptions, SubscribeOptions, TestClient } from '../test-client.js';
+import { cases, randomFor } from '../../../../support/seed.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import { runLinks, SlowClient } from '../../../../support/unit/broker/mqtt/slow-link.js';
+import type {
+  PublishOptions,
+  SubscribeOptions,
+  TestClient,
+} from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const VIEWER = { clientId: 'viewer', clean: false, expiry: 600 };
 let broker: Broker;

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { RESUME_HOLD_MS } from '../../../../../src/broker/mqtt/thread/turns.js';
-import { Broker } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 let broker: Broker;
 beforeEach(() => {

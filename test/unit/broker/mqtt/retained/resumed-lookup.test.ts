@@ -2,8 +2,8 @@
 
 import { afterEach, expect, it } from 'vitest';
 import { OP } from '../../../../../src/common/contract/contract.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const DEVICE = {
   clientId: 'tracker',

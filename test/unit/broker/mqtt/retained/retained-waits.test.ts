@@ -1,9 +1,9 @@
 /** A lookup waits for the retained messages that are on their way, and a SUBSCRIBE does not wait for those that never come. */
 
 import { afterEach, describe, expect, it } from 'vitest';
-import { randomFor } from '../../../../seed.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { randomFor } from '../../../../support/seed.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));

@@ -4,10 +4,10 @@ import { ByteWriter } from '../../../../../src/common/base/bytes.js';
 import { DROP, DROPS } from '../../../../../src/common/base/metrics.js';
 import { OP } from '../../../../../src/common/contract/contract.js';
 import { DEFAULT_TENANT } from '../../../../../src/common/plugin/plugin.js';
-import { cases, SEED } from '../../../../seed.js';
-import { SeededRandom } from '../../../../sim/random.js';
-import { setRequest } from '../../../storage/retain/retain-calls.js';
-import { Broker, type BrokerOptions } from '../harness.js';
+import { cases, SEED } from '../../../../support/seed.js';
+import { SeededRandom } from '../../../../support/sim/random.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import { setRequest } from '../../../../support/unit/storage/retain/retain-calls.js';
 
 let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));

@@ -1,8 +1,8 @@
 /** Two retained messages of one topic have the same timestamp or nearly so, and a session subscribes at that moment. */
 
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { Broker } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const PERSISTENT = { version: 4, clean: false } as const;
 const OTHER_SHARD = 2;

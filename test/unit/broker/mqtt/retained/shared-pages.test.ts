@@ -2,8 +2,8 @@
 import { afterEach, expect, it, vi } from 'vitest';
 import { Sender } from '../../../../../src/broker/mqtt/connection/sender.js';
 import { DELIVERIES } from '../../../../../src/common/base/metrics.js';
-import { Broker } from '../harness.js';
-import type { ConnectOptions, SubscribeOptions } from '../test-client.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { ConnectOptions, SubscribeOptions } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const TOPICS = Array.from({ length: 300 }, (_, at) => `m/${at}`).sort();
 const USER_PROPERTIES = { unit: 'kWh' };

@@ -1,9 +1,9 @@
 /** With the default settings, a slow subscriber gets its retained messages, and ends with the true state. */
 import { afterEach, describe, expect, it } from 'vitest';
 import { DROP } from '../../../../../src/common/base/metrics.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import { runLinks, SlowClient } from '../slow-link.js';
-import type { PublishOptions, TestClient } from '../test-client.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import { runLinks, SlowClient } from '../../../../support/unit/broker/mqtt/slow-link.js';
+import type { PublishOptions, TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const BUFFER = { connectionBufferBytesMax: 16 * 1024 };
 const QUEUE = { ...BUFFER, queueMessagesMax: 100, inflightOutboundMax: 16 };

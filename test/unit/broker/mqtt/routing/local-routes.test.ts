@@ -5,8 +5,8 @@ import { ByteReader, ByteWriter } from '../../../../../src/common/base/bytes.js'
 import { WANTS } from '../../../../../src/common/contract/interest.js';
 import { readMatched, writeMatch } from '../../../../../src/common/contract/routes.js';
 import { DEFAULT_TENANT } from '../../../../../src/common/plugin/plugin.js';
-import { Broker } from '../harness.js';
-import { B, openPair, setReceivers } from '../two-nodes.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import { B, openPair, setReceivers } from '../../../../support/unit/broker/mqtt/two-nodes.js';
 
 let broker: Broker;
 beforeEach(() => {

@@ -6,11 +6,11 @@ import type { Router } from '../../../../../src/broker/mqtt/routing/router.js';
 import { acceptAll, DEFAULT_TENANT } from '../../../../../src/common/plugin/plugin.js';
 import { hashKeys } from '../../../../../src/common/topic/hash.js';
 import { matches } from '../../../../../src/common/topic/topic.js';
-import { cases } from '../../../../seed.js';
-import { weakKeys } from '../../../common/topic/weak-keys.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { TestClient } from '../test-client.js';
-import { receiversOf } from '../two-nodes.js';
+import { cases } from '../../../../support/seed.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
+import { receiversOf } from '../../../../support/unit/broker/mqtt/two-nodes.js';
+import { weakKeys } from '../../../../support/unit/common/topic/weak-keys.js';
 
 setFlagsFromString('--expose-gc');
 const collectGarbage = runInNewContext('gc') as () => void;

@@ -1,9 +1,9 @@
 import * as fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
-import { cases } from '../../../../seed.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { cases } from '../../../../support/seed.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));

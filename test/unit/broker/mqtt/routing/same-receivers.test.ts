@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { matches } from '../../../../../src/common/topic/topic.js';
-import { cases } from '../../../../seed.js';
-import { Broker } from '../harness.js';
+import { cases } from '../../../../support/seed.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const joined = (level, last) =>
   fc

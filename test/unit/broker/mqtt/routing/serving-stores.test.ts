@@ -9,9 +9,9 @@ import { OP, STATUS } from '../../../../../src/common/contract/contract.js';
 import { writeSpans } from '../../../../../src/common/contract/spans.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
 import { type Boundary, wholeService } from '../../../../../src/storage/kv/kv.js';
-import { cases } from '../../../../seed.js';
-import { Broker } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { cases } from '../../../../support/seed.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const KEEP = { expiry: 1000, clean: false } as const;
 const ALL = wholeService(SERVICE.SESSIONS);

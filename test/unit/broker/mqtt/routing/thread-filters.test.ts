@@ -4,8 +4,8 @@ import { REASON } from '../../../../../src/broker/codec/codec.js';
 import { ROUTES, SHARD_HOPS } from '../../../../../src/common/base/metrics.js';
 import { SharedSlots } from '../../../../../src/common/topic/shared-slots.js';
 import { matches } from '../../../../../src/common/topic/topic.js';
-import { cases } from '../../../../seed.js';
-import { Broker, type BrokerOptions } from '../harness.js';
+import { cases } from '../../../../support/seed.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker({ shards: 3, ...options }));

@@ -8,9 +8,9 @@ import { DROP } from '../../../../../src/common/base/metrics.js';
 import { ownerOf, withList } from '../../../../../src/common/contract/owner.js';
 import { ABANDONED_MS } from '../../../../../src/common/contract/shortages.js';
 import { type Authenticator, acceptAll, permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { ConnectOptions, TestClient } from '../test-client.js';
-import { Way } from '../two-nodes.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { ConnectOptions, TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
+import { Way } from '../../../../support/unit/broker/mqtt/two-nodes.js';
 
 let broker: Broker;
 afterEach(() => broker.close());

@@ -7,11 +7,11 @@ import type { ClientConnection } from '../../../../../src/broker/mqtt/server/cli
 import { PRESSURE } from '../../../../../src/common/base/memory-pressure.js';
 import { DROP } from '../../../../../src/common/base/metrics.js';
 import { permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { cases } from '../../../../seed.js';
-import type { AnyPacket, Version } from '../fake-socket.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import { openWaitingOwner } from '../publish/full-queue.js';
-import type { TestClient } from '../test-client.js';
+import { cases } from '../../../../support/seed.js';
+import type { AnyPacket, Version } from '../../../../support/unit/broker/mqtt/fake-socket.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import { openWaitingOwner } from '../../../../support/unit/broker/mqtt/publish/full-queue.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const LIMITS = { pendingPublishMax: 4, pendingPublishBytesMax: 16 * 1024 };
 const KEPT_BYTES_MAX = 64 * 1024;

@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { DROP, DROPS } from '../../../../../src/common/base/metrics.js';
 import { type Authenticator, acceptAll } from '../../../../../src/common/plugin/plugin.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { ConnectOptions, TestClient } from '../test-client.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { ConnectOptions, TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));

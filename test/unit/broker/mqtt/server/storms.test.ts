@@ -1,8 +1,8 @@
 /** More clients act at once than a thread has work in progress for (mqtt/thread/work-limits.ts). */
 import { describe, expect, it } from 'vitest';
 import { OP } from '../../../../../src/common/contract/contract.js';
-import { Broker } from '../harness.js';
-import type { ConnectOptions, TestClient } from '../test-client.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { ConnectOptions, TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const REQUESTS_MAX = 512;
 const CHANGES_MAX = 256;

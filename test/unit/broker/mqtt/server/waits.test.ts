@@ -9,12 +9,12 @@ import type { ClientConnection } from '../../../../../src/broker/mqtt/server/cli
 import { PRESSURE } from '../../../../../src/common/base/memory-pressure.js';
 import { DROP } from '../../../../../src/common/base/metrics.js';
 import { permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { SLOW } from '../../../../e2e/tiers.js';
-import { cases } from '../../../../seed.js';
-import type { AnyPacket, Version } from '../fake-socket.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import { openWaitingOwner } from '../publish/full-queue.js';
-import type { TestClient } from '../test-client.js';
+import { SLOW } from '../../../../support/e2e/tiers.js';
+import { cases } from '../../../../support/seed.js';
+import type { AnyPacket, Version } from '../../../../support/unit/broker/mqtt/fake-socket.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import { openWaitingOwner } from '../../../../support/unit/broker/mqtt/publish/full-queue.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const DEVICE = { clientId: 'device', keepalive: 4, will: { topic: 'state', payload: 'will', qos: 1 } };
 const connectionOf = ({ socket }: TestClient) => socket.handler as ClientConnection;

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 it('sends a full bridge one stored message at a time', () => {
   const broker = new Broker();

@@ -6,7 +6,7 @@ import type { DirectReceiver } from '../../../../../src/broker/mqtt/connection/c
 import { DROP } from '../../../../../src/common/base/metrics.js';
 import { ownLimits } from '../../../../../src/common/base/queue-limits.js';
 import { Message } from '../../../../../src/common/contract/message.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const NAME = { tenant: 'default', clientId: '$bridge/all' };
 

@@ -8,8 +8,8 @@ import { ClientPresence, clientPresenceMemory } from '../../../../../src/common/
 import { OP } from '../../../../../src/common/contract/contract.js';
 import { createMesh } from '../../../../../src/common/rings/mesh.js';
 import { type HashKeys, hashKeys } from '../../../../../src/common/topic/hash.js';
-import { eventually } from '../../../../e2e/deadline.js';
-import { cases, sized } from '../../../../seed.js';
+import { eventually } from '../../../../support/e2e/deadline.js';
+import { cases, sized } from '../../../../support/seed.js';
 
 const DISTINCT = hashKeys(7);
 /** These keys put all client ids into one bucket. */
@@ -245,9 +245,12 @@ describe('the client ids of a standalone node', () => {
     const words = new Int32Array(new SharedArrayBuffer((ids + 10) * 4));
     const errors: unknown[] = [];
     const start = (shard: number) =>
-      new Worker(new URL('./standalone-ids-worker.mjs', import.meta.url), {
-        workerData: { part: mesh.part(shard), presence, words, ids },
-      }).on('error', error => errors.push(error));
+      new Worker(
+        new URL('../../../../support/unit/broker/mqtt/session/standalone-ids-worker.mjs', import.meta.url),
+        {
+          workerData: { part: mesh.part(shard), presence, words, ids },
+        },
+      ).on('error', error => errors.push(error));
     const workers = new Map(shards.map(shard => [shard, start(shard)]));
     try {
       for (let round = 0; round < sized(6, 60) && errors.length === 0; round++) {

@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { OP } from '../../../../../src/common/contract/contract.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker: Broker;
 afterEach(() => broker.close());

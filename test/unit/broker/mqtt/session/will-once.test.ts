@@ -7,8 +7,8 @@ import { ByteReader } from '../../../../../src/common/base/bytes.js';
 import { WILLS } from '../../../../../src/common/base/metrics.js';
 import { STATUS } from '../../../../../src/common/contract/contract.js';
 import { readLeftWills } from '../../../../../src/common/contract/stop.js';
-import { cases, SEED } from '../../../../seed.js';
-import { Broker } from '../harness.js';
+import { cases, SEED } from '../../../../support/seed.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const kept = (clientId: string, more = {}) => ({ clientId, expiry: 1000, clean: false, ...more });
 const WILL = { topic: 'state', payload: 'offline', qos: 2, retain: true };

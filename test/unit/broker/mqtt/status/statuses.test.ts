@@ -2,9 +2,13 @@
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../../../src/common/base/metrics.js';
 import { OP } from '../../../../../src/common/contract/contract.js';
-import { Broker } from '../harness.js';
-import type { ConnectOptions, SubscribeOptions, TestClient } from '../test-client.js';
-import { openPair } from '../two-nodes.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type {
+  ConnectOptions,
+  SubscribeOptions,
+  TestClient,
+} from '../../../../support/unit/broker/mqtt/test-client.js';
+import { openPair } from '../../../../support/unit/broker/mqtt/two-nodes.js';
 
 const WILL = { topic: 'state', payload: 'offline', qos: 1, retain: true };
 const PERSISTENT = { clientId: 'backend', clean: false, expiry: 1000 };

@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { Broker } from '../harness.js';
-import type { SubscribeOptions, TestClient } from '../test-client.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { SubscribeOptions, TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 let broker: Broker;
 afterEach(() => broker.close());

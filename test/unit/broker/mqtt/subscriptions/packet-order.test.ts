@@ -1,9 +1,9 @@
 /** SUBSCRIBE and UNSUBSCRIBE packets that do not wait for each other take effect in the order in which they were sent. */
 import { afterEach, expect, it } from 'vitest';
 import { permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { cases, randomFor } from '../../../../seed.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { cases, randomFor } from '../../../../support/seed.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const TOPICS = ['a', 'b', 'c'];
 const STORED = { clientId: 'stored', clean: false, expiry: 100 };

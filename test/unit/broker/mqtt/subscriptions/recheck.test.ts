@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { AclAuthorizer } from '../../../../../src/broker/auth/acl.js';
 import { parseAcl } from '../../../../../src/broker/auth/acl-file.js';
 import { type Authenticator, acceptAll } from '../../../../../src/common/plugin/plugin.js';
-import { Broker } from '../harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 const ACL = `
 topic #

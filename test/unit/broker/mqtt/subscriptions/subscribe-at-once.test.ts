@@ -2,8 +2,8 @@ import * as fc from 'fast-check';
 import { expect, it, vi } from 'vitest';
 import { Session } from '../../../../../src/broker/mqtt/session/session.js';
 import { ACL_DENIALS, SUBSCRIPTIONS } from '../../../../../src/common/base/metrics.js';
-import { cases } from '../../../../seed.js';
-import { Broker, type BrokerOptions } from '../harness.js';
+import { cases } from '../../../../support/seed.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
 
 it('a SUBSCRIBE with new, ordinary filters becomes no step', () => {
   const broker = new Broker({ shards: 2 });

@@ -5,8 +5,8 @@ import { ListenerAccess } from '../../../../../src/broker/mqtt/connection/listen
 import { describeSources } from '../../../../../src/broker/mqtt/operator/setting-sources.js';
 import type { Overrides } from '../../../../../src/broker/mqtt/policy/policy.js';
 import { acceptAll, permitAll } from '../../../../../src/common/plugin/plugin.js';
-import { Broker } from '../harness.js';
-import { runLinks, SlowClient } from '../slow-link.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import { runLinks, SlowClient } from '../../../../support/unit/broker/mqtt/slow-link.js';
 
 const STORED = { clientId: 'tab', clean: false, expiry: 600 };
 const PLAIN = { shard: 1 };

@@ -6,8 +6,8 @@ import { stateOfTenant } from '../../../../../src/broker/mqtt/retained/tenant-st
 import type { ClientConnection } from '../../../../../src/broker/mqtt/server/client-connection.js';
 import { recipientOf } from '../../../../../src/common/contract/inbox-push.js';
 import { DEFAULT_TENANT } from '../../../../../src/common/plugin/plugin.js';
-import { Broker } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const ASSERTION = 'a message and its receiver have the same tenant';
 const sessionOf = ({ socket }: TestClient) => (socket.handler as ClientConnection).session!;

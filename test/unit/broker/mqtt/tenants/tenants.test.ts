@@ -6,8 +6,8 @@ import { prefixOf } from '../../../../../src/broker/records/records.js';
 import { OTHER_TENANTS, RATE, STATISTIC, usageOf } from '../../../../../src/broker/tenants/tenants.js';
 import { acceptAll } from '../../../../../src/common/plugin/plugin.js';
 import { LEEWAY_BYTES } from '../../../../../src/storage/retain/leeway.js';
-import { Broker, type BrokerOptions } from '../harness.js';
-import type { ConnectOptions, TestClient } from '../test-client.js';
+import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { ConnectOptions, TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const QUOTA_EXCEEDED = 0x97;
 const STORED = { clean: false, expiry: 600 };

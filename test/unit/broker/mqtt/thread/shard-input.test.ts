@@ -2,8 +2,8 @@ import { generate, type Packet } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import type { Connection } from '../../../../../src/broker/mqtt/connection/connection.js';
 import type { ClientConnection } from '../../../../../src/broker/mqtt/server/client-connection.js';
-import { Broker } from '../harness.js';
-import type { TestClient } from '../test-client.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const encode = (...packets: Packet[]) =>
   Buffer.concat(packets.map(packet => generate(packet, { protocolVersion: 5 })));

@@ -2,7 +2,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { recordRoutes } from '../../../../../src/admin/ops/records/routes.js';
 import { Records } from '../../../../../src/broker/records/records.js';
 import { RecordImport } from '../../../../../src/program/cli/state/record-import.js';
-import { call, type Handler, SILENT, serveHandlers } from '../../../admin/api/calls.js';
+import { call, type Handler, SILENT, serveHandlers } from '../../../../support/unit/admin/api/calls.js';
 
 const ROUTE = 'POST /api/v1/records/import-batch';
 const TOKEN = 'token';

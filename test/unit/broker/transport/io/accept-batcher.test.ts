@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { openSharedPort, openSharedSocket } from '../../../../../src/broker/transport/io/shared-port.js';
 import { listenTcp } from '../../../../../src/broker/transport/io/tcp/tcp.js';
-import { tcpOptions } from './options.js';
+import { tcpOptions } from '../../../../support/unit/broker/transport/io/options.js';
 
 const HANDLER = new Proxy({}, { get: () => () => undefined });
 const CLIENTS = 15;

@@ -2,9 +2,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { openSharedPort } from '../../../../../src/broker/transport/io/shared-port.js';
 import { listenTcp } from '../../../../../src/broker/transport/io/tcp/tcp.js';
+import { connectBytes } from '../../../../support/unit/broker/transport/io/byte-client.js';
+import { tcpOptions } from '../../../../support/unit/broker/transport/io/options.js';
 import { until } from '../transport.contract.js';
-import { connectBytes } from './byte-client.js';
-import { tcpOptions } from './options.js';
 
 const HANDLER = new Proxy({}, { get: () => () => undefined });
 

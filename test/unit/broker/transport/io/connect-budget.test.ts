@@ -6,10 +6,15 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { ConnectBudget } from '../../../../../src/broker/transport/connect-budget.js';
 import { HIDDEN_INPUT } from '../../../../../src/broker/transport/hidden-input.js';
 import { TLS_MEMORY } from '../../../../../src/broker/transport/io/tls/tls-memory.js';
-import { Broker } from '../../mqtt/harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import {
+  IMPLEMENTATIONS,
+  isOnNode,
+  isSecure,
+  useListeners,
+} from '../../../../support/unit/broker/transport/io/listener-rig.js';
+import { slotsFor } from '../../../../support/unit/broker/transport/io/options.js';
 import { until } from '../transport.contract.js';
-import { IMPLEMENTATIONS, isOnNode, isSecure, useListeners } from './listener-rig.js';
-import { slotsFor } from './options.js';
 
 const { open } = useListeners();
 const LARGE = generate({

@@ -3,8 +3,14 @@ import { describe, expect, it, vi } from 'vitest';
 import { ProxyHeaderParser } from '../../../../../src/broker/transport/io/proxy-protocol.js';
 import { TlsContext } from '../../../../../src/broker/transport/io/tls/tls-context.js';
 import { FrameReader } from '../../../../../src/broker/transport/io/ws/ws-frames.js';
+import {
+  IMPLEMENTATIONS,
+  isOnNode,
+  isSecure,
+  isWeb,
+  useListeners,
+} from '../../../../support/unit/broker/transport/io/listener-rig.js';
 import { until } from '../transport.contract.js';
-import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from './listener-rig.js';
 
 const { certificates, files, open } = useListeners();
 const REPORTED = /^127.0.0.1: an internal error has ended the connection \(TypeError: a bug at /;

@@ -4,10 +4,15 @@ import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { ProxyHeaderParser } from '../../../../../src/broker/transport/io/proxy-protocol.js';
 import { parseRange } from '../../../../../src/common/base/address.js';
-import { u16, u32 } from '../../../../e2e/client/bytes.js';
-import { cases } from '../../../../seed.js';
+import { u16, u32 } from '../../../../support/e2e/client/bytes.js';
+import { cases } from '../../../../support/seed.js';
+import {
+  IMPLEMENTATIONS,
+  isOnNode,
+  isSecure,
+  useListeners,
+} from '../../../../support/unit/broker/transport/io/listener-rig.js';
 import { until } from '../transport.contract.js';
-import { IMPLEMENTATIONS, isOnNode, isSecure, useListeners } from './listener-rig.js';
 
 const { open, files, certificates } = useListeners();
 

@@ -9,10 +9,10 @@ import {
 import { listenTcpHandle } from '../../../../../src/broker/transport/io/tcp/tcp-handle.js';
 import { listenTcpNet } from '../../../../../src/broker/transport/io/tcp/tcp-net.js';
 import type { Listener } from '../../../../../src/broker/transport/transport.js';
-import { cases } from '../../../../seed.js';
+import { cases } from '../../../../support/seed.js';
+import { type ByteClient, connectBytes } from '../../../../support/unit/broker/transport/io/byte-client.js';
+import { tcpOptions } from '../../../../support/unit/broker/transport/io/options.js';
 import { NEVER_MS, pause, Recorder, until } from '../transport.contract.js';
-import { type ByteClient, connectBytes } from './byte-client.js';
-import { tcpOptions } from './options.js';
 
 /** Feeds the bytes in pieces of the given sizes, repeating the last. */
 function parse(bytes: Buffer, sizes: readonly number[] = [bytes.length]): ProxyHeader {

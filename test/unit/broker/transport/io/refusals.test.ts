@@ -4,9 +4,15 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { remedyOf } from '../../../../../src/admin/ops/refusals/remedies.js';
 import { checkTlsFiles } from '../../../../../src/broker/transport/io/tls/tls-files.js';
-import { IS_CLIENT, issue, revoke } from '../../../../e2e/certificates.js';
+import { IS_CLIENT, issue, revoke } from '../../../../support/e2e/certificates.js';
+import {
+  IMPLEMENTATIONS,
+  isOnNode,
+  isSecure,
+  isWeb,
+  useListeners,
+} from '../../../../support/unit/broker/transport/io/listener-rig.js';
 import { until } from '../transport.contract.js';
-import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from './listener-rig.js';
 
 const { certificates, files, open } = useListeners();
 const revoked = issue('revoked', IS_CLIENT, certificates.authority).identity;

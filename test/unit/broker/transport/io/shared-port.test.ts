@@ -3,11 +3,11 @@ import { closeSync, fstatSync } from 'node:fs';
 import { Worker } from 'node:worker_threads';
 import { afterEach, describe, expect, it } from 'vitest';
 import { openSharedPort, type SharedPort } from '../../../../../src/broker/transport/io/shared-port.js';
+import { type ByteClient, connectBytes } from '../../../../support/unit/broker/transport/io/byte-client.js';
+import { tcpOptions } from '../../../../support/unit/broker/transport/io/options.js';
 import { pause, until } from '../transport.contract.js';
-import { type ByteClient, connectBytes } from './byte-client.js';
-import { tcpOptions } from './options.js';
 
-const WORKER = new URL('./port-worker.mjs', import.meta.url);
+const WORKER = new URL('../../../../support/unit/broker/transport/io/port-worker.mjs', import.meta.url);
 let shared: SharedPort | undefined;
 const workers: Worker[] = [];
 const clients: ByteClient[] = [];

@@ -1,10 +1,16 @@
 import { connect } from 'node:net';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { lacksProc } from '../../../../requirements.js';
+import { lacksProc } from '../../../../support/requirements.js';
+import { hasKeepAliveTimer } from '../../../../support/unit/broker/transport/io/keep-alive-timer.js';
+import {
+  IMPLEMENTATIONS,
+  isOnNode,
+  isSecure,
+  isWeb,
+  useListeners,
+} from '../../../../support/unit/broker/transport/io/listener-rig.js';
+import { PAHO } from '../../../../support/unit/broker/transport/io/ws/requests.js';
 import { until } from '../transport.contract.js';
-import { hasKeepAliveTimer } from './keep-alive-timer.js';
-import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from './listener-rig.js';
-import { PAHO } from './ws/requests.js';
 
 const { open } = useListeners();
 const ON_NODE = IMPLEMENTATIONS.filter(isOnNode);

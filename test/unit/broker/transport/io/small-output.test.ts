@@ -14,11 +14,17 @@ import {
   TlsSlices,
   TRIALS_MAX,
 } from '../../../../../src/broker/transport/io/tls/tls-slices.js';
-import { cases } from '../../../../seed.js';
-import { Sink } from '../../mqtt/output/sink.js';
+import { cases } from '../../../../support/seed.js';
+import { Sink } from '../../../../support/unit/broker/mqtt/output/sink.js';
+import type { ByteClient } from '../../../../support/unit/broker/transport/io/byte-client.js';
+import {
+  IMPLEMENTATIONS,
+  isOnNode,
+  isSecure,
+  isWeb,
+  useListeners,
+} from '../../../../support/unit/broker/transport/io/listener-rig.js';
 import { type Recorder, until } from '../transport.contract.js';
-import type { ByteClient } from './byte-client.js';
-import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from './listener-rig.js';
 
 const { certificates, open } = useListeners();
 

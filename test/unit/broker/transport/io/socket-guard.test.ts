@@ -7,13 +7,18 @@ import { listenTls } from '../../../../../src/broker/transport/io/tls/tls.js';
 import { listenWs } from '../../../../../src/broker/transport/io/ws/ws.js';
 import type { MemoryGauge } from '../../../../../src/common/base/memory-pressure.js';
 import { DROP, MEMORY_DISCONNECTS, MEMORY_SUSPENDED } from '../../../../../src/common/base/metrics.js';
-import type { Transport } from '../../../../e2e/client/wire.js';
-import { LoadClient, numberedPayload } from '../../../../model/loads/load-client.js';
-import { lacksProc } from '../../../../requirements.js';
-import { Broker } from '../../mqtt/harness.js';
+import type { Transport } from '../../../../support/e2e/client/wire.js';
+import { LoadClient, numberedPayload } from '../../../../support/model/loads/load-client.js';
+import { lacksProc } from '../../../../support/requirements.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import {
+  IMPLEMENTATIONS,
+  isOnNode,
+  isSecure,
+  useListeners,
+} from '../../../../support/unit/broker/transport/io/listener-rig.js';
+import { wsOptions } from '../../../../support/unit/broker/transport/io/options.js';
 import { until } from '../transport.contract.js';
-import { IMPLEMENTATIONS, isOnNode, isSecure, useListeners } from './listener-rig.js';
-import { wsOptions } from './options.js';
 
 const MIB = 2 ** 20;
 const LIMIT_BYTES = 32 * MIB;

@@ -1,7 +1,12 @@
 import { expect, it } from 'vitest';
+import {
+  IMPLEMENTATIONS,
+  isOnNode,
+  isWeb,
+  useListeners,
+} from '../../../../support/unit/broker/transport/io/listener-rig.js';
+import { PAHO } from '../../../../support/unit/broker/transport/io/ws/requests.js';
 import { until } from '../transport.contract.js';
-import { IMPLEMENTATIONS, isOnNode, isWeb, useListeners } from './listener-rig.js';
-import { PAHO } from './ws/requests.js';
 
 const { open } = useListeners();
 const PONG = 10;

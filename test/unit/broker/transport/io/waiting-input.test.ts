@@ -1,9 +1,9 @@
 /** The input of a waiting client outlasts the end of its connection on each transport (mqtt/server/waits.test.ts). */
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { Broker } from '../../mqtt/harness.js';
+import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import { IMPLEMENTATIONS, useListeners } from '../../../../support/unit/broker/transport/io/listener-rig.js';
 import { until } from '../transport.contract.js';
-import { IMPLEMENTATIONS, useListeners } from './listener-rig.js';
 
 const { open } = useListeners();
 const READINGS = [...'abc'];

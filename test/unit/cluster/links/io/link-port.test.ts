@@ -5,11 +5,11 @@ import { LinkPort, type LinkSecurity } from '../../../../../src/cluster/links/io
 import { LinkSet, type LinkSetHandler } from '../../../../../src/cluster/links/links.js';
 import { CounterBlock, LINK_REFUSALS } from '../../../../../src/common/base/metrics.js';
 import { HOST_PEER, type HostList } from '../../../../../src/common/contract/hosts.js';
-import { randomFor } from '../../../../seed.js';
-import { seededBytes, seededKey } from '../../../common/base/seeded-bytes.js';
-import { NO_LOG } from '../../../storage/kv/store-harness.js';
-import { type Authority, authority } from '../../underlay/io/certificates.js';
-import { until } from '../../underlay/io/socket-world.js';
+import { randomFor } from '../../../../support/seed.js';
+import { type Authority, authority } from '../../../../support/unit/cluster/underlay/io/certificates.js';
+import { until } from '../../../../support/unit/cluster/underlay/io/socket-world.js';
+import { seededBytes, seededKey } from '../../../../support/unit/common/base/seeded-bytes.js';
+import { NO_LOG } from '../../../../support/unit/storage/kv/store-harness.js';
 
 const OPEN: LinkSecurity = { tls: undefined, keys: [] };
 const certified = (by: Authority, name: string): LinkSecurity => ({

@@ -19,11 +19,19 @@ import { GrpcServer } from '../../../../../src/cluster/rpc/io/grpc-server.js';
 import { GrpcTls } from '../../../../../src/cluster/rpc/io/grpc-tls.js';
 import { GrpcTransport } from '../../../../../src/cluster/rpc/io/grpc-transport.js';
 import type { RpcChannel } from '../../../../../src/cluster/rpc/transport.js';
-import { authority } from '../../underlay/io/certificates.js';
-import { useLocalNames } from '../../underlay/io/local-names.js';
-import { ask, CONTEXT, ECHO, endpointOf, Hearing, pause, until } from '../transport-ends.js';
-import { NO_PINGS_MS } from './grpc-world.js';
-import { frame, goaway, HEADERS, SETTINGS } from './http2-frames.js';
+import { NO_PINGS_MS } from '../../../../support/unit/cluster/rpc/io/grpc-world.js';
+import { frame, goaway, HEADERS, SETTINGS } from '../../../../support/unit/cluster/rpc/io/http2-frames.js';
+import {
+  ask,
+  CONTEXT,
+  ECHO,
+  endpointOf,
+  Hearing,
+  pause,
+  until,
+} from '../../../../support/unit/cluster/rpc/transport-ends.js';
+import { authority } from '../../../../support/unit/cluster/underlay/io/certificates.js';
+import { useLocalNames } from '../../../../support/unit/cluster/underlay/io/local-names.js';
 
 useLocalNames();
 

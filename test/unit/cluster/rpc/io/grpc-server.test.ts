@@ -3,10 +3,20 @@ import { GrpcServer } from '../../../../../src/cluster/rpc/io/grpc-server.js';
 import { GrpcTls } from '../../../../../src/cluster/rpc/io/grpc-tls.js';
 import { GrpcTransport } from '../../../../../src/cluster/rpc/io/grpc-transport.js';
 import type { UnarySink } from '../../../../../src/cluster/rpc/transport.js';
-import { DEADLINE_MS } from '../../../../e2e/deadline.js';
-import { authority } from '../../underlay/io/certificates.js';
-import { ask, CONTEXT, Ear, ECHO, endpointOf, Hearing, MIRROR, pause, until } from '../transport-ends.js';
-import { GrpcWorld } from './grpc-world.js';
+import { DEADLINE_MS } from '../../../../support/e2e/deadline.js';
+import { GrpcWorld } from '../../../../support/unit/cluster/rpc/io/grpc-world.js';
+import {
+  ask,
+  CONTEXT,
+  Ear,
+  ECHO,
+  endpointOf,
+  Hearing,
+  MIRROR,
+  pause,
+  until,
+} from '../../../../support/unit/cluster/rpc/transport-ends.js';
+import { authority } from '../../../../support/unit/cluster/underlay/io/certificates.js';
 
 const one = authority('one');
 const other = authority('other');

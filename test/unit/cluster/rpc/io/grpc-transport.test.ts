@@ -1,7 +1,7 @@
 import { describe } from 'vitest';
-import { authority } from '../../underlay/io/certificates.js';
+import { GrpcWorld } from '../../../../support/unit/cluster/rpc/io/grpc-world.js';
+import { authority } from '../../../../support/unit/cluster/underlay/io/certificates.js';
 import { transportContract } from '../transport-contract.js';
-import { GrpcWorld } from './grpc-world.js';
 
 const one = authority('one');
 const host = one.issue('host');

@@ -10,8 +10,12 @@ import { GrpcTransport } from '../../../../../src/cluster/rpc/io/grpc-transport.
 import { STREAM_PATH, UNARY_PATH } from '../../../../../src/cluster/rpc/io/grpc-wire.js';
 import { HELD_CHECK_MS } from '../../../../../src/cluster/rpc/io/held-bytes.js';
 import type { RpcChannel, StreamCall } from '../../../../../src/cluster/rpc/transport.js';
-import { seededBytes } from '../../../common/base/seeded-bytes.js';
-import { authority } from '../../underlay/io/certificates.js';
+import {
+  GrpcWorld,
+  MESSAGE_BYTES_MAX,
+  NO_PINGS_MS,
+} from '../../../../support/unit/cluster/rpc/io/grpc-world.js';
+import * as h2 from '../../../../support/unit/cluster/rpc/io/http2-frames.js';
 import {
   ask,
   CONTEXT,
@@ -23,9 +27,9 @@ import {
   pause,
   type StreamMethod,
   until,
-} from '../transport-ends.js';
-import { GrpcWorld, MESSAGE_BYTES_MAX, NO_PINGS_MS } from './grpc-world.js';
-import * as h2 from './http2-frames.js';
+} from '../../../../support/unit/cluster/rpc/transport-ends.js';
+import { authority } from '../../../../support/unit/cluster/underlay/io/certificates.js';
+import { seededBytes } from '../../../../support/unit/common/base/seeded-bytes.js';
 
 /** These tests send hostile traffic to a server's port and check that an honest caller is still served. */
 

@@ -4,10 +4,10 @@ import { GrpcServer } from '../../../../../src/cluster/rpc/io/grpc-server.js';
 import { GrpcTransport } from '../../../../../src/cluster/rpc/io/grpc-transport.js';
 import { Rpc, type RunningServer } from '../../../../../src/cluster/rpc/rpc.js';
 import { bidiStream, defineService, opaque, unary } from '../../../../../src/cluster/rpc/service.js';
-import { DEADLINE_MS } from '../../../../e2e/deadline.js';
-import { randomFor } from '../../../../seed.js';
-import { MuteAgent } from '../mute-agent.js';
-import { until } from '../transport-ends.js';
+import { DEADLINE_MS } from '../../../../support/e2e/deadline.js';
+import { randomFor } from '../../../../support/seed.js';
+import { MuteAgent } from '../../../../support/unit/cluster/rpc/mute-agent.js';
+import { until } from '../../../../support/unit/cluster/rpc/transport-ends.js';
 
 /** The whole way, from a typed client to a handler, over real connections that break. */
 

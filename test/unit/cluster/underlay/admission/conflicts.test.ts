@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { RANK } from '../../../../../src/cluster/underlay/admission/conflicts.js';
-import { Harness, record } from '../harness.js';
+import { Harness, record } from '../../../../support/unit/cluster/underlay/harness.js';
 
 /** Starts host a with data and without statuses. It remembers host b, and its seed s has begun other data alone. */
 function besideEmptiedSeed(isReplicated: boolean): Harness {

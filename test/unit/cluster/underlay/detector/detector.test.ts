@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { HostId } from '../../../../../src/cluster/underlay/message.js';
-import { SEED } from '../../../../seed.js';
-import { Harness, record } from '../harness.js';
+import { SEED } from '../../../../support/seed.js';
+import { Harness, record } from '../../../../support/unit/cluster/underlay/harness.js';
 
 const B = record('b').id;
 const C = record('c').id;

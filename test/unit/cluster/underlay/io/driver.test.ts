@@ -1,9 +1,9 @@
 import { networkInterfaces } from 'node:os';
 import { afterEach, describe, expect, it } from 'vitest';
-import { seededBytes, seededKey } from '../../../common/base/seeded-bytes.js';
-import { authority } from './certificates.js';
-import { type HostSettings, LoopbackHost, sees } from './hosts.js';
-import { freePort, until } from './socket-world.js';
+import { authority } from '../../../../support/unit/cluster/underlay/io/certificates.js';
+import { type HostSettings, LoopbackHost, sees } from '../../../../support/unit/cluster/underlay/io/hosts.js';
+import { freePort, until } from '../../../../support/unit/cluster/underlay/io/socket-world.js';
+import { seededBytes, seededKey } from '../../../../support/unit/common/base/seeded-bytes.js';
 
 const KEYS = { a: seededKey('a'), b: seededKey('b') };
 const hasIpv6 = Object.values(networkInterfaces()).some(list =>

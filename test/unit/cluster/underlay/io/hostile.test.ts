@@ -6,9 +6,9 @@ import { Seal } from '../../../../../src/cluster/underlay/io/seal.js';
 import { INBOUND_MAX } from '../../../../../src/cluster/underlay/io/stream-server.js';
 import { STREAM_PACKET_BYTES_MAX } from '../../../../../src/cluster/underlay/transport.js';
 import { encodePacket } from '../../../../../src/cluster/underlay/wire/codec.js';
-import { seededBytes, seededKey } from '../../../common/base/seeded-bytes.js';
-import { LoopbackHost, sees } from './hosts.js';
-import { until } from './socket-world.js';
+import { LoopbackHost, sees } from '../../../../support/unit/cluster/underlay/io/hosts.js';
+import { until } from '../../../../support/unit/cluster/underlay/io/socket-world.js';
+import { seededBytes, seededKey } from '../../../../support/unit/common/base/seeded-bytes.js';
 
 /** These tests send hostile traffic to a host's port and check that its cluster is undisturbed. */
 

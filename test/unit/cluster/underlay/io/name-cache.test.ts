@@ -5,8 +5,8 @@ import {
   NAMES_MAX,
   NameCache,
 } from '../../../../../src/cluster/underlay/io/name-cache.js';
-import { useLocalNames } from './local-names.js';
-import { until } from './socket-world.js';
+import { useLocalNames } from '../../../../support/unit/cluster/underlay/io/local-names.js';
+import { until } from '../../../../support/unit/cluster/underlay/io/socket-world.js';
 
 useLocalNames();
 

@@ -6,9 +6,9 @@ import {
   SeedResolver,
   type SeedResolverOptions,
 } from '../../../../../src/cluster/underlay/io/resolve.js';
-import { DnsServer } from './dns-server.js';
-import { useLocalNames } from './local-names.js';
-import { until } from './socket-world.js';
+import { DnsServer } from '../../../../support/unit/cluster/underlay/io/dns-server.js';
+import { useLocalNames } from '../../../../support/unit/cluster/underlay/io/local-names.js';
+import { until } from '../../../../support/unit/cluster/underlay/io/socket-world.js';
 
 useLocalNames();
 

@@ -6,8 +6,8 @@ import {
   ReplayWindow,
 } from '../../../../../src/cluster/underlay/io/replay-window.js';
 import { FRESH_MS, Seal } from '../../../../../src/cluster/underlay/io/seal.js';
-import { cases } from '../../../../seed.js';
-import { seededKey } from '../../../common/base/seeded-bytes.js';
+import { cases } from '../../../../support/seed.js';
+import { seededKey } from '../../../../support/unit/common/base/seeded-bytes.js';
 
 const NOW = 1_800_000_000_000;
 const A = seededKey('A');

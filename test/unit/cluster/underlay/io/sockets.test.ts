@@ -1,8 +1,8 @@
 import { networkInterfaces } from 'node:os';
 import { describe, expect, it } from 'vitest';
+import { useLocalNames } from '../../../../support/unit/cluster/underlay/io/local-names.js';
+import { SocketWorld, until } from '../../../../support/unit/cluster/underlay/io/socket-world.js';
 import { transportContract } from '../transport-contract.js';
-import { useLocalNames } from './local-names.js';
-import { SocketWorld, until } from './socket-world.js';
 
 useLocalNames();
 

@@ -7,7 +7,7 @@ import {
   LINK_IDLE_MS,
   StreamLink,
 } from '../../../../../src/cluster/underlay/io/stream-link.js';
-import { until } from './socket-world.js';
+import { until } from '../../../../support/unit/cluster/underlay/io/socket-world.js';
 
 /** A link to a peer that acknowledges only when the test says so. */
 describe('a stream link', () => {

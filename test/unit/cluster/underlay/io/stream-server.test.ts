@@ -11,8 +11,8 @@ import {
 } from '../../../../../src/cluster/underlay/io/stream-server.js';
 import { streamSecurity } from '../../../../../src/cluster/underlay/io/stream-tls.js';
 import { STREAM_PACKET_BYTES_MAX } from '../../../../../src/cluster/underlay/transport.js';
-import { authority } from './certificates.js';
-import { until } from './socket-world.js';
+import { authority } from '../../../../support/unit/cluster/underlay/io/certificates.js';
+import { until } from '../../../../support/unit/cluster/underlay/io/socket-world.js';
 
 function frame(length: number, bytes = length): Buffer {
   const buffer = Buffer.alloc(4 + bytes);

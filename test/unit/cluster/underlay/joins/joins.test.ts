@@ -4,9 +4,9 @@ import { Seeds } from '../../../../../src/cluster/underlay/joins/seeds.js';
 import type { GoneReason, Message } from '../../../../../src/cluster/underlay/message.js';
 import { DEFAULT_TIMING } from '../../../../../src/cluster/underlay/timing.js';
 import { environmentHash } from '../../../../../src/cluster/underlay/wire/environment.js';
-import { cases } from '../../../../seed.js';
-import { SeededRandom } from '../../../../sim/random.js';
-import { Harness, record } from '../harness.js';
+import { cases } from '../../../../support/seed.js';
+import { SeededRandom } from '../../../../support/sim/random.js';
+import { Harness, record } from '../../../../support/unit/cluster/underlay/harness.js';
 
 const B = record('b').id;
 

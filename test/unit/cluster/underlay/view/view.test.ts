@@ -1,8 +1,8 @@
 import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { GoneReason, HostRecord, Message } from '../../../../../src/cluster/underlay/message.js';
-import { cases } from '../../../../seed.js';
-import { Harness, record } from '../harness.js';
+import { cases } from '../../../../support/seed.js';
+import { Harness, record } from '../../../../support/unit/cluster/underlay/harness.js';
 
 const B = record('b').id;
 

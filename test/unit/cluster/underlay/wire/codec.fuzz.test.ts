@@ -5,8 +5,8 @@ import {
   encodePacket,
   PACKET_MESSAGES_MAX,
 } from '../../../../../src/cluster/underlay/wire/codec.js';
-import { cases } from '../../../../seed.js';
-import { packet } from './arbitrary-packet.js';
+import { cases } from '../../../../support/seed.js';
+import { packet } from '../../../../support/unit/cluster/underlay/wire/arbitrary-packet.js';
 
 /** Memory that a decoded value holds, roughly: what hostile bytes must not drive up. */
 function weight(value: unknown): number {

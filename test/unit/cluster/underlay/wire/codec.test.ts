@@ -7,8 +7,8 @@ import {
   encodeHostRecord,
   INCARNATION_MAX,
 } from '../../../../../src/cluster/underlay/wire/codec-parts.js';
-import { cases } from '../../../../seed.js';
-import { hostRecord, packet } from './arbitrary-packet.js';
+import { cases } from '../../../../support/seed.js';
+import { hostRecord, packet } from '../../../../support/unit/cluster/underlay/wire/arbitrary-packet.js';
 
 const header = { environment: 1, from: 2, incarnation: 3, hlc: 4, wallMs: 5 };
 const sample: Packet = {

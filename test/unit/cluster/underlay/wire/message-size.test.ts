@@ -4,8 +4,8 @@ import { type Entry, entryBytes } from '../../../../../src/cluster/crdt/message.
 import type { Message } from '../../../../../src/cluster/underlay/message.js';
 import { encodePacket } from '../../../../../src/cluster/underlay/wire/codec.js';
 import { messageBytes, PACKET_BYTES } from '../../../../../src/cluster/underlay/wire/message-size.js';
-import { cases } from '../../../../seed.js';
-import { entry, message } from './arbitrary-packet.js';
+import { cases } from '../../../../support/seed.js';
+import { entry, message } from '../../../../support/unit/cluster/underlay/wire/arbitrary-packet.js';
 
 const keySpaces = [1, 2, 3].map(name => ({ name, keySpaceId: 2 ** 52, isWritten: true }));
 const claim = { store: 2 ** 52, keySpaces, hasYielded: false };

@@ -5,7 +5,7 @@ import { pathToFileURL } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import { expect, it, onTestFinished } from 'vitest';
 import { accessFile, releaseDirectories } from '../../../../../src/common/base/io/file-access.js';
-import { until } from '../../../../e2e/deadline.js';
+import { until } from '../../../../support/e2e/deadline.js';
 
 /** Starts a thread whose operation on `path` hangs. */
 async function hangOn(path: string): Promise<Worker> {

@@ -5,7 +5,7 @@ import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { afterAll, expect, it, onTestFinished } from 'vitest';
 import { PostgresConnection } from '../../../../../src/common/base/io/postgres-connection.js';
-import { makeCertificates, removeCertificates } from '../../../../e2e/certificates.js';
+import { makeCertificates, removeCertificates } from '../../../../support/e2e/certificates.js';
 
 const SSL_REQUEST = 80_877_103;
 const certificates = makeCertificates();

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { MACHINE, originOf, SteadyClock } from '../../../../../src/common/base/io/steady-clock.js';
-import { FakeMachine } from './fake-machine.js';
+import { FakeMachine } from '../../../../support/unit/common/base/io/fake-machine.js';
 
 describe('time that passes', () => {
   it('does not jump when the clock is set', () => {

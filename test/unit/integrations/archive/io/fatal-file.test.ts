@@ -3,7 +3,14 @@ import { existsSync } from 'node:fs';
 import { basename } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { FileGuard } from '../../../../../src/integrations/archive/file-guard.js';
-import { DAY_MS, MIB, SECOND_MS, SETTINGS, TENANT, TestNode } from './test-node.js';
+import {
+  DAY_MS,
+  MIB,
+  SECOND_MS,
+  SETTINGS,
+  TENANT,
+  TestNode,
+} from '../../../../support/unit/integrations/archive/io/test-node.js';
 
 const OTHER = 'other';
 const PLANS = [TENANT, OTHER].map(tenant => ({ tenant, settings: { ...SETTINGS, bytesMax: 16 * MIB } }));

@@ -33,10 +33,19 @@ import { describe, expect, it, vi } from 'vitest';
 import { FileGuard } from '../../../../../src/integrations/archive/file-guard.js';
 import { readParquet, rowCountOf } from '../../../../../src/integrations/archive/io/parquet-file.js';
 import { RecordView } from '../../../../../src/integrations/archive/record.js';
-import { IS_POSIX, lacksProc } from '../../../../requirements.js';
-import { cases, randomFor } from '../../../../seed.js';
-import { faultsOf, LOST_MS_MAX } from '../ledger.js';
-import { DAY_MS, HOUR_MS, MIB, SECOND_MS, SETTINGS, TENANT, TestNode, type TestThread } from './test-node.js';
+import { IS_POSIX, lacksProc } from '../../../../support/requirements.js';
+import { cases, randomFor } from '../../../../support/seed.js';
+import {
+  DAY_MS,
+  HOUR_MS,
+  MIB,
+  SECOND_MS,
+  SETTINGS,
+  TENANT,
+  TestNode,
+  type TestThread,
+} from '../../../../support/unit/integrations/archive/io/test-node.js';
+import { faultsOf, LOST_MS_MAX } from '../../../../support/unit/integrations/archive/ledger.js';
 
 const COMPLETE = { faults: [], reasons: [] };
 const withSettings = (changes: object) => [{ tenant: TENANT, settings: { ...SETTINGS, ...changes } }];

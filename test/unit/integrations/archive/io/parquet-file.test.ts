@@ -10,7 +10,7 @@ import { CheckedReader } from '../../../../../src/integrations/archive/io/checke
 import { mayHaveClient } from '../../../../../src/integrations/archive/io/client-filter.js';
 import { readParquet, writeParquet } from '../../../../../src/integrations/archive/io/parquet-file.js';
 import { blockOf, RecordView } from '../../../../../src/integrations/archive/record.js';
-import { cases, randomFor } from '../../../../seed.js';
+import { cases, randomFor } from '../../../../support/seed.js';
 
 /** UTF-16 and UTF-8 sort the last two differently, and the long name is cut in the statistics. */
 const NAMES = [

@@ -2,8 +2,14 @@
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { lacksSmallDisk, SmallDisk } from '../small-disk.js';
-import { MIB, SECOND_MS, SETTINGS, TENANT, TestNode } from './test-node.js';
+import {
+  MIB,
+  SECOND_MS,
+  SETTINGS,
+  TENANT,
+  TestNode,
+} from '../../../../support/unit/integrations/archive/io/test-node.js';
+import { lacksSmallDisk, SmallDisk } from '../../../../support/unit/integrations/archive/small-disk.js';
 
 const BUSY = 'busy';
 const PLANS = [TENANT, BUSY].map(tenant => ({ tenant, settings: SETTINGS }));

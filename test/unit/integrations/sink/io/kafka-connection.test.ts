@@ -7,8 +7,12 @@ import { Connection } from '@platformatic/kafka';
 import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
 import { bridges } from '../../../../../src/broker/config/bridges.js';
 import { openTarget } from '../../../../../src/integrations/sink/io/targets.js';
-import { makeCertificates, removeCertificates } from '../../../../e2e/certificates.js';
-import { AUTHENTICATE, int, responsesOf } from './kafka-responses.js';
+import { makeCertificates, removeCertificates } from '../../../../support/e2e/certificates.js';
+import {
+  AUTHENTICATE,
+  int,
+  responsesOf,
+} from '../../../../support/unit/integrations/sink/io/kafka-responses.js';
 
 const DAY_MS = 86_400_000;
 const certificates = makeCertificates();

@@ -5,7 +5,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { bridges } from '../../../../../src/broker/config/bridges.js';
 import type { SinkRecord } from '../../../../../src/integrations/connector/sink-record.js';
 import { openTarget } from '../../../../../src/integrations/sink/io/targets.js';
-import { int, PRODUCE, responsesOf } from './kafka-responses.js';
+import { int, PRODUCE, responsesOf } from '../../../../support/unit/integrations/sink/io/kafka-responses.js';
 
 const [UNKNOWN, NONE, CORRUPT, TIMED_OUT, TOO_LARGE, FEW_REPLICAS, INVALID] = [0xffff, 0, 2, 7, 10, 19, 87];
 /** Java's partitioner gives these keys the partitions 0 and 1 of two. */

@@ -21,7 +21,7 @@ import {
   readBackup,
 } from '../../../../../src/program/cli/state/backup-file.js';
 import { Spool } from '../../../../../src/program/cli/state/spool.js';
-import { lacks } from '../../../../requirements.js';
+import { lacks } from '../../../../support/requirements.js';
 
 const COUNTS = { retained: 1, sessions: 2, entries: 0 };
 

@@ -15,9 +15,9 @@ import {
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
 import { recordsOf } from '../../../../../src/storage/store/transfer/export.js';
 import { CURRENT_LAYOUT, StoredState } from '../../../../../src/storage/store/transfer/reader.js';
-import { attach, insert, subscribe, to } from '../../../storage/inbox/inbox-calls.js';
-import { message, StoreHarness } from '../../../storage/kv/store-harness.js';
-import { set } from '../../../storage/retain/retain-calls.js';
+import { attach, insert, subscribe, to } from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness } from '../../../../support/unit/storage/kv/store-harness.js';
+import { set } from '../../../../support/unit/storage/retain/retain-calls.js';
 
 let folder: string;
 beforeEach(() => {

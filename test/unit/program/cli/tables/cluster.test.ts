@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { findingsText, membersText } from '../../../../../src/program/cli/tables/cluster.js';
 import { alignedTable } from '../../../../../src/program/cli/tables/table.js';
-import { LOAD, member, NOW_MS, report } from '../../../admin/ops/members/member-rows.js';
+import { LOAD, member, NOW_MS, report } from '../../../../support/unit/admin/ops/members/member-rows.js';
 
 describe('alignedTable', () => {
   it('aligns text to the left and numbers to the right', () => {

@@ -5,7 +5,7 @@ import type {
   ServicesReport,
 } from '../../../../../src/admin/ops/members/services.js';
 import { addWeight, servicesText, trafficText } from '../../../../../src/program/cli/tables/services.js';
-import { LOAD, report } from '../../../admin/ops/members/member-rows.js';
+import { LOAD, report } from '../../../../support/unit/admin/ops/members/member-rows.js';
 
 function server(host: string, change: Partial<ServiceServer> = {}): ServiceServer {
   return {

@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { FRESH_MS } from '../../../../../src/cluster/underlay/io/seal.js';
-import { freePort } from '../../../../e2e/broker.js';
-import { DEADLINE_MS } from '../../../../e2e/deadline.js';
-import { seededKey } from '../../../common/base/seeded-bytes.js';
-import { type Started, startCluster } from '../cluster-nodes.js';
+import { freePort } from '../../../../support/e2e/broker.js';
+import { DEADLINE_MS } from '../../../../support/e2e/deadline.js';
+import { seededKey } from '../../../../support/unit/common/base/seeded-bytes.js';
+import { type Started, startCluster } from '../../../../support/unit/program/node/cluster-nodes.js';
 
 const POLL = { timeout: DEADLINE_MS };
 const KEY = `cluster.key=${seededKey('key')}`;

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { MembersFile } from '../../../../../src/program/node/cluster/members-file.js';
-import { NO_LOG } from '../../../storage/kv/store-harness.js';
+import { NO_LOG } from '../../../../support/unit/storage/kv/store-harness.js';
 
 const CLUSTER = { env: 'plant', seeds: ['a:4800', 'b:4800'] };
 const ADDRESSES = ['10.0.0.2:4800', '[fd00::3]:4800'];

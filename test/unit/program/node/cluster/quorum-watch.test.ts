@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { QuorumWatch } from '../../../../../src/program/node/cluster/quorum-watch.js';
-import { QUIET_LOG } from '../../../storage/kv/replicated/cluster.js';
+import { QUIET_LOG } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 it.each([true, false])(
   'a slow start counts as a missing majority only in a cluster without leaders: %s',

@@ -6,8 +6,8 @@ import {
   SOLE_THREAD,
 } from '../../../../../src/common/contract/hosts.js';
 import { RemoteHosts } from '../../../../../src/program/node/cluster/remote-hosts.js';
-import { Cluster, type Host, halves, text } from '../../../cluster/overlay/cluster.js';
-import { QUIET_LOG } from '../../../storage/kv/replicated/cluster.js';
+import { Cluster, type Host, halves, text } from '../../../../support/unit/cluster/overlay/cluster.js';
+import { QUIET_LOG } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const SOON_MS = 5_000;
 const HEALED_MS = 120_000;

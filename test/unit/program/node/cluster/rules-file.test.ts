@@ -9,7 +9,7 @@ import {
   type RuleOverrides,
 } from '../../../../../src/storage/kv/balance/rules-entry.js';
 import { type Publication, StoreStatuses } from '../../../../../src/storage/kv/balance/store-statuses.js';
-import { QUIET_LOG } from '../../../storage/kv/replicated/cluster.js';
+import { QUIET_LOG } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const FIVE: RuleOverrides = { changes: { voters: 5 }, stopped: [], atMs: 100 };
 

@@ -3,7 +3,7 @@ import { DEFAULT_NAME_MAX } from '../../../../../src/cluster/underlay/admission/
 import { StoredData } from '../../../../../src/program/node/cluster/stored-data.js';
 import type { ClusterView } from '../../../../../src/storage/kv/balance/cluster-view.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
-import { pictureOf, type RangeSpec } from '../../../admin/ops/storage/stores.js';
+import { pictureOf, type RangeSpec } from '../../../../support/unit/admin/ops/storage/stores.js';
 
 const EMPTY: ClusterView = { stores: [] };
 

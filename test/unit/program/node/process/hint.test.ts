@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { loadConfig } from '../../../../../src/broker/config/config.js';
 import { listenerHint } from '../../../../../src/program/node/process/hint.js';
-import { makeCertificates } from '../../../../e2e/certificates.js';
+import { makeCertificates } from '../../../../support/e2e/certificates.js';
 
 const { directory, caFile, certFile } = makeCertificates();
 afterAll(() => rmSync(directory, { recursive: true }));

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { SteadyClock } from '../../../../../src/common/base/io/steady-clock.js';
 import { PersistentClock } from '../../../../../src/program/node/process/persistent-clock.js';
-import { FakeMachine } from '../../../common/base/io/fake-machine.js';
+import { FakeMachine } from '../../../../support/unit/common/base/io/fake-machine.js';
 
 const HOUR = 3_600_000;
 let dir: string;

@@ -26,9 +26,9 @@ import { LmdbEngine } from '../../../../../src/storage/kv/io/lmdb-engine.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
 import { MapCoprocessor } from '../../../../../src/storage/kv/map/map.js';
 import { encodePut } from '../../../../../src/storage/kv/map/map-codec.js';
-import { DEADLINE_MS } from '../../../../e2e/deadline.js';
-import { lacksProc } from '../../../../requirements.js';
-import { Cluster } from '../../../storage/kv/replicated/cluster.js';
+import { DEADLINE_MS } from '../../../../support/e2e/deadline.js';
+import { lacksProc } from '../../../../support/requirements.js';
+import { Cluster } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-worker-'));
 afterAll(() => rmSync(root, { recursive: true, force: true }));

@@ -8,7 +8,7 @@ let pool: FixedPool;
 let said: [object, string][];
 let thread: Thread;
 beforeEach(() => {
-  const filename = new URL('../mute-worker.mjs', import.meta.url).href;
+  const filename = new URL('../../../../support/unit/program/node/mute-worker.mjs', import.meta.url).href;
   pool = new FixedPool({ filename, minThreads: 1, maxThreads: 1, atomics: 'disabled' });
   said = [];
   const ignore = () => undefined;

@@ -8,8 +8,8 @@ import {
   type SchedulerState,
   Watchdog,
 } from '../../../../../src/program/node/threads/watchdog.js';
-import { eventually } from '../../../../e2e/deadline.js';
-import { lacksProc } from '../../../../requirements.js';
+import { eventually } from '../../../../support/e2e/deadline.js';
+import { lacksProc } from '../../../../support/requirements.js';
 
 const CHECKS = 5;
 

@@ -4,7 +4,7 @@ import { readFilters } from '../../../../../src/common/contract/subscription.js'
 import { FilterBarriers } from '../../../../../src/storage/inbox/announce/filter-barriers.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
 import { wholeService } from '../../../../../src/storage/kv/kv.js';
-import { to } from '../inbox-calls.js';
+import { to } from '../../../../support/unit/storage/inbox/inbox-calls.js';
 
 const ALL = wholeService(SERVICE.SESSIONS);
 

@@ -5,8 +5,8 @@ import { readSpans } from '../../../../../src/common/contract/spans.js';
 import { ServedReports } from '../../../../../src/storage/inbox/announce/served-reports.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
 import { contains } from '../../../../../src/storage/kv/kv.js';
-import { TENANT } from '../../kv/store-harness.js';
-import { GatewayCluster } from '../gateway-cluster.js';
+import { GatewayCluster } from '../../../../support/unit/storage/inbox/gateway-cluster.js';
+import { TENANT } from '../../../../support/unit/storage/kv/store-harness.js';
 
 const CLIENTS = ['ann', 'max', 'zoe'];
 

@@ -1,8 +1,8 @@
 import { expect, it, vi } from 'vitest';
 import { OP, STATUS } from '../../../../../src/common/contract/contract.js';
 import { READ } from '../../../../../src/storage/inbox/format/read-kinds.js';
-import { GATEWAY, GatewayCluster } from '../gateway-cluster.js';
-import { attachRequest, readAttachReply } from '../inbox-calls.js';
+import { GATEWAY, GatewayCluster } from '../../../../support/unit/storage/inbox/gateway-cluster.js';
+import { attachRequest, readAttachReply } from '../../../../support/unit/storage/inbox/inbox-calls.js';
 
 /** Starts these clients clean in one turn, and returns the number of READs that the gateway has needed. */
 function startClean(cluster: GatewayCluster, clientIds: readonly string[]): number {

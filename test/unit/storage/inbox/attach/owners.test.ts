@@ -1,7 +1,11 @@
 import { expect, it } from 'vitest';
 import { OP, STATUS } from '../../../../../src/common/contract/contract.js';
-import { GATEWAY, GatewayCluster } from '../gateway-cluster.js';
-import { type Attach, attachRequest, readAttachReply } from '../inbox-calls.js';
+import { GATEWAY, GatewayCluster } from '../../../../support/unit/storage/inbox/gateway-cluster.js';
+import {
+  type Attach,
+  attachRequest,
+  readAttachReply,
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
 
 function ask(cluster: GatewayCluster, request: Partial<Attach>): number {
   const write = attachRequest({ clientId: 'pump', nowMs: cluster.gateway.nowMs, ...request });

@@ -11,10 +11,10 @@ import { budgetPartOf } from '../../../../../src/storage/inbox/state/growth.js';
 import { SessionRecord } from '../../../../../src/storage/inbox/state/session-record.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
 import { BACKLOG_VERSION } from '../../../../../src/storage/kv/migrate/old-rules.js';
-import { StoreCluster } from '../../kv/store-cluster.js';
-import { message } from '../../kv/store-harness.js';
-import { GatewayCluster } from '../gateway-cluster.js';
-import { attach, insert, insertRequest } from '../inbox-calls.js';
+import { GatewayCluster } from '../../../../support/unit/storage/inbox/gateway-cluster.js';
+import { attach, insert, insertRequest } from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { StoreCluster } from '../../../../support/unit/storage/kv/store-cluster.js';
+import { message } from '../../../../support/unit/storage/kv/store-harness.js';
 
 const LIMITS = {
   queueMessagesMax: 2,

@@ -7,9 +7,6 @@ import { INBOX_COMMAND } from '../../../../../src/storage/inbox/format/commands.
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
 import { entriesIn } from '../../../../../src/storage/kv/kv.js';
 import { localSpan } from '../../../../../src/storage/kv/replicated/spans.js';
-import { StoreCluster } from '../../kv/store-cluster.js';
-import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
-import { page, set } from '../../retain/retain-calls.js';
 import {
   attach,
   detach,
@@ -20,7 +17,10 @@ import {
   released,
   subscribe,
   to,
-} from '../inbox-calls.js';
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { StoreCluster } from '../../../../support/unit/storage/kv/store-cluster.js';
+import { message, StoreHarness, TENANT } from '../../../../support/unit/storage/kv/store-harness.js';
+import { page, set } from '../../../../support/unit/storage/retain/retain-calls.js';
 
 const { SESSIONS, RETAINED } = SERVICE;
 const WILL = WILL_ID_MIN + 1;

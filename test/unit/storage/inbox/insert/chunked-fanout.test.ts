@@ -1,7 +1,6 @@
 import { describe, expect, it, vi } from 'vitest';
 import { OP, STATUS } from '../../../../../src/common/contract/contract.js';
 import { INSERT_RESULT } from '../../../../../src/common/contract/inbox.js';
-import { message, StoreHarness } from '../../kv/store-harness.js';
 import {
   attach,
   detach,
@@ -11,7 +10,8 @@ import {
   readInsertReply,
   subscribe,
   to,
-} from '../inbox-calls.js';
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness } from '../../../../support/unit/storage/kv/store-harness.js';
 
 const CLIENTS = 40;
 

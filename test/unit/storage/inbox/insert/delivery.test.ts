@@ -16,9 +16,7 @@ import { releaseCommand, writeStamp } from '../../../../../src/storage/inbox/for
 import { notesIn, readNote } from '../../../../../src/storage/inbox/state/publisher-dedup.js';
 import { keysOfChunk } from '../../../../../src/storage/inbox/state/subscriber-chunks.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
-import { StoreCluster } from '../../kv/store-cluster.js';
-import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
-import { GatewayCluster } from '../gateway-cluster.js';
+import { GatewayCluster } from '../../../../support/unit/storage/inbox/gateway-cluster.js';
 import {
   attach,
   attachRequest,
@@ -30,7 +28,9 @@ import {
   subscribe,
   subscribeRequest,
   to,
-} from '../inbox-calls.js';
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { StoreCluster } from '../../../../support/unit/storage/kv/store-cluster.js';
+import { message, StoreHarness, TENANT } from '../../../../support/unit/storage/kv/store-harness.js';
 
 const { SESSIONS } = SERVICE;
 const GROUP = '$share/g/t';

@@ -7,9 +7,9 @@ import { OP } from '../../../../../src/common/contract/contract.js';
 import { writeSetLimits } from '../../../../../src/common/contract/inbox.js';
 import { BatchReader } from '../../../../../src/common/contract/inbox-push.js';
 import { REPAIR, type Repair, writeRepair } from '../../../../../src/common/contract/queue-repair.js';
-import { message } from '../../kv/store-harness.js';
-import { GatewayCluster } from '../gateway-cluster.js';
-import { insertRequest } from '../inbox-calls.js';
+import { GatewayCluster } from '../../../../support/unit/storage/inbox/gateway-cluster.js';
+import { insertRequest } from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { message } from '../../../../support/unit/storage/kv/store-harness.js';
 
 function fullQueue(clientId: string) {
   const cluster = new GatewayCluster();

@@ -3,9 +3,9 @@ import { expect, it } from 'vitest';
 import { ByteReader } from '../../../../../src/common/base/bytes.js';
 import { OP } from '../../../../../src/common/contract/contract.js';
 import { BatchReader, BatchWriter, RUN_BYTES } from '../../../../../src/common/contract/inbox-push.js';
-import { message } from '../../kv/store-harness.js';
-import { GatewayCluster } from '../gateway-cluster.js';
-import { insertRequest, pull } from '../inbox-calls.js';
+import { GatewayCluster } from '../../../../support/unit/storage/inbox/gateway-cluster.js';
+import { insertRequest, pull } from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { message } from '../../../../support/unit/storage/kv/store-harness.js';
 
 it('a gateway without replicas passes it on after the deliveries, and later messages follow', () => {
   const cluster = new GatewayCluster();

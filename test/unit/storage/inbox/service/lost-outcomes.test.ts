@@ -4,9 +4,15 @@ import { writeAttachment } from '../../../../../src/common/contract/inbox.js';
 import { writeReleased, writeSeqs } from '../../../../../src/common/contract/inbox-messages.js';
 import { writeFilters } from '../../../../../src/common/contract/subscription.js';
 import { OUTCOME } from '../../../../../src/storage/kv/replicated/commands.js';
-import { message, StoreHarness } from '../../kv/store-harness.js';
-import { setRequest } from '../../retain/retain-calls.js';
-import { attach, insertRequest, subscribe, subscribeRequest, to } from '../inbox-calls.js';
+import {
+  attach,
+  insertRequest,
+  subscribe,
+  subscribeRequest,
+  to,
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness } from '../../../../support/unit/storage/kv/store-harness.js';
+import { setRequest } from '../../../../support/unit/storage/retain/retain-calls.js';
 
 /** Loses all outputs, as if the store had caught up by snapshot. With `isPartial`, one range is still missing. */
 function loseOutputs({ proposer }, isPartial = false) {

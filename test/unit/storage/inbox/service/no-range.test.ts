@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { OP, STATUS } from '../../../../../src/common/contract/contract.js';
-import { StoreHarness } from '../../kv/store-harness.js';
-import { lookRequest } from '../../retain/retain-calls.js';
-import { attachRequest, readAttachReply } from '../inbox-calls.js';
+import { attachRequest, readAttachReply } from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { StoreHarness } from '../../../../support/unit/storage/kv/store-harness.js';
+import { lookRequest } from '../../../../support/unit/storage/retain/retain-calls.js';
 
 const NETWORK = {
   sendFrame: () => undefined,

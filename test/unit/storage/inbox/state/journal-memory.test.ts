@@ -5,8 +5,18 @@ import { OP } from '../../../../../src/common/contract/contract.js';
 import { recordSpan } from '../../../../../src/storage/kv/keys.js';
 import { entriesIn } from '../../../../../src/storage/kv/kv.js';
 import { RECORD } from '../../../../../src/storage/kv/replicated/records.js';
-import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
-import { acked, attach, detach, insert, insertRequest, pull, pushed, subscribe, to } from '../inbox-calls.js';
+import {
+  acked,
+  attach,
+  detach,
+  insert,
+  insertRequest,
+  pull,
+  pushed,
+  subscribe,
+  to,
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness, TENANT } from '../../../../support/unit/storage/kv/store-harness.js';
 
 const MIB = 2 ** 20;
 const ROOMY = { queueMessagesMax: 100_000, queueBytesMax: 100 * MIB };

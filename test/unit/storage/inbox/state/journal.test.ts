@@ -19,10 +19,8 @@ import { LmdbEngine } from '../../../../../src/storage/kv/io/lmdb-engine.js';
 import { latin1, recordSpan, SERVICE } from '../../../../../src/storage/kv/keys.js';
 import { entriesIn, wholeService } from '../../../../../src/storage/kv/kv.js';
 import { RECORD } from '../../../../../src/storage/kv/replicated/records.js';
-import { cases, randomFor } from '../../../../seed.js';
-import type { SeededRandom } from '../../../../sim/random.js';
-import { StoreCluster } from '../../kv/store-cluster.js';
-import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
+import { cases, randomFor } from '../../../../support/seed.js';
+import type { SeededRandom } from '../../../../support/sim/random.js';
 import {
   acked,
   attach,
@@ -37,7 +35,9 @@ import {
   subscribe,
   subscribeRequest,
   to,
-} from '../inbox-calls.js';
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { StoreCluster } from '../../../../support/unit/storage/kv/store-cluster.js';
+import { message, StoreHarness, TENANT } from '../../../../support/unit/storage/kv/store-harness.js';
 
 const SESSIONS = wholeService(SERVICE.SESSIONS);
 const JOURNAL = recordSpan(RECORD.JOURNAL);

@@ -3,9 +3,17 @@ import { describe, expect, it } from 'vitest';
 import { CounterBlock, QUEUED, SESSIONS } from '../../../../../src/common/base/metrics.js';
 import { OP } from '../../../../../src/common/contract/contract.js';
 import { writeSeqs } from '../../../../../src/common/contract/inbox-messages.js';
-import { cases } from '../../../../seed.js';
-import { message, StoreHarness } from '../../kv/store-harness.js';
-import { acked, attach, detach, insertRequest, pull, pushed, readInsertReply } from '../inbox-calls.js';
+import { cases } from '../../../../support/seed.js';
+import {
+  acked,
+  attach,
+  detach,
+  insertRequest,
+  pull,
+  pushed,
+  readInsertReply,
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness } from '../../../../support/unit/storage/kv/store-harness.js';
 
 type Step =
   | { kind: 'insert'; count: number }

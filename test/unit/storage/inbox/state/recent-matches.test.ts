@@ -1,8 +1,15 @@
 import { expect, it } from 'vitest';
 import { OPTION } from '../../../../../src/common/contract/subscription.js';
 import { RECENT_MATCH_MIN } from '../../../../../src/storage/inbox/state/recent-matches.js';
-import { message, StoreHarness } from '../../kv/store-harness.js';
-import { attach, insert, pull, pushed, subscribe, to } from '../inbox-calls.js';
+import {
+  attach,
+  insert,
+  pull,
+  pushed,
+  subscribe,
+  to,
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness } from '../../../../support/unit/storage/kv/store-harness.js';
 
 it('serves a large group by its current sessions and subscriptions, message after message', () => {
   const store = new StoreHarness();

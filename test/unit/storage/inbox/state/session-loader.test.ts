@@ -4,8 +4,15 @@ import { OP } from '../../../../../src/common/contract/contract.js';
 import { ClientSample } from '../../../../../src/storage/inbox/state/client-sample.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
 import { wholeService } from '../../../../../src/storage/kv/kv.js';
-import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
-import { attach, attachRequest, detach, insert, subscribe, to } from '../inbox-calls.js';
+import {
+  attach,
+  attachRequest,
+  detach,
+  insert,
+  subscribe,
+  to,
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness, TENANT } from '../../../../support/unit/storage/kv/store-harness.js';
 
 const ALL = wholeService(SERVICE.SESSIONS);
 const from = (words: string) => ({ start: keyOf(SERVICE.SESSIONS, words), end: ALL.end });

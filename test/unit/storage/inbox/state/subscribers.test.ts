@@ -7,7 +7,7 @@ import { clientsIn } from '../../../../../src/storage/inbox/state/subscriber-chu
 import { Subscribers } from '../../../../../src/storage/inbox/state/subscribers.js';
 import { copyOf } from '../../../../../src/storage/kv/keys.js';
 import { contains } from '../../../../../src/storage/kv/kv.js';
-import { randomFor } from '../../../../seed.js';
+import { randomFor } from '../../../../support/seed.js';
 
 const CLIENTS = 6000;
 const FILTERS = ['a/b', 'a/+', '#', '$a/#', 'other'];

@@ -2,8 +2,16 @@ import { describe, expect, it } from 'vitest';
 import { OP } from '../../../../../src/common/contract/contract.js';
 import { Tally } from '../../../../../src/storage/inbox/state/tallies.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
-import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
-import { attach, attachRequest, detach, insert, insertRequest, subscribe, to } from '../inbox-calls.js';
+import {
+  attach,
+  attachRequest,
+  detach,
+  insert,
+  insertRequest,
+  subscribe,
+  to,
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { message, StoreHarness, TENANT } from '../../../../support/unit/storage/kv/store-harness.js';
 
 const talliesOf = (store: StoreHarness) => store.ranges.inbox.proposer.coprocessors.map(({ tally }) => tally);
 const totalsOf = (store: StoreHarness) => talliesOf(store).map(({ total }) => ({ ...total }));

@@ -3,7 +3,7 @@ import { arrival } from '../../../../../src/storage/kv/balance/arrival.js';
 import { type ClusterView, statusOf } from '../../../../../src/storage/kv/balance/cluster-view.js';
 import { replicaCount } from '../../../../../src/storage/kv/balance/replica-count.js';
 import { DEFAULT_RULES } from '../../../../../src/storage/kv/balance/rules.js';
-import { NOW_MS, pictureOf, type RangeSpec } from '../../../admin/ops/storage/stores.js';
+import { NOW_MS, pictureOf, type RangeSpec } from '../../../../support/unit/admin/ops/storage/stores.js';
 
 const RANGE: RangeSpec = { id: 1, stores: [1, 2, 3] };
 const INPUT = { rules: DEFAULT_RULES, nowMs: NOW_MS };

@@ -14,8 +14,8 @@ import { split } from '../../../../../src/storage/kv/balance/split.js';
 import { upgrade } from '../../../../../src/storage/kv/balance/upgrade.js';
 import type { Lag } from '../../../../../src/storage/kv/replicated/lag.js';
 import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../../../src/storage/kv/replicated/records.js';
-import { cases } from '../../../../seed.js';
-import { between, Model } from './model.js';
+import { cases } from '../../../../support/seed.js';
+import { between, Model } from '../../../../support/unit/storage/kv/balance/model.js';
 
 const KIB = 1024;
 const GIB = 1024 ** 3;

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import type { Balancer, Decision, Retire } from '../../../../../src/storage/kv/balance/balancer.js';
 import { BalancerLoop } from '../../../../../src/storage/kv/balance/balancer-loop.js';
 import { changedRules, DEFAULT_RULES } from '../../../../../src/storage/kv/balance/rules.js';
-import { Model } from './model.js';
+import { Model } from '../../../../support/unit/storage/kv/balance/model.js';
 
 const RETIRE: Retire = { kind: 'retire', range: 1, replica: 2 };
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { BrokenLinks, isReachedByAll } from '../../../../../src/storage/kv/balance/broken-links.js';
 import type { ClusterView } from '../../../../../src/storage/kv/balance/cluster-view.js';
-import { StoreManagers } from './store-managers.js';
+import { StoreManagers } from '../../../../support/unit/storage/kv/balance/store-managers.js';
 
 const OTHER = 2;
 

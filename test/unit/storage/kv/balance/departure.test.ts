@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { departure, MOVES_VOTES } from '../../../../../src/storage/kv/balance/departure.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
-import { pictureOf, type RangeSpec } from '../../../admin/ops/storage/stores.js';
+import { pictureOf, type RangeSpec } from '../../../../support/unit/admin/ops/storage/stores.js';
 
 const RANGE: RangeSpec = { id: 1, stores: [1, 2, 3] };
 

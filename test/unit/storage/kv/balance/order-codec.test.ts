@@ -9,9 +9,9 @@ import {
   type Order,
   type OrderResponse,
 } from '../../../../../src/storage/kv/balance/order-codec.js';
-import { cases } from '../../../../seed.js';
-import { registerKey } from '../replicated/cluster.js';
-import { StoreManagers } from './store-managers.js';
+import { cases } from '../../../../support/seed.js';
+import { StoreManagers } from '../../../../support/unit/storage/kv/balance/store-managers.js';
+import { registerKey } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const id = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER });
 const text = fc.string({ maxLength: 40 });

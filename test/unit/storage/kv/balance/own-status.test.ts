@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { OwnStatus } from '../../../../../src/storage/kv/balance/own-status.js';
-import { between, IDLE } from './model.js';
+import { between, IDLE } from '../../../../support/unit/storage/kv/balance/model.js';
 
 it("a replica's status names the time at which its sessions last grew by a tenth, and ignores swings", () => {
   const descriptor = { id: 1, epoch: 1, boundary: between('s', 't'), members: [] };

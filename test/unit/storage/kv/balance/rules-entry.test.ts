@@ -10,7 +10,7 @@ import {
 } from '../../../../../src/storage/kv/balance/rules-entry.js';
 import { storeKey } from '../../../../../src/storage/kv/balance/status-codec.js';
 import { StoreStatuses } from '../../../../../src/storage/kv/balance/store-statuses.js';
-import { StoreManagers } from './store-managers.js';
+import { StoreManagers } from '../../../../support/unit/storage/kv/balance/store-managers.js';
 
 const OVERRIDES = { changes: { voters: 5 }, stopped: ['merge'], atMs: 7 };
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { slowStores } from '../../../../../src/admin/ops/storage/stores-doctor.js';
 import type { DelaySample } from '../../../../../src/storage/kv/balance/slowness.js';
-import { StoreManagers } from './store-managers.js';
+import { StoreManagers } from '../../../../support/unit/storage/kv/balance/store-managers.js';
 
 const WELL = { flushMs: 2, stallMs: 0 };
 const SLOW_DISK = { ...WELL, flushMs: 500 };

@@ -5,8 +5,8 @@ import { departure } from '../../../../../src/storage/kv/balance/departure.js';
 import { DEFAULT_RULES } from '../../../../../src/storage/kv/balance/rules.js';
 import { conversion } from '../../../../../src/storage/kv/migrate/conversion.js';
 import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../../../src/storage/kv/replicated/records.js';
-import { cases } from '../../../../seed.js';
-import { between, Model } from './model.js';
+import { cases } from '../../../../support/seed.js';
+import { between, Model } from '../../../../support/unit/storage/kv/balance/model.js';
 
 const SESSIONS = 6000;
 const keyOf = (client: number) => Buffer.from(`sacme\0z${String(client).padStart(8, '0')}`);

@@ -15,7 +15,7 @@ import {
   statusKey,
   storeKey,
 } from '../../../../../src/storage/kv/balance/status-codec.js';
-import { cases } from '../../../../seed.js';
+import { cases } from '../../../../support/seed.js';
 
 const id = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER });
 const count = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });

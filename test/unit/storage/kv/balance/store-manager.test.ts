@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { storeKey } from '../../../../../src/storage/kv/balance/status-codec.js';
-import { StoreManagers } from './store-managers.js';
+import { StoreManagers } from '../../../../support/unit/storage/kv/balance/store-managers.js';
 
 it('an empty store keeps its status until it has no work left', () => {
   const world = new StoreManagers(1);

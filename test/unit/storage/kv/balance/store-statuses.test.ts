@@ -12,7 +12,7 @@ import {
   RETURN_MS,
   StoreStatuses,
 } from '../../../../../src/storage/kv/balance/store-statuses.js';
-import { Model } from './model.js';
+import { Model } from '../../../../support/unit/storage/kv/balance/model.js';
 
 const STORE = {
   host: 71,

@@ -8,8 +8,8 @@ import {
 } from '../../../../../src/storage/kv/client/client.js';
 import { RangeCache, type RangeLocation } from '../../../../../src/storage/kv/client/range-cache.js';
 import { OUTCOME } from '../../../../../src/storage/kv/replicated/commands.js';
-import { cases } from '../../../../seed.js';
-import { between } from '../balance/model.js';
+import { cases } from '../../../../support/seed.js';
+import { between } from '../../../../support/unit/storage/kv/balance/model.js';
 
 const NOTHING = new Uint8Array();
 const KEY = Buffer.from('ab');

@@ -5,8 +5,8 @@ import {
   RangeCache,
   type RangeLocation,
 } from '../../../../../src/storage/kv/client/range-cache.js';
-import { cases } from '../../../../seed.js';
-import { between, Model } from '../balance/model.js';
+import { cases } from '../../../../support/seed.js';
+import { between, Model } from '../../../../support/unit/storage/kv/balance/model.js';
 
 const key = (text: string) => Buffer.from(text);
 

@@ -16,8 +16,8 @@ import { OPEN_MAX, StoreCalls } from '../../../../../src/storage/kv/client/store
 import { StoreLinks } from '../../../../../src/storage/kv/client/store-links.js';
 import { type AttemptCaller, SERVED_OPEN_MAX } from '../../../../../src/storage/kv/client/store-server.js';
 import { OUTCOME } from '../../../../../src/storage/kv/replicated/commands.js';
-import { cases } from '../../../../seed.js';
-import { type Node, World } from '../../../cluster/rpc/world.js';
+import { cases } from '../../../../support/seed.js';
+import { type Node, World } from '../../../../support/unit/cluster/rpc/world.js';
 
 const id = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER });
 const bytes = fc.uint8Array({ maxLength: 50 });

@@ -3,7 +3,7 @@ import { expect, it, vi } from 'vitest';
 import { SeenIds } from '../../../../../src/storage/kv/coprocessor/seen-ids.js';
 import { MemoryEngine } from '../../../../../src/storage/kv/engine/memory-engine.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
-import { cases } from '../../../../seed.js';
+import { cases } from '../../../../support/seed.js';
 
 const NOTE = new Uint8Array(0);
 

@@ -13,8 +13,8 @@ import { DirectWriter, suitsDirectWrites } from '../../../../../src/storage/kv/i
 import { LmdbEngine, type LmdbOptions } from '../../../../../src/storage/kv/io/lmdb-engine.js';
 import { recordKey } from '../../../../../src/storage/kv/keys.js';
 import { RECORD } from '../../../../../src/storage/kv/replicated/records.js';
-import { lacks } from '../../../../requirements.js';
-import { randomFor } from '../../../../seed.js';
+import { lacks } from '../../../../support/requirements.js';
+import { randomFor } from '../../../../support/seed.js';
 
 const MIB = 2 ** 20;
 const BLOCK_BYTES = 4096;

@@ -12,8 +12,8 @@ import {
   PAGE_HEADER_BYTES,
 } from '../../../../../src/storage/kv/io/lmdb-pages.js';
 import { PageQueue } from '../../../../../src/storage/kv/io/page-queue.js';
-import { lacksProc } from '../../../../requirements.js';
-import { cases, randomFor } from '../../../../seed.js';
+import { lacksProc } from '../../../../support/requirements.js';
+import { cases, randomFor } from '../../../../support/seed.js';
 
 const folder = mkdtempSync(join(tmpdir(), 'shoal-check-'));
 const path = join(folder, DATA_FILE);

@@ -6,7 +6,7 @@ import { join, resolve } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { LmdbEngine } from '../../../../../src/storage/kv/io/lmdb-engine.js';
 import { fullDiskHazard } from '../../../../../src/storage/kv/io/lmdb-lock.js';
-import { lacksProc } from '../../../../requirements.js';
+import { lacksProc } from '../../../../support/requirements.js';
 
 const LOCKED = expect.objectContaining({ code: 'SHOAL_DATA_DIR_LOCKED' });
 const KEY = Buffer.from('key');

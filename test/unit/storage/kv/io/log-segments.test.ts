@@ -16,7 +16,7 @@ import { salvageDatabase } from '../../../../../src/storage/kv/io/rewrite.js';
 import { RECORD_RANGE_AT, readOrdered53, recordKey } from '../../../../../src/storage/kv/keys.js';
 import { entriesIn } from '../../../../../src/storage/kv/kv.js';
 import { RECORD } from '../../../../../src/storage/kv/replicated/records.js';
-import { lacks } from '../../../../requirements.js';
+import { lacks } from '../../../../support/requirements.js';
 
 const CORRUPT = expect.objectContaining({ code: 'SHOAL_STORAGE_CORRUPT' });
 /** A segment holds 14 such values. */

@@ -10,7 +10,7 @@ import type { KvReader } from '../../../../../src/storage/kv/engine/engine.js';
 import { DATA_FILE, DataFile } from '../../../../../src/storage/kv/io/data-file.js';
 import { PAGE_BYTES } from '../../../../../src/storage/kv/io/page-size.js';
 import { READ_BYTES_MAX, TreeReader } from '../../../../../src/storage/kv/io/tree-reader.js';
-import { lacks } from '../../../../requirements.js';
+import { lacks } from '../../../../support/requirements.js';
 
 const MIB = 2 ** 20;
 const FILE_BYTES = 24 * MIB;

@@ -10,7 +10,7 @@ import { KEY_FORMAT } from '../../../../../src/storage/kv/io/format.js';
 import { checkLmdbFile } from '../../../../../src/storage/kv/io/lmdb-check.js';
 import { LmdbEngine, type LmdbOptions } from '../../../../../src/storage/kv/io/lmdb-engine.js';
 import { entriesIn } from '../../../../../src/storage/kv/kv.js';
-import { lacks } from '../../../../requirements.js';
+import { lacks } from '../../../../support/requirements.js';
 
 const ALL = { start: Buffer.from('a'), end: Buffer.from('z') };
 const CORRUPT = expect.objectContaining({ code: 'SHOAL_STORAGE_CORRUPT' });

@@ -16,8 +16,8 @@ import { logFilesIn } from '../../../../../src/storage/kv/io/redo-log.js';
 import { compactDatabase, salvageDatabase } from '../../../../../src/storage/kv/io/rewrite.js';
 import { latin1 } from '../../../../../src/storage/kv/keys.js';
 import { entriesIn } from '../../../../../src/storage/kv/kv.js';
-import { lacks } from '../../../../requirements.js';
-import { NO_LOG } from '../store-harness.js';
+import { lacks } from '../../../../support/requirements.js';
+import { NO_LOG } from '../../../../support/unit/storage/kv/store-harness.js';
 
 const ALL = { start: Buffer.from('a'), end: Buffer.from('z') };
 const CORRUPT = expect.objectContaining({ code: 'SHOAL_STORAGE_CORRUPT' });

@@ -16,8 +16,8 @@ import {
   MapListing,
   type MapListingOptions,
 } from '../../../../../src/storage/kv/map/map-listing.js';
-import { cases } from '../../../../seed.js';
-import { OneRange } from './map-model.js';
+import { cases } from '../../../../support/seed.js';
+import { OneRange } from '../../../../support/unit/storage/kv/map/map-model.js';
 
 const VALUE = Buffer.from('value');
 const KEYS = [

@@ -5,11 +5,11 @@ import { conversion, convertAlone } from '../../../../../src/storage/kv/migrate/
 import { ROLE } from '../../../../../src/storage/kv/replicated/descriptor.js';
 import { RangeLog } from '../../../../../src/storage/kv/replicated/log.js';
 import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../../../src/storage/kv/replicated/records.js';
-import { GATEWAY, GatewayCluster } from '../../inbox/gateway-cluster.js';
-import { payloads } from '../../inbox/inbox-calls.js';
-import { setRequest } from '../../retain/retain-calls.js';
-import { StoreCluster } from '../store-cluster.js';
-import type { StoreHarness } from '../store-harness.js';
+import { GATEWAY, GatewayCluster } from '../../../../support/unit/storage/inbox/gateway-cluster.js';
+import { payloads } from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { StoreCluster } from '../../../../support/unit/storage/kv/store-cluster.js';
+import type { StoreHarness } from '../../../../support/unit/storage/kv/store-harness.js';
+import { setRequest } from '../../../../support/unit/storage/retain/retain-calls.js';
 
 it('a lone node merges a tenant that was split by hand before it raises any range', () => {
   const cluster = new StoreCluster(1, 6);

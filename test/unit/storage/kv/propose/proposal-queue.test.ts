@@ -2,9 +2,9 @@ import { describe, expect, it, vi } from 'vitest';
 import { BUFFERS } from '../../../../../src/common/base/buffer-pool.js';
 import { ProposalQueue } from '../../../../../src/storage/kv/propose/proposal-queue.js';
 import { OUTCOME } from '../../../../../src/storage/kv/replicated/commands.js';
-import { cases, SEED } from '../../../../seed.js';
-import { Cluster, put } from '../replicated/cluster.js';
-import { localTarget } from './local-target.js';
+import { cases, SEED } from '../../../../support/seed.js';
+import { localTarget } from '../../../../support/unit/storage/kv/propose/local-target.js';
+import { Cluster, put } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const RANGE = 5;
 const REFUSE_AFTER_MS = 10_000;

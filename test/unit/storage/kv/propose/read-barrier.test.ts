@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { ReadBarrier } from '../../../../../src/storage/kv/propose/read-barrier.js';
-import { Cluster } from '../replicated/cluster.js';
+import { Cluster } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const RANGE = 5;
 const TICK_MS = 100;

@@ -9,7 +9,7 @@ import {
 } from '../../../../../src/storage/kv/raft/configuration-codec.js';
 import { MESSAGE, type Message } from '../../../../../src/storage/kv/raft/message.js';
 import { ENTRY, type Entry, REFUSAL_REASONS } from '../../../../../src/storage/kv/raft/ready.js';
-import { cases } from '../../../../seed.js';
+import { cases } from '../../../../support/seed.js';
 
 const u53 = fc.oneof(
   fc.nat(300),

@@ -1,7 +1,7 @@
 import { readdirSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, it } from 'vitest';
-import { playGolden } from './golden.js';
+import { playGolden } from '../../../../support/unit/storage/kv/raft/golden.js';
 
 const folder = fileURLToPath(new URL('../../../../data/raft/', import.meta.url));
 

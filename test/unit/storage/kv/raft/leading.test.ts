@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { ROLE } from '../../../../../src/storage/kv/raft/core.js';
 import { MESSAGE } from '../../../../../src/storage/kv/raft/message.js';
 import { leaseMs, RAFT_LIMITS, RAFT_TIMING } from '../../../../../src/storage/kv/raft/settings.js';
-import { Bench, DATA, THREE } from './bench.js';
+import { Bench, DATA, THREE } from '../../../../support/unit/storage/kv/raft/bench.js';
 
 describe('votes', () => {
   it('go to one candidate a term, also after a restart', () => {

@@ -3,8 +3,8 @@ import { describe, expect, it } from 'vitest';
 import { encodeConfiguration } from '../../../../../src/storage/kv/raft/configuration-codec.js';
 import { RaftLog } from '../../../../../src/storage/kv/raft/log.js';
 import { ENTRY, type Entry } from '../../../../../src/storage/kv/raft/ready.js';
-import { cases } from '../../../../seed.js';
-import { MemoryLog } from './stored-log.js';
+import { cases } from '../../../../support/seed.js';
+import { MemoryLog } from '../../../../support/unit/storage/kv/raft/stored-log.js';
 
 const FIRST = { voters: [1, 2, 3], outgoing: [], learners: [] };
 

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { RaftLog } from '../../../../../src/storage/kv/raft/log.js';
 import { ENTRY, type Entry } from '../../../../../src/storage/kv/raft/ready.js';
 import { ENTRY_OVERHEAD_BYTES } from '../../../../../src/storage/kv/raft/settings.js';
-import { MemoryLog } from './stored-log.js';
+import { MemoryLog } from '../../../../support/unit/storage/kv/raft/stored-log.js';
 
 const FIRST = { voters: [1], outgoing: [], learners: [] };
 

@@ -2,7 +2,7 @@ import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { ReplicaId } from '../../../../../src/storage/kv/raft/configuration.js';
 import { majorityReached, quorumReached, tally } from '../../../../../src/storage/kv/raft/quorum.js';
-import { cases } from '../../../../seed.js';
+import { cases } from '../../../../support/seed.js';
 
 const ids = fc.uniqueArray(fc.integer({ min: 1, max: 9 }), { maxLength: 9 });
 const someone = fc.uniqueArray(fc.integer({ min: 1, max: 9 }), { minLength: 1, maxLength: 9 });

@@ -5,8 +5,8 @@ import { MESSAGE, type Message } from '../../../../../src/storage/kv/raft/messag
 import { Raft } from '../../../../../src/storage/kv/raft/raft.js';
 import { ENTRY } from '../../../../../src/storage/kv/raft/ready.js';
 import { RAFT_LIMITS, RAFT_TIMING } from '../../../../../src/storage/kv/raft/settings.js';
-import { cases } from '../../../../seed.js';
-import { MemoryLog } from './stored-log.js';
+import { cases } from '../../../../support/seed.js';
+import { MemoryLog } from '../../../../support/unit/storage/kv/raft/stored-log.js';
 
 /** Numbers are small, so that they often hit. */
 const small = fc.nat(6);

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { ROLE } from '../../../../../src/storage/kv/raft/core.js';
 import { type Append, MESSAGE } from '../../../../../src/storage/kv/raft/message.js';
-import { ALONE, Bench, DATA, THREE } from './bench.js';
+import { ALONE, Bench, DATA, THREE } from '../../../../support/unit/storage/kv/raft/bench.js';
 
 describe('what waits for the disk', () => {
   it('is the answer to an append, not the heartbeat’s in a term that is stored', () => {

@@ -3,8 +3,14 @@ import { recordSpan } from '../../../../../src/storage/kv/keys.js';
 import { entriesIn } from '../../../../../src/storage/kv/kv.js';
 import type { Lag } from '../../../../../src/storage/kv/replicated/lag.js';
 import { RECORD } from '../../../../../src/storage/kv/replicated/records.js';
-import { Cluster, CutEngine, type Host, put, QUIET_LOG } from './cluster.js';
-import { delay } from './delays.js';
+import {
+  Cluster,
+  CutEngine,
+  type Host,
+  put,
+  QUIET_LOG,
+} from '../../../../support/unit/storage/kv/replicated/cluster.js';
+import { delay } from '../../../../support/unit/storage/kv/replicated/delays.js';
 
 const RANGE = 5;
 const MIB = 2 ** 20;

@@ -6,10 +6,10 @@ import {
   REQUESTS_ENOUGH,
 } from '../../../../../src/storage/kv/replicated/commit-pacer.js';
 import { RANGE_VERSION } from '../../../../../src/storage/kv/replicated/records.js';
-import { randomFor } from '../../../../seed.js';
-import { insertRequest } from '../../inbox/inbox-calls.js';
-import { StoreCluster } from '../store-cluster.js';
-import { message } from '../store-harness.js';
+import { randomFor } from '../../../../support/seed.js';
+import { insertRequest } from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { StoreCluster } from '../../../../support/unit/storage/kv/store-cluster.js';
+import { message } from '../../../../support/unit/storage/kv/store-harness.js';
 
 const DELAY_MS = 2;
 const COMMIT_MS = 0.3;

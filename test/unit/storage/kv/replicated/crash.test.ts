@@ -1,7 +1,14 @@
 import { describe, expect, it } from 'vitest';
-import { Cluster, CutEngine, registerKey } from './cluster.js';
-import { cutPoints } from './cut-points.js';
-import { engineOf, FIRST_CUT, join, RANGE, rangeOf, split } from './splits.js';
+import { Cluster, CutEngine, registerKey } from '../../../../support/unit/storage/kv/replicated/cluster.js';
+import { cutPoints } from '../../../../support/unit/storage/kv/replicated/cut-points.js';
+import {
+  engineOf,
+  FIRST_CUT,
+  join,
+  RANGE,
+  rangeOf,
+  split,
+} from '../../../../support/unit/storage/kv/replicated/splits.js';
 
 const KEYS = ['b0', 'b1', 'm0', 'n0'];
 

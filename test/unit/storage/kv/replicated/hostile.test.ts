@@ -5,9 +5,9 @@ import { OUTCOME } from '../../../../../src/storage/kv/replicated/commands.js';
 import { ITEM } from '../../../../../src/storage/kv/replicated/frames.js';
 import type { RaftStore } from '../../../../../src/storage/kv/replicated/raft-store.js';
 import { encodeChunk, PART } from '../../../../../src/storage/kv/replicated/snapshot.js';
-import { cases } from '../../../../seed.js';
-import { FullEngine } from '../full-engine.js';
-import { Cluster, put } from './cluster.js';
+import { cases } from '../../../../support/seed.js';
+import { FullEngine } from '../../../../support/unit/storage/kv/full-engine.js';
+import { Cluster, put } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const RANGE = 5;
 

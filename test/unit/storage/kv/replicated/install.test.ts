@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { Cluster, CutEngine } from './cluster.js';
-import { cutPoints } from './cut-points.js';
+import { Cluster, CutEngine } from '../../../../support/unit/storage/kv/replicated/cluster.js';
+import { cutPoints } from '../../../../support/unit/storage/kv/replicated/cut-points.js';
 
 const RANGE = 5;
 const SMALL = {

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { LmdbEngine } from '../../../../../src/storage/kv/io/lmdb-engine.js';
-import { Cluster, registerKey } from './cluster.js';
+import { Cluster, registerKey } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-raft-store-'));
 afterAll(() => rmSync(root, { recursive: true, force: true }));

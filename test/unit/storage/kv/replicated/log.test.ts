@@ -6,8 +6,8 @@ import { encodeConfiguration } from '../../../../../src/storage/kv/raft/configur
 import { RaftLog } from '../../../../../src/storage/kv/raft/log.js';
 import { ENTRY, type Entry } from '../../../../../src/storage/kv/raft/ready.js';
 import { LOG_LIMITS, RangeLog } from '../../../../../src/storage/kv/replicated/log.js';
-import { cases } from '../../../../seed.js';
-import { heldBytes } from '../../../common/base/held-bytes.js';
+import { cases } from '../../../../support/seed.js';
+import { heldBytes } from '../../../../support/unit/common/base/held-bytes.js';
 
 const RANGE = 7;
 const ALONE: Configuration = { voters: [1], outgoing: [], learners: [] };

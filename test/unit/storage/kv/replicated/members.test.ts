@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { ROLE } from '../../../../../src/storage/kv/replicated/descriptor.js';
-import { Cluster, registerKey } from './cluster.js';
+import { Cluster, registerKey } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const RANGE = 5;
 /** A log that is compacted soon, and states in small chunks. */

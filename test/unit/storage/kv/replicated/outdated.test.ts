@@ -1,9 +1,14 @@
 /** A replica returns after a long absence, and its disk cannot hold the copy beside the outdated state. */
 import { describe, expect, it } from 'vitest';
 import { entriesIn } from '../../../../../src/storage/kv/kv.js';
-import { Cluster, CutEngine, type Host, registerKey } from './cluster.js';
-import { cutPoints } from './cut-points.js';
-import { delay } from './delays.js';
+import {
+  Cluster,
+  CutEngine,
+  type Host,
+  registerKey,
+} from '../../../../support/unit/storage/kv/replicated/cluster.js';
+import { cutPoints } from '../../../../support/unit/storage/kv/replicated/cut-points.js';
+import { delay } from '../../../../support/unit/storage/kv/replicated/delays.js';
 
 const RANGE = 5;
 const KEYS = 20;

@@ -27,7 +27,7 @@ import {
   SEQUENCE_STATE,
 } from '../../../../../src/storage/kv/replicated/proposal-dedup.js';
 import { RECORD, RECORDS_VERSION } from '../../../../../src/storage/kv/replicated/records.js';
-import { cases } from '../../../../seed.js';
+import { cases } from '../../../../support/seed.js';
 
 function write(engine: MemoryEngine, work: () => void): void {
   engine.write(work, () => undefined);

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../../../src/common/base/bytes.js';
 import { RAFT_TIMING } from '../../../../../src/storage/kv/raft/settings.js';
 import { OUTCOME } from '../../../../../src/storage/kv/replicated/commands.js';
-import { Cluster, put } from './cluster.js';
+import { Cluster, put } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const RANGE = 5;
 

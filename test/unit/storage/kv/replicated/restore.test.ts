@@ -4,8 +4,13 @@ import { MemoryEngine } from '../../../../../src/storage/kv/engine/memory-engine
 import { ROLE } from '../../../../../src/storage/kv/replicated/descriptor.js';
 import { RunHistory } from '../../../../../src/storage/kv/replicated/run-history.js';
 import { RECOVERY_STEP } from '../../../../../src/storage/kv/replicated/transitions.js';
-import { copyInto } from '../../../../sim/ranges/disk.js';
-import { Cluster, type Host, put, registerKey } from './cluster.js';
+import { copyInto } from '../../../../support/sim/ranges/disk.js';
+import {
+  Cluster,
+  type Host,
+  put,
+  registerKey,
+} from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const RANGE = 5;
 

@@ -3,10 +3,17 @@ import { ByteReader, ByteWriter, NO_BYTES } from '../../../../../src/common/base
 import { MemoryEngine } from '../../../../../src/storage/kv/engine/memory-engine.js';
 import { wholeService } from '../../../../../src/storage/kv/kv.js';
 import { localSpan, type Span, stateSpans } from '../../../../../src/storage/kv/replicated/spans.js';
-import { Cluster, CutEngine, type Host } from './cluster.js';
-import { cutPoints } from './cut-points.js';
-import { engineOf, FIRST_CUT, join, RANGE, rangeOf, split } from './splits.js';
-import { SUBJECTS, type Subject } from './subjects.js';
+import { Cluster, CutEngine, type Host } from '../../../../support/unit/storage/kv/replicated/cluster.js';
+import { cutPoints } from '../../../../support/unit/storage/kv/replicated/cut-points.js';
+import {
+  engineOf,
+  FIRST_CUT,
+  join,
+  RANGE,
+  rangeOf,
+  split,
+} from '../../../../support/unit/storage/kv/replicated/splits.js';
+import { SUBJECTS, type Subject } from '../../../../support/unit/storage/kv/replicated/subjects.js';
 
 const PARTS = 3;
 

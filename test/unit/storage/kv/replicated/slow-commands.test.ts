@@ -1,7 +1,7 @@
 /** A backlog of slow commands must not stop a store's heartbeats and ticks. */
 import { expect, it } from 'vitest';
 import { OUTCOME } from '../../../../../src/storage/kv/replicated/commands.js';
-import { Cluster, put, Registers, SERVICE } from './cluster.js';
+import { Cluster, put, Registers, SERVICE } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const RANGE = 5;
 const COMMAND_MS = 10;

@@ -1,7 +1,7 @@
 import { expect, it, vi } from 'vitest';
 import { MemoryEngine } from '../../../../../src/storage/kv/engine/memory-engine.js';
 import { OUTCOME } from '../../../../../src/storage/kv/replicated/commands.js';
-import { Cluster, put } from './cluster.js';
+import { Cluster, put } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 it.each([1, 3])(
   '%i stores whose disks are behind keep writing and keep their leader, but apply nothing',

@@ -2,8 +2,13 @@ import { describe, expect, it } from 'vitest';
 import { MemoryEngine } from '../../../../../src/storage/kv/engine/memory-engine.js';
 import { OUTCOME } from '../../../../../src/storage/kv/replicated/commands.js';
 import { ABSORBED_MAX, ROLE } from '../../../../../src/storage/kv/replicated/descriptor.js';
-import { copyInto } from '../../../../sim/ranges/disk.js';
-import { Cluster, type Host, put, registerKey } from './cluster.js';
+import { copyInto } from '../../../../support/sim/ranges/disk.js';
+import {
+  Cluster,
+  type Host,
+  put,
+  registerKey,
+} from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const RANGE = 5;
 const SMALL = {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { Cluster } from './cluster.js';
-import { delay } from './delays.js';
+import { Cluster } from '../../../../support/unit/storage/kv/replicated/cluster.js';
+import { delay } from '../../../../support/unit/storage/kv/replicated/delays.js';
 
 const RANGE = 5;
 const OPERATOR = 9;

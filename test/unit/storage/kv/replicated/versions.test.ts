@@ -5,7 +5,12 @@ import type { KvWriter } from '../../../../../src/storage/kv/engine/engine.js';
 import { raiseCommand } from '../../../../../src/storage/kv/replicated/commands.js';
 import { RaftStore } from '../../../../../src/storage/kv/replicated/raft-store.js';
 import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../../../src/storage/kv/replicated/records.js';
-import { Cluster, put, Registers, registerKey } from './cluster.js';
+import {
+  Cluster,
+  put,
+  Registers,
+  registerKey,
+} from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const RANGE = 5;
 const RECORDS = '../../../../../src/storage/kv/replicated/records.js';

@@ -4,9 +4,14 @@ import { ByteWriter } from '../../../../../src/common/base/bytes.js';
 import { CounterBlock, STORE_FULL } from '../../../../../src/common/base/metrics.js';
 import { DISK_FULL, OP, STATUS } from '../../../../../src/common/contract/contract.js';
 import { DiskGuard } from '../../../../../src/storage/store/io/disk-guard.js';
-import { attachRequest, insertRequest, subscribeRequest, to } from '../../inbox/inbox-calls.js';
-import { message } from '../../kv/store-harness.js';
-import { setRequest } from '../../retain/retain-calls.js';
+import {
+  attachRequest,
+  insertRequest,
+  subscribeRequest,
+  to,
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { message } from '../../../../support/unit/storage/kv/store-harness.js';
+import { setRequest } from '../../../../support/unit/storage/retain/retain-calls.js';
 
 describe('a store whose disk is nearly full', () => {
   it('refuses new messages, admits other requests, and recovers when space is freed', () => {

@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { ThreadNode } from '../thread-world.js';
+import { ThreadNode } from '../../../../support/unit/storage/store/thread-world.js';
 
 it('a pause that has ended during the turn sets no negative time-out, of which Node.js would warn', () => {
   const { host, ranges } = new ThreadNode('a', { isLone: true });

@@ -14,7 +14,7 @@ import { Message } from '../../../../../src/common/contract/message.js';
 import { BACKEND_STATE } from '../../../../../src/common/contract/store-proxy.js';
 import { StoreProxyClient } from '../../../../../src/storage/store/proxy/client.js';
 import { StoreProxyServer } from '../../../../../src/storage/store/proxy/server.js';
-import { QUIET_LOG } from '../../kv/replicated/cluster.js';
+import { QUIET_LOG } from '../../../../support/unit/storage/kv/replicated/cluster.js';
 
 const MQTT = 1;
 const MATCH = 2;

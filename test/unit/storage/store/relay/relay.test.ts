@@ -22,9 +22,16 @@ import { kvService, serverIdOf } from '../../../../../src/storage/kv/client/serv
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
 import { wholeService } from '../../../../../src/storage/kv/kv.js';
 import { BootstrapMarker } from '../../../../../src/storage/store/relay/bootstrap-marker.js';
-import { DEADLINE_MS } from '../../../../e2e/deadline.js';
-import { World } from '../../../cluster/rpc/world.js';
-import { APPLY, closeRelays, MATCH, Relayed, silentEnv, two } from './relayed.js';
+import { DEADLINE_MS } from '../../../../support/e2e/deadline.js';
+import { World } from '../../../../support/unit/cluster/rpc/world.js';
+import {
+  APPLY,
+  closeRelays,
+  MATCH,
+  Relayed,
+  silentEnv,
+  two,
+} from '../../../../support/unit/storage/store/relay/relayed.js';
 
 const NO_LOAD = {
   bytes: 0,

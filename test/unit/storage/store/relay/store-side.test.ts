@@ -17,7 +17,7 @@ import { MemoryEngine } from '../../../../../src/storage/kv/engine/memory-engine
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
 import { OUTCOME } from '../../../../../src/storage/kv/replicated/commands.js';
 import { KvThread } from '../../../../../src/storage/store/relay/store-side.js';
-import { mapAnswer, ThreadNode, ThreadWorld } from '../thread-world.js';
+import { mapAnswer, ThreadNode, ThreadWorld } from '../../../../support/unit/storage/store/thread-world.js';
 
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date'] });

@@ -32,7 +32,7 @@ import { cleanWillRecord } from '../../../../../src/storage/store/transfer/clean
 import { recordsOf } from '../../../../../src/storage/store/transfer/export.js';
 import { TransferHandler } from '../../../../../src/storage/store/transfer/handler.js';
 import { CURRENT_LAYOUT, StoredState } from '../../../../../src/storage/store/transfer/reader.js';
-import { bodyCounts } from '../../inbox/body-counts.js';
+import { bodyCounts } from '../../../../support/unit/storage/inbox/body-counts.js';
 import {
   acked,
   attach,
@@ -43,11 +43,11 @@ import {
   received,
   subscribe,
   to,
-} from '../../inbox/inbox-calls.js';
-import { FullEngine } from '../../kv/full-engine.js';
-import { message, StoreHarness } from '../../kv/store-harness.js';
-import { page, set, setRequest } from '../../retain/retain-calls.js';
-import { answerOf } from './answers.js';
+} from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { FullEngine } from '../../../../support/unit/storage/kv/full-engine.js';
+import { message, StoreHarness } from '../../../../support/unit/storage/kv/store-harness.js';
+import { page, set, setRequest } from '../../../../support/unit/storage/retain/retain-calls.js';
+import { answerOf } from '../../../../support/unit/storage/store/transfer/answers.js';
 
 const SOURCE = 77;
 

@@ -15,10 +15,10 @@ import { readSessionExport } from '../../../../../src/storage/inbox/format/impor
 import { PINNED_SECONDS } from '../../../../../src/storage/inbox/state/body-pins.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
 import { TransferHandler } from '../../../../../src/storage/store/transfer/handler.js';
-import { bodyCounts } from '../../inbox/body-counts.js';
-import { GatewayCluster } from '../../inbox/gateway-cluster.js';
-import { readReadReply } from '../../inbox/inbox-calls.js';
-import { answerOf } from './answers.js';
+import { bodyCounts } from '../../../../support/unit/storage/inbox/body-counts.js';
+import { GatewayCluster } from '../../../../support/unit/storage/inbox/gateway-cluster.js';
+import { readReadReply } from '../../../../support/unit/storage/inbox/inbox-calls.js';
+import { answerOf } from '../../../../support/unit/storage/store/transfer/answers.js';
 
 const PAUSES_MAX = 100;
 const IDS = ['ann', 'bob', 'max', 'zoe'];

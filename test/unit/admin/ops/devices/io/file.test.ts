@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { DeviceFile } from '../../../../../../src/admin/ops/devices/file.js';
-import { DeviceRig } from '../rig.js';
+import { DeviceRig } from '../../../../../support/unit/admin/ops/devices/rig.js';
 
 let folder: string;
 let isFull: boolean;

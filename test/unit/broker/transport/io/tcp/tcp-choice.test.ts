@@ -1,9 +1,9 @@
 import { afterEach, expect, it, vi } from 'vitest';
 import { ReceiveMemory } from '../../../../../../src/broker/transport/receive-memory.js';
 import type { Listener } from '../../../../../../src/broker/transport/transport.js';
-import { SILENT } from '../../../../admin/api/calls.js';
-import { connectBytes } from '../byte-client.js';
-import { tcpOptions } from '../options.js';
+import { SILENT } from '../../../../../support/unit/admin/api/calls.js';
+import { connectBytes } from '../../../../../support/unit/broker/transport/io/byte-client.js';
+import { tcpOptions } from '../../../../../support/unit/broker/transport/io/options.js';
 
 type Binding = (name: string) => Record<string, unknown>;
 const host = process as unknown as { binding: Binding };

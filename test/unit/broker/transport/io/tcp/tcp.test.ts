@@ -1,8 +1,8 @@
 import { listenTcpHandle } from '../../../../../../src/broker/transport/io/tcp/tcp-handle.js';
 import { listenTcpNet } from '../../../../../../src/broker/transport/io/tcp/tcp-net.js';
+import { connectBytes } from '../../../../../support/unit/broker/transport/io/byte-client.js';
+import { tcpOptions } from '../../../../../support/unit/broker/transport/io/options.js';
 import { transportContract } from '../../transport.contract.js';
-import { connectBytes } from '../byte-client.js';
-import { tcpOptions } from '../options.js';
 
 for (const [name, listen] of [
   ['tcp-handle', listenTcpHandle],

@@ -18,10 +18,10 @@ import {
   makeCertificates,
   removeCertificates,
   revoke,
-} from '../../../../../e2e/certificates.js';
+} from '../../../../../support/e2e/certificates.js';
+import { tcpOptions, wsOptions } from '../../../../../support/unit/broker/transport/io/options.js';
+import { UPGRADE, visit } from '../../../../../support/unit/broker/transport/io/tls/tls-visit.js';
 import { Recorder } from '../../transport.contract.js';
-import { tcpOptions, wsOptions } from '../options.js';
-import { UPGRADE, visit } from './tls-visit.js';
 
 const certificates = makeCertificates();
 const { ca, client, authority } = certificates;

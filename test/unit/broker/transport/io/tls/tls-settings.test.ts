@@ -6,7 +6,12 @@ import { describe, expect, it } from 'vitest';
 import { openSslNameOf } from '../../../../../../src/broker/transport/io/tls/tls-ciphers.js';
 import { protocolOptions } from '../../../../../../src/broker/transport/io/tls/tls-protocol.js';
 import { readPskFile } from '../../../../../../src/broker/transport/io/tls/tls-psk.js';
-import { IMPLEMENTATIONS, isOnNode, isSecure, useListeners } from '../listener-rig.js';
+import {
+  IMPLEMENTATIONS,
+  isOnNode,
+  isSecure,
+  useListeners,
+} from '../../../../../support/unit/broker/transport/io/listener-rig.js';
 
 const { certificates, files, open } = useListeners();
 const ON_OPENSSL = IMPLEMENTATIONS.filter(isSecure).filter(isOnNode);

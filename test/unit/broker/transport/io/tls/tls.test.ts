@@ -10,11 +10,14 @@ import { TlsPacer } from '../../../../../../src/broker/transport/io/tls/tls-pace
 import { probeTlsHandle } from '../../../../../../src/broker/transport/io/tls/tls-probe.js';
 import { listenWs } from '../../../../../../src/broker/transport/io/ws/ws.js';
 import type { ClientSocket, Listener } from '../../../../../../src/broker/transport/transport.js';
-import { makeCertificates, removeCertificates } from '../../../../../e2e/certificates.js';
+import { makeCertificates, removeCertificates } from '../../../../../support/e2e/certificates.js';
+import {
+  type ByteClient,
+  connectBytes,
+} from '../../../../../support/unit/broker/transport/io/byte-client.js';
+import { WEB_SOCKET_LIBRARIES } from '../../../../../support/unit/broker/transport/io/libraries.js';
+import { tcpOptions, wsOptions } from '../../../../../support/unit/broker/transport/io/options.js';
 import { pattern, Recorder, transportContract, until } from '../../transport.contract.js';
-import { type ByteClient, connectBytes } from '../byte-client.js';
-import { WEB_SOCKET_LIBRARIES } from '../libraries.js';
-import { tcpOptions, wsOptions } from '../options.js';
 
 const certificates = makeCertificates();
 afterAll(() => removeCertificates(certificates));

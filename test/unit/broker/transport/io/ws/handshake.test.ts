@@ -4,10 +4,16 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { parseRange } from '../../../../../../src/common/base/address.js';
+import { frame } from '../../../../../support/unit/broker/transport/io/byte-client.js';
+import {
+  IMPLEMENTATIONS,
+  isOnNode,
+  isSecure,
+  isWeb,
+  useListeners,
+} from '../../../../../support/unit/broker/transport/io/listener-rig.js';
+import { CLIENTS, PAHO, PROXIED } from '../../../../../support/unit/broker/transport/io/ws/requests.js';
 import { pattern, pause, until } from '../../transport.contract.js';
-import { frame } from '../byte-client.js';
-import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from '../listener-rig.js';
-import { CLIENTS, PAHO, PROXIED } from './requests.js';
 
 const { open } = useListeners();
 const KEY = [

@@ -1,8 +1,13 @@
 import { describe, expect, it } from 'vitest';
 import { SinglePackets } from '../../../../../../src/broker/transport/io/ws/ws-single-packets.js';
+import {
+  IMPLEMENTATIONS,
+  isSecure,
+  isWeb,
+  useListeners,
+} from '../../../../../support/unit/broker/transport/io/listener-rig.js';
+import { CLIENTS } from '../../../../../support/unit/broker/transport/io/ws/requests.js';
 import { until } from '../../transport.contract.js';
-import { IMPLEMENTATIONS, isSecure, isWeb, useListeners } from '../listener-rig.js';
-import { CLIENTS } from './requests.js';
 
 const { open } = useListeners();
 const PUBACK = Buffer.from([0x40, 2, 0, 1]);

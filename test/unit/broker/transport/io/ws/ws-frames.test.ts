@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest';
 import { FrameReader } from '../../../../../../src/broker/transport/io/ws/ws-frames.js';
 import { viewOf } from '../../../../../../src/common/base/word-copy.js';
-import { cases, randomFor } from '../../../../../seed.js';
+import { cases, randomFor } from '../../../../../support/seed.js';
+import { frame } from '../../../../../support/unit/broker/transport/io/byte-client.js';
 import { pattern } from '../../transport.contract.js';
-import { frame } from '../byte-client.js';
 
 const random = randomFor('ws-frames');
 const NONE = Buffer.alloc(0);

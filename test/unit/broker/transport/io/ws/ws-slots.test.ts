@@ -3,10 +3,10 @@ import { afterAll, afterEach, describe, expect, it } from 'vitest';
 import type { Admission } from '../../../../../../src/broker/mqtt/connection/admission.js';
 import { listenWs } from '../../../../../../src/broker/transport/io/ws/ws.js';
 import type { Listener } from '../../../../../../src/broker/transport/transport.js';
-import { makeCertificates, removeCertificates } from '../../../../../e2e/certificates.js';
+import { makeCertificates, removeCertificates } from '../../../../../support/e2e/certificates.js';
+import { connectBytes } from '../../../../../support/unit/broker/transport/io/byte-client.js';
+import { slotsFor, wsOptions } from '../../../../../support/unit/broker/transport/io/options.js';
 import { Recorder, until } from '../../transport.contract.js';
-import { connectBytes } from '../byte-client.js';
-import { slotsFor, wsOptions } from '../options.js';
 
 const certificates = makeCertificates();
 afterAll(() => removeCertificates(certificates));

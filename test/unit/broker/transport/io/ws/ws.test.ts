@@ -4,11 +4,16 @@ import { Worker } from 'node:worker_threads';
 import { afterAll, afterEach, describe, expect, it } from 'vitest';
 import { listenWs, type WsListenOptions } from '../../../../../../src/broker/transport/io/ws/ws.js';
 import type { ClientSocket, Listener } from '../../../../../../src/broker/transport/transport.js';
-import { makeCertificates, removeCertificates } from '../../../../../e2e/certificates.js';
+import { makeCertificates, removeCertificates } from '../../../../../support/e2e/certificates.js';
+import {
+  type ByteClient,
+  type ConnectOptions,
+  connectBytes,
+  frame,
+} from '../../../../../support/unit/broker/transport/io/byte-client.js';
+import { WEB_SOCKET_LIBRARIES } from '../../../../../support/unit/broker/transport/io/libraries.js';
+import { wsOptions } from '../../../../../support/unit/broker/transport/io/options.js';
 import { pattern, pause, Recorder, transportContract, until } from '../../transport.contract.js';
-import { type ByteClient, type ConnectOptions, connectBytes, frame } from '../byte-client.js';
-import { WEB_SOCKET_LIBRARIES } from '../libraries.js';
-import { wsOptions } from '../options.js';
 
 const certificates = makeCertificates();
 afterAll(() => removeCertificates(certificates));
@@ -406,7 +411,7 @@ describe.each(WEB_SOCKET_LIBRARIES)('ws by %s', library => {
 });
 
 describe('ws in several threads', () => {
-  const WORKER = new URL('./ws-worker.mjs', import.meta.url);
+  const WORKER = new URL('../../../../../support/unit/broker/transport/io/ws/ws-worker.mjs', import.meta.url);
   const errors: string[] = [];
   const start = async (name: string, port: number) => {
     const { slots: _, handshakeTimeoutMs: __, ...common } = wsOptions({ port });

@@ -5,9 +5,9 @@ import { expect, it, onTestFinished } from 'vitest';
 import { REASON } from '../../../../../../src/broker/codec/codec.js';
 import { Migration } from '../../../../../../src/program/node/migrate/migration.js';
 import { prepareRanges, V2Store } from '../../../../../../src/program/node/migrate/v2-store.js';
-import { unpack } from '../../../../../cluster/stored/data.js';
-import { SeededRandom } from '../../../../../sim/random.js';
-import { Broker } from '../../../../broker/mqtt/harness.js';
+import { unpack } from '../../../../../support/cluster/stored/data.js';
+import { SeededRandom } from '../../../../../support/sim/random.js';
+import { Broker } from '../../../../../support/unit/broker/mqtt/harness.js';
 
 it('refuses a persistent client until its session is migrated, and serves clean ones meanwhile', () => {
   const dataDir = mkdtempSync(join(tmpdir(), 'shoalmq-migration-'));

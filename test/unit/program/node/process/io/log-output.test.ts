@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
-import { until } from '../../../../../e2e/deadline.js';
-import { lacksProc } from '../../../../../requirements.js';
+import { until } from '../../../../../support/e2e/deadline.js';
+import { lacksProc } from '../../../../../support/requirements.js';
 
 const folder = mkdtempSync(join(tmpdir(), 'shoalmq-log-'));
 afterAll(() => rmSync(folder, { recursive: true }));

@@ -422,7 +422,7 @@ describe('words', () => {
   it('uses no retired word in a name', () => {
     const faults = offenders(everything, function* (file) {
       // The word is retired as a name for an incarnation. The test of an operator's life has it only in its paths.
-      const path = file.path.replace(/^test\/(support\/model|model|long)\/life\b/, '');
+      const path = file.path.replace(/^test\/(support\/model|model|long\/operations)\/life\b/, '');
       for (const name of new Set([path, ...identifiers(file)]))
         if (wordsOf(name).some(word => RETIRED_WORD.test(word))) yield name;
     });

@@ -72,7 +72,12 @@ const ON_SHARED_BROKERS = ['test/e2e/{protocol,three-nodes}.test.ts'];
 const WITH_MANY_THREADS = ['test/e2e/protocol-threads.test.ts'];
 
 /** These suites saturate their nodes or their clients. Beside other files they would exceed the product's own time limits. */
-const ALONE = ['test/long/{fleet-day,loads,sparkplug-host,spread-data}.test.ts'];
+const ALONE = [
+  'test/long/devices/fleet-day.test.ts',
+  'test/long/limits/loads.test.ts',
+  'test/long/sparkplug/sparkplug-host.test.ts',
+  'test/long/replication/spread-data.test.ts',
+];
 
 /** Real nodes detect failures three times as fast as in production, unless the caller asks for another scale. */
 const FAST = process.env.SHOALMQ_TIME_SCALE ?? '0.33';
@@ -107,10 +112,10 @@ const BUILT_PRODUCT: Plugin = {
 
 /** The files that take longest in their projects, in the order in which they start. */
 const LONGEST = [
-  'long/degraded-hosts',
-  'long/life',
-  'long/upgrade',
-  'long/backup',
+  'long/monitoring/degraded-hosts',
+  'long/operations/life',
+  'long/upgrades/upgrade',
+  'long/backups/backup',
   'long/release/',
   'cluster/roaming',
   'cluster/kill',

@@ -1,6 +1,6 @@
 /**
  * This build serves everything that released builds have stored. test/data/storage holds a data directory of each
- * storage version, written by long/write-data.test.ts. long/old-data-crashes.test.ts crashes nodes while they migrate.
+ * storage version, written by long/upgrades/write-data.test.ts. long/upgrades/old-data-crashes.test.ts crashes nodes while they migrate.
  * The directory of version 3 comes from release 0.4.0. Later releases have the same storage version and later range
  * versions, and their directories have the names of the releases.
  */

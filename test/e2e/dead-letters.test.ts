@@ -1,4 +1,4 @@
-/** Dead letters and the backlogs of changed sinks, on one node. test/long/dead-letters.test.ts has a cluster. */
+/** Dead letters and the backlogs of changed sinks, on one node. test/long/connectors/dead-letters.test.ts has a cluster. */
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import type { SinkRecord } from '../../src/integrations/connector/sink-record.js';

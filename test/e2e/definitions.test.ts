@@ -1,4 +1,4 @@
-/** Stored bridges and chains on a lone node. test/long/definitions.test.ts has clusters. */
+/** Stored bridges and chains on a lone node. test/long/api/definitions.test.ts has clusters. */
 
 import { createHmac } from 'node:crypto';
 import { once } from 'node:events';

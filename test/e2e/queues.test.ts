@@ -1,4 +1,4 @@
-/** Queues on one node with two mqtt threads. test/long/queues.test.ts has a cluster and its faults. */
+/** Queues on one node with two mqtt threads. test/long/connectors/queues.test.ts has a cluster and its faults. */
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { freePort } from '../support/e2e/broker.js';

@@ -1,4 +1,4 @@
-/** Asks devices over HTTP on one node. long/requests.test.ts has clusters, real clients and the dashboard. */
+/** Asks devices over HTTP on one node. long/devices/requests.test.ts has clusters, real clients and the dashboard. */
 import { join } from 'node:path';
 import type { IPublishPacket } from 'mqtt-packet';
 import { afterEach, expect, it } from 'vitest';

@@ -1,4 +1,4 @@
-/** The list and the deletion of retained messages by age. long/stale-retained.test.ts adds clusters and backups. */
+/** The list and the deletion of retained messages by age. long/messaging/stale-retained.test.ts adds clusters and backups. */
 import { beforeAll, expect, it } from 'vitest';
 import { ApiClient } from '../support/e2e/api-client.js';
 import { useBroker } from '../support/e2e/broker.js';

@@ -10,7 +10,7 @@ import type { Job } from './search.js';
 const SIM = 'node dist/test/support/sim/run.js';
 const VITEST = 'npx vitest run --config test/vitest.config.ts --maxWorkers=1';
 const WITH_PROCESSES = /^test\/(e2e|cluster|long)\//;
-const OPERATOR_TEST = 'test/long/life.test.ts';
+const OPERATOR_TEST = 'test/long/operations/life.test.ts';
 
 /** The suites with the oracles of test/support/model find the most faults, so together they get as much time as the five other kinds. */
 export const SHARES: Readonly<Record<string, number>> = { programs: 2.5, traffic: 2.5 };

@@ -38,7 +38,7 @@ it, a harness or the product has changed.
 Examples:
   npm run test:release                                 everything, or the rest of a stopped run
   npm run test:release -- --failed                     the failures, after a fix
-  npm run test:release -- test/long/upgrade.test.ts    one file`,
+  npm run test:release -- test/long/upgrades/upgrade.test.ts    one file`,
   )
   .parse();
 const options = program.opts<Options>();

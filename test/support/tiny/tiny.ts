@@ -17,7 +17,7 @@
  * | command | effect |
  * | --- | --- |
  * | `npm run sim -- --suite overload --tiny` | plays the mixed load of test/support/model/mixed in the simulator; `--tiny` works with every suite |
- * | `npm run test:release -- test/long/model-tiny.test.ts` | plays that load and the model's programs against real threads |
+ * | `npm run test:release -- test/long/model/model-tiny.test.ts` | plays that load and the model's programs against real threads |
  * | `npm run fuzz -- --for 10m tiny/` | plays both with new seeds, and lists each "full" branch that no run has taken |
  * | `SHOALMQ_TINY_ONLY=REGEX` | shrinks only the bounds whose file and name match, which finds those that a failure needs |
  */

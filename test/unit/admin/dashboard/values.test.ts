@@ -133,7 +133,7 @@ it('the first steps take only a host name or an IPv4 address', () => {
   expect([...valid, ...invalid].filter(isHost)).toEqual(valid);
 });
 
-it("the first steps show the manual's commands, which long/renewals.test.ts runs", () => {
+it("the first steps show the manual's commands, which long/listeners/renewals.test.ts runs", () => {
   expect(blocks('docs/tutorial.md', 'yaml')).toEqual([`${TLS_LINES}\n`]);
   expect(blocks('docs/tutorial.md')).toContain(`${certificateCommands('192.168.1.20')}\n`);
 });

@@ -3,12 +3,12 @@
  *
  * | who | harm | tests |
  * | --- | --- | --- |
- * | an operator | A healthy device is blamed for a stop, its sleep, its changing address or a missing node. | here, long/device-records.test.ts |
+ * | an operator | A healthy device is blamed for a stop, its sleep, its changing address or a missing node. | here, long/devices/device-records.test.ts |
  * | a fleet | Random ids or another tenant displace its records. | table.test.ts |
  * | a tenant | Another one sees or deletes its devices. | here, e2e/recent-past.test.ts |
- * | a device's owner | An address outlives its age, its deletion or its tenant. | io/file.test.ts, long/device-records.test.ts |
+ * | a device's owner | An address outlives its age, its deletion or its tenant. | io/file.test.ts, long/devices/device-records.test.ts |
  * | a small node | The records fill its memory, its log or its disk, or prevent a start. | here, table.test.ts, io/file.test.ts |
- * | a reader of the lists | A client id acts as markup or as a terminal's command. | here, long/dashboard-devices.test.ts |
+ * | a reader of the lists | A client id acts as markup or as a terminal's command. | here, long/dashboard/dashboard-devices.test.ts |
  */
 import { expect, it } from 'vitest';
 import { Rules } from '../../../../../src/admin/ops/devices/rules.js';

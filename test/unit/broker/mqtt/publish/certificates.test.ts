@@ -1,4 +1,4 @@
-/** `features.sparkplugAware` on a broker without sockets and clocks. test/long/sparkplug-aware.test.ts has the specification. */
+/** `features.sparkplugAware` on a broker without sockets and clocks. test/long/sparkplug/sparkplug-aware.test.ts has the specification. */
 import { afterEach, describe, expect, it } from 'vitest';
 import { DROP } from '../../../../../src/common/base/metrics.js';
 import { acceptAll } from '../../../../../src/common/plugin/plugin.js';

@@ -1,4 +1,4 @@
-/** A file of which the archive thread dies costs only its own messages. test/long/archive-neighbours lets a real thread die. */
+/** A file of which the archive thread dies costs only its own messages. test/long/archive/archive-neighbours lets a real thread die. */
 import { existsSync } from 'node:fs';
 import { basename } from 'node:path';
 import { describe, expect, it } from 'vitest';

@@ -1,4 +1,4 @@
-/** Connects a sink to a server that speaks just enough of Kafka's protocol. test/long/sinks.test.ts has a real Kafka. */
+/** Connects a sink to a server that speaks just enough of Kafka's protocol. test/long/connectors/sinks.test.ts has a real Kafka. */
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import type { AddressInfo } from 'node:net';

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { existsSync, statSync } from 'node:fs';
+import { existsSync, readFileSync, statSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { configLeaves } from '../src/broker/config/keys.js';
 import { METRICS } from '../src/common/base/metrics.js';
@@ -29,7 +29,10 @@ import {
  * in tables with their reasons, and an exception that is no longer needed fails the check too.
  */
 
-/** A file imports only from lower ranks and its own folder. */
+/** The folders of `src`, lowest first. A file imports nothing from a higher layer. */
+const LAYERS = ['common', 'cluster', 'storage', 'broker', 'integrations', 'admin', 'program'];
+
+/** Ranks narrow the order of the layers: a file imports only from lower ranks and its own component. */
 const RANKS: Readonly<Record<string, number>> = {
   base: 0,
   schema: 0,
@@ -196,6 +199,7 @@ const product = readSources(['src', 'workers']);
 const everything = [...product, ...readSources(['perf', 'test'])];
 const byPath = new Map(everything.map(file => [file.path, file]));
 const component = (path: string) => /^src\/[^/]+\/([^/]+)\//.exec(path)?.[1];
+const layerOf = (path: string) => path.split('/')[1]!;
 const components = [
   ...new Set(product.map(({ path }) => component(path)).filter(name => name !== undefined)),
 ];
@@ -216,6 +220,11 @@ function isPure({ path }: SourceFile): boolean {
   return path.startsWith('src/') && !/\/(io|relay)\//.test(path) && !IMPURE_COMPONENTS.has(component(path));
 }
 
+function folderOf(name: string): string {
+  const { path } = product.find(({ path }) => component(path) === name)!;
+  return `src/${layerOf(path)}/${name}`;
+}
+
 function rankOf(path: string): number | undefined {
   const name = component(path);
   return name === undefined ? ENTRY_RANK : RANKS[name];
@@ -226,6 +235,36 @@ function offenders(files: readonly SourceFile[], check: (file: SourceFile) => It
 }
 
 describe('layers', () => {
+  const sources = product.filter(({ path }) => path.startsWith('src/'));
+
+  it('has every file in a component of a known layer', () => {
+    const isPlaced = (path: string) =>
+      LAYERS.includes(layerOf(path)) &&
+      component(path) !== undefined &&
+      path.startsWith(`${folderOf(component(path)!)}/`);
+    expect(sources.map(({ path }) => path).filter(path => !isPlaced(path))).toEqual([]);
+  });
+
+  it('lets no file import from a higher layer', () => {
+    const heightOf = (path: string) => LAYERS.indexOf(layerOf(path));
+    const faults = offenders(sources, function* ({ path, imports }) {
+      for (const { file } of imports)
+        if (file !== undefined && heightOf(file) > heightOf(path)) yield `imports ${file}`;
+    });
+    expect(faults).toEqual([]);
+  });
+
+  it.each(LAYERS)('lists the components of %s in its README', layer => {
+    const listed = readFileSync(`src/${layer}/README.md`, 'utf8').match(/(?<=^\| `)[\w-]+/gm) ?? [];
+    const own = components.filter(name => layerOf(folderOf(name)) === layer);
+    expect(listed.toSorted()).toEqual(own.toSorted());
+  });
+
+  it('has unit tests only in folders that mirror a component', () => {
+    const mirrors = components.map(name => `${folderOf(name).replace('src', 'test/unit')}/`);
+    expect(filesIn('test/unit').filter(path => !mirrors.some(folder => path.startsWith(folder)))).toEqual([]);
+  });
+
   it('knows the rank of every component', () => {
     expect(components.filter(name => RANKS[name] === undefined)).toEqual([]);
   });
@@ -371,11 +410,6 @@ describe('files', () => {
   });
 
   it('has an entry file with its design in every component', () => {
-    const folderOf = (name: string) =>
-      product
-        .find(({ path }) => component(path) === name)!
-        .path.split('/', 3)
-        .join('/');
     const faults = components
       .filter(name => NO_ENTRY[name] === undefined)
       .map(name => `${folderOf(name)}/${name}.ts`)

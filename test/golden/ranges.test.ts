@@ -9,6 +9,7 @@ import { progressBytes, readProgress } from '../../src/storage/inbox/format/prog
 import { writeGrant } from '../../src/storage/inbox/format/queue-commands.js';
 import { ATTACH } from '../../src/storage/inbox/format/session-commands.js';
 import { BacklogCapacity } from '../../src/storage/inbox/state/backlog-capacity.js';
+import { EntryRun } from '../../src/storage/inbox/state/entry-run.js';
 import { JournalRecord } from '../../src/storage/inbox/state/journal-record.js';
 import { SessionRecord } from '../../src/storage/inbox/state/session-record.js';
 import { Tail } from '../../src/storage/inbox/state/tail.js';
@@ -826,4 +827,25 @@ golden.format<(readonly [line: string, ...fields: unknown[]])[]>(
     ['removeReceipt', 23, 24],
     ['close', 25],
   ],
+);
+
+golden.format<{ readonly tails: readonly number[]; readonly values: readonly Uint8Array[] }>(
+  'record of the journal with a run',
+  {
+    write({ tails, values }) {
+      const record = new JournalRecord();
+      const blobs = new ByteWriter();
+      const offsets = [0, ...values.map(value => blobs.blob(value).length)];
+      const run = new EntryRun(blobs.bytes, blobs.bytes.buffer, offsets, 0);
+      for (const tail of tails) record.appendRun(tail, run);
+      return record.lines.view();
+    },
+    read(bytes) {
+      const byTail = new Map<number, Uint8Array[]>();
+      const append = (tail: number, value: Uint8Array) => byTail.getOrInsert(tail, []).push(value);
+      new JournalRecord().replay(bytes, { append } as never);
+      return { tails: [...byTail.keys()], values: byTail.get(27)! };
+    },
+  },
+  { tails: [26, 27], values: [utf8('\x01\x00\x00first'), utf8('\x01\x00\x00second')] },
 );

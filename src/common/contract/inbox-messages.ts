@@ -256,6 +256,12 @@ export class InsertReader {
     part.over(bytes, nextAt, end);
   }
 
+  /** Moves back to the whole Message of a batch at which `part` began with this `position`. */
+  moveBackTo(position: number): void {
+    this.nextAt = position - (this.hasSources ? SOURCE_BYTES : 0);
+    this.nextPart();
+  }
+
   /** Visits the messages of a batch that `hasSources`. During each visit, the reader describes a request with only that one. */
   forEachAlone(visit: (index: number) => void): void {
     for (let index = 0, { count } = this; index < count; index++) {
@@ -464,6 +470,15 @@ export class InsertOutcome {
     if (!isNamed(clientId, result, this.named)) return;
     this.named++;
     this.writer.text(clientId).u8(result);
+  }
+
+  /** Counts that so many sessions have queued each of `count` messages, and continues with the last of them. */
+  addQueued(count: number, sessions: number): void {
+    this.receivers = sessions;
+    this.endMessage();
+    for (let left = count - 2; left > 0; left--) this.writer.u32(sessions).u32(0).u8(0);
+    this.beginMessage();
+    this.receivers = sessions;
   }
 
   /** Fails only the current message, which no session has got. */

@@ -68,6 +68,13 @@ export class BatchWriter {
     return this.entries++;
   }
 
+  /** Adds `count` entries that lie as blobs at [start, end), and returns the index of the first. */
+  blobs(bytes: Uint8Array, start: number, end: number, count: number): number {
+    this.entries += count;
+    this.frame.raw(bytes, start, end).bytes.writeUInt32LE(this.entries, ENTRY_COUNT_AT);
+    return this.entries - count;
+  }
+
   /** Starts the part of a connection. The caller adds `count` runs. */
   connection(attachment: number, recipient: number, credit: number, count: number): void {
     this.frame.u53(attachment).u32(recipient).u32(credit).u32(count);

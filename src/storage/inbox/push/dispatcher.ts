@@ -5,8 +5,10 @@ import { lifetimeOf } from '../../../common/contract/queue-entry.js';
 import { REPAIR } from '../../../common/contract/queue-repair.js';
 import { FrameBatch, type FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import type { KvReader } from '../../kv/engine/engine.js';
+import type { EntryRun } from '../state/entry-run.js';
 import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
+import type { QueueVisitor } from '../state/tail.js';
 import { type Deliveries, PushBatches, type PushTarget } from './push-batches.js';
 
 /** Gives a connection credit. A cursor of 0 continues after the last push. */
@@ -120,24 +122,56 @@ export class PushDispatcher {
    */
   queued(session: SessionRecord, seq: number, entry: Uint8Array): void {
     const owner = this.owners.get(session.attachment);
-    if (owner === undefined || owner.credit === 0) return;
-    if (owner.cursor !== seq || this.batches.bytes > TURN_BYTES_MAX) return this.pumpLater(owner);
+    if (owner === undefined || !this.beginPush(owner, session, seq)) return;
+    owner.cursor++;
+    this.push(owner, session, seq, entry);
+  }
+
+  queuedRun(session: SessionRecord, seq: number, run: EntryRun): void {
+    const owner = this.owners.get(session.attachment);
+    if (owner !== undefined && this.beginPush(owner, session, seq))
+      owner.cursor += this.pushRun(owner, session, seq, run, 0, run.count);
+  }
+
+  /** Returns true if the connection takes the newly queued message with `seq` in this turn. */
+  private beginPush(owner: Owner, session: SessionRecord, seq: number): boolean {
+    if (owner.credit === 0) return false;
+    const isBehind = owner.cursor !== seq || this.batches.bytes > TURN_BYTES_MAX;
+    if (isBehind || (!owner.isTouched && this.options.congested(owner.peer))) {
+      this.pumpLater(owner);
+      return false;
+    }
     if (!owner.isTouched) {
-      if (this.options.congested(owner.peer)) return this.pumpLater(owner);
       owner.isTouched = true;
       owner.savedCursor = owner.cursor;
       owner.savedCredit = owner.credit;
       this.touched.push(owner);
     }
-    owner.cursor++;
     if (session.repair === REPAIR.DUE && !owner.knowsOfRepair) this.pumpLater(owner);
-    this.push(owner, session, seq, entry);
+    return true;
   }
 
   private push(owner: Owner, { recipient }: SessionRecord, seq: number, entry: Uint8Array): void {
     const credit = Math.min(owner.credit, creditFor(entry.length));
     owner.credit -= credit;
     this.batches.add(owner, recipient, seq, entry, credit);
+  }
+
+  /** Pushes the entries [from, to) as far as the credit reaches, and returns their number. */
+  private pushRun(
+    owner: Owner,
+    { recipient }: SessionRecord,
+    seq: number,
+    run: EntryRun,
+    from: number,
+    to: number,
+  ): number {
+    let [end, credit] = [from, 0];
+    for (; end < to && credit < owner.credit; end++) credit += creditFor(run.sizeOf(end, end + 1));
+    credit = Math.min(credit, owner.credit);
+    owner.credit -= credit;
+    this.batches.addRun(owner, recipient, seq, run, from, end, credit);
+    return end - from;
   }
 
   /** Has the session's connection told of a repair when the turn has committed. */
@@ -244,7 +278,13 @@ export class PushDispatcher {
     let sent = 0;
     let pushedSeq = 0;
     let last = nextSeq - 1;
-    journal.scan(session, owner.cursor, reader, (seq, value) => {
+    const goesOnAfter = (seq: number): boolean => {
+      const hasCapacity =
+        owner.credit > 0 && sent < PUMP_MESSAGES_MAX && this.batches.bytes <= PUMP_BYTES_MAX;
+      if (!hasCapacity) last = seq;
+      return hasCapacity;
+    };
+    const visit: QueueVisitor = (seq, value) => {
       // A message whose delivery may have begun is completed even if it has expired [MQTT-4.3.3-7].
       if (seq > sentSeq && this.isExpired(value)) this.expiredSeqs.push(seq);
       else {
@@ -252,10 +292,24 @@ export class PushDispatcher {
         sent++;
         pushedSeq = seq;
       }
-      const hasCapacity =
-        owner.credit > 0 && sent < PUMP_MESSAGES_MAX && this.batches.bytes <= PUMP_BYTES_MAX;
-      if (!hasCapacity) last = seq;
-      return hasCapacity;
+      return goesOnAfter(seq);
+    };
+    journal.scan(session, owner.cursor, reader, visit, (seq, run, from, to) => {
+      if (run.expiresAtMs <= this.nowMs) {
+        for (let at = from; at < to; at++) if (!visit(seq + at - from, run.entry(at))) return false;
+        return true;
+      }
+      const count = this.pushRun(
+        owner,
+        session,
+        seq,
+        run,
+        from,
+        Math.min(to, from + PUMP_MESSAGES_MAX - sent),
+      );
+      sent += count;
+      pushedSeq = seq + count - 1;
+      return goesOnAfter(pushedSeq);
     });
     owner.cursor = last + 1;
     // The connection may hold back its replies until `last` arrives, unless the client has finished the whole queue.

@@ -1,6 +1,7 @@
 import { BatchWriter, RUN_BYTES } from '../../../common/contract/inbox-push.js';
 import { isSharedEntry } from '../../../common/contract/queue-entry.js';
 import type { FrameSender } from '../../kv/coprocessor/frame-batch.js';
+import type { EntryRun } from '../state/entry-run.js';
 
 /** A connection that gets messages. */
 export interface PushTarget {
@@ -41,6 +42,8 @@ class Batch {
   private entries: Uint8Array[] = [];
   private entryIndexes: number[] = [];
   private readonly indexes = new Map<Uint8Array, number>();
+  /** For each run of entries, the part that was added last, and the index of that part's first entry. */
+  readonly parts = new Map<EntryRun, { from: number; to: number; index: number }>();
   /** The entry that was used last, and its index. */
   last: Uint8Array | undefined;
   lastIndex = 0;
@@ -80,6 +83,7 @@ class Batch {
     this.entries = [];
     this.entryIndexes = [];
     if (this.indexes.size > 0) this.indexes.clear();
+    if (this.parts.size > 0) this.parts.clear();
     this.last = this.skips = undefined;
     this.writer.reset();
   }
@@ -98,11 +102,38 @@ export class PushBatches {
   /** Adds a delivery that has used `credit`. The entry is copied at once, and the same object must mean the same bytes. */
   add(target: PushTarget, recipient: number, seq: number, entry: Uint8Array, credit: number): void {
     const deliveries = target.deliveries ?? this.open(target, recipient);
-    const { batch, count } = deliveries;
+    const { batch } = deliveries;
     if (entry !== batch.last) this.bytes += batch.use(entry);
     deliveries.credit += credit;
-    if (seq === deliveries.seq + count && batch.lastIndex === deliveries.index + count) deliveries.count++;
-    else this.beginRun(deliveries, seq, batch.lastIndex);
+    this.extend(deliveries, seq, batch.lastIndex, 1);
+  }
+
+  /** Does the same for the entries [from, to) of a run. */
+  addRun(
+    target: PushTarget,
+    recipient: number,
+    seq: number,
+    run: EntryRun,
+    from: number,
+    to: number,
+    credit: number,
+  ): void {
+    const deliveries = target.deliveries ?? this.open(target, recipient);
+    const { parts, writer } = deliveries.batch;
+    let part = parts.get(run);
+    if (part === undefined || from < part.from || to > part.to) {
+      const index = writer.blobs(run.bytes, run.offsets[from]!, run.offsets[to]!, to - from);
+      parts.set(run, (part = { from, to, index }));
+      this.bytes += run.sizeOf(from, to);
+    }
+    deliveries.credit += credit;
+    this.extend(deliveries, seq, part.index + from - part.from, to - from);
+  }
+
+  private extend(deliveries: Deliveries, seq: number, index: number, count: number): void {
+    if (seq !== deliveries.seq + deliveries.count || index !== deliveries.index + deliveries.count)
+      this.beginRun(deliveries, seq, index);
+    deliveries.count += count;
   }
 
   /** Tells a connection that its queue has nothing more to push up to `seq`. */
@@ -122,7 +153,7 @@ export class PushBatches {
       (deliveries.earlier ??= []).push(deliveries.seq, deliveries.index, deliveries.count);
     deliveries.seq = seq;
     deliveries.index = index;
-    deliveries.count = 1;
+    deliveries.count = 0;
     this.bytes += RUN_BYTES;
   }
 

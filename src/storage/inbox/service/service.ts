@@ -58,6 +58,7 @@ import { PushDispatcher } from '../push/dispatcher.js';
 import { PullServer } from '../push/pull-server.js';
 import type { ApplyListener, SessionEnd } from '../state/apply-listener.js';
 import { messageOf } from '../state/bodies.js';
+import type { EntryRun } from '../state/entry-run.js';
 import type { ExpiryLimits } from '../state/expiry-limits.js';
 import type { QueueJournal } from '../state/journal.js';
 import type { SessionRecord } from '../state/session-record.js';
@@ -319,6 +320,10 @@ export class InboxService implements ApplyListener {
 
   queued(session: SessionRecord, seq: number, entry: Uint8Array): void {
     this.dispatcher.queued(session, seq, entry);
+  }
+
+  queuedRun(session: SessionRecord, seq: number, run: EntryRun): void {
+    this.dispatcher.queuedRun(session, seq, run);
   }
 
   filling(session: SessionRecord): void {

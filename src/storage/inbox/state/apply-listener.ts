@@ -1,6 +1,7 @@
 import type { Drop } from '../../../common/base/metrics.js';
 import type { ShortageKind } from '../../../common/contract/shortages.js';
 import type { Client } from '../format/keys.js';
+import type { EntryRun } from './entry-run.js';
 import type { SessionRecord } from './session-record.js';
 
 /**
@@ -13,9 +14,11 @@ export type SessionEnd = 'expired' | 'discarded' | 'disconnected' | 'evicted' | 
 export interface ApplyListener {
   /** Reports a message that is queued for an attached session. Sessions with the same options share the entry. */
   queued(session: SessionRecord, seq: number, entry: Uint8Array): void;
+  /** Does the same for several messages, of which the first has `seq`. */
+  queuedRun(session: SessionRecord, seq: number, run: EntryRun): void;
   /** Reports accepted messages that a client does not get. `first` is the encoded Message of the first, if it is at hand. */
   dropped(client: Client, reason: Drop, messages: number, first?: Uint8Array): void;
-  /** Reports each message for a queue that has reached half of its limits. */
+  /** Reports each message or run for a queue that has reached half of its limits. */
   filling(session: SessionRecord): void;
   /** Reports that the full queue of an attached session has dropped a message with RETAIN (queue-repairs.ts). */
   repairDue(session: SessionRecord): void;

@@ -14,6 +14,10 @@ import type { RangeMeta } from './range-meta.js';
 const BODY_BYTES_MIN = 256;
 const SAVED_BYTES_MIN = 16 * 1024; // @tiny 256 2048
 
+export function becomesBody(bytes: number, receivers: number): boolean {
+  return bytes >= BODY_BYTES_MIN && bytes * (receivers - 1) >= SAVED_BYTES_MIN;
+}
+
 /** Builds the queue entries of the message that is being inserted. Receivers with the same options share one object. */
 export class EntryBuilder {
   private readonly request: InsertReader;
@@ -39,18 +43,14 @@ export class EntryBuilder {
 
   /** Starts on the request's current message, which goes to that many sessions. */
   begin(receivers: number): void {
-    const bytes = this.request.partBytes;
-    this.isBody =
-      bytes >= BODY_BYTES_MIN &&
-      bytes * (receivers - 1) >= SAVED_BYTES_MIN &&
-      this.meta.version >= BODIES_VERSION;
+    this.isBody = becomesBody(this.request.partBytes, receivers) && this.meta.version >= BODIES_VERSION;
     this.reference = this.last = this.lastTarget = undefined;
     this.journal.endMessage();
   }
 
   /** Returns the entry for a session that does not get the message through a shared group. */
   entryFor(target: Target, writer: KvWriter): Uint8Array {
-    if (this.lastTarget === undefined || !isSame(target, this.lastTarget)) {
+    if (this.lastTarget === undefined || !isSameTarget(target, this.lastTarget)) {
       this.lastTarget = target;
       this.last = this.build(target, false, '', writer);
     }
@@ -75,7 +75,7 @@ export class EntryBuilder {
   }
 
   /** The messages of a batch share their head, unless a Reference or a payload's fields have been appended to it. */
-  private headOf(target: Target, isShared: boolean, group: string): ByteWriter {
+  headOf(target: Target, isShared: boolean, group: string): ByteWriter {
     const { head, written } = this;
     const isSameHead = written.target === target && written.isShared === isShared && written.group === group;
     if (isSameHead && written.length === head.length) return head;
@@ -95,7 +95,7 @@ export class EntryBuilder {
   }
 }
 
-function isSame(one: Target, other: Target): boolean {
+export function isSameTarget(one: Target, other: Target): boolean {
   if (one.qos !== other.qos || one.retain !== other.retain || one.ids.length !== other.ids.length)
     return false;
   for (let at = 0; at < one.ids.length; at++) if (one.ids[at] !== other.ids[at]) return false;

@@ -124,6 +124,17 @@ export class Growth {
     return undefined;
   }
 
+  /** Returns true if `grow` would let the queue of a connected client take `count` entries within its budget. */
+  fitsRun(session: SessionRecord, count: number, bytes: number): boolean {
+    const policy = policyOf(session, this.settings);
+    return (
+      policy.budgetBytes > 0 &&
+      !exceedsStrictLimit(policy.limits, session.queueMessages + count - 1, session.queueBytes, bytes) &&
+      this.hasQuota(session) &&
+      this.fitsBudget(session, policy, bytes)
+    );
+  }
+
   private fitsBudget(session: SessionRecord, { budgetBytes }: QueuePolicy, bytes: number): boolean {
     const { shares } = this.meta.capacity.grant;
     const stalledBytes = budgetBytes && this.settings.stalledBytes;

@@ -8,11 +8,12 @@ import {
   type InsertTarget,
   isToBeDrawn,
 } from '../../../common/contract/inbox-messages.js';
+import type { Target } from '../../../common/contract/queue-entry.js';
 import { isReturnedId } from '../../../common/contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
 import { DELAYED_VERSION, RETURNS_VERSION, STORING_MEMBER_VERSION } from '../../kv/migrate/old-rules.js';
-import { SOURCES_VERSION, YIELD_VERSION } from '../../kv/replicated/records.js';
+import { RUNS_VERSION, SOURCES_VERSION, YIELD_VERSION } from '../../kv/replicated/records.js';
 import {
   type DeliveredSet,
   hasServed,
@@ -37,7 +38,8 @@ import {
   progressBytes,
   readProgress,
 } from '../format/progress.js';
-import { EntryBuilder } from './entry-builder.js';
+import { becomesBody, EntryBuilder, isSameTarget } from './entry-builder.js';
+import { RunMessages } from './entry-run.js';
 import { drawYounger } from './group-draw.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { Queue } from './queue.js';
@@ -46,6 +48,13 @@ import type { SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
 import { clientsIn, keysOfChunk } from './subscriber-chunks.js';
 import type { ClientTest, MatchedSession } from './subscribers.js';
+
+/** A run with larger entries would save nothing, and would need a buffer of its own. */
+const RUN_BYTES_MAX = 24 * 1024; // @tiny 512 8192
+
+type Receivers = readonly (Target & { readonly clientId: string; readonly group?: string })[];
+/** Returns the current message's receivers. With No Local it makes a new list, so `gather` needs no publisher. */
+type Match = () => Receivers;
 
 /** Puts a message into the queue of every matching session that has not received it before (delivered-set.ts). */
 export class Insertion {
@@ -56,6 +65,7 @@ export class Insertion {
   private readonly request = new InsertReader();
   private readonly entries: EntryBuilder;
   private readonly outcome = new InsertOutcome();
+  private readonly adjacent = new RunMessages();
 
   constructor(sessions: Sessions, meta: RangeMeta, publishers: PublisherDedup, queue: Queue) {
     this.sessions = sessions;
@@ -246,12 +256,23 @@ export class Insertion {
     const subscribers = this.sessions.subscribersOf(tenant);
     if (subscribers === undefined) return;
     const isWhole = chunk.from === '' && chunk.to === '';
-    let matched: readonly MatchedSession[] | undefined;
+    let last: readonly MatchedSession[] | undefined;
+    const match = (): readonly MatchedSession[] => {
+      if (last === undefined || (request.isMixed && !(isWhole && subscribers.matchesAsLast(request))))
+        last = subscribers.match(request, chunk, hasCopies, clientFilter);
+      return last;
+    };
+    let mayRun = isWhole;
     for (let at = 0; at < request.count; at++) {
       if (!this.moveTo(at)) continue;
-      if (matched === undefined || (request.isMixed && !(isWhole && subscribers.matchesAsLast(request))))
-        matched = subscribers.match(request, chunk, hasCopies, clientFilter);
+      const matched = match();
       if (matched.length === 0) continue;
+      const count: number = mayRun ? this.insertRun(tenant, at, matched, match, writer) : 0;
+      mayRun = count > 0;
+      if (mayRun) {
+        at += count - 1;
+        continue;
+      }
       // A chunk may be small, but its message has many receivers.
       this.entries.begin(isWhole ? matched.length : Number.POSITIVE_INFINITY);
       this.toMatched(tenant, matched, writer);
@@ -282,8 +303,16 @@ export class Insertion {
   }
 
   private toTargets(tenant: string, all: readonly InsertTarget[], writer: KvWriter): void {
+    let mayRun =
+      all.length === 1 && all[0]!.clientId !== DELAYED_ADDRESS && this.request.deduplicationId === 0;
     for (let at = 0; at < this.request.count && all.length > 0; at++) {
       if (!this.moveTo(at)) continue;
+      const count: number = mayRun ? this.insertRun(tenant, at, all, undefined, writer) : 0;
+      mayRun = count > 0;
+      if (mayRun) {
+        at += count - 1;
+        continue;
+      }
       this.entries.begin(all.length);
       this.queue.beginMessage(this.request);
       for (const one of all) this.outcome.add(one.clientId, this.toTarget(tenant, one, writer));
@@ -312,6 +341,75 @@ export class Insertion {
     if (session === undefined) return INSERT_RESULT.GONE;
     const entry = isMember ? entries.memberEntryFor(one, '', writer) : entries.entryFor(one, writer);
     return queue.enqueue(session, entry, writer);
+  }
+
+  /**
+   * Queues the current message, which has `index`, and the following ones with the same receivers as one run (entry-run.ts).
+   * It does so only if that has exactly the effects of queuing them singly. Returns their number, or 0 if it has changed
+   * nothing. Without `match`, the request names the receivers of all its messages.
+   */
+  private insertRun(
+    tenant: string,
+    index: number,
+    receivers: Receivers,
+    match: Match | undefined,
+    writer: KvWriter,
+  ): number {
+    const { request, adjacent, queue } = this;
+    if (index + 1 === request.count || !request.isPartWhole || this.meta.version < RUNS_VERSION) return 0;
+    const sessions = this.sessionsOf(tenant, receivers, writer);
+    if (sessions === undefined || queue.follows(request)) return 0;
+    this.gather(request.count - index, receivers, match);
+    request.moveBackTo(adjacent.starts[0]!);
+    const { count } = adjacent;
+    if (count === 1 || becomesBody(adjacent.largestSize, receivers.length)) return 0;
+    const { group = '' } = receivers[0]!;
+    const head = this.entries.headOf(receivers[0]!, group !== '', group).view();
+    const bytes = adjacent.size + count * head.length;
+    queue.beginMessage(request);
+    if (!sessions.every(session => queue.takesRun(session, count, bytes, head.length + request.partBytes)))
+      return 0;
+
+    const run = this.sessions.journal.newRun(head, adjacent);
+    for (const session of sessions) {
+      if (group !== '') queue.markGroupMessages(session);
+      queue.enqueueRun(session, run, writer);
+    }
+    request.moveBackTo(adjacent.starts[count - 1]!);
+    this.outcome.addQueued(count, sessions.length);
+    return count;
+  }
+
+  /** Collects at most `countMax` messages. It leaves the request at the last of them, or at the one behind it. */
+  private gather(countMax: number, receivers: Receivers, match: Match | undefined): void {
+    const { request, adjacent, sessions, meta } = this;
+    const { noCapacity } = request.message;
+    adjacent.reset(request.bytes);
+    adjacent.add(request);
+    while (adjacent.count < countMax) {
+      request.nextPart();
+      if (
+        adjacent.size + request.partBytes > RUN_BYTES_MAX ||
+        request.message.noCapacity !== noCapacity ||
+        (request.hasSources && request.partSource !== 0 && !sessions.attachedIn(meta, request.partSource)) ||
+        this.queue.follows(request) ||
+        (match !== undefined && match() !== receivers)
+      )
+        return;
+      adjacent.add(request);
+    }
+  }
+
+  /** Returns the receivers' sessions, if all are connected and each gets one copy of the same entries. */
+  private sessionsOf(tenant: string, receivers: Receivers, writer: KvWriter): SessionRecord[] | undefined {
+    const sessions: SessionRecord[] = [];
+    for (const one of receivers) {
+      if (one.qos === 0 || !isSameTarget(one, receivers[0]!)) return undefined;
+      const session = this.sessions.load(tenant, one.clientId, writer);
+      if (!session?.isAttached) return undefined;
+      sessions.push(session);
+    }
+    return sessions.length === 1 || new Set(sessions).size === sessions.length ? sessions : undefined;
   }
 
   /** Returns the set of clients to which the current request has delivered the message. */

@@ -1,6 +1,7 @@
 import { ByteReader, ByteWriter, NO_BYTES } from '../../../common/base/bytes.js';
 import { ShoalError } from '../../../common/base/errors.js';
 import { messageOffset } from '../../../common/contract/queue-entry.js';
+import type { EntryRun } from './entry-run.js';
 import { JournalMemory } from './journal-memory.js';
 import { Tail } from './tail.js';
 
@@ -23,6 +24,10 @@ const LINE = {
   REMOVE_RECEIPT: 8,
   /** Removes the oldest appended messages. Only ranges from version 9 on write it. Layout: tail, u32 count. */
   REMOVE_FIRST: 9,
+  /** Sets the run (entry-run.ts) for the lines that follow, from version 16 on. Layout: u32 n, n × blob value. */
+  RUN: 10,
+  /** Appends the values of the current run to a tail. Layout: tail. */
+  APPEND_RUN: 11,
 } as const;
 
 /** A record counts as at least this large, which bounds the number of records. */
@@ -44,6 +49,7 @@ export class JournalRecord {
   readonly lines = new ByteWriter(64 * 1024);
   /** The last queued value of the current message, which all tails with the same target share. */
   private value: Uint8Array | undefined;
+  private run: EntryRun | undefined;
   readonly memory = new JournalMemory();
 
   /** The disk space of the record, or the memory of its values if that is larger. */
@@ -53,7 +59,7 @@ export class JournalRecord {
 
   reset(): void {
     this.lines.reset();
-    this.value = undefined;
+    this.value = this.run = undefined;
     this.memory.takenBytes = 0;
   }
 
@@ -86,6 +92,13 @@ export class JournalRecord {
     this.value = value;
   }
 
+  appendRun(id: number, run: EntryRun): void {
+    const { bytes, offsets, count } = run;
+    if (run !== this.run) this.lines.u8(LINE.RUN).u32(count).raw(bytes, offsets[0], offsets[count]);
+    this.run = run;
+    this.lines.u8(LINE.APPEND_RUN).u32(id);
+  }
+
   remove(id: number, seq: number, valueBytes: number): void {
     this.lines.u8(LINE.REMOVE).u32(id).u53(seq).u32(valueBytes);
   }
@@ -111,6 +124,7 @@ export class JournalRecord {
     const reader = new ByteReader(record);
     let message: Uint8Array = NO_BYTES;
     let value: Uint8Array = NO_BYTES;
+    let run: Uint8Array[] = [];
     while (reader.remaining > 0) {
       const kind = reader.u8();
       if (kind === LINE.APPEND) visitor.append(reader.u32(), value);
@@ -118,6 +132,9 @@ export class JournalRecord {
       else if (kind === LINE.REMOVE_FIRST) visitor.removeFirst(reader.u32(), reader.u32());
       else if (kind === LINE.MESSAGE) message = reader.blob();
       else if (kind === LINE.TARGET) value = this.memory.newEntry(reader.blob(), message);
+      else if (kind === LINE.RUN)
+        run = Array.from({ length: reader.u32() }, () => this.memory.newEntry(NO_BYTES, reader.blob()));
+      else if (kind === LINE.APPEND_RUN) appendAll(visitor, reader.u32(), run);
       else if (kind === LINE.OPEN) visitor.open(readTail(reader));
       else if (kind === LINE.ADD_RECEIPT) visitor.addReceipt(reader.u32(), reader.u53());
       else if (kind === LINE.REMOVE_RECEIPT) visitor.removeReceipt(reader.u32(), reader.u53());
@@ -132,6 +149,10 @@ export class JournalRecord {
     this.reset();
     return bytes;
   }
+}
+
+function appendAll(visitor: LineVisitor, id: number, values: readonly Uint8Array[]): void {
+  for (const value of values) visitor.append(id, value);
 }
 
 function readTail(reader: ByteReader): Tail {

@@ -6,6 +6,7 @@ import { type Boundary, contains, isEmpty, overlap, type StoreJournal, wholeServ
 import { RECORD } from '../../kv/replicated/records.js';
 import { DATA, InboxKeys } from '../format/keys.js';
 import { Bodies } from './bodies.js';
+import type { EntryRun, RunMessages } from './entry-run.js';
 import { JournalRecord, type LineVisitor } from './journal-record.js';
 import { SessionRecord } from './session-record.js';
 import {
@@ -13,8 +14,10 @@ import {
   type FrozenTail,
   getKeyed,
   isReadSoon,
+  QueuedRun,
   type QueueOwner,
   type QueueVisitor,
+  type RunVisitor,
   scanKeys,
   Tail,
   type TailLimits,
@@ -156,10 +159,16 @@ export class QueueJournal implements StoreJournal {
     return this.restore(session);
   }
 
-  /** Visits the messages of a queue in order, from `fromSeq` on. */
-  scan(owner: QueueOwner, fromSeq: number, reader: KvReader, visit: QueueVisitor): void {
+  /** Visits the messages of a queue in order, from `fromSeq` on. Without `visitRun`, each comes singly. */
+  scan(
+    owner: QueueOwner,
+    fromSeq: number,
+    reader: KvReader,
+    visit: QueueVisitor,
+    visitRun?: RunVisitor,
+  ): void {
     const tail = this.tailOf(owner);
-    if (tail !== undefined) tail.scan(fromSeq, this.keys, reader, visit);
+    if (tail !== undefined) tail.scan(fromSeq, this.keys, reader, visit, visitRun);
     else scanKeys(owner, fromSeq, owner.nextSeq, this.keys, reader, visit);
   }
 
@@ -215,10 +224,27 @@ export class QueueJournal implements StoreJournal {
     return true;
   }
 
+  newRun(target: Uint8Array, messages: RunMessages): EntryRun {
+    return this.memory.newRun(target, messages);
+  }
+
+  /** Like `append`. If it returns false, the caller must append the entries one by one. */
+  appendRun(owner: QueueOwner, run: EntryRun): boolean {
+    if (run.sizeOf(0, run.count) > VALUE_BYTES_MAX || this.isBypassing(owner)) return false;
+    const tail = this.tailToChange(owner);
+    if (tail === undefined) return false;
+    this.record.appendRun(tail.id, run);
+    this.tailsBytes += tail.appendRun(run);
+    return true;
+  }
+
+  private isBypassing(owner: QueueOwner): boolean {
+    return this.bypassing.has(owner) && !isReadSoon(owner, this.limits);
+  }
+
   private bypasses(owner: QueueOwner, value: Uint8Array): boolean {
-    const bytes = this.bypassing.get(owner);
-    if (bytes === undefined || isReadSoon(owner, this.limits)) return false;
-    this.bypassing.set(owner, bytes + value.length);
+    if (!this.isBypassing(owner)) return false;
+    this.bypassing.set(owner, this.bypassing.get(owner)! + value.length);
     return true;
   }
 
@@ -240,7 +266,10 @@ export class QueueJournal implements StoreJournal {
     if (tail?.firstSeq !== seq || count > tail.appended.length) return 0;
     const { appended, queueBytes } = tail;
     for (let at = 0; at < count; at++) if (appended.at(at) === undefined) return 0;
-    for (let at = 0; at < count; at++) this.bodies.count(appended.at(at)!, -1);
+    for (let at = 0; at < count; at++) {
+      const entry = appended.at(at)!;
+      if (!(entry instanceof QueuedRun)) this.bodies.count(entry, -1);
+    }
     this.record.removeFirst(tail.id, count);
     this.tailsBytes += tail.removeFirst(count);
     return queueBytes - tail.queueBytes;
@@ -312,7 +341,7 @@ export class QueueJournal implements StoreJournal {
       if (!contains(span, this.keys.session(tail))) continue;
       // The deletion of the span releases the body of each key, so the keys must be exactly the entries that count.
       for (const seq of tail.removed ?? []) writer.remove(this.keys.seq(tail, DATA.QUEUED, seq));
-      for (const entry of tail.appended.toArray()) if (entry !== undefined) this.bodies.count(entry, -1);
+      for (const entry of tail.entries()) if (entry !== undefined) this.bodies.count(entry, -1);
       this.close(tail);
     }
   }

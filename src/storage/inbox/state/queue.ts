@@ -28,6 +28,7 @@ import { readMark } from '../format/message-commands.js';
 import { readExpireMessages, readReturn } from '../format/queue-commands.js';
 import { SIZE_PER_CAPACITY } from './backlog-capacity.js';
 import { messageOf } from './bodies.js';
+import type { EntryRun } from './entry-run.js';
 import { returnableTo } from './group-messages.js';
 import { Growth, isAbandoned, policyOf } from './growth.js';
 import type { PublisherDedup } from './publisher-dedup.js';
@@ -64,13 +65,14 @@ export class Queue {
 
   /** Call it before a message is appended to the queues of its receivers. */
   beginMessage(request: InsertReader | undefined): void {
-    const { watcher } = this.sessions;
     this.request = request;
-    this.isFollowed =
-      watcher !== undefined &&
-      request !== undefined &&
-      watcher.follows(request.bytes, request.message.topicStart, request.message.topicEnd);
+    this.isFollowed = request !== undefined && this.follows(request);
     this.growth.beginMessage(request?.message);
+  }
+
+  follows(request: InsertReader): boolean {
+    const { watcher } = this.sessions;
+    return watcher?.follows(request.bytes, request.message.topicStart, request.message.topicEnd) === true;
   }
 
   /**
@@ -138,16 +140,52 @@ export class Queue {
       return this.qos0.enqueue(session, entry, writer);
     const bytes = entryBytes(entry);
     const limits = this.growth.limitsOf(session, bytes);
-    if (
-      session.queueMessages * 2 >= limits.queueMessagesMax ||
-      session.queueBytes * 2 >= limits.queueBytesMax
-    )
-      this.sessions.listener?.filling(session);
+    this.reportIfFilling(session, limits);
     if (admissionOf(limits, session.queueMessages, session.queueBytes, bytes) !== 'fits')
       return this.enqueueBeyond(limits, session, entry, writer);
     if (session.grownFromBytes !== NOT_GROWN) this.sessions.markGrowth(session, NOT_GROWN);
     this.store(session, entry, bytes, writer);
     return INSERT_RESULT.QUEUED;
+  }
+
+  private reportIfFilling(session: SessionRecord, { queueMessagesMax, queueBytesMax }: QueueLimits): void {
+    if (session.queueMessages * 2 >= queueMessagesMax || session.queueBytes * 2 >= queueBytesMax)
+      this.sessions.listener?.filling(session);
+  }
+
+  /**
+   * Returns true if `enqueue` would treat `count` entries for a connected client alike: all fit within the limits, or all
+   * exceed them and fit within the budget.
+   */
+  takesRun(session: SessionRecord, count: number, bytes: number, firstBytes: number): boolean {
+    if (session.holdsLetters) return false;
+    const { queueMessages, queueBytes, queueLimits: limits = this.growth.settings } = session;
+    return admissionOf(limits, queueMessages, queueBytes, firstBytes) === 'fits'
+      ? admissionOf(limits, queueMessages + count - 1, queueBytes, bytes) === 'fits'
+      : this.growth.fitsRun(session, count, bytes);
+  }
+
+  /** Has the effect of `enqueue` for each entry of a run that the session `takesRun`. */
+  enqueueRun(session: SessionRecord, run: EntryRun, writer: KvWriter): void {
+    const { sessions, growth } = this;
+    const { journal } = sessions;
+    const { nextSeq, queueMessages, queueBytes, queueLimits: limits = growth.settings } = session;
+    if (admissionOf(limits, queueMessages, queueBytes, run.sizeOf(0, 1)) !== 'fits') {
+      sessions.backlogged.add(session);
+      growth.mark(session, limits);
+    } else if (session.grownFromBytes !== NOT_GROWN) sessions.markGrowth(session, NOT_GROWN);
+    sessions.offered += run.count;
+    if (journal.appendRun(session, run)) {
+      session.nextSeq += run.count;
+      journal.finishIfLarge(writer);
+      sessions.countQueued(session, run.count, run.sizeOf(0, run.count));
+      sessions.listener?.queuedRun(session, nextSeq, run);
+    } else
+      for (let at = 0; at < run.count; at++) {
+        journal.endMessage();
+        this.store(session, run.entry(at), run.sizeOf(at, at + 1), writer);
+      }
+    this.reportIfFilling(session, limits);
   }
 
   /** Like `enqueue`, for a queue that has reached its limits. */

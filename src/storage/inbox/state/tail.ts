@@ -4,6 +4,7 @@ import { entryBytes, isReference } from '../../../common/contract/queue-entry.js
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, readOrdered53 } from '../../kv/keys.js';
 import { DATA, type InboxKeys, NUMBER_BYTES, type SessionAddress } from '../format/keys.js';
+import type { EntryRun } from './entry-run.js';
 
 /** The fields of a session's record that change with each message. */
 export interface QueueCounters {
@@ -27,6 +28,21 @@ export interface TailLimits {
 
 /** Receives a queued message, which is valid as `QueueJournal.get` says. It returns false to end the scan. */
 export type QueueVisitor = (seq: number, value: Uint8Array) => boolean;
+
+/** Receives the entries [from, to) of a run, of which the first has `seq`. It returns false to end the scan. */
+export type RunVisitor = (seq: number, run: EntryRun, from: number, to: number) => boolean;
+
+/** Stands in a tail for each remaining entry of a run. */
+export class QueuedRun {
+  readonly run: EntryRun;
+  /** The sequence number of the run's first entry. */
+  readonly seq: number;
+
+  constructor(run: EntryRun, seq: number) {
+    this.run = run;
+    this.seq = seq;
+  }
+}
 
 /** These estimates cover the memory of a tail, and the memory or disk space of a message beside its bytes. */
 const TAIL_BYTES = 512;
@@ -62,7 +78,7 @@ export class Tail implements SessionAddress, QueueCounters {
   /** No message below this sequence number is left, so a scan need not step over their keys. */
   oldestSeq = 0;
   /** The appended messages, of which the last has `nextSeq - 1`. A removed message leaves a gap. */
-  readonly appended = new Fifo<Uint8Array | undefined>();
+  readonly appended = new Fifo<Uint8Array | QueuedRun | undefined>();
   /** The sequence numbers of the removed messages that still have keys. */
   removed: Set<number> | undefined;
   /** The receipts (keys.ts) that have an empty value and no key yet, in any order. */
@@ -115,6 +131,38 @@ export class Tail implements SessionAddress, QueueCounters {
     return this.grow(this.keyBytes + value.length);
   }
 
+  appendRun(run: EntryRun): number {
+    const { count } = run;
+    const queued = new QueuedRun(run, this.nextSeq);
+    for (let left = count; left > 0; left--) this.appended.push(queued);
+    const bytes = run.sizeOf(0, count);
+    this.nextSeq += count;
+    this.queueMessages += count;
+    this.queueBytes += bytes;
+    return this.grow(count * this.keyBytes + bytes);
+  }
+
+  /** Returns the appended message with that sequence number, or undefined if it is gone. */
+  private entryOf(seq: number): Uint8Array | undefined {
+    const entry = this.appended.at(seq - this.firstSeq);
+    return entry instanceof QueuedRun ? entry.run.entry(seq - entry.seq) : entry;
+  }
+
+  /** Returns `appended` with single entries in the place of runs. */
+  entries(): (Uint8Array | undefined)[] {
+    return Array.from({ length: this.appended.length }, (_, at) => this.entryOf(this.firstSeq + at));
+  }
+
+  /** Adds the memory of the appended messages to `buffers`. */
+  listBuffers(buffers: Set<ArrayBufferLike>): void {
+    const { appended } = this;
+    for (let at = 0; at < appended.length; at++) {
+      const entry = appended.at(at);
+      if (entry === undefined || (at > 0 && entry === appended.at(at - 1))) continue;
+      buffers.add(entry instanceof QueuedRun ? entry.run.buffer : entry.buffer);
+    }
+  }
+
   /** Removes a message that the queue holds, and returns the growth of `bytes`, which may be negative. */
   remove(seq: number, valueBytes: number): number {
     this.queueMessages--;
@@ -125,7 +173,7 @@ export class Tail implements SessionAddress, QueueCounters {
       return this.grow(this.keyBytes);
     }
     const { appended } = this;
-    const { length } = appended.at(seq - this.firstSeq)!;
+    const { length } = this.entryOf(seq)!;
     appended.set(seq - this.firstSeq, undefined);
     while (appended.length > 0 && appended.at(0) === undefined) appended.shift();
     return this.grow(-this.keyBytes - length);
@@ -136,11 +184,14 @@ export class Tail implements SessionAddress, QueueCounters {
     const { appended } = this;
     let bytes = 0;
     for (let left = count; appended.length > 0 && (left > 0 || appended.at(0) === undefined); left--) {
+      const seq = this.firstSeq;
       const entry = appended.shift();
       if (entry === undefined) continue;
+      const isInRun = entry instanceof QueuedRun;
+      const length = isInRun ? entry.run.sizeOf(seq - entry.seq, seq - entry.seq + 1) : entry.length;
       this.queueMessages--;
-      this.queueBytes -= entryBytes(entry);
-      bytes += this.keyBytes + entry.length;
+      this.queueBytes -= isInRun ? length : entryBytes(entry);
+      bytes += this.keyBytes + length;
     }
     return this.grow(-bytes);
   }
@@ -158,10 +209,10 @@ export class Tail implements SessionAddress, QueueCounters {
   }
 
   freeze(): FrozenTail {
-    const { nextSeq, appended, removed, receipts } = this;
+    const { nextSeq, removed, receipts } = this;
     return {
       nextSeq,
-      appended: appended.toArray(),
+      appended: this.entries(),
       removed: removed && new Set(removed),
       receipts: receipts && new Set(receipts),
     };
@@ -169,9 +220,9 @@ export class Tail implements SessionAddress, QueueCounters {
 
   /** Writes the changes to the keys of the queue. */
   writeKeys(keys: InboxKeys, writer: KvWriter): void {
-    const { appended, firstSeq, removed } = this;
+    const { firstSeq, removed } = this;
     for (const seq of removed ?? []) writer.remove(keys.seq(this, DATA.QUEUED, seq));
-    for (const [at, value] of appended.toArray().entries())
+    for (const [at, value] of this.entries().entries())
       if (value !== undefined) writer.put(keys.seq(this, DATA.QUEUED, firstSeq + at), value);
     for (const receipt of this.receipts ?? []) writer.put(keys.receipt(this, receipt), NO_BYTES);
   }
@@ -183,13 +234,12 @@ export class Tail implements SessionAddress, QueueCounters {
 
   /** Returns a message of the queue, or undefined if it is gone. It is valid as `QueueJournal.get` says. */
   get(seq: number, keys: InboxKeys, reader: KvReader): Uint8Array | undefined {
-    if (seq >= this.storedBelow)
-      return seq < this.firstSeq ? undefined : this.appended.at(seq - this.firstSeq);
+    if (seq >= this.storedBelow) return seq < this.firstSeq ? undefined : this.entryOf(seq);
     return this.removed?.has(seq) ? undefined : getKeyed(this, seq, keys, reader);
   }
 
   /** Visits the messages of the queue from `fromSeq` on, first those with keys and then the appended ones. */
-  scan(fromSeq: number, keys: InboxKeys, reader: KvReader, visit: QueueVisitor): void {
+  scan(fromSeq: number, keys: InboxKeys, reader: KvReader, visit: QueueVisitor, visitRun?: RunVisitor): void {
     const { appended, firstSeq, removed } = this;
     const unlessRemoved: QueueVisitor = (seq, value) => {
       if (removed?.has(seq)) return true;
@@ -202,7 +252,11 @@ export class Tail implements SessionAddress, QueueCounters {
     if (!scanKeys(this, storedFrom, this.storedBelow, keys, reader, unlessRemoved)) return;
     for (let at = Math.max(0, fromSeq - firstSeq); at < appended.length; at++) {
       const value = appended.at(at);
-      if (value !== undefined && !visit(firstSeq + at, value)) return;
+      const seq = firstSeq + at;
+      if (value instanceof QueuedRun && visitRun !== undefined) {
+        while (appended.at(at + 1) === value) at++;
+        if (!visitRun(seq, value.run, seq - value.seq, firstSeq + at + 1 - value.seq)) return;
+      } else if (value !== undefined && !visit(seq, this.entryOf(seq)!)) return;
     }
   }
 }

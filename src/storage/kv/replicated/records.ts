@@ -59,6 +59,8 @@ export const YIELD_VERSION = 16;
 export const SOURCES_VERSION = 16;
 /** A session's record says that its full queue has dropped a message with RETAIN (contract/queue-repair.ts). */
 export const REPAIR_VERSION = 16;
+/** A line of the queue journal may hold a run of entries (inbox/state/entry-run.ts). */
+export const RUNS_VERSION = 16;
 
 /** The version of the previous release, and the lowest that is served. An older range is converted first (migrate/conversion.ts). */
 export const RANGE_VERSION_MIN = 15;

@@ -20,6 +20,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'session-peace',
     edits: [
       edit('src/storage/inbox/state/insertion', 'at < request.count;', 'at < request.count && at < 2;'),
+      edit('src/storage/inbox/state/insertion', 'gather(request.count - index,', 'gather(2,'),
     ],
   },
   {

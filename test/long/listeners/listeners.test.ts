@@ -78,7 +78,7 @@ describe('the documented files', () => {
       return found && password === 'pw' ? { result: 'allow', team: found } : { result: 'deny' };
     });
     const [tcp, ws] = [await freePort(), await freePort()];
-    const text = blocks('docs/security.md', 'yaml')[2]!
+    const text = blocks('docs/security.md', 'yaml')[3]!
       .replaceAll('http://127.0.0.1:3000', platform.url)
       .replace('port: 1883', `host: ${host}, port: ${tcp}`)
       .replace('port: 8080', `port: ${ws}`);

@@ -51,12 +51,19 @@ describe.skipIf(isSkipped)('a device with 2 kB for TLS', () => {
     return topics;
   }
 
-  /** Leaves a session with a backlog, and retained messages beside it. A device gets both in one connection. */
-  async function prepare(target: Target) {
+  /**
+   * Leaves a session with a backlog, and retained messages beside it. A device gets both in one connection. `login` has the
+   * options with which mosquitto_sub creates the session for a verified user, who could not take an anonymous one.
+   */
+  async function prepare(target: Target, login?: readonly (string | number)[]) {
     const clientId = unique('d');
-    const sleeper = await connect(target, { version: 4, clientId, clean: false });
-    await sleeper.subscribe(`${clientId}/commands/#`, { qos: 1 });
-    await sleeper.disconnect();
+    const filter = `${clientId}/commands/#`;
+    if (login === undefined) {
+      const sleeper = await connect(target, { version: 4, clientId, clean: false });
+      await sleeper.subscribe(filter, { qos: 1 });
+      await sleeper.disconnect();
+    } else
+      await start('mosquitto_sub', ...login, '-c', '-E', '-i', clientId, '-q', 1, '-t', filter).outcome();
     const queued = await fill(target, `${clientId}/commands`, false);
     const retained = await fill(target, `${clientId}/settings`, true);
     return { args: [clientId, `${clientId}/settings/#`, 2 * COUNT], topics: [...queued, ...retained].sort() };
@@ -131,12 +138,12 @@ describe.skipIf(isSkipped)('a device with 2 kB for TLS', () => {
     const watcher = await eventually(() => connect(target));
     await watcher.subscribe('state/#');
 
-    const { args, topics } = await prepare(target);
+    const login = ['-h', '127.0.0.1', '-p', tls, '--psk-identity', 'lamp', '--psk', key, '-u', 'lock'];
+    const { args, topics } = await prepare(target, login);
     const device = (secret: string) => start(path('mbedtls'), tls, 0, ...args, 'lamp', secret).outcome();
     expect((await device('another key')).stderr).toContain('the handshake has failed');
     expect((await device('the key of a lamp')).stdout.trim().split('\n').sort()).toEqual(topics);
 
-    const login = ['-h', '127.0.0.1', '-p', tls, '--psk-identity', 'lamp', '--psk', key, '-u', 'lock'];
     for (const topic of ['state/lock', 'state/lamp'])
       await start('mosquitto_pub', ...login, '-q', 1, '-t', topic, '-m', 'on').outcome();
     expect((await watcher.receive()).topic).toBe('state/lamp');

@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process';
 import { startCluster } from './cluster-node.js';
 import { FullCollections } from './collections.js';
 import { flushedMbPerSecond } from './disk-speed.js';
-import { hasTls, hasWebSocket, type Row, type TargetName, type Transport } from './scenarios.js';
+import { hasTls, hasWebSocket, type Row, serverOf, type TargetName, type Transport } from './scenarios.js';
 import { metric } from './statistics.js';
 import { LOAD, type Running, startTarget, type Variant } from './targets.js';
 
@@ -11,6 +11,9 @@ const LOAD_TIMEOUT_MS = 180_000;
 const PROBE =
   'pairs -P 16 --rate 20 --qos 1 --sub-qos 0 --persistent-subscribers --warmup 0 --seconds 0.5 --drain 1';
 const PROBES_MAX = 20;
+/** These servers compile nothing while they run, so they only have to fill their buffers. */
+const COMPILED: readonly TargetName[] = ['flashmq', 'mosquitto', 'floor'];
+const COMPILED_WARMUP_SECONDS = 1;
 
 /** One run of one row on one target: the load generator's JSON, or why there is none. */
 export type Measurement =
@@ -68,7 +71,9 @@ export async function measure(
 ): Promise<Measurement> {
   const collections = row.isDiskBound ? new FullCollections() : undefined;
   const play = async (address: readonly string[]): Promise<Measurement> => {
-    const warmup = Math.max(duration.warmupSeconds, row.warmupMin ?? 0);
+    const warmup = COMPILED.includes(serverOf(target))
+      ? Math.min(duration.warmupSeconds, COMPILED_WARMUP_SECONDS)
+      : Math.max(duration.warmupSeconds, row.warmupMin ?? 0);
     const times = ['--warmup', String(warmup), '--seconds', String(duration.seconds)];
     const result = (await runLoad([...row.load, ...address, ...times])) as object;
     const more = collections && {

@@ -14,11 +14,12 @@ export function someOf(names: readonly string[]): (text: string) => string[] {
   };
 }
 
-/** Returns the rows whose names begin with one of the comma-separated patterns, in which `*` stands for any text. */
+/** Takes comma-separated names of rows, or beginnings of names. In a beginning, `*` stands for any text. */
 export function rowsNamed(text: string): readonly Row[] {
-  const wanted = text
-    .split(',')
-    .map(name => new RegExp(`^${name.replace(/[^\w*]/g, '\\$&').replaceAll('*', '.*')}`));
+  const wanted = text.split(',').map(name => {
+    const end = ROWS.some(row => row.name === name) ? '$' : '';
+    return new RegExp(`^${name.replace(/[^\w*]/g, '\\$&').replaceAll('*', '.*')}${end}`);
+  });
   const found = ROWS.filter(row => wanted.some(pattern => pattern.test(row.name)));
   if (found.length > 0) return found;
   throw new InvalidArgumentError(`no such row; there are ${ROWS.map(row => row.name).join(', ')}.`);

@@ -86,7 +86,7 @@ function parse(args: readonly string[]): Options {
   return new Command('perf')
     .description('Measures ShoalMQ beside mosquitto, FlashMQ, NATS and the floor, and writes perf/results/.')
     .addOption(
-      new Option('--only <names>', 'rows whose names begin so, comma-separated; * is any text')
+      new Option('--only <names>', 'rows or beginnings of their names, comma-separated; * is any text')
         .argParser(rowsNamed)
         .default(ROWS, 'all'),
     )
@@ -109,7 +109,7 @@ function parse(args: readonly string[]): Options {
     .option('--pid <pids>', "that broker's processes on this machine, for its CPU time and memory")
     .option('--rounds <n>', 'runs of each row on each target', positive, 3)
     .option('--seconds <s>', 'measured seconds of a run', positive, 4)
-    .option('--warmup <s>', 'seconds before them', positive, 2)
+    .option('--warmup <s>', 'seconds before them; a server in C or C++ gets at most one', positive, 2)
     .option('--secured', 'ShoalMQ checks a JWT, cached HTTP rights and all quotas', false)
     .option('--goals', "also prints the project's goal for each row, and whether it is met", false)
     .addHelpText('after', `\nRows:\n${ROWS.map(row => `  ${row.name.padEnd(31)} ${row.title}`).join('\n')}`)

@@ -12,13 +12,10 @@ import { describeMachine, machineLine } from '../machine.js';
 import { faults, measure } from '../measurement.js';
 import { positive } from '../options.js';
 import { alignedTable, formatNumber } from '../report.js';
-import { type Row, SESSIONS, type Session, serverOf, type TargetName, TRANSPORTS } from '../scenarios.js';
+import { type Row, SESSIONS, type Session, type TargetName, TRANSPORTS } from '../scenarios.js';
 import { median, metric } from '../statistics.js';
 import { buildNative } from '../targets.js';
 import { drawLoad } from './loads.js';
-
-/** FlashMQ compiles nothing while it runs, so it only has to fill its buffers. */
-const FLASHMQ_WARMUP_SECONDS = 0.5;
 
 interface Options {
   readonly flashmq?: string;
@@ -60,9 +57,13 @@ async function run(load: string, { target, noDelay = false }: Side, options: Opt
   const words = load.trim().split(/\s+/);
   const transport = TRANSPORTS.find(name => words.includes(`--${name}`)) ?? 'tcp';
   const row: Row = { name: load, title: load, load: words, transport, targets: [target], goals: [] };
-  const warmupSeconds = serverOf(target) === 'flashmq' ? FLASHMQ_WARMUP_SECONDS : options.warmup;
   const variant = { flashmq: options.flashmq, noDelay, root: target === 'other' ? options.with : undefined };
-  const outcome = await measure(row, target, { warmupSeconds, seconds: options.seconds }, variant);
+  const outcome = await measure(
+    row,
+    target,
+    { warmupSeconds: options.warmup, seconds: options.seconds },
+    variant,
+  );
   const isCorrect = outcome.kind === 'measured' && faults(outcome.result) === 0;
   if (!isCorrect) {
     const reason = outcome.kind === 'failed' ? outcome.reason : `${faults(outcome.result)} faults`;

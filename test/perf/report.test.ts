@@ -137,6 +137,11 @@ describe('tables', () => {
 });
 
 describe('rows', () => {
+  it('are chosen alone by their whole names', () => {
+    expect(rowsNamed('ingest-group').map(({ name }) => name)).toEqual(['ingest-group']);
+    expect(rowsNamed('ingest-group*').length).toBeGreaterThan(1);
+  });
+
   it('are chosen by the beginnings of their names, with * for any text', () => {
     const names = rowsNamed('broadcast-1m-*-ws,idle-t').map(one => one.name);
     expect(names).toEqual(['broadcast-1m-clean-ws', 'broadcast-1m-persistent-ws', 'idle-tcp']);

@@ -56,8 +56,8 @@ export class TenantAccount {
   private internalConnections = 0;
   /** Null until the tenant has a quota of an amount. */
   private admissions: TenantAdmissions | null = null;
-  /** The sessions and subscriptions that quotas have refused in the present period, by AMOUNT. */
-  private refused: Map<number, number> | null = null;
+  /** The refusals by quotas in the present period, and the lowest total at any of them, by AMOUNT. */
+  private refused: Map<number, { count: number; lowestTotal: number }> | null = null;
 
   constructor(name: string, owner: AccountOwner) {
     this.name = name;
@@ -130,7 +130,11 @@ export class TenantAccount {
   admits(amount: number, reported?: number): boolean {
     if (this.hasCapacityFor(amount, reported)) return true;
     this.countRefusal();
-    (this.refused ??= new Map()).set(amount, (this.refused.get(amount) ?? 0) + 1);
+    const total = this.totalOf(amount, reported ?? this.ofOthers(amount));
+    this.refused ??= new Map();
+    const refusals = this.refused.getOrInsert(amount, { count: 0, lowestTotal: total });
+    refusals.count++;
+    refusals.lowestTotal = Math.min(refusals.lowestTotal, total);
     return false;
   }
 
@@ -147,9 +151,11 @@ export class TenantAccount {
       const amount = AMOUNTS.indexOf(kind);
       const refusals = refused?.get(amount);
       if (refusals === undefined) continue;
-      const excess =
-        this.totalOf(amount, this.ofOthers(amount)) - (quotas[`${kind}Max`] ?? Number.POSITIVE_INFINITY);
-      if (excess >= 0) shortages.push({ kind, tenant, amount: excess + refusals, amountMin: excess + 1 });
+      // A store counts a refused session until it is deleted, so the lowest total is closest to the truth.
+      const total = Math.min(refusals.lowestTotal, this.totalOf(amount, this.ofOthers(amount)));
+      const excess = total - (quotas[`${kind}Max`] ?? Number.POSITIVE_INFINITY);
+      if (excess >= 0)
+        shortages.push({ kind, tenant, amount: excess + refusals.count, amountMin: excess + 1 });
     }
     const bytes = bytesShortageOf(this.others, quotas.queuedBytesMax);
     if (bytes !== undefined) shortages.push({ ...bytes, tenant });

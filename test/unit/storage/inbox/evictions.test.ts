@@ -392,6 +392,16 @@ describe('on one node', () => {
       { kind: 'persistentSessions', tenant: 'default', amount: 2, amountMin: 2 },
       { kind: 'queuedBytes', tenant: 'default', amount: 300, amountMin: 100 },
     ]);
+
+    // A store counts a refused session until it is deleted, which must not cost a second session.
+    account.setOthers([0, 3]);
+    expect(account.admitStored(AMOUNT.PERSISTENT_SESSIONS)).toBe(false);
+    account.setOthers([0, 4]);
+    expect(account.admitStored(AMOUNT.PERSISTENT_SESSIONS)).toBe(false);
+    account.setOthers([0, 5]);
+    expect(account.takeShortages()).toEqual([
+      { kind: 'persistentSessions', tenant: 'default', amount: 2, amountMin: 1 },
+    ]);
   });
 
   it.each([2, 8])("a session that left %i days ago does not take its tenant's whole quota", days => {

@@ -129,7 +129,9 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('two operators on %i node
     api = new ApiClient(brokers[0]);
     await run(brokers[0], ['apply', '-'], SETUP);
     browser = await chromium.launch({ executablePath: findProgram('chromium')!, args: QUIET });
-    [ann, bob] = await Promise.all([logIn(brokers[0]), logIn(brokers.at(-1))]);
+    // Commands in this process share its output, so only one may run at a time.
+    ann = await logIn(brokers[0]);
+    bob = await logIn(brokers.at(-1));
   });
   afterEach(async ({ task }) => {
     if (task.result?.state === 'fail') await picture(`failed-${task.id}`);
@@ -239,12 +241,14 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('two operators on %i node
     await eventually(async () => {
       await visit(bob, 'tenant?name=acme', 'Delete');
       expect(await dialog().getByRole('list').textContent()).toMatch(
-        /1 delayed message.*1 bridge or sink.*1 message that waits.*1 job queue.*1 job .*1 user.*\d access rule/,
+        /1 retained message.*1 delayed message.*1 archived message.*1 bridge or sink.*1 message that waits.*1 job queue.*1 job .*1 user.*\d access rule/,
       );
     });
     await picture('tenant-deletion');
     await submit(bob);
-    await sees('The tenant acme was deleted');
+    await eventually(async () =>
+      expect(await bob.locator('body').innerText()).toContain('The tenant acme was deleted'),
+    );
   });
 
   it('see the identity with which another tab logs in', async () => {

@@ -48,7 +48,7 @@ export class InflightOut {
   takeNext(last: number, state: number): number {
     assert(this.inflightCount < 65_535, 'a packet id is free');
     for (let id = last; ;) {
-      id = id === 65_535 ? 1 : id + 1;
+      id = (id % 65_535) + 1;
       const isSparse = this.inflightCount * 2 < this.slots.length;
       if (isSparse && this.slots[id & (this.slots.length - 1)] !== 0) continue;
       if (this.take(id, state)) return id;

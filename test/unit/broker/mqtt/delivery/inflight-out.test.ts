@@ -73,4 +73,10 @@ describe('InflightOut', () => {
     expect(() => window.takeNext(last, AWAITING.PUBREC)).toThrow('a packet id is free');
     expect(() => window.release(0)).toThrow();
   });
+
+  it('wraps a start beyond the last id, which a stored queue derives from its sequence numbers', () => {
+    const starts = [65_535, 65_536, 2 ** 40 * 3];
+    const ids = starts.map(last => new InflightOut().takeNext(last, AWAITING.PUBACK));
+    expect(ids).toEqual([1, 2, 769]);
+  });
 });

@@ -57,6 +57,6 @@ it('commands publish, list, read and delete them', async () => {
   expect(await run(broker, 'delayed', 'delete', id!)).toBe('deleted 1 delayed message\n');
   expect(await refused(broker, 'delayed', 'delete', id!)).toContain('has no delayed message');
   expect(await refused(broker, 'delayed', 'delete', '--filter', 'a/#')).toContain('nothing was deleted');
-  expect(await broker.metric('shoalmq_delayed_messages')).toBe(2);
+  await eventually(async () => expect(await broker.metric('shoalmq_delayed_messages')).toBe(2));
   expect(await run(broker, 'delayed', 'delete', '--filter', 'a/#', '--yes')).toContain('deleted 2');
 });

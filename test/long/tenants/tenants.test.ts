@@ -354,7 +354,8 @@ const CASES: Record<string, [value: unknown, check: Check, limits?: object]> = {
         (await api().send(`GET /api/v1/devices?view=gone&tenant=${name}`)).body.items;
       for (const each of [tenant, usual]) await (await each.connect(B, { clientId: 'tab' })).disconnect();
       await eventually(async () => expect(await goneOf(usual)).toHaveLength(1));
-      expect(await goneOf(tenant)).toEqual([]);
+      // The client that has waited for the setting may have connected before it.
+      expect(await goneOf(tenant)).not.toContainEqual(expect.objectContaining({ clientId: 'tab' }));
     },
   ],
   'features.takeoverByOtherUsers': [

@@ -39,9 +39,9 @@ function run(args: string[], input = '', env: NodeJS.ProcessEnv = { ...SECRETS, 
 const apply = (text: string, ...options: string[]) => run(['apply', '-', ...options], text);
 const exported = async (...options: string[]) => (await run(['export', ...options])).stdout;
 
-function planOf(text: string, port = api.port) {
+function planOf(text: string, options = {}) {
   const document = new SetupDocument('file', text, {});
-  return planChanges(document, document.parse(setupSchema), { port });
+  return planChanges(document, document.parse(setupSchema), { port: api.port, ...options });
 }
 
 async function applied(text: string, ...options: string[]): Promise<string> {
@@ -239,7 +239,7 @@ describe('a file that cannot be applied as it is written', () => {
     onTestFinished(() => void refusing.close());
     await once(refusing.listen(0, '127.0.0.1'), 'listening');
     const port = { ...api.port, url: `http://127.0.0.1:${(refusing.address() as AddressInfo).port}` };
-    await expect(planOf(text, port)).rejects.toThrow(/line 1: .*not possible/);
+    await expect(planOf(text, { port })).rejects.toThrow(/line 1: .*not possible/);
   });
 });
 
@@ -340,6 +340,17 @@ describe("the manual's example", () => {
     await applied(EXAMPLE);
   });
 
+  it('stops at a loss that was not shown, and names only that one', async () => {
+    await api.send('PUT /api/v1/tenants/late', {});
+    const { stages, ...plan } = await planOf('tenants: { acme: {} }', { prune: true });
+    const deletion = stages.flat().filter(({ title }) => title === 'tenant "late"');
+    await api.send('POST /api/v1/publish?tenant=late', { topic: '$delayed/3600/a', payload: 'x', qos: 1 });
+    await expect(makeChanges({ ...plan, stages: [deletion] }, { port: api.port })).rejects.toThrow(
+      /has further consequences now: Deletes 1 delayed message of the tenant "late"$/,
+    );
+    await api.send('DELETE /api/v1/tenants/late');
+  });
+
   it('says what an interrupted run has done, and a second run finishes', async () => {
     const text = 'tenants: { north: {} }\ndevices: { rules: [{ tenant: north, exempt: true }] }';
     const plan = await planOf(text);
@@ -401,10 +412,14 @@ describe("the manual's example", () => {
         /Deletes 1 job of the queue crew.*the bridge hook drops 1 message/s,
       ),
     );
+    // The archive gets its messages in the background, and consent covers only the kinds of losses that were shown.
+    await eventually(async () =>
+      expect(await applied('{}', '--prune', '--dry-run')).toContain('1 archived message'),
+    );
     const { code, stdout, stderr } = await apply('{}', '--prune');
     expect([code, stderr]).toEqual([1, expect.stringContaining('add --yes')]);
     expect(stdout).toMatch(
-      /1 delayed message .*1 bridge or sink .*: hook.*1 message that waits for a bridge or sink .*1 job queue .*: crew.*1 job .*1 user .*1 access rule .*1 overdue rule/s,
+      /1 delayed message .*1 archived message .*1 bridge or sink .*: hook.*1 message that waits for a bridge or sink .*1 job queue .*: crew.*1 job .*1 user .*1 access rule .*1 overdue rule/s,
     );
     await applied('{}', '--prune', '--yes');
     expect(await exported()).toBe('unmatchedTopics:\n  - allTenants: true\n    deny: true\n');

@@ -91,12 +91,9 @@ export async function makeChanges(
     if (lostLock?.aborted)
       stop ??= { code: 'SHOAL_ADMIN_UNREACHABLE', cause: 'it has lost the lock that keeps other runs out' };
     if (stop !== undefined) return;
+    const shown = accepted.get(change.title)?.map(({ id }) => id) ?? [];
     try {
-      const { warnings = [], pending = [] } = await send(
-        change,
-        accepted.get(change.title)?.map(({ id }) => id) ?? [],
-        context,
-      );
+      const { warnings = [], pending = [] } = await send(change, shown, context);
       done++;
       print(clean(`${DONE[change.action]} the ${change.title}`));
       const late =
@@ -106,8 +103,9 @@ export async function makeChanges(
       if (!(error instanceof ShoalError)) throw error;
       const outcome = error.code === 'SHOAL_ADMIN_UNREACHABLE' ? 'has an unknown outcome' : 'has failed';
       const unseen = consequencesIn(error)
-        ?.map(({ text }) => text)
-        .join(' ');
+        ?.flatMap(({ id, text }) => (shown.includes(id) ? [] : text))
+        .join(' ')
+        .replace(/\.$/, '');
       const cause = clean(
         `the change of the ${change.title} ${unseen ? `has further consequences now: ${unseen}` : `${outcome}: ${error.message}`}`,
       );

@@ -77,6 +77,7 @@ describe.skipIf(lacksCommit(SECOND_RELEASE))(`a cluster of release ${SECOND_RELE
       hosts.push(await ClusterHost.make(name, hosts[0], LARGE_QUEUES, PRODUCTION_TIMING));
     brokers.push(...hosts.map(({ broker }) => broker));
     const [a, b, c] = hosts;
+    a.dropBootstrapKey();
     const current = a.broker.cli;
     for (const broker of brokers) broker.cli = commandOf(SECOND_RELEASE);
     await startAll(hosts);

@@ -43,6 +43,7 @@ describe.skipIf(lacksCommit(FIRST_RELEASE))(`nodes of release ${FIRST_RELEASE}`,
         }),
       );
     brokers.push(...hosts.map(({ broker }) => broker));
+    hosts[0]!.dropBootstrapKey();
     const current = brokers[0]!.cli;
     for (const broker of brokers) broker.cli = previous;
     await Promise.all(brokers.map(broker => broker.start()));

@@ -82,6 +82,11 @@ export class ClusterHost implements AdminTarget {
     return new ClusterHost(name, port, `localhost:${seedPort}`, settings, env, transports);
   }
 
+  /** Prepares the node for a release before 0.11.0, which founds a cluster alone and lacks the key that allows it. */
+  dropBootstrapKey(): void {
+    Reflect.deleteProperty(this.broker.options.set!, 'cluster.bootstrapExpect');
+  }
+
   get dataDir(): string {
     return String(this.broker.settings()['node.dataDir']);
   }

@@ -266,9 +266,9 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
       up
       cat start.txt
       alice="-h 127.0.0.1 -p 8883 --cafile host.pem -u alice -P wonderland"
-      mosquitto_pub $alice -q 1 -r -t demo/tls -m 'over TLS'
-      eval "$(sed -n 's/^tls .*mosquitto_sub/mosquitto_sub -C 1/p' start.txt | sed 's/USER/alice/; s/PASSWORD/wonderland/')"`);
-    expect(output).toMatch(/^demo\/tls over TLS$/m);
+      mosquitto_pub $alice -q 1 -r -t devices/alice/tls -m 'over TLS'
+      eval "$(sed -n 's/^tls .*mosquitto_sub/mosquitto_sub -C 1/p' start.txt | sed 's/USER/alice/g; s/PASSWORD/wonderland/')"`);
+    expect(output).toMatch(/^devices\/alice\/tls over TLS$/m);
     expect(output).not.toMatch(/^(?:tcp|ws) /m);
   });
 

@@ -1,12 +1,11 @@
 /** Packs and unpacks the data directories and backups that released builds have written, in test/data/storage. */
 import { execFileSync } from 'node:child_process';
-import { appendFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { afterAll, expect } from 'vitest';
 import { runCli, type Settings } from '../../e2e/broker.js';
-import { passwordsOf } from '../../e2e/config-file.js';
 import { SET, TENANT_USER } from './contents.js';
 import { OWNER } from './fleet.js';
 
@@ -41,11 +40,10 @@ export async function settings(): Promise<Settings> {
   const folder = mkdtempSync(join(tmpdir(), 'shoalmq-users-'));
   afterAll(() => rmSync(folder, { recursive: true }));
   const file = join(folder, 'passwords');
-  const { code, stderr } = await runCli(
-    ['passwd', '--stdin', file, TENANT_USER.username],
-    TENANT_USER.password,
-  );
-  expect(code, stderr).toBe(0);
-  appendFileSync(file, passwordsOf(OWNER.username));
+  // The first releases read only the hashes that this command writes.
+  for (const { username, password } of [TENANT_USER, OWNER]) {
+    const { code, stderr } = await runCli(['passwd', '--stdin', file, username], password);
+    expect(code, stderr).toBe(0);
+  }
   return { ...SET, 'auth.passwordFile': file };
 }

@@ -10,7 +10,7 @@ import { eventually } from '../../e2e/deadline.js';
 import { define } from '../../e2e/definitions.js';
 import { TENANT_USER } from './contents.js';
 
-/** A user of the default tenant, with the password of `passwordsOf`. */
+/** A user of the default tenant. */
 export const OWNER = { username: 'dora', password: 'pw' } as const;
 
 const SESSION = { version: 5, clientId: 'fleet-reader', clean: false, expiry: 0xffff_ffff } as const;

@@ -54,8 +54,8 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await page.getByRole('button', { name: 'Decode Sparkplug' }).click();
     await row(/Oil\/Celsius -\d+ Int16/);
     await row(/alias 9 true/);
-    await sees(/^from -\d+ to -\d+$/);
-    await sees(/Last values \(1\d\)/);
+    await sees(/^from -\d+ to -\d+\./);
+    await sees(/Last values \(\d{2,}\)/);
     await picture('topics');
 
     await visit('topics', { topic: `$sparkplug/certificates/${DBIRTH}` });

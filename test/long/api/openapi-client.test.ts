@@ -50,6 +50,7 @@ it.skipIf(lacksProgram('python3'))('openapi-python-client makes a working client
   // The generator cannot read streams.
   expect((generated.stdout + generated.stderr).match(/WARNING.*/g)?.sort()).toEqual([
     expect.stringContaining('GET /api/v1/trace'),
+    expect.stringContaining('POST /api/v1/setup/lock'),
     expect.stringContaining('POST /api/v1/users/import'),
   ]);
 

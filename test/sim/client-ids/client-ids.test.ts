@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest';
+import { Claims } from '../../../src/broker/session-dict/claims.js';
 import { HostLinks, InboundLink } from '../../../src/broker/session-dict/links.js';
 import { BATCH_VERSION } from '../../../src/broker/session-dict/messages.js';
 import { Registrar } from '../../../src/broker/session-dict/registrar.js';
@@ -56,7 +57,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     about: 'a newcomer does not wait until the others have gone',
-    of: SessionDict,
+    of: Claims,
     method: 'claim',
     put: right =>
       function (
@@ -73,7 +74,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     about: 'connections are not registered with their new registrars',
-    of: SessionDict,
+    of: Claims,
     method: 'moveRegistration',
     put: () => () => undefined,
     scenario: 'ids-split',
@@ -129,6 +130,10 @@ const MUTANTS: readonly Mutant[] = [
 
 /** A response with status OK and no messages. */
 const EMPTY_RESPONSE = Uint8Array.of(BATCH_VERSION, 0, 0);
+
+it('each mutant replaces a method that exists', () => {
+  expect(MUTANTS.filter(({ of, method }) => !(method in of.prototype))).toEqual([]);
+});
 
 describe('variants that break a rule are caught', { tags: 'long' }, () => {
   for (const { about, of, method, put, scenario: name } of MUTANTS) {

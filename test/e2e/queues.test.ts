@@ -96,9 +96,11 @@ async function serveEveryKindOfMember(site: Site): Promise<void> {
     const worker = await site.worker(filter, options, qos);
     await site.writer.publish('jobs/a', 'live', { qos: 1 });
     expect(await worker.receiveTexts(4)).toEqual(['0', '1', '2', 'live']);
-    await site.sees('crew', { depth: { messages: 0 } });
+    await site.sees('crew', { members: 1, depth: { messages: 0 } });
     await worker.expectNoMore();
     await worker.disconnect();
+    // Jobs have no order across workers, and the queue hears of the departure later than the client does.
+    await site.sees('crew', { members: 0 });
   }
 }
 

@@ -525,6 +525,7 @@ golden.codes('kind of a queue frame', QUEUE_FRAME);
 
 for (const [name, body] of Object.entries<QueueFrame['body']>({
   status: { kind: QUEUE_FRAME.STATUS, filter: 'jobs/#', window: 7 },
+  'last job': { kind: QUEUE_FRAME.LEAVING, token: 7 },
   departure: { kind: QUEUE_FRAME.LEFT },
   outcome: { kind: QUEUE_FRAME.OUTCOME, token: 7, outcome: OUTCOME.UNFIT, reasonCode: 0x87 },
   job: { kind: QUEUE_FRAME.JOB, token: 7, message: message('jobs/one', 'payload') },

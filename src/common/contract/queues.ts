@@ -9,6 +9,7 @@
  * | LEFT | member | |
  * | OUTCOME | member | u53 token, u8 OUTCOME, u8 reason code |
  * | JOB | runner | u53 token, Message |
+ * | LEAVING | member | u53 token of the last job that has reached it, or 0; LEFT follows |
  *
  * No frame has a reply. A thread has a link to only one mqtt thread of another node, which passes a member's frames on to
  * the runner's thread, and the jobs back. Between these two threads, `relayed` is the peer of the member's thread.
@@ -105,10 +106,11 @@ export const OUTCOME = {
 } as const;
 export type Outcome = (typeof OUTCOME)[keyof typeof OUTCOME];
 
-export const QUEUE_FRAME = { STATUS: 0, LEFT: 1, OUTCOME: 2, JOB: 3 } as const;
+export const QUEUE_FRAME = { STATUS: 0, LEFT: 1, OUTCOME: 2, JOB: 3, LEAVING: 4 } as const;
 
 export type MemberReport =
   | { readonly kind: typeof QUEUE_FRAME.STATUS; readonly filter: string; readonly window: number }
+  | { readonly kind: typeof QUEUE_FRAME.LEAVING; readonly token: number }
   | { readonly kind: typeof QUEUE_FRAME.LEFT }
   | {
       readonly kind: typeof QUEUE_FRAME.OUTCOME;
@@ -133,6 +135,7 @@ export interface QueueFrame {
 export function writeQueueFrame(writer: ByteWriter, { relayed, queue, member, body }: QueueFrame): void {
   writer.u8(body.kind).u53(relayed).text(queue.tenant).text(queue.name).u53(member);
   if (body.kind === QUEUE_FRAME.STATUS) writer.text(body.filter).u16(body.window);
+  else if (body.kind === QUEUE_FRAME.LEAVING) writer.u53(body.token);
   else if (body.kind === QUEUE_FRAME.OUTCOME) writer.u53(body.token).u8(body.outcome).u8(body.reasonCode);
   else if (body.kind === QUEUE_FRAME.JOB) writeMessage(writer.u53(body.token), body.message);
 }
@@ -151,6 +154,8 @@ function readBody(kind: number, reader: ByteReader): QueueFrame['body'] | undefi
   switch (kind) {
     case QUEUE_FRAME.STATUS:
       return { kind, filter: reader.text(), window: reader.u16() };
+    case QUEUE_FRAME.LEAVING:
+      return { kind, token: reader.u53() };
     case QUEUE_FRAME.LEFT:
       return { kind };
     case QUEUE_FRAME.OUTCOME:

@@ -40,6 +40,8 @@ interface Member {
   /** The filter that the queue had when the member's rights were checked. */
   queueFilter?: string | undefined;
   unacknowledged: number;
+  /** The token of the last job that has arrived, or 0. */
+  lastToken: number;
   /** True from a BUSY outcome until the connection has capacity again. */
   isBusy: boolean;
 }
@@ -155,7 +157,16 @@ export class Members implements QueueMembers {
     if (member === undefined) {
       const queue = { tenant: session.tenant.name, name: group.group };
       const id = ++this.lastId;
-      member = { id, queue, session, text, filter: group.filter, unacknowledged: 0, isBusy: false };
+      member = {
+        id,
+        queue,
+        session,
+        text,
+        filter: group.filter,
+        unacknowledged: 0,
+        lastToken: 0,
+        isBusy: false,
+      };
       worker.members.set(text, member);
       this.byId.set(id, member);
     }
@@ -215,6 +226,7 @@ export class Members implements QueueMembers {
     const member = this.byId.get(id);
     // The runner takes the job back when it hears that the member has left.
     if (member?.queue.tenant !== queue.tenant || member.queue.name !== queue.name) return;
+    member.lastToken = token;
     const outcome = this.send(member, token, job);
     if (outcome === OUTCOME.BUSY) {
       member.isBusy = true;
@@ -299,6 +311,7 @@ export class Members implements QueueMembers {
     this.workers.get(member.session)!.members.delete(member.text);
     this.byId.delete(member.id);
     this.busy.delete(member);
+    this.report(member.queue, member.id, { kind: QUEUE_FRAME.LEAVING, token: member.lastToken });
     this.report(member.queue, member.id, { kind: QUEUE_FRAME.LEFT });
   }
 }

@@ -233,7 +233,8 @@ export class JobQueue<J extends Job, Address> {
       return;
     }
     if (member === undefined) return;
-    if (report.kind === QUEUE_FRAME.LEFT) this.remove(member, DISCONNECTED);
+    if (report.kind === QUEUE_FRAME.LEAVING) this.takeBackUnsent(member, report.token);
+    else if (report.kind === QUEUE_FRAME.LEFT) this.remove(member, DISCONNECTED);
     else this.onOutcome(member, report.token, report.outcome, report.reasonCode);
     this.handOut();
   }
@@ -317,6 +318,12 @@ export class JobQueue<J extends Job, Address> {
     if (!member.abandon(token, this.lastToken)) return this.retry(attempt, entry.isSuspect);
     const reason = `the member did not acknowledge it within ${this.rules.ackTimeoutSeconds} s`;
     this.fail(attempt, { reason, isSuspect: true, isBlameless: false });
+  }
+
+  /** The jobs after `lastToken` were still on their way when the member left, so its worker has seen none of them. */
+  private takeBackUnsent(member: Member<J, Address>, lastToken: number): void {
+    member.window = 0;
+    for (const attempt of member.attempts.values()) if (attempt.token > lastToken) this.giveBack(attempt, 0);
   }
 
   private remove(member: Member<J, Address>, failure: Failure): void {

@@ -19,6 +19,22 @@ describe('a queue', () => {
     expect(bench.queue.oldest).toMatchObject({ isUnwanted: false });
   });
 
+  it.each([0, 1])(
+    'blames no job that a leaving member has not received, of which %i had arrived',
+    arrived => {
+      const bench = new Bench({ attemptsMax: 1 });
+      bench.join(1);
+      const jobs = [bench.add(), bench.add(), bench.add()];
+      bench.leave(1, bench.sent[arrived - 1]?.token ?? 0);
+      jobs.push(bench.add());
+      bench.sent.length = 0;
+      bench.join(2);
+      expect([...bench.finished.keys()]).toEqual(jobs.slice(0, arrived));
+      expect(bench.sent.map(({ job }) => jobs.indexOf(job))).toEqual([0, 1, 2, 3].slice(arrived));
+      expect(bench.counts.failedAttempts).toBe(arrived);
+    },
+  );
+
   it('gives up a job that its only member never acknowledges', () => {
     const bench = new Bench();
     bench.join(1);

@@ -84,8 +84,10 @@ export class Bench {
     this.queue.onReport(null, member, { kind: QUEUE_FRAME.STATUS, filter, window });
   }
 
-  leave(member: number): void {
+  /** By default, all jobs have reached the member before it leaves. */
+  leave(member: number, lastToken = Number.MAX_SAFE_INTEGER): void {
     this.members.delete(member);
+    this.queue.onReport(null, member, { kind: QUEUE_FRAME.LEAVING, token: lastToken });
     this.queue.onReport(null, member, { kind: QUEUE_FRAME.LEFT });
   }
 

@@ -287,6 +287,21 @@ it('a worker leaves its queue when it closes, although its last messages still w
   broker.advance(3000);
 });
 
+it('a worker that leaves names the last job that has reached it', () => {
+  const report = vi.fn();
+  const members = openFullQueue(report);
+  const worker = broker.connect();
+  worker.subscribe('$queue/crew', { qos: 1 });
+  const [queue, member] = report.mock.lastCall!;
+  const message = Object.assign(new Message(), { topic: Buffer.from('t'), qos: 1 });
+  members.onJob(queue, member, 7, Publication.of(message));
+  worker.cut();
+  expect(report.mock.calls.slice(-2).map(([, , body]) => body)).toEqual([
+    { kind: QUEUE_FRAME.LEAVING, token: 7 },
+    { kind: QUEUE_FRAME.LEFT },
+  ]);
+});
+
 it('a worker gets no job while its results wait for a sink in such numbers that it would soon go unheard', () => {
   const report = vi.fn();
   const members = openFullQueue(report);

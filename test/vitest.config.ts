@@ -82,8 +82,14 @@ const ALONE = [
 /** Real nodes detect failures three times as fast as in production, unless the caller asks for another scale. */
 const FAST = process.env.SHOALMQ_TIME_SCALE ?? '0.33';
 
+/** The tests start hundreds of nodes and commands, and the compile cache saves an eighth of the CPU time of each start. */
+const envWithRegistry = (timeScale: string) => ({
+  SHOALMQ_TIME_SCALE: timeScale,
+  NODE_COMPILE_CACHE: join(COMMON.root, 'node_modules/.cache/node'),
+});
+
 /** With extra root certificates Node.js takes four times as long to start, and only installs from a registry need them. */
-const env = (timeScale: string) => ({ SHOALMQ_TIME_SCALE: timeScale, NODE_EXTRA_CA_CERTS: '' });
+const env = (timeScale: string) => ({ ...envWithRegistry(timeScale), NODE_EXTRA_CA_CERTS: '' });
 
 const SHARED = { isolate: false, restoreMocks: true };
 /** One more process uses the time in which the leak check of each file waits for a timer of vitest. */
@@ -190,10 +196,10 @@ export default defineConfig({
       project('long', 4, {
         include: inFolder('long'),
         exclude: ALONE,
-        env: { SHOALMQ_TIME_SCALE: '1' },
+        env: envWithRegistry('1'),
         ...ownClusters(3),
       }),
-      project('alone', 5, { include: ALONE, env: { SHOALMQ_TIME_SCALE: '1' }, maxWorkers: 1 }),
+      project('alone', 5, { include: ALONE, env: envWithRegistry('1'), maxWorkers: 1 }),
     ],
   },
 });

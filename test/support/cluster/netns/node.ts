@@ -11,6 +11,7 @@ import type { Settings } from '../../e2e/broker.js';
 import type { AdminTarget } from '../../e2e/cluster-host.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { keysOfShape, usualShape } from '../../e2e/shapes.js';
+import { NODE_FLAGS } from '../../node-flags.js';
 import { withSourceFrames } from '../../source-frames.js';
 import type { Network, Place } from './network.js';
 
@@ -93,7 +94,8 @@ export class NetnsNode implements AdminTarget {
 
   /** Resolves when the node has opened its ports. */
   async start(): Promise<void> {
-    const args = ['netns', 'exec', this.place.namespace, process.execPath, CLI, 'start', ...this.settings];
+    const command = [process.execPath, ...NODE_FLAGS, CLI, 'start', ...this.settings];
+    const args = ['netns', 'exec', this.place.namespace, ...command];
     const env = { ...process.env, ...this.env, SHOALMQ_CLUSTER__KEY: `the secret of ${this.network.bridge}` };
     const child = spawn('ip', args, { stdio: ['ignore', 'pipe', 'pipe'], env });
     this.child = child;

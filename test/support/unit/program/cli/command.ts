@@ -20,7 +20,8 @@ export class RunningCommand {
   private readonly ended: Promise<Outcome>;
 
   constructor(file: string, args: readonly string[], cwd: string, env: NodeJS.ProcessEnv = {}) {
-    this.child = spawn(file, args, { cwd, env: { PATH: process.env.PATH, ...env } });
+    const { PATH, NODE_COMPILE_CACHE } = process.env;
+    this.child = spawn(file, args, { cwd, env: { PATH, NODE_COMPILE_CACHE, ...env } });
     this.child.stdout.setEncoding('utf8').on('data', chunk => (this.stdout += chunk));
     this.child.stderr.setEncoding('utf8').on('data', chunk => (this.stderr += chunk));
     this.ended = once(this.child, 'close').then(([code, signal]) => {

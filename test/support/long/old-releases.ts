@@ -9,8 +9,8 @@ import { join, resolve } from 'node:path';
 import { onTestFinished } from 'vitest';
 import { lacks } from '../requirements.js';
 
-/** Release 0.12.0, the only one whose nodes must run beside those of this commit. `.ci/run` reads this line. */
-export const PREVIOUS_RELEASE = 'a8a4728';
+/** Release 0.13.0, the only one whose nodes must run beside those of this commit. `.ci/run` reads this line. */
+export const PREVIOUS_RELEASE = '3187049';
 
 /** The commit of each release. This commit must open the data that any of them has stored. */
 export const RELEASES = {

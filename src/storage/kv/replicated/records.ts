@@ -46,9 +46,9 @@ export const RECORDS_VERSION = 2;
  * To change the format, raise this number. Write the new format only to ranges whose `Descriptor.version` has reached it,
  * and the previous format to all others. migrate/old-rules.ts lists the versions up to {@link RANGE_VERSION_MIN}.
  *
- * Each change of version 16 has a constant below.
+ * Each change of versions 16 and 17 has a constant below.
  */
-export const RANGE_VERSION = 16;
+export const RANGE_VERSION = 17;
 /** Another user may end an abandoned session, a range applies PASS, and it protects LOCAL sessions (contract/owner.ts). */
 export const OWNER_CHANGE_VERSION = 16;
 /** A status may hold the will of its connection (retain/orphaned-wills.ts). */

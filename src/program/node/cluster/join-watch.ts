@@ -132,10 +132,11 @@ function obstacleOf(state: JoinState, config: JoinWatchOptions['config']): Obsta
       cause: `a new cluster needs ${needed} nodes that store data (${isDefault ? 'a majority of cluster.seeds' : 'cluster.bootstrapExpect'}), and this node sees ${state.founders}`,
       remedy: 'start more of its nodes, or set cluster.bootstrapExpect to a lower number',
     };
-  if (isDefault && !state.hasOtherHosts)
+  if (isDefault && state.canFound && state.founders < 2)
     return {
       cause: 'it founds no cluster alone, because a first start looks like the loss of its disk',
-      remedy: 'start a second node, or start the first one once with --set cluster.bootstrapExpect=1',
+      remedy:
+        'start a second node that stores data, or start the first one once with --set cluster.bootstrapExpect=1',
     };
   return undefined;
 }

@@ -45,6 +45,8 @@ export interface Admission {
 const STORED_PER_PROPOSED = 2;
 /** A key consists of a tenant and a topic, each of which is shorter than 64 KiB. */
 const KEY_BYTES_MAX = 3 * 65_536;
+/** A tenant's stored wills may always take this much, which suffices for about 25,000 small ones. */
+const STORED_WILLS_BYTES = 4 * 1024 * 1024;
 /** The states of a tenant's bridges may always take this much, which suffices for about 25,000 bridges. */
 export const BRIDGE_STATES_BYTES = 4 * 1024 * 1024;
 
@@ -71,22 +73,29 @@ export class Admissions {
     return spareBytes > KEY_BYTES_MAX ? this.fitting.limits : undefined;
   }
 
-  /** Returns whether a request of this size fits, even if it replaces nothing. */
-  hasRoom(
+  /**
+   * Returns whether a request of this size may be stored with its will. Wills use none of the limits on retained messages, and
+   * may take as much again. Near the cluster's limit the replicas decide, and they would count the new will.
+   */
+  hasRoomForWill(
     { tenant, quotas }: SetRequest,
     bytes: number,
     proposer: RangeProposer<RetainCoprocessor>,
   ): boolean {
     const storedBytes = STORED_PER_PROPOSED * bytes;
     if (storedBytes + STORED_PER_PROPOSED * proposer.unappliedBytes > this.leftBytes(proposer)) return false;
-    if (quotas === undefined) return true;
-    const usage = sumOf(proposer.coprocessors.map(({ tenants }) => tenants.byTenant.get(tenant)));
-    return usage.bytes + storedBytes <= quotas.retainedBytesMax;
+    let [ofAll, ofTenant] = [bytes, bytes];
+    for (const { tenants } of proposer.coprocessors) {
+      ofAll += tenants.willBytes;
+      ofTenant += tenants.byTenant.get(tenant)?.willBytes ?? 0;
+    }
+    const tenantMax = Math.max(STORED_WILLS_BYTES, quotas?.retainedBytesMax ?? UNLIMITED);
+    return ofAll <= this.limits.bytesMax && ofTenant <= tenantMax;
   }
 
   private leftBytes(proposer: RangeProposer<RetainCoprocessor>): number {
     let leftBytes = this.limits.bytesMax;
-    for (const { bytes } of proposer.coprocessors) leftBytes -= bytes;
+    for (const { limitedBytes } of proposer.coprocessors) leftBytes -= limitedBytes;
     if (this.limitLeeway !== null && leftBytes >= 0 && proposer.hasAllRanges) this.limitLeeway = null;
     return leftBytes;
   }
@@ -115,7 +124,12 @@ export class Admissions {
     if (hasCapacity || (!isNew && this.fitsLoweredLimit(coprocessors, growth))) return this.fitting;
     // A deduplication id lets only one command take effect, so such a message is decided here.
     if (deduplicationId !== 0) return growth > leftBytes ? 'limit' : this.fitting;
-    return { limits: isNew ? this.limits : { ...this.limits, messagesMax: UNLIMITED }, clearsFirst: true };
+    // The totals of the replicas include the stored wills.
+    const bytesMax = coprocessors.reduce((sum, { tenants }) => sum + tenants.willBytes, this.limits.bytesMax);
+    return {
+      limits: { messagesMax: isNew ? this.limits.messagesMax : UNLIMITED, bytesMax },
+      clearsFirst: true,
+    };
   }
 
   private exceededQuota(
@@ -139,7 +153,9 @@ export class Admissions {
 
   private fitsLoweredLimit(coprocessors: readonly RetainCoprocessor[], growth: number): boolean {
     if (this.limitLeeway === null) return false;
-    const usage = sumOf(coprocessors);
+    const usage = sumOf(
+      coprocessors.map(({ messages, limitedBytes }) => ({ messages, bytes: limitedBytes })),
+    );
     return (this.limitLeeway ??= new Leeway(this.limits.bytesMax, usage.bytes)).allows(usage, growth);
   }
 }

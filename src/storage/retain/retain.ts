@@ -61,7 +61,7 @@ import { LateWills } from './late-wills.js';
 import { OpenWills } from './open-wills.js';
 import { OvertakenNotes } from './overtaken-notes.js';
 import { Scan } from './scan.js';
-import { messageBytesOf, type Setter, setterOf, writeSetter } from './setter.js';
+import { messageBytesOf, type Setter, setterOf, willBytesOf, writeSetter } from './setter.js';
 import { TenantTotals } from './tenant-totals.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
 import { WillHosts } from './will-hosts.js';
@@ -162,6 +162,11 @@ export class RetainCoprocessor implements Coprocessor {
     this.clock = clock;
   }
 
+  /** The bytes that count towards `limits.retainedBytesMax`, which stored wills do not. */
+  get limitedBytes(): number {
+    return this.bytes - this.tenants.willBytes;
+  }
+
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const command = input.u8();
     if (command === RETAIN_COMMAND.SET) this.applySet(readSetLimits(input), input, writer, output);
@@ -225,13 +230,12 @@ export class RetainCoprocessor implements Coprocessor {
     }
     if (fence === undefined || message.payload.length === 0)
       this.noteLateWills(key, message, fence, previous);
-    const previousBytes = previous === undefined ? 0 : key.length + previous.length;
     if (message.payload.length === 0) {
       if (previous === undefined) return STATUS.OK;
       const due = this.dueOf(previous);
+      this.countTopic(tenant, key, previous, undefined);
       this.remove(key, writer);
       if (due >= 0) this.remove(this.dueKey(tenant, due, message.topic), writer);
-      this.countTopic(tenant, key, -1, -previousBytes);
       return STATUS.OK;
     }
     this.value.reset().raw(request.bytes, request.messageAt, request.messageEnd);
@@ -241,19 +245,20 @@ export class RetainCoprocessor implements Coprocessor {
         this.value,
         this.storable(decision.setter!, limits === undefined ? fence!.sentMs : undefined),
       );
-    const newBytes = key.length + this.value.length;
+    const growth = this.value.length + (previous === undefined ? key.length : -previous.length);
     const { messagesMax, bytesMax } = limits ?? NO_LIMITS;
     if (previous === undefined && this.messages >= messagesMax) return STATUS.LIMIT;
-    if (grows && this.bytes + newBytes - previousBytes > bytesMax) return STATUS.LIMIT;
+    if (grows && this.bytes + growth > bytesMax) return STATUS.LIMIT;
     const previousDue = previous === undefined ? -1 : this.dueOf(previous);
     const due = dueOf(message);
-    this.put(key, this.value.view(), writer);
+    const value = this.value.view();
+    this.countTopic(tenant, key, previous, value);
+    this.put(key, value, writer);
     if (fence !== undefined) this.tenants.addStatus(tenant, key);
     if (fence?.will !== undefined) this.willHosts.add(fence.will.host, decision!.replaced?.will?.host);
     if (previousDue >= 0 && previousDue !== due)
       this.remove(this.dueKey(tenant, previousDue, message.topic), writer);
     if (due >= 0 && previousDue !== due) this.put(this.dueKey(tenant, due, message.topic), NO_BYTES, writer);
-    this.countTopic(tenant, key, previous === undefined ? 1 : 0, newBytes - previousBytes);
     return STATUS.OK;
   }
 
@@ -318,7 +323,7 @@ export class RetainCoprocessor implements Coprocessor {
   ): void {
     const value = writeSetter(this.value.reset().raw(stored, 0, messageBytesOf(stored)), setter).view();
     if (compareKeys(value, stored) === 0) return;
-    this.countTopic(tenant, key, 0, value.length - stored.length);
+    this.countTopic(tenant, key, stored, value);
     this.put(key, value, writer);
   }
 
@@ -359,12 +364,11 @@ export class RetainCoprocessor implements Coprocessor {
       .view();
     const value = contains(this.boundary, key) ? writer.get(key) : undefined;
     if (value === undefined) return;
-    const bytes = key.length + value.length;
     const topic = copyOf(kept, prefix + 7);
     const due = this.dueOf(value);
     if (due < 0 || compareKeys(this.dueKey(tenant, due, topic), kept) !== 0) return;
+    this.countTopic(tenant, key, value, undefined);
     this.remove(key, writer);
-    this.countTopic(tenant, key, -1, -bytes);
   }
 
   /**
@@ -389,7 +393,7 @@ export class RetainCoprocessor implements Coprocessor {
       const due = dueOf(message);
       keys.push(copyOf(key));
       if (due >= 0) keys.push(copyOf(this.dueKey(tenant, due, message.topic)));
-      this.countTopic(tenant, key, -1, -(key.length + value.length));
+      this.countTopic(tenant, key, value, undefined);
       return --left > 0;
     });
     for (const key of keys) this.remove(key, writer);
@@ -410,10 +414,19 @@ export class RetainCoprocessor implements Coprocessor {
     return dueKey(this.due, tenant, dueMs, topic).view();
   }
 
-  private countTopic(tenant: string, key: Uint8Array, messages: number, bytes: number): void {
-    if (messages === 0 && bytes === 0) return;
+  /** Counts the change of a topic's value. Call it before the write, which may end the life of `before`. */
+  private countTopic(
+    tenant: string,
+    key: Uint8Array,
+    before: Uint8Array | undefined,
+    after: Uint8Array | undefined,
+  ): void {
+    const messages = Number(after !== undefined) - Number(before !== undefined);
+    const bytes = messages * key.length + (after?.length ?? 0) - (before?.length ?? 0);
+    const willBytes = willBytesOf(after && setterOf(after)) - willBytesOf(before && setterOf(before));
+    if (messages === 0 && bytes === 0 && willBytes === 0) return;
     this.count(messages, bytes);
-    this.tenants.change(tenant, key, messages, bytes);
+    this.tenants.change(tenant, key, messages, bytes, willBytes);
   }
 
   private count(messages: number, bytes: number): void {

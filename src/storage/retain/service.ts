@@ -196,7 +196,7 @@ export class RetainService implements RangeProposerOwner {
   }
 
   get bytes(): number {
-    return this.proposer.coprocessors.reduce((sum, { bytes }) => sum + bytes, this.sys.bytes);
+    return this.proposer.coprocessors.reduce((sum, { limitedBytes }) => sum + limitedBytes, this.sys.bytes);
   }
 
   /** True if lookups are waiting that can be answered now. */
@@ -305,9 +305,9 @@ export class RetainService implements RangeProposerOwner {
     if (proposer.isFull) return this.reply(peer, callId, STATUS.NO_QUORUM);
 
     const request = { tenant, message, messageBytes: messageEnd - messageAt, deduplicationId, quotas };
-    // A will is no reason to refuse its status, and must not exceed a limit either.
+    // A will is no reason to refuse its status.
     const will = set.fence?.will;
-    if (will !== undefined && !this.admissions.hasRoom(request, end - at, proposer))
+    if (will !== undefined && !this.admissions.hasRoomForWill(request, end - at, proposer))
       end -= statusWillBytes(will);
     const admission = this.admissions.decide(request, proposer);
     if (typeof admission === 'string') {
@@ -384,18 +384,18 @@ export class RetainService implements RangeProposerOwner {
     return topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic).view();
   }
 
-  /** Returns the limits of a SET for the range `target`, which are reduced by what the other ranges hold. */
+  /** Returns the limits of a SET for the range `target`, which are reduced by what the other ranges hold, and raised by its own wills. */
   private limitsFor(command: Uint8Array, target: RetainCoprocessor | undefined): RetainLimits {
     let { messagesMax, bytesMax } = this.options.limits;
     if (target !== undefined)
       for (const other of this.proposer.coprocessors) {
         if (other === target) continue;
         messagesMax = Math.max(0, messagesMax - other.messages);
-        bytesMax = Math.max(0, bytesMax - other.bytes);
+        bytesMax = Math.max(0, bytesMax - other.limitedBytes);
       }
     const limits = readSetLimits(this.reader.over(command, 1));
     if (limits.messagesMax !== UNLIMITED) limits.messagesMax = messagesMax;
-    if (limits.bytesMax !== UNLIMITED) limits.bytesMax = bytesMax;
+    if (limits.bytesMax !== UNLIMITED) limits.bytesMax = bytesMax + (target?.tenants.willBytes ?? 0);
     return limits;
   }
 

@@ -10,6 +10,7 @@ import {
   readConnectionStamp,
   readStatusWill,
   type StatusWill,
+  statusWillBytes,
   writeConnectionStamp,
   writeStatusWill,
 } from '../../common/contract/fence.js';
@@ -76,6 +77,11 @@ export function readSetter(reader: ByteReader, publishedAtMs: number): Setter | 
 export function messageBytesOf(value: Uint8Array): number {
   HEAD.read(READER.over(value));
   return HEAD.payloadEnd;
+}
+
+/** Returns the bytes that a will adds to its setter, which include `decidedMs`. */
+export function willBytesOf(setter: Setter | undefined): number {
+  return setter?.will === undefined ? 0 : 8 + statusWillBytes(setter.will);
 }
 
 /** Returns a stored value as a range of version 12 can import it. */

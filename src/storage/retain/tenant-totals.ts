@@ -2,13 +2,15 @@ import type { RetainedPrefixes } from '../../common/contract/retained-prefixes.j
 import type { KvReader } from '../kv/engine/engine.js';
 import { compareKeys, copyOf, KIND_TOPIC, kindAt, tenantOf } from '../kv/keys.js';
 import type { Boundary } from '../kv/kv.js';
-import { setterOf } from './setter.js';
+import { setterOf, willBytesOf } from './setter.js';
 import { isBridgeStateKey } from './sys-topics.js';
 import type { WillHosts } from './will-hosts.js';
 
 export interface Totals {
   messages: number;
   bytes: number;
+  /** The size of the wills that are stored with statuses. It is no part of `bytes`. */
+  willBytes: number;
 }
 
 /** Counting this many entries takes about 2 ms. */
@@ -18,12 +20,14 @@ const STEP_ENTRIES = 2_000; // @tiny 2 16
  * The retained messages of each tenant in one range, in memory. They are counted in short steps after the range has
  * opened, so the totals are too low until then. A change counts only if the steps have passed its key.
  *
- * The states of bridges are counted apart, because they are no data of the tenant. The replicated totals of the range
- * include them, as those of every other release do.
+ * The states of bridges and the stored wills are counted apart, because they must not displace the tenant's messages.
+ * The replicated totals of the range include them, as those of every other release do.
  */
 export class TenantTotals {
   readonly byTenant = new Map<string, Totals>();
   readonly bridgeStatesByTenant = new Map<string, Totals>();
+  /** The size of the stored wills of all tenants. */
+  willBytes = 0;
   /** The keys that are not counted yet, or undefined if there are none. */
   private rest: Boundary | undefined;
   private readonly prefixes: RetainedPrefixes | undefined;
@@ -50,6 +54,7 @@ export class TenantTotals {
     this.willHosts = willHosts;
     this.byTenant.clear();
     this.bridgeStatesByTenant.clear();
+    this.willBytes = 0;
     this.rest = boundary;
   }
 
@@ -68,8 +73,8 @@ export class TenantTotals {
   }
 
   private count(tenant: string, key: Uint8Array, value: Uint8Array): void {
-    this.add(tenant, key, 1, key.length + value.length);
     const setter = (this.prefixes || this.willHosts) && setterOf(value);
+    this.add(tenant, key, 1, key.length + value.length, willBytesOf(setter));
     if (setter !== undefined) this.addStatus(tenant, key);
     if (setter?.will !== undefined) this.willHosts?.add(setter.will.host);
   }
@@ -78,18 +83,21 @@ export class TenantTotals {
     this.prefixes?.addStatus(tenant, key, kindAt(key) + 1);
   }
 
-  change(tenant: string, key: Uint8Array, messages: number, bytes: number): void {
+  /** `bytes` includes `willBytes`. */
+  change(tenant: string, key: Uint8Array, messages: number, bytes: number, willBytes = 0): void {
     if (this.rest === undefined || compareKeys(key, this.rest.start) < 0)
-      this.add(tenant, key, messages, bytes);
+      this.add(tenant, key, messages, bytes, willBytes);
   }
 
-  private add(tenant: string, key: Uint8Array, messages: number, bytes: number): void {
+  private add(tenant: string, key: Uint8Array, messages: number, bytes: number, willBytes: number): void {
     if (messages > 0) this.prefixes?.add(tenant, key, kindAt(key) + 1);
     const byTenant = isBridgeStateKey(key) ? this.bridgeStatesByTenant : this.byTenant;
     let totals = byTenant.get(tenant);
-    if (totals === undefined) byTenant.set(tenant, (totals = { messages: 0, bytes: 0 }));
+    if (totals === undefined) byTenant.set(tenant, (totals = { messages: 0, bytes: 0, willBytes: 0 }));
     totals.messages += messages;
-    totals.bytes += bytes;
+    totals.bytes += bytes - willBytes;
+    totals.willBytes += willBytes;
+    this.willBytes += willBytes;
     if (totals.messages === 0) byTenant.delete(tenant);
   }
 }

@@ -65,6 +65,9 @@ static const char help[] =
     "                            moment a message was due. For idle: new connections/s\n"
     "  --filters-per-packet N (1)    --wild PERCENT (0) of filters with a '+'   --prime N (500, see idle)\n"
     "  --topics-each N           for fan-in, shared and persistent: each publisher uses N topics in turn, like a gateway\n"
+    "  --suffix                  for fan-in, shared and persistent: each topic ends with the level /state\n"
+    "  --offline                 the subscribers keep their sessions, and leave before the first message. A message\n"
+    "                            counts as delivered when it is acknowledged\n"
     "  --properties              a content type and a user property in each message; needs --version 5\n"
     "  --expiry                  each message expires after an hour; needs --version 5\n"
     "  --publisher-aliases       a publisher names its only topic once, and then by an alias; needs --version 5\n"
@@ -94,7 +97,7 @@ enum {
   OPTION_RATE, OPTION_FILTERS, OPTION_FILTERS_PER_PACKET, OPTION_WILD, OPTION_RETAINED, OPTION_PRIME, OPTION_ORDERED,
   OPTION_PERSISTENT_SUBSCRIBERS, OPTION_PERSISTENT_PUBLISHERS, OPTION_TOPICS, OPTION_ONCE, OPTION_KEEP, OPTION_CHURN,
   OPTION_SLOW, OPTION_SEGMENT, OPTION_BY_THREAD, OPTION_TOPICS_EACH, OPTION_RETAIN, OPTION_PROPERTIES, OPTION_ALIASES,
-  OPTION_EXPIRY, OPTION_PUBLISHER_ALIASES,
+  OPTION_EXPIRY, OPTION_PUBLISHER_ALIASES, OPTION_SUFFIX, OPTION_OFFLINE,
   OPTION_WARMUP, OPTION_SECONDS, OPTION_DRAIN, OPTION_SETTLE, OPTION_STALL, OPTION_HUMAN, OPTION_HELP,
 };
 
@@ -133,6 +136,8 @@ static const struct option long_options[] = {
     {"persistent-publishers", 0, 0, OPTION_PERSISTENT_PUBLISHERS},
     {"topics", 1, 0, OPTION_TOPICS},
     {"topics-each", 1, 0, OPTION_TOPICS_EACH},
+    {"suffix", 0, 0, OPTION_SUFFIX},
+    {"offline", 0, 0, OPTION_OFFLINE},
     {"retain", 0, 0, OPTION_RETAIN},
     {"aliases", 0, 0, OPTION_ALIASES},
     {"publisher-aliases", 0, 0, OPTION_PUBLISHER_ALIASES},
@@ -219,6 +224,8 @@ static void apply(struct options *o, int option, const char *name) {
     case OPTION_PERSISTENT_PUBLISHERS: o->persistent_publishers = true; break;
     case OPTION_TOPICS: o->topics = whole(name, optarg, 1, 100000000); break;
     case OPTION_TOPICS_EACH: o->topics_each = whole(name, optarg, 1, 1 << 4 * ITEM_DIGITS); break;
+    case OPTION_SUFFIX: o->suffix = "/state"; break;
+    case OPTION_OFFLINE: o->offline = o->persistent_subscribers = true; break;
     case OPTION_RETAIN: o->retain = true; break;
     case OPTION_ALIASES: o->aliases = true; break;
     case OPTION_PUBLISHER_ALIASES: o->publisher_aliases = true; break;
@@ -284,6 +291,9 @@ static void set_defaults(struct options *o) {
 static void check_topics(const struct options *o) {
   bool has_wildcard = o->scenario == SCENARIO_FAN_IN || o->scenario == SCENARIO_SHARED || o->scenario == SCENARIO_PERSISTENT;
   if (o->topics_each && !has_wildcard) die("--topics-each: want the scenario fan-in, shared or persistent");
+  if (*o->suffix && !has_wildcard) die("--suffix: want the scenario fan-in, shared or persistent");
+  if (o->offline && (o->window_by != WINDOW_BY_ACKS || has_many_topics(o)))
+    die("--offline: want --qos 1 or 2, --window-by acks, and neither the scenario topics nor fleet");
   if (o->aliases && o->version != 5) die("--aliases: want --version 5");
   if (o->properties && o->version != 5) die("--properties: want --version 5");
   if (o->expiry && o->version != 5) die("--expiry: want --version 5");
@@ -298,7 +308,7 @@ static void check_topics(const struct options *o) {
 
 void options_parse(struct options *o, int count, char **arguments) {
   *o = (struct options){
-      .host = "127.0.0.1", .ws_path = "/mqtt", .version = 4, .qos = -1, .subscriber_qos = -1, .payload = 64,
+      .host = "127.0.0.1", .ws_path = "/mqtt", .suffix = "", .version = 4, .qos = -1, .subscriber_qos = -1, .payload = 64,
       .window = 64, .connect_burst = 200, .filters = 100000, .filters_per_packet = 1, .retained = 100000,
       .prime = 500, .topics = 200000, .warmup_s = 2, .seconds = 5, .drain_s = 10, .settle_s = 3, .stall_s = 1,
   };

@@ -38,7 +38,8 @@ struct options {
   int version, qos, subscriber_qos;
   struct numbers ports, pids, subscriber_ports; /* of the broker, or of its nodes */
   bool tls, websocket, ws_batch, human, by_thread, ordered, once, keep, persistent_subscribers, persistent_publishers;
-  bool retain, properties, expiry, aliases, publisher_aliases;
+  bool retain, properties, expiry, aliases, publisher_aliases, offline;
+  const char *suffix; /* the end of each topic; may be empty */
   uint32_t publishers, subscribers, connections, window, payload, sources, connect_burst, keep_alive_s;
   uint32_t filters, filters_per_packet, wild_percent, retained, prime, topics, topics_each, slow_percent, segment;
   enum window_by window_by;

@@ -50,7 +50,7 @@ void topics_change(const struct options *o, uint32_t publisher, uint64_t sequenc
 }
 
 void topics_change_item(const struct options *o, uint64_t sequence, uint8_t *end) {
-  put_hex(end - ITEM_DIGITS, ITEM_DIGITS, sequence % o->topics_each);
+  put_hex(end - strlen(o->suffix) - ITEM_DIGITS, ITEM_DIGITS, sequence % o->topics_each);
 }
 
 uint32_t topics_receiver(const struct options *o, uint32_t publisher, uint64_t sequence) {

@@ -130,6 +130,7 @@ static void on_acked(struct client *client, enum mqtt_type type, uint16_t id, ui
     traffic.counts.unknown_acks++;
     return;
   }
+  if (traffic.options->offline && traffic.phase == PHASE_MEASURE && type != MQTT_PUBREC) traffic.received_measured += publisher->fan;
   enqueue(publisher);
 }
 
@@ -198,10 +199,11 @@ static bool has_one_topic(const struct options *o) {
 }
 
 static void topic_of(char *out, size_t size, uint32_t number) {
-  if (has_many_topics(traffic.options)) topics_first(traffic.options, number, out);
-  else if (has_one_topic(traffic.options)) snprintf(out, size, "b/%08x", traffic.options->run_id);
-  else if (traffic.options->topics_each) snprintf(out, size, "b/%08x/%u/%0*d", traffic.options->run_id, number, ITEM_DIGITS, 0);
-  else snprintf(out, size, "b/%08x/%u", traffic.options->run_id, number);
+  const struct options *o = traffic.options;
+  if (has_many_topics(o)) topics_first(o, number, out);
+  else if (has_one_topic(o)) snprintf(out, size, "b/%08x", o->run_id);
+  else if (o->topics_each) snprintf(out, size, "b/%08x/%u/%0*d%s", o->run_id, number, ITEM_DIGITS, 0, o->suffix);
+  else snprintf(out, size, "b/%08x/%u%s", o->run_id, number, o->suffix);
 }
 
 static void filter_of(char *out, size_t size, uint32_t number) {
@@ -209,8 +211,8 @@ static void filter_of(char *out, size_t size, uint32_t number) {
   const char *levels = o->topics_each ? "+/+" : "+";
   if (has_one_topic(o) || o->scenario == SCENARIO_PAIRS) topic_of(out, size, number);
   else if (o->scenario == SCENARIO_SHARED)
-    snprintf(out, size, "%s/g%08x/b/%08x/%s", o->ordered ? "$oshare" : "$share", o->run_id, o->run_id, levels);
-  else snprintf(out, size, "b/%08x/%s", o->run_id, levels);
+    snprintf(out, size, "%s/g%08x/b/%08x/%s%s", o->ordered ? "$oshare" : "$share", o->run_id, o->run_id, levels, o->suffix);
+  else snprintf(out, size, "b/%08x/%s%s", o->run_id, levels, o->suffix);
 }
 
 static void subscribe_to_topics(struct client *client) {
@@ -307,6 +309,7 @@ static uint64_t total_distinct(void) {
 }
 
 static uint64_t total_expected(void) {
+  if (traffic.options->offline) return 0;
   return total_sent() * (traffic.meeting == MEET_ALL ? traffic.options->subscribers : 1);
 }
 
@@ -422,6 +425,7 @@ void traffic_run(const struct options *options) {
   open_publishers();
   if (options->churn > 0) fleet_open(&traffic.loop, &traffic.churn.client, 1, options->subscribers + options->publishers, false);
   subscribe_all();
+  if (options->offline) fleet_close(traffic.subscribers, options->subscribers, false);
   bool broadcasts = options->scenario == SCENARIO_BROADCAST;
   if (broadcasts) prepare_broadcast();
   for (uint32_t i = 0; i < options->subscribers; i++)

@@ -78,6 +78,11 @@ const WITH_NATS: readonly TargetName[] = [...BROKERS, 'nats'];
 
 const DELIVERIES = { metric: 'deliveriesPerSecond', label: 'deliveries/s' } as const;
 const CPU = { metric: 'broker.cpuUsPerMessage', label: 'CPU µs/message', bound: 'at-most' } as const;
+const COLLECTIONS = {
+  metric: 'fullCollectionsPerSecond',
+  label: 'full collections/s',
+  bound: 'at-most',
+} as const;
 
 function overMosquitto(value: number): Goal {
   return { ...DELIVERIES, against: { kind: 'target', target: 'mosquitto' }, bound: 'at-least', value };
@@ -360,7 +365,7 @@ function backend(size: string, publishers: number, bytes: number): Row {
     goals: [overMosquitto(1)],
     figures: [
       CPU,
-      { metric: 'fullCollectionsPerSecond', label: 'full collections/s', bound: 'at-most' },
+      COLLECTIONS,
       { metric: 'flushedMbPerSecond', label: 'MB/s of the disk alone', bound: 'at-least' },
     ],
   };
@@ -514,6 +519,66 @@ const DEVICE_ROWS: readonly Row[] = [
     figures: [{ metric: 'latencyUs.p50', label: 'median µs', bound: 'at-most' }],
   }),
 ];
+
+/** Three nodes on a few cores need this many seconds to compile their code. */
+export const CLUSTER_WARMUP_SECONDS = 30;
+
+const STORING_FIGURES: readonly Figure[] = [
+  CPU,
+  { metric: 'broker.diskBytesPerMessage', label: 'disk bytes/message', bound: 'at-most' },
+  COLLECTIONS,
+];
+
+const RETAINING_GATEWAYS = `fan-in -P 50 --window 64 ${GATEWAYS} --payload 200 --retain`;
+const LARGE_MESSAGES = 'persistent -P 100 --window 4 --payload 16000';
+
+const STORING_LOADS = [
+  ['retained', '50 gateways retain 20,000 topics such as a/17', RETAINING_GATEWAYS],
+  ['states', '50 gateways retain 20,000 topics such as a/17/state', `${RETAINING_GATEWAYS} --suffix`],
+  [
+    'device-states',
+    '5,000 devices retain one topic each',
+    'fan-in -P 5000 --window 1 --payload 200 --retain --suffix',
+  ],
+  [
+    'gateways',
+    '50 gateways → 1 persistent session',
+    `persistent -P 50 --window 64 ${GATEWAYS} --payload 200`,
+  ],
+  ['members', '5,000 devices → four persistent members', `${DEVICES} --window 1`],
+  ['16k', '100 publishers of 16 kB → 1 persistent session', LARGE_MESSAGES],
+  [
+    '16k-offline',
+    '100 publishers of 16 kB → 1 offline session',
+    `${LARGE_MESSAGES} --offline --window-by acks`,
+  ],
+] as const;
+
+/** Each load is stored by a standalone node, and by three nodes with three replicas. */
+const STORING_ROWS: readonly Row[] = STORING_LOADS.flatMap(([name, title, load]): Row[] => {
+  const [scenario, ...options] = load.split(' ');
+  const rateMin = load.startsWith(LARGE_MESSAGES) ? 5_000 : 20_000;
+  const alone: Row = {
+    ...ALONE,
+    name: `storing-alone-${name}`,
+    title,
+    load: [scenario!, '--qos', '1', '--window-by', 'both', ...options],
+    transport: 'tcp',
+    isDiskBound: true,
+    goals: [{ ...DELIVERIES, against: { kind: 'number' }, bound: 'at-least', value: rateMin }],
+    figures: STORING_FIGURES,
+  };
+  const cluster = { name: `storing-nodes-${name}`, title: `${title}, three nodes`, nodes: 3 };
+  return [
+    alone,
+    {
+      ...alone,
+      ...cluster,
+      warmupMin: CLUSTER_WARMUP_SECONDS,
+      goals: [{ ...ownTcp(alone.name), value: 0.25 }],
+    },
+  ];
+});
 
 const FAN_OUT_LOAD = ['fan-out', '-S', '1000', '--window', '64'];
 
@@ -679,6 +744,7 @@ export const ROWS: readonly Row[] = [
   storedPairs('stored-both-q1', 'subscribers and publishers', 1, '--persistent-publishers'),
   storedPairs('stored-both-q2', 'subscribers and publishers', 2, '--persistent-publishers'),
   ...BACKEND_ROWS,
+  ...STORING_ROWS,
   ...COMMIT_ROWS,
   idle('tcp', 4 * 1024),
   {

@@ -12,28 +12,38 @@ import { describeMachine, machineLine } from '../machine.js';
 import { faults, measure } from '../measurement.js';
 import { positive } from '../options.js';
 import { alignedTable, formatNumber } from '../report.js';
-import { type Row, SESSIONS, type Session, type TargetName, TRANSPORTS } from '../scenarios.js';
+import { CLUSTER_WARMUP_SECONDS, type Row, type TargetName, TRANSPORTS } from '../scenarios.js';
 import { median, metric } from '../statistics.js';
 import { buildNative } from '../targets.js';
-import { drawLoad } from './loads.js';
+import { drawLoad, type Family, SUBSCRIBERS } from './loads.js';
 
-interface Options {
+interface Options extends Family {
   readonly flashmq?: string;
   readonly with?: string;
   readonly seed: string;
   readonly shapes: number;
-  readonly sessions: Session;
+  readonly nodes?: number;
   readonly load?: string;
   readonly together: boolean;
   readonly rounds: number;
   readonly seconds: number;
-  readonly warmup: number;
+  readonly warmup?: number;
 }
 
-/** Deliveries per second, and the broker's microseconds of CPU time for each. Both are NaN without a correct run. */
-interface Figures {
-  readonly rate: number;
-  readonly cpuUs: number;
+/** The figures of a run, by their paths in its result. CPU time and written bytes are those of one delivery. */
+const METRICS = {
+  rate: 'deliveriesPerSecond',
+  cpuUs: 'broker.cpuUsPerMessage',
+  diskBytes: 'broker.diskBytesPerMessage',
+  collections: 'fullCollectionsPerSecond',
+} as const;
+const NAMES = Object.keys(METRICS) as (keyof typeof METRICS)[];
+
+/** All are NaN without a correct run. */
+type Figures = Readonly<Record<keyof typeof METRICS, number>>;
+
+function figuresBy(figure: (name: keyof Figures) => number): Figures {
+  return Object.fromEntries(NAMES.map(name => [name, figure(name)])) as Figures;
 }
 
 interface Comparison {
@@ -47,6 +57,8 @@ interface Side {
   readonly noDelay?: boolean;
 }
 
+const WARMUP_SECONDS = 3;
+
 const FLASHMQ: readonly Side[] = [
   { target: 'flashmq' },
   { target: 'flashmq-1' },
@@ -56,27 +68,32 @@ const FLASHMQ: readonly Side[] = [
 async function run(load: string, { target, noDelay = false }: Side, options: Options): Promise<Figures> {
   const words = load.trim().split(/\s+/);
   const transport = TRANSPORTS.find(name => words.includes(`--${name}`)) ?? 'tcp';
-  const row: Row = { name: load, title: load, load: words, transport, targets: [target], goals: [] };
+  const { nodes, seconds, warmup = nodes === undefined ? WARMUP_SECONDS : CLUSTER_WARMUP_SECONDS } = options;
+  const row: Row = {
+    name: load,
+    title: load,
+    load: words,
+    transport,
+    targets: [target],
+    goals: [],
+    // Both sides would count each other's collections.
+    isDiskBound: !options.together,
+    ...(nodes === undefined ? {} : { nodes }),
+  };
   const variant = { flashmq: options.flashmq, noDelay, root: target === 'other' ? options.with : undefined };
-  const outcome = await measure(
-    row,
-    target,
-    { warmupSeconds: options.warmup, seconds: options.seconds },
-    variant,
-  );
+  const outcome = await measure(row, target, { warmupSeconds: warmup, seconds }, variant);
   const isCorrect = outcome.kind === 'measured' && faults(outcome.result) === 0;
   if (!isCorrect) {
     const reason = outcome.kind === 'failed' ? outcome.reason : `${faults(outcome.result)} faults`;
     process.stderr.write(`  ${target}: ${reason}\n`);
     if (target === 'shoalmq') process.exitCode = 1;
   }
-  const figure = (name: string) => (isCorrect ? metric(outcome.result, name) : undefined) ?? Number.NaN;
-  return { rate: figure('deliveriesPerSecond'), cpuUs: figure('broker.cpuUsPerMessage') };
+  return figuresBy(name => (isCorrect ? metric(outcome.result, METRICS[name]) : undefined) ?? Number.NaN);
 }
 
 function medianOf(runs: readonly Figures[]): Figures {
-  if (runs.some(({ rate }) => Number.isNaN(rate))) return { rate: Number.NaN, cpuUs: Number.NaN };
-  return { rate: median(runs.map(({ rate }) => rate)), cpuUs: median(runs.map(({ cpuUs }) => cpuUs)) };
+  const hasFailed = runs.some(({ rate }) => Number.isNaN(rate));
+  return figuresBy(name => (hasFailed ? Number.NaN : median(runs.map(run => run[name]))));
 }
 
 async function compare(load: string, options: Options): Promise<Comparison> {
@@ -96,12 +113,13 @@ const cpuRatio = ({ own, peer }: Comparison): number => own.cpuUs / peer.cpuUs;
 const formatRatio = (ratio: number): string => (Number.isNaN(ratio) ? 'failed' : ratio.toFixed(2));
 
 function report(comparisons: readonly Comparison[]): string {
-  const head = ['rate ×', 'CPU ×', 'deliveries/s', "peer's", 'µs of CPU', "peer's", 'to run it alone'];
+  const labels = ['deliveries/s', 'µs of CPU', 'disk bytes', 'full collections/s'];
+  const head = ['rate ×', 'CPU ×', ...labels.flatMap(label => [label, "peer's"]), 'to run it alone'];
   const rows = comparisons
     .toSorted((a, b) => (rateRatio(a) || 0) - (rateRatio(b) || 0))
     .map(one => [
       ...[rateRatio(one), cpuRatio(one)].map(formatRatio),
-      ...[one.own.rate, one.peer.rate, one.own.cpuUs, one.peer.cpuUs].map(formatNumber),
+      ...NAMES.flatMap(name => [one.own[name], one.peer[name]]).map(formatNumber),
       `--load '${one.load}'`,
     ]);
   const compared = comparisons.filter(one => !Number.isNaN(rateRatio(one)));
@@ -130,13 +148,22 @@ function parse(args: readonly string[]): Options {
     )
     .option('--shapes <n>', 'the number of shapes', positive, 40)
     .addOption(
-      new Option('--sessions <kind>', "the subscribers' sessions").choices(SESSIONS).default('clean'),
+      new Option('--sessions <kind>', "the subscribers' sessions").choices(SUBSCRIBERS).default('clean'),
+    )
+    .option('--payload-max <bytes>', 'the largest payload, such as 200000', positive, 3_000)
+    .option('--retain', 'every shape has RETAIN', false)
+    .addOption(
+      new Option('--nodes <n>', 'a cluster of this size, whose nodes all have clients')
+        .argParser(positive)
+        .conflicts('flashmq'),
     )
     .addOption(
       new Option('--load <arguments>', 'one shape alone, as arguments of the load generator').conflicts([
         'seed',
         'shapes',
         'sessions',
+        'payloadMax',
+        'retain',
       ]),
     )
     .addOption(
@@ -146,7 +173,11 @@ function parse(args: readonly string[]): Options {
     )
     .option('--rounds <n>', 'runs of each shape on each side', positive, 1)
     .option('--seconds <s>', 'measured seconds of a run', positive, 1.5)
-    .option('--warmup <s>', "ShoalMQ's seconds before them", positive, 3)
+    .option(
+      '--warmup <s>',
+      `ShoalMQ's seconds before them (default: ${WARMUP_SECONDS}, or ${CLUSTER_WARMUP_SECONDS} for a cluster)`,
+      positive,
+    )
     .parse(args, { from: 'user' });
   const options = command.opts<Options>();
   if (options.flashmq === undefined && options.with === undefined)
@@ -162,7 +193,7 @@ export async function measureSweep(args: readonly string[]): Promise<void> {
   if (options.load === undefined) process.stdout.write(`--seed ${seed} --sessions ${sessions}\n`);
   const loads =
     options.load === undefined
-      ? Array.from({ length: shapes }, (_, index) => drawLoad(seed, index, sessions))
+      ? Array.from({ length: shapes }, (_, index) => drawLoad(seed, index, options))
       : [options.load];
   const comparisons: Comparison[] = [];
   for (const load of loads) {

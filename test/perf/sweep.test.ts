@@ -1,9 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import { SESSIONS, type Session } from '../../perf/scenarios.js';
-import { drawLoad } from '../../perf/sweep/loads.js';
+import { drawLoad, type Family, SUBSCRIBERS } from '../../perf/sweep/loads.js';
 
-const draw = (seed: string, sessions: Session) =>
-  Array.from({ length: 200 }, (_, index) => drawLoad(seed, index, sessions));
+const draw = (seed: string, sessions: Family['sessions'], more: Partial<Family> = {}) =>
+  Array.from({ length: 200 }, (_, index) =>
+    drawLoad(seed, index, { sessions, payloadMax: 3_000, retain: false, ...more }),
+  );
 const numberOf = (load: string, option: string) => Number(load.split(` ${option} `)[1]!.split(' ')[0]);
 
 describe('the shapes of a sweep', () => {
@@ -12,10 +13,10 @@ describe('the shapes of a sweep', () => {
     expect(new Set([...draw('a', 'clean'), ...draw('b', 'clean')]).size).toBe(400);
   });
 
-  it.each(SESSIONS)('vary every option for %s sessions', sessions => {
+  it.each(SUBSCRIBERS)('vary every option for %s sessions', sessions => {
     const loads = draw('a', sessions);
     const options =
-      'topics-each properties expiry aliases publisher-aliases retain persistent-publishers tls ws';
+      'topics-each properties expiry aliases publisher-aliases retain suffix persistent-publishers tls ws';
     for (const word of [
       'fan-in',
       'fan-out',
@@ -25,6 +26,12 @@ describe('the shapes of a sweep', () => {
       ...options.split(' ').map(name => `--${name}`),
     ])
       expect(new Set(loads.map(load => load.includes(word))).size, word).toBe(2);
+  });
+
+  it('reach the largest payload also if every message is retained and queued', () => {
+    const loads = draw('a', 'offline', { payloadMax: 200_000, retain: true });
+    expect(loads.filter(load => load.includes('--retain') && load.includes('--offline'))).toEqual(loads);
+    expect(Math.max(...loads.map(load => numberOf(load, '--payload')))).toBeGreaterThan(100_000);
   });
 
   it('have at least 200 stored messages in flight for persistent sessions', () => {

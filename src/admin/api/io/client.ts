@@ -198,7 +198,15 @@ export async function* streamAdmin<T>(
   }
 }
 
-function send(
+/** A request that has timed out has not been carried out (RFC 9110, 15.5.9). A node that pauses can cause that itself. */
+async function send(port: AdminPort, request: HttpRequest, signal: AbortSignal): Promise<IncomingMessage> {
+  const response = await sendOnce(port, request, signal);
+  if (response.statusCode !== 408) return response;
+  response.destroy();
+  return sendOnce(port, request, signal);
+}
+
+function sendOnce(
   { url, token, certificate, scope = '' }: AdminPort,
   { method, path, body, headers: conditions }: HttpRequest,
   signal: AbortSignal,

@@ -79,6 +79,20 @@ describe('shoalmq', () => {
     expect([paths, stdout]).toEqual([[`${prefix}/api/v1/login-links`], `${origin}${prefix}/#login=1\n`]);
   });
 
+  it('repeats a request that has timed out in a node that paused', async () => {
+    const statuses = [408, 200];
+    const node = createServer((_, response) => {
+      response
+        .writeHead(statuses.shift()!, { Connection: 'close' })
+        .end('{"path": "/#login=1", "validSeconds": 900}');
+    }).listen(0, '127.0.0.1');
+    onTestFinished(async () => void (await once(node.close(), 'close')));
+    await once(node, 'listening');
+    const url = `http://127.0.0.1:${(node.address() as AddressInfo).port}`;
+    writeFileSync(join(directory, 'key'), 'name:Zk3vQ0m8rT1yXw5bZk3vQ0m8rT1yXw5b');
+    expect((await run(['dashboard', '--url', url, '--token-file', 'key'])).stdout).toBe(`${url}/#login=1\n`);
+  });
+
   it('takes units in the settings of tenants, queues and balancers', async () => {
     // No node runs, so a command whose arguments are accepted fails only when it looks for one.
     const isAccepted = async (line: string) =>

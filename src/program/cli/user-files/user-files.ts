@@ -23,8 +23,8 @@ export interface ImportedUsers {
 
 const GZIP = '1f8b';
 const WORKBOOKS = ['504b0304', 'd0cf11e0'];
-/** A comment or a Markdown fence in front of JSON is reported as a fault of JSON, and not of CSV. */
-const JSON_START = /^\s*((\/\/|```).*\n\s*)?[[{]/;
+/** A comment in front of JSON is reported as a fault of JSON, and not of CSV. */
+const JSON_START = /^\s*(\/\/.*\n\s*)?[[{]/;
 const ERRORS_SHOWN_MAX = 10;
 
 /** @throws ShoalError SHOAL_AUTH_FILE, which names the bad rows. */
@@ -71,6 +71,10 @@ function parse(bytes: Buffer): UserFile {
   if (magic.startsWith(GZIP)) return readEmqxArchive(bytes);
   if (WORKBOOKS.includes(magic)) throw fileError('the file is a workbook: save it as "CSV UTF-8"');
   const text = writtenText(bytes);
+  if (text.trimStart().startsWith('```'))
+    throw fileError(
+      'the file begins with a code fence of Markdown: remove that line, and the fence at the end',
+    );
   return readPasswordFile(text) ?? (JSON_START.test(text) ? readJson(text) : readCsv(text));
 }
 

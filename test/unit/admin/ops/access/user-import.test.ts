@@ -65,6 +65,13 @@ describe('a file of users', () => {
     expect(message).not.toContain(SHA256.slice(2));
   });
 
+  it.each([`${HEADER}ann,${SHA256},c`, '[]'])(
+    'is refused inside a code fence of Markdown: %#',
+    async text => {
+      await expect(read(`\`\`\`\n${text}\n\`\`\`\n`)).rejects.toThrow('code fence of Markdown');
+    },
+  );
+
   it.each([
     [{}, '--hash'],
     [{ hash: 'sha256' }, '--salt'],

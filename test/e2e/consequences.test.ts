@@ -41,9 +41,9 @@ devices: { rules: [{ tenant: acme, prefix: lamp, periodSeconds: 1h }] }
 archive: { tenants: [{ tenant: acme, filters: [data] }] }
 `;
 
-function run(line: string, input = '') {
+function run(line: string, input = '', ...rules: string[]) {
   const node = ['--set', `node.dataDir=${broker.settings()['node.dataDir']}`];
-  return runInProcess([...line.split(' '), ...node], broker.dataDir, input);
+  return runInProcess([...line.split(' '), ...rules, ...node], broker.dataDir, input);
 }
 
 async function applied(text: string, options = '--prune --yes --force'): Promise<string> {
@@ -177,7 +177,7 @@ describe.each(SETTINGS.map(setting => [setting.record.name, setting] as const))(
           .body.consequences;
         const what = JSON.stringify([change, consequences]);
         const lists = (wanted: Consequence['kind']) => consequences.some(one => one.kind === wanted);
-        if (consequences.length > 0)
+        if (consequences.some(({ isStated }) => !isStated))
           expect(await api.status('POST /api/v1/setup/change?accept=', change), what).toBe(409);
         expect(await dataOf(), what).toEqual(before);
 
@@ -237,6 +237,20 @@ describe('consent', () => {
     expect(await applied(SETUP)).toBe('there are no differences\n');
   });
 
+  it('is not needed to add a denial, or an exception to a final denial of everything', async () => {
+    const [worksForAnn] = await prepare();
+    expect(await run('acl set --tenant acme --user ann', '', 'deny all a/1')).toMatchObject({
+      code: 0,
+      stderr: expect.stringContaining('lock out 1 connected client, such as lamp'),
+    });
+    await eventually(async () => expect(await worksForAnn()).toBe(false));
+    await applied(SETUP.replace("'allow all c/#'", "$&, 'deny all #'"));
+    expect((await run('acl set --tenant acme --user eve', '', 'allow publish e/#')).code).toBe(0);
+    expect(
+      (await run('acl set --tenant acme --user eve', '', 'allow publish e/#', 'allow all a/#')).code,
+    ).toBe(1);
+  });
+
   it('is needed for a source that comes before the stored denials', async () => {
     await applied(SETUP);
     const links = [{ kind: 'http', url: 'http://127.0.0.1:1' }, { kind: 'rules' }];
@@ -252,26 +266,46 @@ describe('consent', () => {
 });
 
 describe('apply', () => {
-  it('prunes only the users that it has created, and says what the file lacks', async () => {
+  it('prunes the users that a file has listed, and names the others', async () => {
     await applied(SETUP);
     await api.send('POST /api/v1/users/import', {
-      users: [{ tenant: 'acme', name: 'imported', hash: HASH }],
+      users: ['imported', 'equal', 'other'].map(name => ({ tenant: 'acme', name, hash: HASH })),
     });
+    const withEqual = SETUP.replace('users: [', '$&{ tenant: acme, name: equal, password: sesame }, ');
+    expect(await applied(withEqual, '--check')).toBe('there are no differences\n');
+    await applied(withEqual, '--yes');
     await api.send('PUT /api/v1/users/bob?tenant=acme', { password: 'changed' });
     await applied(
-      SETUP.replace('users: [', `$&{ tenant: acme, name: imported, hash: '${OTHER_HASH}' }, `),
+      SETUP.replace('users: [', `$&{ tenant: acme, name: other, hash: '${OTHER_HASH}' }, `),
       '--yes',
     );
     const file = SETUP.replace(/^users: .*/m, 'users: []');
     expect(await applied(file, '--check')).toBe(
-      'there are no differences, except 2 stored settings that the file lacks\n',
+      'there are no differences, except 4 stored settings that the file lacks\n',
     );
-    expect((await run('apply - --prune', file)).stdout).toContain(
-      'stops working for 2 users in the tenant "acme": ann, bob',
-    );
+    expect(await run('apply - --prune', file)).toMatchObject({
+      stdout: expect.stringContaining(
+        'stops working for 4 users in the tenant "acme": ann, bob, equal, other',
+      ),
+      stderr: expect.stringMatching(/--prune keeps 1 stored user .*"imported"/),
+    });
     await applied(file);
     expect((await get('users')).items).toMatchObject([{ name: 'imported' }]);
     expect((await run('apply -', 'users: []')).stderr).toBe('');
+  });
+
+  it('says that users have no effect only if that holds after its last change', async () => {
+    await applied('{}');
+    const withoutChain = SETUP.replace(/^auth.*/m, '');
+    for (const [file, options, warns] of [
+      [SETUP, '--dry-run', false],
+      [withoutChain, '--dry-run', true],
+      [SETUP, '--yes --force', false],
+      [withoutChain.replace(HASH, OTHER_HASH), '--prune --yes --force', true],
+    ] as const)
+      expect((await run(`apply - ${options}`, file)).stderr.includes('users have no effect'), options).toBe(
+        warns,
+      );
   });
 
   it('warns in a dry run of rules that do nothing, and of a renamed sink', async () => {

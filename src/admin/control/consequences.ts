@@ -14,6 +14,10 @@ export const consequence = model('Consequence', {
   names: texts.describe('The first of the things that are concerned.'),
   text: z.string(),
   needsForce: z.boolean().optional().describe('True if the commands accept it with --force, and not --yes.'),
+  isStated: z
+    .boolean()
+    .optional()
+    .describe('True if the change only does what it says, and so needs no consent.'),
   id: z.string().describe('For the parameter accept. It stays the same if only the count changes.'),
 });
 export type Consequence = Data<typeof consequence>;

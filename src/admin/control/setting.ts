@@ -63,6 +63,8 @@ export interface Setting<Stored = unknown, Value = unknown> {
   problemOf?(stored: Stored | undefined, id: string): string | undefined;
   /** Returns a function that gives the refusal for a setting of the configuration file, which wins over a stored one. */
   configured?(tenant?: string): Awaitable<(key: Key) => string | undefined>;
+  /** Says why the settings of this kind have no effect with the present sources of logins and rights. */
+  unusedWarning?(): string | undefined;
   /** Returns the record for a value, or `before` to change nothing. @throws RecordsError to refuse it. */
   resolve(value: Value, draft: Draft<Stored>): Awaitable<Stored | undefined>;
   /** Returns the record that a deletion leaves behind. */
@@ -115,6 +117,8 @@ export interface Conditions {
   /** The ids of the consequences that the caller has seen. Without it, a request accepts what it says in so many words. */
   readonly accept?: readonly string[] | undefined;
   readonly force?: boolean | undefined;
+  /** True if a later change may put this kind to use, so that the caller asks for `unusedWarning` at the end. */
+  readonly isPartOfSetup?: boolean;
 }
 
 export class LimitError extends RecordsError {}
@@ -224,7 +228,12 @@ export async function change(wishes: readonly Wish[], conditions: Conditions = {
     if (!(await store(one)) && one === changes[0]) return change(wishes, conditions);
     fields = { ...fields, ...(await one.setting.finish?.(one)) };
   }
-  const warnings = [...new Set(changes.flatMap(one => one.warnings))];
+  const unused = changes.flatMap(({ setting, after }) =>
+    after === undefined ? [] : (setting.unusedWarning?.() ?? []),
+  );
+  const warnings = [
+    ...new Set([...(conditions.isPartOfSetup ? [] : unused), ...changes.flatMap(one => one.warnings)]),
+  ];
   return {
     ...changes[0]!,
     isDryRun,
@@ -249,10 +258,11 @@ async function dryRunOf(changes: readonly Change[]): Promise<Forecast> {
 async function requireConsent(changes: readonly Change[], { accept, force }: Conditions): Promise<object> {
   if (accept === undefined && (force || changes[0]!.isDeletion)) return {};
   const all = consequencesOf(await effectsOf(changes, accept !== undefined));
-  const open = all.filter(one =>
+  const unseen = all.filter(one =>
     accept ? !accept.includes(one.id) : one.kind === 'deletes' || one.needsForce,
   );
-  if (open.length > 0) throw new ConsentError(accept ? all : open);
+  if (unseen.some(({ isStated }) => !isStated)) throw new ConsentError(accept ? all : unseen);
+  changes[0]!.warnings.push(...unseen.map(({ text }) => text));
   return {};
 }
 

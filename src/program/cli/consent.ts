@@ -47,7 +47,8 @@ export async function requireConsent(
   { yes, force }: ConsentOptions,
 ): Promise<boolean> {
   const open = consequences.filter(
-    ({ kind, needsForce }) => !(force && kind === 'locks-out') && !(yes && !needsForce),
+    ({ kind, needsForce, isStated }) =>
+      !isStated && !(force && kind === 'locks-out') && !(yes && !needsForce),
   );
   if (open.length === 0) return false;
   if (process.stdin.isTTY && (await agrees('Go on? [y/N] '))) return true;

@@ -93,6 +93,8 @@ export async function forecastRules(
       subject: scopes.join('/'),
       text: `${needsForce && at === 0 ? `${who} would begin to deny every topic that no rule allows. ` : ''}${text}`,
       needsForce,
+      // An operator who only adds denials means to lock clients out.
+      ...(marked.length + lost.length === 0 && { isStated: true }),
       ...(what === 'connectedClients' && { count, examples }),
     }),
   );

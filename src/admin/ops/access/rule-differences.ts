@@ -89,12 +89,19 @@ export function* listsWith(
   }
 }
 
+/** Returns a list without its final `deny all #`. Such a list names what is allowed, so an exception to that rule lifts nothing. */
+function withoutFinalDenial(rules: readonly TopicRule[]): readonly TopicRule[] {
+  return rules.length > 0 && ruleLine(rules.at(-1)!) === 'deny all #' ? rules.slice(0, -1) : rules;
+}
+
 /** Finds the denials that a list loses, and those of the later lists of its tenant that its new permissions override. */
 export function liftedDenials(records: Records, changes: readonly Change<RuleList>[]): Effect[] {
   const known = new Map<string, TopicRule[]>();
   const denialsIn = (idPrefix: string) =>
     known.getOrInsertComputed(idPrefix, () => {
-      const all = [...listsWith(records, 'deny', idPrefix)].flatMap(({ rules }) => rules.filter(isDenial));
+      const all = [...listsWith(records, 'deny', idPrefix)].flatMap(({ rules }) =>
+        withoutFinalDenial(rules).filter(isDenial),
+      );
       return [...new Map(all.map(rule => [ruleLine(rule), rule])).values()];
     });
   return changes.flatMap((change): Effect[] => {
@@ -103,7 +110,8 @@ export function liftedDenials(records: Records, changes: readonly Change<RuleLis
     const places = new Map(old.map((rule, at) => [ruleLine(rule), at] as const).reverse());
     const oldPlaces = new Map(next.map(rule => [rule, places.get(ruleLine(rule)) ?? Infinity]));
     const keepsWholeName = after?.wholeNameTenant === (before?.wholeNameTenant ?? after?.wholeNameTenant);
-    const lost = old.filter(
+    const keepsFinalDenial = keepsWholeName && withoutFinalDenial(next) !== next;
+    const lost = (keepsFinalDenial ? withoutFinalDenial(old) : old).filter(
       (rule, at) =>
         isDenial(rule) && !(keepsWholeName && deniesWhole(next, rule, one => oldPlaces.get(one)! < at)),
     );

@@ -80,7 +80,7 @@ const userValue = z.strictObject({
     .string()
     .refine(keys => parseScram(keys) !== undefined, 'must be the SCRAM keys of an export')
     .optional(),
-  isApplied: z.boolean().optional().describe('Lets "apply --prune" delete a user that this request creates.'),
+  isApplied: z.boolean().optional().describe('Lets "apply --prune" delete this user.'),
 });
 
 export function userSetting(sources: UserSources): Setting<User, Data<typeof userValue>> {
@@ -94,12 +94,14 @@ export function userSetting(sources: UserSources): Setting<User, Data<typeof use
     keyOf: ({ tenant, name }) => ({ tenant, name }),
     titleOf: ({ tenant, name }) => `user ${quote(name)}${ofTenant(tenant)}`,
     exported: ({ hash, scram, isApplied }) => ({ hash, scram, isApplied }),
-    resolve({ hash, scram, isApplied }, { tenant, name, before, warnings }) {
+    unusedWarning: () => warningsOf(sources, 'users')?.[0],
+    resolve({ hash, scram, ...value }, { tenant, name, before }) {
       requireValid(newUserError({ tenant, name }));
-      warnings.push(...(warningsOf(sources, 'users') ?? []));
-      if (before?.hash === hash && before.scram === scram) return before;
+      const isApplied = value.isApplied || before?.isApplied;
+      if (before?.hash === hash && before.scram === scram)
+        return isApplied === before.isApplied ? before : { ...before, isApplied };
       const changedAtMs = nextChangeMs(env.clock.wallMs(), before);
-      return { tenant, name, hash, scram, isApplied: before ? before.isApplied : isApplied, changedAtMs };
+      return { tenant, name, hash, scram, isApplied, changedAtMs };
     },
     async forecast(changes, isThorough) {
       if (!isThorough || sources.unusedSource('users')) return [];
@@ -186,6 +188,7 @@ export function ruleSetting(sources: RuleSources): Setting<RuleList, Data<typeof
       return `access rules of ${kind === 'all' ? 'all clients' : `the ${kind} ${quote(name)}`}${ofTenant(tenant)}`;
     },
     exported: ({ rules, wholeNameTenant }) => ({ rules, wholeNameTenant }),
+    unusedWarning: () => warningsOf(sources, 'rules')?.[0],
     resolve(value, { warnings, ...key }) {
       const [subject, rules] = [subjectOf(key), readRules(value.rules)];
       if (typeof rules === 'string') throw new RecordsError('invalid', rules);
@@ -201,7 +204,7 @@ export function ruleSetting(sources: RuleSources): Setting<RuleList, Data<typeof
           : undefined,
         ...typoWarnings([stored]),
       ];
-      warnings.push(...(warningsOf(sources, 'rules', ...others) ?? []));
+      warnings.push(...others.filter(text => text !== undefined));
       return stored;
     },
     forecast: sources.forecast,

@@ -105,7 +105,13 @@ export function setupRoutes(settings: readonly Setting[]) {
         deleted: z.boolean().optional().describe('False if a deletion goes on. Ask again to wait for it.'),
       }),
       async handle({ body, query: { dryRun, accept }, ifMatch }) {
-        const conditions = { ifMatch, dryRun, accept: accept?.split(','), force: body.force };
+        const conditions = {
+          ifMatch,
+          dryRun,
+          accept: accept?.split(','),
+          force: body.force,
+          isPartOfSetup: true,
+        };
         return ok((await change([wishOf(body)], conditions)).fields);
       },
     }),
@@ -136,7 +142,9 @@ function listRoute(settingOf: (kind: string) => Setting) {
         version: versionOf(setting.record, stored),
         isInFile: inFile?.(one) === undefined ? undefined : true,
       }));
-      return ok({ ...page, items: items.filter(({ value, problem }) => value ?? problem) });
+      const unused = setting.unusedWarning?.();
+      const warnings = unused === undefined ? undefined : [unused];
+      return ok({ ...page, items: items.filter(({ value, problem }) => value ?? problem), warnings });
     },
   });
 }

@@ -73,7 +73,7 @@ async function runApply(name: string, options: Options): Promise<void> {
     { SetupDocument },
     { setupSchema },
     { planChanges },
-    { changeText, makeChanges, summaryOf, takeLock },
+    { adopt, changeText, makeChanges, summaryOf, takeLock, warnOfUnusedKinds },
   ] = await Promise.all([
     import('../setup/document.js'),
     import('../setup/kinds.js'),
@@ -100,16 +100,23 @@ async function runApply(name: string, options: Options): Promise<void> {
       shown = parts;
       for (const text of plan.warnings) warn(text);
       const lacking = reportKept(plan, options);
-      if (changes.length === 0) return print(`there are no differences${lacking && `, except ${lacking}`}`);
+      if (changes.length === 0) {
+        if (!isTrial) await adopt(plan, context);
+        return print(`there are no differences${lacking && `, except ${lacking}`}`);
+      }
       print(
         `${parts.slice(0, changes.length).join('\n')}\n${consequencesText(plan.consequences)}${summaryOf(changes)}${isTrial ? '; nothing was changed' : ''}`,
       );
       if (options.check) process.exitCode = DIFFERENCES_CODE;
+      if (isTrial && !changes.some(({ kind }) => kind.section === 'auth'))
+        await warnOfUnusedKinds(changes, context);
       if (isTrial) return;
       if (!(await requireConsent(plan.consequences, options))) break;
       plan = await planChanges(document, file, context);
     }
+    await adopt(plan, context);
     await makeChanges(plan, context, lostLock);
+    await warnOfUnusedKinds(plan.stages.flat(), context);
   } finally {
     run.abort();
   }

@@ -59,6 +59,23 @@ async function send(change: Change, accepted: readonly string[], context: Contex
   return response;
 }
 
+/** Marks the settings that the file lists and that existed before, so that a later `--prune` may delete them. */
+export async function adopt({ adoptions }: Plan, context: Context): Promise<void> {
+  if (adoptions.length === 0) return;
+  complain(
+    `taking over ${counted(adoptions.length, 'existing user')} of the file, which --prune may delete from now on`,
+  );
+  await pMap(adoptions, change => send(change, [], context), { concurrency: REQUESTS_MAX });
+}
+
+/** Warns if settings of the changed kinds have no effect. Only the final chains of logins and rights can tell that. */
+export async function warnOfUnusedKinds(changes: readonly Change[], { port }: Context): Promise<void> {
+  for (const kind of new Set(changes.flatMap(({ action, kind }) => (action === 'delete' ? [] : kind.name)))) {
+    const { warnings = [] } = await call(port, 'GET /api/v1/setup/:kind', { kind, limit: 1 });
+    for (const text of warnings) warn(text);
+  }
+}
+
 /** Returns a text such as "2 to add, 0 to change, 1 to delete". */
 export function summaryOf(changes: readonly Change[]): string {
   return Object.keys(SIGNS)

@@ -5,7 +5,7 @@ import { call } from '../../../admin/api/io/client.js';
 import type { Consequence } from '../../../admin/control/consequences.js';
 import { list } from '../../../admin/control/finding.js';
 import type { Key } from '../../../admin/control/setting.js';
-import { quote } from '../../../common/clients/words.js';
+import { counted, quote } from '../../../common/clients/words.js';
 import { ALL_TENANTS } from '../../../common/plugin/login-name.js';
 import { DEFAULT_TENANT } from '../../../common/plugin/plugin.js';
 import { BRIDGES } from './definitions.js';
@@ -39,6 +39,8 @@ export interface Change {
 export interface Plan {
   /** The changes of a stage may be made in any order, once those of the earlier stages are done. */
   readonly stages: readonly (readonly Change[])[];
+  /** These only mark equal settings as the file's, so they are no differences. */
+  readonly adoptions: readonly Change[];
   readonly consequences: readonly (Consequence & { readonly subject: string })[];
   readonly warnings: readonly string[];
   /** The stored settings that the file lacks and that `--prune` would change, and whether the file has their section. */
@@ -75,7 +77,7 @@ export async function planChanges(document: SetupDocument, file: SetupFile, opti
   const used = new Set(parts.flatMap(part => part.wanted.map(({ tenant }) => tenant)));
   const stages: Change[][] = [];
   for (const part of parts) stages.push(...(await updatesOf(part, context)));
-  const surplus = surplusOf(parts, used, context.prune);
+  const { surplus, foreign } = surplusOf(parts, used, context.prune);
   if (context.prune) stages.push(...surplus.toReversed());
   const { consequences, warnings } = await check(stages.flat(), document, context);
   const changed = stages
@@ -83,8 +85,14 @@ export async function planChanges(document: SetupDocument, file: SetupFile, opti
     .filter(stage => stage.length > 0);
   return {
     stages: changed,
+    adoptions: adoptionsOf(parts, changed.flat()),
     consequences,
-    warnings: [...warnings, ...undeclaredTenants(parts, used, file), ...renamedBridges(changed.flat())],
+    warnings: [
+      ...warnings,
+      ...undeclaredTenants(parts, used, file),
+      ...renamedBridges(changed.flat()),
+      ...(context.prune ? foreignWarnings(foreign) : []),
+    ],
     kept: (context.prune ? [] : surplus.flat()).map(({ title, kind }) => ({
       title,
       hasSection: file[kind.section] !== undefined,
@@ -163,18 +171,41 @@ async function updatesOf(
 }
 
 /** Returns what `--prune` would do, by kind. A tenant that is deleted takes its other settings with it. */
-function surplusOf(parts: readonly Part[], used: ReadonlySet<string>, isPruned = false): Change[][] {
+function surplusOf(parts: readonly Part[], used: ReadonlySet<string>, isPruned = false) {
   const deleted = new Set<string>();
-  return parts.map(({ kind, wanted, stored: all }) => {
+  const foreign: string[] = [];
+  const surplus = parts.map(({ kind, wanted, stored: all }) => {
     const ids = new Set(wanted.map(one => idOf(kind, one)));
     return all.flatMap((stored): Change[] => {
       const { tenant, title, value, isInFile } = stored;
       if (ids.has(idOf(kind, stored)) || deleted.has(tenant) || isInFile || value === undefined) return [];
       const pruning = kind.pruning?.(stored, used.has(tenant)) ?? 'delete';
-      if (pruning === 'keep' || (pruning === 'reset' && Object.keys(value).length === 0)) return [];
-      if (pruning === 'reset') return [{ kind, action: 'change', stored, title, value: {} }];
+      if (pruning === 'foreign') foreign.push(title);
+      if (pruning === 'reset' && Object.keys(value).length > 0)
+        return [{ kind, action: 'change', stored, title, value: {} }];
+      if (pruning !== 'delete') return [];
       if (kind === TENANTS && isPruned) deleted.add(tenant);
       return [{ kind, action: 'delete', stored, title }];
+    });
+  });
+  return { surplus, foreign };
+}
+
+function foreignWarnings(titles: readonly string[]): string[] {
+  const users = `${counted(titles.length, 'stored user')} that no applied file has listed: ${list(titles)}`;
+  return titles.length === 0
+    ? []
+    : [`--prune keeps ${users}. To delete one, run "shoalmq users delete NAME".`];
+}
+
+function adoptionsOf(parts: readonly Part[], changes: readonly Change[]): Change[] {
+  const changed = new Set(changes.map(({ stored }) => stored));
+  return parts.flatMap(({ kind, wanted, stored: all }) => {
+    if (kind.adopted === undefined) return [];
+    const ids = new Set(wanted.map(one => idOf(kind, one)));
+    return all.flatMap((stored): Change[] => {
+      const value = ids.has(idOf(kind, stored)) && !changed.has(stored) && kind.adopted!(stored);
+      return value ? [{ kind, action: 'change', stored, title: stored.title, value }] : [];
     });
   });
 }

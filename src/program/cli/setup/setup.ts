@@ -60,8 +60,13 @@ export interface Kind<File> {
   valueFor?(wanted: Wanted, stored: Stored | undefined, context: Context): Awaitable<Fields | undefined>;
   /** Names an addition that needs no check. Its value is then computed only when it is made. */
   titleOfNew?(key: Key): string;
-  /** Says what `--prune` does. `isInUse` is true if the file has other settings of the tenant. By default it deletes. */
-  pruning?(stored: Stored, isInUse: boolean): 'delete' | 'reset' | 'keep';
+  /** Returns the value that marks an equal setting as the file's, unless it has that mark. */
+  adopted?(stored: Stored): Fields | undefined;
+  /**
+   * Says what `--prune` does. `isInUse` is true if the file has other settings of the tenant. By default it deletes. A foreign
+   * setting is kept, and the operator is told so.
+   */
+  pruning?(stored: Stored, isInUse: boolean): 'delete' | 'reset' | 'keep' | 'foreign';
   /** Returns the lines that show a difference. By default there is one for each key. */
   details?(
     before: Fields | undefined,

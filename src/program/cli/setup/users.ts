@@ -52,7 +52,8 @@ export const USERS: Kind<z.output<z.ZodObject<typeof userSections>>> = {
       isApplied: true,
     };
   },
-  pruning: ({ value }) => (value!.isApplied ? 'delete' : 'keep'),
+  adopted: ({ value }) => (value!.isApplied ? undefined : { ...value, isApplied: true }),
+  pruning: ({ value }) => (value!.isApplied ? 'delete' : 'foreign'),
   details: (before, after) => (before && after ? ['another password'] : []),
   write: entries => ({
     users: entries.map(({ tenant, name, value: { hash, scram } }) => ({

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest';
 import { consequencesOf } from '../../../../../src/admin/control/consequences.js';
 import { liftedDenials } from '../../../../../src/admin/ops/access/rule-differences.js';
-import { parseRule } from '../../../../../src/broker/auth/chain/rule-lines.js';
+import { parseRule, ruleLine } from '../../../../../src/broker/auth/chain/rule-lines.js';
 import { StoredRules } from '../../../../../src/broker/auth/chain/stored-rules.js';
 import { applyAccess, ruleListId } from '../../../../../src/broker/records/access.js';
 import { Records } from '../../../../../src/broker/records/records.js';
@@ -71,7 +71,13 @@ it('a change that lifts no denial permits no message that a denial has refused',
     )
       continue;
     harmless++;
+    // A final denial of everything stands for the topics that no rule allows, so an exception to it lifts nothing.
+    const isFinal = (list: typeof before) =>
+      list.rules.length > 0 && ruleLine(list.rules.at(-1)) === 'deny all #';
+    for (const list of lists.filter(one => isFinal(one) && isFinal(one === before ? after : one)))
+      store({ ...list, rules: list.rules.slice(0, -1) });
     const denied = REQUESTS.filter(request => rules.check(request) === 'deny');
+    lists.forEach(store);
     store(after);
     expect(
       denied.filter(request => rules.check(request) !== 'deny'),

@@ -61,7 +61,7 @@ groups:
         expr: max by (job, instance) (shoalmq_alarms{name="offline-sessions"}) == 1
         labels: { severity: warning }
         annotations:
-          summary: "Offline sessions have filled their room on {{ $labels.instance }}, or abandoned ones were ended."
+          summary: "Offline sessions have filled their room on {{ $labels.instance }}, slow down a topic, or were ended."
           description: '"shoalmq status" says what is short. End the sessions that nobody needs, or add room.'
       - alert: ShoalmqClientIdsRefused
         expr: max by (job, instance) (shoalmq_alarms{name="client-ids"}) == 1

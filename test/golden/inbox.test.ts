@@ -1160,7 +1160,7 @@ world.step("an abandoned session ends because it takes a store's time", () => {
   detach('page', 0xffff_ffff, WILL.DISCARD);
   world.forget();
   const clients = [{ tenant: TENANT, clientId: 'page' }];
-  const command = evictCommand({ nowMs: world.nowMs + 2 * ABANDONED_MS, kind: 'time', clients });
+  const command = evictCommand({ nowMs: world.nowMs + 2 * ABANDONED_MS, kind: undefined, clients });
   holder.ranges.inbox.proposer.submitIn(wholeService(SERVICE.SESSIONS), command);
   world.settle();
 });

@@ -16,7 +16,15 @@ const REFERENCE = '#/components/schemas/';
 
 /** The first words of the paths that share a tag. Any other path has its first word as its tag. */
 const TAGS: Readonly<Record<string, readonly string[]>> = {
-  clients: ['kick', 'pass-sessions', 'subscriptions', 'largest-queues', 'slowest-subscribers', 'devices'],
+  clients: [
+    'kick',
+    'pass-sessions',
+    'abandoned-sessions',
+    'subscriptions',
+    'largest-queues',
+    'slowest-subscribers',
+    'devices',
+  ],
   messages: ['publish', 'request', 'receivers', 'retained'],
   access: ['users', 'access-rules', 'bans', 'keys', 'session', 'login-links', 'sign-on'],
   monitoring: ['stats', 'history', 'alarms', 'trace', 'status', 'health'],

@@ -332,7 +332,7 @@ export const SESSIONS_EVICTED = counter(
   'Sessions that had been offline for over seven days and were ended in a shortage, by what was short.',
   {
     name: 'shortage',
-    values: ['disk', 'memory', 'sessions_quota', 'subscriptions_quota', 'queued_bytes_quota', 'time'],
+    values: ['disk', 'memory', 'sessions_quota', 'subscriptions_quota', 'queued_bytes_quota'],
   },
 );
 export const UNDELETED_ENTRIES = gauge(

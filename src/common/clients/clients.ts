@@ -55,6 +55,8 @@ export interface Clients {
   kick(filter: ClientFilter, options?: KickOptions): Promise<Kicked>;
   /** Disconnects a client if it is connected, and deletes its session. Fails with `not-found` if there is neither. */
   endSession(client: ClientName): Promise<void>;
+  /** Ends a tenant's abandoned sessions that receive a topic, or all of them. A dry run only counts them. */
+  endAbandoned(request: AbandonedQuery): Promise<Abandoned>;
   /** Gives stored sessions another owner. Their queues, subscriptions and connections stay. */
   passSessions(request: Scope & SessionPass): Promise<Passed>;
   /** Subscribes for a client, connected or not, within its own permissions. Returns a result for each filter. */
@@ -134,6 +136,11 @@ export interface TopicName extends Scope {
   readonly topic: string;
 }
 
+export interface AbandonedQuery extends Scope {
+  readonly topic?: string | undefined;
+  readonly dryRun: boolean;
+}
+
 export const PAGE_ITEMS_DEFAULT = 100;
 export const PAGE_ITEMS_MAX = 10_000;
 
@@ -197,6 +204,7 @@ export type ClientDetails = Data<typeof schemas.clientDetails>;
 export type InflightMessage = Data<typeof schemas.inflightMessage>;
 export type Kicked = Data<typeof schemas.kicked>;
 export type SessionPass = Data<typeof schemas.sessionPass> & Pick<ClientFilter, 'clientIds'>;
+export type Abandoned = Data<typeof schemas.abandoned>;
 export type Passed = Data<typeof schemas.passed>;
 
 export interface KickOptions extends Data<typeof schemas.kickOptions> {

@@ -23,7 +23,7 @@ import { type ClientKey, mergeSlices, type Scan, type Slice } from './scan.js';
 
 /** The questions that threads answer. A field may be added, but none may change its meaning between releases. */
 export interface ThreadRequests {
-  /** Every mqtt thread and every store answers these five. */
+  /** Every mqtt thread and every store answers these. */
   findClients(request: ClientScan): Slice<Found>;
   findSubscriptions(request: SubscriptionScan): Slice<SubscriptionView>;
   describe(request: DescribeRequest): Slice<Described>;
@@ -31,6 +31,14 @@ export interface ThreadRequests {
   queue(request: QueueScan): (Slice<MessageView> & { readonly raw?: RawEntries }) | null;
   /** The response is null from a thread that has no delayed message of the tenant. A position is an id. */
   delayed(request: DelayedScan): Slice<DelayedView> | null;
+  /** Finds the abandoned sessions that receive a topic, or all. The measure is the number of queued messages. */
+  findAbandoned(
+    request: Scan & { readonly tenant: string; readonly topic?: string | undefined },
+  ): Slice<Found>;
+  /** Ends sessions of one tenant if they are still abandoned. A store answers for the ranges that it leads. */
+  endAbandoned(request: {
+    readonly clients: readonly ClientKey[];
+  }): (readonly [clientId: string, hasEnded: boolean])[];
 
   /** Every mqtt thread answers these. The last is null from a thread that does not have the connection. */
   inspect(request: ClientKey & { readonly probe?: Probe | undefined }): Inspection;
@@ -60,7 +68,9 @@ export interface ThreadRequests {
 export type Kind = keyof ThreadRequests;
 export type RequestOf<K extends Kind> = Parameters<ThreadRequests[K]>[0];
 export type ResponseOf<K extends Kind> = ReturnType<ThreadRequests[K]>;
-export type StoreKind = 'findClients' | 'findSubscriptions' | 'describe' | 'queue' | 'delayed';
+export type ReadKind =
+  'findClients' | 'findSubscriptions' | 'describe' | 'queue' | 'delayed' | 'findAbandoned';
+export type StoreKind = ReadKind | 'endAbandoned';
 export type AnyThreadKind =
   | 'changeStored'
   | 'passSessions'
@@ -225,6 +235,8 @@ const STORE_KINDS: ReadonlySet<Kind> = new Set<StoreKind>([
   'describe',
   'queue',
   'delayed',
+  'findAbandoned',
+  'endAbandoned',
 ]);
 
 export function isForStores(request: ThreadRequest): request is ThreadRequest<StoreKind> {
@@ -238,6 +250,7 @@ export const RESPONSE_MS_MAX = 12_000;
 
 /** Returns how long another node may take to answer. */
 export function timeoutMsOf(request: ThreadRequest): number {
+  if (request.kind === 'endAbandoned') return RESPONSE_MS_MAX;
   return isForStores(request) || request.kind === 'inspect' ? READ_MS : RESPONSE_MS_MAX;
 }
 

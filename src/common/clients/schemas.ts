@@ -139,6 +139,8 @@ export const sessionPass = z.strictObject({
   to: z.string().min(1).describe('The new owner. User names have no tenant before them.'),
 });
 
+export const abandoned = model('AbandonedSessions', { sessions: z.int(), queuedMessages: z.int(), missing });
+
 export const passed = model('Passed', { passed: z.int(), missing });
 
 // -- Messages ------------------------------------------------------------------------------------------------

@@ -8,18 +8,11 @@ export const LONG_OFFLINE_MS = 3_600_000;
 export const ABANDONED_MS = 7 * 86_400_000;
 
 /** Commands and the metric name a shortage by its position. */
-export const SHORTAGES = [
-  'disk',
-  'memory',
-  'persistentSessions',
-  'subscriptions',
-  'queuedBytes',
-  'time',
-] as const;
+export const SHORTAGES = ['disk', 'memory', 'persistentSessions', 'subscriptions', 'queuedBytes'] as const;
 export type ShortageKind = (typeof SHORTAGES)[number];
 
 export interface Shortage {
-  readonly kind: Exclude<ShortageKind, 'time'>;
+  readonly kind: ShortageKind;
   /** The tenant whose quota is short. Without one, the shortage is the node's. */
   readonly tenant?: string | undefined;
   /** The bytes, sessions or subscriptions that should be freed. */
@@ -29,13 +22,12 @@ export interface Shortage {
 }
 
 export function isQuota(kind: ShortageKind): boolean {
-  return kind !== 'disk' && kind !== 'memory' && kind !== 'time';
+  return kind !== 'disk' && kind !== 'memory';
 }
 
 /** Returns the words for what is short, such as "the disk". */
 export function shortageText(kind: ShortageKind): string {
-  if (isQuota(kind)) return `the tenant's quotas.${kind}Max`;
-  return kind === 'time' ? 'the time of a store' : `the ${kind}`;
+  return isQuota(kind) ? `the tenant's quotas.${kind}Max` : `the ${kind}`;
 }
 
 /** A store sends this for the alarm `offline-sessions`, in each second in which it has something to report. */
@@ -44,6 +36,14 @@ export interface OfflineReport {
   readonly full?: { readonly usedBytes: number; readonly bytesMax: number } | undefined;
   /** The number of sessions that were evicted in this second, and the last of them. */
   readonly evicted?: Eviction | undefined;
+  readonly busy?: BusyTopic | undefined;
+}
+
+/** A topic whose messages a store writes for many abandoned sessions. Other stores may have further ones. */
+export interface BusyTopic {
+  readonly tenant: string;
+  readonly topic: string;
+  readonly sessions: number;
 }
 
 export interface Eviction {

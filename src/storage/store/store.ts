@@ -136,7 +136,6 @@ export interface StoreRangesOptions {
   readonly hosts?: (() => HostList) | undefined;
   readonly isDiskFull?: () => boolean;
   readonly freeDiskBytes?: InboxServiceOptions['freeDiskBytes'];
-  readonly busyShare?: InboxServiceOptions['busyShare'];
   readonly sharedUsage?: InboxServiceOptions['sharedUsage'];
   /** It is omitted for a node's only store. */
   readonly sharedSlack?: SlackSlot | undefined;
@@ -354,6 +353,7 @@ export class StoreRanges {
       nowMs,
       memory,
       queueOf,
+      isAbandoned: session => this.inbox.evictions.isAbandoned(session),
       expiryLimits: this.expiryLimits,
     });
   }

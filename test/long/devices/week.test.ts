@@ -23,7 +23,7 @@ const ALONE_MS = 12_000;
 const INVALID = ' invalid';
 /** The visits of a web page that each leave a session. */
 const PAGES = 1000;
-/** Writing this many messages for all of those takes any store much longer than it needs to notice that. */
+/** Writing this many messages for all of those takes any store far more writes than its alarm needs. */
 const NEWS_MAX = 20_000;
 
 async function setUp(nodes: number, disks?: readonly SmallDisk[]) {
@@ -237,21 +237,29 @@ async function liveForYear(nodes: number, imageBytes: number) {
   }
   await expectReadings();
 
-  // December: news go to the page's only visitor, and at first also to the sessions of all earlier visits.
+  // December: news go to the page's only visitor, and to the sessions of all earlier visits until an operator ends them.
   await plant.pass(125 * DAY_HOURS);
   for (const disk of disks) disk.resize(4096);
   const [editor, visitor] = ['editor', 'visitor'].map(name => new Program(name, 5, plant.nodes, 'web'));
   await editor.connect();
   await visitor.connect('news');
-  while ((await plant.metric('tenant_persistent_sessions')) > PAGES / 10) {
+  const alarms = async () => JSON.stringify((await new ApiClient(node).send('GET /api/v1/alarms')).body);
+  while (!(await alarms()).includes('end-abandoned --tenant default news')) {
     expect(editor.acknowledged.length, 'the news that the old visits have got').toBeLessThan(NEWS_MAX);
     await editor.publish('news', 100);
   }
+  const found = JSON.parse(await plant.command('clients', 'end-abandoned', 'news', '--dry-run', '--json'));
+  const { abandonedSessions, queuedMessages } = found.wouldDelete;
+  expect(abandonedSessions).toBeGreaterThan(PAGES);
+  expect(await alarms()).toContain(`at least ${abandonedSessions} abandoned sessions`);
+  await expect(plant.command('clients', 'end-abandoned', 'news')).rejects.toThrow(/nothing was deleted/);
+  expect(await plant.command('clients', 'end-abandoned', 'news', '--yes')).toBe(
+    `ended ${abandonedSessions} abandoned sessions with ${queuedMessages} queued messages\n`,
+  );
   await editor.publish('news', 200);
   await expectAll('the visitor', editor.acknowledged, () => visitor.received);
   // A message that was still written for each visit would leave ten times as many.
   await eventually(async () => expect(await plant.metric('leader_queued_messages')).toBeLessThan(20 * PAGES));
-  expect(await plant.metric('sessions_evicted_total', /time/)).toBeGreaterThanOrEqual(PAGES * 0.9);
   await expectReadings();
 }
 

@@ -84,8 +84,6 @@ it.skipIf(lacksSmallDisk()).each([
     while ((await broker.metric('shoalmq_drops_total', /queue_full/)) === 0) {
       refused += await publish(device, 'noise', bytes, 500);
       expect(await broker.metric(EVICTED)).toBe(0);
-      // A faster flood would end abandoned sessions for taking the store's time, before their queues are full.
-      if (days > 7) await sleep(700);
     }
     expect(refused > 0, 'the publisher is refused').toBe(days < 7);
     const { queuedMessages: held } = await get(broker, '/clients/abandoned-9');

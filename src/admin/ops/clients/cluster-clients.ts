@@ -35,7 +35,7 @@ import {
   publish,
 } from './messages.js';
 import { type ClusterAccess, RequestContext, tenantIn } from './request-context.js';
-import { changeSession, kickClients, passSessions } from './steering.js';
+import { changeSession, endAbandoned, kickClients, passSessions } from './steering.js';
 import { TopicRights } from './topic-rights.js';
 
 const RANKED_MAX = 100;
@@ -104,6 +104,10 @@ function steering(access: ClusterAccess) {
     },
     async endSession(client) {
       await changeSession(begin(access, client), client, { kind: 'end' });
+    },
+    async endAbandoned(request) {
+      if (request.topic !== undefined) checkTopic(request.topic, access.limits);
+      return endAbandoned(begin(access, request), request);
     },
     async passSessions(request) {
       const { tenant, from, to, clientIds } = request;

@@ -6,6 +6,7 @@ import {
   REQUEST_ITEMS_MAX,
 } from '../../../common/clients/clients.js';
 import {
+  abandoned,
   client,
   clientDetails,
   explanation,
@@ -212,6 +213,18 @@ function sessionRoutes(clients: Clients) {
       handle: ({ params, tenant, caller }) =>
         refuseBridge(caller, params.id) ??
         clients.endSession(nameOf(params, tenant, caller)).then(() => NO_CONTENT),
+    }),
+    route({
+      ...CHANGING,
+      method: 'DELETE',
+      path: '/api/v1/abandoned-sessions',
+      summary: 'Delete the sessions whose clients have been offline for over seven days',
+      query: z.object({
+        topic: z.string().optional().describe('Only the sessions that receive this topic.'),
+        dryRun: z.stringbool().default(false).describe('Change nothing, and return the counts.'),
+      }),
+      response: abandoned,
+      handle: ({ query, tenant }) => clients.endAbandoned({ ...query, tenant }).then(ok),
     }),
     route({
       ...CHANGING,

@@ -1,4 +1,6 @@
 import {
+  type Abandoned,
+  type AbandonedQuery,
   type ClientFilter,
   type ClientName,
   ClientsError,
@@ -9,7 +11,12 @@ import {
   type Scope,
   type SessionPass,
 } from '../../../common/clients/clients.js';
-import type { ClientScan, Found, SessionChange } from '../../../common/clients/requests.js';
+import {
+  type ClientScan,
+  type Found,
+  mergeFound,
+  type SessionChange,
+} from '../../../common/clients/requests.js';
 import type { Slice } from '../../../common/clients/scan.js';
 import { silenceOf } from '../../../common/clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../../common/contract/bridges.js';
@@ -21,7 +28,7 @@ import { searchWarnings } from './search-warnings.js';
 /** Closing a connection costs a system call and perhaps a will, so one question closes only this many. */
 const KICKED_AT_ONCE = 50;
 /** These sessions share a commit. */
-const PASSED_AT_ONCE = 200;
+const CHANGED_AT_ONCE = 200;
 
 /** Kicks in the order of the clients, so that a client that reconnects at once is not kicked again. */
 export async function kickClients(
@@ -52,7 +59,7 @@ export async function passSessions(context: RequestContext, request: Scope & Ses
   const owners = { from: request.from, to: request.to };
   let passed = 0;
   for (let from: string | undefined = ''; from !== undefined;) {
-    const scan: ClientScan = { from, limit: PASSED_AT_ONCE, filter, ownedBy: owners.from };
+    const scan: ClientScan = { from, limit: CHANGED_AT_ONCE, filter, ownedBy: owners.from };
     const { items, next } = await findClients(context, scan);
     const clientIds = items.map(({ clientId }) => clientId);
     if (clientIds.length > 0)
@@ -60,6 +67,35 @@ export async function passSessions(context: RequestContext, request: Scope & Ses
     from = next;
   }
   return { passed, missing: context.missing };
+}
+
+/** Ends abandoned sessions in the order of their client ids. After a failure, the same request ends the rest. */
+export async function endAbandoned(context: RequestContext, request: AbandonedQuery): Promise<Abandoned> {
+  const scan = { tenant: tenantIn(request), topic: request.topic, limit: CHANGED_AT_ONCE };
+  let [sessions, queuedMessages] = [0, 0];
+  for (let from: string | undefined = ''; from !== undefined;) {
+    const slices = await context.requestAll('findAbandoned', { ...scan, from });
+    const { items, next }: Slice<Found> = mergeFound(slices, scan.limit);
+    for (const { measure } of request.dryRun || items.length === 0
+      ? items
+      : await endListed(context, items)) {
+      sessions++;
+      queuedMessages += measure!;
+    }
+    from = next;
+  }
+  return { sessions, queuedMessages, missing: context.silent };
+}
+
+/** Returns the sessions that have ended. The clients of the others have just returned. */
+async function endListed(context: RequestContext, clients: readonly Found[]): Promise<Found[]> {
+  const hasEnded = new Map((await context.requestAll('endAbandoned', { clients })).flat());
+  if (clients.some(({ clientId }) => !hasEnded.has(clientId)))
+    throw new ClientsError(
+      'unavailable',
+      'some sessions remain, because the leader of their range did not answer',
+    );
+  return clients.filter(({ clientId }) => hasEnded.get(clientId));
 }
 
 /** Changes a session through its connection or, if it has none, in the store. */

@@ -1,46 +1,45 @@
 import { bytesText } from '../../../common/base/units.js';
 import { counted, quote } from '../../../common/clients/words.js';
-import { type Eviction, type OfflineReport, shortageText } from '../../../common/contract/shortages.js';
+import { type OfflineReport, shortageText } from '../../../common/contract/shortages.js';
 import { clean } from '../../control/finding.js';
 import type { Problem } from './alarm-kinds.js';
+import { shellWord } from './queue-alarms.js';
 
 const RECENT_MS = 60_000;
 
-/** Phrases the alarm `offline-sessions`: their queues have filled their part of the disk, or some were evicted. */
+/** Phrases the alarm `offline-sessions`: they have filled their part of the disk, take a store's time, or were evicted. */
 export class OfflineSessions {
-  private full: (NonNullable<OfflineReport['full']> & { readonly atMs: number }) | undefined;
-  /** It counts all evictions that have followed each other within a minute. */
-  private evicted: (Eviction & { readonly atMs: number }) | undefined;
+  private readonly problems = new Map<keyof OfflineReport, Problem & { readonly atMs: number }>();
+  /** The evictions that have followed each other within a minute. */
+  private evictions = 0;
 
-  note({ full, evicted }: OfflineReport, nowMs: number): void {
-    if (full !== undefined) this.full = { ...full, atMs: nowMs };
-    if (evicted !== undefined)
-      this.evicted = { ...evicted, count: evicted.count + (this.evicted?.count ?? 0), atMs: nowMs };
+  note({ full, evicted, busy }: OfflineReport, atMs: number): void {
+    if (full !== undefined)
+      this.problems.set('full', {
+        atMs,
+        what: `Sessions that have been offline for over an hour hold ${bytesText(full.usedBytes)} of the ${bytesText(full.bytesMax)} that they may take of the disk. The largest of their queues have stopped growing, and miss new messages.`,
+        remedy:
+          'Find them with "shoalmq clients list --largest-queues", and end those that you no longer need with "shoalmq clients kick --end-session", or enlarge the disk.',
+      });
+    if (busy !== undefined)
+      this.problems.set('busy', {
+        atMs,
+        what: `The topic ${quote(busy.topic)} of the tenant ${busy.tenant} is slow, because each message is queued for at least ${counted(busy.sessions, 'abandoned session')}, whose clients have been offline for over seven days.`,
+        remedy: `If those clients will not return, run "shoalmq clients end-abandoned --tenant ${shellWord(busy.tenant)} ${busy.topic.startsWith('-') ? '-- ' : ''}${shellWord(busy.topic)}", which shows its counts and asks first.`,
+      });
+    if (evicted === undefined) return;
+    this.evictions = evicted.count + (this.problems.has('evicted') ? this.evictions : 0);
+    this.problems.set('evicted', {
+      atMs,
+      what: `The node has ended ${counted(this.evictions, 'session')} that had been offline for over seven days, because ${shortageText(evicted.kind)} ran short. The latest: ${quote(evicted.clientId)} of the tenant ${evicted.tenant}.`,
+      remedy: `If such clients may return, increase ${shortageText(evicted.kind)}.`,
+    });
   }
 
   problem(nowMs: number): Problem | undefined {
-    if (this.full !== undefined && nowMs - this.full.atMs >= RECENT_MS) this.full = undefined;
-    if (this.evicted !== undefined && nowMs - this.evicted.atMs >= RECENT_MS) this.evicted = undefined;
-    const { full, evicted } = this;
-    const parts: (readonly [what: string, remedy: string])[] = [];
-    if (full !== undefined)
-      parts.push([
-        `Sessions that have been offline for over an hour hold ${bytesText(full.usedBytes)} of the ${bytesText(full.bytesMax)} that they may take of the disk. The largest of their queues have stopped growing, and miss new messages.`,
-        'Find them with "shoalmq clients list --largest-queues", and end those that you no longer need with "shoalmq clients kick --end-session", or enlarge the disk.',
-      ]);
-    if (evicted !== undefined) {
-      const short = shortageText(evicted.kind);
-      parts.push([
-        `The node has ended ${counted(evicted.count, 'session')} that had been offline for over seven days, because ${short} ran short. The latest: ${quote(evicted.clientId)} of the tenant ${evicted.tenant}.`,
-        evicted.kind === 'time'
-          ? 'Let clients that never return use clean sessions. If such clients may return, send them fewer messages.'
-          : `If such clients may return, increase ${short}.`,
-      ]);
-    }
-    if (parts.length === 0) return undefined;
-    return {
-      what: clean(parts.map(([what]) => what).join(' ')),
-      remedy: parts.map(([, remedy]) => remedy).join(' '),
-    };
+    for (const [name, { atMs }] of this.problems) if (nowMs - atMs >= RECENT_MS) this.problems.delete(name);
+    const joined = (key: 'what' | 'remedy') =>
+      clean(Array.from(this.problems.values(), one => one[key]).join(' '));
+    return this.problems.size === 0 ? undefined : { what: joined('what'), remedy: joined('remedy') };
   }
 }

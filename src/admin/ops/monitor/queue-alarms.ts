@@ -35,7 +35,7 @@ function endCommandOf({ tenant, clientId }: FullQueue): string {
 }
 
 /** A client chooses its id, and the operator will paste it into a shell. */
-function shellWord(text: string): string {
+export function shellWord(text: string): string {
   return /^[\w./:-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`;
 }
 

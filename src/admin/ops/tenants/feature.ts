@@ -25,7 +25,7 @@ export const nodeReport = z.object({
   shortages: z
     .array(
       z.object({
-        kind: z.enum(SHORTAGES).exclude(['time']),
+        kind: z.enum(SHORTAGES),
         tenant: z.string(),
         amount: z.number(),
         amountMin: z.number(),

@@ -31,6 +31,8 @@ export function shardResponder(shard: Shard): Responder<Kind> {
     describe: inTurn(request => reader.describe(request)),
     queue: inTurn(request => reader.queue(request)),
     delayed: () => null,
+    findAbandoned: () => ({ items: [] }),
+    endAbandoned: () => [],
     inspect: inTurn(request => reader.inspect(request)),
     kick: inTurn(request => kick(shard, request)),
     changeConnected: inTurn(request => changeConnected(shard, request)),

@@ -17,6 +17,7 @@ import { complain } from '../report.js';
 import { clientsText, detailsText, explanationText, receiversText } from '../tables/clients.js';
 import { historyText, rankingText } from '../tables/devices.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
+import { addEndAbandonedCommand } from './end-abandoned.js';
 import { addOverdueRuleCommands } from './overdue-rules.js';
 import { addPassSessionsCommand } from './pass-sessions.js';
 import { addTimelineCommand } from './timeline.js';
@@ -97,6 +98,7 @@ export function addClientCommands(program: Command): void {
   addHistory(clients, requests);
   addOverdueRuleCommands(clients);
   addPassSessionsCommand(clients);
+  addEndAbandonedCommand(clients);
   requests
     .command(clients, 'kick <id>', 'disconnect a client')
     .addHelpText('after', '\nTo disconnect all clients of a user, run "shoalmq ban add user NAME --for 90s".')

@@ -22,12 +22,11 @@ import {
   COMMIT_OPERATIONS,
   CounterBlock,
   KV_FRAMES_DROPPED,
-  LOOP_UTILIZATION,
   RETAIN_SCANS,
 } from '../../../common/base/metrics.js';
 import { progressEvery } from '../../../common/base/progress.js';
 import { Scope } from '../../../common/base/scope.js';
-import type { StoreKind, ThreadRequest } from '../../../common/clients/requests.js';
+import type { ReadKind, RequestOf, ThreadRequest } from '../../../common/clients/requests.js';
 import { OP, type Op } from '../../../common/contract/contract.js';
 import { asksForStatuses } from '../../../common/contract/retain.js';
 import { TurnLoop } from '../../../common/rings/io/loop.js';
@@ -376,7 +375,6 @@ class StoreWorker {
       hosts: network && (() => network.list),
       isDiskFull: () => this.diskGuard?.isFull === true,
       freeDiskBytes: storage.kind === 'disk' ? () => this.freeDiskBytes : undefined,
-      busyShare: () => this.counters.values[LOOP_UTILIZATION]!,
       sharedUsage: input.sharedUsage,
       sharedSlack: input.sharedSlack,
       onFillingQueues: queues => this.main.report(FILLING_QUEUES, queues),
@@ -544,7 +542,9 @@ class StoreWorker {
       await reader.catchUp();
     }
     await this.main.ownTurn();
-    return reader[kind as StoreKind](request as never);
+    if (kind !== 'endAbandoned') return reader[kind as ReadKind](request as never);
+    this.turnSoon();
+    return this.ranges.inbox.evictions.endOnRequest(request as RequestOf<'endAbandoned'>);
   }
 
   private readonly onControl = (control: StoreControl | Envelope | LimitsControl): void => {

@@ -5,11 +5,13 @@
  * A store searches all its replicas, because its own disk or memory may be the one that is short. The replicas of a range
  * choose the same sessions, and each command checks again that its sessions are abandoned.
  */
+import type { RequestOf, ResponseOf } from '../../../common/clients/requests.js';
 import { isQuota, type Shortage, type ShortageKind } from '../../../common/contract/shortages.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { intersection, overlap } from '../../kv/kv.js';
 import type { DueStep, DueWork } from '../../kv/propose/due-work.js';
-import type { RangeProposer } from '../../kv/propose/range-proposer.js';
+import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
+import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import { type Client, InboxKeys, KIND } from '../format/keys.js';
 import { evictCommand } from '../format/queue-commands.js';
@@ -48,7 +50,7 @@ type Work = Generator<undefined, void, DueStep>;
 const EVICTED_MAX = 8192; // @tiny 2 8
 const EVICTED_PER_COMMAND = 20; // @tiny 1 2
 /** The work of reading or ending a session. That makes garbage for each filter, of which short memory can take little. */
-const unitsOf = (kind: ShortageKind): number => (kind === 'memory' ? 64 : kind === 'time' ? 1 : 8);
+const unitsOf = (kind: ShortageKind): number => (kind === 'memory' ? 64 : 8);
 /** Memory cannot wait for a longer search, so that ends as soon as it has found enough. */
 const MEMORY_SEARCH_MS = 1000;
 /** After an eviction, the measurements of all threads and nodes need this long to show what it has freed. */
@@ -70,12 +72,31 @@ export class Evictions {
   relieve(shortage: Shortage): void {
     const pause = this.pauseOf(shortage.kind, shortage.tenant);
     const nowMs = this.context.monotonicMs();
-    if (pause.untilMs <= nowMs) this.start(pause, this.search(shortage, pause, nowMs));
+    if (pause.untilMs > nowMs) return;
+    const work = this.search(shortage, pause, nowMs);
+    this.context.dueWork.add('cleanup', pause, step => {
+      while (step.left > 0) if (work.next(step).done) return false;
+      return true;
+    });
   }
 
-  /** Ends the sessions that take the store's time (write-load.ts). */
-  relieveTime(clients: readonly Client[]): void {
-    this.start(this, this.end('time', clients));
+  isAbandoned(session: SessionRecord): boolean {
+    return isAbandoned(session, this.context.nowMs());
+  }
+
+  /** Ends the listed sessions that are still abandoned, in the ranges that this store leads. Returns which are gone there. */
+  async endOnRequest({ clients: all }: RequestOf<'endAbandoned'>): Promise<ResponseOf<'endAbandoned'>> {
+    const { proposer, replicaOf, nowMs, sessions, engine } = this.context;
+    const clients = all.filter(client => replicaOf(client)?.isLeader);
+    const ends = [...Map.groupBy(clients, client => replicaOf(client)!.heldBoundary!)].map(
+      ([range, some]) => {
+        const command = evictCommand({ nowMs: nowMs(), kind: undefined, clients: some });
+        const request = new RangeRequest(NO_CALLER, 0, command);
+        return new Promise(done => proposer.scatter(request, range, part => part.raw(command), done));
+      },
+    );
+    await Promise.all(ends);
+    return clients.map(({ tenant, clientId }) => [clientId, !sessions().load(tenant, clientId, engine)]);
   }
 
   /** Takes note of an eviction by any store. It outdates the searches for that shortage. */
@@ -87,25 +108,18 @@ export class Evictions {
     return this.pauses.getOrInsert(isQuota(kind) ? `${kind} ${tenant}` : kind, { untilMs: 0 });
   }
 
-  private start(owner: object, work: Work): void {
-    this.context.dueWork.add('cleanup', owner, step => {
-      while (step.left > 0) if (work.next(step).done) return false;
-      return true;
-    });
-  }
-
   private *search(
     { kind, tenant: only, amount: wanted, amountMin }: Shortage,
     pause: Pause,
     beganMs: number,
   ): Work {
-    const { monotonicMs, nowMs } = this.context;
+    const { monotonicMs } = this.context;
     const largest: Candidate[] = [];
     const trim = () => largest.sort(byRank).splice(EVICTED_MAX);
     let [visited, total] = [0, 0];
     for (const session of this.sessionsOf(only)) {
       const { tenant, clientId, detachedAtMs } = session;
-      const amount = isAbandoned(session, nowMs()) ? this.amountOf(session, kind) : 0;
+      const amount = this.isAbandoned(session) ? this.amountOf(session, kind) : 0;
       visited++;
       total += amount;
       if (amount > 0 && largest.push({ tenant, clientId, detachedAtMs, amount }) > 2 * EVICTED_MAX) trim();

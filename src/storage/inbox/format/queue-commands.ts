@@ -139,14 +139,17 @@ export function readGrantCommand(reader: ByteReader): {
 
 export interface Evict {
   readonly nowMs: number;
-  readonly kind: ShortageKind;
+  /** Undefined if an operator has asked for the end. */
+  readonly kind: ShortageKind | undefined;
   readonly clients: readonly Client[];
 }
 
-/** EVICT ends abandoned sessions: u53 nowMs, u8 position in SHORTAGES, u32 n, n × (tenant, client id). */
+const NO_SHORTAGE = 5;
+
+/** EVICT ends abandoned sessions: u53 nowMs, u8 position in SHORTAGES or NO_SHORTAGE, u32 n, n × (tenant, client id). */
 export function evictCommand({ nowMs, kind, clients }: Evict): Uint8Array {
   const writer = new ByteWriter(1024).u8(INBOX_COMMAND.EVICT).u53(nowMs);
-  writer.u8(SHORTAGES.indexOf(kind)).u32(clients.length);
+  writer.u8(kind === undefined ? NO_SHORTAGE : SHORTAGES.indexOf(kind)).u32(clients.length);
   for (const { tenant, clientId } of clients) writer.text(tenant).text(clientId);
   return writer.view();
 }
@@ -155,7 +158,7 @@ export function readEvict(reader: ByteReader): Evict {
   const readClient = () => ({ tenant: reader.text(), clientId: reader.text() });
   return {
     nowMs: reader.u53(),
-    kind: SHORTAGES[reader.u8()]!,
+    kind: SHORTAGES[reader.u8()],
     clients: Array.from({ length: reader.u32() }, readClient),
   };
 }

@@ -7,6 +7,7 @@ import { BATCH_MESSAGES_MAX, InsertReader } from '../../../common/contract/inbox
 import type { Span } from '../../../common/contract/spans.js';
 import { type Boundary, intersection, overlap } from '../../kv/kv.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
+import type { AbandonedLoad } from '../background/abandoned-load.js';
 import { InboxKeys } from '../format/keys.js';
 import type { Chunk } from '../format/message-commands.js';
 import { EVERYBODY } from '../format/message-commands.js';
@@ -88,6 +89,7 @@ export interface ChunkedFanoutOptions {
   readonly boundariesIn: (span: Boundary) => readonly Boundary[];
   /** Returns the sessions of the local replicas. */
   readonly sessions: () => Sessions;
+  readonly abandoned: Pick<AbandonedLoad, 'mayHaveSlow' | 'isSlow'>;
   /**
    * Proposes the request for the client ids in [from, to), where '' is an open end. `applied` or `timedOut` follows.
    */
@@ -129,7 +131,7 @@ const KEYS = new InboxKeys();
 /**
  * Splits a message for very many stored sessions into one log entry per chunk of clients, because a single entry would
  * stall all other requests. Other requests get a turn between two chunks. The publisher gets its reply after the last
- * chunk.
+ * chunk. The messages for many abandoned sessions take such turns too, even if each is a single chunk.
  *
  * The weights of a message's spans say whether it may be that wide, and each range of such a span is asked for its
  * bounds. A message without spans is judged by the local replicas, which then hold its tenant unless it is small.
@@ -182,14 +184,19 @@ export class ChunkedFanout {
       spans.length > 0
         ? spans.some(({ weight }) => weight > chunkSessions)
         : options.sessions().subscribersOf(tenant)?.mayReach(chunkSessions) === true;
-    if (!mayBeWide && this.lines.size === 0) return false;
+    const mayBeSlow = isForAll && options.abandoned.mayHaveSlow(tenant);
+    if (!mayBeWide && !mayBeSlow && this.lines.size === 0) return false;
     const request = body.bytes.subarray(body.position, body.end);
     const topics = isMixed ? topicsOf(readerOf(request)) : [insert.topic];
-    const isBehind = topics.some(topic => this.lines.get(tenant)?.some(line => line.topics.has(topic)));
-    if (!isBehind && !(mayBeWide && isForAll)) return false;
+    const mustWait = topics.some(
+      topic =>
+        this.lines.get(tenant)?.some(line => line.topics.has(topic)) ||
+        (mayBeSlow && options.abandoned.isSlow(tenant, topic)),
+    );
+    if (!mustWait && !(mayBeWide && isForAll)) return false;
     let shares: readonly Share[] = [{ ...EVERYBODY, keys: undefined, bounds: isForAll ? undefined : NONE }];
     if (isForAll && spans.length > 0) shares = this.sharesOf(tenant, spans, chunkSessions);
-    else if (!isBehind) {
+    else if (!mustWait) {
       const all = topics.map(topic => this.localBounds(tenant, topic, chunkSessions));
       if (all.every(bounds => bounds.length === 0)) return false;
       if (!isMixed) shares = [{ ...EVERYBODY, keys: undefined, bounds: all[0] }];

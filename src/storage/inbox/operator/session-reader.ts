@@ -1,7 +1,7 @@
 import { ByteReader } from '../../../common/base/bytes.js';
 import type { MonotonicClock } from '../../../common/base/env.js';
 import { readUtf8 } from '../../../common/base/short-text.js';
-import type { DelayedView, SubscriptionView } from '../../../common/clients/clients.js';
+import type { DelayedView, SubscriptionFilter, SubscriptionView } from '../../../common/clients/clients.js';
 import {
   boundsOfClients,
   boundsOfSubscriptions,
@@ -19,12 +19,12 @@ import {
   type Found,
   mergeFound,
   mergeSubscriptions,
+  type ReadKind,
   type RequestOf,
   type Responder,
   type ResponseOf,
   SLICE_BYTES_MAX,
   type StoredSession,
-  type StoreKind,
   type SubscriptionScan,
 } from '../../../common/clients/requests.js';
 import {
@@ -63,6 +63,7 @@ export interface SessionReaderOptions {
   /** Returns the in-memory state of the local replicas' sessions, or undefined if it is not loaded. */
   readonly memory: () => Sessions | undefined;
   readonly queueOf: (session: SessionRecord) => StoredQueue;
+  readonly isAbandoned: (session: SessionRecord) => boolean;
 }
 
 /** After this wait for its leaders, a store answers from its replicas as they are. */
@@ -72,7 +73,7 @@ const ENTRIES_FIRST = 4;
 const ENTRIES_MAX = 256;
 
 /** Answers an operator's requests from the session ranges of which this store has replicas. It changes nothing. */
-export class SessionReader implements Responder<StoreKind> {
+export class SessionReader implements Responder<ReadKind> {
   private readonly options: SessionReaderOptions;
   private readonly keys = new InboxKeys();
   private readonly reader = new ByteReader();
@@ -124,30 +125,51 @@ export class SessionReader implements Responder<StoreKind> {
 
   findSubscriptions(scan: SubscriptionScan): Slice<SubscriptionView> {
     const { filter: wanted } = scan;
-    const { clock, nowMs, memory } = this.options;
+    const { clock, memory } = this.options;
     if (wanted.node !== undefined) return { items: [] };
     const bounds = boundsOfSubscriptions(wanted, (tenant, topic) => {
       const sessions = memory();
       const subscribers = sessions?.subscribersOf(tenant);
       return subscribers === undefined ? sessions && [] : subscribers.clientsOf(topic, CANDIDATES_MAX);
     });
-    const itemsOf = (session: SessionRecord, fromFilter: string, count: number) => {
-      const { tenant, clientId, isAttached: connected } = session;
-      const client = { tenant, clientId, connected, persistent: true };
-      const found: SubscriptionView[] = [];
-      if (this.isExpired(session, nowMs())) return found;
-      const { start, end } = this.dataOf(session, DATA.FILTER);
-      this.options.engine.scan(copyOf(this.keys.filter(session, fromFilter)), end, (key, value) => {
-        const stored = readSubscriptionValue(readUtf8(key, start.length), value);
-        const subscription = wantedSubscription(wanted, client, stored);
-        return subscription === undefined || found.push(subscription) < count;
-      });
-      return found;
-    };
+    const itemsOf = (session: SessionRecord, fromFilter: string, count: number) =>
+      this.subscriptionsOf(session, wanted, fromFilter, count);
     return mergeSubscriptions(
       this.sources().map(source => readSlice(source, bounds, scan, clock, itemsOf)),
       scan.limit,
     );
+  }
+
+  findAbandoned({ tenant, topic, ...scan }: RequestOf<'findAbandoned'>): Slice<Found> {
+    const { clock, isAbandoned } = this.options;
+    const itemsOf = (session: SessionRecord): Found[] =>
+      isAbandoned(session) &&
+      (topic === undefined || this.subscriptionsOf(session, { topic }, '', 1).length > 0)
+        ? [{ tenant, clientId: session.clientId, measure: session.queueMessages }]
+        : [];
+    return mergeFound(
+      this.sources().map(source => readSlice(source, { tenant }, scan, clock, itemsOf)),
+      scan.limit,
+    );
+  }
+
+  private subscriptionsOf(
+    session: SessionRecord,
+    wanted: SubscriptionFilter,
+    fromFilter: string,
+    count: number,
+  ) {
+    const { tenant, clientId, isAttached: connected } = session;
+    const client = { tenant, clientId, connected, persistent: true };
+    const found: SubscriptionView[] = [];
+    if (this.isExpired(session, this.options.nowMs())) return found;
+    const { start, end } = this.dataOf(session, DATA.FILTER);
+    this.options.engine.scan(copyOf(this.keys.filter(session, fromFilter)), end, (key, value) => {
+      const stored = readSubscriptionValue(readUtf8(key, start.length), value);
+      const subscription = wantedSubscription(wanted, client, stored);
+      return subscription === undefined || found.push(subscription) < count;
+    });
+    return found;
   }
 
   describe({ clients }: DescribeRequest): Slice<Described> {

@@ -26,6 +26,7 @@ import type { RangeFilters } from '../announce/range-filters.js';
 import { AttachLines } from '../attach/attach-lines.js';
 import { AttachmentNumbers } from '../attach/attachment-numbers.js';
 import { Claims } from '../attach/claims.js';
+import type { AbandonedLoad } from '../background/abandoned-load.js';
 import type { Sweeper } from '../background/sweeper.js';
 import type { Backlogs } from '../backlog/backlogs.js';
 import { CANCELLABLE, COMMAND_OF, type CommandKind, INBOX_COMMAND } from '../format/commands.js';
@@ -54,6 +55,7 @@ interface ServiceParts {
   readonly rangeFilters: RangeFilters;
   readonly sweeper: Sweeper;
   readonly backlogs: Backlogs;
+  readonly abandoned: AbandonedLoad;
   readonly memory: Sessions;
   /** Returns `memory`, brought up to date. */
   readonly sessions: () => Sessions;
@@ -96,6 +98,7 @@ export class InboxRequests implements RangeProposerOwner {
     this.out = out;
     this.fanout = new ChunkedFanout({
       chunkSessions: options.chunkSessions,
+      abandoned: parts.abandoned,
       propose: (number, from, to, body) => {
         writeChunk(this.proposer.begin(SELF, number), from, to).raw(body);
         this.proposer.end();

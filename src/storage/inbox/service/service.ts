@@ -13,7 +13,7 @@ import type { QueueSettings } from '../../../common/base/queue-policy.js';
 import { DEFAULT_GRACE, type GraceSettings } from '../../../common/base/reconnect-grace.js';
 import type { StoredQueue } from '../../../common/clients/forecast.js';
 import { DELAYED_ADDRESS } from '../../../common/contract/delayed.js';
-import { writeSeqs } from '../../../common/contract/inbox-messages.js';
+import { type InsertReader, writeSeqs } from '../../../common/contract/inbox-messages.js';
 import type { Placement } from '../../../common/contract/placement.js';
 import type { Shortage, ShortageKind } from '../../../common/contract/shortages.js';
 import type { NodeStop } from '../../../common/contract/stop.js';
@@ -36,6 +36,7 @@ import { RangeFilters, type RangeFiltersOptions } from '../announce/range-filter
 import { ServedReports } from '../announce/served-reports.js';
 import { Restart } from '../attach/restart.js';
 import { DueMessages } from '../background/due-messages.js';
+import type { Evictions } from '../background/evictions.js';
 import { GroupReturns } from '../background/group-returns.js';
 import { HeldWills } from '../background/held-wills.js';
 import { Sweeper } from '../background/sweeper.js';
@@ -69,7 +70,7 @@ import { ShortageWatch, type ShortageWatchContext } from './shortage-watch.js';
 export interface InboxServiceOptions
   extends RangeFiltersOptions,
     Pick<CapacityGrantsContext, 'freeDiskBytes' | 'sharedUsage'>,
-    Pick<ShortageWatchContext, 'hasDisk' | 'busyShare' | 'onOfflineReport'>,
+    Pick<ShortageWatchContext, 'hasDisk' | 'onOfflineReport'>,
     Pick<BacklogsContext, 'onFillingQueues'> {
   /** True for the only store of a node without a cluster. */
   readonly isOnlyStore: boolean;
@@ -134,6 +135,7 @@ export class InboxService implements ApplyListener {
   readonly attachments: Attachments;
   readonly rangeFilters: RangeFilters;
   readonly capacityGrants: CapacityGrants;
+  readonly evictions: Evictions;
   private readonly backlogs: Backlogs;
   private readonly shortageWatch: ShortageWatch;
   private readonly pullServer: PullServer;
@@ -203,8 +205,9 @@ export class InboxService implements ApplyListener {
 
     const { attachments, backlogs, rangeFilters } = this;
     this.shortageWatch = new ShortageWatch({ ...options, proposer, grants, backlogs, sessions, replicaOf });
+    this.evictions = this.shortageWatch.evictions;
     const parts = { store, proposer, reads, attachments, sweeper, backlogs, rangeFilters, memory, sessions };
-    this.requests = new InboxRequests(options, this.out, parts);
+    this.requests = new InboxRequests(options, this.out, { ...parts, abandoned: this.shortageWatch.load });
     this.listen();
   }
 
@@ -308,7 +311,7 @@ export class InboxService implements ApplyListener {
 
   /** Ends abandoned sessions if that relieves a shortage of the memory or of a tenant's quota. */
   relieve(shortage: Shortage): void {
-    this.shortageWatch.evictions.relieve(shortage);
+    this.evictions.relieve(shortage);
   }
 
   /** Calls `done` with true when all nodes have the filters of the ranges in `span`, and with false after a time-out. */
@@ -330,8 +333,8 @@ export class InboxService implements ApplyListener {
     this.backlogs.note(session);
   }
 
-  offeredToAbandoned(session: SessionRecord): void {
-    this.shortageWatch.writeLoad.note(session);
+  offeredToAbandoned(message: InsertReader): void {
+    this.shortageWatch.load.note(message);
   }
 
   /** A range that is being counted makes the share too low, which only postpones a split. */
@@ -383,7 +386,7 @@ export class InboxService implements ApplyListener {
 
   sessionEvicted(session: SessionRecord, kind: ShortageKind): void {
     this.sessionEnded(session, 'evicted');
-    this.shortageWatch.evictions.evicted(kind, session.tenant);
+    this.evictions.evicted(kind, session.tenant);
     if (this.sweeper.sweeps(this.sweeper.replicaOf(session))) this.shortageWatch.report(session, kind);
   }
 

@@ -8,9 +8,8 @@ import {
   type ShortageKind,
   shortageText,
 } from '../../../common/contract/shortages.js';
-import { YIELD_VERSION } from '../../kv/replicated/records.js';
+import { AbandonedLoad } from '../background/abandoned-load.js';
 import { Evictions, type EvictionsContext } from '../background/evictions.js';
-import { WriteLoad } from '../background/write-load.js';
 import type { Backlogs } from '../backlog/backlogs.js';
 import type { CapacityGrants } from '../backlog/capacity-grants.js';
 import { diskBytesOf } from '../state/backlog-capacity.js';
@@ -20,17 +19,15 @@ export interface ShortageWatchContext extends EvictionsContext {
   readonly grants: CapacityGrants;
   readonly backlogs: Backlogs;
   readonly log: Log;
-  /** Returns the share of the last second in which the store's thread was busy. */
-  readonly busyShare?: (() => number) | undefined;
   readonly onOfflineReport?: ((report: OfflineReport) => void) | undefined;
 }
 
 const LINES_PER_SECOND_MAX = 20;
 
-/** Starts evictions when room or time runs short, and reports all evictions: in the log, the metrics and the alarm. */
+/** Starts evictions when room runs short, and reports all evictions: in the log, the metrics and the alarm. */
 export class ShortageWatch {
   readonly evictions: Evictions;
-  readonly writeLoad = new WriteLoad();
+  readonly load: AbandonedLoad;
   private readonly context: ShortageWatchContext;
   private readonly log: LimitedLog;
   /** The evictions since the last `measure`, by the positions in SHORTAGES, and those since the last `second`. */
@@ -40,6 +37,7 @@ export class ShortageWatch {
   constructor(context: ShortageWatchContext) {
     this.context = context;
     this.evictions = new Evictions(context);
+    this.load = new AbandonedLoad(context, this.evictions, busy => context.onOfflineReport?.({ busy }));
     const warn = (fields: object, message: string) => context.log.warn(fields, message);
     this.log = new LimitedLog(warn, LINES_PER_SECOND_MAX, context.monotonicMs);
   }
@@ -77,22 +75,10 @@ export class ShortageWatch {
     const freeingBytes = diskBytesOf(undeleted.total(engine), undeleted.bytes);
     for (const one of backlogs.needs.take(room))
       if (one.kind !== 'disk' || (isMeasured && freeingBytes < one.amountMin)) this.evictions.relieve(one);
-    this.relieveTime();
+    this.load.second();
     const isFull = hasDisk && (room.isOfflinePartFull || backlogs.hasStoppedOffline);
     const full = isFull ? { usedBytes: room.offlineBytes, bytesMax: room.offlineBytesMax } : undefined;
     if (isFull || this.unreported !== undefined) onOfflineReport?.({ full, evicted: this.unreported });
     this.unreported = undefined;
-  }
-
-  /** Only a leader acts, because a follower that catches up is busy at any rate of messages. */
-  private relieveTime(): void {
-    const { replicaOf, busyShare } = this.context;
-    const sessions = this.context.sessions();
-    const clients = this.writeLoad.second(sessions.offered, busyShare?.() ?? 0).filter(client => {
-      const replica = replicaOf(client);
-      return replica?.isLeader && replica.descriptor!.version >= YIELD_VERSION;
-    });
-    sessions.offered = 0;
-    if (clients.length > 0) this.evictions.relieveTime(clients);
   }
 }

@@ -1,4 +1,5 @@
 import type { Drop } from '../../../common/base/metrics.js';
+import type { InsertReader } from '../../../common/contract/inbox-messages.js';
 import type { ShortageKind } from '../../../common/contract/shortages.js';
 import type { Client } from '../format/keys.js';
 import type { EntryRun } from './entry-run.js';
@@ -23,7 +24,7 @@ export interface ApplyListener {
   /** Reports that the full queue of an attached session has dropped a message with RETAIN (queue-repairs.ts). */
   repairDue(session: SessionRecord): void;
   /** Reports each message for an abandoned session. */
-  offeredToAbandoned(session: SessionRecord): void;
+  offeredToAbandoned(message: InsertReader): void;
   /** Reports that a connection has lost its session through a command that the connection did not send. */
   sessionLost(attachment: number): void;
   /** Reports that a session ends. Its queue has not been deleted yet. */

@@ -463,7 +463,8 @@ export class SessionLifecycle {
       if (!this.meta.holds(client) || this.meta.placements.isMovedOut(client.tenant)) continue;
       const session = this.sessions.load(client.tenant, client.clientId, writer);
       if (session === undefined || !isAbandoned(session, nowMs)) continue;
-      this.sessions.listener?.sessionEvicted(session, kind);
+      if (kind === undefined) this.sessions.listener?.sessionEnded(session, 'discarded');
+      else this.sessions.listener?.sessionEvicted(session, kind);
       this.end(session, writer);
     }
   }

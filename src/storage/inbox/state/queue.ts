@@ -129,9 +129,8 @@ export class Queue {
     const result = this.admit(session, entry, writer);
     if (session.nextSeq === nextSeq) this.repairs.onRefused(session, entry, writer);
     if (this.isFollowed) this.sessions.watcher!.offered(session, entry, result, writer);
-    this.sessions.offered++;
     if (!isAbandoned(session, this.request?.message.publishedAtMs ?? 0)) return result;
-    this.sessions.listener?.offeredToAbandoned(session);
+    this.sessions.listener?.offeredToAbandoned(this.request!);
     return result === INSERT_RESULT.DROPPED_NEWEST ? INSERT_RESULT.DROPPED_ABANDONED : result;
   }
 
@@ -174,7 +173,6 @@ export class Queue {
       sessions.backlogged.add(session);
       growth.mark(session, limits);
     } else if (session.grownFromBytes !== NOT_GROWN) sessions.markGrowth(session, NOT_GROWN);
-    sessions.offered += run.count;
     if (journal.appendRun(session, run)) {
       session.nextSeq += run.count;
       journal.finishIfLarge(writer);

@@ -77,8 +77,6 @@ export class Sessions {
   /** The total number of sessions, and of their queued messages. */
   count = 0;
   messages = 0;
-  /** The messages that queues were offered since the service last took this count. No command reads it. */
-  offered = 0;
   private readonly hashKeys: HashKeys;
   private readonly stored: ClientCounters | undefined;
   private dirty: SessionRecord[] = [];

@@ -53,7 +53,7 @@ export const RANGE_VERSION = 17;
 export const OWNER_CHANGE_VERSION = 16;
 /** A status may hold the will of its connection (retain/orphaned-wills.ts). */
 export const STATUS_WILL_VERSION = 16;
-/** Shared groups pass over abandoned members (inbox/state/group-draw.ts), and EVICT may name the shortage of time. */
+/** Shared groups pass over abandoned members (inbox/state/group-draw.ts), and EVICT may name no shortage. */
 export const YIELD_VERSION = 16;
 /** Each message of a batch may name its own source (contract/inbox-messages.ts). */
 export const SOURCES_VERSION = 16;

@@ -1,5 +1,7 @@
 /** The room of sessions that have been offline for long, and the end of abandoned ones when something runs short. */
+
 import { afterEach, describe, expect, it } from 'vitest';
+import { OfflineSessions } from '../../../../src/admin/ops/monitor/offline-alarm.js';
 import { fullQueuesProblem } from '../../../../src/admin/ops/monitor/queue-alarms.js';
 import { append, editQueue } from '../../../../src/broker/mqtt/operator/stored-queues.js';
 import { AMOUNT } from '../../../../src/broker/tenants/tenants.js';
@@ -8,6 +10,7 @@ import { OP } from '../../../../src/common/contract/contract.js';
 import type { FullQueue } from '../../../../src/common/contract/events.js';
 import { WILL, writeDetach } from '../../../../src/common/contract/inbox.js';
 import { ABANDONED_MS, type Shortage } from '../../../../src/common/contract/shortages.js';
+import { acceptAll } from '../../../../src/common/plugin/plugin.js';
 import { diskBytesOf } from '../../../../src/storage/inbox/state/backlog-capacity.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
 import { ROOM_VERSION } from '../../../../src/storage/kv/migrate/old-rules.js';
@@ -276,49 +279,95 @@ describe('on one node', () => {
     expect(remaining(['old'])).toEqual([]);
   });
 
-  describe("when writing takes a store's time", () => {
-    const pages = Array.from({ length: 250 }, (_, n) => `page-${n}`);
+  describe('many messages for abandoned sessions', { tags: 'slow' }, () => {
+    const pages = Array.from({ length: 200 }, (_, n) => `page-${n}`);
     function leaveAll(awayMs: number): void {
-      broker = new Broker({ limits: { queueMessagesMax: 100 } });
+      const authenticate = ({ userName = 'default' }) =>
+        ({ kind: 'accept', tenant: userName, user: '' }) as const;
+      broker = new Broker({ limits: { queueMessagesMax: 1 }, authenticator: { ...acceptAll, authenticate } });
       for (const clientId of pages) {
         const client = resume(clientId);
-        client.subscribe('news', { qos: 1 });
+        client.subscribe(['news', 'news/#'], { qos: 1 });
         client.cut();
       }
-      for (let visit = 0; visit < 2; visit++) leave('resumed', 'news');
       leave('sleeper', 'commands');
       wait(awayMs);
-      broker.busyShare = 1;
+      leave('younger', 'news');
     }
-    /** Each of the seconds brings over 10,000 writes. */
-    function flood(seconds: number): void {
+    /** Makes 300,000 writes in three parts, and returns what the alarm says then. */
+    function flood(pauseSeconds: number) {
       const publisher = broker.connect({ keepalive: 0 });
-      for (let second = 0; second < seconds; second++) {
-        for (let n = 0; n < 45; n++) publisher.publish('news', 'x', { qos: 1 });
+      for (let part = 0; part < 3; part++) {
         publisher.publish('commands', 'x', { qos: 1 });
-        broker.advance(1000);
+        for (let n = 0; n < 500; n++) publisher.publish('news', 'x', { qos: 1 });
+        for (let second = 0; second < pauseSeconds; second++) broker.advance(1000);
       }
+      const alarm = new OfflineSessions();
+      for (const report of broker.offlineReports) alarm.note(report, 0);
+      return alarm.problem(0);
     }
 
-    it('the receivers that were never resumed end, and sessions with a few commands stay', () => {
+    it('end none, and the alarm names the topic, their number and the command', () => {
       leaveAll(ABANDONED_MS);
-      flood(1);
-      broker.advance(2000);
+      const { what, remedy } = flood(2)!;
+      expect(what).toMatch(/"news" of the tenant default .* at least 200 abandoned sessions/);
+      expect(remedy).toContain('"shoalmq clients end-abandoned --tenant default news"');
       expect(remaining(pages)).toEqual(pages);
-      flood(4);
-      expect(remaining([...pages, 'resumed', 'sleeper'])).toEqual(['resumed', 'sleeper']);
-      expect(evictions().at(-1)?.kind).toBe('time');
     });
 
-    it.each([
-      ['the sessions are younger', ABANDONED_MS - HOUR_MS, 1],
-      ['the store has time to spare', ABANDONED_MS, 0.45],
-    ])('none ends if %s', (_, awayMs, busyShare) => {
-      leaveAll(awayMs);
-      broker.busyShare = busyShare;
-      flood(4);
-      expect(remaining(pages)).toEqual(pages);
+    it('take turns with the messages of another tenant', () => {
+      leaveAll(ABANDONED_MS);
+      const editors = Array.from({ length: 10 }, () => broker.connect({ keepalive: 0 }));
+      const backend = broker.connect({ clientId: 'backend', clean: false, version: 4, username: 'shop' });
+      backend.subscribe('orders', { qos: 1 });
+      expect(sessionOf('backend')).toBeUndefined();
+      const offered = () => sessionOf('page-0')!.queueMessages + sessionOf('page-0')!.dropped;
+      broker.hold(broker.storePeer);
+      for (let n = 0; n < 200; n++) editors[n % 10].sendPublish('news', 'x', { qos: 1 });
+      backend.sendPublish('orders', 'order', { qos: 1 });
+      broker.pump();
+      let offeredBefore = -1;
+      const { inbox } = broker.store;
+      const { queued } = inbox;
+      inbox.queued = (...event) => {
+        offeredBefore = offered();
+        queued.apply(inbox, event);
+      };
+      broker.release(broker.storePeer);
+      broker.advance(1000);
+      expect(offeredBefore).toBe(0);
+      expect(offered()).toBe(200);
     });
+
+    it('raise no alarm if they are spread over minutes', () => {
+      leaveAll(ABANDONED_MS);
+      expect(flood(31)).toBeUndefined();
+    });
+  });
+
+  it('an operator finds the abandoned receivers of a topic, and ends those that have not returned', async () => {
+    broker = new Broker();
+    const filters = { member: '$share/g/news', other: 'commands', page: '+', returning: 'news' };
+    for (const [clientId, filter] of Object.entries(filters)) leave(clientId, filter);
+    broker.connect().publish('news', 'x', { qos: 1 });
+    wait(ABANDONED_MS);
+    leave('younger', 'news');
+    const find = (topic?: string, tenant = 'default') =>
+      broker.store.sessionReader.findAbandoned({ tenant, topic, from: '', limit: 10 }).items;
+    expect(find().map(({ clientId }) => clientId)).toEqual(Object.keys(filters));
+    expect(find('news', 'other')).toEqual([]);
+    const clients = find('news');
+    expect(clients.map(({ clientId, measure }) => `${clientId} ${measure}`)).toEqual([
+      'member 1',
+      'page 1',
+      'returning 1',
+    ]);
+    resume('returning').cut();
+    const ending = broker.store.inbox.evictions.endOnRequest({ clients });
+    broker.advance(1000);
+    expect(Object.fromEntries(await ending)).toEqual({ member: true, page: true, returning: false });
+    expect(remaining([...Object.keys(filters), 'younger'])).toEqual(['other', 'returning', 'younger']);
+    expect(evictions()).toEqual([]);
   });
 
   it('a disk that a younger session has filled ends no abandoned session with a few commands', () => {

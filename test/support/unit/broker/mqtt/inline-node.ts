@@ -160,8 +160,6 @@ export class InlineNode {
   store: StoreRanges;
   /** False: the store refuses new messages, as it does when its disk is nearly full. */
   hasDiskSpace = true;
-  /** The load that the store's thread claims to have. */
-  busyShare = 0;
   wallMs = 1_700_000_000_000;
   monotonicMs = 1000;
   timers: { readonly dueMs: number; readonly run: () => void }[] = [];
@@ -357,7 +355,6 @@ export class InlineNode {
       flush: () => undefined,
       isGone: () => false,
       freeDiskBytes: this.options.freeDiskBytes,
-      busyShare: () => this.busyShare,
       onSessionEnded: (session, end) => this.onSessionEnded?.(session, end),
       onOfflineReport: report => void this.offlineReports.push(report),
       onFillingQueues: queues => void (this.filling = queues),

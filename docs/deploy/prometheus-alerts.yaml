@@ -103,6 +103,13 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is the limit, so publishers and persistent clients wait."
           description: Give its volume more IOPS or throughput, or retain and queue fewer messages.
+      - alert: ShoalmqBottleneck
+        expr: max by (job, instance) (shoalmq_alarms{name="bottleneck"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A thread or the other nodes limit {{ $labels.instance }}, so publishers wait."
+          description: '"shoalmq status" names the cause, the loudest client and the remedy.'
       - alert: ShoalmqClientsRefused
         expr: max by (job, instance) (shoalmq_alarms{name="connections"}) == 1
         for: 5m

@@ -77,6 +77,7 @@ export function clientsSuite(deployment: () => Deployment): void {
       expect(await operator.explain(clientId, topic)).toMatchObject({
         verdict: 'later',
         reason: 'slow-subscriber',
+        remedy: expect.stringContaining('own Receive Maximum allows only 1'),
       });
 
       await device.hangUp();

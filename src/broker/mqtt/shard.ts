@@ -1,5 +1,10 @@
 import { type MemoryGauge, PRESSURE } from '../../common/base/memory-pressure.js';
-import { type CounterBlock, PENDING_BYTES, SOCKET_WRITES } from '../../common/base/metrics.js';
+import {
+  type CounterBlock,
+  NODE_WAIT_SECONDS,
+  PENDING_BYTES,
+  SOCKET_WRITES,
+} from '../../common/base/metrics.js';
 import type { ClientPresence } from '../../common/contract/client-presence.js';
 import type { Observer } from '../../common/plugin/plugin.js';
 import type { HashKeys } from '../../common/topic/hash.js';
@@ -251,6 +256,8 @@ export class Shard {
     this.sessions.inboxQueues.flushFinished();
     this.caller.endUnreached();
     this.io.outbox.flush();
+    this.io.sender.acknowledgementLatencies.flush();
+    this.io.sender.deliveryLatencies.flush();
     this.router.routes.flush();
     turns.onFlushed();
   }
@@ -268,6 +275,7 @@ export class Shard {
     }
     this.cluster?.tick(nowMs);
     this.sessions.flusher.tick();
+    if (this.io.pressure.waitsForLink) this.counters.values[NODE_WAIT_SECONDS]! += 1 / TICKS_PER_ROUND;
     this.io.pressure.tick();
     this.io.workLimits.tick(nowMs);
     this.io.outbox.tick();

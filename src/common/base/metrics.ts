@@ -234,6 +234,18 @@ export const PUBLISHES = counter('publishes_total', 'Messages received from publ
 export const DELIVERIES = counter('deliveries_total', 'Messages sent to subscribers.', qos);
 export const PUBLISH_BYTES = counter('publish_bytes_total', 'Payload bytes received from publishers.');
 export const DELIVERY_BYTES = counter('delivery_bytes_total', 'Payload bytes sent to subscribers.');
+export const ACKNOWLEDGEMENT_SECONDS = histogram(
+  'acknowledgement_seconds',
+  'Time from the arrival of a PUBLISH until its PUBACK or PUBREC is written.',
+  1e-3,
+  20,
+);
+export const DELIVERY_SECONDS = histogram(
+  'delivery_seconds',
+  "Time from the arrival of a PUBLISH until it is written to a subscriber's connection, which includes its time in a queue. Messages that are sent with RETAIN or DUP do not count.",
+  1e-3,
+  20,
+);
 export const REDELIVERIES = counter('redeliveries_total', 'Messages sent again with DUP.');
 export const CONFLATED = counter(
   'conflated_total',
@@ -459,6 +471,10 @@ export const LINK_PENDING_BYTES = gauge(
   'link_pending_bytes',
   'Bytes that other nodes have not acknowledged.',
 );
+export const NODE_WAIT_SECONDS = counter(
+  'node_wait_seconds_total',
+  'Time in which an mqtt thread paused publishers for a full link, or the writes of a store in a cluster took over 250 ms. It is sampled.',
+);
 export const LINK_DROPS = counter(
   'link_drops_total',
   'QoS 0 messages dropped because the link to another node was congested.',
@@ -541,6 +557,7 @@ export const ALARMS = gauge('alarms', 'Is 1 while the named alarm is raised on t
     'log',
     'client-ids',
     'offline-sessions',
+    'bottleneck',
   ],
 });
 
@@ -562,15 +579,15 @@ export class CounterBlock {
     this.values = new Float64Array(memory);
   }
 
-  /** Adds `value` (in the unit that the name ends with) to the histogram at `base`. */
-  observe(base: number, value: number): void {
+  /** Adds `value` (in the unit that the name ends with) to the histogram at `base`, `count` times. */
+  observe(base: number, value: number, count = 1): void {
     const { values } = this;
     const { bounds } = histogramAt(base);
     let bucket = 0;
     while (bucket < bounds.length && value > bounds[bucket]!) bucket += 1;
-    values[base + bucket]! += 1;
-    values[base + bounds.length + 1]! += value;
-    values[base + bounds.length + 2]! += 1;
+    values[base + bucket]! += count;
+    values[base + bounds.length + 1]! += value * count;
+    values[base + bounds.length + 2]! += count;
   }
 
   /** Returns how many values the histogram at `base` has observed. */
@@ -583,7 +600,7 @@ const histograms = new Map(
   families.filter(({ type }) => type === 'histogram').map(entry => [entry.base, entry]),
 );
 
-function histogramAt(base: number): MetricFamily {
+export function histogramAt(base: number): MetricFamily {
   const found = histograms.get(base);
   assert(found !== undefined, 'observe() takes the constant of a histogram');
   return found;

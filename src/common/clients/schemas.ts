@@ -74,7 +74,9 @@ export const connection = model('Connection', {
   inflightMax: z.int(),
   awaitingRelease: z.int().describe('The QoS 2 messages from the client that wait for its PUBREL.'),
   unsentBytes: z.int().describe('The bytes of output that the client has not read yet.'),
-  delayMs: z.number().describe('The time for which the oldest unsent message or output has been waiting.'),
+  delayMs: z
+    .number()
+    .describe('The time for which the oldest unsent or unacknowledged message, or output, has been waiting.'),
   received: traffic.describe('The traffic from the client.'),
   sent: traffic.describe('The traffic to the client.'),
 });

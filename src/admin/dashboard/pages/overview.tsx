@@ -121,6 +121,8 @@ function Tiles({
     ],
     ['Queued', count(total.queuedMessages), 'in stored sessions'],
     ['Retained', count(total.retainedMessages), 'topics'],
+    ['Time to acknowledge', ...latencyTexts(total.acknowledgementLatency)],
+    ['Time to deliver', ...latencyTexts(total.deliveryLatency)],
   ];
   return (
     <dl class="tiles">
@@ -133,6 +135,14 @@ function Tiles({
       ))}
     </dl>
   );
+}
+
+/** The figures are the upper bounds of their buckets. */
+function latencyTexts(latency: Stats['total']['deliveryLatency']): [value: string, note: string] {
+  if (latency === undefined) return ['–', 'no message in the last minute'];
+  const bound = (ms: number | null) =>
+    ms === null ? '> 8 min' : `≤ ${ms < 1000 ? `${ms} ms` : `${Math.ceil(ms / 100) / 10} s`}`;
+  return [bound(latency.medianMs), `median; p99 ${bound(latency.p99Ms)}`];
 }
 
 function Charts({ history: { atMs, series } }: { readonly history: ResultOf<'GET /api/v1/history'> }): VNode {

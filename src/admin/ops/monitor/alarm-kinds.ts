@@ -23,6 +23,7 @@ export const HOLD_MS = {
   log: 60_000,
   'client-ids': 0,
   'offline-sessions': 0,
+  bottleneck: 0,
 } as const;
 
 /** A sentence that says what is wrong, and one that says what to do. */

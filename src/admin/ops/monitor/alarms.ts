@@ -8,15 +8,17 @@ import type { OfflineReport } from '../../../common/contract/shortages.js';
 import type { HostState } from '../../control/control.js';
 import { clean, list } from '../../control/finding.js';
 import { type Alarm, HOLD_MS, type Problem } from './alarm-kinds.js';
+import { Bottleneck, loudestText, type ThreadLoad } from './bottleneck-alarm.js';
 import { type CertificateReading, certificateProblem } from './certificate-alarm.js';
 import { ClientIdRefusals } from './client-id-alarm.js';
-import { DiskLoad } from './disk-load-alarm.js';
+import { DiskLoad, type DiskWaits } from './disk-load-alarm.js';
 import { type DropCounts, RecentLosses } from './drop-alarms.js';
 import { FleetEstimate, type FleetReading } from './fleet-alarm.js';
 import { BLOCKED_LOG, NO_DESCRIPTORS, readOnlyProblem, stalledThreadsProblem } from './host-alarms.js';
 import { type LimitReading, limitsProblem } from './limit-alarms.js';
 import { OfflineSessions } from './offline-alarm.js';
 import { backlogsProblem, fullQueuesProblem } from './queue-alarms.js';
+import type { Loudness } from './thread.js';
 
 /** The facts about a node on which its alarms depend. */
 export interface Readings {
@@ -26,6 +28,10 @@ export interface Readings {
   readonly diskLimitedSeconds?: readonly number[];
   /** The time for which each thread has waited for reads since its start. */
   readonly diskReadSeconds?: readonly number[];
+  readonly written?: DiskWaits['written'];
+  readonly threads?: readonly ThreadLoad[];
+  /** The loudest clients by the name of their thread. They are known only while an alarm needs them. */
+  readonly loudness?: ReadonlyMap<string, Loudness>;
   /** The pages in use of all data files. */
   readonly dataBytes?: number;
   /** The process's own memory, and the heap of each thread. */
@@ -121,6 +127,7 @@ export class Alarms {
   private readonly offlineSessions = new OfflineSessions();
   private readonly clientIds = new ClientIdRefusals();
   private readonly diskLoad = new DiskLoad();
+  private readonly bottleneck = new Bottleneck();
   private readonly fleet = new FleetEstimate();
   /** The limits or reasons that the log has named since each of these alarms was raised. */
   private readonly loggedCauses = {
@@ -169,17 +176,10 @@ export class Alarms {
   }
 
   update(readings: Readings): void {
-    const { disk, memory, fleet, host, queueDrops, nearlyFullLimits } = readings;
-    const {
-      diskLimitedSeconds: flushSeconds = [],
-      diskReadSeconds: readSeconds = [],
-      dataBytes = 0,
-    } = readings;
+    const { disk, fleet, host, queueDrops, nearlyFullLimits } = readings;
     const nowMs = this.env.clock.monotonicMs();
     this.set('disk', disk && diskProblem(disk));
-    const own = memory.find(({ thread }) => thread === undefined);
-    const cache = own && { dataBytes, cacheBytes: Math.max(0, own.limitBytes - own.usedBytes) };
-    this.set('disk-load', this.diskLoad.update({ flushSeconds, readSeconds }, cache, nowMs));
+    this.setLoad(readings, nowMs);
     this.setMemory(readings);
     this.set('fleet', fleet && this.fleet.update(fleet, nowMs));
     this.set('quorum', readings.hasQuorum ? undefined : NO_QUORUM);
@@ -203,6 +203,21 @@ export class Alarms {
     this.setWithCauses('limit-drops', ...this.losses.atLimits());
     this.setWithCauses('drops', ...this.losses.others());
     this.queueDrops = queueDrops;
+  }
+
+  /** Names one cause. A thread that waits for its disk looks busy, and a range without a majority looks slow. */
+  private setLoad(readings: Readings, nowMs: number): void {
+    const { diskLimitedSeconds: flushSeconds = [], diskReadSeconds: readSeconds = [], written } = readings;
+    const { memory, dataBytes = 0, threads = [], loudness = new Map() } = readings;
+    const own = memory.find(({ thread }) => thread === undefined);
+    const cache = own && { dataBytes, cacheBytes: Math.max(0, own.limitBytes - own.usedBytes) };
+    const ofDisk = this.diskLoad.update({ flushSeconds, readSeconds, written }, cache, nowMs);
+    this.set(
+      'disk-load',
+      ofDisk && { ...ofDisk, what: ofDisk.what + loudestText([...loudness.values()], 'bytesIn') },
+    );
+    const other = this.bottleneck.update(threads, loudness);
+    this.set('bottleneck', this.raised.has('disk-load') || !readings.hasQuorum ? undefined : other);
   }
 
   private setHost({ stalledThreads, lacksDescriptors, droppedLogLines }: HostState): void {

@@ -14,6 +14,8 @@ const OTHER_FILES_BYTES = 64 * 2 ** 20;
 export interface DiskWaits {
   readonly flushSeconds: readonly number[];
   readonly readSeconds: readonly number[];
+  /** The totals of the whole process. */
+  readonly written?: { readonly bytes: number; readonly flushes: number } | undefined;
 }
 
 export interface CacheReading {
@@ -37,7 +39,7 @@ export class DiskLoad {
     while (samples.length > 1 && samples[1]!.atMs <= atMs - WINDOW_MS) samples.shift();
     const oldest = samples[0]!;
     const seconds = Math.max(WINDOW_MS, atMs - oldest.atMs) / 1000;
-    const shareOf = (kind: keyof DiskWaits, thread: number) =>
+    const shareOf = (kind: 'flushSeconds' | 'readSeconds', thread: number) =>
       Math.max(0, (waits[kind][thread] ?? 0) - (oldest[kind][thread] ?? Number.POSITIVE_INFINITY)) / seconds;
     const shares = waits.flushSeconds.map(
       (_, at) => shareOf('flushSeconds', at) + shareOf('readSeconds', at),
@@ -46,13 +48,19 @@ export class DiskLoad {
     if (share < SATURATED_SHARE) return undefined;
     const waited = `${Math.round(100 * Math.min(1, share))} % of the time, which slows down publishers and persistent clients`;
     const isReading = shareOf('readSeconds', shares.indexOf(share)) >= READ_SHARE_MIN * share;
-    return isReading && cache !== undefined ? readProblem(waited, cache) : flushProblem(waited);
+    if (isReading && cache !== undefined) return readProblem(waited, cache);
+    const rateOf = (kind: 'bytes' | 'flushes') =>
+      Math.max(0, Math.round(((waits.written?.[kind] ?? 0) - (oldest.written?.[kind] ?? 0)) / seconds));
+    return flushProblem(
+      waited,
+      waits.written && `${bytesText(rateOf('bytes'))} in ${rateOf('flushes')} flushes`,
+    );
   }
 }
 
-function flushProblem(waited: string): Problem {
+function flushProblem(waited: string, written: string | undefined): Problem {
   return {
-    what: `The disk is the limit: a store waits for it ${waited}.`,
+    what: `The disk is the limit: a store waits for it ${waited}.${written ? ` The node writes ${written} a second.` : ''}`,
     remedy:
       'Give the volume more IOPS or throughput (docs/sizing.md), move other programs off it, or retain and queue fewer messages.',
   };

@@ -2,6 +2,7 @@ import { clean, type Finding, note } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
 import type { Alarm } from './alarm-kinds.js';
 import type { HistoryWindow, Series } from './history.js';
+import { latencyOf } from './latency.js';
 import { eachStatistic, rounded } from './meter.js';
 import type { NodeState, StoreContents } from './monitor.js';
 import type { HistoryReport, StatsReport } from './reports.js';
@@ -24,6 +25,10 @@ export function mergeStats({ responses, missing }: Reports<NodeState>, atMs: num
       queuedMessages: sum(states.map(state => state.queuedMessages)),
       retainedMessages: retainedIn(stores),
       dropped,
+      acknowledgementLatency: latencyOf(
+        states.flatMap(({ latencies }) => (latencies ? [latencies.acknowledgement] : [])),
+      ),
+      deliveryLatency: latencyOf(states.flatMap(({ latencies }) => (latencies ? [latencies.delivery] : []))),
     },
     nodes: responses.map(({ name, isSelf, value }) => ({ name, isSelf, ...value.figures })),
     missing,
@@ -91,6 +96,7 @@ const MILD = [
   'webhook',
   'fleet',
   'disk-load',
+  'bottleneck',
   'client-ids',
   'log',
   'offline-sessions',

@@ -12,6 +12,7 @@
  */
 import type { Responses } from '../../control/nodes.js';
 import type { Alarm, Problem } from './alarm-kinds.js';
+import type { LatencyCounts } from './latency.js';
 import type { HistoryReport, NodeStatistics, StatsReport } from './reports.js';
 
 export interface Monitor {
@@ -29,6 +30,8 @@ export interface NodeState {
   /** The contents of the node's replicas, for each store group. */
   readonly stores: readonly StoreContents[];
   readonly dropped: Readonly<Record<string, number>>;
+  /** The counts of the last minute. A node of the previous release leaves them out. */
+  readonly latencies?: LatencyCounts;
   /** Nodes before release 0.5 leave this out. */
   readonly dataFiles?: { readonly bytes: number; readonly unusedBytes: number };
   /** Says why a full disk would kill the node, if it would. */

@@ -46,6 +46,10 @@ const nodeSchema = model('NodeFigures', {
 });
 export type NodeStatistics = Data<typeof nodeSchema>;
 
+const bucketBound = z.number().nullable().describe('The upper bound of its bucket, or null beyond the last.');
+const latency = model('Latency', { medianMs: bucketBound, p99Ms: bucketBound });
+export type Latency = Data<typeof latency>;
+
 /** Stored things are counted once, however many replicas they have. */
 const total = model('TotalFigures', {
   ...statisticsSchema.shape,
@@ -53,6 +57,12 @@ const total = model('TotalFigures', {
   queuedMessages: z.number(),
   retainedMessages: z.number(),
   dropped: z.record(z.string(), z.int()).describe('The dropped messages since the nodes started, by reason.'),
+  acknowledgementLatency: latency
+    .optional()
+    .describe('From a PUBLISH to its acknowledgement, in the last minute.'),
+  deliveryLatency: latency
+    .optional()
+    .describe("From a PUBLISH to a subscriber's connection, in the last minute."),
 });
 
 export const statsSchema = model('Stats', { atMs: time, total, nodes: z.array(nodeSchema), missing });

@@ -19,6 +19,7 @@ import {
   DISK_READ_SECONDS,
   DROP,
   DROPS,
+  FLUSH_SECONDS,
   HEAP_BYTES,
   LED_QUEUED,
   LINK_DROPS,
@@ -27,6 +28,7 @@ import {
   MEMORY_PRESSURE,
   MEMORY_USED_BYTES,
   METRICS,
+  NODE_WAIT_SECONDS,
   OWN_SESSIONS,
   PUBLISHES,
   QUEUED,
@@ -53,6 +55,7 @@ import { ALARM_NAMES, Alarms, type DiskReading, type MemoryReading } from './ala
 import type { CertificateReading } from './certificate-alarm.js';
 import { LOSS_REASONS } from './drop-alarms.js';
 import { History } from './history.js';
+import { RecentLatencies } from './latency.js';
 import type { LimitReading } from './limit-alarms.js';
 import { probeLimits } from './limit-probe.js';
 import { describeListener } from './listeners.js';
@@ -61,11 +64,13 @@ import { Meter, rounded } from './meter.js';
 import type { NodeState } from './monitor.js';
 import { probeCertificates, probeDisk, probeMemory } from './probes.js';
 import type { Statistics } from './reports.js';
-import { FILE_STATES } from './thread.js';
+import { FILE_STATES, LOUDNESS, type Loudness } from './thread.js';
 
 /** The operating system is probed once in this many samples. */
 const SAMPLES_PER_PROBE = 5;
 const THREAD_TIMEOUT_MS = 2000;
+/** The kernel counts the output of a process in blocks of this size. */
+const BLOCK_BYTES = 512;
 /** The first two kinds of sessions, transient and persistent, have a connection. The third kind has none. */
 export const CONNECTED_KINDS = 2;
 
@@ -94,6 +99,8 @@ export class Sampler {
   private readonly filesOfThreads: (readonly FileState[])[] = [];
   private fileFaults: readonly string[] = [];
   private nearlyFullLimits: readonly LimitReading[] = [];
+  private readonly latencies = new RecentLatencies();
+  private readonly loudness = new Map<string, Loudness>();
 
   constructor(context: FeatureContext, usage: () => UsageFigures) {
     this.context = context;
@@ -117,6 +124,7 @@ export class Sampler {
     this.sampleRemoteQueues();
     const reading = readingOf(blocks);
     this.history.add(this.meter.sample(reading, clock.monotonicMs()), clock.wallMs());
+    this.latencies.sample(blocks);
     if (this.samplesUntilProbe-- === 0) void this.probe();
     void this.probeDisk();
     const connectionsMax = threads.block.values[CONNECTIONS_MAX]!;
@@ -126,6 +134,18 @@ export class Sampler {
       disk,
       diskLimitedSeconds: threads.all.map(({ block }) => block.values[DISK_LIMITED_SECONDS]!),
       diskReadSeconds: threads.all.map(({ block }) => block.values[DISK_READ_SECONDS]!),
+      written: {
+        bytes: process.resourceUsage().fsWrite * BLOCK_BYTES,
+        flushes: blocks.reduce((sum, block) => sum + block.observations(FLUSH_SECONDS), 0),
+      },
+      threads: [{ name: 'main', block: threads.block }, ...threads.all].map(
+        ({ name, block: { values } }) => ({
+          name,
+          utilization: values[LOOP_UTILIZATION]!,
+          nodeWaitSeconds: values[NODE_WAIT_SECONDS]!,
+        }),
+      ),
+      loudness: this.loudness,
       dataBytes: total(blocks, STORE_FILE_BYTES) - total(blocks, STORE_UNUSED_BYTES),
       memory,
       memoryPressure: threads.block.values[MEMORY_PRESSURE]!,
@@ -174,6 +194,7 @@ export class Sampler {
     }));
     this.memory = [probeMemory(config), ...heaps];
     this.nearlyFullLimits = probeLimits(this.context);
+    void this.probeLoudness();
     const files = await this.probeFiles();
     this.fileFaults = files.flatMap(({ fault }) => fault ?? []);
     this.samplesUntilProbe = SAMPLES_PER_PROBE - 1;
@@ -183,6 +204,18 @@ export class Sampler {
     const bridges = this.context.use(bridgesFeature).all;
     this.certificates = await probeCertificates({ ...config, bridges }, files);
     this.isProbingCertificates = false;
+  }
+
+  /** Reading all connections takes time, so the threads do it only for an alarm that names the loudest client. */
+  private async probeLoudness(): Promise<void> {
+    const { threads } = this.context;
+    if (!this.alarms.list.some(({ name }) => name === 'bottleneck' || name === 'disk-load'))
+      return this.loudness.clear();
+    await Promise.allSettled(
+      threads.mqtt.map(async thread =>
+        this.loudness.set(thread.name, await threads.request(thread, LOUDNESS, undefined, THREAD_TIMEOUT_MS)),
+      ),
+    );
   }
 
   /** Returns the state of each watched file in each thread. A thread that does not answer keeps its last states. */
@@ -238,6 +271,7 @@ export class Sampler {
         return { group, retainedMessages };
       }),
       dropped: { ...Object.fromEntries(drops), link_congested: total(blocks, LINK_DROPS) },
+      latencies: this.latencies.lastMinute(blocks),
       ...alarmFields(this.alarms.list),
       fullDiskHazard: this.fullDiskHazard,
       dataFiles: { bytes: total(blocks, STORE_FILE_BYTES), unusedBytes: total(blocks, STORE_UNUSED_BYTES) },

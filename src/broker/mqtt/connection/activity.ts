@@ -99,10 +99,23 @@ export class Activity {
     return { isSingle: true, firstSecond: secondOf(connectedAtMs), connectedAtMs, publishes, spans };
   }
 
+  /** Returns the recent messages in both directions. */
+  messagesAt(nowMs: number): number {
+    return (numberOf(this.recentMessagesIn) + numberOf(this.recentMessagesOut)) * this.weightAt(nowMs);
+  }
+
+  bytesInAt(nowMs: number): number {
+    return numberOf(this.recentBytesIn) * this.weightAt(nowMs);
+  }
+
+  private weightAt(nowMs: number): number {
+    return trafficWeight(nowMs - this.connectedAtMs - this.countedTick * TICK_MS);
+  }
+
   /** Returns the summary of this connection while it is open. */
   summaryAt(nowMs: number): Summary {
     const { connectedAtMs, publishedTick } = this;
-    const weight = trafficWeight(nowMs - connectedAtMs - this.countedTick * TICK_MS);
+    const weight = this.weightAt(nowMs);
     return {
       outcome: OUTCOME.CONNECTED,
       standing: STANDING.ESTABLISHED,

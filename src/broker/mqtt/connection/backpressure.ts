@@ -36,6 +36,10 @@ export class Backpressure {
     return this.wire.congested || this.egress?.hitFullLink === true;
   }
 
+  get waitsForLink(): boolean {
+    return this.forLink.length > 0;
+  }
+
   /** Stops reading from a client until the full ring or link has drained. */
   pause(connection: Pausable): void {
     const paused = this.wire.congested ? this.forRing : this.forLink;

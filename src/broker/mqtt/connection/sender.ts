@@ -1,9 +1,11 @@
 import { NO_BYTES } from '../../../common/base/bytes.js';
 import {
+  ACKNOWLEDGEMENT_SECONDS,
   BYTES_SENT,
   type CounterBlock,
   DELIVERIES,
   DELIVERY_BYTES,
+  DELIVERY_SECONDS,
   PACKETS_SENT,
   REDELIVERIES,
 } from '../../../common/base/metrics.js';
@@ -25,6 +27,7 @@ import { Encoding } from '../message/encoding.js';
 import { type Lifetime, remainingSeconds } from '../message/message-content.js';
 import type { Publication } from '../message/publication.js';
 import { Slab } from '../message/slab.js';
+import { Latencies } from '../output/latencies.js';
 import type { Outbox, Writer } from '../output/outbox.js';
 import { SHARED_BYTES_MIN } from '../output/output-memory.js';
 import type { Turns } from '../thread/turns.js';
@@ -93,9 +96,19 @@ export class Sender {
    */
   readonly acks = new Slab(ACK_SLAB_BYTES);
   monitor: OutputMonitor | null = null;
+  readonly acknowledgementLatencies: Latencies;
+  readonly deliveryLatencies: Latencies;
   private readonly turns: Pick<Turns, 'clusterMs'>;
 
-  constructor(outbox: Outbox, counters: CounterBlock, drops: Drops, turns: Pick<Turns, 'clusterMs'>) {
+  constructor(
+    outbox: Outbox,
+    counters: CounterBlock,
+    drops: Drops,
+    turns: Pick<Turns, 'clusterMs' | 'exactClusterMs'>,
+  ) {
+    const readClockMs = () => turns.exactClusterMs();
+    this.acknowledgementLatencies = new Latencies(counters, ACKNOWLEDGEMENT_SECONDS, readClockMs);
+    this.deliveryLatencies = new Latencies(counters, DELIVERY_SECONDS, readClockMs);
     this.turns = turns;
     this.drops = drops;
     this.outbox = outbox;
@@ -168,6 +181,7 @@ export class Sender {
       outbox.patchId(receiver, end - encoding.packetIdAt, packetId);
     if (end - start < packetBytes) this.appendBody(publication, receiver, isV5);
     this.count(receiver, qos, packetBytes, 1, publication.payloadBytes);
+    if ((retain | dup) === 0) this.deliveryLatencies.add(publication.publishedAtMs, 1);
     this.counters.values[REDELIVERIES]! += dup;
     this.monitor?.publishSent(receiver, publication, qos, packetId, dup, retain);
     return true;
@@ -211,6 +225,7 @@ export class Sender {
       const buffer = this.reservedFor(length);
       outbox.append(receiver, buffer, at, writePublish(stored, buffer, at));
       this.count(receiver, qos, length, 1, message.payloadEnd - message.payloadStart);
+      if (retain === 0) this.deliveryLatencies.add(message.publishedAtMs, 1);
     }
     stored.topic = stored.properties = stored.payload = NO_BYTES;
     return fits;
@@ -347,6 +362,7 @@ export class Sender {
     this.outbox.freeCapacity();
     this.outbox.append(receiver, publication.buffer, passStart, passEnd);
     this.count(receiver, publication.qos, passEnd - passStart, publication.count, publication.payloadBytes);
+    if (retain === 0) this.deliveryLatencies.add(publication.publishedAtMs, publication.count);
     this.monitor?.publishSent(receiver, publication, publication.qos, 0, 0, retain);
     return true;
   }

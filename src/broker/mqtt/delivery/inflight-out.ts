@@ -9,6 +9,9 @@ export const AWAITING = { NOTHING: 0, PUBACK: 1, PUBREC: 2, PUBCOMP: 3, STORED_P
 const SLOTS_MIN = 8;
 const STATE_BITS = 3;
 const STATE_MASK = (1 << STATE_BITS) - 1;
+/** The bits above the packet id count the calls of `age`, up to this number. */
+const AGE_MAX = 4095;
+const AGE_SHIFT = STATE_BITS + 16;
 /** All instances share this table until their first message. It is never written. */
 const NO_SLOTS = new Int32Array(SLOTS_MIN);
 
@@ -17,7 +20,7 @@ const NO_SLOTS = new Int32Array(SLOTS_MIN);
  * must cost almost no memory. Ids are assigned in order, so the slot `id % size` is nearly always free.
  */
 export class InflightOut {
-  /** A slot holds an id above its state, or 0 if it is free. */
+  /** A slot holds an age, an id and its state, or 0 if it is free. */
   private slots = NO_SLOTS;
   inflightCount = 0;
 
@@ -36,7 +39,7 @@ export class InflightOut {
         this.inflightCount++;
         return true;
       }
-      if (slots[at]! >> STATE_BITS === id) return false;
+      if (idIn(slots[at]!) === id) return false;
       this.grow();
     }
   }
@@ -58,7 +61,7 @@ export class InflightOut {
   /** Returns the acknowledgement that `id` awaits, or NOTHING if it is not in flight. */
   stateOf(id: number): number {
     const slot = this.slots[id & (this.slots.length - 1)]!;
-    return slot >> STATE_BITS === id ? slot & STATE_MASK : AWAITING.NOTHING;
+    return idIn(slot) === id ? slot & STATE_MASK : AWAITING.NOTHING;
   }
 
   /** Returns the number of messages in flight whose receipt the client has not confirmed. */
@@ -70,14 +73,29 @@ export class InflightOut {
 
   /** Returns up to `countMax` of the ids in flight, ascending. */
   someIds(countMax: number): number[] {
-    const taken = this.slots.filter(slot => slot !== 0).sort();
-    return Array.from(taken.subarray(0, countMax), slot => slot >> STATE_BITS);
+    const taken = this.slots.filter(slot => slot !== 0).map(idIn);
+    return Array.from(taken.sort().subarray(0, countMax));
+  }
+
+  /** Makes the messages in flight a second older. Dating each one when it is sent would slow down every delivery. */
+  age(): void {
+    const { slots } = this;
+    if (this.inflightCount === 0) return;
+    for (let at = 0; at < slots.length; at++)
+      if (slots[at] !== 0 && slots[at]! >> AGE_SHIFT < AGE_MAX) slots[at]! += 1 << AGE_SHIFT;
+  }
+
+  /** The whole seconds for which the oldest message has been in flight at least. */
+  get oldestSeconds(): number {
+    if (this.inflightCount === 0) return 0;
+    return Math.max(0, (this.slots.reduce((oldest, slot) => Math.max(oldest, slot)) >> AGE_SHIFT) - 1);
   }
 
   /** Moves an id in flight to its next state. */
   advance(id: number, state: number): void {
     assert(this.stateOf(id) !== AWAITING.NOTHING, 'only an id in flight advances');
-    this.slots[id & (this.slots.length - 1)] = (id << STATE_BITS) | state;
+    const at = id & (this.slots.length - 1);
+    this.slots[at] = (this.slots[at]! & ~STATE_MASK) | state;
   }
 
   release(id: number): void {
@@ -96,6 +114,10 @@ export class InflightOut {
     const { slots } = this;
     this.slots = new Int32Array(slots.length * 2);
     const mask = this.slots.length - 1;
-    for (const slot of slots) if (slot !== 0) this.slots[(slot >> STATE_BITS) & mask] = slot;
+    for (const slot of slots) if (slot !== 0) this.slots[idIn(slot) & mask] = slot;
   }
+}
+
+function idIn(slot: number): number {
+  return (slot >> STATE_BITS) & 0xffff;
 }

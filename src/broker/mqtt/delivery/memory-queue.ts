@@ -236,6 +236,7 @@ export class MemoryQueue extends SessionQueue {
     }
     if (count === 0) return false;
     io.sender.sendCopy(buffer, start, batch.start, connection, count, payloadBytes);
+    if (batch.retain === 0) io.sender.deliveryLatencies.add(packets.publishedAtMs, count);
     this.waiting!.onPassed(batch, count, costBytes);
     this.narrowIfHeavy();
     return true;

@@ -21,6 +21,7 @@ export class SendWindow extends InflightOut {
   /** The most messages that may be in flight now. More can be in flight after the window has narrowed. */
   inflightMax: number;
   private readonly widest: number;
+  private readonly receiveMax: number;
   /** The acknowledgements since `countedSinceMs`. */
   private acknowledged = 0;
   private countedSinceMs = 0;
@@ -28,9 +29,15 @@ export class SendWindow extends InflightOut {
   /** `limit` is `limits.inflightOutboundMax`. */
   constructor(receiveMax: number, limit: number) {
     super();
+    this.receiveMax = receiveMax;
     const isAutomatic = limit === INFLIGHT_AUTOMATIC;
     this.inflightMax = Math.min(receiveMax, isAutomatic ? WINDOW_MIN : limit);
     this.widest = isAutomatic && receiveMax > WINDOW_MIN ? Math.min(receiveMax, WINDOW_MAX) : 0;
+  }
+
+  /** True if the window is as wide as the client's Receive Maximum allows. */
+  get isBoundByClient(): boolean {
+    return this.inflightMax === this.receiveMax;
   }
 
   /** Counts a message that the client has finished with. */
@@ -38,8 +45,9 @@ export class SendWindow extends InflightOut {
     if (this.widest > 0 && ++this.acknowledged % ACKS_PER_CHECK === 0) this.fit(clock.monotonicMs());
   }
 
-  /** Narrows the window if the acknowledgements have become rare. Call it about once a second. */
+  /** Narrows the window if the acknowledgements have become rare. Call it once a second while messages are in flight. */
   checkWindow(monotonicMs: number): void {
+    this.age();
     if (this.widest > 0 && this.inflightMax > WINDOW_MIN) this.fit(monotonicMs);
   }
 

@@ -238,6 +238,7 @@ function delayMsOf({ turns, connection, queue, conflated }: Session): number {
   const nowMs = turns.clusterMs();
   const sinceMs = Math.min(
     queue.nextPublishedAtMs ?? nowMs,
+    nowMs - 1000 * queue.oldestSeconds,
     conflated?.waitingSinceMs ?? nowMs,
     connection.backlog?.openedAtMs ?? nowMs,
     undeliveredSinceMs(connection) ?? nowMs,

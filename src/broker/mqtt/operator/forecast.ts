@@ -381,10 +381,26 @@ export class Forecaster {
     if (session.connection.throttle?.holdsOutput)
       return later('rate-quota', `${DROP_TEXTS.rate_quota}, so ${waits}`, RAISE_RATES);
 
+    const { inflightCount, oldestSeconds } = session.queue;
+    const age = oldestSeconds === 0 ? '' : `, the oldest for ${duration(1000 * oldestSeconds)}`;
     return later(
       'slow-subscriber',
-      `the client is slow, with ${counted(session.queue.inflightCount, 'message')} unacknowledged, so ${waits}`,
-      READ_FASTER,
+      `the client is slow, with ${counted(inflightCount, 'message')} unacknowledged${age}, so ${waits}`,
+      remedyForWaiting(session),
     );
   }
+}
+
+/** Names the limit that holds a client's messages back. */
+function remedyForWaiting({ queue, inflightLimit, subscriptions }: Session): string {
+  const { inflightCount, inflightMax, isBoundByClient } = queue;
+  const isMember = subscriptions.where(({ group }) => group !== null).length > 0;
+  const spread = isMember ? 'add members to its shared group' : 'spread its load over a shared subscription';
+  if (inflightCount < inflightMax) return `Make the client read faster, or ${spread}.`;
+  const others = `make the client acknowledge faster, or ${spread}.`;
+  if (isBoundByClient)
+    return `The client's own Receive Maximum allows only ${inflightMax}. Raise it in the client's CONNECT, ${others}`;
+  return inflightLimit === inflightMax
+    ? `limits.inflightOutboundMax allows only ${inflightMax}. Raise it, ${others}`
+    : `The broker sends more at once as the client gets faster, so ${others}`;
 }

@@ -193,7 +193,8 @@ export class Server implements Sweeper<ClientConnection> {
       connection.backlog !== null
     )
       return 0;
-    if (session.pendingCount > 0 || session.retainedFeed !== null) return 0;
+    if (session.pendingCount > 0 || session.retainedFeed !== null || session.queue.inflightCount > 0)
+      return 0;
     const shrinksAtMs = connection.lastReceivedMs + SHRINK_AFTER_MS;
     if (nowMs >= shrinksAtMs) session.shrink();
     const expiresAtMs = session.identity.grant?.expiresAtMs ?? Number.POSITIVE_INFINITY;

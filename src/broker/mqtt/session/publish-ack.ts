@@ -32,6 +32,9 @@ export function acknowledgePublish(
     session.connection.fail(REASON.implementationSpecificError, '4.13', reason);
     return;
   }
+  // A message that was refused on arrival has neither a topic nor a time.
+  if (publication.topic !== null)
+    session.connection.io.sender.acknowledgementLatencies.add(publication.publishedAtMs, end - start);
   const isV5 = session.connection.version === 5;
   let reasonCode = isV5 && failure !== null ? failure.reasonCode! : 0;
   if (isV5 && failure === null && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;

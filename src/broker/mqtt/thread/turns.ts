@@ -86,6 +86,11 @@ export class Turns {
     return this.nowMs;
   }
 
+  /** Reads the cluster time, and leaves `clusterMs` as it is. */
+  exactClusterMs(): number {
+    return this.clock.clusterMs();
+  }
+
   /** Returns the date of a cluster time since the node's start, by default that of `clusterMs` (base/dates.ts). */
   dateMs(timeMs = this.nowMs): number {
     return timeMs + (this.clock.dateAheadMs?.() ?? 0);

@@ -22,6 +22,7 @@ import {
   COMMIT_OPERATIONS,
   CounterBlock,
   KV_FRAMES_DROPPED,
+  NODE_WAIT_SECONDS,
   RETAIN_SCANS,
 } from '../../../common/base/metrics.js';
 import { progressEvery } from '../../../common/base/progress.js';
@@ -530,6 +531,8 @@ class StoreWorker {
     const shortage = this.memoryShortage.second();
     if (shortage !== undefined) ranges.inbox.relieve(shortage);
     measureStore(ranges, counters);
+    if (network && (ranges.inbox.proposer.isSlow || ranges.retain.proposer.isSlow))
+      counters.values[NODE_WAIT_SECONDS]! += 1;
     counters.values[KV_FRAMES_DROPPED] = kv.dropped + (network?.wire.dropped ?? 0) + (siblings?.dropped ?? 0);
     sampleRings(this.mesh, counters);
     this.turnSoon();

@@ -241,6 +241,14 @@ export class ProposalQueue<Call = number> {
     return this.heldBytes > 0 && this.clock.monotonicMs() - this.waitsSinceMs >= SILENCE_MS;
   }
 
+  /** True if writes take long now, for whatever reason. */
+  get isSlow(): boolean {
+    const oldest = this.inFlight[0];
+    return (
+      this.hasBacklog || (oldest !== undefined && this.clock.monotonicMs() - oldest.sentMs >= PROGRESS_MS)
+    );
+  }
+
   /** True if the backlog is large, whether or not the range makes progress. Bulk imports pause on it. */
   get hasBacklog(): boolean {
     return this.heldBytes > BEHIND_BYTES;

@@ -407,6 +407,10 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     return 2 * behind.length >= inUse.length || this.heldBytes > HELD_BYTES_MAX;
   }
 
+  get isSlow(): boolean {
+    return this.rangeQueues.some(({ queue }) => queue.isSlow);
+  }
+
   get hasBacklog(): boolean {
     return this.rangeQueues.some(({ queue }) => queue.hasBacklog);
   }

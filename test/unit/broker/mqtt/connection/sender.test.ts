@@ -43,6 +43,7 @@ beforeEach(() => {
   counters = new CounterBlock();
   sender = new Sender(outbox, counters, new Drops(counters, new LossLog({} as never)), {
     clusterMs: () => nowMs,
+    exactClusterMs: () => nowMs,
   });
   nowMs = NOW_MS;
 });

@@ -28,7 +28,7 @@ import { NO_PROGRESS, type Progress, readProgress } from '../format/progress.js'
 import { numbersCommand } from '../format/session-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { keysOfChunk } from '../state/subscriber-chunks.js';
-import { type DrawContext, drawMember } from './group-members.js';
+import { type Draw, type DrawContext, drawMember } from './group-members.js';
 import { InsertTotal } from './insert-total.js';
 import { LineCommand, type PublisherLine } from './publisher-lines.js';
 
@@ -36,6 +36,8 @@ export interface DeliveryContext extends DrawContext {
   readonly proposer: RangeProposer<InboxCoprocessor>;
   /** Answers a request at once, as if it had timed out. */
   refuse(request: RangeRequest, isFull: boolean): void;
+  /** Returns true if a request must not time out (waiting-inserts.ts). */
+  waits(request: RangeRequest): boolean;
   /** Refuses all further messages of a connection. */
   close(source: number): void;
 }
@@ -119,20 +121,32 @@ export class Delivery extends LineCommand {
     const { tenant, chunk } = this.insert;
     this.line.add(this);
     const scopes = this.scopes(chunk, this.targets);
-    if (isFull || scopes.some(span => this.context.proposer.isFullFor(span))) return this.timeOut(true);
+    if (isFull || scopes.some(span => this.context.proposer.isFullFor(span)))
+      return this.context.refuse(this.request, true);
     let open = 0;
     this.targets.forEach((one, at) => {
       if (!isToBeDrawn(one)) return;
       open++;
-      const draw = { tenant, group: one.group, draw: one.draw, qos, retain };
-      drawMember(this.context, draw, this.spansOf(groups.get(one.group)), member => {
-        if (this.hasEnded) return;
-        if (member === undefined) return this.timeOut();
+      this.draw({ tenant, group: one.group, draw: one.draw, qos, retain }, groups.get(one.group), member => {
         this.targets[at] = member ?? one;
         if (--open === 0) this.begin();
       });
     });
     if (open === 0) this.begin();
+  }
+
+  /** A message that must not time out keeps its place in the line, and draws until a range answers. */
+  private draw(
+    draw: Draw,
+    spans: readonly Span[] | undefined,
+    done: (member: InsertTarget | null) => void,
+  ): void {
+    drawMember(this.context, draw, this.spansOf(spans), member => {
+      if (this.hasEnded) return;
+      if (member !== undefined) return done(member);
+      this.line.timeOut(this.source);
+      if (!this.hasEnded) this.draw(draw, spans, done);
+    });
   }
 
   private spansOf(group: readonly Span[] = NONE): readonly Span[] {
@@ -318,12 +332,8 @@ export class Delivery extends LineCommand {
     request.caller = NO_CALLER;
   }
 
-  private timeOut(isFull = false): void {
-    this.context.refuse(this.request, isFull);
-  }
-
-  override followTimeOut(): void {
-    this.timeOut();
+  override timeOut(): void {
+    if (!this.context.waits(this.request)) this.context.refuse(this.request, false);
   }
 
   override timedOut(): void {

@@ -33,8 +33,8 @@ export abstract class LineCommand {
   /** Reports that the command has timed out. */
   timedOut(): void {}
 
-  /** Reports that an earlier command of the same connection has timed out. */
-  followTimeOut(): void {}
+  /** Ends the unsent command with a time-out, unless it must wait. */
+  timeOut(): void {}
 }
 
 /** A command that needs no reply before it is sent. */
@@ -95,11 +95,14 @@ export class PublisherLine {
     command.hasEnded = true;
     this.lines.heldBytes -= request.command.length;
     if (command.isSent) this.running--;
-    if (request.hasTimedOut) {
-      command.timedOut();
-      // Otherwise later messages could overtake this one when its publisher sends it again.
-      this.forEachWaiting(source, later => later.followTimeOut());
-    }
+    if (!request.hasTimedOut) return this.advance();
+    command.timedOut();
+    this.timeOut(source);
+  }
+
+  /** Times out the unsent commands of a connection together, so that none overtakes a message that is sent again. */
+  timeOut(source: number): void {
+    this.forEachWaiting(source, command => command.timeOut());
     this.advance();
   }
 

@@ -51,6 +51,8 @@ interface RouterContext {
     body: ByteReader,
     isFull: boolean,
   ) => void;
+  /** Returns true for a command that must not time out. */
+  readonly waits: (caller: number, callId: number, kind: CommandKind, body: ByteReader) => boolean;
   readonly splitInserts: SplitInserts;
 }
 
@@ -87,6 +89,8 @@ export class RangeRouter {
       directory: proposer.directory,
       monotonicMs: context.monotonicMs,
       refuse: (request, isFull) => this.refuse(request, isFull),
+      waits: ({ caller, callId, command }) =>
+        context.waits(caller, callId, command[0] as CommandKind, new ByteReader(command, 1)),
       close: attachment => this.close(attachment),
     };
   }

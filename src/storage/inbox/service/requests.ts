@@ -140,6 +140,7 @@ export class InboxRequests implements RangeProposerOwner {
       sweeps,
       reads,
       refuse,
+      waits: this.waits.bind(this),
       splitInserts,
     });
   }

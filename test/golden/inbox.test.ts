@@ -7,6 +7,8 @@ import { OP } from '../../src/common/contract/contract.js';
 import { DELAYED_ADDRESS, writeDelayedId, writeEnvelope } from '../../src/common/contract/delayed.js';
 import { writeConnectionStamp } from '../../src/common/contract/fence.js';
 import {
+  ANSWER,
+  type Answer,
   type AttachRequest,
   queueFlagsOf,
   readAttached,
@@ -1245,4 +1247,44 @@ for (const name of ['RUNNING', 'NONE'] as const)
 world.step('the reply to an ATTACH says that a repair is due', () => {
   insert(message('meter', 'dropped again', { retain: true }));
   attach('viewer');
+});
+
+// -- Range version 17 --------------------------------------------------------------------------------------------
+
+/** Inserts a QoS 2 message of the client `meter`, with the answer of the receivers outside the store. */
+function insertAnswered(topic: string, packetId: number, answer: Answer): void {
+  gateway.call(OP.INBOX_INSERT, writer => {
+    writeInsertHead(writer, TENANT, of('meter'), packetId, 'meter', true, answer);
+    writeMessage(writer, message(topic, 'value', { qos: 2 }));
+    writeTargets(writer, []);
+  });
+}
+
+for (const version of [16, 17])
+  world.step(`QoS 2 messages bring their answers to a range of version ${version}`, () => {
+    startAnew(0x20 + version, version);
+    join('collector', 'plant');
+    attach('meter');
+    world.forget();
+    insertAnswered('nobody', 0x0102, ANSWER.UNTAKEN);
+    gateway.call(OP.INBOX_INSERT, writer => {
+      writeInsertHead(writer, TENANT, SEVERAL_SOURCES, 0, SEVERAL_PUBLISHERS, true, ANSWER.UNTAKEN);
+      const inserted = message('plant', 'value', { qos: 2 });
+      const start = beginBatch(writer, inserted, 2, true);
+      for (const answer of [ANSWER.UNTAKEN, ANSWER.REFUSED]) {
+        writeMessage(writer.u53(of('meter')), inserted);
+        writer.u16(0x0300 + answer).u8(answer);
+      }
+      endBatch(writer, start);
+      writeTargets(writer, []);
+    });
+    attach('meter');
+  });
+
+world.step('the notes and the mark of a split tenant keep an answer', () => {
+  propose(holder, SESSIONS_RANGE, 1, splitCommand(1, UPPER_RANGE, Buffer.from(KEYS.client(TENANT, 'fan-m'))));
+  world.pass(3000);
+  world.gossip();
+  world.forget();
+  insertAnswered('plant', 0x0506, ANSWER.REFUSED);
 });

@@ -187,8 +187,8 @@ export const topicLevel = model('TopicLevel', {
 });
 
 /**
- * `refused` means that a queue is full, a setting or quota of the tenant forbids it or the store has no majority, and
- * `failed` that a thread or node was lost. Some receivers may have the message in both cases.
+ * `no-subscribers` means that no receiver has taken the message. `refused` means that a queue is full, a setting or quota of
+ * the tenant forbids it or the store has no majority, and `failed` that a thread or node was lost. Some receivers may have the message in both cases.
  */
 export const publishResult = z.enum(['published', 'no-subscribers', 'delayed', 'refused', 'failed']);
 

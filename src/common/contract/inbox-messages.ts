@@ -2,7 +2,7 @@ import { ByteReader, ByteWriter, u32At } from '../base/bytes.js';
 import { readUtf8 } from '../base/short-text.js';
 import { BRIDGE_ID_PREFIX } from './bridges.js';
 import { STATUS, type Status } from './contract.js';
-import { INSERT_RESULT, type InsertResult, WAITS } from './inbox.js';
+import { ANSWER, type Answer, higherAnswer, INSERT_RESULT, type InsertResult, WAITS } from './inbox.js';
 import { Message, MessageHead, readMessage, writeMessage, writeMessageHead } from './message.js';
 import { type Target, writeTargetPart } from './queue-entry.js';
 import { type InsertSpans, NO_SPANS, readInsertSpans } from './spans.js';
@@ -41,11 +41,15 @@ export function writeInsertHead(
   packetId: number,
   publisher: string,
   isForAll: boolean,
+  answer: Answer = ANSWER.NONE,
 ): ByteWriter {
-  return writer.text(tenant).u53(source).u16(packetId).text(publisher).u8(Number(isForAll));
+  writer.text(tenant).u53(source).u16(packetId).text(publisher);
+  return writer.u8(Number(isForAll) | (answer << ANSWER_SHIFT));
 }
 
+const FOR_ALL = 1;
 const FOR_ONE = 2;
+const ANSWER_SHIFT = 2;
 
 /** Writes a whole INBOX_INSERT for those ordinary subscriptions of one session that match when it is applied. */
 export function writeInsertForOne(
@@ -69,7 +73,7 @@ export function copyInsert(
 ): void {
   writer
     .raw(bytes, start, messageAt - 1)
-    .u8(Number(isForAll))
+    .u8((bytes[messageAt - 1]! & ~FOR_ALL) | Number(isForAll))
     .raw(bytes, messageAt, messageEnd);
 }
 
@@ -82,7 +86,8 @@ export function copyInsert(
  *     u8 n + WHOLE_MESSAGES + MIXED_TOPICS, n × (u53 source, Message)     if the request's source is SEVERAL_SOURCES
  *     u8 n, n × blob payload                  only in old logs, for QoS 1 messages that differ in nothing else
  *
- * Behind a QoS 2 Message with a source follows its u16 packet id, or 0 if none is to be marked as received.
+ * Behind a QoS 2 Message with a source follows its u16 packet id, or 0 if none is to be marked as received. If the
+ * request has an ANSWER other than NONE, the message's own u8 ANSWER follows too.
  */
 export const BATCH_QOS = 3;
 const WHOLE_MESSAGES = 0x80;
@@ -179,6 +184,8 @@ export class InsertReader {
   partPublisher: string | undefined;
   packetId = 0;
   isForAll = false;
+  /** The answer of the receivers outside the store, to the only message or to the one that `forEachAlone` visits. */
+  answer: Answer = ANSWER.NONE;
   readonly message = new MessageHead();
   /** The offsets at which the Message begins and ends. */
   messageAt = 0;
@@ -202,6 +209,7 @@ export class InsertReader {
   private reader!: ByteReader;
   private tenantAt = 0;
   private publisherAt = 0;
+  private hasAnswers = false;
   /** The offset of a batch's next part. */
   private nextAt = 0;
 
@@ -217,7 +225,10 @@ export class InsertReader {
     this.packetId = reader.u16();
     this.publisherAt = reader.position;
     skipText(reader);
-    this.isForAll = reader.u8() === 1;
+    const flags = reader.u8();
+    this.isForAll = (flags & FOR_ALL) !== 0;
+    this.answer = (flags >> ANSWER_SHIFT) as Answer;
+    this.hasAnswers = this.answer !== ANSWER.NONE;
     this.messageAt = reader.position;
     this.message.read(reader);
     this.messageEnd = reader.position;
@@ -252,7 +263,10 @@ export class InsertReader {
     } else this.nextAt += LENGTH_BYTES + u32At(bytes, nextAt);
     const end = this.nextAt;
     this.partPacketId = this.hasMarks ? part.u16() : 0;
-    if (this.hasMarks) this.nextAt = part.position;
+    if (this.hasMarks) {
+      if (this.hasAnswers) this.answer = part.u8() as Answer;
+      this.nextAt = part.position;
+    }
     part.over(bytes, nextAt, end);
   }
 
@@ -273,6 +287,13 @@ export class InsertReader {
       this.packetId = this.partPacketId;
       visit(index);
     }
+  }
+
+  /** Raises the answer in the bytes of a request with one message, unless it is NONE. */
+  raiseAnswer(answer: Answer): void {
+    if (!this.hasAnswers) return;
+    this.answer = higherAnswer(this.answer, answer);
+    this.bytes[this.messageAt - 1] = Number(this.isForAll) | (this.answer << ANSWER_SHIFT);
   }
 
   /** Returns the source and the packet id of the request, or those of each message if it `hasSources`. */
@@ -312,17 +333,25 @@ export class InsertReader {
   /** Returns one request for each series of messages that have the same source and no packet id, if `hasSources`. */
   splitBySource(publisherOf: (source: number) => string): { count: number; body: Uint8Array }[] {
     const { bytes, part, tenant } = this;
-    const series: { source: number; packetId: number; messages: Uint8Array[] }[] = [];
+    const series: { source: number; packetId: number; answer: Answer; messages: Uint8Array[] }[] = [];
     this.forEachAlone(() => {
-      const { source, packetId } = this;
+      const { source, packetId, answer } = this;
       const last = series.at(-1);
       if (last?.source !== source || last.packetId + packetId > 0)
-        series.push({ source, packetId, messages: [] });
+        series.push({ source, packetId, answer, messages: [] });
       series.at(-1)!.messages.push(part.raw(part.remaining));
     });
-    return series.map(({ source, packetId, messages }) => {
+    return series.map(({ source, packetId, answer, messages }) => {
       const publisher = source === 0 ? SEVERAL_PUBLISHERS : publisherOf(source);
-      const writer = writeInsertHead(SPLIT.reset(), tenant, source, packetId, publisher, this.isForAll);
+      const writer = writeInsertHead(
+        SPLIT.reset(),
+        tenant,
+        source,
+        packetId,
+        publisher,
+        this.isForAll,
+        answer,
+      );
       if (messages.length === 1) writer.raw(messages[0]!);
       else {
         const first = readMessage(new ByteReader(messages[0]), new Message());
@@ -414,9 +443,20 @@ const NAMED_MAX = 16;
 const OWN_NAMED_MAX = 255;
 
 function isNamed(clientId: string, result: InsertResult, named: number): boolean {
-  // Abandoned sessions must not crowd out a session of which the publisher is told.
+  // Other drops must not crowd out a refusal, of which the publisher is told.
   if (result === INSERT_RESULT.DROPPED_ABANDONED) return named < NAMED_MAX / 2;
-  return named < NAMED_MAX || (named < OWN_NAMED_MAX && clientId.startsWith(BRIDGE_ID_PREFIX));
+  if (named < (isRefusal(result) ? NAMED_MAX : NAMED_MAX - 1)) return true;
+  return named < OWN_NAMED_MAX && clientId.startsWith(BRIDGE_ID_PREFIX);
+}
+
+function isRefusal(result: InsertResult): boolean {
+  const { DROPPED_NEWEST, OVER_BUDGET, REFUSED_BEFORE } = INSERT_RESULT;
+  return result === DROPPED_NEWEST || result === OVER_BUDGET || result === REFUSED_BEFORE;
+}
+
+export function answerOf({ receivers, named }: Inserted): Answer {
+  if (named.some(({ result }) => isRefusal(result))) return ANSWER.REFUSED;
+  return receivers > 0 ? ANSWER.TAKEN : ANSWER.UNTAKEN;
 }
 
 /** Writes the reply to INBOX_INSERT. */
@@ -428,6 +468,7 @@ export class InsertOutcome {
   private receivers = 0;
   private dropped = 0;
   private named = 0;
+  private isRefused = false;
 
   begin(writer: ByteWriter): this {
     this.writer = writer;
@@ -447,6 +488,7 @@ export class InsertOutcome {
     this.at = this.writer.length;
     this.writer.u32(0).u32(0).u8(0);
     this.receivers = this.dropped = this.named = 0;
+    this.isRefused = false;
   }
 
   private endMessage(): void {
@@ -467,9 +509,22 @@ export class InsertOutcome {
       this.receivers++;
     if (result === INSERT_RESULT.QUEUED) return;
     this.dropped++;
+    this.isRefused ||= isRefusal(result);
     if (!isNamed(clientId, result, this.named)) return;
     this.named++;
     this.writer.text(clientId).u8(result);
+  }
+
+  /** Counts the answer of the sessions that an earlier attempt has served. */
+  addEarlier(answer: Answer | undefined): void {
+    if (answer === ANSWER.TAKEN) this.receivers++;
+    else if (answer === ANSWER.REFUSED) this.add('', INSERT_RESULT.REFUSED_BEFORE);
+  }
+
+  /** The answer of the sessions that have been counted for the current message. */
+  get answer(): Answer {
+    if (this.isRefused) return ANSWER.REFUSED;
+    return this.receivers > 0 ? ANSWER.TAKEN : ANSWER.UNTAKEN;
   }
 
   /** Counts that so many sessions have queued each of `count` messages, and continues with the last of them. */

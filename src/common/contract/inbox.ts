@@ -15,7 +15,9 @@
  *   request: tenant, client id, u8 START, u32 expirySeconds (0xFFFFFFFF never), u53 nowMs, u8 PARTS, [text Owner], [Will]
  *   reply:   u8 STATUS, u53 attachment, u8 sessionPresent, u32 n, n × Subscription (now in force),
  *            u32 r, r × u16 packet id (QoS 2 received from the client and not released), u53 nextSeq, u53 sentSeq,
- *            u32 p, p × u53 seq (pending PUBRELs, ascending), [u53 lastQueuedSeq, [u8 1 if a repair is due (queue-repair.ts)]]
+ *            u32 p, p × u53 seq (pending PUBRELs, ascending), [u53 lastQueuedSeq, [u8 1 if a repair is due (queue-repair.ts),
+ *            [u32 a, a × (u16 packet id, u8 ANSWER)]]]
+ * - A range that keeps answers always sends their list. It omits TAKEN, and its REFUSED ids do not count as received.
  * - lastQueuedSeq names the last message that the PULL will bring, or is 0.
  * - Messages up to sentSeq are sent with DUP. DETACH stores sentSeq; after a crash while attached it is nextSeq - 1.
  * - An expirySeconds of 0 never creates a session. With cleanStart it ends the old session. Without cleanStart it
@@ -76,6 +78,8 @@
  *   so the message cannot overtake the client's retransmissions.
  * - A QoS 2 packet id is marked as received once all receivers have the message. No session or group gets such a
  *   message, or a will, twice.
+ * - If the reply to ATTACH has listed answers, isForAll may also hold 4 × the ANSWER of the receivers outside the store.
+ *   The mark then keeps the message's final answer. A message that finds a mark with another answer than TAKEN is new.
  * - The request may end with spans (spans.ts), and then with the single byte WAITS. That byte says that the publisher
  *   is an MQTT 3 client or a will, and gets no reason code (inbox/insert/waiting-inserts.ts). Empty lists of targets and
  *   groups may be omitted before it.
@@ -173,8 +177,24 @@ export const INSERT_RESULT = {
    * a thread takes an unknown result for DROPPED_NEWEST, so it needs no storage format.
    */
   DROPPED_ABANDONED: 7,
+  /** A queue has refused an earlier attempt of the QoS 2 message. It names no session, and is no further drop. */
+  REFUSED_BEFORE: 8,
 } as const;
 export type InsertResult = (typeof INSERT_RESULT)[keyof typeof INSERT_RESULT];
+
+/** The answer to the publisher of a QoS 2 message, and to its repeats. The highest one of all receivers counts. */
+export const ANSWER = {
+  /** Nothing is kept, because the publisher cannot be told. */
+  NONE: 0,
+  UNTAKEN: 1,
+  TAKEN: 2,
+  REFUSED: 3,
+} as const;
+export type Answer = (typeof ANSWER)[keyof typeof ANSWER];
+
+export function higherAnswer(one: Answer, other: Answer): Answer {
+  return one > other ? one : other;
+}
 
 /** The last byte of an INBOX_INSERT whose publisher is an MQTT 3 client or a will, and gets no reason code. */
 export const WAITS = 1;
@@ -312,6 +332,15 @@ export interface Attached {
 export interface AttachReply extends Attached {
   readonly lastQueuedSeq: number;
   readonly isRepairDue?: true;
+  /** The answers other than TAKEN, by packet id. It is missing if the range keeps none. */
+  readonly answers?: Answers;
+}
+
+export type Answers = readonly (readonly [packetId: number, answer: Answer])[];
+
+export function writeAnswers(writer: ByteWriter, answers: Answers): void {
+  writer.u32(answers.length);
+  for (const [packetId, answer] of answers) writer.u16(packetId).u8(answer);
 }
 
 /** The reply to an ATTACH that neither found nor created a session. */
@@ -356,10 +385,14 @@ export function readAttachReply(reader: ByteReader): AttachReply {
   const attached = readAttached(reader);
   const lastSeq = attached.nextSeq - 1;
   const lastUnsentSeq = lastSeq > attached.sentSeq ? lastSeq : 0;
-  const reply = Object.assign(attached, {
+  const reply: AttachReply = Object.assign(attached, {
     lastQueuedSeq: reader.remaining > 0 ? reader.u53() : lastUnsentSeq,
   });
-  return reader.remaining > 0 && reader.u8() === 1 ? { ...reply, isRepairDue: true } : reply;
+  if (reader.remaining > 0 && reader.u8() === 1) Object.assign(reply, { isRepairDue: true });
+  if (reader.remaining === 0) return reply;
+  const answers: [number, Answer][] = [];
+  for (let left = reader.u32(); left > 0; left--) answers.push([reader.u16(), reader.u8() as Answer]);
+  return Object.assign(reply, { answers });
 }
 
 export type { QueueLimits };

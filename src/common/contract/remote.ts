@@ -27,8 +27,8 @@ import { originEnd } from './origin.js';
  * If the frame names a group, each packet goes to one local member of that group and to nobody else, and the status is
  * STATUS.LIMIT if `TAKE` allows no member. The reply holds the last packet's status, followed by (u16 index in the
  * frame, u8 STATUS) for each other packet that is not OK.
- * MQTT 5 packets without a group are answered in the same way, with FULL if a session's queue
- * was full.
+ * MQTT 5 packets without a group are answered in the same way, with FULL if a session's queue was full. The list
+ * begins with (u16 index, u8 OK) for each of those packets that no session has taken, which may include the last.
  *
  * An offer with {@link REQUESTS_NAME} holds one message. If the chosen member has a stored session, the receiver stores
  * nothing and replies with STATUS.NAMED and a Target (contract/inbox.ts).
@@ -47,6 +47,10 @@ export function encodeTake(take: number, requestsName: boolean): number {
 
 export function decodeTake(encoded: number): { readonly take: number; readonly requestsName: boolean } {
   return { take: encoded % REQUESTS_NAME, requestsName: encoded >= REQUESTS_NAME };
+}
+
+export function writeUntaken(writer: ByteWriter, places: readonly number[]): void {
+  for (const place of places) writer.u16(place).u8(STATUS.OK);
 }
 
 /** Collects the statuses of all packets of a frame except the last, in order. */
@@ -69,13 +73,22 @@ export class FrameStatuses {
   }
 }
 
-/** Returns the status of each of `count` packets, given the reply's first status `last` and a reader for the rest. */
-export function readStatuses(reader: ByteReader, count: number, last: Status): Status[] {
+/**
+ * Returns the status of each of `count` packets, given the reply's first status `last` and a reader for the rest. `untaken`
+ * receives the indexes of the packets that no session has taken.
+ */
+export function readStatuses(
+  reader: ByteReader,
+  count: number,
+  last: Status,
+  untaken?: Set<number>,
+): Status[] {
   const statuses = new Array<Status>(count).fill(STATUS.OK);
   while (reader.remaining >= 3) {
     const place = reader.u16();
     const status = reader.u8() as Status;
-    if (place < count) statuses[place] = status;
+    if (status === STATUS.OK) untaken?.add(place);
+    else if (place < count) statuses[place] = status;
   }
   statuses[count - 1] = last;
   return statuses;

@@ -12,8 +12,8 @@ import { writeDeduplicationId } from './will.js';
  * | SHARD_SHARED | tenant, text key of the shared group, u8 TAKE (contract/remote.ts), u32 source, Message |
  * | SHARD_FLUSH | u8 FLUSH; it may also come from an mqtt thread of another node |
  *
- * The reply to SHARD_PUBLISH and SHARD_PACKETS is optional. It is OK, or FULL followed by the u16 index in the frame of
- * each message that a full queue has dropped.
+ * The reply to SHARD_PUBLISH and SHARD_PACKETS is optional. It is OK, followed by (u16 index in the frame, u8 STATUS) for
+ * each message that a full queue has dropped (FULL) or that no session has taken (GONE).
  *
  * The readers in this file stop before the Message.
  */

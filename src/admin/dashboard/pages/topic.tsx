@@ -258,7 +258,7 @@ export function Publish(props: {
     const { result } = await call('POST /api/v1/publish', { tenant, body });
     props.onPublished?.(topic);
     if (result === 'delayed') return `Stored in the tenant ${tenant} until it is due.`;
-    return `Published to ${topic} in the tenant ${tenant}${result === 'no-subscribers' ? ', where nobody subscribes to it' : ''}.`;
+    return `Published to ${topic} in the tenant ${tenant}${result === 'no-subscribers' ? ', where no subscriber has taken it' : ''}.`;
   };
   const warningFor = async ({ payload = '', format, retain }: Values) =>
     retain !== undefined &&

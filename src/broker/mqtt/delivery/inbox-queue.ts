@@ -53,6 +53,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   readonly attachment: number;
   /** The mesh peer of the store thread that holds the session. */
   readonly store: number;
+  readonly keepsAnswers: boolean;
   /** The digest of the tenant and the client id, which pushes for this connection carry. */
   readonly recipient: number;
   /** A packet id in flight plus this multiple of `IDS` is its sequence number, unless `otherSeqs` has the id. */
@@ -124,6 +125,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     this.all = all;
     this.store = store;
     this.attachment = attached.attachment;
+    this.keepsAnswers = attached.answers !== undefined;
     this.recipient = recipientOf(session.tenant.name, session.clientId);
     this.sentSeq = this.redeliverTo = attached.sentSeq;
     this.resumedSeq = attached.lastQueuedSeq;

@@ -54,5 +54,6 @@ export function deliverBatch(
     part.receivers = others.length;
     deliver(part, others, publisher);
     if (part.failure !== null) batch.refuseForFullQueue(index);
+    if (part.misses > 0) batch.miss(index, part.misses);
   }
 }

@@ -203,6 +203,7 @@ export class Dispatcher {
     const { subscriptions, deniedReaders, deniedLiveReaders } = this.router.subscribers.of(topic);
     const { count, qos } = publication;
     publication.receivers += subscriptions.length + deniedReaders;
+    publication.misses += deniedReaders;
     if (this.deduplicationIds.isRepeated(publication.deduplicationId)) return;
     if (deniedReaders > 0)
       this.drops.count('read_denied', count * (qos === 0 ? deniedReaders : deniedLiveReaders));

@@ -1,6 +1,7 @@
 import type { ByteReader } from '../../../common/base/bytes.js';
 import { type CounterBlock, HOST_HOPS } from '../../../common/base/metrics.js';
 import { OP, STATUS, type Status } from '../../../common/contract/contract.js';
+import type { DropReason } from '../../../common/contract/drops.js';
 import { WANTS } from '../../../common/contract/interest.js';
 import {
   countWithoutReply,
@@ -25,7 +26,7 @@ const { LIVE, QUEUED } = WANTS;
 
 /**
  * The time for which another node's reply is awaited. The publisher is then acknowledged, because the link has the
- * message.
+ * message, unless its reason code depends on the reply.
  */
 export const REPLY_TIMEOUT_MS = 750;
 /** Publishers of QoS 0 no longer pause for a full link that has made no progress for this many tenths of a second. */
@@ -72,9 +73,10 @@ interface Waiting {
  *   (connection/overflow-budget.ts). Without that it is dropped and counted.
  * - If one wants QoS 1 or 2, the message waits here in order, and `pendingPublishMax` eventually pauses its publisher.
  *
- * A reply is awaited for at most 750 ms after the link has taken the message. After that the message is lost only if
- * this process dies before the link has delivered it, or if the link is given up (links/links.ts). The messages of such a
- * link are counted as dropped, although some may have arrived, and so are later ones, for which nobody waits.
+ * A reply is awaited for 750 ms after the link has taken the message. After that the message is lost only if this process
+ * dies before the link has delivered it, or if the link is given up (links/links.ts). The messages of such a link are counted
+ * as dropped, although some may have arrived, and so are later ones, for which nobody waits. A node that has not replied
+ * never counts as having taken a message, so a publisher with reason codes waits on if that node is its only receiver.
  *
  * If the receiving thread dies, its unanswered QoS 1 messages are resent. QoS 2 messages are not, because they must not
  * arrive twice.
@@ -82,7 +84,7 @@ interface Waiting {
 export class Egress {
   /** True if the current input went to a full link, so that its source must be paused. */
   hitFullLink = false;
-  /** The nodes whose process keeps standing still (ops/serving). No publisher waits for their replies. */
+  /** The nodes whose process keeps standing still (ops/serving). They are treated like late ones. */
   slowPeers: readonly number[] = [];
   private readonly remote: Remote;
   private readonly caller: Caller;
@@ -126,7 +128,7 @@ export class Egress {
       // Stored sessions on that node get the message from their inbox instead.
       if (publication.qos > 0 && (target.wants & LIVE) === 0) continue;
       if (!this.remote.has(peer)) {
-        this.drops.drop('link_lost', publication, source);
+        this.drop('link_lost', publication, source);
         continue;
       }
       const isQueued = publication.qos > 0 && (target.wants & QUEUED) !== 0;
@@ -137,12 +139,14 @@ export class Egress {
         continue;
       }
       if (isFull && !this.admitsQos0(peer)) {
-        this.drops.drop('link_congested', publication, source);
+        this.drop('link_congested', publication, source);
         continue;
       }
       // The wait for a node that is already late would only end in its time-out.
-      const needsReply = isQueued && !this.remote.isLate(peer) && !this.slowPeers.includes(peer);
+      const isLate = isQueued && (this.remote.isLate(peer) || this.slowPeers.includes(peer));
+      const needsReply = isLate ? dependsOnReply(publication, source) : isQueued;
       if (needsReply) publication.waits++;
+      else if (isLate) publication.misses++;
       if (this.appendToFrame(publication, source, peer, null, needsReply)) continue;
       const call = needsReply ? this.callFor(publication, source, target) : null;
       if (isWritten) this.caller.repeat(call);
@@ -327,8 +331,13 @@ export class Egress {
   onLost(publication: Publication, source: Source, target: HostTarget): void {
     if (publication.qos === 1 && this.remote.has(target.peer))
       return this.sendWaiting({ publication, source, target });
-    this.drops.drop('link_lost', publication, source);
+    this.drop('link_lost', publication, source);
     source.settle(publication);
+  }
+
+  private drop(reason: DropReason, publication: Publication, source: Source): void {
+    publication.misses++;
+    this.drops.drop(reason, publication, source);
   }
 
   countLost(messages: number): void {
@@ -389,9 +398,14 @@ function stampOf(
   return offer === null && isQueued ? publishedAtMs : 0;
 }
 
+/** Returns true if a publisher is told whether its message was taken, and only one node is left that can have taken it. */
+function dependsOnReply({ receivers, misses, topic }: Publication, source: Source): boolean {
+  return source.isToldOfMisses && receivers - misses === 1 && topic!.receivers.spans === null;
+}
+
 /** Awaits another node's reply that its connected sessions have the messages of one frame. */
 class HostCall implements FrameCall {
-  readonly dueMs: number;
+  dueMs: number;
   isDone = false;
   private publications: Publication[];
   /** The number of messages that were acknowledged without a reply. */
@@ -415,15 +429,16 @@ class HostCall implements FrameCall {
   onReply(status: Status, body: ByteReader): void {
     const publications = this.end();
     if (status !== STATUS.OK || body.remaining > 0) {
-      const statuses = readStatuses(
-        body,
-        publications.reduce((sum, { count }) => sum + count, 0),
-        status,
-      );
+      const untaken = new Set<number>();
+      const count = publications.reduce((sum, one) => sum + one.count, 0);
+      const statuses = readStatuses(body, count, status, untaken);
+      let place = 0;
       for (const publication of publications)
-        for (const [at, one] of statuses.splice(0, publication.count).entries()) {
+        for (let at = 0; at < publication.count; at++, place++) {
+          const one = statuses[place]!;
           if (one === STATUS.FULL) publication.refuseForFullQueue(at);
           else if (one !== STATUS.OK) publication.refuse(failureOf(one));
+          else if (untaken.has(place)) publication.miss(at);
         }
     }
     for (const publication of publications) this.source.settle(publication);
@@ -436,7 +451,11 @@ class HostCall implements FrameCall {
 
   /** Acknowledges the messages without a reply, because the time-out has passed. */
   expire(): void {
+    // The call keeps all its messages or none, because the reply names them by their places in the frame.
+    if (this.publications.some(publication => dependsOnReply(publication, this.source)))
+      return this.egress.awaitResponse(this);
     for (const publication of this.end()) {
+      publication.misses++;
       this.expired += publication.count;
       this.source.settle(publication);
     }

@@ -1,6 +1,6 @@
 import type { ByteReader } from '../../../common/base/bytes.js';
 import { type CounterBlock, SHARD_HOPS } from '../../../common/base/metrics.js';
-import { OP, type Status } from '../../../common/contract/contract.js';
+import { OP, STATUS, type Status } from '../../../common/contract/contract.js';
 import { Message } from '../../../common/contract/message.js';
 import { PACKETS_BYTES_MAX, writePackets, writePublish } from '../../../common/contract/shard.js';
 import { isPlain } from '../message/batch.js';
@@ -71,13 +71,17 @@ class ForwardCall implements Call {
   }
 
   onReply(_status: Status, body: ByteReader): void {
-    while (body.remaining > 0 && this.publisher.supportsReasonCodes)
-      this.publication.refuseForFullQueue(body.u16());
+    while (body.remaining > 0 && this.publisher.supportsReasonCodes) {
+      const index = body.u16();
+      if (body.u8() === STATUS.FULL) this.publication.refuseForFullQueue(index);
+      else this.publication.miss(index);
+    }
     this.publisher.settle(this.publication);
   }
 
-  /** Treats the message as delivered, because the shard's sessions have ended with it. */
+  /** The message has not failed, because the shard's sessions have ended with it. */
   onLost(): void {
+    this.publication.misses++;
     this.publisher.settle(this.publication);
   }
 }

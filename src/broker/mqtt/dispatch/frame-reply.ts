@@ -1,6 +1,6 @@
 import { STATUS, type Status } from '../../../common/contract/contract.js';
 import { writeTarget } from '../../../common/contract/inbox-messages.js';
-import type { FrameStatuses } from '../../../common/contract/remote.js';
+import { type FrameStatuses, writeUntaken } from '../../../common/contract/remote.js';
 import type { Publication, RemoteReply } from '../message/publication.js';
 import type { Caller } from '../peers/caller.js';
 
@@ -10,6 +10,9 @@ export class FrameReply implements RemoteReply {
   statuses: FrameStatuses | null = null;
   /** The frame's last message or batch, once that has been submitted. */
   last: Publication | null = null;
+  private finished = 0;
+  /** The indexes of the messages that no session has taken. */
+  private untaken: number[] | null = null;
   private readonly caller: Caller;
   private readonly peer: number;
   private readonly incarnation: number;
@@ -31,6 +34,11 @@ export class FrameReply implements RemoteReply {
       if (partFailures === null) statuses.add(statusAt(publication, 0), listed);
       else for (let index = 0; index < listed; index++) statuses.add(statusAt(publication, index));
     }
+    // A shared group refuses a message that no member takes.
+    if (publication.passIsV5 && publication.group === null && !publication.isWhollyTaken)
+      for (let index = 0; index < count; index++)
+        if (!publication.isTaken(index)) (this.untaken ??= []).push(this.finished + index);
+    this.finished += count;
     if (isLast) this.send(publication, statusAt(publication, listed));
   }
 
@@ -38,6 +46,7 @@ export class FrameReply implements RemoteReply {
     const { caller, peer } = this;
     if (caller.incarnationOf(peer) !== this.incarnation) return;
     const writer = caller.beginReply(this.callId, status);
+    if (this.untaken !== null) writeUntaken(writer, this.untaken);
     if (status === STATUS.NAMED) writeTarget(writer, group!.member!);
     else this.statuses?.write(writer);
     caller.send(peer);

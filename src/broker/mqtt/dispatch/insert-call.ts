@@ -2,7 +2,7 @@ import type { ByteReader } from '../../../common/base/bytes.js';
 import { STATUS, type Status } from '../../../common/contract/contract.js';
 import { DELAYED_ADDRESS, readEnvelope } from '../../../common/contract/delayed.js';
 import { DROP_TEXTS, type DropReason } from '../../../common/contract/drops.js';
-import { INSERT_RESULT, type InsertResult } from '../../../common/contract/inbox.js';
+import { ANSWER, type Answer, INSERT_RESULT, type InsertResult } from '../../../common/contract/inbox.js';
 import {
   hasInserted,
   type Inserted,
@@ -34,10 +34,6 @@ export interface InsertSender {
 function dropReasonOf(insertResult: number): DropReason {
   if (insertResult === INSERT_RESULT.GONE) return 'session_gone';
   return insertResult === INSERT_RESULT.DROPPED_OLDEST ? 'displaced' : 'queue_full';
-}
-
-function isAbandoned({ result }: Inserted['named'][number]): boolean {
-  return result === INSERT_RESULT.DROPPED_ABANDONED;
 }
 
 const NO_TARGETS: readonly never[] = [];
@@ -98,6 +94,19 @@ export class InsertCall extends AckCall implements DeferredInsert {
     if (qos === 0 || kind.isWill || deduplicationId !== 0) return false;
     if (targets.length === 0) return spans !== null || this.mark !== 0;
     return spans === null && targets.length === 1 && targets[0]!.storedQueue !== undefined;
+  }
+
+  /** The answer of the receivers outside the store, which have all replied before a marked message is sent. */
+  get answer(): Answer {
+    const { publication, publisher } = this;
+    if (this.mark === 0 || !publisher.keepsAnswers || !this.isTold) return ANSWER.NONE;
+    if (publication.failure !== null) return ANSWER.REFUSED;
+    return publication.isTaken() ? ANSWER.TAKEN : ANSWER.UNTAKEN;
+  }
+
+  /** True if the publisher learns of a refusal: from its reason code, or because its connection is closed. */
+  protected get isTold(): boolean {
+    return this.publisher.supportsReasonCodes || this.publication.failure?.isTemporary === true;
   }
 
   /** Returns the publisher's client id, which the store needs for No Local. */
@@ -161,16 +170,15 @@ export class InsertCall extends AckCall implements DeferredInsert {
 
   private onInserted(body: ByteReader): void {
     const { publication } = this;
-    const mayDiffer = publication.count > 1 && publication.receivers === 0 && this.targets.length === 0;
+    let isTaken = false;
     for (let index = 0; index < publication.count && hasInserted(body); index++) {
-      const { receivers: queued, dropped, named } = readInserted(body);
-      // The topic has a subscriber even if only an abandoned session has dropped the message.
-      const receivers = queued || Number(named.some(isAbandoned));
-      publication.receivers += receivers;
-      if (receivers === 0 && mayDiffer && publication.failure === null)
-        publication.refusePart(index, FAILURE.NO_SUBSCRIBERS);
+      const { receivers, dropped, named } = readInserted(body);
+      if (receivers === 0 && isTaken) publication.miss(index);
+      else if (receivers > 0 && !isTaken) for (let at = 0; at < index; at++) publication.miss(at);
+      isTaken ||= receivers > 0;
       if (dropped > 0) this.onDropped(dropped, named, index);
     }
+    if (isTaken) publication.receivers++;
     this.route?.onStored(this.isNamed);
   }
 
@@ -185,6 +193,10 @@ export class InsertCall extends AckCall implements DeferredInsert {
   protected onDropped(dropped: number, named: Inserted['named'], index: number): void {
     const { sender, publication, tenant } = this;
     for (const { clientId, result } of named) {
+      if (result === INSERT_RESULT.REFUSED_BEFORE) {
+        publication.refuseForFullQueue(index);
+        continue;
+      }
       const isGone = result === INSERT_RESULT.GONE;
       if (!isGone && sender.gates.has(tenant.name, clientId)) this.awaitCapacity(clientId, result, index);
       if (result === INSERT_RESULT.OVERFLOWED) continue;
@@ -219,6 +231,11 @@ export class DelayedCall extends InsertCall {
   /** A connection detaches without waiting for its QoS 0 messages. */
   override get requiredAttachment(): number {
     return this.publication.qos === 0 ? 0 : super.requiredAttachment;
+  }
+
+  /** Nearly every refusal of a delayed message is temporary. */
+  protected override get isTold(): boolean {
+    return true;
   }
 
   /** The quota of queued bytes applies when the message is due. */

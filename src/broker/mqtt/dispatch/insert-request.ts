@@ -1,6 +1,6 @@
 import { ByteReader, type ByteWriter } from '../../../common/base/bytes.js';
 import { STATUS, type Status } from '../../../common/contract/contract.js';
-import { WAITS } from '../../../common/contract/inbox.js';
+import { ANSWER, type Answer, WAITS } from '../../../common/contract/inbox.js';
 import {
   BATCH_MESSAGES_MAX,
   beginBatch,
@@ -51,6 +51,8 @@ export class InsertRequest implements Call {
   private count = 0;
   private costBytes = 0;
   private isMixed = false;
+  /** The answer of any call that has one. */
+  private answer: Answer = ANSWER.NONE;
 
   constructor(owner: RequestOwner, first: InsertCall, store: number) {
     this.owner = owner;
@@ -85,6 +87,7 @@ export class InsertRequest implements Call {
     this.costBytes += costBytes;
     this.isMixed ||= isMixed || topicBytes !== this.inner.publication.topicBytes;
     this.hasSources ||= !call.isNamed && call.requiredAttachment !== 0;
+    this.answer ||= call.answer;
   }
 
   /** Writes the body of the request. The payloads are copied straight from the received packets. */
@@ -94,7 +97,7 @@ export class InsertRequest implements Call {
     const source = hasSources ? SEVERAL_SOURCES : inner.requiredAttachment;
     const publisher = isNamed ? inner.sourceName : SEVERAL_PUBLISHERS;
     const packetId = mark === 0 || hasSources ? 0 : publication.packetId;
-    writeInsertHead(writer, inner.tenant.name, source, packetId, publisher, spans !== null);
+    writeInsertHead(writer, inner.tenant.name, source, packetId, publisher, spans !== null, this.answer);
     if (count === 1 && !hasSources) this.writeMessages(writer, inner);
     else {
       const start = beginBatch(writer, publication.toMessageHead(MESSAGE), count, this.isMixed || hasSources);
@@ -108,7 +111,8 @@ export class InsertRequest implements Call {
     if (waits) writer.u8(WAITS);
   }
 
-  private writeMessages(writer: ByteWriter, { publication, noCapacity, publisher, mark }: InsertCall): void {
+  private writeMessages(writer: ByteWriter, call: InsertCall): void {
+    const { publication, noCapacity, publisher, mark } = call;
     const { buffer, payloadStart, payloadEnd, passStart, passIsV5, count } = publication;
     const head = publication.toMessageHead(MESSAGE);
     PACKET.qos = head.qos;
@@ -119,7 +123,9 @@ export class InsertRequest implements Call {
         at = locatePacket(buffer, at, passIsV5, PACKET);
         writeMessageIn(writer, head, buffer, PACKET, noCapacity);
       }
-      if (this.hasSources && head.qos === 2) writer.u16(mark === 0 ? 0 : publication.packetId);
+      if (!this.hasSources || head.qos !== 2) continue;
+      writer.u16(mark === 0 ? 0 : publication.packetId);
+      if (this.answer !== ANSWER.NONE) writer.u8(call.answer);
     }
   }
 

@@ -84,6 +84,8 @@ export class Inserts implements InsertSender, RequestOwner {
 
   /** Inserts a message for the persistent member that a shared group has chosen, within its main insert if possible. */
   insertShared(publication: Publication, source: Source, member: InboxTarget): void {
+    // The store's reply counts in place of the group.
+    publication.misses++;
     if (publication === this.gathering) this.chosen.push(member);
     else if (publication.deferredInsert !== null) publication.deferredInsert.add(member);
     else begin(publication, new InsertCall(this, publication, source, 0, null).add(member));

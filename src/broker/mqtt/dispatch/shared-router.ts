@@ -1,6 +1,7 @@
 import { type ByteReader, bufferOf } from '../../../common/base/bytes.js';
 import { SHARD_HOPS } from '../../../common/base/metrics.js';
 import { OP, STATUS, type Status } from '../../../common/contract/contract.js';
+import type { DropReason } from '../../../common/contract/drops.js';
 import { isRemote } from '../../../common/contract/hosts.js';
 import { BATCH_MESSAGES_MAX, insertTarget, readTarget } from '../../../common/contract/inbox-messages.js';
 import { Message, readMessage } from '../../../common/contract/message.js';
@@ -271,7 +272,7 @@ export class SharedRouter {
   /** Handles a message that no destination has queued, because its members have left or its link is full or lost. */
   private waitOrStore(publication: Publication, { group, refused }: Offer, publisher: Source): void {
     if (publication.qos === 0 && [...refused!].some(peer => isRemote(peer) && this.egress().isFull(peer)))
-      return this.drops.drop('link_congested', publication, publisher);
+      return this.drop('link_congested', publication, publisher);
     const mayWait = publication.qos > 0 && (!group.isStored || publisher.isMove);
     const hosts = mayWait ? [...refused!].filter(isRemote) : [];
     const full = hosts.find(peer => this.egress().isFull(peer));
@@ -314,7 +315,12 @@ export class SharedRouter {
       if (qos > 0) this.inserts.insertShared(publication, publisher, member);
       else this.qos0Inserts.insert(publication, publisher, member);
     } else if (publication.isOffered) publication.refuse(FAILURE.NO_MEMBER);
-    else this.drops.drop('no_receiver', publication, publisher);
+    else this.drop('no_receiver', publication, publisher);
+  }
+
+  private drop(reason: DropReason, publication: Publication, publisher: Source): void {
+    publication.misses++;
+    this.drops.drop(reason, publication, publisher);
   }
 
   /**
@@ -517,6 +523,7 @@ class HostOffer implements FrameCall {
   /** Ends the offer because the other node, or its thread, has died. */
   onLost(): void {
     const statuses = this.publications.flatMap(one => allOf([one], this.presumedStatus(one)));
+    for (const one of this.publications) if (this.presumedStatus(one) === STATUS.OK) one.misses++;
     this.shared.egress().countLost(statuses.filter(status => status === STATUS.OK).length);
     this.end(statuses);
   }

@@ -26,8 +26,6 @@ const DISK_IS_FULL = 'the disk of a node that stores messages is full';
 export const FAILURE = {
   /** A queue is full. The other receivers have the message. */
   FULL: failure(STATUS.FULL, REASON.quotaExceeded),
-  /** Nobody subscribes to this message of a batch, although somebody does to another. It is no fault. */
-  NO_SUBSCRIBERS: failure(STATUS.OK, REASON.noMatchingSubscribers),
   /** A store or a link has not taken the message. */
   UNAVAILABLE: failure(STATUS.UNAVAILABLE),
   /** A store has refused the message, and the client has a session from which it sends it again. */

@@ -80,8 +80,12 @@ export class Publication extends MessageContent {
   withheld: Withheld | null = null;
   /** The insert that is sent once the message's other replies have arrived and no earlier insert is deferred. */
   deferredInsert: DeferredInsert | null = null;
-  /** The number of receivers found so far. */
+  /** The number of receivers found so far. Another thread, another node and a shared group each count as one. */
   receivers = 0;
+  /** The number of those that have not taken the message, or will not say whether they have. */
+  misses = 0;
+  /** In a batch, the further misses of single messages, by their indexes. */
+  partMisses: Map<number, number> | null = null;
   failure: Failure | null = null;
   /** In a batch, the failures that concern single messages, by their indexes. Those of a client have reason codes. */
   partFailures: Map<number, Failure> | null = null;
@@ -171,6 +175,21 @@ export class Publication extends MessageContent {
     if (replaces(failure, failures.get(index) ?? null)) failures.set(index, failure);
   }
 
+  /** Records that some receivers have not taken the message at `index` of a batch, or the only message. */
+  miss(index: number, receivers = 1): void {
+    if (this.count === 1) this.misses += receivers;
+    else (this.partMisses ??= new Map()).set(index, (this.partMisses.get(index) ?? 0) + receivers);
+  }
+
+  /** Returns whether a receiver has taken the message at `index`, or is still to answer. */
+  isTaken(index = 0): boolean {
+    return this.receivers > this.misses + (this.partMisses?.get(index) ?? 0);
+  }
+
+  get isWhollyTaken(): boolean {
+    return this.partMisses === null && this.receivers > this.misses;
+  }
+
   /** Makes the outcome of a dispatched slice, which begins at `index`, part of this batch's: now, or in `endSlice`. */
   awaitSlice(slice: Publication, index: number): void {
     slice.wholeBatch = this;
@@ -180,10 +199,14 @@ export class Publication extends MessageContent {
     (this.slices ??= []).push(slice);
   }
 
-  /** Passes the failures of a finished slice to its batch, and returns that. */
+  /** Passes the failures and misses of a finished slice to its batch, and returns that. */
   endSlice(): Publication {
-    const { failure, partFailures, firstIndex } = this;
+    const { failure, partFailures, partMisses, firstIndex } = this;
     const batch = this.wholeBatch!;
+    // The batch has counted the group, so a slice begins without receivers.
+    if (this.misses > this.receivers || partMisses !== null)
+      for (let at = 0; at < this.count; at++)
+        if (this.misses + (partMisses?.get(at) ?? 0) > this.receivers) batch.miss(firstIndex + at);
     // The thread or node that has offered a batch to a group gets a status for each message.
     if (batch.group === null && (this.mustBeResent || failure?.isTemporary)) batch.refuse(failure!);
     else if (failure !== null)
@@ -213,8 +236,8 @@ export class Publication extends MessageContent {
     this.markAttachment = 0;
     this.waits = this.inserts = 0;
     this.deferredInsert = null;
-    this.receivers = 0;
-    this.failure = this.partFailures = this.slices = this.withheld = null;
+    this.receivers = this.misses = 0;
+    this.failure = this.partFailures = this.partMisses = this.slices = this.withheld = null;
     this.encoding?.clear();
     this.cachedCopy = this.cachedPackets = this.payloadHash = this.mayBeStatus = null;
   }
@@ -278,6 +301,6 @@ export class Publication extends MessageContent {
 }
 
 function replaces(failure: Failure, earlier: Failure | null): boolean {
-  if (earlier === null || earlier === FAILURE.NO_SUBSCRIBERS || failure.reasonCode === null) return true;
+  if (earlier === null || failure.reasonCode === null) return true;
   return failure.reasonString !== null && earlier.status === STATUS.FULL && !earlier.isTemporary;
 }

@@ -80,6 +80,11 @@ export class Source {
     return 0;
   }
 
+  /** True if the marks of the source's QoS 2 messages keep their answers (contract/inbox.ts). */
+  get keepsAnswers(): boolean {
+    return false;
+  }
+
   /** Lets the source's inserts go straight to the store that serves their receivers. */
   get storeRoute(): StoreRoute | undefined {
     return undefined;
@@ -87,6 +92,11 @@ export class Source {
 
   /** True if a store's refusal must close the connection and fail all messages that the store has not been given yet. */
   get closesOnRefusal(): boolean {
+    return false;
+  }
+
+  /** True for an MQTT 5 client and the API, which learn that no receiver has taken a message. */
+  get isToldOfMisses(): boolean {
     return false;
   }
 

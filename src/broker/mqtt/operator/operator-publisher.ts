@@ -91,6 +91,10 @@ class OperatorPublisher extends BrokerPublisher {
     return true;
   }
 
+  override get isToldOfMisses(): boolean {
+    return true;
+  }
+
   /** A request cannot wait for long, so its message is refused before any receiver has it. */
   protected override waitsAt(_gate: Gate, publication: Publication): boolean {
     this.drops.count('store_unavailable');
@@ -99,9 +103,10 @@ class OperatorPublisher extends BrokerPublisher {
     return false;
   }
 
-  protected override acknowledge({ status, receivers, target }: Publication): void {
+  protected override acknowledge(publication: Publication): void {
+    const { status, target } = publication;
     if (status !== STATUS.OK) this.report(status === STATUS.FULL ? 'refused' : 'failed');
     else if (target === TARGET.DELAYED) this.report('delayed');
-    else this.report(receivers === 0 ? 'no-subscribers' : 'published');
+    else this.report(publication.isTaken() ? 'published' : 'no-subscribers');
   }
 }

@@ -1,4 +1,4 @@
-import type { ByteReader } from '../../../common/base/bytes.js';
+import { type ByteReader, ByteWriter } from '../../../common/base/bytes.js';
 import { STATUS } from '../../../common/contract/contract.js';
 import { Message, readMessage } from '../../../common/contract/message.js';
 import { readPackets, readPublishTenant } from '../../../common/contract/shard.js';
@@ -18,8 +18,8 @@ export class Forwarded implements BatchRule {
   /** These objects can be reused for every SHARD_PACKETS, because a session that keeps a message copies it. */
   private readonly frame = new Publication();
   private readonly packets = new Publication();
-  /** The indexes of the current frame's messages that a full queue has dropped. */
-  private readonly dropped: number[] = [];
+  /** The body of the reply to the current frame. */
+  private readonly results = new ByteWriter(64);
 
   constructor(dispatcher: Dispatcher, memory: ReceiveMemory) {
     this.dispatcher = dispatcher;
@@ -35,7 +35,7 @@ export class Forwarded implements BatchRule {
     publication.deduplicationId = readDeduplicationId(reader);
     router.setTopic(publication, tenant);
     this.dispatcher.toThisThread(publication, publication.topic!, null);
-    this.noteDrops(publication, 0);
+    if (callId !== 0) this.noteResults(publication, 0);
     this.reply(peer, callId);
   }
 
@@ -63,7 +63,7 @@ export class Forwarded implements BatchRule {
       }
       start = packets.passEnd;
       this.dispatcher.toThisThread(packets, topic, null);
-      this.noteDrops(packets, index);
+      if (callId !== 0) this.noteResults(packets, index);
     }
     this.reply(peer, callId);
   }
@@ -72,19 +72,20 @@ export class Forwarded implements BatchRule {
     return this.router.sameReceivers.has(bytes, start, end);
   }
 
-  private noteDrops({ failure, partFailures }: Publication, firstIndex: number): void {
-    if (failure !== null) this.dropped.push(firstIndex);
-    if (partFailures !== null) for (const index of partFailures.keys()) this.dropped.push(firstIndex + index);
+  private noteResults(publication: Publication, firstIndex: number): void {
+    const { count, failure, partFailures } = publication;
+    if ((failure ?? partFailures) === null && publication.isTaken()) return;
+    for (let at = 0; at < count; at++)
+      if (failure !== null || partFailures?.has(at)) this.results.u16(firstIndex + at).u8(STATUS.FULL);
+      else if (!publication.isTaken()) this.results.u16(firstIndex + at).u8(STATUS.GONE);
   }
 
   private reply(peer: number, callId: number): void {
-    const { dropped } = this;
+    if (callId === 0) return;
+    const { results } = this;
     const { caller } = this.router;
-    if (callId !== 0) {
-      const writer = caller.beginReply(callId, dropped.length === 0 ? STATUS.OK : STATUS.FULL);
-      for (const index of dropped) writer.u16(index);
-      caller.send(peer);
-    }
-    if (dropped.length > 0) dropped.length = 0;
+    caller.beginReply(callId, STATUS.OK).raw(results.bytes, 0, results.length);
+    results.reset();
+    caller.send(peer);
   }
 }

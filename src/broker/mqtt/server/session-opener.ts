@@ -360,7 +360,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
   private onAttached(store: number, attached: AttachReply): void {
     const { connection, packet, identity } = this;
     const { sessions } = this;
-    const { attachment, sessionPresent: present, subscriptions, received, pendingPubrels } = attached;
+    const { attachment, sessionPresent: present, subscriptions, pendingPubrels } = attached;
     for (const stored of subscriptions) {
       const filter = parseFilter(stored.filter, sessions.io.topicLimits);
       if (filter.kind !== 'invalid') this.stored.push({ ...stored, parsed: filter });
@@ -379,7 +379,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
     session.authMethod = packet.authenticationMethod;
     session.isRemoteBridge = packet.isRemoteBridge;
     session.hasAssignedId = packet.clientId === '';
-    restoreReceived(session, received);
+    restoreReceived(session, attached);
     // The rules, the user or the listener may have changed since the messages were queued.
     const { permitsAll } = connection.access;
     if (present && !permitsAll) session.readAcl = new ReadAcl(session, attached.nextSeq);

@@ -19,7 +19,10 @@ export function deliverTo(
   if (isOwn) {
     session.conflated?.noteOwn(publication);
     if (retain) session.retainedFeed?.seen.noteOwn(publication);
-    if (subscription.noLocal) return true; // [MQTT-3.8.3-3]
+    if (subscription.noLocal) {
+      publication.misses++; // [MQTT-3.8.3-3]
+      return true;
+    }
     if (subscription.parts !== null) subscription = withoutNoLocal(subscription);
   } else if (qos > 0 && session.queue.takeForHandover(publication, subscription)) return true;
   const effective = qos < subscription.qos ? qos : subscription.qos;

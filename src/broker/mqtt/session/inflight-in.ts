@@ -1,5 +1,11 @@
 import { assert } from '../../../common/base/assert.js';
+import { ANSWER, type Answers } from '../../../common/contract/inbox.js';
+import { REASON } from '../../codec/codec.js';
 import type { Publication } from '../message/publication.js';
+
+/** A client that still publishes this long after a refusal has received it. */
+const REFUSAL_KEPT_MS = 60_000;
+const RELEASED_MAX = 256;
 
 /**
  * Tracks the unfinished QoS 1 and 2 messages from one client. It counts them against the broker's Receive Maximum, and
@@ -17,14 +23,24 @@ export class InflightIn {
   private restored: Set<number> | null = null;
   /** The unreleased ids whose PUBREC has not been sent yet. */
   private pending: Set<number> | null = null;
+  /** The unreleased ids of the messages that no receiver has taken. */
+  private untaken: Set<number> | null = null;
+  /**
+   * The ids whose refusal the store keeps, with the monotonic time of each, oldest first. No packet confirms a refusal, so
+   * the client may yet repeat such a message.
+   */
+  private refused: Map<number, number> | null = null;
 
   get unreleasedCount(): number {
     return this.received?.size ?? 0;
   }
 
-  /** Restores the QoS 2 packet ids that an earlier connection left unreleased. */
-  restore(packetIds: readonly number[]): void {
+  /** Restores the QoS 2 packet ids that an earlier connection left unreleased, and those that it was refused. */
+  restore(packetIds: readonly number[], answers: Answers = []): void {
     assert(this.open === 0 && this.received === null, 'packet ids are restored before the first message');
+    for (const [packetId, answer] of answers)
+      if (answer === ANSWER.REFUSED) this.keepRefusal(packetId, Number.NEGATIVE_INFINITY);
+      else (this.untaken ??= new Set()).add(packetId);
     if (packetIds.length === 0) return;
     this.received = new Set(packetIds);
     this.restored = new Set(packetIds);
@@ -38,6 +54,40 @@ export class InflightIn {
   /** Returns whether the QoS 2 message with this id was received on an earlier connection. */
   isRestored(packetId: number): boolean {
     return this.restored?.has(packetId) ?? false;
+  }
+
+  /** Returns whether a receiver has taken the unreleased message with this id. */
+  isTaken(packetId: number): boolean {
+    return this.untaken?.has(packetId) !== true;
+  }
+
+  get hasRefusals(): boolean {
+    return this.refused !== null;
+  }
+
+  keepRefusal(packetId: number, nowMs: number): void {
+    (this.refused ??= new Map()).set(packetId, nowMs);
+  }
+
+  /** Forgets the refusal of the last message with this id. Returns false if there is none. */
+  takeRefusal(packetId: number): boolean {
+    return this.refused!.delete(packetId);
+  }
+
+  /**
+   * Forgets some of the refusals that the client has received, and returns their ids. Call it for a new message: a client
+   * sends none before it has repeated the unanswered ones of its earlier connections [MQTT-4.6.0-1].
+   */
+  takeOldRefusals(nowMs: number): number[] {
+    const refused = this.refused!;
+    const old: number[] = [];
+    for (const [packetId, refusedMs] of refused) {
+      if (nowMs - refusedMs < REFUSAL_KEPT_MS || old.length === RELEASED_MAX) break;
+      refused.delete(packetId);
+      old.push(packetId);
+    }
+    if (refused.size === 0) this.refused = null;
+    return old;
   }
 
   /** Returns whether the PUBREC for this id is still to be sent. */
@@ -70,6 +120,7 @@ export class InflightIn {
     if (qos === 2) this.pending?.delete(packetId);
     if (qos === 1) this.close();
     else if (reasonCode >= 0x80) this.release(packetId);
+    else if (reasonCode === REASON.noMatchingSubscribers) (this.untaken ??= new Set()).add(packetId);
   }
 
   /** Like `respond`, for all messages of a batch that has succeeded. */
@@ -83,6 +134,7 @@ export class InflightIn {
   /** Finishes a QoS 2 message, so that the client may use its packet id again. */
   release(packetId: number): void {
     if (this.received === null || !this.received.delete(packetId)) return;
+    this.untaken?.delete(packetId);
     if (this.restored === null || !this.restored.delete(packetId)) this.close();
   }
 

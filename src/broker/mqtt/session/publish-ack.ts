@@ -13,6 +13,7 @@ interface Acknowledging {
   readonly connection: Connection;
   readonly hooks: ThreadHooks;
   readonly inflightIn: InflightIn | null;
+  readonly keepsAnswers: boolean;
 }
 
 /**
@@ -36,11 +37,9 @@ export function acknowledgePublish(
   if (publication.topic !== null)
     session.connection.io.sender.acknowledgementLatencies.add(publication.publishedAtMs, end - start);
   const isV5 = session.connection.version === 5;
-  let reasonCode = isV5 && failure !== null ? failure.reasonCode! : 0;
-  if (isV5 && failure === null && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
   if (
     publication.count > 1 &&
-    reasonCode === 0 &&
+    (!isV5 || publication.isWhollyTaken) &&
     (failure ?? partFailures ?? withheld) === null &&
     !session.hooks.monitor?.hasTraces
   ) {
@@ -53,11 +52,15 @@ export function acknowledgePublish(
     const temporary = isV5 ? undefined : own?.isTemporary ? own : failure;
     if (temporary?.isTemporary)
       return session.connection.fail(REASON.quotaExceeded, '4.13', temporary.reasonString!);
-    const code = (isV5 ? own?.reasonCode : undefined) ?? reasonCode;
+    const code = isV5 ? ((own ?? failure)?.reasonCode ?? successOf(publication, at)) : 0;
     const message =
       code === REASON.quotaExceeded && publication.isMixed ? partOf(publication, at) : publication;
     respond(session, message, packetId, code, own ?? failure);
   }
+}
+
+function successOf(publication: Publication, index: number): number {
+  return publication.isTaken(index) ? 0 : REASON.noMatchingSubscribers;
 }
 
 function respond(
@@ -72,6 +75,8 @@ function respond(
   const type = qos === 1 ? PUBACK : PUBREC;
   session.inflightIn!.respond(qos, packetId, reasonCode);
   if (reasonCode !== REASON.quotaExceeded) return connection.sendAck(type, packetId, reasonCode);
+  if (publication.markAttachment !== 0 && session.keepsAnswers)
+    session.inflightIn!.keepRefusal(packetId, connection.turns.monotonicMs());
   countOverQuota(connection, { failure, topic: publication.topic });
   const reasonString = failure?.reasonString ?? null;
   if (reasonString === null || !connection.wantsProblems)

@@ -2,6 +2,7 @@
 
 import { ACL_DENIAL, ACL_DENIALS } from '../../../common/base/metrics.js';
 import { DROP_TEXTS, type DropReason } from '../../../common/contract/drops.js';
+import type { AttachReply } from '../../../common/contract/inbox.js';
 import { PUBCOMP, PUBREC, REASON } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import { type Decision, decide, failUndecided, whenDecided } from '../auth/async-acl.js';
@@ -226,11 +227,29 @@ function admit(session: Session, view: PublishView, topic: Topic | null, isRefus
       mayPublish(session, topic, qos, true)
     )
       retainAgain(session, view, topic);
-    else session.sendAckInOrder(PUBREC, packetId, 0);
+    else {
+      const isUntaken = session.supportsReasonCodes && !inflightIn.isTaken(packetId);
+      session.sendAckInOrder(PUBREC, packetId, isUntaken ? REASON.noMatchingSubscribers : 0);
+    }
     return false;
   }
   inflightIn.begin(qos, packetId);
-  return true;
+  return !(qos === 2 && inflightIn.hasRefusals && refusesAgain(session, view));
+}
+
+/**
+ * Refuses the repeat of a refused QoS 2 message, which other receivers may have, and returns whether it has. Any other
+ * message with its packet id is new [MQTT-4.3.3-9], and replaces its mark. An MQTT 3 client was disconnected to send it again.
+ */
+function refusesAgain(session: Session, view: PublishView): boolean {
+  const inflightIn = session.inflightIn!;
+  if (inflightIn.takeRefusal(view.packetId) && view.dup === 1 && session.supportsReasonCodes) {
+    submitRefusal(session, view, REASON.quotaExceeded, session.attachment);
+    return true;
+  }
+  const old = view.dup === 1 ? [] : inflightIn.takeOldRefusals(session.turns.monotonicMs());
+  if (old.length > 0) releaseReceived(session.storedQueue!, old, () => undefined);
+  return false;
 }
 
 /**
@@ -242,6 +261,7 @@ function retainAgain(session: Session, view: PublishView, topic: Topic): void {
   const publication = sessions.reusablePublication;
   fill(publication, view, topic, turns.clusterMs());
   publication.target = TARGET.RETAINED;
+  publication.receivers = Number(session.inflightIn!.isTaken(view.packetId));
   if (session.submit(publication)) sessions.replaceReusable();
 }
 
@@ -320,8 +340,18 @@ function refusePublish(session: Session, view: PublishView, reasonCode: number):
   const { storedQueue } = session;
   if (view.qos === 2 && view.dup === 1 && storedQueue !== null)
     releaseReceived(storedQueue, [view.packetId], () => undefined);
+  submitRefusal(session, view, reasonCode, 0);
+}
+
+function submitRefusal(
+  session: Session,
+  view: PublishView,
+  reasonCode: number,
+  markAttachment: number,
+): void {
   const publication = session.sessions.reusablePublication;
   fillRefused(publication, view, reasonCode);
+  publication.markAttachment = markAttachment;
   if (session.submitRefused(publication)) session.sessions.replaceReusable();
 }
 
@@ -334,11 +364,11 @@ export function receivePubrel(session: Session, packetId: number): void {
   storedQueue.releaseLater(packetId);
 }
 
-/** Restores the QoS 2 packet ids that an earlier connection received and did not release. */
-export function restoreReceived(session: Session, packetIds: readonly number[]): void {
-  if (packetIds.length === 0) return;
+/** Restores the QoS 2 packet ids that an earlier connection received and did not release, and their answers. */
+export function restoreReceived(session: Session, { received, answers }: AttachReply): void {
+  if (received.length === 0 && !answers?.length) return;
   session.inflightIn = new InflightIn();
-  session.inflightIn.restore(packetIds);
+  session.inflightIn.restore(received, answers);
 }
 
 function notifyPublished({ hooks, identity }: Session, view: PublishView, topic: Topic): void {

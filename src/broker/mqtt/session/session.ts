@@ -22,6 +22,7 @@ import type { ReadAcl } from '../delivery/read-acl.js';
 import type { DropPlace, SessionQueue } from '../delivery/session-queue.js';
 import { SubscriptionSet } from '../delivery/subscription-set.js';
 import type { Gate } from '../dispatch/queue-gates.js';
+import { TARGET } from '../message/kind.js';
 import type { Publication } from '../message/publication.js';
 import type { StoreRoute } from '../message/source.js';
 import type { SharedDelivery } from '../message/subscriber.js';
@@ -296,8 +297,16 @@ export class Session extends Publisher implements WatchedSession {
     return this.queue.attachment;
   }
 
+  override get keepsAnswers(): boolean {
+    return this.storedQueue?.keepsAnswers === true;
+  }
+
   override get storeRoute(): StoreRoute {
     return this.queue.storeRoute;
+  }
+
+  override get isToldOfMisses(): boolean {
+    return this.supportsReasonCodes && !this.ended;
   }
 
   override get canWait(): boolean {
@@ -332,13 +341,15 @@ export class Session extends Publisher implements WatchedSession {
 
   /**
    * Handles a reply for a message that may have been refused. A client that is told of a refused QoS 2 message may
-   * reuse its packet id, so the store must first forget the id [MQTT-4.3.3-4]. A client that cannot be told may resend
-   * the message, so the store must keep its record of which sessions received it, unless the resend is to be stored.
+   * reuse its packet id [MQTT-4.3.3-9], so a mark that does not keep the refusal must first be removed. A client that cannot
+   * be told may resend the message, so its mark stays, unless the resend is to be stored.
    */
   override settle(publication: Publication): void {
     const { markAttachment } = publication;
     if (publication.status !== STATUS.FULL) return super.settle(publication);
-    if ((this.connection.version < 5 || this.ended) && !publication.failure!.isTemporary) {
+    // A repeat that is only retained again keeps the answer of its first attempt.
+    const isUntold = this.connection.version < 5 || publication.target === TARGET.RETAINED;
+    if (isUntold && !publication.failure!.isTemporary) {
       if (!this.ended) countOverQuota(this.connection, publication);
       publication.failure = null;
     }
@@ -346,6 +357,7 @@ export class Session extends Publisher implements WatchedSession {
       publication.failure === null ||
       publication.waits > 1 ||
       markAttachment === 0 ||
+      this.keepsAnswers ||
       publication.deferredInsert !== null
     )
       return super.settle(publication);

@@ -1,4 +1,5 @@
 import { ByteReader, ByteWriter } from '../../../common/base/bytes.js';
+import { ANSWER, type Answer, higherAnswer } from '../../../common/contract/inbox.js';
 import type { InsertTarget } from '../../../common/contract/inbox-messages.js';
 import { copyOf } from '../../kv/keys.js';
 import { type Boundary, covers, union } from '../../kv/kv.js';
@@ -8,14 +9,19 @@ import { type Boundary, covers, union } from '../../kv/kv.js';
  * that takes several log entries. The set names keys instead of ranges, so it stays valid across splits, merges and
  * moves to another store group.
  *
- * Layout: u32 n, n × (blob start, blob end), text…
+ * Layout: u32 n, n × (blob start, blob end), text…, [text ANSWER_PREFIX and the digit of the answer]
  */
 export interface DeliveredSet {
   /** The key spans in which every matching subscriber has the message. */
   readonly spans: readonly Boundary[];
   /** The members of shared groups that have the message, as named by {@link memberName}. */
   readonly named: readonly string[];
+  /** The answer of these clients to a QoS 2 message, if its publisher can be told. */
+  readonly answer?: Answer;
 }
+
+/** No name begins like this. */
+const ANSWER_PREFIX = '\0\0';
 
 export const NO_RECEIVERS: DeliveredSet = { spans: [], named: [] };
 
@@ -34,14 +40,16 @@ export function readDeliveredSet(value: Uint8Array | undefined): DeliveredSet {
   const spans = Array.from({ length: reader.u32() }, () => ({ start: reader.blob(), end: reader.blob() }));
   const named: string[] = [];
   while (reader.remaining > 0) named.push(reader.text());
-  return { spans, named };
+  if (!named.at(-1)?.startsWith(ANSWER_PREFIX)) return { spans, named };
+  return { spans, named, answer: Number(named.pop()!.slice(ANSWER_PREFIX.length)) as Answer };
 }
 
 /** Encodes a delivered set. The result is never empty, and is valid until the next call. */
-export function bytesOf({ spans, named }: DeliveredSet): Uint8Array {
+export function bytesOf({ spans, named, answer }: DeliveredSet): Uint8Array {
   VALUE.reset().u32(spans.length);
   for (const { start, end } of spans) VALUE.blob(start).blob(end);
   for (const name of named) VALUE.text(name);
+  if (answer) VALUE.text(`${ANSWER_PREFIX}${answer}`);
   return VALUE.view();
 }
 
@@ -56,7 +64,9 @@ export function join(one: DeliveredSet, other: DeliveredSet): DeliveredSet {
     if (beside < 0) spans.push(span);
     else spans[beside] = union(spans[beside]!, span)!;
   }
-  return { spans, named: [...new Set([...one.named, ...other.named])] };
+  const named = [...new Set([...one.named, ...other.named])];
+  const answer = higherAnswer(one.answer ?? ANSWER.NONE, other.answer ?? ANSWER.NONE);
+  return answer === ANSWER.NONE ? { spans, named } : { spans, named, answer };
 }
 
 /**

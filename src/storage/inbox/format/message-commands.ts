@@ -4,6 +4,7 @@
  * so they reuse their result, which is valid until their next call.
  */
 import { type ByteReader, ByteWriter } from '../../../common/base/bytes.js';
+import { ANSWER, type Answer } from '../../../common/contract/inbox.js';
 import type { InsertTarget } from '../../../common/contract/inbox-messages.js';
 import type { Boundary } from '../../kv/kv.js';
 import { INBOX_COMMAND } from './commands.js';
@@ -134,17 +135,22 @@ export function readBeginWill(reader: ByteReader): BeginWill {
   };
 }
 
-/** MARK completes a QoS 2 mark: Stamp, u16 packet id, u8 isReceived [u8 STATUS]. Older releases also cleared marks with it. */
-export function writeMark(writer: ByteWriter, stamp: Stamp, packetId: number): void {
+/**
+ * MARK completes a QoS 2 mark: Stamp, u16 packet id, u8 isReceived, u8 ANSWER unless it is NONE [u8 STATUS]. Older releases
+ * also cleared marks with it.
+ */
+export function writeMark(writer: ByteWriter, stamp: Stamp, packetId: number, answer: Answer): void {
   writeStamp(writer.u8(INBOX_COMMAND.MARK), stamp).u16(packetId).u8(1);
+  if (answer !== ANSWER.NONE) writer.u8(answer);
 }
 
-const MARK = {} as { stamp: Stamp; packetId: number; isReceived: boolean };
+const MARK = {} as { stamp: Stamp; packetId: number; isReceived: boolean; answer: Answer };
 
 export function readMark(reader: ByteReader): Readonly<typeof MARK> {
   MARK.stamp = readStamp(reader)!;
   MARK.packetId = reader.u16();
   MARK.isReceived = reader.u8() === 1;
+  MARK.answer = reader.remaining > 0 ? (reader.u8() as Answer) : ANSWER.NONE;
   return MARK;
 }
 

@@ -1,4 +1,5 @@
-import { ByteReader, ByteWriter } from '../../../common/base/bytes.js';
+import { ByteReader, ByteWriter, NO_BYTES } from '../../../common/base/bytes.js';
+import { ANSWER, type Answer } from '../../../common/contract/inbox.js';
 import { type InsertTarget, readTarget, writeTarget } from '../../../common/contract/inbox-messages.js';
 import {
   bytesOf,
@@ -50,6 +51,22 @@ export function progressBytes({ number, members, delivered }: Progress): Uint8Ar
 const HEADER = new ByteWriter(128);
 const VALUE = new ByteWriter(128);
 
+/** Encodes a complete mark. It is empty, unless it is a progress that has nothing but another answer than TAKEN. */
+export function markBytes(answer: Answer): Uint8Array {
+  return answer === ANSWER.NONE || answer === ANSWER.TAKEN ? NO_BYTES : bytesOf({ ...NO_RECEIVERS, answer });
+}
+
+/** Returns the answer of a complete mark that is not empty, or undefined for a partial mark. */
+export function answerOfMark({ number, delivered }: Progress): Answer | undefined {
+  return number === 0 && hasNoReceivers(delivered) ? delivered.answer : undefined;
+}
+
+/** Returns the progress from which an attempt goes on. After a complete mark, it begins anew. */
+export function readPartialMark(value: Uint8Array | undefined): Progress {
+  const mark = readProgress(value);
+  return answerOfMark(mark) === undefined ? mark : NO_PROGRESS;
+}
+
 export function writeMembers(writer: ByteWriter, members: readonly InsertTarget[]): ByteWriter {
   for (const member of members) {
     writeTarget(writer, member);
@@ -92,11 +109,11 @@ export function deliveredIn(note: Note, number: number): DeliveredSet {
 }
 
 /**
- * Returns the clients that have a QoS 2 message whose mark is not complete, or undefined if there are none. `mark` is
- * the partial mark, if there is one, and `notes` are the notes of all ranges for the same session and packet id.
+ * Returns the clients that have a QoS 2 message whose mark is not empty, with their answer, or undefined if there is
+ * neither. `mark` is that mark, if there is one, and `notes` are the notes of all ranges for the same session and packet id.
  */
 export function foldNotes(mark: Note | undefined, notes: readonly Note[]): DeliveredSet | undefined {
   const { number, delivered } = mark ?? NO_PROGRESS;
   const all = notes.reduce((sum, note) => join(sum, deliveredIn(note, number)), delivered);
-  return hasNoReceivers(all) ? undefined : all;
+  return hasNoReceivers(all) && !all.answer ? undefined : all;
 }

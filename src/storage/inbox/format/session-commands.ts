@@ -3,11 +3,12 @@
 import { type ByteReader, ByteWriter } from '../../../common/base/bytes.js';
 import type { Status } from '../../../common/contract/contract.js';
 import { STATUS } from '../../../common/contract/contract.js';
-import type { Attached, Owned } from '../../../common/contract/inbox.js';
+import type { Answers, Attached, Owned } from '../../../common/contract/inbox.js';
 import {
   NOT_ATTACHED,
   readAttached,
   WILL,
+  writeAnswers,
   writeAttached,
   writeAttachment,
   writeDetach,
@@ -71,10 +72,12 @@ export function writeAttachDone(
     repair,
   }: { readonly instance: number; readonly lastAttachment: number; readonly repair: Repair },
   lastQueuedSeq: number,
+  answers: Answers | undefined,
 ): void {
   writeAttached(output.u8(ATTACH.DONE).u8(STATUS.OK), attached);
   output.u53(instance).u53(lastAttachment).u53(lastQueuedSeq);
-  if (repair === REPAIR.DUE) output.u8(1);
+  if (repair === REPAIR.DUE || answers !== undefined) output.u8(Number(repair === REPAIR.DUE));
+  if (answers !== undefined) writeAnswers(output, answers);
 }
 
 /** If no session was attached, the reply ends before those three numbers. */

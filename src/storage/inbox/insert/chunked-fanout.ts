@@ -302,6 +302,8 @@ export class ChunkedFanout {
       this.endSection(line, job.result.status);
       return this.resume(line);
     }
+    // The mark must also keep the answer of the other ranges' chunks.
+    if (marksNext(section)) readerOf(job.body).raiseAnswer(job.result.total.answer);
     const jobs = joinStep(line.sections);
     const step = { line, first: this.lastNumber + 1, statuses: jobs.map(() => undefined) };
     for (const _ of jobs) this.proposed.set(++this.lastNumber, step);

@@ -1,6 +1,6 @@
 import { ByteReader, type ByteWriter } from '../../../common/base/bytes.js';
 import { STATUS, type Status } from '../../../common/contract/contract.js';
-import { INSERT_RESULT } from '../../../common/contract/inbox.js';
+import { ANSWER, type Answer, higherAnswer, INSERT_RESULT } from '../../../common/contract/inbox.js';
 import {
   copyInsert,
   type InsertReader,
@@ -65,9 +65,9 @@ const ADVANCE_COUNTER = numbersCommand(2 ** 20);
  * 2. BEGIN writes a partial mark with a new number and the members into the session of a QoS 2 publisher. A repeat gets
  *    the same number and members back. A will with members stores them in its tenant's first range likewise.
  * 3. When all earlier commands of the publisher have been sent (publisher-lines.ts), INSERT_PART goes to the ranges.
- *    Each notes the number and the clients that have the message, and skips those in a repeat. A range refuses a part
- *    if it knows a later connection of the publisher (inbox/state/publisher-dedup.ts).
- * 4. MARK completes the mark, and the publisher gets its PUBREC. From then on the mark stops repeats, so RELEASE_PART
+ *    Each notes the number, the clients that it has served and their answer, and skips those in a repeat. A range
+ *    refuses a part if it knows a later connection of the publisher (inbox/state/publisher-dedup.ts).
+ * 4. MARK completes the mark with the answer of all parts, and the publisher gets its PUBREC. From then on the mark stops repeats, so RELEASE_PART
  *    removes the notes at once, and nobody waits for it. A note that it misses has a lower number than the next message
  *    with the packet id, and is swept (note-sweep.ts).
  *
@@ -80,6 +80,7 @@ export class Delivery extends LineCommand {
   private readonly insert: RoutedInsert;
   /** The packet id that is to be marked as received, or 0. */
   private readonly packetId: number;
+  private readonly answer: Answer;
   private readonly deduplicationId: number;
   private readonly publishedAtMs: number;
   private readonly messageAt: number;
@@ -103,6 +104,7 @@ export class Delivery extends LineCommand {
     this.line = line;
     this.insert = insert;
     this.packetId = body.source === 0 ? 0 : body.packetId;
+    this.answer = body.answer;
     this.deduplicationId = body.deduplicationId;
     this.publishedAtMs = body.message.publishedAtMs;
     this.messageAt = body.messageAt;
@@ -186,8 +188,12 @@ export class Delivery extends LineCommand {
 
   private begun(output: Uint8Array): void {
     // The mark is complete, so an earlier attempt has reached all receivers.
-    if (output.length === 1) return this.respond();
+    if (output.length === 1) {
+      this.total.addEarlier(this.answer && ANSWER.TAKEN);
+      return this.respond();
+    }
     const progress = (this.progress = readProgress(output.subarray(1)));
+    this.total.addEarlier(progress.delivered.answer);
     this.targets = unserved(progress.delivered, this.targets).map(
       one => progress.members.find(({ group }) => group === one.group) ?? one,
     );
@@ -268,7 +274,8 @@ export class Delivery extends LineCommand {
     const { packetId } = this;
     const { chunk, stamp } = this.insert;
     if (packetId === 0 || chunk.to !== '') return this.respond();
-    const write: CommandEncoder = writer => writeMark(writer, stamp!, packetId);
+    const answer = this.answer && higherAnswer(this.answer, this.total.answer);
+    const write: CommandEncoder = writer => writeMark(writer, stamp!, packetId, answer);
     this.step(this.publisherKey, write, () => {
       this.release();
       this.respond();

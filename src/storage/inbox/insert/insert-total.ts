@@ -1,7 +1,8 @@
 import { type ByteReader, ByteWriter } from '../../../common/base/bytes.js';
 import { STATUS } from '../../../common/contract/contract.js';
-import type { InsertResult } from '../../../common/contract/inbox.js';
+import { ANSWER, type Answer, INSERT_RESULT, type InsertResult } from '../../../common/contract/inbox.js';
 import {
+  answerOf,
   hasInserted,
   type Inserted,
   readInserted,
@@ -36,6 +37,17 @@ export class InsertTotal {
     const sum = this.sums[0]!;
     sum.dropped++;
     sum.named.push({ clientId, result });
+  }
+
+  /** Counts the answer of the sessions that an earlier attempt has served. */
+  addEarlier(answer: Answer | undefined): void {
+    if (answer === ANSWER.TAKEN) this.sums[0]!.receivers++;
+    else if (answer === ANSWER.REFUSED) this.addDropped('', INSERT_RESULT.REFUSED_BEFORE);
+  }
+
+  /** The answer to the request's only message. */
+  get answer(): Answer {
+    return answerOf(this.sums[0]!);
   }
 
   /** Returns the reply to INBOX_INSERT, which is valid until the next call. */

@@ -1,7 +1,13 @@
-import { type ByteReader, type ByteWriter, NO_BYTES } from '../../../common/base/bytes.js';
+import type { ByteReader, ByteWriter } from '../../../common/base/bytes.js';
 import { STATUS } from '../../../common/contract/contract.js';
 import { DELAYED_ADDRESS } from '../../../common/contract/delayed.js';
-import { INSERT_RESULT, type InsertResult } from '../../../common/contract/inbox.js';
+import {
+  ANSWER,
+  type Answer,
+  higherAnswer,
+  INSERT_RESULT,
+  type InsertResult,
+} from '../../../common/contract/inbox.js';
 import {
   InsertOutcome,
   InsertReader,
@@ -13,7 +19,12 @@ import { isReturnedId } from '../../../common/contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
 import { DELAYED_VERSION, RETURNS_VERSION, STORING_MEMBER_VERSION } from '../../kv/migrate/old-rules.js';
-import { RUNS_VERSION, SOURCES_VERSION, YIELD_VERSION } from '../../kv/replicated/records.js';
+import {
+  ANSWERS_VERSION,
+  RUNS_VERSION,
+  SOURCES_VERSION,
+  YIELD_VERSION,
+} from '../../kv/replicated/records.js';
 import {
   type DeliveredSet,
   hasServed,
@@ -33,9 +44,11 @@ import {
 import {
   addMembers,
   deliveredIn,
+  markBytes,
   NO_PROGRESS,
   type Progress,
   progressBytes,
+  readPartialMark,
   readProgress,
 } from '../format/progress.js';
 import { becomesBody, EntryBuilder, isSameTarget } from './entry-builder.js';
@@ -118,17 +131,25 @@ export class Insertion {
     const { keys, journal } = this.sessions;
     const { packetId } = this.request;
     const stored = journal.getReceipt(session, packetId, writer);
-    if (stored?.length === 0) return;
-    const mark = readProgress(stored);
+    if (stored?.length === 0) return this.outcome.addEarlier(this.request.answer && ANSWER.TAKEN);
+    const mark = readPartialMark(stored);
     const noted = deliveredIn(this.publishers.noteOf(session, packetId, writer), mark.number);
     const before = join(mark.delivered, noted);
+    this.outcome.addEarlier(before.answer);
     const served = this.deliver(session.tenant, chunk, before, writer);
-    if (stored === undefined && chunk.to === '') return journal.addReceipt(session, packetId, writer);
+    const answer = this.storedAnswer && higherAnswer(this.storedAnswer, this.request.answer);
+    if (stored === undefined && chunk.to === '') return this.queue.addMark(session, packetId, answer, writer);
     const value =
       chunk.to === ''
-        ? NO_BYTES
+        ? markBytes(answer)
         : progressBytes({ ...mark, delivered: join(before, this.deliveredOf(chunk, served)) });
     writer.put(keys.received(session, packetId), value);
+  }
+
+  /** The answer of this range's sessions to the current message, or NONE if it is not to be kept. */
+  private get storedAnswer(): Answer {
+    const isKept = this.request.answer !== ANSWER.NONE && this.meta.version >= ANSWERS_VERSION;
+    return isKept ? this.outcome.answer : ANSWER.NONE;
   }
 
   /** Applies BEGIN, the first step of a QoS 2 message for several ranges (inbox/insert/delivery.ts). */
@@ -140,7 +161,7 @@ export class Insertion {
     if (session === undefined) return;
     const stored = sessions.journal.getReceipt(session, packetId, writer);
     if (stored?.length === 0) return;
-    const mark = readProgress(stored);
+    const mark = readPartialMark(stored);
     const number = mark.number || meta.nextNumber();
     const value = progressBytes({ ...mark, number, members: addMembers(mark.members, members) });
     writer.put(sessions.keys.received(session, packetId), value);
@@ -221,6 +242,7 @@ export class Insertion {
     const note = isMarked ? publishers.noteOf(stamp, packetId, writer) : NO_PROGRESS;
     if (note.number > number) return outcome.end(STATUS.GONE);
     const delivered = join(before.delivered, deliveredIn(note, number));
+    outcome.addEarlier(delivered.answer);
     if (isForAll) this.toSubscribers(tenant, chunk, this.clientFilter(tenant, delivered, scope), writer);
     const served = targets.filter(
       one => contains(scope, sessions.keys.client(tenant, one.clientId)) && !hasServed(delivered, one),
@@ -418,7 +440,7 @@ export class Insertion {
     const scope = within ?? this.sessions.keys.ofTenant(tenant);
     const span = keysOfChunk(tenant, chunk, scope);
     const spans = isForAll && overlap(span, scope) ? [intersection(span, scope)] : [];
-    return { spans, named: served.map(memberName) };
+    return { spans, named: served.map(memberName), answer: this.storedAnswer };
   }
 
   private noteSeen(before: Progress, now: DeliveredSet, writer: KvWriter): void {

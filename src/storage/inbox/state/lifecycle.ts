@@ -4,6 +4,8 @@ import { STATUS, type Status } from '../../../common/contract/contract.js';
 import { DELAYED_ADDRESS } from '../../../common/contract/delayed.js';
 import { isNewer } from '../../../common/contract/fence.js';
 import {
+  ANSWER,
+  type Answer,
   type AttachRequest,
   type PassRequest,
   readAttach,
@@ -21,7 +23,7 @@ import { STOP_GRACE_MS } from '../../../common/contract/session-dict.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, readOrdered53 } from '../../kv/keys.js';
 import { EXPIRY_LIMIT_VERSION, FENCE_VERSION } from '../../kv/migrate/old-rules.js';
-import { OWNER_CHANGE_VERSION } from '../../kv/replicated/records.js';
+import { ANSWERS_VERSION, OWNER_CHANGE_VERSION } from '../../kv/replicated/records.js';
 import {
   DATA,
   instanceOf,
@@ -32,6 +34,7 @@ import {
   packetIdOf,
   type SessionAddress,
 } from '../format/keys.js';
+import { answerOfMark, readProgress } from '../format/progress.js';
 import type { Evict } from '../format/queue-commands.js';
 import type { ClaimId, DetachLost, DueEntries } from '../format/session-commands.js';
 import {
@@ -169,7 +172,8 @@ export class SessionLifecycle {
     reader: KvReader,
   ): void {
     const { attachment, nextSeq, sentSeq } = session;
-    const receipts = isPresent ? this.receiptsOf(session, reader) : [];
+    const answers = this.meta.version >= ANSWERS_VERSION ? [] : undefined;
+    const receipts = isPresent ? this.receiptsOf(session, reader, answers) : [];
     const received = receipts.filter(receipt => receipt < PENDING_PUBREL_FROM);
     const pendingPubrels = receipts.slice(received.length).map(receipt => receipt - PENDING_PUBREL_FROM);
     const subscriptions = isPresent ? this.sessions.subscriptions(session, reader) : [];
@@ -183,7 +187,7 @@ export class SessionLifecycle {
       pendingPubrels,
       hasQueueLimits: session.queueLimits !== undefined,
     };
-    writeAttachDone(output, attached, session, this.lastQueuedSeq(session, nowMs, reader));
+    writeAttachDone(output, attached, session, this.lastQueuedSeq(session, nowMs, reader), answers);
   }
 
   /** Returns the last message that the dispatcher would push, or 0. The end of a long queue is assumed to be one. */
@@ -198,13 +202,19 @@ export class SessionLifecycle {
     return last;
   }
 
-  /** Returns a session's receipts in ascending order, without the partial marks. */
-  private receiptsOf(session: SessionRecord, reader: KvReader): number[] {
+  /** Returns a session's receipts in ascending order, without the partial and the refused marks, and fills `answers`. */
+  private receiptsOf(
+    session: SessionRecord,
+    reader: KvReader,
+    answers: [number, Answer][] | undefined,
+  ): number[] {
     const { keys, journal } = this.sessions;
     const receipts = [...journal.receiptsOf(session)];
     const marks = keys.data(session).u8(DATA.RECEIVED).copy();
-    reader.scan(marks, prefixEnd(marks), (key, delivered) => {
-      if (delivered.length === 0) receipts.push(packetIdOf(key));
+    reader.scan(marks, prefixEnd(marks), (key, mark) => {
+      const answer = answers && answerOfMark(readProgress(mark));
+      if (answer !== undefined) answers!.push([packetIdOf(key), answer]);
+      if (mark.length === 0 || answer === ANSWER.UNTAKEN) receipts.push(packetIdOf(key));
       return true;
     });
     const releases = keys.data(session).u8(DATA.PENDING_PUBREL).copy();

@@ -212,7 +212,7 @@ export class PublisherDedup {
       const named = delivered.named.filter(clientId =>
         contains(boundary, this.sessions.keys.client(tenant, clientId)),
       );
-      this.putNote(key, number, { spans, named }, writer);
+      this.putNote(key, number, { ...delivered, spans, named }, writer);
     }
   }
 

@@ -4,6 +4,7 @@ import { admissionOf, fullSizeOf, STRICT } from '../../../common/base/queue-limi
 import type { QueuePolicy } from '../../../common/base/queue-policy.js';
 import { STATUS } from '../../../common/contract/contract.js';
 import {
+  type Answer,
   INSERT_RESULT,
   type InsertResult,
   type QueueLimits,
@@ -22,9 +23,10 @@ import { entryBytes, isQos0Entry, isReference, lifetimeOf } from '../../../commo
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import { BODIES_VERSION, QOS0_VERSION, RETURNS_VERSION } from '../../kv/migrate/old-rules.js';
-import { SOURCES_VERSION } from '../../kv/replicated/records.js';
+import { ANSWERS_VERSION, SOURCES_VERSION } from '../../kv/replicated/records.js';
 import { type Client, DATA, PENDING_PUBREL_FROM } from '../format/keys.js';
 import { readMark } from '../format/message-commands.js';
+import { markBytes } from '../format/progress.js';
 import { readExpireMessages, readReturn } from '../format/queue-commands.js';
 import { SIZE_PER_CAPACITY } from './backlog-capacity.js';
 import { messageOf } from './bodies.js';
@@ -80,7 +82,7 @@ export class Queue {
    * session.
    */
   mark(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const { stamp, packetId, isReceived } = readMark(input);
+    const { stamp, packetId, isReceived, answer } = readMark(input);
     const { tenant, clientId, lastAttachment } = stamp;
     const session = this.sessions.load(tenant, clientId, writer);
     const isCurrent = session?.lastAttachment === lastAttachment && !this.meta.placements.isMovedOut(tenant);
@@ -88,7 +90,16 @@ export class Queue {
     if (!isCurrent) return;
 
     this.sessions.journal.removeReceipt(session, packetId, writer);
-    if (isReceived) this.sessions.journal.addReceipt(session, packetId, writer);
+    if (isReceived) this.addMark(session, packetId, answer, writer);
+  }
+
+  /** Stores a complete mark for a packet id that has none. */
+  addMark(session: SessionRecord, packetId: number, answer: Answer, writer: KvWriter): void {
+    const { journal, keys } = this.sessions;
+    const value = markBytes(answer);
+    if (value.length > 0 && this.meta.version >= ANSWERS_VERSION)
+      writer.put(keys.received(session, packetId), value);
+    else journal.addReceipt(session, packetId, writer);
   }
 
   /**

@@ -9,7 +9,7 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/storage/inbox/state/insertion',
-        'return journal.addReceipt(session, packetId, writer);',
+        'return this.queue.addMark(session, packetId, answer, writer);',
         'return;',
       ),
     ],

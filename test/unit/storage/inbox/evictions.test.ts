@@ -106,7 +106,7 @@ describe('on one node', () => {
       const send = fill(['laptop'], ABANDONED_MS);
       const reports: FullQueue[] = [];
       broker.shards[0].dispatcher.dropLog.report = queue => reports.push(queue);
-      expect([send(), send()]).toEqual([0, 0]);
+      expect([send(), send()]).toEqual([0x10, 0x10]);
       expect(broker.drops(DROP.QUEUE_FULL)).toBe(2);
       const { what, remedy } = fullQueuesProblem(reports);
       expect(what).toMatch(/The latest: "laptop" of the tenant default\.$/);

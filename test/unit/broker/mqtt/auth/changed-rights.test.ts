@@ -34,7 +34,12 @@ describe.each([
     ann.subscribe(['a/#', 'denied/#'], { qos: 1 });
     rig.grant('ann', 'deny all denied/#', ...rules);
     for (const qos of [0, 1] as const) {
-      for (const topic of ['a/1', 'a/2', 'denied/1']) rig.backend.publish(topic, topic, { qos });
+      for (const topic of ['a/1', 'a/2', 'denied/1']) {
+        const puback = rig.backend.publish(topic, topic, { qos });
+        // A stored queue takes a message before the rules are asked.
+        if (qos === 1 && session !== STORED)
+          expect(puback.reasonCode ?? 0).toBe(topics.includes(topic) ? 0 : 0x10);
+      }
       expect(ann.receive()).toEqual(topics);
     }
     expect(rig.broker.counter(READ_DENIED)).toBe(2 * (3 - topics.length));

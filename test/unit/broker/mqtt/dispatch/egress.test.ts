@@ -15,11 +15,15 @@ const QUEUED = 3;
 let opened: Broker[] = [];
 
 /** Two nodes: what is published on `a` to `topic` is wanted on `b`. */
-function open(wants: number, topics = ['t'], options: { a?: BrokerOptions; b?: BrokerOptions } = {}) {
+function open(
+  wants: number,
+  topics = ['t'],
+  options: { a?: BrokerOptions; b?: BrokerOptions; version?: 4 } = {},
+) {
   const pair = openPair(options);
   const { a, b } = pair;
   opened = [a, b];
-  const publisher = a.connect({ clientId: 'publisher' });
+  const publisher = a.connect({ clientId: 'publisher', version: options.version ?? 5 });
   const hosts = [new HostTarget(B, wants)];
   const announce = () => {
     for (const name of topics) {
@@ -183,8 +187,8 @@ describe('a message for another node', () => {
     }
   });
 
-  it('is acknowledged when the other node has it, and after 750 ms at the latest', () => {
-    const { a, there, publisher, carry, b } = open(QUEUED);
+  it('is acknowledged when the other node has it, and after 750 ms at the latest with MQTT 3', () => {
+    const { a, there, publisher, carry, b } = open(QUEUED, ['t'], { version: 4 });
     const subscriber = b.connect();
     subscriber.subscribe('t', { qos: 1 });
     const first = publishOnly(publisher, 't', 'one', { qos: 1 });
@@ -249,12 +253,53 @@ describe('a message for another node', () => {
   it.each(['late', 'slow'])('does not wait for a node that is already %s, and still arrives', kind => {
     const { a, b, there, publisher, carry } = open(QUEUED);
     const subscriber = b.connect();
-    subscriber.subscribe('t', { qos: 1 });
+    for (const client of [subscriber, a.connect()]) client.subscribe('t', { qos: 1 });
     if (kind === 'late') there.isLate = () => true;
     else a.shards[0]!.cluster!.egress.slowPeers = [B];
     expect(hasAck(publisher, publishOnly(publisher, 't', 'x', { qos: 1 }))).toBe(true);
     carry();
     expect(subscriber.messages()).toMatchObject([{ qos: 1 }]);
+  });
+
+  describe('from an MQTT 5 publisher', () => {
+    const codeOf = (client: TestClient) => client.take('puback').reasonCode ?? 0;
+
+    it.each([false, true])('waits for the answer of its only receiver, which is late: %s', isLate => {
+      const limits = { queueMessagesMax: 1 };
+      const { a, b, there, publisher, carry } = open(QUEUED, ['t'], { b: { limits } });
+      b.connect({ properties: { receiveMaximum: 1 } }).subscribe('t', { qos: 1 });
+      there.isLate = () => isLate;
+      const ids = ['sent', 'queued', 'dropped'].map(text => publishOnly(publisher, 't', text, { qos: 1 }));
+      a.advance(3000);
+      expect(hasAck(publisher, ids[0]!)).toBe(false);
+      carry();
+      expect(ids.map(() => codeOf(publisher))).toEqual([0, 0, 0x97]);
+    });
+
+    it('waits for 750 ms if another receiver has taken it', () => {
+      const { a, b, publisher, carry } = open(QUEUED);
+      b.connect();
+      a.connect().subscribe('t', { qos: 1 });
+      publishOnly(publisher, 't', 'x', { qos: 1 });
+      a.advance(900);
+      expect(codeOf(publisher)).toBe(0);
+      carry();
+    });
+
+    it('is no plain success if the node has no subscriber, or is lost', () => {
+      const { a, b, there, publisher, carry } = open(QUEUED, ['t', 'u']);
+      b.connect().subscribe('u', { qos: 1 });
+      const topics = ['t', 'u', 't', 't'];
+      for (const topic of topics) publisher.sendPublish(topic, 'x', { qos: 1 });
+      a.pump();
+      carry();
+      expect(topics.map(() => codeOf(publisher))).toEqual([0x10, 0, 0x10, 0x10]);
+      publishOnly(publisher, 'u', 'sent', { qos: 1 });
+      there.isGone = true;
+      a.shards[0]!.hostLost(B);
+      publishOnly(publisher, 'u', 'later', { qos: 1 });
+      expect([codeOf(publisher), codeOf(publisher)]).toEqual([0x10, 0x10]);
+    });
   });
 
   it('is counted once when its link is given up, wherever it was', () => {

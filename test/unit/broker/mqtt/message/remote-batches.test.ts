@@ -69,12 +69,12 @@ it.each([false, true])('each client gets only its own topics, with RETAIN: %s', 
   expect(codesOf(publisher)).toEqual([0, 0, 0, 0, 0, 0]);
 });
 
-it('a full queue there refuses only its own messages', () => {
+it('a full queue there refuses only its own messages, and those without a subscriber are no plain success', () => {
   const limits = { inflightOutboundMax: 1, queueMessagesMax: 1 };
   const { publisher } = open({ hosts: [new HostTarget(B, LIVE)] }, b => [subscriber(b, 'far/22')], limits);
   sendAll(publisher, 9);
   pair.carry();
-  expect(codesOf(publisher)).toEqual([0, 0, 0, 0, 0, 0, 0, 0x97, 0]);
+  expect(codesOf(publisher)).toEqual([0x10, 0, 0x10, 0x10, 0, 0x10, 0x10, 0x97, 0x10]);
 });
 
 function openGroup(options = {}) {

@@ -2,12 +2,15 @@
 import { describe, expect, it } from 'vitest';
 import { ByteWriter } from '../../../../../src/common/base/bytes.js';
 import { OP, STATUS } from '../../../../../src/common/contract/contract.js';
-import { WILL, writeDetach } from '../../../../../src/common/contract/inbox.js';
+import { ANSWER, INSERT_RESULT, WAITS, WILL, writeDetach } from '../../../../../src/common/contract/inbox.js';
 import {
+  answerOf,
   insertTarget,
   writeInsert,
+  writeInsertHead,
   writeTargets,
 } from '../../../../../src/common/contract/inbox-messages.js';
+import { writeMessage } from '../../../../../src/common/contract/message.js';
 import { writeSpans } from '../../../../../src/common/contract/spans.js';
 import { WILL_ID_MIN } from '../../../../../src/common/contract/will.js';
 import { INBOX_COMMAND } from '../../../../../src/storage/inbox/format/commands.js';
@@ -43,14 +46,19 @@ const span = (from: string, to: string, weight = 1) => ({
 const [LOWER, UPPER] = [span('', 'm'), span('m', '')];
 
 /** A message goes to the subscribers in `spans`, or else to `member` of the group or a member drawn from `drawn`. */
-function request(text: string, { source = 0, packetId = 0, will = 0, spans, member, drawn, draw = 1 } = {}) {
+function request(
+  text: string,
+  { source = 0, packetId = 0, will = 0, spans, member, drawn, draw = 1, answer, waits } = {},
+) {
   const isShared = member !== undefined || drawn !== undefined;
   return (writer: ByteWriter) => {
-    writeInsert(writer, TENANT, source, packetId, 'bob', !isShared, message('t', text, { qos: 2 }));
+    writeInsertHead(writer, TENANT, source, packetId, 'bob', !isShared, answer);
+    writeMessage(writer, message('t', text, { qos: 2 }));
     const target = member === undefined ? { draw } : { clientId: member, qos: 2 };
     writeTargets(writer, isShared ? [insertTarget({ ...target, group: GROUP })] : [], will, true);
     writeSpans(writer, spans ?? []);
     if (drawn !== undefined) writeSpans(writer.text(GROUP), drawn);
+    if (waits) writer.u8(WAITS);
   };
 }
 
@@ -237,6 +245,47 @@ describe('a message for a split tenant', () => {
   });
 });
 
+describe('a message whose publisher has no reason codes', () => {
+  /** Leaves the requests for the members of groups unanswered until the returned function is called. */
+  function stallDraws(store) {
+    const { reads } = store.ranges.inbox.requests.parts;
+    reads.send = () => undefined;
+    return () => delete reads.send;
+  }
+
+  function beginWithGroup() {
+    const store = begin();
+    subscribe(store, attach(store, { clientId: 'zoe' }).attachment, to(GROUP, 2));
+    return store;
+  }
+
+  it('keeps its place while no member can be drawn, and lets the others behind it time out', () => {
+    const store = beginWithGroup();
+    const resume = stallDraws(store);
+    const calls = [
+      ask(store, 'a', { drawn: [UPPER], waits: true }),
+      ask(store, 'x'),
+      ask(store, 'b', { waits: true }),
+    ];
+    store.pass(25_000);
+    expect(calls.map(call => store.reply(call)?.u8())).toEqual([undefined, STATUS.NO_QUORUM, undefined]);
+    ask(store, 'c', { waits: true });
+    resume();
+    store.pass(2000);
+    expect(queues(store)).toEqual(['bc', 'abc']);
+  });
+
+  it('does not follow the time-out of a message before it', () => {
+    const store = beginWithGroup();
+    const resume = stallDraws(store);
+    const calls = [ask(store, 'x', { drawn: [UPPER] }), ask(store, 'a', { waits: true })];
+    store.pass(12_000);
+    resume();
+    expect(calls.map(call => store.reply(call).u8())).toEqual([STATUS.NO_QUORUM, STATUS.OK]);
+    expect(queues(store)).toEqual(['a', 'a']);
+  });
+});
+
 describe('a QoS 2 message that times out between its chunks', () => {
   it('is not overtaken by a later message that is already on its way', () => {
     const store = new StoreHarness({ chunkSessions: 1 });
@@ -298,6 +347,30 @@ describe('a QoS 2 message for several ranges', () => {
     merge(store);
     send(store, 'x', bob(store));
     expect(queues(store)).toEqual(['x', 'x']);
+  });
+
+  describe.each([
+    ['in two ranges', () => undefined],
+    ['after a merge', merge],
+    ['after a split', store => split(store, 'x')],
+  ])('that is repeated %s before its mark is complete', (_, change) => {
+    const answer = ANSWER.UNTAKEN;
+    function repeat(store) {
+      const after = diesBeforeMark(store, { answer });
+      change(after);
+      return readInsertReply(after.call(1, OP.INBOX_INSERT, request('x', { ...bob(after), answer })));
+    }
+
+    it('counts the sessions that have it', () => {
+      expect(answerOf(repeat(begin('t', undefined, ['zoe'])))).toBe(ANSWER.TAKEN);
+    });
+
+    it('is refused if a queue was full', () => {
+      const store = begin('t', new StoreHarness({ inbox: { queueMessagesMax: 1 } }), ['zoe']);
+      send(store, 'f');
+      subscribe(store, attach(store, { clientId: 'ann' }).attachment, to('t', 2));
+      expect(repeat(store).named).toContainEqual({ clientId: '', result: INSERT_RESULT.REFUSED_BEFORE });
+    });
   });
 
   it('keeps its note when the release of the message before it comes late', () => {

@@ -7,7 +7,8 @@ RUN npm ci --ignore-scripts
 COPY tsconfig.json ./
 COPY src src
 COPY workers workers
-RUN npm run build
+# The command fails if a cached base image is older than Node.js 26.9.
+RUN npm run build && node dist/cli.js version
 # The packages bring binaries for other systems, C libraries and versions of Node.js. Only debuggers read source maps.
 RUN npm prune --omit=dev --ignore-scripts \
  && abi=$(node -p process.versions.modules) \

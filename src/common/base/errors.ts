@@ -3,6 +3,7 @@
  * them. Each code has a default remedy, which is printed after the message. An error may bring its own remedy instead.
  */
 export const ERRORS = {
+  SHOAL_RUNTIME_UNSUPPORTED: 'Install a newer Node.js, or build the container image again with --pull.',
   SHOAL_CONFIG_INVALID: 'Correct the named key; "shoalmq check-config" prints what is in effect.',
   SHOAL_CONFIG_UNREADABLE: 'Check that the file exists, is readable, and is valid YAML.',
   SHOAL_LISTEN_IN_USE: 'Stop the other program on that port, or choose another port.',

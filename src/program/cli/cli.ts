@@ -1,4 +1,4 @@
-import { commandLine } from './command-line.js';
+import { assertNodeVersion, blamePermissionModel } from '../node/process/runtime.js';
 import { report } from './report.js';
 
 /**
@@ -38,8 +38,11 @@ process.stdout.on('error', (error: NodeJS.ErrnoException) => {
 });
 
 try {
+  assertNodeVersion();
+  // An old Node.js would fail at a static import, before the check.
+  const { commandLine } = await import('./command-line.js');
   await commandLine().parseAsync();
 } catch (error) {
-  report(error);
+  report(blamePermissionModel(error));
   process.exit(1);
 }

@@ -26,6 +26,7 @@ import { loadConfig } from '../../broker/config/config.js';
 import { assertSecure } from '../../broker/config/security.js';
 import { startNode } from '../node/node.js';
 import { createLog } from '../node/process/log.js';
+import { assertNodeVersion, blamePermissionModel } from '../node/process/runtime.js';
 import type { Broker, BrokerOptions } from './broker.js';
 import { EmbeddedBroker } from './embedded-broker.js';
 import { poolsFor } from './inline-tasks.js';
@@ -60,6 +61,7 @@ export type {
  *   closed again.
  */
 export async function startBroker(options: BrokerOptions = {}): Promise<Broker> {
+  assertNodeVersion();
   const config = loadConfig({ set: [], env: {}, values: settingsOf(options) });
   const wantsAdmin = Object.keys(options.settings ?? {}).some(key => key.startsWith('admin.'));
   if (!wantsAdmin && !isClustered(config)) config.admin.enabled = false;
@@ -68,7 +70,9 @@ export async function startBroker(options: BrokerOptions = {}): Promise<Broker> 
   assertSecureRpc(config);
   const hooks = new ProgramHooks(options);
   const log = createLog(config.log, 'main');
-  const node = await startNode(config, log, await poolsFor(hooks, options.threads ?? 1));
+  const node = await startNode(config, log, await poolsFor(hooks, options.threads ?? 1)).catch(error => {
+    throw blamePermissionModel(error);
+  });
   return new EmbeddedBroker(node, hooks);
 }
 

@@ -9,6 +9,7 @@ import {
   checksCertificates,
   logsInByCertificate,
   speaksTls,
+  type TlsFileReader,
   takesPsk,
   tlsKeysOf,
   tlsLossesOf,
@@ -29,13 +30,9 @@ import { isLoopback } from './security.js';
  */
 
 /** Examines the files that a mosquitto.conf names. */
-export interface AccessFiles {
+export interface AccessFiles extends TlsFileReader {
   /** Returns the reasons why ShoalMQ would allow more with a password or ACL file than mosquitto does. */
   faults(kind: 'password' | 'acl', file: string): readonly string[];
-  /** Returns the names of the authorities in one file for which the other has no revocation list. */
-  withoutRevocationList(caFile: string, crlFile: string): readonly string[];
-  /** Returns undefined if the file cannot be read. */
-  read(file: string): string | undefined;
 }
 
 /** The values of the `auth` keys that a listener needs. */
@@ -90,11 +87,7 @@ export function translateListeners(
     const isOpen = !isClosed && obstacles.length === 0;
     writeListener(key, listener, isOpen, result);
     if (!isShared) writeAccess(`${key}.auth`, accesses[at]!, settings);
-    problems.push(
-      ...obstacles,
-      ...lossesOf(key, listener, isOpen),
-      ...tlsLossesOf(key, listener, files.withoutRevocationList),
-    );
+    problems.push(...obstacles, ...lossesOf(key, listener, isOpen), ...tlsLossesOf(key, listener, files));
   }
   writeSharedLimits(listeners, result);
 }
@@ -249,9 +242,6 @@ function optionObstacles(listener: Listener): string[] {
 /** Returns the ways in which a listener serves less than it did in mosquitto. */
 function lossesOf(key: string, listener: Listener, isOpen: boolean): string[] {
   const found = isOpen ? [] : [`${nameOf(listener)} is closed: ${key}.enabled is false until you change it`];
-  const capath = lastOf(listener.options, 'capath');
-  if (capath !== undefined && checksCertificates(listener))
-    found.push(`${capath.source}: capath has no match: add its authorities to ${key}.caFile`);
   for (const { source, library } of listener.security.plugins)
     if (HARMLESS_PLUGINS.has(library))
       found.push(`${source}: the plugin ${library} has no match: ${HARMLESS_PLUGINS.get(library)}`);

@@ -58,7 +58,8 @@ export function tlsKeysOf(listener: Listener): Record<string, string | undefined
   return {
     certFile: valueIf(presents, 'certfile'),
     keyFile: valueIf(presents, 'keyfile'),
-    caFile: valueIf(checks, 'cafile'),
+    // mosquitto also completes its own chain from this file.
+    caFile: valueIf(presents, 'cafile'),
     crlFile: valueIf(checks, 'crlfile'),
     clientCertificate: checks ? 'required' : undefined,
     pskFile: hasPsk ? security.pskFile : undefined,
@@ -70,12 +71,15 @@ export function tlsKeysOf(listener: Listener): Record<string, string | undefined
   };
 }
 
+export interface TlsFileReader {
+  /** Returns the names of the authorities in one file for which the other has no revocation list. */
+  withoutRevocationList(caFile: string, crlFile: string): readonly string[];
+  /** Returns undefined if the file cannot be read. */
+  read(file: string): string | undefined;
+}
+
 /** Returns the ways in which the listener's TLS refuses clients that mosquitto may have served. */
-export function tlsLossesOf(
-  key: string,
-  listener: Listener,
-  withoutRevocationList: (caFile: string, crlFile: string) => readonly string[],
-): string[] {
+export function tlsLossesOf(key: string, listener: Listener, files: TlsFileReader): string[] {
   if (!speaksTls(listener)) return [];
   const { options } = listener;
   const found: string[] = [];
@@ -83,11 +87,27 @@ export function tlsLossesOf(
     found.push(
       `${lastOf(options, 'tls_version')!.source}: versions before TLS 1.2 are refused: to allow them, set ${key}.tlsVersionMin, and add @SECLEVEL=0 to ${key}.ciphers`,
     );
-  const { caFile, crlFile } = tlsKeysOf(listener);
+  const { certFile, caFile, crlFile } = tlsKeysOf(listener);
+  const capath = lastOf(options, 'capath');
+  if (capath !== undefined && checksCertificates(listener))
+    found.push(`${capath.source}: capath has no match: add its authorities to ${key}.caFile`);
+  else if (
+    capath !== undefined &&
+    certFile !== undefined &&
+    caFile === undefined &&
+    isAlone(files.read(certFile))
+  )
+    found.push(
+      `${capath.source}: capath has no match: if it holds intermediate certificates of ${certFile}, append them to that file, or clients cannot verify it`,
+    );
   if (caFile === undefined || crlFile === undefined) return found;
-  for (const name of withoutRevocationList(caFile, crlFile))
+  for (const name of files.withoutRevocationList(caFile, crlFile))
     found.push(
       `${lastOf(options, 'crlfile')!.source}: ${crlFile} has no revocation list of the authority ${JSON.stringify(name)}, so all clients below it are refused: mosquitto needs only the list of a client's issuer. Append the missing list, which may be empty ("openssl ca -gencrl")`,
     );
   return found;
+}
+
+function isAlone(certificates = ''): boolean {
+  return certificates.match(/-----BEGIN (TRUSTED )?CERTIFICATE/g)?.length === 1;
 }

@@ -250,6 +250,22 @@ describe('a mosquitto.conf', () => {
     expect(Object.keys(settings).filter(key => key.endsWith('File'))).toEqual(['listeners.tls.pskFile']);
   });
 
+  it('keeps the file from which mosquitto completes its own chain', () => {
+    const { settings } = read(`listener 1; ${TLS}; cafile chain.pem`);
+    expect(settings['listeners.tls.caFile']).toBe('chain.pem');
+    expect(settings['listeners.tls.clientCertificate']).toBeUndefined();
+  });
+
+  it.each([
+    [1, [expect.stringContaining('intermediate certificates of c.pem')]],
+    [2, []],
+  ])('names a capath that may complete a certfile of %i certificates', (count, problems) => {
+    const pem = '-----BEGIN CERTIFICATE-----\n'.repeat(count);
+    const files = { faults: () => [], read: () => pem, withoutRevocationList: () => [] };
+    const conf = parse(`listener 1; ${TLS}; capath certs; allow_anonymous true`);
+    expect(translate(conf, files, MACHINE).problems).toEqual(problems);
+  });
+
   it('names the clients that TLS would refuse here', () => {
     const files = {
       faults: () => [],

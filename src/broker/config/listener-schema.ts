@@ -12,7 +12,11 @@ const host = address
 const enabled = (initial: boolean) => live(flag(initial, 'open this listener'));
 
 const stream = {
-  backlog: whole(4096, 1, 65_535, 'maximum number of connections that wait in the kernel to be accepted'),
+  backlog: optionalWhole(
+    1,
+    65_535,
+    'maximum number of connections that wait in the kernel to be accepted; by default 4,096, or 512 for each thread with uWebSockets.js',
+  ),
   proxyProtocol: flag(false, 'expect a PROXY protocol header (v1 or v2) at the start of every connection'),
 };
 
@@ -40,7 +44,9 @@ const identity = {
 };
 
 const clientIdentity = {
-  caFile: file('PEM file with the certificate authorities (CAs) that sign client certificates'),
+  caFile: file(
+    'PEM file with the certificate authorities (CAs) that sign client certificates. They also complete the chain of a certFile that has only one certificate',
+  ),
   crlFile: file('PEM file with the revocation lists for client certificates'),
   clientCertificate: choice(
     ['off', 'optional', 'required'],
@@ -72,9 +78,9 @@ const tlsProtocol = {
 
 const web = {
   library: choice(
-    ['auto', 'ws'],
+    ['auto', 'ws', 'uWebSockets.js'],
     'auto',
-    'WebSocket library; auto uses uWebSockets.js where possible, and "ws" always uses the ws package, which takes more CPU time',
+    'WebSocket library; auto uses uWebSockets.js only without TLS, and "ws" always uses the ws package, which takes more CPU time and memory',
   ),
   path: z
     .string()

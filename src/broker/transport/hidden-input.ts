@@ -2,12 +2,12 @@
  * Bounds the input that uWebSockets.js holds for the clients of one thread. The library reports only whole messages, and
  * cannot pause a socket. So that memory shows only in the size of the process, and only closing sockets frees it.
  *
- * A client cannot answer a ping in the middle of a frame. While the memory grows, all clients are therefore pinged, and
- * those that stay silent are closed first.
+ * A client cannot answer a ping in the middle of a frame. Once the input could soon fill the memory, all clients are therefore
+ * pinged, and those that stay silent are closed first.
  */
 
 export const TOO_MUCH_HIDDEN = 'unfinished WebSocket messages have filled the memory of this node';
-/** The clients are pinged whenever the input has grown by this share of the memory limit. */
+/** The clients are pinged whenever the input has grown by this share of the memory limit, and exceeds the free memory. */
 const PING_SHARE = 1 / 32;
 /** Below this share, it is not what fills the memory. */
 const CLOSING_SHARE = 1 / 8;
@@ -46,10 +46,10 @@ export class HiddenInput {
   }
 
   /** Takes the measured input of the whole node. Returns the number of sockets that it has closed. */
-  onMeasured(bytes: number, limitBytes: number, isExhausted: boolean): number {
+  onMeasured(bytes: number, limitBytes: number, freeBytes: number, isExhausted: boolean): number {
     if (isExhausted && bytes >= limitBytes * CLOSING_SHARE) return this.closeSuspects();
     this.lowestBytes = Math.min(this.lowestBytes, bytes);
-    if (bytes - this.lowestBytes < limitBytes * PING_SHARE) return 0;
+    if (bytes < freeBytes || bytes - this.lowestBytes < limitBytes * PING_SHARE) return 0;
     this.lowestBytes = bytes;
     this.round++;
     for (const holder of this.holders.difference(this.silent)) {

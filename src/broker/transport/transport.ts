@@ -52,7 +52,7 @@ export interface SocketQueues {
 
 /** The queues of the kernel's TCP sockets at one moment. */
 export interface SocketTable {
-  /** Returns undefined if both queues are empty. The port 0 finds the longest send queue to the address. */
+  /** Returns undefined if both queues are empty. */
   find(localPort: number, address: string, port: number): SocketQueues | undefined;
 }
 
@@ -103,7 +103,7 @@ export interface ClientSocket {
    */
   pause(): void;
   resume(): void;
-  /** True if the input that a paused socket has buffered fills half of its limit. */
+  /** True if the input that a paused socket has buffered fills half of its usual limit. */
   readonly isNearlyFull?: boolean;
   /** True if the client has closed, and the buffered input is lost unless it is read within `endTimeoutMs`. */
   readonly holdsClose?: boolean;
@@ -158,11 +158,13 @@ export interface SocketHandler {
   onGathering(gatherer: Gatherer): void;
   /** Called once each time `pendingBytes` falls to 0 after a `write` had returned more. */
   onDrain(): void;
-  /** Called by a transport whose `queuesIn` can only guess, when the client has read the output before that call. */
-  onCaughtUp?(): void;
+  /** True while the handler has output for further writes, so that the last write may have ended within a packet. */
+  readonly hasUnwrittenOutput?: boolean;
+  /** The input that the client may send without waiting. A socket that cannot stop reading holds it while there is memory. */
+  readonly burstBytesMax?: number;
   /**
-   * Called where `onData` could be, if a paused socket can buffer no more input. The handler may `resume` it
-   * within this call, and the client is disconnected otherwise.
+   * Called where `onData` could be, if a paused socket has buffered as much as it usually may. The handler may `resume` it
+   * within this call.
    */
   onInputFull?(): void;
   /** Called where `onData` could be, if a paused socket has buffered more input, and now holds `bytes`. */
@@ -193,6 +195,11 @@ export interface Listener {
    * of its authorities, or its pre-shared key was removed or replaced.
    */
   isRevoked?(certificate: ClientCertificate): boolean;
+  /**
+   * Stops accepting for a moment, because the process has no file descriptors. Neither libuv nor uWebSockets.js reports
+   * that, and both may then try again in every turn.
+   */
+  suspend(): void;
   /** Stops accepting; connections already accepted live on. Idempotent. */
   close(): Promise<void>;
   /** `close`, then destroys every connection; resolves when all their `onClose` were called. Idempotent. */
@@ -207,9 +214,8 @@ export interface ListenerCounters {
   /** Connections that failed in the TLS or WebSocket handshake or the PROXY header, or timed out there. */
   handshakeFailed: number;
   /**
-   * Failures of accept() that the underlying library reports; accepting continues without a pause. "Too many open
-   * files" is not reported: libuv then silently accepts and closes the waiting connections, and uWebSockets.js spins
-   * until a descriptor is free. The connection slots must therefore run out before the descriptors do.
+   * Failures of accept() that the underlying library reports. "Too many open files" is not reported (`Listener.suspend`),
+   * so the connection slots must run out before the descriptors do.
    */
   acceptErrors: number;
 }

@@ -66,8 +66,11 @@ export class NodeListeners implements Closable {
     for (const settings of added) {
       const { name, kind } = settings;
       const webSockets = webSocketsOf(settings, config.limits);
-      if (webSockets !== undefined) this.log.info({ listener: name, ...webSockets }, 'WebSockets are served');
       const library = webSockets?.library;
+      if ('library' in settings) {
+        const level = ['auto', library].includes(settings.library) ? 'info' : 'warn';
+        this.log[level]({ listener: name, ...webSockets }, 'WebSockets are served');
+      }
       const node = { internalBindings: config.node.internalBindings, threads: this.mqttThreads };
       const { socket, isOnOneThread, ...path } =
         library === 'uWebSockets.js' ? OWN_PATH : await choosePath(settings, node, this.log);

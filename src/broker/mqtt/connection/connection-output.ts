@@ -210,6 +210,10 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
     return this.backlog === null ? 0 : this.backlog.bytes + this.socket.pendingBytes;
   }
 
+  get hasUnwrittenOutput(): boolean {
+    return this.backlog !== null && this.backlog.bytes > 0;
+  }
+
   /** The bytes that the kernel has taken, before any encryption and framing. */
   get writtenBytes(): number {
     return this.sentBytes - this.unsentBytes - (this.tail === null ? 0 : this.tail.total);
@@ -222,10 +226,6 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
 
   onDrain(): void {
     this.io.outbox.onDrain(this);
-  }
-
-  onCaughtUp(): void {
-    this.io.outbox.unsuspend(this);
   }
 
   sendAck(type: number, packetId: number, reasonCode: number): void {

@@ -57,6 +57,12 @@ export class InputPacer {
     if (this.gauge.pressure >= PRESSURE.SLOW_PUBLISHERS) this.pace(connection, publishedBytes);
   }
 
+  /** Returns the memory that publishers may still fill. */
+  measureFreeBytes(): number {
+    this.gauge.measure();
+    return this.gauge.freeBytes;
+  }
+
   private pace(connection: PacedConnection, publishedBytes: number): void {
     const { receivedBytes, missingBytes } = connection;
     if (publishedBytes + missingBytes === 0 || receivedBytes < (this.turnEnds.get(connection) ?? 0)) return;

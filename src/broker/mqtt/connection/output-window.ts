@@ -44,7 +44,6 @@ export class OutputWindow {
     this.onFull = onFull;
     this.deliveredBytes = this.periodBeganAtBytes = writer.writtenBytes;
     this.periodBeganMs = writer.turns.monotonicMs();
-    writer.socket.followDelivery?.();
   }
 
   /** Returns the bytes that may be added before the output reaches a `share` of the window. */

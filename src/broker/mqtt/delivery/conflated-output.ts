@@ -1,4 +1,4 @@
-import { matches } from '../../../common/topic/topic.js';
+import { matches, overlaps } from '../../../common/topic/topic.js';
 import { OutputWindow } from '../connection/output-window.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
@@ -102,8 +102,17 @@ export class ConflatedOutput implements Viewer {
       latest.record(publication).publisher = this.session.clientId;
   }
 
+  /** Lets the window see through proxies if one of these filters may get conflated messages. Other clients need no pings. */
+  followDeliveryOf(filters: readonly string[]): void {
+    const { socket, policy } = this.session.connection;
+    const isConflatable = (filter: string) =>
+      policy.features.conflatedTopics.some(topics => overlaps(topics, filter));
+    if (socket.followDelivery !== undefined && filters.some(isConflatable)) socket.followDelivery();
+  }
+
   /** A new subscription gets none of the waiting messages, unless it replaces an `old` one that would. */
   onSubscribed(subscription: Subscription, old: Subscription | undefined): void {
+    this.followDeliveryOf([subscription.filter]);
     if (this.position === null) return;
     const seq = old === undefined ? this.position.latest.seq : this.seqBefore(old);
     (this.subscribedSeqs ??= new WeakMap()).set(subscription, seq);

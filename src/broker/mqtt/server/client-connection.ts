@@ -231,6 +231,11 @@ export class ClientConnection extends Connection implements WorkWaiter {
     return silentMs > Math.min(TURN_PAUSE_MS_MAX, keepAliveMs / 4 - 1000);
   }
 
+  get burstBytesMax(): number {
+    const { inflightInboundMax, packetBytesMax } = this.policy.limits;
+    return this.session === null ? 0 : inflightInboundMax * packetBytesMax;
+  }
+
   onInputFull(): void {
     if (this.session === null || this.openSocket === null) return;
     if (this.isQuiet) this.wake();

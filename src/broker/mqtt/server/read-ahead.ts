@@ -182,7 +182,7 @@ export class ReadAhead {
     if (!connection.stopped || connection.isOnlyThrottled) return false;
     if (this.hasLeft || connection.socket.holdsClose) return false;
     const behindMs = nowMs - this.caughtUpMs;
-    // A transport that cannot stop reading disconnects the client when it is full.
+    // A transport that cannot stop reading would fill the memory, and then disconnect the client.
     if (behindMs >= this.pingTimeoutMs || connection.socket.isNearlyFull) return true;
     // Other waits end without the client's acknowledgements.
     return (

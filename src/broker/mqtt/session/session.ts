@@ -181,6 +181,7 @@ export class Session extends Publisher implements WatchedSession {
     const isOn = connection.policy.features.conflatedTopics.length > 0;
     if (isOn) this.conflated ??= new ConflatedOutput(this, this.sessions.conflation);
     connection.window = isOn ? this.conflated!.window : null;
+    this.conflated?.followDeliveryOf(this.subscriptions.filters());
   }
 
   /** Frees the memory that only speeds up further messages. */

@@ -10,6 +10,7 @@ export interface AcceptOptions {
 }
 
 const PAUSE_MS = 20;
+const SUSPENSION_MS = 250;
 /** Between two pauses, a thread accepts for this long, and at most this many connections. */
 const WINDOW_MS = 1;
 const WINDOW_CONNECTIONS = 4;
@@ -52,6 +53,12 @@ export class AcceptPacer {
       this.pause();
       this.schedule(this.standBy, PAUSE_MS);
     } else if (--this.windowLeft <= 0 && this.pauseIfAboveShare()) this.checkAfter(0, 1);
+  }
+
+  /** Implements `Listener.suspend`. */
+  suspend(): void {
+    this.pause();
+    this.schedule(() => this.handle.readStart(), SUSPENSION_MS);
   }
 
   private isSpare(): boolean {

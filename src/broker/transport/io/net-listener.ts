@@ -111,6 +111,10 @@ export class NetListener implements Listener, NetSocketOwner {
     });
   }
 
+  suspend(): void {
+    if (this.#closed === undefined) this.#pacer?.suspend();
+  }
+
   close(): Promise<void> {
     // The callback of net's `close` is not awaited, because it waits for all connections.
     this.#closed ??= new Promise(resolve => {

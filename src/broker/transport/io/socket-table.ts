@@ -37,10 +37,7 @@ export function parseSocketTable(pages: Iterable<string>): SocketTable {
   for (const page of pages)
     for (const [, localPort, address, port, send, receive] of page.matchAll(ROW)) {
       const queues = { sendBytes: hex(send!), receiveBytes: hex(receive!) };
-      const client = `${hex(localPort!)} ${addressOf(address!)}`;
-      sockets.set(`${client} ${hex(port!)}`, queues);
-      if (queues.sendBytes > (sockets.get(`${client} 0`)?.sendBytes ?? 0))
-        sockets.set(`${client} 0`, { sendBytes: queues.sendBytes, receiveBytes: 0 });
+      sockets.set(`${hex(localPort!)} ${addressOf(address!)} ${hex(port!)}`, queues);
     }
   return {
     find: (localPort, address, port) =>

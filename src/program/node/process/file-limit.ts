@@ -1,6 +1,7 @@
-import { closeSync, openSync, readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { performance } from 'node:perf_hooks';
 import { REFUSALS_MAX } from '../../../broker/mqtt/connection/admission.js';
+import { hasFreeDescriptors } from '../../../broker/transport/io/listening.js';
 import type { Log } from '../../../common/base/env.js';
 
 /** The descriptors reserved for the metrics server, `$SYS`, reloaded files and plugins. */
@@ -43,15 +44,9 @@ export class DescriptorWatch {
   }
 
   check(): void {
-    try {
-      closeSync(openSync('/dev/null', 'r'));
-      this.isExhausted = false;
-    } catch (error) {
-      const { code } = error as NodeJS.ErrnoException;
-      this.isExhausted = code === 'EMFILE' || code === 'ENFILE';
-      if (!this.isExhausted || performance.now() - this.loggedAtMs < LOG_MS) return;
-      this.loggedAtMs = performance.now();
-      this.log.error({ code }, `no file can be opened and no connection be accepted: ${DESCRIPTORS_REMEDY}`);
-    }
+    this.isExhausted = !hasFreeDescriptors(1);
+    if (!this.isExhausted || performance.now() - this.loggedAtMs < LOG_MS) return;
+    this.loggedAtMs = performance.now();
+    this.log.error({}, `no file can be opened and no connection be accepted: ${DESCRIPTORS_REMEDY}`);
   }
 }

@@ -194,7 +194,12 @@ export class MemoryWatch implements MemoryGauge, Closable {
       this.trimAtMs = monotonicMs() + TRIM_MS;
       this.measure();
     }
-    const closed = HIDDEN_INPUT.onMeasured(this.hiddenBytes, this.availableBytes, this.isExhausted);
+    const closed = HIDDEN_INPUT.onMeasured(
+      this.hiddenBytes,
+      this.availableBytes,
+      this.freeBytes,
+      this.isExhausted,
+    );
     this.counters.values[MEMORY_DISCONNECTS]! += closed;
   }
 

@@ -1,3 +1,4 @@
+import { freemem } from 'node:os';
 import type { Auth } from '../../../broker/auth/io/open-auth.js';
 import { REASON } from '../../../broker/codec/codec.js';
 import { isClustered } from '../../../broker/config/cluster.js';
@@ -61,6 +62,7 @@ export class ListenerSet {
       budget: shard.io.connectBudget,
       onRejected: shard.server.notAdmitted,
       handshakeTimeoutMs: () => handshakeTimeoutMsFor(shard.io.limits),
+      measureFreeBytes: () => shard.io.pressure.inputPacer?.measureFreeBytes() ?? freemem(),
       resumption: { secrets: this.ticketSecrets, listener: name, areSecretsExposed },
       // All threads would give the same warnings.
       onWarning:

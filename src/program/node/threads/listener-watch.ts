@@ -1,4 +1,5 @@
 import type { Admission } from '../../../broker/mqtt/connection/admission.js';
+import { hasFreeDescriptors } from '../../../broker/transport/io/listening.js';
 import type { Listener } from '../../../broker/transport/transport.js';
 import type { Log } from '../../../common/base/env.js';
 import { type CounterBlock, LISTENER_EVENTS, TRANSPORT_INDEX } from '../../../common/base/metrics.js';
@@ -9,7 +10,10 @@ const LOG_MS = 60_000;
 /** The number of values of the `event` label. */
 const EVENTS = 4;
 
-/** Copies the counters of a thread's listeners into its counter block, and logs refused clients once a minute. */
+/**
+ * Copies the counters of a thread's listeners into its counter block, and logs refused clients once a minute. It suspends
+ * the listeners while the process has no file descriptors.
+ */
 export class ListenerWatch {
   private readonly admission: Admission;
   input: AdmissionInput;
@@ -26,7 +30,9 @@ export class ListenerWatch {
   }
 
   sample(listeners: readonly Listener[], { values }: CounterBlock, nowMs: number): void {
+    const canAccept = hasFreeDescriptors(1);
     for (const listener of listeners) {
+      if (!canAccept) listener.suspend();
       const { accepted, refusedAtLimit, handshakeFailed, acceptErrors } = listener.counters;
       const counts = [accepted, refusedAtLimit, handshakeFailed, acceptErrors];
       const base = LISTENER_EVENTS + TRANSPORT_INDEX[listener.transport] * EVENTS;

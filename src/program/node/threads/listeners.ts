@@ -11,11 +11,7 @@ import {
 import { memoryBytesOf } from '../../../broker/config/memory.js';
 import { servesPagesOf } from '../../../broker/config/security.js';
 import type { SocketFile } from '../../../broker/transport/io/socket-file.js';
-import {
-  listenTcp,
-  type TcpImplementation,
-  type TcpListenOptions,
-} from '../../../broker/transport/io/tcp/tcp.js';
+import { listenTcp, type TcpImplementation } from '../../../broker/transport/io/tcp/tcp.js';
 import { listenTls } from '../../../broker/transport/io/tls/tls.js';
 import type { TlsOptions } from '../../../broker/transport/io/tls/tls-context.js';
 import { checkTlsFiles, type TlsFiles } from '../../../broker/transport/io/tls/tls-files.js';
@@ -27,6 +23,7 @@ import {
   listenWs,
   type WebSocketChoice,
   type WebSocketLibrary,
+  type WsListenOptions,
 } from '../../../broker/transport/io/ws/ws.js';
 import type { Accept, Listener } from '../../../broker/transport/transport.js';
 import { parseRange } from '../../../common/base/address.js';
@@ -39,13 +36,25 @@ import { readSecret } from '../../../common/base/io/written-file.js';
 const HANDSHAKE_TIMEOUT_MS_MIN = 10_000;
 /** How long a closing connection may take to send its last bytes. */
 const END_TIMEOUT_MS = 5000;
+const BACKLOG = 4096;
 const PASSPHRASE_BYTES_MAX = 4096;
-/** The number of bytes that may arrive on a paused WebSocket. It covers the data that a client has in flight. */
+/** The bytes that may arrive on a paused WebSocket, and on all of them, even while the node is short of memory. */
 const WS_HELD_BYTES = 4 * 1024 * 1024;
 const WS_HELD_TOTAL_BYTES = 256 * 1024 * 1024;
 const WITHOUT_TLS = { tls: undefined, requestClientCertificate: 'off' } as const;
 /** uWebSockets.js has a TLS library of its own, which these keys cannot reach. */
-const KEYS_OF_NODE_TLS = ['tlsVersionMin', 'tlsVersionMax', 'ciphers', 'pskFile', 'tlsRecordBytes'] as const;
+const KEYS_OF_NODE_TLS = [
+  'caFile',
+  'tlsVersionMin',
+  'tlsVersionMax',
+  'ciphers',
+  'pskFile',
+  'tlsRecordBytes',
+] as const;
+const LOSES_LAST_PACKETS =
+  'uWebSockets.js serves wss only on request, because it loses the packets that arrive together with the end of TLS';
+
+type WebListenerSettings = Extract<ListenerSettings, { kind: 'ws' | 'wss' }>;
 
 /** The address of a listener. A Unix socket has its path as `host`, and the port 0. */
 export interface OpenListener {
@@ -100,8 +109,10 @@ export async function openListener(
   { host, port, fd, batchFds, isBound, library, implementation, reusePort }: SharedListener,
   accept: Accept,
   admitsAnybody: () => boolean,
-  about: Pick<TcpListenOptions, 'slots' | 'budget' | 'onRejected' | 'handshakeTimeoutMs'> &
-    Pick<TlsOptions, 'resumption' | 'onWarning'>,
+  about: Pick<
+    WsListenOptions,
+    'slots' | 'budget' | 'onRejected' | 'handshakeTimeoutMs' | 'resumption' | 'onWarning' | 'measureFreeBytes'
+  >,
 ): Promise<Listener> {
   const common = {
     host,
@@ -111,7 +122,7 @@ export async function openListener(
     reusePort,
     ...about,
     endTimeoutMs: END_TIMEOUT_MS,
-    backlog: settings.backlog,
+    backlog: settings.backlog ?? BACKLOG,
     proxyProtocol: settings.proxyProtocol,
     proxyCertificatesFrom: proxiesOf(settings).flatMap(text => parseRange(text) ?? []),
   };
@@ -168,30 +179,31 @@ export function webSocketsOf(
   limits: Config['limits'],
 ): WebSocketChoice | undefined {
   if (settings.kind !== 'ws' && settings.kind !== 'wss') return undefined;
-  const { name, proxyProtocol, library } = settings;
-  if (library === 'ws') return { library, reason: `listeners.${name}.library is ws` };
-  const pemFiles = isTls(settings)
-    ? [settings.certFile, settings.keyFile].filter(path => path !== undefined)
-    : [];
-  const requestClientCertificate = isTls(settings) ? settings.clientCertificate : 'off';
-  const unsupported = keyThatNeedsWs(settings, limits);
-  return chooseWebSockets({ proxyProtocol, requestClientCertificate, pemFiles, unsupported });
+  const reason = reasonAgainstUws(settings, limits);
+  if (reason !== undefined) return { library: 'ws', reason };
+  const choice = chooseWebSockets(isTls(settings) ? settings : {});
+  const isMissed = settings.library === 'uWebSockets.js' && choice.library === 'ws';
+  return isMissed ? { ...choice, reason: choice.reason ?? 'uWebSockets.js is not installed' } : choice;
 }
 
-function keyThatNeedsWs(
-  settings: Extract<ListenerSettings, { kind: 'ws' | 'wss' }>,
-  { connectTimeoutMs }: Config['limits'],
-): string | undefined {
+function reasonAgainstUws(settings: WebListenerSettings, limits: Config['limits']): string | undefined {
   const section = `listeners.${settings.name}`;
-  if (settings.onePacketPerMessage) return `${section}.onePacketPerMessage`;
+  if (settings.library === 'ws') return `${section}.library is ws`;
+  const key = keyThatNeedsWs(settings);
+  if (key !== undefined) return `uWebSockets.js does not support the value of ${section}.${key}`;
+  if (limits.connectTimeoutMs > LIMITS.connectTimeoutMs.initial)
+    return 'uWebSockets.js does not support a raised limits.connectTimeoutMs, because it ends handshakes after ten seconds';
+  return settings.kind === 'wss' && settings.library === 'auto' ? LOSES_LAST_PACKETS : undefined;
+}
+
+function keyThatNeedsWs(settings: WebListenerSettings): string | undefined {
+  const key = (['backlog', 'proxyProtocol', 'onePacketPerMessage'] as const).find(name => settings[name]);
+  if (key !== undefined) return key;
+  // uWebSockets.js would take such a segment for a pattern.
+  if (/\/[:*]/.test(settings.path)) return 'path';
   if (settings.kind === 'ws') return undefined;
-  const key = KEYS_OF_NODE_TLS.find(
-    name => settings[name] !== undefined && settings[name] !== RECORD_BYTES_MAX,
-  );
-  if (key !== undefined) return `${section}.${key}`;
-  return connectTimeoutMs > LIMITS.connectTimeoutMs.initial
-    ? 'a raised limits.connectTimeoutMs, because it ends TLS handshakes after ten seconds'
-    : undefined;
+  if (settings.clientCertificate !== 'off') return 'clientCertificate';
+  return KEYS_OF_NODE_TLS.find(name => settings[name] !== undefined && settings[name] !== RECORD_BYTES_MAX);
 }
 
 export async function tlsFiles(settings: TlsListenerSettings): Promise<TlsFiles> {

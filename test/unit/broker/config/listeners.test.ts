@@ -1,4 +1,8 @@
-import { describe, expect, it } from 'vitest';
+import { execFileSync } from 'node:child_process';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { loadConfig, withoutSecrets } from '../../../../src/broker/config/config.js';
 import {
   authOf,
@@ -154,22 +158,58 @@ it.each([
   else expect(() => assertSecure(config)).toThrow('without any authentication');
 });
 
-it.each([
-  '~wss.onePacketPerMessage=true',
-  '~wss.tlsRecordBytes=1024',
-  '~wss.tlsVersionMin=TLSv1.3',
-  '~wss.tlsVersionMax=TLSv1.2',
-  '~wss.ciphers=HIGH',
-  '~wss.pskFile=p',
-  'limits.connectTimeoutMs=60000',
-])('%s makes a listener choose ws, and say why', setting => {
-  const config = load(`~wss.enabled=true ~wss.certFile=c ~wss.keyFile=k ${setting}`);
-  const key = setting.replace('~', 'listeners.').split('=')[0]!;
-  const [ws, wss] = listenersOf(config)
-    .slice(1)
-    .map(one => webSocketsOf(one, config.limits));
-  expect(wss).toEqual({ library: 'ws', reason: expect.stringContaining(key) });
-  expect(ws?.reason ?? '').not.toContain(key);
+describe('the WebSocket library', () => {
+  const WSS = '~wss.enabled=true ~wss.certFile=c ~wss.keyFile=k';
+  const choiceOf = (name: string, text: string) => {
+    const config = load(`${WSS} ${text}`);
+    return webSocketsOf(listenersOf(config).find(one => one.name === name)!, config.limits)!;
+  };
+
+  it.each([
+    '~ws.backlog=4096',
+    '~ws.proxyProtocol=true',
+    '~ws.path=/:device',
+    '~wss.onePacketPerMessage=true',
+    '~wss.tlsRecordBytes=1024',
+    '~wss.tlsVersionMin=TLSv1.3',
+    '~wss.tlsVersionMax=TLSv1.2',
+    '~wss.ciphers=HIGH',
+    '~wss.pskFile=p',
+    '~wss.caFile=a',
+    '~wss.clientCertificate=required ~wss.caFile=a',
+    'limits.connectTimeoutMs=60000',
+  ])('is ws with %s, and the reason names that key', setting => {
+    const key = setting.replace('~', 'listeners.').split('=')[0]!;
+    const name = setting.startsWith('~wss') ? 'wss' : 'ws';
+    for (const library of ['auto', 'uWebSockets.js'])
+      expect(choiceOf(name, `~${name}.library=${library} ${setting}`)).toEqual({
+        library: 'ws',
+        reason: expect.stringContaining(key),
+      });
+  });
+
+  it('is ws for wss, unless the listener asks for the other', () => {
+    expect(choiceOf('wss', '')).toEqual({
+      library: 'ws',
+      reason: expect.stringContaining('only on request'),
+    });
+    const plain = choiceOf('ws', '~ws.library=uWebSockets.js');
+    expect(choiceOf('wss', '~wss.library=uWebSockets.js')).toEqual(plain);
+    expect(plain.reason === undefined).toBe(plain.library === 'uWebSockets.js');
+  });
+
+  it.each(['ed448', 'rsa-pss', 'ec -pkeyopt ec_paramgen_curve:secp256k1'])('is ws for a key of %s', kind => {
+    const folder = mkdtempSync(join(tmpdir(), 'shoalmq-key-'));
+    onTestFinished(() => rmSync(folder, { recursive: true }));
+    execFileSync('openssl', `req -x509 -newkey ${kind} -nodes -subj /CN=a -keyout k -out c`.split(' '), {
+      cwd: folder,
+      stdio: 'ignore',
+    });
+    const files = `~wss.certFile=${folder}/c ~wss.keyFile=${folder}/k`;
+    expect(choiceOf('wss', `~wss.library=uWebSockets.js ${files}`).reason).toContain(
+      `the ${kind.split(':').at(-1)} key`,
+    );
+  });
 });
 
 it('trustedProxies takes only addresses and ranges', () => {

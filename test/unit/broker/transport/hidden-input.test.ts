@@ -19,8 +19,8 @@ function socketsOf(...names: string[]) {
   );
   for (const socket of Object.values(sockets)) input.add(socket);
   /** Returns what a measurement does to the sockets. */
-  const measure = (bytes: number, isExhausted = false) => {
-    input.onMeasured(bytes, LIMIT, isExhausted);
+  const measure = (bytes: number, isExhausted = false, freeBytes = 0) => {
+    input.onMeasured(bytes, LIMIT, freeBytes, isExhausted);
     return events.splice(0);
   };
   measure(0);
@@ -32,6 +32,11 @@ it('pings only when the memory has grown, and no client that still owes an answe
   expect([measure(99), measure(100), measure(150)]).toEqual([[], ['ping idle', 'ping uploading'], []]);
   input.heard(sockets.idle);
   expect([measure(20), measure(120)]).toEqual([[], ['ping idle']]);
+});
+
+it('pings nobody while the free memory exceeds the hidden input', () => {
+  const { measure } = socketsOf('idle');
+  expect([measure(1000, false, 1500), measure(1300, false, 1200)]).toEqual([[], ['ping idle']]);
 });
 
 it('closes the clients that stay silent before those whose answers may be under way', () => {

@@ -109,6 +109,10 @@ export class HandleListener implements Listener {
     this.begin(socket, result.rest, result.source === undefined);
   }
 
+  suspend(): void {
+    if (this.#closed === undefined) this.#pacer.suspend();
+  }
+
   close(): Promise<void> {
     this.#pacer.close();
     this.#closed ??= new Promise(resolve => this.#handle.close(() => resolve()));

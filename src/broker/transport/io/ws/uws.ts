@@ -30,8 +30,7 @@ export interface HttpResponse {
   close(): void;
   onAborted(handler: () => void): void;
   getRemoteAddress(): ArrayBuffer;
-  /** Older releases lack it. */
-  getRemotePort?(): number;
+  getRemotePort(): number;
   upgrade<Data>(data: Data, key: string, protocol: string, extensions: string, context: SocketContext): void;
 }
 

@@ -142,8 +142,10 @@ export class FramedSocket implements ClientSocket, SocketHandler, ControlSink {
 
   followDelivery(): void {
     if (this.#failsAtPing) return;
-    this.#receipts = new Receipts(data => this.#mayWrite && writeFrame(this.#socket, FRAME.PING, data));
-    this.#receipts.isContinuous = true;
+    this.#receipts ??= new Receipts(
+      this.#handler!,
+      data => this.#mayWrite && writeFrame(this.#socket, FRAME.PING, data),
+    );
   }
 
   undeliveredBytes(): number {
@@ -234,9 +236,9 @@ export class FramedSocket implements ClientSocket, SocketHandler, ControlSink {
     this.#mayWrite = false;
   }
 
-  /** The client need not answer. A ping is left out while output waits, so pings cannot pile up. */
+  /** The client need not answer. A ping is left out while output waits, so pings neither pile up nor divide a packet. */
   ping(): void {
-    if (!this.#mayWrite || this.pendingBytes > 0 || this.#isInMessage) return;
+    if (!this.#mayWrite || this.pendingBytes > 0 || this.#handler!.hasUnwrittenOutput) return;
     writeFrame(this.#socket, this.#failsAtPing ? FRAME.BINARY : FRAME.PING, NO_BYTES);
   }
 

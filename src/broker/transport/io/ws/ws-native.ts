@@ -15,7 +15,14 @@ import {
   type SocketQueues,
   type SocketTable,
 } from '../../transport.js';
-import { freePort, isPortInUse, listenFailure, newCounters, resolveHost } from '../listening.js';
+import {
+  freePort,
+  hasFreeDescriptors,
+  isPortInUse,
+  listenFailure,
+  newCounters,
+  resolveHost,
+} from '../listening.js';
 import { ipv6Text } from '../proxy-protocol.js';
 import { checkTlsFiles, type TlsFiles } from '../tls/tls-files.js';
 import { TlsSlices } from '../tls/tls-slices.js';
@@ -61,9 +68,23 @@ const CLOSED_EARLY =
   'a connection closed before its WebSocket handshake: unless it is a health check, its TLS has failed or its request is not HTTP/1.1 (nginx needs "proxy_http_version 1.1"); "library: ws" accepts more requests, and names the cause';
 const CLOSED_EARLY_LOG_MS = 3_600_000;
 
+/** A socket may hold this share of the free memory. The rest is for the copy that its handler makes if the client closes. */
+const HELD_SHARE_OF_FREE = 1 / 2;
+const MEASURE_BYTES = 1024 * 1024;
+
+const REOPEN_MS = 250;
+/** Closing the port frees a descriptor in each thread, which must not be the reason to open it again. */
+const DESCRIPTORS_TO_REOPEN = 16;
+
 /** uWS copies this onto its own object of the socket, which is what `getUserData` returns. */
 interface UserData {
   readonly socket: NativeWsSocket;
+}
+
+/** The other end of a TCP connection. It is read before the upgrade, in which uWS forgets it. */
+interface Peer {
+  readonly address: string;
+  readonly port: number;
 }
 
 /**
@@ -87,21 +108,18 @@ class NativeWsSocket extends WsSocket implements Gathered, InputHolder {
   largestMessageBytes = 0;
   /** Must not be touched after uWS's close handler has run. */
   #ws: WebSocket<UserData> | undefined = undefined;
-  #pingedSecond: number | undefined = undefined;
-  /** The state of the last ping that `queuesIn` has sent. */
-  #ping: 'none' | 'sent' | 'answered' = 'none';
-  /** The output since the client's last message. It is counted only for a client that fails at a ping. */
-  #unansweredBytes = 0;
+  #probedSecond: number | undefined = undefined;
+  /** True if there was output since the last call of `probe`. It serves as a probe itself. */
+  #hasWritten = false;
   /** They are the only measure of the kernel's buffer, because uWS hides its descriptors. */
   #receipts: Receipts | undefined = undefined;
   /** The client's pings since the kernel last took all output. */
   #blockedPings = 0;
-  /** The other end of the TCP connection. It is read before the upgrade, in which uWS 20.69 forgets it. */
-  readonly #peerAddress: string;
+  readonly #peer: Peer;
 
-  constructor(owner: NativeListener, client: WsClient, peerAddress: string) {
-    super(owner, { ...client, address: client.address ?? peerAddress });
-    this.#peerAddress = peerAddress;
+  constructor(owner: NativeListener, client: WsClient, peer: Peer) {
+    super(owner, client);
+    this.#peer = peer;
   }
 
   open(ws: WebSocket<UserData>, accept: Accept): void {
@@ -124,31 +142,21 @@ class NativeWsSocket extends WsSocket implements Gathered, InputHolder {
     return buffering.size < BUFFERING_MAX || buffering.has(this) ? WIDE_SLICE_BYTES : NARROW_SLICE_BYTES;
   }
 
-  /** uWS has no TCP keep-alive. The kernel gives up a ping that nobody acknowledges, so the client need not answer. */
+  /**
+   * uWS has no TCP keep-alive, but the kernel gives up output that nobody acknowledges. An idle connection therefore gets
+   * an empty message, which needs no answer.
+   */
   probe(seconds: number): void {
     const second = Math.floor(performance.now() / 1000);
-    if (!this.acceptsInput || second - (this.#pingedSecond ?? -seconds) < seconds) return;
-    this.#pingedSecond = second;
-    this.ping();
+    if (this.#hasWritten) this.#hasWritten = false;
+    else if (second - (this.#probedSecond ?? -seconds) >= seconds) {
+      this.#probedSecond = second;
+      this.ping(true);
+    }
   }
 
-  /**
-   * Not every uWS tells the client's port, so the table gives only the longest queue to its address. That is not this
-   * client's if it has answered the previous call's ping, which it finds behind all earlier output. If a client cannot be
-   * pinged, any message counts as its response until its socket blocks.
-   */
   queuesIn(sockets: SocketTable): SocketQueues | undefined {
-    if (!this.acceptsInput) return undefined;
-    const longest = sockets.find(this.owner.port, this.readAddress(), 0);
-    if (this.failsAtPing) {
-      if (longest === undefined || this.bufferedBytes() > 0) return longest;
-      return { ...longest, sendBytes: Math.min(longest.sendBytes, this.#unansweredBytes) };
-    }
-    const ping = this.#ping;
-    if (longest === undefined || ping === 'sent') return longest;
-    this.#ping = 'sent';
-    this.#ws!.ping();
-    return ping === 'answered' ? undefined : longest;
+    return this.acceptsInput ? sockets.find(this.owner.port, this.#peer.address, this.#peer.port) : undefined;
   }
 
   pinged(): void {
@@ -160,29 +168,23 @@ class NativeWsSocket extends WsSocket implements Gathered, InputHolder {
   ponged(data: Buffer): void {
     HIDDEN_INPUT.heard(this);
     this.#receipts?.onPong(data);
-    if (this.#ping !== 'sent' || data.length > 0) return;
-    this.#ping = 'answered';
-    this.caughtUp();
   }
 
   override write(bytes: Buffer): number {
-    if (this.failsAtPing) this.#unansweredBytes += bytes.length;
+    this.#hasWritten = true;
     const pendingBytes = super.write(bytes);
     this.#receipts?.onWritten(bytes.length);
     return pendingBytes;
   }
 
   followDelivery(): void {
-    if (!this.failsAtPing) this.#openReceipts().isContinuous = true;
+    if (this.failsAtPing) return;
+    this.#receipts ??= new Receipts(this.handler, data => this.acceptsInput && this.#ws!.ping(data));
   }
 
   undeliveredBytes(): number {
-    if (!this.acceptsInput || this.failsAtPing) return 0;
-    return Math.max(0, this.#openReceipts().measure() - this.bufferedBytes());
-  }
-
-  #openReceipts(): Receipts {
-    return (this.#receipts ??= new Receipts(data => this.acceptsInput && this.#ws!.ping(data)));
+    if (!this.acceptsInput || this.#receipts === undefined) return 0;
+    return Math.max(0, this.#receipts.measure() - this.bufferedBytes());
   }
 
   protected bufferedBytes(): number {
@@ -217,7 +219,7 @@ class NativeWsSocket extends WsSocket implements Gathered, InputHolder {
   }
 
   protected readAddress(): string {
-    return this.#peerAddress;
+    return this.#peer.address;
   }
 
   announce(gatherer: Gatherer): void {
@@ -229,10 +231,6 @@ class NativeWsSocket extends WsSocket implements Gathered, InputHolder {
     HIDDEN_INPUT.heard(this);
     if (length > this.largestMessageBytes) this.largestMessageBytes = length;
     if (!this.acceptsInput || (isBinary && length === 0)) return;
-    if (this.#unansweredBytes > 0 && this.bufferedBytes() === 0) {
-      this.#unansweredBytes = 0;
-      this.caughtUp();
-    }
     const { gathering } = this.owner;
     if (isBinary && length <= GATHERED_MESSAGE_BYTES_MAX) return gathering.add(this, new Uint8Array(message));
     gathering.end();
@@ -279,6 +277,7 @@ class NativeApp {
   }
 
   listen(address: string, port: number): boolean {
+    if (this.#listening !== undefined) return true;
     this.routes.listen(address, port, socket => {
       if (socket !== false) this.#listening = socket;
     });
@@ -323,6 +322,10 @@ class NativeListener implements Listener, WsSocketOwner {
   #closedEarlyLoggedMs = Number.NEGATIVE_INFINITY;
   #address = '';
   #port = 0;
+  /** The input that one socket may hold, and the input that was held since that was measured. */
+  #affordableBytes = 0;
+  #unmeasuredBytes = 0;
+  #reopenTimer: NodeJS.Timeout | undefined = undefined;
   #isClosed = false;
   #destroyed: Promise<void> | undefined = undefined;
   #whenEmpty: (() => void) | undefined = undefined;
@@ -386,8 +389,31 @@ class NativeListener implements Listener, WsSocketOwner {
     );
   }
 
+  hasMemoryFor(socketBytes: number, bytes: number): boolean {
+    this.#unmeasuredBytes += bytes;
+    if (this.#unmeasuredBytes >= MEASURE_BYTES || socketBytes + bytes > this.#affordableBytes) {
+      this.#unmeasuredBytes = 0;
+      this.#affordableBytes = (this.options.measureFreeBytes?.() ?? 0) * HELD_SHARE_OF_FREE;
+    }
+    return socketBytes + bytes <= this.#affordableBytes;
+  }
+
+  /** uWS cannot stop watching its port, so the port is closed. */
+  suspend(): void {
+    if (this.#isClosed) return;
+    this.#app.stopListening();
+    this.#reopenTimer ??= setInterval(() => this.#reopen(), REOPEN_MS).unref();
+  }
+
+  #reopen(): void {
+    if (!hasFreeDescriptors(DESCRIPTORS_TO_REOPEN) || !this.#app.listen(this.#address, this.#port)) return;
+    clearInterval(this.#reopenTimer);
+    this.#reopenTimer = undefined;
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true;
+    clearInterval(this.#reopenTimer);
     this.#app.stopListening();
   }
 
@@ -529,21 +555,18 @@ class NativeListener implements Listener, WsSocketOwner {
       () => {
         const result = handshakeResponse(this.options, header);
         if (typeof result !== 'string') return fail(result);
+        const peer = { address: peerAddress, port: response.getRemotePort() };
         const address = forwardedAddress(this.options, () => peerAddress, header);
         const client = {
-          address,
-          port: address === undefined ? (response.getRemotePort?.() ?? 0) : 0,
+          address: address ?? peerAddress,
+          port: address === undefined ? peer.port : 0,
           slices: this.#slicesFor(header),
           needsSinglePackets: needsSinglePackets(header),
           failsAtPing: failsAtPing(header),
         };
         this.counters.accepted++;
         this.connections++;
-        const socket = new NativeWsSocket(
-          this,
-          { ...client, slot: this.#takeSocketSlot(false) },
-          peerAddress,
-        );
+        const socket = new NativeWsSocket(this, { ...client, slot: this.#takeSocketSlot(false) }, peer);
         response.upgrade({ socket }, request.getHeader('sec-websocket-key'), result, '', context);
       },
       reason => {
@@ -576,9 +599,9 @@ function refuse(response: HttpResponse, refusal: HttpRefusal): void {
   response.end(refusal.text, true);
 }
 
-/** Converts uWS's close message into a cause. The message is empty alike for a FIN, a reset and a malformed frame. */
+/** Converts uWS's close message into a cause. Its other messages, and an empty one, stand for a lost connection. */
 function causeOf(message: string) {
-  if (message === '') return { kind: 'error', code: 'WS_CLOSED_ABNORMALLY' } as const;
+  if (!/invalid|too big/.test(message)) return { kind: 'error', code: 'WS_CLOSED_ABNORMALLY' } as const;
   return { kind: 'protocol', reason: message } as const;
 }
 

@@ -200,6 +200,10 @@ class NodeListener implements Listener {
     return this.#sockets.isRevoked?.(certificate) === true;
   }
 
+  suspend(): void {
+    this.#sockets.suspend();
+  }
+
   close(): Promise<void> {
     return this.#sockets.close();
   }

@@ -3,6 +3,7 @@
  * and limits, and `ws-native.ts` implements the abstract methods.
  */
 import { NO_BYTES } from '../../../../common/base/bytes.js';
+import { Fifo } from '../../../../common/base/fifo.js';
 import type { ReceiveMemory } from '../../receive-memory.js';
 import {
   type Accept,
@@ -25,11 +26,13 @@ export interface WsSocketOwner {
   readonly options: WsListenOptions;
   readonly endTimeoutMs: number;
   readonly destroying: boolean;
-  /** Bytes held for all paused sockets; each socket keeps its share in here. */
+  /** The bytes held for all paused sockets, of which each counts with at most `heldBytesMax`. */
   heldBytes: number;
   /** The sockets whose client has closed before all of its input was handled. */
   readonly closeHeld: Set<WsSocket>;
   mayHold(socketBytes: number, bytes: number): boolean;
+  /** Returns whether the node can afford that a socket exceeds the limits of `mayHold`. */
+  hasMemoryFor(socketBytes: number, bytes: number): boolean;
   forget(socket: WsSocket): void;
   settle(): void;
 }
@@ -76,7 +79,7 @@ export abstract class WsSocket implements ClientSocket {
   #paused = false;
   #deliveryDue = false;
   #drainAwaited = false;
-  #held: Buffer[] | undefined = undefined;
+  #held: Fifo<Buffer> | undefined = undefined;
   #heldBytes = 0;
   #timer: NodeJS.Timeout | undefined = undefined;
   #pingTimer: NodeJS.Timeout | undefined = undefined;
@@ -206,10 +209,10 @@ export abstract class WsSocket implements ClientSocket {
     this.#handler = accept(this);
   }
 
-  /** The client need not answer. A ping is left out while output waits, so pings cannot pile up. */
-  ping(): void {
-    if (!this.acceptsInput || this.bufferedBytes() > 0) return;
-    if (this.failsAtPing) this.sendMessage(NO_BYTES);
+  /** The client need not answer. A ping is left out while output waits, so pings neither pile up nor divide a packet. */
+  ping(isEmptyMessage = this.failsAtPing): void {
+    if (!this.acceptsInput || this.bufferedBytes() > 0 || this.#handler!.hasUnwrittenOutput) return;
+    if (isEmptyMessage) this.sendMessage(NO_BYTES);
     else this.sendPing();
   }
 
@@ -239,10 +242,21 @@ export abstract class WsSocket implements ClientSocket {
     if (this.#held !== undefined && this.acceptsInput) this.#makeRoom(end - start);
     if (!this.acceptsInput) return;
     if (!this.#paused && this.#held === undefined) this.#handler!.onData(bytes, start, end, mayEndTurn);
-    else if (this.owner.mayHold(this.#heldBytes, end - start)) {
+    else {
+      const mayHold = this.#mayHold(end - start);
+      // A measurement of the memory may close sockets.
+      if (!this.acceptsInput) return;
+      if (!mayHold)
+        return this.#refuse(CLOSE.TRY_AGAIN_LATER, { kind: 'limit', reason: 'sent too much while paused' });
       this.#hold(bytes.subarray(start, end));
       this.#handler!.onHeld?.(this.#heldBytes);
-    } else this.#refuse(CLOSE.TRY_AGAIN_LATER, { kind: 'limit', reason: 'sent too much while paused' });
+    }
+  }
+
+  #mayHold(bytes: number): boolean {
+    const held = this.#heldBytes;
+    if (this.owner.mayHold(held, bytes)) return true;
+    return held + bytes <= (this.#handler!.burstBytesMax ?? 0) && this.owner.hasMemoryFor(held, bytes);
   }
 
   /** The handler looks at `isNearlyFull` only once a second, and a fast client fills the rest sooner. */
@@ -250,10 +264,6 @@ export abstract class WsSocket implements ClientSocket {
     if (this.owner.mayHold(this.#heldBytes, bytes)) return;
     if (this.#paused) this.#handler!.onInputFull?.();
     this.deliverHeld();
-  }
-
-  protected caughtUp(): void {
-    if (this.acceptsInput) this.#handler!.onCaughtUp?.();
   }
 
   /** Checks whether the kernel has taken all output, and then reports the drain or completes a pending `end`. */
@@ -280,7 +290,7 @@ export abstract class WsSocket implements ClientSocket {
     this.#timer = undefined;
     if (byClient && last !== undefined) {
       if (!this.#paused && this.#held === undefined) this.#handler!.onData(last, 0, last.length);
-      else if (this.owner.mayHold(this.#heldBytes, last.length)) this.#hold(last);
+      else this.#hold(last);
     }
     if (byClient && (this.#paused || this.#held !== undefined)) {
       this.#state = 'closeHeld';
@@ -302,16 +312,13 @@ export abstract class WsSocket implements ClientSocket {
 
   deliverHeld(): void {
     this.#deliveryDue = false;
-    const held = this.#held ?? [];
-    let next = 0;
-    while (next < held.length && !this.#paused && !this.#isEnding) {
-      const chunk = held[next++]!;
-      this.#heldBytes -= chunk.length;
-      this.owner.heldBytes -= chunk.length;
+    while (this.#held?.length && !this.#paused && !this.#isEnding) {
+      const chunk = this.#held.shift()!;
+      this.#countHeld(-chunk.length);
       this.#handler!.onData(chunk, 0, chunk.length);
     }
     if (this.#isEnding) return;
-    this.#held = next < held.length ? held.slice(next) : undefined;
+    if (this.#held?.length === 0) this.#held = undefined;
     if (this.#held === undefined && this.#state === 'closeHeld' && !this.#paused) this.#dropClose();
   }
 
@@ -337,15 +344,20 @@ export abstract class WsSocket implements ClientSocket {
 
   #hold(chunk: Buffer): void {
     this.memory.keep();
-    this.#held ??= [];
+    this.#held ??= new Fifo();
     this.#held.push(chunk);
-    this.#heldBytes += chunk.length;
-    this.owner.heldBytes += chunk.length;
+    this.#countHeld(chunk.length);
+  }
+
+  #countHeld(bytes: number): void {
+    const { heldBytesMax } = this.owner.options;
+    const before = Math.min(this.#heldBytes, heldBytesMax);
+    this.#heldBytes += bytes;
+    this.owner.heldBytes += Math.min(this.#heldBytes, heldBytesMax) - before;
   }
 
   #releaseHeld(): void {
-    this.owner.heldBytes -= this.#heldBytes;
-    this.#heldBytes = 0;
+    this.#countHeld(-this.#heldBytes);
     this.#held = undefined;
   }
 

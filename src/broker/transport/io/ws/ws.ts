@@ -1,7 +1,7 @@
 /**
  * WebSocket transports (WS and WSS). A listener uses uWebSockets.js (`ws-native.ts`) if its binary loads and it
- * supports the listener's settings. Otherwise it uses the package `ws` (`ws-node.ts`), which runs wherever Node.js
- * does. One contract suite holds both to the same behaviour.
+ * supports the listener's settings, but for WSS only on request. Otherwise it uses the package `ws` (`ws-node.ts`), which
+ * runs wherever Node.js does. One contract suite holds both to the same behaviour.
  *
  * Both libraries:
  * - Handshake: the path must be the configured one, with or without a trailing slash, or `/`; else the response is 404. The
@@ -13,6 +13,8 @@
  *   Compression is off, because it costs memory per connection and gains nothing on small binary packets.
  * - Output: the packets of one write share a message. A client whose handshake looks like that of Paho C gets a message
  *   for each packet instead, still in one write.
+ * - Pings are sent for `pingMs` and after `followDelivery`, and never within a packet, because esp-mqtt would lose its
+ *   place in the stream.
  * - If the client closes while the socket is paused, `onClose` waits for `resume` as it would on TCP, with uWS at most for
  *   `endTimeoutMs`. The client's last packets, such as the DISCONNECT that discards the will, may still be unhandled.
  *
@@ -22,18 +24,17 @@
  *   separate setImmediate would run after that write and delay input by a turn, which makes the writes smaller. A frame per
  *   packet still costs more than TCP, because the library makes an ArrayBuffer and a call into JavaScript for each.
  * - Reading cannot be stopped, because this build of uWS pauses only HTTP bodies. Input for a paused socket is buffered
- *   here and delivered by `resume`, up to `heldBytesMax` per socket and `heldTotalBytesMax` per listener. Beyond that the
- *   client is closed with 1013 (try again later). A publisher that obeys its Receive Maximum never reaches the limit;
- *   one that floods a busy broker with QoS 0 does.
+ *   here and delivered by `resume`, up to `heldBytesMax` per socket and `heldTotalBytesMax` per listener. While the node
+ *   has memory, a socket may exceed those up to its handler's `burstBytesMax`. Beyond that the client is closed with 1013
+ *   (try again later).
  * - uWS copies output that the kernel does not take into its own buffer, whose size is `pendingBytes`. That buffer has
  *   no limit (`maxBackpressure: 0`), because uWS would otherwise drop messages silently.
  * - Several threads may listen on one port, because uWS sets SO_REUSEPORT. The kernel would then also admit a second
  *   broker of the same user, so a node's first listener sets `exclusive`, which checks that nothing listens there yet.
- * - On WSS, the last bytes may be lost if a client ends its socket (not the WebSocket) right after sending them. An end
- *   without a close frame looks the same for a FIN and a reset.
- * - Out of file descriptors, uWS spins at full speed while a connection waits to be accepted (libuv does not). To
- *   prevent that, there are fewer connection slots than descriptors, and every accepted socket takes a slot, even if it
- *   never becomes a WebSocket (uWS closes those after ten seconds). Before the upgrade uWS does not identify sockets,
+ * - On WSS, uWS discards what it has decrypted if the same read has the end of TLS, even after a close frame.
+ * - Out of file descriptors, uWS spins at full speed while a connection waits, so the listener closes its port until
+ *   there are some. That is rare, because there are fewer connection slots than descriptors, and every accepted
+ *   socket takes a slot, even if it never becomes a WebSocket. Before the upgrade uWS does not identify sockets,
  *   so their slots are pooled: the next upgraded socket is admitted if the pool has an ADMITTED slot.
  * - The native `WebSocket` must not be touched after its close handler has run. Each socket drops it there.
  * - A thread that ends while uWS has open sockets crashes the whole process. `destroy` therefore resolves only when the
@@ -56,6 +57,7 @@
  *
  * The table in `tcp.ts` gives the costs.
  */
+import { X509Certificate } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import type { Accept, Listener } from '../../transport.js';
 import type { TcpImplementation, TcpListenOptions } from '../tcp/tcp.js';
@@ -77,6 +79,8 @@ export interface WsListenOptions
   readonly heldBytesMax: number;
   /** Bytes held for all paused sockets of this listener together. */
   readonly heldTotalBytesMax: number;
+  /** Returns the memory that the node has left. Without it, no socket exceeds those two limits. */
+  readonly measureFreeBytes?: () => number;
   /** Sends each packet whole as a message of its own to all clients, some of which wrongly expect that [MQTT-6.0.0-2]. */
   readonly onePacketPerMessage?: boolean;
   /** The interval of WebSocket pings to each client, which keep a proxy from cutting idle connections. 0 sends none. */
@@ -95,47 +99,40 @@ export interface WebSocketChoice {
   readonly reason: string | undefined;
 }
 
-export interface WebSocketWants extends Pick<WsListenOptions, 'proxyProtocol' | 'requestClientCertificate'> {
-  /** Key and certificate of WSS. */
-  readonly pemFiles: readonly string[];
-  /** The name of a further setting that only `ws` can follow. */
-  readonly unsupported?: string | undefined;
+/** The kinds of key that BoringSSL, the TLS library of uWebSockets.js, supports. */
+const NATIVE_KEYS = ['rsa', 'ed25519', 'prime256v1', 'secp384r1', 'secp521r1'];
+
+interface Identity {
+  readonly certFile?: string | undefined;
+  readonly keyFile?: string | undefined;
 }
 
-/** Chooses the library for a listener with these settings on this machine. */
-export function chooseWebSockets(wants: WebSocketWants): WebSocketChoice {
-  const excluding = reasonAgainstNative(wants);
-  if (excluding === undefined && !isUwsInstalled()) return { library: 'ws', reason: undefined };
-  const reason = excluding ?? loadFailure();
-  return { library: reason === undefined ? 'uWebSockets.js' : 'ws', reason };
+/** Chooses uWebSockets.js if it loads on this machine, and can use the certificate of WSS. */
+export function chooseWebSockets(identity: Identity = {}): WebSocketChoice {
+  const reason = identityFault(identity) ?? (isUwsInstalled() ? loadFailure() : undefined);
+  return { library: reason === undefined && isUwsInstalled() ? 'uWebSockets.js' : 'ws', reason };
 }
 
-function reasonAgainstNative({
-  proxyProtocol,
-  requestClientCertificate,
-  pemFiles,
-  unsupported,
-}: WebSocketWants): string | undefined {
-  if (proxyProtocol) return 'uWebSockets.js does not support PROXY headers';
-  if (requestClientCertificate !== 'off') return 'uWebSockets.js does not support client certificates';
-  if (unsupported !== undefined) return `uWebSockets.js is not used with ${unsupported}`;
-  const odd = pemFiles.find(path => !isPlainPem(path));
-  return odd && `uWebSockets.js cannot read ${odd} as it was saved`;
-}
-
-/**
- * Returns whether uWebSockets.js can read a PEM file. It lets OpenSSL read the file, which rejects unusual encodings
- * and line ends.
- */
-function isPlainPem(path: string): boolean {
+function identityFault({ certFile, keyFile }: Identity): string | undefined {
+  if (certFile === undefined || keyFile === undefined) return undefined;
   try {
-    const text = readFileSync(path, 'latin1');
-    const lines = text.split('\n').filter(line => /^-----BEGIN [^\r]+-----\r?$/.test(line));
-    return lines.length > 0 && lines.length === text.split('-----BEGIN').length - 1;
+    const odd = [certFile, keyFile].find(path => !isPlainPem(readFileSync(path, 'latin1')));
+    if (odd !== undefined) return `uWebSockets.js cannot read ${odd} as it was saved`;
+    const { publicKey } = new X509Certificate(readFileSync(certFile));
+    const kind = publicKey.asymmetricKeyDetails?.namedCurve ?? publicKey.asymmetricKeyType!;
+    return NATIVE_KEYS.includes(kind)
+      ? undefined
+      : `uWebSockets.js does not support the ${kind} key of ${certFile}`;
   } catch {
-    // Opening the listener reports the unreadable file.
-    return true;
+    // Opening the listener reports a file that cannot be used.
+    return undefined;
   }
+}
+
+/** uWebSockets.js lets its TLS library read a PEM file, which rejects unusual encodings and line ends. */
+function isPlainPem(text: string): boolean {
+  const lines = text.split('\n').filter(line => /^-----BEGIN [^\r]+-----\r?$/.test(line));
+  return lines.length > 0 && lines.length === text.split('-----BEGIN').length - 1;
 }
 
 let failure: string | undefined | null = null;
@@ -165,10 +162,7 @@ function loadFailure(): string | undefined {
 export async function listenWs(
   options: WsListenOptions,
   accept: Accept,
-  library: WebSocketLibrary = chooseWebSockets({
-    ...options,
-    pemFiles: [options.tls?.keyFile, options.tls?.certificateFile].filter(path => path !== undefined),
-  }).library,
+  library: WebSocketLibrary = chooseWebSockets().library,
   implementation: TcpImplementation = 'handle',
 ): Promise<Listener> {
   if (library === 'ws') {

@@ -109,10 +109,10 @@ describe.each(IMPLEMENTATIONS.filter(name => !isOnNode(name)))('the accepted cli
     expect(HIDDEN_INPUT.bytesMax).toBe(2 * 2 ** 20);
     // This begins a masked binary frame of 65,535 bytes.
     uploading.socket.write(Buffer.from('82feffff00000000', 'hex'));
-    for (const bytes of [0, 100]) HIDDEN_INPUT.onMeasured(bytes, 100, false);
+    for (const bytes of [0, 100]) HIDDEN_INPUT.onMeasured(bytes, 100, 0, false);
     talking.send(generate({ cmd: 'pingreq' }));
     await talking.untilReceived(6);
-    expect(HIDDEN_INPUT.onMeasured(100, 100, true)).toBe(1);
+    expect(HIDDEN_INPUT.onMeasured(100, 100, 0, true)).toBe(1);
     await until(() => connections().length === 1, 'the close');
     expect([connections()[0]!.identity!.clientId, HIDDEN_INPUT.bytesMax]).toEqual(['large', 2 ** 20]);
   });

@@ -9,7 +9,6 @@ import {
   isWeb,
   useListeners,
 } from '../../../../support/unit/broker/transport/io/listener-rig.js';
-import { PAHO } from '../../../../support/unit/broker/transport/io/ws/requests.js';
 import { until } from '../transport.contract.js';
 
 const { open } = useListeners();
@@ -29,36 +28,30 @@ describe.skipIf(lacksProc())('TCP keep-alive', { tags: 'long' }, () => {
 });
 
 it.each(IMPLEMENTATIONS.filter(name => !isOnNode(name)))(
-  'a probe is one ping in each interval (%s)',
+  'a probe is one empty message in each interval, unless there is output (%s)',
   async name => {
     const { client, server } = await (await open(name)).pair();
     const frames: Buffer[] = [];
     client.socket.on('data', bytes => frames.push(bytes));
-    for (let i = 0; i < 3; i++) server.socket.probe!(3600);
-    server.socket.write(Buffer.from('a'));
-    await client.untilReceived(1);
-    expect(Buffer.concat(frames).toString('hex')).toBe('8900820161');
+    for (const probes of [1, 3, 0]) {
+      server.socket.write(Buffer.from('a'));
+      for (let i = 0; i < probes; i++) server.socket.probe!(3600);
+    }
+    await client.untilReceived(3);
+    expect(Buffer.concat(frames).toString('hex')).toBe('8201618201618200820161');
   },
 );
 
-it.each(IMPLEMENTATIONS.filter(name => !isOnNode(name)))(
-  'neither a probe nor the search for long queues pings Paho (%s)',
-  async name => {
-    const { client, server } = await (await open(name)).pair({ headers: PAHO.Python });
-    const frames: Buffer[] = [];
-    client.socket.on('data', bytes => frames.push(bytes));
-    const queuedBytes = () =>
-      server.socket.queuesIn!({ find: () => ({ sendBytes: 1e6, receiveBytes: 0 }) })!.sendBytes;
-    server.socket.probe!(3600);
-    expect(queuedBytes()).toBe(0);
-    server.socket.write(Buffer.from('d000', 'hex'));
-    await client.untilReceived(2);
-    expect([Buffer.concat(frames).toString('hex'), queuedBytes()]).toEqual(['82008202d000', 2]);
-    client.send(Buffer.from('a'));
-    await until(() => server.receivedBytes === 1, 'the byte');
-    expect(queuedBytes()).toBe(0);
-  },
-);
+it.each(IMPLEMENTATIONS.filter(isWeb))('measuring the output sends no ping (%s)', async name => {
+  const { client, server } = await (await open(name)).pair();
+  const frames: Buffer[] = [];
+  client.socket.on('data', bytes => frames.push(bytes));
+  server.socket.undeliveredBytes!();
+  server.socket.queuesIn!({ find: () => ({ sendBytes: 1e6, receiveBytes: 0 }) });
+  server.socket.write(Buffer.from('a'));
+  await client.untilReceived(1);
+  expect(Buffer.concat(frames).toString('hex')).toBe('820161');
+});
 
 describe('arrivedBytes', () => {
   it.each(ON_NODE.filter(isWeb))('grows with part of a message, but not with a ping (%s)', async name => {

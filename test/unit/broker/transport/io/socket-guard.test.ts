@@ -124,7 +124,7 @@ describe.skipIf(lacksProc()).each(IMPLEMENTATIONS)('socket buffers on %s', name 
 describe.skipIf(lacksProc()).each(IMPLEMENTATIONS.filter(name => name === 'ws uWebSockets.js'))(
   '%s',
   name => {
-    it('resumes a reader that shares its address with a stalled one as soon as it answers a ping', async () => {
+    it('suspends only the stalled one of two readers that share an address', async () => {
       const { broker, gauge, subscriber, queuedBytes } = await inContainer(name);
       gauge.otherBytes = 0;
       const healthy = await subscriber('healthy', 0, true);
@@ -138,7 +138,7 @@ describe.skipIf(lacksProc()).each(IMPLEMENTATIONS.filter(name => name === 'ws uW
       while (queuedBytes() < 1.5 * MIB) await deliver();
       gauge.otherBytes = 0.8 * LIMIT_BYTES;
       gauge.measure();
-      expect(broker.counter(MEMORY_SUSPENDED)).toBe(2);
+      expect(broker.counter(MEMORY_SUSPENDED)).toBe(1);
       await deliver();
     });
   },
@@ -159,14 +159,12 @@ it("finds a socket in the kernel's tables by its ports and address", () => {
     table.find(1883, '172.17.0.1', 50_000),
     table.find(1883, '172.17.0.1', 50_001),
     table.find(1883, '::ffff:172.17.0.1', 50_002),
-    table.find(1883, '172.17.0.1', 0),
     table.find(8883, 'fe80::1%eth0', 50_003),
     table.find(1883, '0.0.0.0', 0),
   ]).toEqual([
     { sendBytes: 65_536, receiveBytes: 0 },
     undefined,
     { sendBytes: 131_072, receiveBytes: 16 },
-    { sendBytes: 131_072, receiveBytes: 0 },
     { sendBytes: 0, receiveBytes: 1024 },
     undefined,
   ]);

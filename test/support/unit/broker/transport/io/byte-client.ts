@@ -48,6 +48,11 @@ export class ByteClient {
     return this.#frames?.closeCode;
   }
 
+  /** The number of bytes that had arrived before each WebSocket ping. */
+  get pingPositions(): readonly number[] {
+    return this.#frames?.pingPositions ?? [];
+  }
+
   send(bytes: Buffer): void {
     this.socket.write(this.#frames === undefined ? bytes : frame(2, bytes));
   }
@@ -100,6 +105,8 @@ class WsFrames {
   /** Joined only when a frame is whole: one of many megabytes comes in thousands of chunks. */
   #chunks: Buffer[] = [];
   #missingBytes = 0;
+  #payloadBytes = 0;
+  readonly pingPositions: number[] = [];
   closeCode: number | undefined = undefined;
 
   constructor(socket: Socket) {
@@ -124,7 +131,11 @@ class WsFrames {
       if (this.#missingBytes > 0) break;
       const payload = bytes.subarray(head, head + length);
       const opcode = bytes[0]! & 15;
-      if (opcode === 2) out.push(payload);
+      if (opcode === 2) {
+        out.push(payload);
+        this.#payloadBytes += length;
+      }
+      if (opcode === 9) this.pingPositions.push(this.#payloadBytes);
       if (opcode === 8) {
         this.closeCode = payload.length >= 2 ? payload.readUInt16BE(0) : 1005;
         this.#socket.end(frame(8, payload));

@@ -1,12 +1,8 @@
 /** The WebSocket libraries that the tests cover. With `SHOALMQ_REQUIRE_UWS=1`, which CI sets, they fail without uWebSockets.js. */
 import { chooseWebSockets, type WebSocketLibrary } from '../../../../../../src/broker/transport/io/ws/ws.js';
 import { SKIP_NOTICE } from '../../../../requirements.js';
-import { wsOptions } from './options.js';
 
-const { library, reason = 'uWebSockets.js is not installed' } = chooseWebSockets({
-  ...wsOptions(),
-  pemFiles: [],
-});
+const { library, reason = 'uWebSockets.js is not installed' } = chooseWebSockets();
 
 export const HAS_UWS = library !== 'ws';
 export const WEB_SOCKET_LIBRARIES: readonly WebSocketLibrary[] = HAS_UWS ? ['uWebSockets.js', 'ws'] : ['ws'];

@@ -304,6 +304,24 @@ describe.each(WEB_SOCKET_LIBRARIES)('ws by %s', library => {
     expect([server.receivedBytes, server.cause]).toEqual([17_000_000, undefined]);
   });
 
+  it('takes the end of TCP without a close frame for a lost connection', async () => {
+    const { client, server } = await accepted();
+    client.socket.end();
+    await until(() => server.closes === 1, 'onClose');
+    expect(server.cause).toEqual({ kind: 'error', code: 'WS_CLOSED_ABNORMALLY' });
+  });
+
+  it('sends no periodic ping while a packet may be unfinished', async () => {
+    const { client, server } = await accepted();
+    for (const hasUnwrittenOutput of [true, false]) {
+      Object.assign(server, { hasUnwrittenOutput });
+      server.socket.ping();
+      server.socket.write(Buffer.from('a'));
+    }
+    await client.untilReceived(2);
+    expect(client.pingPositions).toEqual([1]);
+  });
+
   it.runIf(holds)('cuts off a client that floods a paused peer, and lets the others be', async () => {
     const { client, server } = await accepted({ heldBytesMax: 100_000 });
     const calm = await connect({ port: listener.port });

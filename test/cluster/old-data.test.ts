@@ -22,7 +22,19 @@ const SET = await settings();
 
 const brokers = useBrokers();
 
-for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0', '0.11.0', '0.12.0'])
+for (const name of [
+  '1',
+  '2',
+  '3',
+  '0.6.0',
+  '0.7.0',
+  '0.8.0',
+  '0.9.0',
+  '0.10.0',
+  '0.11.0',
+  '0.12.0',
+  '0.13.0',
+])
   it(`a single node serves the directory ${name}, also after a stop and a kill`, async () => {
     const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1, 'admin.port': 0 } });
     broker.prepare = dataDir => unpack(name, dataDir);
@@ -56,7 +68,7 @@ for (const stores of [1, 3])
     await expectStored(broker, '0.7.0', 0);
   });
 
-for (const release of ['0.8.0', '0.9.0', '0.10.0', '0.11.0', '0.12.0'])
+for (const release of ['0.8.0', '0.9.0', '0.10.0', '0.11.0', '0.12.0', '0.13.0'])
   it(`a single node finishes a stop of ${release}, and has its logins and its queue at QoS 0`, async () => {
     const broker = new Broker({ set: STOPPED_SET });
     broker.prepare = dataDir => unpack(`${release}-stopped`, dataDir);
@@ -74,7 +86,7 @@ it('a single node has the records of devices that 0.10.0 has saved', async () =>
   expect(body).toMatchObject({ connections: [{ user: 'ann', by: 'server' }] });
 });
 
-for (const release of ['0.11.0', '0.12.0'])
+for (const release of ['0.11.0', '0.12.0', '0.13.0'])
   it(`a single node has the archive of ${release}, with its open log and its gaps`, async () => {
     const broker = new Broker({ set: ARCHIVE_SET });
     broker.prepare = dataDir => unpack(`${release}-archive`, dataDir);
@@ -83,9 +95,9 @@ for (const release of ['0.11.0', '0.12.0'])
     await expectArchive(broker);
   });
 
-it('a single node has the events that 0.12.0 has recorded', async () => {
+it.each(['0.12.0', '0.13.0'])('a single node has the events that %s has recorded', async release => {
   const broker = new Broker({ set: EVENTS_SET });
-  broker.prepare = dataDir => unpack('0.12.0-events', dataDir);
+  broker.prepare = dataDir => unpack(`${release}-events`, dataDir);
   brokers.push(broker);
   await broker.start();
   await expectEvents(broker);

@@ -2,5 +2,5 @@ apiVersion: v2
 name: shoalmq
 description: ShoalMQ, a decentralised MQTT broker cluster
 type: application
-version: 0.13.0
-appVersion: "0.13.0"
+version: 0.14.0
+appVersion: "0.14.0"

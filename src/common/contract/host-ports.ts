@@ -33,12 +33,12 @@ export interface HostPorts {
 export const NODE_AGENT = { STORES: 'kv', LINKS: 'links' } as const;
 
 /** The oldest release whose nodes can run in one cluster with this one. */
-export const OLDEST_PEER_RELEASE = '0.12.0';
+export const OLDEST_PEER_RELEASE = '0.13.0';
 export const TOO_OLD_REMEDY = `Stop all nodes, and start them all with this release. Or upgrade the cluster node by node to release ${OLDEST_PEER_RELEASE} first.`;
 
 /** Returns true for a host whose release precedes {@link OLDEST_PEER_RELEASE}. */
 export function isTooOld({ version }: { readonly version: string }): boolean {
-  return /^0\.(\d|1[01])\./.test(version);
+  return /^0\.(\d|1[012])\./.test(version);
 }
 
 export function writeHostPorts(writer: ByteWriter, ports: HostPorts): void {

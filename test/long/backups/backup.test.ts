@@ -110,7 +110,7 @@ describe("a cluster's sessions with every optional field", () => {
 });
 
 describe('a backup', () => {
-  for (const release of ['0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0', '0.11.0', '0.12.0'])
+  for (const release of ['0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0', '0.11.0', '0.12.0', '0.13.0'])
     it(`that a cluster of ${release} has written is restored`, { tags: 'smoke' }, async () => {
       const file = join(folder, 'old');
       unpackBackup(release, file);

@@ -26,6 +26,7 @@ export const RELEASES = {
   '0.10.0': 'c992934',
   '0.11.0': 'c6048a7',
   '0.12.0': 'a8a4728',
+  '0.13.0': '3187049',
 } as const;
 
 /** Returns whether to skip a suite because this clone lacks `commit`. */

@@ -48,14 +48,14 @@ describe('nodes that are late with confirming subscriptions', () => {
 
 describe('nodes of a release that is too old', () => {
   it('are reported with the release to pass through', () => {
-    const members = ['0.1.0', '0.11.2', '0.12.0', '0.100.0', '1.1.0'].map((version, at) => ({
+    const members = ['0.1.0', '0.12.2', '0.13.0', '0.100.0', '1.1.0'].map((version, at) => ({
       name: `n${at}`,
       version,
     }));
     expect(oldReleaseFindings({ report: { ...report, members } as MembersReport })).toMatchObject([
       {
         what: expect.stringMatching(/: n0, n1\.$/),
-        remedy: expect.stringContaining('to release 0.12.0'),
+        remedy: expect.stringContaining('to release 0.13.0'),
       },
     ]);
   });

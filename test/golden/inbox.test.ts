@@ -88,7 +88,7 @@ import {
   WHOLE_BUDGET,
 } from '../../src/storage/inbox/format/queue-commands.js';
 import { READ } from '../../src/storage/inbox/format/read-kinds.js';
-import { detachStoreCommand } from '../../src/storage/inbox/format/session-commands.js';
+import { aliveCommand, detachStoreCommand } from '../../src/storage/inbox/format/session-commands.js';
 import { PINNED_SECONDS } from '../../src/storage/inbox/state/body-pins.js';
 import { COLLECT_MAX } from '../../src/storage/inbox/state/garbage.js';
 import { SERVICE } from '../../src/storage/kv/keys.js';
@@ -1287,4 +1287,21 @@ world.step('the notes and the mark of a split tenant keep an answer', () => {
   world.gossip();
   world.forget();
   insertAnswered('plant', 0x0506, ANSWER.REFUSED);
+});
+
+for (const version of [16, 17])
+  world.step(`a stop detaches a new session in a range of version ${version}`, () => {
+    startAnew(0x80 + version, version);
+    attach('pump');
+    world.forget();
+    const left = { attachment: of('pump'), expirySeconds: 0xffff_ffff, will: WILL.DISCARD, sentSeq: 0 };
+    gateway.call(OP.INBOX_DETACH, writer =>
+      writeDetach(writer, { ...left, nowMs: world.nowMs, isByStop: true }),
+    );
+  });
+
+world.step('a range records that it is in service, and an outage', () => {
+  for (const nowMs of [world.nowMs, world.nowMs + ABANDONED_MS])
+    holder.ranges.inbox.proposer.submitIn(wholeService(SERVICE.SESSIONS), aliveCommand(nowMs));
+  world.settle();
 });

@@ -37,7 +37,7 @@ import { readPin } from './format/import-commands.js';
 import { KIND } from './format/keys.js';
 import { readChunk } from './format/message-commands.js';
 import { readEvict, readLimits } from './format/queue-commands.js';
-import { readDetachLost, readDue, readNumbers, readRekey } from './format/session-commands.js';
+import { readAlive, readDetachLost, readDue, readNumbers, readRekey } from './format/session-commands.js';
 import { readSubscriptionCursor, readSubscriptionValue, subscriptionValue } from './format/values.js';
 import { rekey } from './migrate/rekey.js';
 import { BodyPins } from './state/body-pins.js';
@@ -183,6 +183,8 @@ export class InboxCoprocessor implements Coprocessor {
         return lifecycle.detachStore(input, writer);
       case INBOX_COMMAND.DETACH_LOST:
         return lifecycle.detachLost(readDetachLost(input), writer);
+      case INBOX_COMMAND.ALIVE:
+        return this.meta.downtime.alive(readAlive(input), writer);
       case INBOX_COMMAND.EXPIRE:
         return lifecycle.expire(readDue(kind, input), writer);
       case INBOX_COMMAND.EVICT:

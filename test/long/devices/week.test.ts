@@ -5,6 +5,8 @@
  * Over a year, it also collects a forgotten session, sessions with random ids, a device that passes to another user, and one
  * whose messages the sink's target rejects. All other clients get every acknowledged message, and no publisher is refused.
  *
+ * In another year, a fleet sleeps for months, gets broadcasts, and the broker is off for weeks. No session ends unasked.
+ *
  * With SHOALMQ_CLI, the nodes and the commands are those of another build.
  */
 import { describe, expect, it } from 'vitest';
@@ -25,6 +27,9 @@ const INVALID = ' invalid';
 const PAGES = 1000;
 /** Writing this many messages for all of those takes any store far more writes than its alarm needs. */
 const NEWS_MAX = 20_000;
+/** The devices that sleep through the winter, and the rows of a broadcast to all of them. */
+const PUMPS = 1000;
+const ROWS = 400;
 
 async function setUp(nodes: number, disks?: readonly SmallDisk[]) {
   const plant = new Plant();
@@ -269,5 +274,87 @@ describe.skipIf(lacksProgram('mosquitto') || lacksSmallDisk())(
     it('of one node, in short', { tags: ['smoke'] }, () => liveForYear(1, 1000));
     it('of one node whose dead letters are full', () => liveForYear(1, 900_000));
     it('of three nodes', () => liveForYear(3, 1000));
+  },
+);
+
+async function liveThroughSeasons(nodes: number) {
+  const plant = new Plant();
+  await plant.start(nodes);
+  await plant.addUsers(['fleet', 'backend']);
+  await plant.command('acl', 'set', 'allow all #');
+  const device = (name: string) => new Program(name, 4, plant.nodes, 'fleet');
+  const pumps = Array.from({ length: PUMPS }, (_, n) => `pump-${n}`);
+  const logIn = (clientId: string, options: ConnectOptions = { version: 4 }) =>
+    connect(plant.nodes[0], {
+      username: 'fleet',
+      password: PASSWORD,
+      keepalive: 0,
+      clean: false,
+      clientId,
+      ...options,
+    });
+  const abandoned = async () =>
+    JSON.parse(await plant.command('clients', 'end-abandoned', '--dry-run', '--json')).wouldDelete
+      .abandonedSessions;
+  const backend = new Program('backend', 5, plant.nodes);
+  await backend.connect();
+  const rows: string[] = [];
+  const broadcast = async () => {
+    await backend.publish('fleet/tariff', ROWS);
+    rows.push(...backend.acknowledged.slice(-ROWS));
+  };
+
+  // October: the pumps are switched off, and each gets a command. A meter reports now and then, and a heater stays connected.
+  const retire = async (name: string) => {
+    const pump = await logIn(name);
+    await pump.subscribe([`commands/${name}`, 'fleet/#'], { qos: 1 });
+    await pump.disconnect();
+  };
+  for (let from = 0; from < PUMPS; from += 50) await Promise.all(pumps.slice(from, from + 50).map(retire));
+  for (const name of pumps) await backend.publish(`commands/${name}`, 1);
+  const [meter, heater] = [device('meter'), device('heater')];
+  await meter.connect('fleet/#');
+  await meter.leave();
+  await heater.connect('fleet/#');
+
+  // November: the new tariff goes to all. A guest's session is to last for two weeks.
+  await plant.pass(30 * DAY_HOURS);
+  await broadcast();
+  await meter.connect();
+  await meter.leave();
+  const guest = { version: 5, properties: { sessionExpiryInterval: 14 * 86_400 } } as const;
+  await (await logIn('guest', guest)).disconnect();
+
+  // December: the broker is off for three weeks. The heater is switched off too, and the meter has not tried again yet.
+  await plant.switchOff(21 * DAY_HOURS, () => heater.leave());
+  await broadcast();
+  expect(await abandoned(), 'only the pumps have stayed away by themselves').toBe(PUMPS);
+
+  // February: the power fails for five weeks.
+  await plant.cutPower(35 * DAY_HOURS, async () => undefined);
+  await broadcast();
+  expect(await abandoned()).toBe(PUMPS);
+
+  // April: all return.
+  await plant.pass(60 * DAY_HOURS);
+  for (const one of [meter, heater]) {
+    await one.connect();
+    await expectAll('a device', rows, () => one.received);
+  }
+  const { items } = JSON.parse(await plant.command('clients', 'list', 'pump-', '--limit', '10000', '--json'));
+  expect(items.filter(({ queuedMessages }) => queuedMessages === rows.length + 1)).toHaveLength(PUMPS);
+  for (const name of [pumps[0], pumps.at(-1)!]) {
+    const pump = await logIn(name);
+    expect(await pump.receiveTexts(rows.length + 1)).toEqual([expect.any(String), ...rows]);
+  }
+  expect((await logIn('guest', guest)).connack.sessionPresent).toBe(false);
+  await plant.expectNoDrops();
+}
+
+describe.skipIf(lacksProgram('mosquitto'))(
+  'on a disk with room, a year ends no session unless its expiry says so',
+  () => {
+    it('on one node', () => liveThroughSeasons(1));
+    it('on three nodes', () => liveThroughSeasons(3));
   },
 );

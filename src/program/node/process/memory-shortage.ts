@@ -8,16 +8,14 @@ import type { MemoryWatch } from './memory-watch.js';
 
 /** The memory is short from this share of a limit on, which is before the node refuses clients. */
 const SHORT_SHARE = 0.83;
-/** It is also short while the node slows down its publishers, which begins at this share. Below it, no growth matters. */
-const SLOWING_SHARE = 0.7;
 /** Evictions aim this far below the share that was exceeded. */
 const MARGIN_SHARE = 0.05;
 /** Sessions that hold less than this share of the limit are not what fills the memory. */
 const HELD_SHARE_MIN = 1 / 64;
-/** A shorter peak may be a burst of messages, or garbage. A use that has risen for this long is expected to do so again. */
+/** A shorter peak may be a burst of messages, or garbage. */
 const SECONDS = 5;
 
-/** Tells a store when the node's memory, or the store's own heap, stays nearly full or is about to be. */
+/** Tells a store when the node's memory, or the store's own heap, stays nearly full. */
 export class MemoryShortage {
   private readonly watch: Pick<MemoryWatch, 'verdict' | 'container'> | undefined;
   /** The used share in the last seconds, the latest first, and the share at the last eviction. */
@@ -35,21 +33,13 @@ export class MemoryShortage {
   second(): Shortage | undefined {
     if (this.trimSeconds-- > 0) trimMalloc();
     const { usedBytes, limitBytes } = this.fullest();
-    const pressure = this.watch?.verdict?.pressure ?? PRESSURE.NONE;
     const share = usedBytes / limitBytes;
-    const shares = (this.shares = [share, ...this.shares.slice(0, -1)]);
-    if (share < SLOWING_SHARE) this.relievedShare = 0;
-    const lasting = Math.min(...shares);
-    const expected =
-      lasting >= SLOWING_SHARE && share > shares.at(-1)!
-        ? 2 * Math.min(share, shares[1]!) - lasting
-        : lasting;
-    const isRefusing = pressure === PRESSURE.NO_CONNECTIONS;
-    const shortShare = pressure >= PRESSURE.SLOW_PUBLISHERS && !isRefusing ? SLOWING_SHARE : SHORT_SHARE;
+    this.shares = [share, ...this.shares.slice(0, -1)];
+    if (share < SHORT_SHARE - MARGIN_SHARE) this.relievedShare = 0;
     // The tables of filters keep freed memory for reuse, so the use may stay as high although there is room now.
-    if (!isRefusing && (expected < shortShare || share <= this.relievedShare + HELD_SHARE_MIN))
-      return undefined;
-    const amount = (Math.max(0, share - shortShare) + MARGIN_SHARE) * limitBytes;
+    const isFull = Math.min(...this.shares) >= SHORT_SHARE && share > this.relievedShare + HELD_SHARE_MIN;
+    if (!isFull && this.watch?.verdict?.pressure !== PRESSURE.NO_CONNECTIONS) return undefined;
+    const amount = (Math.max(0, share - SHORT_SHARE) + MARGIN_SHARE) * limitBytes;
     return { kind: 'memory', amount, amountMin: limitBytes * HELD_SHARE_MIN };
   }
 

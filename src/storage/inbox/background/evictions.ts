@@ -13,6 +13,7 @@ import type { DueStep, DueWork } from '../../kv/propose/due-work.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { Replica } from '../../kv/replicated/replica.js';
+import { metaOf } from '../backlog/capacity-grants.js';
 import { type Client, InboxKeys, KIND } from '../format/keys.js';
 import { evictCommand } from '../format/queue-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
@@ -81,7 +82,8 @@ export class Evictions {
   }
 
   isAbandoned(session: SessionRecord): boolean {
-    return isAbandoned(session, this.context.nowMs());
+    const replica = this.context.replicaOf(session);
+    return replica !== undefined && isAbandoned(session, this.context.nowMs(), metaOf(replica));
   }
 
   /** Ends the listed sessions that are still abandoned, in the ranges that this store leads. Returns which are gone there. */

@@ -3,11 +3,12 @@ import { OP, STATUS, type Status } from '../../../common/contract/contract.js';
 import { withDueTime } from '../../../common/contract/will.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
+import { DOWNTIME_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import { INBOX_COMMAND } from '../format/commands.js';
 import type { SessionInstance } from '../format/keys.js';
 import { type Client, InboxKeys, KIND, nameOf } from '../format/keys.js';
-import { rekeyCommand, writeWillDone } from '../format/session-commands.js';
+import { aliveCommand, rekeyCommand, writeWillDone } from '../format/session-commands.js';
 import { deduplicationIdOfWill, readWillValue } from '../format/values.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { REKEYED_MAX } from '../migrate/rekey.js';
@@ -69,6 +70,17 @@ export class Sweeper {
     this.convertOldKeys(sessions);
     this.gateways.tick(sessions);
     this.unpinIdleImports();
+    this.recordUptime(nowMs);
+  }
+
+  private recordUptime(nowMs: number): void {
+    const { proposer } = this.context;
+    for (const replica of proposer.directory.replicas) {
+      const { meta, tally } = replica.state!.coprocessor as InboxCoprocessor;
+      const isDue =
+        meta.version >= DOWNTIME_VERSION && tally.total.sessions > 0 && meta.downtime.isAliveDue(nowMs);
+      if (isDue && this.sweeps(replica)) proposer.submitIn(replica.heldBoundary!, aliveCommand(nowMs));
+    }
   }
 
   private startDueJobs(sessions: Sessions, nowMs: number): void {

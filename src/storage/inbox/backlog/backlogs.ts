@@ -6,6 +6,7 @@ import { STATUS } from '../../../common/contract/contract.js';
 import type { FillingQueue } from '../../../common/contract/events.js';
 import { QOS0_MODE } from '../../../common/contract/qos0.js';
 import { remedyFor } from '../../../common/contract/queue-remedies.js';
+import { ABANDONED_MS } from '../../../common/contract/shortages.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import { onlyKey } from '../../kv/kv.js';
@@ -21,10 +22,17 @@ import {
   QOS0_SIZE_PER_CAPACITY,
   SIZE_PER_CAPACITY,
 } from '../state/backlog-capacity.js';
-import { awayMsOf, budgetPartOf, isAbandoned, isLongOffline, policyOf } from '../state/growth.js';
+import {
+  awayMsOf,
+  budgetPartOf,
+  isAbandoned,
+  isLongOffline,
+  offlineMsOf,
+  policyOf,
+} from '../state/growth.js';
 import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
-import { type CapacityGrants, capacityOf } from './capacity-grants.js';
+import { type CapacityGrants, capacityOf, metaOf } from './capacity-grants.js';
 import type { DiskRoom } from './disk-room.js';
 import { FillForecast, type FillSample } from './fill-forecast.js';
 import type { ProposalLimits } from './proposal-limits.js';
@@ -139,7 +147,7 @@ export class Backlogs {
   note(session: SessionRecord): void {
     const isLargest = session.queueBytes > this.largestBytes;
     if (isLargest) this.largestBytes = session.queueBytes;
-    const notedMax = isAbandoned(session, this.secondMs) ? WATCHED_MAX / 2 : WATCHED_MAX;
+    const notedMax = offlineMsOf(session, this.secondMs) >= ABANDONED_MS ? WATCHED_MAX / 2 : WATCHED_MAX;
     if (this.noted.size < notedMax || isLargest || (session.queueLimits !== undefined && session.isOwn))
       this.noted.add(session);
   }
@@ -192,7 +200,7 @@ export class Backlogs {
     const { grants, replicaOf } = this.context;
     const { tenant, clientId, queueBytes, queueMessages } = session;
     const replica = replicaOf(session);
-    if (replica === undefined || isAbandoned(session, this.secondMs)) return;
+    if (replica === undefined || isAbandoned(session, this.secondMs, metaOf(replica))) return;
     const { bound } = this.describe(session);
     if (bound !== 'disk' && bound !== 'quota') return;
     const grownBytes = Math.max(

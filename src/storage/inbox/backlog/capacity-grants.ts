@@ -6,6 +6,7 @@ import type { CapacityGrant } from '../format/queue-commands.js';
 import { grantCommand, WHOLE_BUDGET } from '../format/queue-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { type BacklogCapacity, diskBytesOf } from '../state/backlog-capacity.js';
+import type { RangeMeta } from '../state/range-meta.js';
 import type { Sessions } from '../state/sessions.js';
 import { Tally } from '../state/tallies.js';
 import {
@@ -47,8 +48,12 @@ function isAnyOff(one: CapacityGrant['quotaLeftBytes'], other: CapacityGrant['qu
   return [...(one ?? [])].some(([tenant, bytes]) => isOff(bytes, other!.get(tenant) ?? -1));
 }
 
-export function capacityOf({ state }: Replica): BacklogCapacity {
-  return (state!.coprocessor as InboxCoprocessor).meta.capacity;
+export function metaOf({ state }: Replica): RangeMeta {
+  return (state!.coprocessor as InboxCoprocessor).meta;
+}
+
+export function capacityOf(replica: Replica): BacklogCapacity {
+  return metaOf(replica).capacity;
 }
 
 /**

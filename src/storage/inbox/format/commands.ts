@@ -28,6 +28,7 @@ export const INBOX_COMMAND = {
   NUMBERS: 20,
   ATTACH_AS: 21,
   DETACH_LOST: 46,
+  ALIVE: 65,
 
   // See queue-commands.ts.
   LIMITS: 14,

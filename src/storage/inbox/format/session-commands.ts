@@ -152,6 +152,15 @@ export interface LeftSession {
   readonly expirySeconds: number;
 }
 
+/** ALIVE says that a range is in service (state/downtime.ts): u53 nowMs. It needs storage format 17. */
+export function aliveCommand(nowMs: number): Uint8Array {
+  return new ByteWriter(16).u8(INBOX_COMMAND.ALIVE).u53(nowMs).view();
+}
+
+export function readAlive(reader: ByteReader): number {
+  return reader.u53();
+}
+
 /** Returns the DETACH that the stop has not proposed. Its connection may have sent any of the queued messages. */
 export function detachLeftCommand(
   { attachment, expirySeconds }: LeftSession,

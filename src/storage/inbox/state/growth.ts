@@ -41,8 +41,15 @@ export function offlineMsOf(session: SessionRecord, nowMs: number): number {
   return session.isAttached || session.isOwn ? 0 : awayMsOf(session, nowMs);
 }
 
-export function isAbandoned(session: SessionRecord, nowMs: number): boolean {
-  return offlineMsOf(session, nowMs) >= ABANDONED_MS;
+/**
+ * The range's downtime does not count as absence, because the client could not have returned. It does count for a client
+ * that connected only once and then left by itself, so that such leftovers do not block a node that starts again.
+ */
+export function isAbandoned(session: SessionRecord, nowMs: number, { downtime }: RangeMeta): boolean {
+  return (
+    offlineMsOf(session, nowMs) >= ABANDONED_MS &&
+    (session.isNew || downtime.hasServed(ABANDONED_MS, session.detachedAtMs, nowMs))
+  );
 }
 
 export function isLongOffline(session: SessionRecord, nowMs: number, version: number): boolean {

@@ -140,7 +140,7 @@ export class Queue {
     const result = this.admit(session, entry, writer);
     if (session.nextSeq === nextSeq) this.repairs.onRefused(session, entry, writer);
     if (this.isFollowed) this.sessions.watcher!.offered(session, entry, result, writer);
-    if (!isAbandoned(session, this.request?.message.publishedAtMs ?? 0)) return result;
+    if (!isAbandoned(session, this.request?.message.publishedAtMs ?? 0, this.meta)) return result;
     this.sessions.listener?.offeredToAbandoned(this.request!);
     return result === INSERT_RESULT.DROPPED_NEWEST ? INSERT_RESULT.DROPPED_ABANDONED : result;
   }

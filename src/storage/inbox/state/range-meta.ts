@@ -8,6 +8,7 @@ import type { EarlyRules } from '../../kv/migrate/old-rules.js';
 import { type Client, InboxKeys } from '../format/keys.js';
 import { joinProgress, progressBytes, readProgress } from '../format/progress.js';
 import { BacklogCapacity } from './backlog-capacity.js';
+import { Downtime } from './downtime.js';
 
 const KIND_COUNTER = 0x6e;
 const ALL = wholeService(SERVICE.SESSIONS);
@@ -24,6 +25,7 @@ export class RangeMeta {
   /** The deduplication ids that the range has seen recently, each with its Progress. */
   readonly seenIds: SeenIds;
   readonly capacity: BacklogCapacity;
+  readonly downtime: Downtime;
   boundary = ALL;
   version = 0;
   earlyRules: EarlyRules | undefined;
@@ -39,6 +41,7 @@ export class RangeMeta {
     this.rangeId = rangeId;
     this.placements = new Placements(SERVICE.SESSIONS, rangeId);
     this.capacity = new BacklogCapacity(rangeId);
+    this.downtime = new Downtime(rangeId);
     this.seenIds = new SeenIds(SERVICE.SESSIONS, rangeId);
   }
 
@@ -83,6 +86,7 @@ export class RangeMeta {
     this.seenIds.reset();
     this.placements.reset(reader);
     this.capacity.reset(reader);
+    this.downtime.reset(reader);
   }
 
   absorb(absorbed: number, writer: KvWriter): void {

@@ -63,6 +63,8 @@ export const REPAIR_VERSION = 16;
 export const RUNS_VERSION = 16;
 /** The mark of a QoS 2 message keeps its ANSWER (contract/inbox.ts), and the reply to ATTACH lists those. */
 export const ANSWERS_VERSION = 17;
+/** A range records its outages, and they do not count as the absence of a client (inbox/state/downtime.ts). */
+export const DOWNTIME_VERSION = 17;
 
 /** The version of the previous release, and the lowest that is served. An older range is converted first (migrate/conversion.ts). */
 export const RANGE_VERSION_MIN = 15;

@@ -125,6 +125,16 @@ export class Plant {
     await this.expectAllReady();
   }
 
+  /** Stops all nodes, and starts them again `hours` later. `meanwhile` runs while they are off. */
+  async switchOff(hours: number, meanwhile: () => Promise<unknown>): Promise<void> {
+    await this.expectNoDrops();
+    await Promise.all(this.nodes.map(node => node.stop()));
+    await meanwhile();
+    this.clocks.advance(hours * 3_600_000);
+    await Promise.all(this.nodes.map(node => node.launch()));
+    await this.expectAllReady();
+  }
+
   /** Gives each node in turn a new host name, and the same data directory. `meanwhile` runs while it is down. */
   async replaceContainers(meanwhile: () => Promise<void>): Promise<void> {
     for (const node of this.nodes) {

@@ -370,6 +370,68 @@ describe('on one node', () => {
     expect(evictions()).toEqual([]);
   });
 
+  describe("the broker's downtime", () => {
+    /** Lets hours pass in which the broker runs. */
+    function serve(hours: number): void {
+      for (let hour = 0; hour < hours; hour++) {
+        broker.wallMs += HOUR_MS;
+        broker.advance(100);
+      }
+    }
+    const abandoned = () =>
+      broker.store.sessionReader
+        .findAbandoned({ tenant: 'default', from: '', limit: 10 })
+        .items.map(({ clientId }) => clientId);
+
+    it('is no absence, also if it comes in parts, and the days between them add up', () => {
+      broker = new Broker();
+      for (let visit = 0; visit < 2; visit++) leave('sleeper', 't');
+      for (const hours of [72, 72, 23]) {
+        serve(hours);
+        broker.wallMs += 21 * DAY_MS;
+        expect(abandoned(), 'before the store has recorded the outage').toEqual([]);
+        broker.replace(broker.storePeer);
+        broker.advance(1000);
+        relieve(ANY_MEMORY);
+        expect(remaining(['sleeper'])).toEqual(['sleeper']);
+      }
+      serve(2);
+      expect(abandoned()).toEqual(['sleeper']);
+    });
+
+    it.each(['stop', 'lost store'])(
+      'counts for a client that came once and left, but not for one cut off by a %s',
+      cause => {
+        broker = new Broker({ limits: { queueMessagesMax: 1 } });
+        leave('visitor', 'news');
+        const device = resume('device');
+        device.subscribe('commands', { qos: 1 });
+        if (cause === 'stop') {
+          const { closing } = broker.shards[0].sessions;
+          closing.stopPlan = { stores: [], cleanWills: 'none' };
+          device.cut();
+          closing.stopPlan = null;
+        } else broker.replace(broker.storePeer);
+        broker.advance(1000);
+        wait(21 * DAY_MS);
+        expect(abandoned()).toEqual(['visitor']);
+        const publisher = broker.connect({ keepalive: 0 });
+        publisher.publish('commands', 'fits', { qos: 1 });
+        expect(publisher.publish('commands', 'does not', { qos: 1 }).reasonCode).toBe(0x97);
+      },
+    );
+
+    it('still counts for the expiry that a client has set', () => {
+      broker = new Broker();
+      const options = { clientId: 'device', clean: false, properties: { sessionExpiryInterval: 86_400 } };
+      for (let visit = 0; visit < 2; visit++) broker.connect(options).cut();
+      expect(remaining(['device'])).toEqual(['device']);
+      wait(2 * DAY_MS);
+      broker.advance(1000);
+      expect(remaining(['device'])).toEqual([]);
+    });
+  });
+
   it('a disk that a younger session has filled ends no abandoned session with a few commands', () => {
     open();
     leave('device', 'device');

@@ -14,7 +14,7 @@ const verdictAt = (usedBytes: number, pressure: number) => ({
 it.each([
   ['below the level at which it soon refuses clients', 5300, PRESSURE.NONE, undefined],
   ['above that level', 5400, PRESSURE.NONE, 408],
-  ['that slows down its publishers', 4500, PRESSURE.SLOW_PUBLISHERS, 340],
+  ['that only slows down its publishers', 4500, PRESSURE.SLOW_PUBLISHERS, undefined],
 ])('a node %s', (_, usedBytes, pressure, amount) => {
   const shortage = new MemoryShortage({ verdict: verdictAt(usedBytes, pressure) });
   const last = Array.from({ length: 5 }, () => shortage.second()).at(-1);
@@ -35,18 +35,12 @@ it('a node that refuses clients is short at once', () => {
   expect(shortage.second()).toMatchObject({ kind: 'memory', amount: 320 });
 });
 
-it.each([
-  [150, 5100],
-  [10, 5300],
-])(
-  'a use that rises by %i in each second is short at %i, before it has reached the level',
-  (step, shortAt) => {
-    const watch = { verdict: verdictAt(4500, PRESSURE.NONE) };
-    const shortage = new MemoryShortage(watch);
-    while (shortage.second() === undefined) watch.verdict.usedBytes += step;
-    expect(watch.verdict.usedBytes).toBe(shortAt);
-  },
-);
+it('a use that rises fast is no shortage before it has reached the level', () => {
+  const watch = { verdict: verdictAt(4500, PRESSURE.NONE) };
+  const shortage = new MemoryShortage(watch);
+  for (; watch.verdict.usedBytes <= 5300; watch.verdict.usedBytes += 100)
+    expect(shortage.second()).toBeUndefined();
+});
 
 it('peaks that pass are no shortage', () => {
   const watch = { verdict: verdictAt(0, PRESSURE.NONE) };

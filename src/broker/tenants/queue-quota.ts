@@ -56,14 +56,14 @@ export function hasRoomForQos0(statistics: Statistics, quota = Number.POSITIVE_I
   return (statistics[AMOUNT.QUEUED_BYTES] ?? 0) * 2 < quota;
 }
 
-/** From seven eighths of the quota on, abandoned sessions should make room until the queues hold three quarters of it. */
+/** When the quota is reached, abandoned sessions should make room until an eighth of it is free. */
 export function bytesShortageOf(
   statistics: Statistics,
   quota = Number.POSITIVE_INFINITY,
 ): Shortage | undefined {
   const bytes = statistics[AMOUNT.QUEUED_BYTES] ?? 0;
-  if (bytes <= quota * (7 / 8)) return undefined;
-  return { kind: 'queuedBytes', amount: bytes - quota * (3 / 4), amountMin: Math.max(1, quota / 16) };
+  if (bytes < quota) return undefined;
+  return { kind: 'queuedBytes', amount: bytes - quota * (7 / 8), amountMin: Math.max(1, quota / 16) };
 }
 
 const FLAGS = Object.values(NO_CAPACITY);

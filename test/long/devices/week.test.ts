@@ -317,13 +317,13 @@ async function liveThroughSeasons(nodes: number) {
   await meter.leave();
   await heater.connect('fleet/#');
 
-  // November: the new tariff goes to all. A guest's session is to last for two weeks.
+  // November: the new tariff goes to all. The session of a rented pump is to last for two weeks.
   await plant.pass(30 * DAY_HOURS);
   await broadcast();
   await meter.connect();
   await meter.leave();
-  const guest = { version: 5, properties: { sessionExpiryInterval: 14 * 86_400 } } as const;
-  await (await logIn('guest', guest)).disconnect();
+  const rental = { version: 5, properties: { sessionExpiryInterval: 14 * 86_400 } } as const;
+  await (await logIn('rental', rental)).disconnect();
 
   // December: the broker is off for three weeks. The heater is switched off too, and the meter has not tried again yet.
   await plant.switchOff(21 * DAY_HOURS, () => heater.leave());
@@ -347,7 +347,7 @@ async function liveThroughSeasons(nodes: number) {
     const pump = await logIn(name);
     expect(await pump.receiveTexts(rows.length + 1)).toEqual([expect.any(String), ...rows]);
   }
-  expect((await logIn('guest', guest)).connack.sessionPresent).toBe(false);
+  expect((await logIn('rental', rental)).connack.sessionPresent).toBe(false);
   await plant.expectNoDrops();
 }
 

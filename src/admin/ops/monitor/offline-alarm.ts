@@ -19,7 +19,7 @@ export class OfflineSessions {
         atMs,
         what: `Sessions that have been offline for over an hour hold ${bytesText(full.usedBytes)} of the ${bytesText(full.bytesMax)} that they may take of the disk. The largest of their queues have stopped growing, and miss new messages.`,
         remedy:
-          'Find them with "shoalmq clients list --largest-queues", and end those that you no longer need with "shoalmq clients kick --end-session", or enlarge the disk.',
+          'Find them with "shoalmq clients list --largest-queues", and end those that you no longer need with "shoalmq clients kick --end-session" or "shoalmq clients end-abandoned", or enlarge the disk.',
       });
     if (busy !== undefined)
       this.problems.set('busy', {

@@ -156,12 +156,11 @@ async function tighteningOf(
     subscriptions: total(all, 'subscriptionCount'),
   });
   usage.queuedBytes = Math.max(total(stored, 'queuedBytes'), usage.queuedBytes);
-  // The broker ends abandoned sessions when a quota is reached, or seven eighths of that of bytes (tenants/queue-quota.ts).
-  const isShort = (resource: Resource, share = 1) =>
-    lowered.includes(resource) && usage[resource] >= quotaOf(resource) * share;
+  // The broker ends abandoned sessions when a quota is reached.
+  const isShort = (resource: Resource) => lowered.includes(resource) && usage[resource] >= quotaOf(resource);
   const [lacksPlaces, lacksBytes] = [
     isShort('persistentSessions') || isShort('subscriptions'),
-    isShort('queuedBytes', 7 / 8),
+    isShort('queuedBytes'),
   ];
   const ended = stored.filter(({ disconnectedAtMs = Infinity, expirySeconds, queuedMessages }) => {
     const awayMs = dateNow(sources.context) - disconnectedAtMs;

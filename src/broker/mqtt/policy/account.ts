@@ -138,10 +138,7 @@ export class TenantAccount {
     return false;
   }
 
-  /**
-   * Returns the quotas that abandoned sessions could relieve. Call it once in each period. A refused client tries again,
-   * but a refused message is lost, so the quota of bytes counts as short before it is reached.
-   */
+  /** Returns the quotas that are full, and that abandoned sessions could relieve. Call it once in each period. */
   takeShortages(): QuotaShortage[] {
     const { name: tenant, refused } = this;
     const { quotas } = this.policy;

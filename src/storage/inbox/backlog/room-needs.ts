@@ -3,6 +3,8 @@ import type { DiskRoom } from './disk-room.js';
 
 /** Freeing this part of the offline sessions' room is enough for any queue that is still within its bound. */
 const HELPFUL_SHARE = 1 / 16;
+/** The disk is full when its free space is less than this part of what the offline sessions hold. */
+const FREE_SHARE_MIN = 1 / 8;
 /** Less than this does not relieve any disk. */
 const DISK_BYTES_MIN = 4 * 1024 * 1024;
 
@@ -24,9 +26,10 @@ export class RoomNeeds {
       this.byTenant.set(tenant, { kind, tenant, amount, amountMin });
   }
 
-  /** Without capacity no queue can grow, and their guaranteed sizes are about to fill the disk. */
-  take({ capacityBytes, offlineBytesMax }: DiskRoom): Shortage[] {
-    if (capacityBytes === 0) this.note(undefined, offlineBytesMax * HELPFUL_SHARE, 0, offlineBytesMax);
+  /** Guaranteed sizes can fill the disk although no queue grows. */
+  take({ offlineBytes, offlineBytesMax }: DiskRoom, freeBytes: number): Shortage[] {
+    if (freeBytes < offlineBytes * FREE_SHARE_MIN)
+      this.note(undefined, offlineBytesMax * HELPFUL_SHARE, 0, offlineBytesMax);
     const shortages = [...this.byTenant.values()];
     this.byTenant.clear();
     return shortages;

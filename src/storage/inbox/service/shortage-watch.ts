@@ -11,11 +11,11 @@ import {
 import { AbandonedLoad } from '../background/abandoned-load.js';
 import { Evictions, type EvictionsContext } from '../background/evictions.js';
 import type { Backlogs } from '../backlog/backlogs.js';
-import type { CapacityGrants } from '../backlog/capacity-grants.js';
+import type { CapacityGrants, CapacityGrantsContext } from '../backlog/capacity-grants.js';
 import { diskBytesOf } from '../state/backlog-capacity.js';
 import type { SessionRecord } from '../state/session-record.js';
 
-export interface ShortageWatchContext extends EvictionsContext {
+export interface ShortageWatchContext extends EvictionsContext, Pick<CapacityGrantsContext, 'freeDiskBytes'> {
   readonly grants: CapacityGrants;
   readonly backlogs: Backlogs;
   readonly log: Log;
@@ -67,13 +67,13 @@ export class ShortageWatch {
 
   /** Call it after the grants and the backlogs have measured this second. */
   second(): void {
-    const { grants, backlogs, sessions, engine, hasDisk, onOfflineReport } = this.context;
+    const { grants, backlogs, sessions, engine, hasDisk, freeDiskBytes, onOfflineReport } = this.context;
     const room = grants.ownRoom;
     const { undeleted, tallies } = sessions();
     // The totals are old while a range is being counted, and the disk does not yet show what ended sessions will free.
     const isMeasured = hasDisk && room.offlineBytes > 0 && !tallies.hasWork;
     const freeingBytes = diskBytesOf(undeleted.total(engine), undeleted.bytes);
-    for (const one of backlogs.needs.take(room))
+    for (const one of backlogs.needs.take(room, freeDiskBytes?.() ?? 0))
       if (one.kind !== 'disk' || (isMeasured && freeingBytes < one.amountMin)) this.evictions.relieve(one);
     this.load.second();
     const isFull = hasDisk && (room.isOfflinePartFull || backlogs.hasStoppedOffline);

@@ -253,13 +253,16 @@ describe('on one node', () => {
     expect(remaining(clientIds)).toEqual(clientIds);
   });
 
-  it('abandoned sessions end before their guaranteed sizes have filled the disk', () => {
+  it('abandoned sessions end only when their guaranteed sizes have nearly filled the disk', () => {
     open({ queueMessagesMax: 1000 });
     const clientIds = Array.from({ length: 6 }, (_, n) => `old-${n}`);
     for (const clientId of clientIds) leave(clientId, clientId);
     wait(8 * DAY_MS);
-    for (const clientId of clientIds) publish(clientId, 70);
-    expect(queuedBytes()).toBeLessThan(DISK_BYTES / 2);
+    for (const clientId of clientIds) publish(clientId, 56);
+    broker.advance(5000);
+    expect(remaining(clientIds)).toEqual(clientIds);
+    for (const clientId of clientIds) publish(clientId, 12);
+    expect(queuedBytes()).toBeLessThan(DISK_BYTES * 0.9);
     expect(evictions().at(-1)?.kind).toBe('disk');
   });
 
@@ -484,7 +487,7 @@ describe('on one node', () => {
     expect(remaining(['b', 'a', 'c'])).toEqual(left);
   });
 
-  it('a quota of sessions is short only when it refuses a client, and one of bytes before that', () => {
+  it('a quota of sessions is short only when it refuses a client, and one of bytes when it is reached', () => {
     open();
     const [{ tenants }] = broker.shards;
     const quotas = { persistentSessionsMax: 3, queuedBytesMax: 1600 };
@@ -495,13 +498,13 @@ describe('on one node', () => {
       ],
     ]);
     const account = tenants.accountOf('default');
-    account.setOthers([0, 4, 0, 1400]);
+    account.setOthers([0, 4, 0, 1599]);
     expect(account.takeShortages()).toEqual([]);
-    account.setOthers([0, 4, 0, 1500]);
+    account.setOthers([0, 4, 0, 1600]);
     expect(account.admitStored(AMOUNT.PERSISTENT_SESSIONS)).toBe(false);
     expect(account.takeShortages()).toEqual([
       { kind: 'persistentSessions', tenant: 'default', amount: 2, amountMin: 2 },
-      { kind: 'queuedBytes', tenant: 'default', amount: 300, amountMin: 100 },
+      { kind: 'queuedBytes', tenant: 'default', amount: 200, amountMin: 100 },
     ]);
 
     // A store counts a refused session until it is deleted, which must not cost a second session.

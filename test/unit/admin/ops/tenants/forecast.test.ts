@@ -20,8 +20,8 @@ function session(clientId: string, days: number, queuedMessages: number) {
 
 it.each([
   [{ queuedBytesMax: 100 }, ['abandoned']],
-  [{ queuedBytesMax: 21_000 }, ['abandoned']],
-  [{ queuedBytesMax: 30_000 }, undefined],
+  [{ queuedBytesMax: 20_000 }, ['abandoned']],
+  [{ queuedBytesMax: 21_000 }, undefined],
   [{ persistentSessionsMax: 3 }, ['abandoned', 'empty']],
   [{ persistentSessionsMax: 4 }, undefined],
   [{ subscriptionsMax: 1 }, ['abandoned', 'empty']],

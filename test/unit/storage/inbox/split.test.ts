@@ -190,7 +190,9 @@ describe('a tenant in several ranges', () => {
   it('forgets a publisher when its session is over, and not before', () => {
     const store = halfDelivered();
     const [{ rangeId }] = store.ranges.inbox.proposer.ranges;
-    const notes = () => entriesIn(store.engine, localSpan(SESSIONS, rangeId)).length - 1;
+    const { start, end } = localSpan(SESSIONS, rangeId);
+    const notes = () =>
+      entriesIn(store.engine, { start, end }).filter(([key]) => key[start.length] === 0x70).length;
     expect(notes()).toBe(2);
     store.settle();
     store.nowMs += 3_600_000;

@@ -1181,18 +1181,23 @@ for (const version of [15, 16])
   });
 
 for (const version of [15, 16])
-  world.step(`a range of version ${version} has a local session, and is asked to pass one`, () => {
-    // A store would keep the higher version that the statuses of the last step name.
-    world.view = undefined;
-    startAnew(0x40 + version, version);
-    attach('backend', { owner: LOCAL });
-    holder.call(OP.INBOX_ATTACH, attachRequest('backend', { owner: ownerOf('tracker', 'backend') }));
-    const to = withList(ownerOf('bob', 'backend'), 'path', 'place');
-    for (const from of [ownerOf('ann', 'backend'), undefined])
-      holder.call(OP.INBOX_PASS, writer =>
-        writePass(writer, { tenant: TENANT, clientId: 'backend', to, from }),
-      );
-  });
+  world.step(
+    `a range of version ${version} has a local session${version < 16 ? '' : ', and is asked to pass one'}`,
+    () => {
+      // A store would keep the higher version that the statuses of the last step name.
+      world.view = undefined;
+      startAnew(0x40 + version, version);
+      attach('backend', { owner: LOCAL });
+      holder.call(OP.INBOX_ATTACH, attachRequest('backend', { owner: ownerOf('tracker', 'backend') }));
+      // No release has proposed PASS to an older range.
+      if (version < 16) return;
+      const to = withList(ownerOf('bob', 'backend'), 'path', 'place');
+      for (const from of [ownerOf('ann', 'backend'), undefined])
+        holder.call(OP.INBOX_PASS, writer =>
+          writePass(writer, { tenant: TENANT, clientId: 'backend', to, from }),
+        );
+    },
+  );
 
 world.step('a batch names the source of each message', () => {
   startAnew(0x90, 16);

@@ -113,9 +113,10 @@ export function endBatch(writer: ByteWriter, start: number): void {
 
 /** The most messages in a batch. Together with the size of a chunk, this bounds the work of one command. */
 export const BATCH_MESSAGES_MAX = 32; // @tiny 2 4
-/** The last byte of a reply to INBOX_INSERT. The mqtt threads of the previous release send no batches without it. */
-export const TAKES_BATCHES = 2;
-/** Takes the place of that byte once all ranges of the store's group know SEVERAL_SOURCES. */
+/**
+ * The last byte of a reply to INBOX_INSERT, which invites SEVERAL_SOURCES. A store of the previous release sends another while its
+ * ranges are not converted.
+ */
 export const TAKES_SOURCES = 3;
 
 /** A named receiver of a message, in addition to the ordinary subscribers. */
@@ -581,7 +582,7 @@ export function readRefusal(reader: ByteReader, count: number): Status {
   return bytes[position + REFUSAL_BYTES - 1] as Status;
 }
 
-/** Returns true if a reply goes on with an `Inserted`, rather than with its end or TAKES_BATCHES. */
+/** Returns true if a reply goes on with an `Inserted`, rather than with its end or TAKES_SOURCES. */
 export function hasInserted(reader: ByteReader): boolean {
   return reader.remaining > 1;
 }

@@ -40,7 +40,7 @@
  *
  * INBOX_PASS
  *   request: tenant, client id, text the new Owner, [text the Owner whose session it must be]
- *   reply:   u8 STATUS, which is GONE if there is no such session, and LIMIT while a range is below version 16
+ *   reply:   u8 STATUS, which is GONE if there is no such session
  * - Nothing else of the session changes, and its connection stays.
  *
  * INBOX_DETACH
@@ -70,7 +70,7 @@
  *            Message, u32 n, n × Target, u32 g, g × (text key of a shared group, u32 draw),
  *            [u53 deduplication id (contract/will.ts) or 0, n × text key of the Target's shared group,
  *            [spans (contract/spans.ts)]]
- *   reply:   u8 STATUS, then `Inserted` for each message, u8 TAKES_BATCHES or TAKES_SOURCES
+ *   reply:   u8 STATUS, then `Inserted` for each message, u8 TAKES_SOURCES
  * - The message goes to all stored sessions whose ordinary subscriptions match (if isForAll), to the named targets, and
  *   to one stored member of each group.
  * - If isForAll is 2, only the ordinary subscriptions of the client in `publisher` get the message.

@@ -33,8 +33,6 @@ export const BACKEND_STATE = {
   STORED: 1,
   /** The backend's ranges have leaders, so a majority is reachable. */
   LED: 2,
-  /** Always set. Without it, a frontend of the previous release sends no INBOX_OWNER, and no Owner in INBOX_ATTACH. */
-  KNOWS_OWNERS: 4,
 } as const;
 
 export function writeThreads(writer: ByteWriter, threads: readonly number[]): void {

@@ -50,10 +50,10 @@ import {
   FENCE_VERSION,
   FIRST_ATTEMPT_VERSION,
   PLAIN_ORDER_VERSION,
+  STATUS_WILL_VERSION,
   SUCCESSOR_VERSION,
   UNCERTAIN_WILL_VERSION,
 } from '../kv/migrate/old-rules.js';
-import { STATUS_WILL_VERSION } from '../kv/replicated/records.js';
 import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
 import { CLUSTER_CLOCKS, type ClockBounds, decide, LONE_CLOCK, precedesStored } from './fence.js';

@@ -390,10 +390,10 @@ export class StoreRanges {
   stateOf(services: ReadonlySet<number>): number {
     const [sessions, retained] = this.proposers;
     const proposer = services.has(SERVICE.SESSIONS) ? sessions! : retained!;
-    if (proposer.directory.ranges.length === 0) return BACKEND_STATE.KNOWS_OWNERS;
+    if (proposer.directory.ranges.length === 0) return 0;
     const isStored = proposer !== sessions || this.inbox.isComplete;
-    const { KNOWS_OWNERS, STORED, LED } = BACKEND_STATE;
-    return KNOWS_OWNERS | (isStored ? STORED : 0) | (proposer.isLed ? LED : 0);
+    const { STORED, LED } = BACKEND_STATE;
+    return (isStored ? STORED : 0) | (proposer.isLed ? LED : 0);
   }
 
   /** True while any proposal is unapplied, so the store needs ticks for retries and time-outs. */

@@ -35,7 +35,6 @@ it.skipIf(lacksCommit(PREVIOUS_RELEASE))(
     const { status, body } = await put(a, 'users/ann', 'allow', 'public');
     expect([status, body.error]).toEqual([409, expect.stringContaining('such as device.')]);
 
-    // The old node first asks whether the others obey settings for all tenants.
     expect((await put(old, 'all-tenants/all', 'deny', 'secret')).status).toBe(200);
     await eventually(async () => expect(await device.subscribe('secret', { qos: 1 })).toEqual([0x87]));
 

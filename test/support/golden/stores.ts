@@ -9,7 +9,7 @@ import { vi } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/common/base/bytes.js';
 import { VarintReader } from '../../../src/common/base/varint.js';
 import { OP, STATUS } from '../../../src/common/contract/contract.js';
-import { TAKES_BATCHES } from '../../../src/common/contract/inbox-messages.js';
+import { TAKES_SOURCES } from '../../../src/common/contract/inbox-messages.js';
 import { hashKeys } from '../../../src/common/topic/hash.js';
 import { INBOX_COMMAND } from '../../../src/storage/inbox/format/commands.js';
 import { READ } from '../../../src/storage/inbox/format/read-kinds.js';
@@ -174,11 +174,11 @@ export class Store {
     };
   }
 
-  /** The releases that served ranges below version 15 ended the reply to an insert with 1. */
+  /** The releases that served ranges below version 15 ended the reply to an insert with 1, and those of version 15 with 2. */
   private replyAsReleased(op: number, reply: Buffer): Buffer {
-    const isOld = this.ranges.inbox.proposer.directory.version < 15;
-    if (!isOld || op !== OP.INBOX_INSERT || reply.at(-1) !== TAKES_BATCHES) return reply;
-    return Buffer.concat([reply.subarray(0, -1), Uint8Array.of(1)]);
+    const { version } = this.ranges.inbox.proposer.directory;
+    if (version > 15 || op !== OP.INBOX_INSERT || reply.at(-1) !== TAKES_SOURCES) return reply;
+    return Buffer.concat([reply.subarray(0, -1), Uint8Array.of(version < 15 ? 1 : 2)]);
   }
 
   call(op: number, write: Write): ByteReader {

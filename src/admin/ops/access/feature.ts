@@ -5,7 +5,7 @@ import { authSettingsOf } from '../../../broker/config/listeners.js';
 import type { Records } from '../../../broker/records/records.js';
 import { type FeatureContext, feature } from '../../control/control.js';
 import { note } from '../../control/finding.js';
-import { NOTHING, nodeRequest, objectOf } from '../../control/nodes.js';
+import { nodeRequest, objectOf } from '../../control/nodes.js';
 import { clientsFeature } from '../clients/feature.js';
 import { withStoredChains } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
@@ -43,10 +43,6 @@ export const accessFeature = feature({
   name: 'access',
   start(context) {
     const { records } = context.use(recordsFeature);
-    // A node of the previous release refuses settings for all tenants unless each node offers this service.
-    context.nodes.serve('all-tenants', {
-      supports: nodeRequest({ request: NOTHING, response: NOTHING, handle: () => ({}) }),
-    });
     return { records, keys: new ApiKeys(records), lockOuts: serveLockOuts(context, records) };
   },
   async routes({ records, keys, lockOuts }, context) {

@@ -66,7 +66,7 @@ export async function findEntries(
   query: PageQuery & Known & Scope,
   isExport = false,
 ): Promise<Omit<MessagePage, 'items'> & { readonly entries: Buffer }> {
-  const { responses, missing } = await service.page.requestAll({ ...query, takesEntries: true });
+  const { responses, missing } = await service.page.requestAll(query);
   const slices = responses.flatMap(({ value: { result } }) => (result ? receivedSliceOf(result) : []));
   const { entries, reached } = mergeSlices(slices, query, isExport ? EXPORT_BYTES_MAX : undefined);
   const answers = new Map(responses.map(({ name, value }) => [name, value]));

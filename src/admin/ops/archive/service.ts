@@ -46,8 +46,8 @@ export interface Known {
 /** Asks for the files up to a serial. */
 export type PartRequest<Query> = Query & Known & { readonly serialMax: number };
 
-/** A node of the previous release sends entries only if `takesEntries` is set. Only a request between nodes has `host`. */
-type PageRequest = PageQuery & Known & { readonly takesEntries?: true; readonly host?: number };
+/** Only a request between nodes has `host`. */
+type PageRequest = PageQuery & Known & { readonly host?: number };
 
 interface SentSlice extends Omit<Slice, 'entries'> {
   /** Only the answer to this node itself has them as bytes. */

@@ -121,8 +121,8 @@ export function isMildAlarm(name: string): boolean {
 /** Returns the alarms of all nodes. */
 export function alarmFindings({ responses, missing }: Reports<NodeState>): Finding[] {
   const isLone = responses.length + missing.length === 1;
-  return responses.flatMap(({ value: { alarms, newerAlarms = [], mildAlarms = [] } }) =>
-    [...alarms, ...newerAlarms, ...mildAlarms].map(alarm => ({
+  return responses.flatMap(({ value: { alarms, mildAlarms = [] } }) =>
+    [...alarms, ...mildAlarms].map(alarm => ({
       ...alarm,
       severity: isMildAlarm(alarm.name) || mildAlarms.includes(alarm) ? 'note' : 'wrong',
       what: isLone ? alarm.what : `On ${clean(alarm.node)}: ${alarm.what}`,

@@ -37,8 +37,6 @@ export interface NodeState {
   /** Says why a full disk would kill the node, if it would. */
   readonly fullDiskHazard?: Problem | undefined;
   readonly alarms: readonly Alarm[];
-  /** Only a node of the previous release has this second list of mild alarms. */
-  readonly newerAlarms?: readonly Alarm[];
   /** These alarms are no failure, whatever their names. */
   readonly mildAlarms?: readonly Alarm[];
 }

@@ -8,18 +8,12 @@ import { callback } from '../peers/caller.js';
 import type { Shard } from '../shard.js';
 import { STORE_UNAVAILABLE } from './calls.js';
 
-const NOT_UPGRADED = {
-  kind: 'conflict',
-  message: 'nodes of the previous release cannot pass sessions; finish the upgrade first (docs/upgrade.md)',
-} as const;
-
 /** Resolves with the number of sessions that were passed. */
 export async function passSessions(
   shard: Shard,
   request: RequestOf<'passSessions'>,
 ): Promise<Outcome<number>> {
   const statuses = await Promise.all(request.clientIds.map(clientId => pass(shard, request, clientId)));
-  if (statuses.includes(STATUS.LIMIT)) return NOT_UPGRADED;
   if (statuses.some(status => status !== STATUS.OK && status !== STATUS.GONE)) return STORE_UNAVAILABLE;
   return { kind: 'ok', value: statuses.filter(status => status === STATUS.OK).length };
 }

@@ -69,8 +69,6 @@ export class ClientIds implements ClusterPart, Closable {
     const handlers = batchHandlers(batch => dict.receive(batch));
     const attributes = {
       level: String(BATCH_VERSION),
-      // Without it, a node of the previous release leaves out the users of its claims.
-      users: 'yes',
       ...(publishers.length > 0 && { wills: 'yes' }),
     };
     own(rpc.serve(dictService, handlers, { id: String(self), attributes }));

@@ -19,7 +19,6 @@ import { onlyKey } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads, ReadRequest, ReadResponse, ServedRead } from '../../kv/propose/range-reads.js';
-import { OWNER_CHANGE_VERSION } from '../../kv/replicated/records.js';
 import type { RangeFilters } from '../announce/range-filters.js';
 import { type Client, InboxKeys, nameOf } from '../format/keys.js';
 import { READ } from '../format/read-kinds.js';
@@ -128,13 +127,6 @@ export class Claims {
     this.request(peer, readOwnerRequest(body), read, response =>
       this.context.reply(peer, callId, response?.body ?? NO_QUORUM),
     );
-  }
-
-  /** Refuses INBOX_PASS and returns true, unless all ranges can apply it. */
-  refusesPass(peer: number, callId: number): boolean {
-    if (this.context.proposer.directory.version >= OWNER_CHANGE_VERSION) return false;
-    this.context.reply(peer, callId, this.knowsRanges ? Uint8Array.of(STATUS.LIMIT) : NO_QUORUM);
-    return true;
   }
 
   /**

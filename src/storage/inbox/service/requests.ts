@@ -5,7 +5,6 @@ import { DISK_FULL, OP, type Op, STATUS, type Status } from '../../../common/con
 import { readAttachment, readQueueReport, WILL, writeDetach } from '../../../common/contract/inbox.js';
 import {
   InsertReader,
-  TAKES_BATCHES,
   TAKES_SOURCES,
   writeInsert,
   writeTargets,
@@ -20,7 +19,6 @@ import { copyOf } from '../../kv/keys.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
-import { SOURCES_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { RangeFilters } from '../announce/range-filters.js';
 import { AttachLines } from '../attach/attach-lines.js';
@@ -159,7 +157,6 @@ export class InboxRequests implements RangeProposerOwner {
     // proposed.
     if (this.proposer.isFull && CANCELLABLE.has(kind)) return this.refuse(peer, callId, kind, body, true);
     if (kind === INBOX_COMMAND.ATTACH) return this.claims.attach(peer, callId, body);
-    if (kind === INBOX_COMMAND.PASS && this.claims.refusesPass(peer, callId)) return;
     if (this.isOfLost(kind, body)) return this.reply(peer, callId, STATUS.GONE);
     this.propose(peer, callId, kind, body);
   }
@@ -175,16 +172,11 @@ export class InboxRequests implements RangeProposerOwner {
     if (this.fullRanges.refuses(insert))
       return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));
     if (proposer.isFull || fanout.isFull) return this.refuse(peer, callId, INBOX_COMMAND.INSERT, body, true);
-    if (insert.hasSources && !this.takesSources) return this.handleBySource(peer, callId, body);
     if (insert.isForOne) return this.proposeForOne(peer, callId, insert);
     if (fanout.take(peer, callId, body, insert)) return;
     if (!this.router.forwardPlain(peer, callId, insert))
       this.propose(peer, callId, INBOX_COMMAND.INSERT, body);
     if (count > 1) this.parts.store.pacer.add(0, count - 1);
-  }
-
-  private get takesSources(): boolean {
-    return this.proposer.directory.version >= SOURCES_VERSION;
   }
 
   private handleBySource(peer: number, callId: number, body: ByteReader): void {
@@ -270,7 +262,7 @@ export class InboxRequests implements RangeProposerOwner {
   ): void {
     if (peer === PART_PEER) return this.splitInserts.onReply(callId, bytes, start, end);
     const reply = this.out.begin(peer, OP.REPLY, callId).raw(bytes, start, end);
-    if (bytes[start] === STATUS.OK) reply.u8(this.takesSources ? TAKES_SOURCES : TAKES_BATCHES);
+    if (bytes[start] === STATUS.OK) reply.u8(TAKES_SOURCES);
     this.out.end();
   }
 

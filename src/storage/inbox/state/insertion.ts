@@ -18,13 +18,15 @@ import type { Target } from '../../../common/contract/queue-entry.js';
 import { isReturnedId } from '../../../common/contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
-import { DELAYED_VERSION, RETURNS_VERSION, STORING_MEMBER_VERSION } from '../../kv/migrate/old-rules.js';
 import {
-  ANSWERS_VERSION,
+  DELAYED_VERSION,
+  RETURNS_VERSION,
   RUNS_VERSION,
   SOURCES_VERSION,
+  STORING_MEMBER_VERSION,
   YIELD_VERSION,
-} from '../../kv/replicated/records.js';
+} from '../../kv/migrate/old-rules.js';
+import { ANSWERS_VERSION } from '../../kv/replicated/records.js';
 import {
   type DeliveredSet,
   hasServed,

@@ -22,8 +22,8 @@ import { REPAIR } from '../../../common/contract/queue-repair.js';
 import { STOP_GRACE_MS } from '../../../common/contract/session-dict.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, readOrdered53 } from '../../kv/keys.js';
-import { EXPIRY_LIMIT_VERSION, FENCE_VERSION } from '../../kv/migrate/old-rules.js';
-import { ANSWERS_VERSION, DOWNTIME_VERSION, OWNER_CHANGE_VERSION } from '../../kv/replicated/records.js';
+import { EXPIRY_LIMIT_VERSION, FENCE_VERSION, OWNER_CHANGE_VERSION } from '../../kv/migrate/old-rules.js';
+import { ANSWERS_VERSION, DOWNTIME_VERSION } from '../../kv/replicated/records.js';
 import {
   DATA,
   instanceOf,

@@ -3,7 +3,7 @@ import { MessageHead } from '../../../common/contract/message.js';
 import { entryBytes, hasRetainFlag, isSharedEntry } from '../../../common/contract/queue-entry.js';
 import { REPAIR, type Repair } from '../../../common/contract/queue-repair.js';
 import type { KvReader } from '../../kv/engine/engine.js';
-import { REPAIR_VERSION } from '../../kv/replicated/records.js';
+import { REPAIR_VERSION } from '../../kv/migrate/old-rules.js';
 import { messageOf } from './bodies.js';
 import { type Growth, policyOf } from './growth.js';
 import type { RangeMeta } from './range-meta.js';

@@ -22,8 +22,13 @@ import { remainingSeconds } from '../../../common/contract/message.js';
 import { entryBytes, isQos0Entry, isReference, lifetimeOf } from '../../../common/contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
-import { BODIES_VERSION, QOS0_VERSION, RETURNS_VERSION } from '../../kv/migrate/old-rules.js';
-import { ANSWERS_VERSION, SOURCES_VERSION } from '../../kv/replicated/records.js';
+import {
+  BODIES_VERSION,
+  QOS0_VERSION,
+  RETURNS_VERSION,
+  SOURCES_VERSION,
+} from '../../kv/migrate/old-rules.js';
+import { ANSWERS_VERSION } from '../../kv/replicated/records.js';
 import { type Client, DATA, PENDING_PUBREL_FROM } from '../format/keys.js';
 import { readMark } from '../format/message-commands.js';
 import { markBytes } from '../format/progress.js';

@@ -50,6 +50,18 @@ export const RETAINED_CURSOR_VERSION = 15;
  * (inbox/state/backlog-capacity.ts).
  */
 export const ROOM_VERSION = 15;
+/** Another user may end an abandoned session, a range applies PASS, and it protects LOCAL sessions (contract/owner.ts). */
+export const OWNER_CHANGE_VERSION = 16;
+/** A status may hold the will of its connection (retain/orphaned-wills.ts). */
+export const STATUS_WILL_VERSION = 16;
+/** Shared groups pass over abandoned members (inbox/state/group-draw.ts), and EVICT may name no shortage. */
+export const YIELD_VERSION = 16;
+/** Each message of a batch may name its own source (contract/inbox-messages.ts). */
+export const SOURCES_VERSION = 16;
+/** A session's record says that its full queue has dropped a message with RETAIN (contract/queue-repair.ts). */
+export const REPAIR_VERSION = 16;
+/** A line of the queue journal may hold a run of entries (inbox/state/entry-run.ts). */
+export const RUNS_VERSION = 16;
 
 /**
  * The rules of a range below {@link NUMBERS_VERSION}. Releases up to 0.3.0 start every range at version 2. Such a range also

@@ -10,7 +10,6 @@ import {
   readInserted,
   SEVERAL_PUBLISHERS,
   SEVERAL_SOURCES,
-  TAKES_BATCHES,
   TAKES_SOURCES,
   writeInsertHead,
   writeTargets,
@@ -146,12 +145,9 @@ it('a batch is stored once when the leader dies with it', () => {
   expect(payloads(cluster.gateway)).toEqual(['1:one', '2:two']);
 });
 
-it.each([
-  [15, TAKES_BATCHES],
-  [16, TAKES_SOURCES],
-])(
+it.each([16, 17])(
   'a batch with several sources is stored by ranges of version %i when the leader dies',
-  (version, invitation) => {
+  version => {
     const cluster = new GatewayCluster(1, version);
     cluster.connect('ann', 't');
     const sources = [cluster.connect('bob', 'other'), 0, cluster.connect('cid', 'other')];
@@ -165,7 +161,10 @@ it.each([
     });
     cluster.gateway.turn();
     cluster.cutOff.add(leader);
-    expect(resultOf(cluster.reply(call))).toEqual({ counts: sources.map(() => [1, 0]), invitation });
+    expect(resultOf(cluster.reply(call))).toEqual({
+      counts: sources.map(() => [1, 0]),
+      invitation: TAKES_SOURCES,
+    });
     cluster.pass(3000);
     expect(payloads(cluster.gateway)).toEqual(['1:m0', '2:m1', '3:m2']);
   },

@@ -18,7 +18,7 @@ import { QUIET_LOG } from '../../../../support/unit/storage/kv/replicated/cluste
 
 const MQTT = 1;
 const MATCH = 2;
-const STORED = BACKEND_STATE.STORED | BACKEND_STATE.LED | BACKEND_STATE.KNOWS_OWNERS;
+const STORED = BACKEND_STATE.STORED | BACKEND_STATE.LED;
 const STORE_MODULES = MODULE.INBOX | MODULE.RETAIN;
 const REFUSE_AFTER_MS = 10_000;
 

@@ -46,8 +46,7 @@ describe(`Node.js ${process.version}, ${process.platform} ${process.arch}`, asyn
     const topic = unique('t');
     const listening = await connect(broker, alice);
     await listening.subscribe(topic);
-    // wss is left out: uWebSockets.js drops data that arrives together with the end of TLS and of the socket.
-    for (const transport of ['tcp', 'tls', 'ws'] as const) {
+    for (const transport of ['tcp', 'tls', 'ws', 'wss'] as const) {
       const client = await open(broker, { transport, version: 5 });
       const parts = [
         client.encode({ cmd: 'connect', protocolId: 'MQTT', protocolVersion: 5, clientId: '', ...LOGIN }),

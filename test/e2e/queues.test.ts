@@ -49,6 +49,14 @@ class Site {
     expect((await this.broker.reload({ ...this.base, queues })).status).toBe(200);
   }
 
+  /** Runs `shoalmq queues`, and returns its output. */
+  readonly queues = async (...words: string[]): Promise<string> => {
+    const where = ['--set', `node.dataDir=${join(this.broker.dataDir, 'data')}`];
+    const { code, stdout, stderr } = await runInProcess(['queues', ...words, ...where], this.broker.folder);
+    expect(code, stderr).toBe(0);
+    return stdout + stderr;
+  };
+
   sees(name: string, expected: object): Promise<void> {
     return eventually(async () =>
       expect((await this.broker.api.send(`GET /api/v1/queues/${name}`)).body).toMatchObject(expected),
@@ -177,13 +185,7 @@ async function showAndGuardSession({ broker: { api } }: Site): Promise<void> {
 }
 
 async function changeByCommands(site: Site): Promise<void> {
-  const { broker } = site;
-  const queues = async (...words: string[]) => {
-    const where = ['--set', `node.dataDir=${join(broker.dataDir, 'data')}`];
-    const { code, stdout, stderr } = await runInProcess(['queues', ...words, ...where], broker.folder);
-    expect(code, stderr).toBe(0);
-    return stdout + stderr;
-  };
+  const { queues } = site;
   expect(await queues('show', 'scan')).toMatch(/^--attempts +2$.*^scan\/1 .* b$/ms);
   await queues('update', 'scan', '--ack-timeout', '10m');
   await site.sees('scan', { attemptsMax: 2, ackTimeoutSeconds: 600 });
@@ -246,6 +248,61 @@ it('a queue keeps jobs for members of every kind, within their rights and its li
   await leaveChangedQueue(site);
   await suspendTenant(site);
   await boundAndDelete(site);
+});
+
+/** The blocked publisher has more jobs than a runner keeps in memory. */
+async function passBlockedKey(site: Site): Promise<void> {
+  const texts = Array.from({ length: 10_500 }, (_, at) => `${at}`);
+  const device = await site.client({ clientId: 'pump-7', version: 4 });
+  for (let at = 0; at < texts.length; at += 500) {
+    const ids = texts.slice(at, at + 500).map(text => device.post('jobs/a', text, { qos: 1 }));
+    for (const messageId of ids) await device.expect('puback', { messageId });
+  }
+  await site.writer.publish('jobs/a', 'other', { qos: 1 });
+  const careful = await site.worker('$queue/crew');
+  const { messageId } = await careful.expect('publish', { payload: '0' });
+  await careful.receive({ payload: 'other' });
+  careful.send({ cmd: 'puback', messageId: messageId!, reasonCode: 0x80 });
+  await site.sees('crew', { blockingKey: { key: 'pump-7', cause: 'failed', jobs: texts.length } });
+  expect(await site.queues('show', 'crew')).toMatch(
+    /a failed job of the publisher "pump-7" holds back 10,?499 later jobs.*^--order +publisher$/ms,
+  );
+  careful.drop();
+  const worker = await site.worker('$queue/crew', { version: 4 });
+  expect(await worker.receiveTexts(texts.length)).toEqual(texts);
+  await site.sees('crew', { depth: { messages: 0 } });
+  await worker.disconnect();
+  await site.sees('crew', { members: 0 });
+}
+
+/** The second job may not go to the first worker, and the third must not overtake it on its way there. */
+async function holdBackBehindUnreadableJob(site: Site): Promise<void> {
+  for (const topic of ['jobs/open/1', 'jobs/secret', 'jobs/open/3'])
+    await site.writer.publish(topic, 'job', { qos: 1 });
+  const restricted = await site.worker('$queue/crew', { version: 4, username: 'some' });
+  await restricted.receive({ topic: 'jobs/open/1' });
+  await site.sees('crew', { oldest: { topic: 'jobs/secret', isUnwanted: true }, inflight: 0 });
+  await restricted.disconnect();
+}
+
+/** A new runner waits for the jobs of the last one, and disconnects a worker that does not answer them. */
+async function changeSettingsWhileJobIsOut(site: Site): Promise<void> {
+  const hanging = await site.worker('$queue/crew');
+  await hanging.expect('publish', { topic: 'jobs/secret' });
+  const next = await site.worker('$queue/crew', { version: 4 });
+  await site.queues('update', 'crew', '--ack-timeout', '1s');
+  await hanging.expect('disconnect', { reasonCode: 0x98 });
+  await next.receive({ topic: 'jobs/secret' });
+  await next.receive({ topic: 'jobs/open/3' });
+}
+
+it('an ordered queue keeps the order of each publisher, and goes on behind a blocked one', async () => {
+  const site = new Site();
+  await site.start();
+  await site.queues('set', 'crew', 'jobs/#', '--order', 'publisher', '--attempts', '100');
+  await passBlockedKey(site);
+  await holdBackBehindUnreadableJob(site);
+  await changeSettingsWhileJobIsOut(site);
 });
 
 it('a full queue refuses nobody while no node declares it', async () => {

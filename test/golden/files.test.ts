@@ -30,6 +30,7 @@ import {
 } from '../../src/broker/records/records.js';
 import { TENANT as TENANT_KIND } from '../../src/broker/records/tenants.js';
 import { ByteReader, ByteWriter } from '../../src/common/base/bytes.js';
+import type { Queue } from '../../src/common/contract/queues.js';
 import { RECORD, writeRecord } from '../../src/common/contract/state.js';
 import {
   type LeftWill,
@@ -392,7 +393,7 @@ record('a tenant', TENANT_KIND, TENANT, {
   features: { retain: false },
 });
 
-record('a queue', QUEUE, `${TENANT}/orders`, {
+const queue = {
   tenant: TENANT,
   name: 'orders',
   filter: 'orders/#',
@@ -404,7 +405,9 @@ record('a queue', QUEUE, `${TENANT}/orders`, {
   ackTimeoutSeconds: 7,
   inflightMax: 8,
   deadLetterTopic: 'dead/orders',
-});
+} as const;
+record('a queue', QUEUE, `${TENANT}/orders`, queue as Queue);
+record('an ordered queue', QUEUE, `${TENANT}/orders`, { ...queue, order: 'publisher' });
 
 record("a tenant's archive", ARCHIVE, TENANT, {
   tenant: TENANT,

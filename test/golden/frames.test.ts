@@ -525,6 +525,15 @@ golden.codes('kind of a queue frame', QUEUE_FRAME);
 
 for (const [name, body] of Object.entries<QueueFrame['body']>({
   status: { kind: QUEUE_FRAME.STATUS, filter: 'jobs/#', window: 7 },
+  'status with jobs': {
+    kind: QUEUE_FRAME.STATUS,
+    filter: 'jobs/#',
+    window: 7,
+    unacknowledged: 8,
+    takesFollowers: true,
+  },
+  dismissal: { kind: QUEUE_FRAME.DISMISS },
+  'following job': { kind: QUEUE_FRAME.JOB, token: 7, message: message('jobs/one', 'payload'), follows: 8 },
   'last job': { kind: QUEUE_FRAME.LEAVING, token: 7 },
   departure: { kind: QUEUE_FRAME.LEFT },
   outcome: { kind: QUEUE_FRAME.OUTCOME, token: 7, outcome: OUTCOME.UNFIT, reasonCode: 0x87 },

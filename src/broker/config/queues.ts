@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { JOB_ORDERS } from '../../common/base/job-orders.js';
 import { WHEN_FULL } from '../../common/base/queue-limits.js';
 import { PLAIN_ERRORS } from '../../common/base/schema-errors.js';
 import {
@@ -23,6 +24,11 @@ export const queueKeys = {
     .describe(
       'topic filter for the messages that the queue collects; NAME is a lower-case name of your choice',
     ),
+  order: choice(
+    JOB_ORDERS,
+    'none',
+    'the jobs that keep their order: those with the same "publisher" (client id), those with the same "topic", or "none"',
+  ),
   messagesMax: optionalWhole(
     1,
     10_000_000,
@@ -50,7 +56,11 @@ export const queueKeys = {
     'number of failed attempts after which a job becomes a dead letter; an outage of all workers does not use them up',
   ),
   ackTimeoutSeconds: whole(30, 1, 86_400, 'time within which a worker must acknowledge a job'),
-  inflightMax: whole(10, 1, 10_000, 'maximum number of unacknowledged jobs per worker'),
+  inflightMax: optionalWhole(
+    1,
+    10_000,
+    'maximum number of unacknowledged jobs per worker; by default 10, and up to 256 for a worker that finishes so many in 10 ms',
+  ),
   deadLetterTopic: text
     .refine(isTopic, 'must be a topic without wildcards to which clients may publish')
     .optional()

@@ -31,9 +31,12 @@ export function encodeUserProperty(name: string, value: string): Buffer {
   return bytes;
 }
 
+export function clientIdOfOrigin(bytes: Buffer): string {
+  return bytes.toString('utf8', 3, 3 + bytes.readUInt16BE(1));
+}
+
 export function decodeOrigin(bytes: Buffer): Origin {
-  const nameEnd = 3 + bytes.readUInt16BE(1);
-  return { clientId: bytes.toString('utf8', 3, nameEnd), user: bytes.toString('utf8', nameEnd + 2) };
+  return { clientId: clientIdOfOrigin(bytes), user: bytes.toString('utf8', 5 + bytes.readUInt16BE(1)) };
 }
 
 /** Returns the offset behind the origin that begins at `start`. It is NaN if the bytes end within a length. */

@@ -5,11 +5,12 @@
  *
  * | kind | from | rest |
  * | --- | --- | --- |
- * | STATUS | member | filter, u16 window |
+ * | STATUS | member | filter, u16 window, [u16 unacknowledged jobs, u8 1 if it takes several jobs of a key] |
  * | LEFT | member | |
  * | OUTCOME | member | u53 token, u8 OUTCOME, u8 reason code |
- * | JOB | runner | u53 token, Message |
+ * | JOB | runner | u53 token, Message, [u53 token of the job of the same key that it follows] |
  * | LEAVING | member | u53 token of the last job that has reached it, or 0; LEFT follows |
+ * | DISMISS | runner | |
  *
  * No frame has a reply. A thread has a link to only one mqtt thread of another node, which passes a member's frames on to
  * the runner's thread, and the jobs back. Between these two threads, `relayed` is the peer of the member's thread.
@@ -17,6 +18,7 @@
  */
 
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import type { JobOrder } from '../base/job-orders.js';
 import { ownLimits, type QueueLimits, type WhenFull } from '../base/queue-limits.js';
 import { BRIDGE_ID_PREFIX } from './bridges.js';
 import { Message, readMessage, writeMessage } from './message.js';
@@ -32,6 +34,7 @@ export interface QueueName {
 /** config/queues.ts describes the settings. */
 export interface Queue extends QueueName {
   readonly filter: string;
+  readonly order: JobOrder;
   /** These three are absent if there is no such limit. */
   readonly messagesMax?: number | undefined;
   readonly bytesMax?: number | undefined;
@@ -39,7 +42,8 @@ export interface Queue extends QueueName {
   readonly whenFull: WhenFull;
   readonly attemptsMax: number;
   readonly ackTimeoutSeconds: number;
-  readonly inflightMax: number;
+  /** Without it, the limit follows each worker's speed. */
+  readonly inflightMax?: number | undefined;
   readonly deadLetterTopic: string;
 }
 
@@ -85,7 +89,21 @@ export interface QueueStatus extends QueueName {
   /** The jobs that members have been sent and have not acknowledged yet. */
   readonly inflight: number;
   readonly oldest?: OldestJob | undefined;
+  readonly blockingKey?: BlockingKey | undefined;
   readonly counts: QueueCounts;
+}
+
+/** A key's first job has failed, or the key has so many jobs that the queue cannot find others for its idle members. */
+export const BLOCK_CAUSES = ['failed', 'backlog'] as const;
+
+export interface BlockingKey {
+  /** A client id or a topic. It is empty for the jobs without a publisher. */
+  readonly key: string;
+  readonly cause: (typeof BLOCK_CAUSES)[number];
+  /** The topic of the key's first job. */
+  readonly topic: string;
+  /** The unfinished jobs of the key that the queue has seen. */
+  readonly jobs: number;
 }
 
 export interface OldestJob {
@@ -106,10 +124,19 @@ export const OUTCOME = {
 } as const;
 export type Outcome = (typeof OUTCOME)[keyof typeof OUTCOME];
 
-export const QUEUE_FRAME = { STATUS: 0, LEFT: 1, OUTCOME: 2, JOB: 3, LEAVING: 4 } as const;
+export const QUEUE_FRAME = { STATUS: 0, LEFT: 1, OUTCOME: 2, JOB: 3, LEAVING: 4, DISMISS: 5 } as const;
+
+export interface MemberStatus {
+  readonly kind: typeof QUEUE_FRAME.STATUS;
+  readonly filter: string;
+  readonly window: number;
+  /** An older release sends neither of these. The jobs include those from earlier runners. */
+  readonly unacknowledged?: number;
+  readonly takesFollowers?: boolean;
+}
 
 export type MemberReport =
-  | { readonly kind: typeof QUEUE_FRAME.STATUS; readonly filter: string; readonly window: number }
+  | MemberStatus
   | { readonly kind: typeof QUEUE_FRAME.LEAVING; readonly token: number }
   | { readonly kind: typeof QUEUE_FRAME.LEFT }
   | {
@@ -123,21 +150,34 @@ export interface JobOffer {
   readonly kind: typeof QUEUE_FRAME.JOB;
   readonly token: number;
   readonly message: Message;
+  /** The job must not overtake the one with this token. It is 0 or absent if there is none. */
+  readonly follows?: number;
 }
 
 export interface QueueFrame {
   readonly relayed: number;
   readonly queue: QueueName;
   readonly member: number;
-  readonly body: MemberReport | JobOffer;
+  readonly body: MemberReport | JobOffer | { readonly kind: typeof QUEUE_FRAME.DISMISS };
 }
 
 export function writeQueueFrame(writer: ByteWriter, { relayed, queue, member, body }: QueueFrame): void {
   writer.u8(body.kind).u53(relayed).text(queue.tenant).text(queue.name).u53(member);
-  if (body.kind === QUEUE_FRAME.STATUS) writer.text(body.filter).u16(body.window);
+  if (body.kind === QUEUE_FRAME.STATUS) writeStatus(writer, body);
   else if (body.kind === QUEUE_FRAME.LEAVING) writer.u53(body.token);
   else if (body.kind === QUEUE_FRAME.OUTCOME) writer.u53(body.token).u8(body.outcome).u8(body.reasonCode);
-  else if (body.kind === QUEUE_FRAME.JOB) writeMessage(writer.u53(body.token), body.message);
+  else if (body.kind === QUEUE_FRAME.JOB) writeJob(writer, body);
+}
+
+function writeStatus(writer: ByteWriter, status: MemberStatus): void {
+  const { filter, window, unacknowledged, takesFollowers } = status;
+  writer.text(filter).u16(window);
+  if (unacknowledged !== undefined) writer.u16(unacknowledged).u8(Number(takesFollowers));
+}
+
+function writeJob(writer: ByteWriter, { token, message, follows }: JobOffer): void {
+  writeMessage(writer.u53(token), message);
+  if (follows) writer.u53(follows);
 }
 
 /** Returns undefined for a kind of a later release. The arrays of a job's message are views of the reader's bytes. */
@@ -152,16 +192,23 @@ export function readQueueFrame(reader: ByteReader): QueueFrame | undefined {
 
 function readBody(kind: number, reader: ByteReader): QueueFrame['body'] | undefined {
   switch (kind) {
-    case QUEUE_FRAME.STATUS:
-      return { kind, filter: reader.text(), window: reader.u16() };
+    case QUEUE_FRAME.STATUS: {
+      const [filter, window] = [reader.text(), reader.u16()];
+      if (reader.remaining === 0) return { kind, filter, window };
+      return { kind, filter, window, unacknowledged: reader.u16(), takesFollowers: reader.u8() === 1 };
+    }
     case QUEUE_FRAME.LEAVING:
       return { kind, token: reader.u53() };
     case QUEUE_FRAME.LEFT:
+    case QUEUE_FRAME.DISMISS:
       return { kind };
     case QUEUE_FRAME.OUTCOME:
       return { kind, token: reader.u53(), outcome: reader.u8() as Outcome, reasonCode: reader.u8() };
-    case QUEUE_FRAME.JOB:
-      return { kind, token: reader.u53(), message: readMessage(reader, new Message()) };
+    case QUEUE_FRAME.JOB: {
+      const token = reader.u53();
+      const message = readMessage(reader, new Message());
+      return { kind, token, message, follows: reader.remaining === 0 ? 0 : reader.u53() };
+    }
     default:
       return undefined;
   }

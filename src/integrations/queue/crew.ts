@@ -1,6 +1,7 @@
 /** Distinguishes a bad job from a bad worker, by the responses of a queue's members. */
 
 import { backoffMs } from '../../common/base/backoff.js';
+import type { Key } from './key-order.js';
 import type { Cursor } from './waiting-list.js';
 
 /** A member or a crew is failing after this many failures without an acknowledgement. */
@@ -10,6 +11,10 @@ const DOUBT_FROM = 3;
 /** A failing member gets this many jobs without a pause, so that a short run of bad jobs costs no time. */
 const PROMPT_PROBES = 3;
 export const PAUSE_MS_MAX = 8_000;
+/** Without `inflightMax`, a member holds as many jobs as it finishes in this time, so that a fast one gets batches. */
+const BATCH_MS = 10;
+const BATCH_JOBS_MIN = 10;
+const BATCH_JOBS_MAX = 256;
 
 export function growingPauseMs(step: number): number {
   return step <= 0 ? 0 : backoffMs(1_000, PAUSE_MS_MAX, step);
@@ -48,17 +53,23 @@ export class Crew {
 }
 
 /** A member as the runner knows it. The tokens of its attempts grow in the order of sending. */
-export class CrewMember<Attempt, Address> {
+export class CrewMember<Entry, Attempt, Address> {
   readonly id: number;
   address: Address;
   readonly filter: string;
   window = 0;
+  /** The most jobs that the member may hold if the queue has no `inflightMax`. */
+  batchJobs = BATCH_JOBS_MIN;
   heardMs = 0;
   readonly attempts = new Map<number, Attempt>();
   /** The index of the job of each attempt that has timed out, by token. The client's packet ids bound their number. */
   readonly overdue = new Map<number, number>();
   isStalled = false;
   hasSuspect = false;
+  /** These three concern an ordered queue (key-order.ts). */
+  takesFollowers = false;
+  keysHeld = 0;
+  readonly keysToFollow = new Set<Key<Entry, this>>();
   readonly inFresh: Cursor = { ticket: 0 };
   readonly inSuspects: Cursor = { ticket: 0 };
   readonly inReturned: Cursor = { ticket: 0 };
@@ -70,6 +81,7 @@ export class CrewMember<Attempt, Address> {
   /** The jobs that the member was sent while it was failing, and the earliest time for the next. */
   probes = 0;
   probeDueMs = 0;
+  private acknowledgedBefore = 0;
   private highestResponded = 0;
   /** The attempts up to this token were sent behind one that the member has failed to answer. */
   private blockedTo = 0;
@@ -95,6 +107,13 @@ export class CrewMember<Attempt, Address> {
     if (!isAcknowledged) return;
     this.acknowledged++;
     this.refusals = this.probes = this.probeDueMs = 0;
+  }
+
+  /** Fits `batchJobs` to the member's speed in the time since the last call. */
+  fitBatch(elapsedMs: number): void {
+    const jobs = Math.floor(((this.acknowledged - this.acknowledgedBefore) * BATCH_MS) / elapsedMs);
+    this.batchJobs = Math.max(BATCH_JOBS_MIN, Math.min(jobs, BATCH_JOBS_MAX));
+    this.acknowledgedBefore = this.acknowledged;
   }
 
   onProbe(nowMs: number): void {

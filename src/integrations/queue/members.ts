@@ -42,6 +42,8 @@ interface Member {
   unacknowledged: number;
   /** The token of the last job that has arrived, or 0. */
   lastToken: number;
+  /** The token of the last job that was given back unsent, or 0. */
+  unsentToken: number;
   /** True from a BUSY outcome until the connection has capacity again. */
   isBusy: boolean;
 }
@@ -165,6 +167,7 @@ export class Members implements QueueMembers {
         filter: group.filter,
         unacknowledged: 0,
         lastToken: 0,
+        unsentToken: 0,
         isBusy: false,
       };
       worker.members.set(text, member);
@@ -222,17 +225,36 @@ export class Members implements QueueMembers {
     return true;
   }
 
-  onJob(queue: QueueName, id: number, token: number, job: Publication): void {
-    const member = this.byId.get(id);
+  /** `follows` is the token of a job that this one must not overtake, or 0. */
+  onJob(queue: QueueName, id: number, token: number, job: Publication, follows: number): void {
+    const member = this.find(queue, id);
     // The runner takes the job back when it hears that the member has left.
-    if (member?.queue.tenant !== queue.tenant || member.queue.name !== queue.name) return;
+    if (member === undefined) return;
+    // The tokens of another runner may be lower.
+    if (token < member.lastToken) member.unsentToken = 0;
     member.lastToken = token;
-    const outcome = this.send(member, token, job);
+    const mayOvertake = follows > 0 && follows <= member.unsentToken;
+    const outcome = mayOvertake ? OUTCOME.BUSY : this.send(member, token, job);
+    if (outcome === OUTCOME.BUSY || outcome === OUTCOME.UNFIT) member.unsentToken = token;
     if (outcome === OUTCOME.BUSY) {
       member.isBusy = true;
       this.busy.add(member);
     }
     if (outcome !== undefined) this.reportOutcome(member, token, outcome, 0);
+  }
+
+  /** The program that embeds the broker could not reconnect, so its keys wait for its callbacks. */
+  onDismissed(queue: QueueName, id: number): void {
+    const connection = this.find(queue, id)?.session.connection;
+    if (connection?.isInternal === false)
+      connection.kick(
+        `a job of the ordered queue ${queue.name} was not acknowledged within ackTimeoutSeconds`,
+      );
+  }
+
+  private find({ tenant, name }: QueueName, id: number): Member | undefined {
+    const member = this.byId.get(id);
+    return member?.queue.tenant === tenant && member.queue.name === name ? member : undefined;
   }
 
   /** Call it ten times a second. */
@@ -298,9 +320,11 @@ export class Members implements QueueMembers {
   }
 
   private reportStatus(member: Member): void {
-    const { id, queue, session, text, filter, isBusy } = member;
+    const { id, queue, session, text, filter, isBusy, unacknowledged } = member;
     const window = isBusy || session.subscriptions.get(text) === undefined ? 0 : session.queue.inflightMax;
-    this.report(queue, id, { kind: QUEUE_FRAME.STATUS, filter, window });
+    // An MQTT 5 worker could refuse a job, and then do the later ones of its key that it holds.
+    const takesFollowers = session.connection.version < 5;
+    this.report(queue, id, { kind: QUEUE_FRAME.STATUS, filter, window, unacknowledged, takesFollowers });
   }
 
   private reportOutcome({ queue, id }: Member, token: number, outcome: Outcome, reasonCode: number): void {

@@ -7,8 +7,12 @@
  * | queue.ts | `JobQueue`: members, attempts, time-outs and age |
  * | crew.ts | what the members' answers show: which jobs they may have begun, and whether they are failing |
  * | waiting-list.ts | the jobs that wait, with a place for each member |
+ * | key-order.ts | the keys of an ordered queue, and the members that hold them |
+ * | key-backlogs.ts | which jobs of an ordered queue are in memory |
+ * | takeover.ts | the wait of an ordered queue for the jobs that an earlier runner has sent |
  * | members.ts | the members on one mqtt thread: sends them jobs, and reports their acknowledgements |
- * | io/runner.ts | joins a `JobQueue` with its session and its dead letters |
+ * | io/job-store.ts | the queue's session: which jobs it delivers, and when it learns that they are finished |
+ * | io/runner.ts | joins a `JobQueue` with its store and its dead letters |
  * | io/thread-queues.ts | the runners and members of one mqtt thread, and the frames between threads (contract/queues.ts) |
  *
  * ops/queues/feature.ts chooses the thread that runs a queue. mqtt/subscriptions/queue-subscriptions.ts turns `$queue/NAME` into
@@ -32,10 +36,13 @@
  *   workers does not use up the attempts of those that were sent with it.
  * - A member that has missed a time-out is stalled until it answers. It holds one job at a time, and gets a job that has
  *   failed before only if no other member could take it. The same holds for a failing member.
+ * - In an ordered queue, the jobs of a key are finished in their order, and one member at a time holds unanswered jobs of
+ *   it. A member that has missed a time-out keeps its attempts, and is disconnected.
  */
 import type { ClusterClock, ClusterEnv } from '../../common/base/env.js';
 import {
   type MemberReport,
+  type MemberStatus,
   type OldestJob,
   OUTCOME,
   type Outcome,
@@ -46,8 +53,11 @@ import {
 } from '../../common/contract/queues.js';
 import { matchesBytes } from '../../common/topic/topic.js';
 import { Crew, CrewMember, growingPauseMs, PAUSE_MS_MAX } from './crew.js';
+import { type Key, KeyOrder } from './key-order.js';
+import { Takeover } from './takeover.js';
 import { WaitingList } from './waiting-list.js';
 
+export const TICK_MS = 100;
 /** Members repeat their status at this interval. */
 export const STATUS_EACH_MS = 1_000;
 export const SILENCE_MS_MAX = 5_000;
@@ -68,18 +78,26 @@ export interface Job {
   /** These two are cluster times. `expiresAtMs` is infinite for a message without an expiry. */
   readonly publishedAtMs: number;
   readonly expiresAtMs: number;
+  /** These two concern an ordered queue. An earlier runner may have sent a job that is a redelivery. */
+  readonly key: string;
+  readonly isRedelivery: boolean;
 }
 
 export type Fate = 'acknowledged' | 'deadLettered' | 'expired';
 
-export type Rules = Pick<Queue, 'ageSecondsMax' | 'attemptsMax' | 'ackTimeoutSeconds' | 'inflightMax'>;
+export type Rules = Pick<
+  Queue,
+  'order' | 'ageSecondsMax' | 'attemptsMax' | 'ackTimeoutSeconds' | 'inflightMax'
+>;
 
 export interface JobQueueOptions<J extends Job, Address> {
   readonly env: Pick<ClusterEnv, 'clock' | 'random'>;
   readonly counts: QueueCounts;
   /** The callbacks must not call the queue. */
-  send(address: Address, member: number, token: number, job: J): void;
-  /** `reason` says why the job is a dead letter, and is empty for the other fates. */
+  send(address: Address, member: number, token: number, job: J, follows: number): void;
+  /** Disconnects a member. */
+  dismiss(address: Address, member: number): void;
+  /** `reason` says why the job is a dead letter, and is empty for the other fates. `onDeadLetterStored` must follow one. */
   finish(job: J, fate: Fate, reason: string): void;
 }
 
@@ -101,6 +119,8 @@ interface Entry<J, Address> {
   attempt: Attempt<J, Address> | undefined;
   /** The members that do not get the job, by id, with the time until which that holds. */
   paused: Map<number, number> | undefined;
+  key: Key<Entry<J, Address>, Member<J, Address>> | undefined;
+  isAcknowledged: boolean;
 }
 
 interface Attempt<J, Address> {
@@ -112,7 +132,7 @@ interface Attempt<J, Address> {
   dueMs: number;
 }
 
-type Member<J, Address> = CrewMember<Attempt<J, Address>, Address>;
+type Member<J, Address> = CrewMember<Entry<J, Address>, Attempt<J, Address>, Address>;
 
 interface Failure {
   readonly reason: string;
@@ -133,7 +153,7 @@ export class JobQueue<J extends Job, Address> {
   private readonly rules: Rules;
   private readonly options: JobQueueOptions<J, Address>;
   private readonly clock: ClusterClock;
-  /** All unfinished jobs, by index. Each is in one of the three waiting lists, or has an attempt in `attempts`. */
+  /** All unfinished jobs, by index. Each is in one of the three waiting lists, has an attempt, or waits in `order`. */
   private readonly entries = new Map<number, Entry<J, Address>>();
   private readonly fresh = new WaitingList<Entry<J, Address>>();
   private readonly suspects = new WaitingList<Entry<J, Address>>();
@@ -145,11 +165,15 @@ export class JobQueue<J extends Job, Address> {
   /** The lowest token that each member has answered since the last tick. */
   private readonly responded = new Map<Member<J, Address>, number>();
   private readonly crew = new Crew();
+  /** These two are undefined unless the queue is ordered. */
+  private readonly order: KeyOrder<Entry<J, Address>, Member<J, Address>> | undefined;
+  private readonly takeover: Takeover<Member<J, Address>> | undefined;
   /** The last time at which the queue had a member or no job. */
   private attendedMs: number;
   private lastIndex = 0;
   private lastToken: number;
   private sweepDueMs = 0;
+  private tickedMs = 0;
 
   constructor(rules: Rules, options: JobQueueOptions<J, Address>) {
     this.rules = rules;
@@ -157,6 +181,9 @@ export class JobQueue<J extends Job, Address> {
     this.clock = options.env.clock;
     this.attendedMs = this.clock.monotonicMs();
     this.lastToken = randomStart(options.env);
+    if (rules.order === 'none') return;
+    this.order = new KeyOrder(entry => this.listOf(entry).push(entry));
+    this.takeover = new Takeover();
   }
 
   get memberCount(): number {
@@ -164,19 +191,34 @@ export class JobQueue<J extends Job, Address> {
   }
 
   get inflight(): number {
-    return this.attempts.size;
+    return this.attempts.size + (this.takeover?.jobs ?? 0);
   }
 
-  /** The number of jobs that wait for their first attempt. */
+  /** The number of jobs that wait for their first attempt. In an ordered queue, it includes the few that have had one. */
   get freshCount(): number {
-    return this.fresh.size;
+    return this.order === undefined ? this.fresh.size : this.entries.size - this.attempts.size;
   }
 
   /** True if no member would get a job sooner if more were added. A failing crew needs many, to find one that passes. */
   get isStocked(): boolean {
-    return (
-      this.fresh.size >= STOCK_JOBS && this.idle.size === 0 && this.members.size > 0 && this.crew.isPassing
-    );
+    if (this.freshCount < STOCK_JOBS || this.members.size === 0) return false;
+    if (this.takeover === undefined) return this.idle.size === 0 && this.crew.isPassing;
+    // A failure leaves its member idle, because the rest of the key waits.
+    return this.idle.size === 0 || this.takeover.isWaiting;
+  }
+
+  /** True if a member of an ordered queue has capacity, and no key. */
+  get hasMemberWithoutKey(): boolean {
+    return !this.takeover?.isWaiting && this.idle.values().some(({ keysHeld }) => keysHeld === 0);
+  }
+
+  /** Returns the first job of each key of an ordered queue, with the number of the key's jobs. */
+  *keys(): Iterable<{ readonly first: J; readonly hasFailed: boolean; readonly jobs: number }> {
+    for (const { jobs } of this.order?.keys.values() ?? []) {
+      const entry = jobs.at(0);
+      if (entry !== undefined)
+        yield { first: entry.job, hasFailed: entry.passedAtFailure >= 0, jobs: jobs.length };
+    }
   }
 
   get workerProblem(): WorkerProblem | undefined {
@@ -190,7 +232,7 @@ export class JobQueue<J extends Job, Address> {
     if (entry === undefined) return undefined;
     const { topic, publishedAtMs } = entry.job;
     const isWaiting = entry.attempt === undefined && !entry.isRetry && this.members.size > 0;
-    const isWanted = [...this.members.values()].some(member => this.suits(member, entry));
+    const isWanted = [...this.members.values()].some(member => suits(member, entry));
     return { topic: topic.toString(), publishedAtMs, isUnwanted: isWaiting && !isWanted };
   }
 
@@ -207,10 +249,20 @@ export class JobQueue<J extends Job, Address> {
       isSuspect: false,
       attempt: undefined,
       paused: undefined,
+      key: undefined,
+      isAcknowledged: false,
     };
-    if (this.endIfOld(entry)) return;
     this.entries.set(index, entry);
-    this.fresh.push(entry);
+    if (this.order === undefined) this.fresh.push(entry);
+    else this.order.add(entry, job.key);
+    if (job.isRedelivery) this.takeover?.onRedelivery(this.clock.monotonicMs());
+    this.endIfOld(entry);
+    this.handOut();
+  }
+
+  /** Lets the next job of a key follow one that was given up. */
+  onDeadLetterStored({ key }: J): void {
+    this.order?.onDeadLetterStored(key);
     this.handOut();
   }
 
@@ -218,38 +270,53 @@ export class JobQueue<J extends Job, Address> {
   clear(): void {
     for (const attempt of this.attempts) this.close(attempt);
     for (const jobs of [this.entries, this.fresh, this.suspects, this.returned]) jobs.clear();
+    this.order?.clear();
+    this.takeover?.onSessionLost();
   }
 
   onReport(address: Address, id: number, report: MemberReport): void {
-    let member = this.members.get(id);
-    if (report.kind === QUEUE_FRAME.STATUS) {
-      if (member === undefined) this.members.set(id, (member = new CrewMember(id, address, report.filter)));
-      member.address = address;
-      member.window = report.window;
-      member.heardMs = this.attendedMs = this.clock.monotonicMs();
-      this.idle.add(member);
-      // Thousands of members may repeat their status, and each of them can change only its own share.
-      this.fill(member);
-      return;
-    }
+    if (report.kind === QUEUE_FRAME.STATUS) return this.onStatus(address, id, report);
+    const member = this.members.get(id);
     if (member === undefined) return;
     if (report.kind === QUEUE_FRAME.LEAVING) this.takeBackUnsent(member, report.token);
-    else if (report.kind === QUEUE_FRAME.LEFT) this.remove(member, DISCONNECTED);
+    else if (report.kind === QUEUE_FRAME.LEFT)
+      this.remove(member, this.order && member.isStalled ? this.timedOut : DISCONNECTED);
     else this.onOutcome(member, report.token, report.outcome, report.reasonCode);
     this.handOut();
   }
 
-  /** Checks the time-outs. Call it ten times a second. */
+  private onStatus(address: Address, id: number, status: MemberStatus): void {
+    const { filter, window, unacknowledged = 0, takesFollowers = false } = status;
+    const member = this.members.getOrInsertComputed(id, () => new CrewMember(id, address, filter));
+    const nowMs = this.clock.monotonicMs();
+    member.address = address;
+    member.window = window;
+    member.takesFollowers = takesFollowers;
+    member.heardMs = this.attendedMs = nowMs;
+    this.idle.add(member);
+    const wasWaiting = this.takeover?.isWaiting;
+    this.takeover?.onStatus(member, unacknowledged - member.attempts.size, this.dueMsFrom(nowMs));
+    // Thousands of members may repeat their status, and each of them can change only its own share.
+    if (wasWaiting) this.handOut();
+    else this.fill(member);
+  }
+
+  private dueMsFrom(nowMs: number): number {
+    return nowMs + this.rules.ackTimeoutSeconds * 1_000;
+  }
+
+  /** Checks the time-outs. Call it every `TICK_MS`. */
   tick(): void {
     const nowMs = this.clock.monotonicMs();
     const inflight = this.attempts.size;
     for (const attempt of this.attempts) {
       const { token, member } = attempt;
-      if (token > (this.responded.get(member) ?? token))
-        attempt.dueMs = nowMs + this.rules.ackTimeoutSeconds * 1_000;
+      if (token > (this.responded.get(member) ?? token)) attempt.dueMs = this.dueMsFrom(nowMs);
       else if (attempt.dueMs <= nowMs) this.timeOut(attempt);
     }
     this.responded.clear();
+    for (const member of this.members.values()) member.fitBatch(Math.max(TICK_MS, nowMs - this.tickedMs));
+    this.tickedMs = nowMs;
     if (nowMs >= this.sweepDueMs) this.sweep(nowMs);
     else if (this.attempts.size === inflight) return;
     this.handOut();
@@ -260,6 +327,7 @@ export class JobQueue<J extends Job, Address> {
     if (this.entries.size === 0) this.attendedMs = nowMs;
     for (const member of this.members.values())
       if (nowMs - member.heardMs > SILENCE_MS_MAX) this.remove(member, SILENT);
+    for (const member of this.takeover?.tick(nowMs) ?? []) this.dismiss(member);
     const clusterMs = this.clock.clusterMs();
     const mayBeOutage = this.mayBeOutage();
     for (const entry of this.entries.values()) {
@@ -296,6 +364,8 @@ export class JobQueue<J extends Job, Address> {
     if (outcome === OUTCOME.BUSY) member.window = 0;
     else if (outcome !== OUTCOME.UNFIT) this.onResponse(member, token, outcome === OUTCOME.ACKNOWLEDGED);
     this.idle.add(member);
+    if (attempt !== undefined && this.order?.isFirst(attempt.entry) === false)
+      return this.endFollower(attempt, outcome === OUTCOME.ACKNOWLEDGED);
     if (entry !== undefined && outcome === OUTCOME.ACKNOWLEDGED) return this.finish(entry, 'acknowledged');
     if (attempt === undefined) return;
     if (outcome !== OUTCOME.REFUSED)
@@ -313,11 +383,32 @@ export class JobQueue<J extends Job, Address> {
 
   private timeOut(attempt: Attempt<J, Address>): void {
     const { member, token, entry } = attempt;
+    if (this.order !== undefined) {
+      // The frame may be lost.
+      attempt.dueMs = this.clock.monotonicMs() + STATUS_EACH_MS;
+      return this.dismiss(member);
+    }
     member.overdue.set(token, entry.index);
     member.isStalled = true;
-    if (!member.abandon(token, this.lastToken)) return this.retry(attempt, entry.isSuspect);
+    if (member.abandon(token, this.lastToken)) this.fail(attempt, this.timedOut);
+    else this.retry(attempt, entry.isSuspect);
+  }
+
+  private get timedOut(): Failure {
     const reason = `the member did not acknowledge it within ${this.rules.ackTimeoutSeconds} s`;
-    this.fail(attempt, { reason, isSuspect: true, isBlameless: false });
+    return { reason, isSuspect: true, isBlameless: false };
+  }
+
+  /** A connected worker may still be at work on its keys, so no other gets them before it has left. */
+  private dismiss(member: Member<J, Address>): void {
+    member.isStalled = true;
+    this.options.dismiss(member.address, member.id);
+  }
+
+  /** Ends the attempt of a job that is not the first of its key. It costs the job nothing, because the job before it may be the cause. */
+  private endFollower(attempt: Attempt<J, Address>, isAcknowledged: boolean): void {
+    this.close(attempt);
+    this.order!.onAnswered(attempt.entry, isAcknowledged);
   }
 
   /** The jobs after `lastToken` were still on their way when the member left, so its worker has seen none of them. */
@@ -330,12 +421,18 @@ export class JobQueue<J extends Job, Address> {
     // A worker that is started for one job does not begin the next, and often exits without a DISCONNECT.
     const wasForOneJob = failure === DISCONNECTED && member.acknowledged === 1;
     for (const attempt of member.attempts.values()) {
+      if (this.order?.isFirst(attempt.entry) === false) {
+        this.endFollower(attempt, false);
+        continue;
+      }
       // A worker that runs its jobs concurrently may have died of any of them, so all become suspects.
       const mayBeBegun = member.abandon(attempt.token, this.lastToken) || attempt.entry.isSuspect;
       if (mayBeBegun && !wasForOneJob) this.fail(attempt, failure);
       else this.retry(attempt, true);
     }
     this.members.delete(member.id);
+    this.takeover?.onStatus(member, 0, 0);
+    this.order?.toFill.delete(member);
     this.idle.delete(member);
   }
 
@@ -369,7 +466,13 @@ export class JobQueue<J extends Job, Address> {
     this.close(attempt);
     if (pauseMs > 0) (entry.paused ??= new Map()).set(member.id, this.clock.monotonicMs() + pauseMs);
     entry.isSuspect = isSuspect;
-    (isSuspect ? this.suspects : this.returned).push(entry);
+    if (this.order === undefined) (isSuspect ? this.suspects : this.returned).push(entry);
+    else this.order.onAnswered(entry, false);
+  }
+
+  private listOf({ isSuspect, paused }: Entry<J, Address>): WaitingList<Entry<J, Address>> {
+    if (isSuspect) return this.suspects;
+    return paused === undefined ? this.fresh : this.returned;
   }
 
   private close(attempt: Attempt<J, Address>): void {
@@ -379,10 +482,12 @@ export class JobQueue<J extends Job, Address> {
     member.attempts.delete(token);
     this.attempts.delete(attempt);
     this.idle.add(member);
+    this.order?.toFill.add(member);
   }
 
   private endIfOld(entry: Entry<J, Address>, clusterMs = this.clock.clusterMs()): boolean {
     const { ageSecondsMax = Number.POSITIVE_INFINITY } = this.rules;
+    if (this.order?.isFirst(entry) === false) return false;
     if (clusterMs >= entry.job.expiresAtMs) this.finish(entry, 'expired');
     else if (clusterMs - entry.job.publishedAtMs > ageSecondsMax * 1_000)
       this.finish(
@@ -395,23 +500,35 @@ export class JobQueue<J extends Job, Address> {
   }
 
   private finish(entry: Entry<J, Address>, fate: Fate, reason = ''): void {
-    if (entry.attempt !== undefined) this.close(entry.attempt);
+    let next = this.finishOne(entry, fate, reason);
+    while (next !== undefined) next = this.finishOne(next, 'acknowledged', '');
+  }
+
+  /** Returns the next job of the key if that has been acknowledged already. */
+  private finishOne(entry: Entry<J, Address>, fate: Fate, reason: string): Entry<J, Address> | undefined {
+    const { attempt } = entry;
+    if (attempt !== undefined) this.close(attempt);
     else for (const list of [this.fresh, this.suspects, this.returned]) list.delete(entry);
     this.entries.delete(entry.index);
     if (fate !== 'expired') this.options.counts[fate]++;
     this.options.finish(entry.job, fate, reason);
     // V8 keeps the former tables of the maps until a major collection, and they must not keep the message alive.
     entry.job = undefined as never;
+    return this.order?.onFinished(entry, attempt !== undefined, fate === 'deadLettered');
   }
 
   // -- The beginning of an attempt -------------------------------------------------------------------------------
 
   /** Gives the idle members one job each in turn. One that gets a job moves to the end, where the loop meets it again. */
   private handOut(): void {
+    if (this.takeover?.isWaiting) return;
     for (const member of this.idle) {
-      if (this.fresh.size + this.suspects.size + this.returned.size === 0) return;
+      if (this.fresh.size + this.suspects.size + this.returned.size === 0) break;
       this.handOne(member);
     }
+    if (!this.order?.toFill.size) return;
+    for (const member of this.order.toFill) this.fill(member);
+    this.order.toFill.clear();
   }
 
   private fill(member: Member<J, Address>): void {
@@ -419,7 +536,10 @@ export class JobQueue<J extends Job, Address> {
   }
 
   private handOne(member: Member<J, Address>): boolean {
-    const window = Math.min(member.window, member.isHealthy ? this.rules.inflightMax : 1);
+    const window = Math.min(
+      member.window,
+      member.isHealthy ? (this.rules.inflightMax ?? member.batchJobs) : 1,
+    );
     // A failing member's status makes it idle again each second.
     if (
       member.attempts.size >= window ||
@@ -428,10 +548,10 @@ export class JobQueue<J extends Job, Address> {
       this.idle.delete(member);
       return false;
     }
-    const entry = this.takeFor(member);
+    const entry = this.takeover?.isWaiting ? undefined : (this.takeFor(member) ?? this.followerFor(member));
     if (entry === undefined) return false;
     if (member.isFailing) member.onProbe(this.clock.monotonicMs());
-    const dueMs = this.clock.monotonicMs() + this.rules.ackTimeoutSeconds * 1_000;
+    const dueMs = this.dueMsFrom(this.clock.monotonicMs());
     const isFree = this.crew.isFailing && this.hasFailedSincePass(entry);
     const attempt = { token: ++this.lastToken, entry, member, isFree, dueMs };
     entry.attempt = attempt;
@@ -440,14 +560,19 @@ export class JobQueue<J extends Job, Address> {
     this.attempts.add(attempt);
     this.idle.delete(member);
     this.idle.add(member);
-    this.options.send(member.address, member.id, attempt.token, entry.job);
+    const follows = this.order?.onSent(entry, member, attempt.token) ?? 0;
+    this.options.send(member.address, member.id, attempt.token, entry.job, follows);
     return true;
+  }
+
+  private followerFor(member: Member<J, Address>): Entry<J, Address> | undefined {
+    return member.takesFollowers ? this.order?.followerFor(member, this.members.size, suits) : undefined;
   }
 
   private takeFor(member: Member<J, Address>): Entry<J, Address> | undefined {
     const mayTake = (entry: Entry<J, Address>) =>
       entry.retryDueMs === 0 &&
-      this.suits(member, entry) &&
+      suits(member, entry) &&
       (member.isHealthy || !entry.isRetry || !this.hasHealthyMemberFor(entry));
     return (
       (member.isFailing || this.crew.isInDoubt ? this.takeProbe(member, mayTake) : undefined) ??
@@ -472,13 +597,16 @@ export class JobQueue<J extends Job, Address> {
     );
   }
 
-  private suits({ id, filter }: Member<J, Address>, { paused, job }: Entry<J, Address>): boolean {
-    return paused?.has(id) !== true && matchesBytes(filter, job.topic);
-  }
-
   private hasHealthyMemberFor(entry: Entry<J, Address>): boolean {
     for (const member of this.members.values())
-      if (member.isHealthy && member.window > 0 && this.suits(member, entry)) return true;
+      if (member.isHealthy && member.window > 0 && suits(member, entry)) return true;
     return false;
   }
+}
+
+function suits<J extends Job, Address>(
+  { id, filter }: Member<J, Address>,
+  { paused, job }: Entry<J, Address>,
+): boolean {
+  return paused?.has(id) !== true && matchesBytes(filter, job.topic);
 }

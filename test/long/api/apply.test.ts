@@ -105,7 +105,10 @@ function generate(round: number): string {
     queues: new Map(
       some(tenants).map(tenant => [
         `${tenant}/crew`,
-        { filter: 'jobs/#', ...maybe({ attemptsMax: 5, bytesMax: '1MiB', whenFull: 'refuse' }) },
+        {
+          filter: 'jobs/#',
+          ...maybe({ attemptsMax: 5, bytesMax: '1MiB', whenFull: 'refuse', order: 'topic' }),
+        },
       ]),
     ),
     devices: {

@@ -1,6 +1,6 @@
 /**
- * Queues in a cluster whose nodes have two mqtt threads each. In the last test, ten workers hang, die and restart while
- * nodes are killed. `SHOALMQ_QUEUE_SECONDS=300` makes that last five minutes.
+ * Queues in a cluster whose nodes have two mqtt threads each. In the last two tests, workers hang, die and restart while
+ * nodes are killed. `SHOALMQ_QUEUE_SECONDS=300` makes each last five minutes.
  */
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
@@ -17,6 +17,7 @@ import { expectReplicated, useCluster } from '../../support/e2e/cluster-host.js'
 import { eventually } from '../../support/e2e/deadline.js';
 import { HUNG_MS } from '../../support/hung.js';
 import { openAlone, run, scratchFolder } from '../../support/long/backups.js';
+import { OrderedFleet } from '../../support/long/ordered-workers.js';
 import { Fleet } from '../../support/long/queue-workers.js';
 import { randomFor, sized } from '../../support/seed.js';
 
@@ -224,4 +225,45 @@ it('every job is acknowledged by a worker or dead-lettered, while workers and no
     `${kills} kills; ${accepted.size} jobs, ${fleet.deliveries} deliveries, ${dead.size} dead letters, ${innocent.length} of them not poison`,
   );
   expect(Math.min(done.size, dead.size)).toBeGreaterThan(0);
+});
+
+it('an ordered queue keeps the order of each publisher, while workers fail and the queue moves', {
+  timeout: 2 * RUN_MS + HUNG_MS,
+}, async () => {
+  const random = randomFor('ordered queue faults');
+  const settings = { filter: 'ordered/#', order: 'publisher', attemptsMax: 1000, ackTimeoutSeconds: 2 };
+  const declare = (inflightMax?: number) =>
+    eventually(async () =>
+      expect(await apiOf(0).status('PUT /api/v1/queues/ordered', { ...settings, inflightMax })).toBe(200),
+    );
+  await declare();
+  const fleet = new OrderedFleet(hosts, random);
+  const running = fleet.run(5);
+  const progress = async () => {
+    const { size } = fleet.done;
+    await eventually(() => expect(fleet.done.size).toBeGreaterThan(size + 300));
+  };
+  let moves = 0;
+  try {
+    for (const endMs = performance.now() + RUN_MS; moves < 3 || performance.now() < endMs; moves++) {
+      await progress();
+      const { node } = (await apiOf(0).send('GET /api/v1/queues/ordered')).body;
+      const { broker } = hosts.find(({ name }) => name === node)!;
+      if (moves % 3 === 0) await declare(2 + moves);
+      else {
+        await (moves % 3 === 1 ? broker.kill9() : broker.stop());
+        await progress();
+        await broker.launch();
+        await expectReplicated(hosts);
+      }
+    }
+    fleet.phase = 'draining';
+    await sees(apiOf(1), 'ordered', { depth: { messages: 0 }, inflight: 0 });
+  } finally {
+    fleet.phase = 'ended';
+    await running;
+  }
+  const { accepted, done, deliveries, faults, violations } = fleet;
+  console.log(`${moves} moves; ${done.size} jobs, ${deliveries} deliveries; ${JSON.stringify(faults)}`);
+  expect([violations, [...accepted.difference(done)]]).toEqual([[], []]);
 });

@@ -192,8 +192,13 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
     await expectMarked({ 'Time for an acknowledgement': 'without a comma' });
     await submit('Add queue', { 'Time for an acknowledgement': '2min' });
     await expectMarked({ 'Topic filter': '' });
+    await field('Order of jobs').selectOption('kept for each topic');
     await save('Add queue', { 'Topic filter': ' jobs/+ ' });
-    expect(await get('queues/crew')).toMatchObject({ filter: 'jobs/+', ackTimeoutSeconds: 120 });
+    expect(await get('queues/crew')).toMatchObject({
+      filter: 'jobs/+',
+      order: 'topic',
+      ackTimeoutSeconds: 120,
+    });
   });
 
   it('of a tenant', async () => {

@@ -286,7 +286,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
 
   it('changes a queue without resetting it, and adds none over it', async () => {
     const api = new ApiClient(hosts[0].broker);
-    await api.send('PUT /api/v1/queues/print', { filter: 'print/#', ageSecondsMax: 99 });
+    await api.send('PUT /api/v1/queues/print', { filter: 'print/#', ageSecondsMax: 99, order: 'topic' });
     await open('Queues');
     await confirm('Change', card('print'), { 'Time for': '77' });
     await picture('queues');
@@ -294,6 +294,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await sees('exists already', dialog());
     await press('Cancel', dialog());
     expect((await api.send('GET /api/v1/queues/print')).body).toMatchObject({
+      order: 'topic',
       ageSecondsMax: 99,
       ackTimeoutSeconds: 77,
       attemptsMax: 5,

@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import type { RangesReport } from '../../../src/admin/ops/storage/ranges.js';
 import { RANGE_VERSION } from '../../../src/storage/kv/replicated/records.js';
 import { RoamingClients } from '../../support/cluster/roaming-clients.js';
+import { ApiClient } from '../../support/e2e/api-client.js';
 import { Broker, useBrokers } from '../../support/e2e/broker.js';
 import { connect, sleep } from '../../support/e2e/client/client.js';
 import {
@@ -185,3 +186,43 @@ describe('a later release with new commands and frames', () => {
     await expectDelivery('after the refused downgrade');
   });
 });
+
+it.skipIf(lacksCommit(PREVIOUS_RELEASE))(
+  'a job queue works between releases, and takes an order after the upgrade',
+  async () => {
+    const previous = commandOf(PREVIOUS_RELEASE);
+    const hosts = await makeHosts('a', 'b', 'c');
+    const current = hosts[0].broker.cli;
+    hosts[0].broker.cli = hosts[1].broker.cli = previous;
+    await startAll(hosts.slice(0, 2));
+    await hosts[2].broker.start();
+    await expectReplicated(hosts);
+    const api = new ApiClient(hosts[2].broker);
+    const declare = (order: string) => api.status('PUT /api/v1/queues/crew', { filter: 'jobs', order });
+    const workOnEachNode = async () => {
+      for (const { broker, name } of hosts) {
+        await eventually(async () =>
+          expect((await api.send('GET /api/v1/queues/crew')).body).toMatchObject({
+            state: 'running',
+            members: 0,
+            depth: { messages: 0 },
+          }),
+        );
+        const worker = await connect(broker, { version: 4 });
+        await worker.subscribe('$share/crew/jobs', { qos: 1 });
+        await worker.publish('jobs', name, { qos: 1 });
+        await worker.receive({ payload: name });
+        await worker.disconnect();
+      }
+    };
+    expect([await declare('topic'), await declare('none')]).toEqual([409, 200]);
+    // After the second restart at the latest, a node of this release runs the queue for a worker on an older one.
+    for (const [at, cli] of [previous, current, current].entries()) {
+      await workOnEachNode();
+      await restartWith(hosts[at % 2]!, cli);
+      await expectReplicated(hosts);
+    }
+    await eventually(async () => expect(await declare('topic')).toBe(200));
+    await workOnEachNode();
+  },
+);

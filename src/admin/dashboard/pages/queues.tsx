@@ -3,7 +3,7 @@ import { duration } from '../../../common/base/duration.js';
 import { NO_VERSION } from '../../../common/base/no-version.js';
 import { workerRightsText } from '../../../common/clients/words.js';
 import type { ItemOf } from '../../api/calls.js';
-import { declarationOf } from '../../ops/queues/settings.js';
+import { blockingKeyText, declarationOf } from '../../ops/queues/settings.js';
 import { useLoad } from '../loading.js';
 import { ConflictError, call } from '../requests.js';
 import { useSession } from '../session.js';
@@ -11,7 +11,7 @@ import { amountOf } from '../values/amounts.js';
 import { FieldError } from '../values/field-errors.js';
 import { count, plural, size, visible } from '../values/format.js';
 import { SettingChange } from '../widgets/deletion.js';
-import { Amount, Dialog, Input, type Values } from '../widgets/forms.js';
+import { Amount, Dialog, Input, Select, type Values } from '../widgets/forms.js';
 import {
   Await,
   Badge,
@@ -35,6 +35,12 @@ const TONES: Readonly<Record<Queue['state'], Tone>> = {
   starting: 'plain',
   unavailable: 'bad',
   unassigned: 'bad',
+};
+
+const ORDERS: Readonly<Record<Queue['order'], string>> = {
+  none: 'not kept',
+  publisher: 'kept for each publisher',
+  topic: 'kept for each topic',
 };
 
 export function QueuesPage(): VNode {
@@ -79,7 +85,7 @@ function limitsText({ messagesMax, bytesMax, ageSecondsMax }: Queue): string {
 }
 
 function QueueCard({ queue, letters }: { readonly queue: Queue; readonly letters: VNode }): VNode {
-  const { name, tenant, state, problem, depth, oldest, counts } = queue;
+  const { name, tenant, state, problem, depth, oldest, blockingKey, counts } = queue;
   const { mayChange } = useSession();
   return (
     <Card title={name} aside={<Badge tone={TONES[state]}>{state}</Badge>}>
@@ -89,9 +95,13 @@ function QueueCard({ queue, letters }: { readonly queue: Queue; readonly letters
         <Notice tone="warn">Jobs wait, and no worker is connected.</Notice>
       )}
       {oldest?.isUnwanted && <Notice tone="warn">No member can take the oldest job.</Notice>}
+      {blockingKey && (
+        <Notice tone="warn">In this queue, {visible(blockingKeyText(queue.order, blockingKey))}.</Notice>
+      )}
       <Facts
         facts={{
           Filter: <Name text={queue.filter} />,
+          'Order of jobs': ORDERS[queue.order],
           Tenant: <Name text={tenant} />,
           Node: queue.node,
           Depth: depth ? (
@@ -179,9 +189,10 @@ function NewQueue(props: { readonly tenant: string | undefined }): VNode {
 }
 
 function Settings({ queue }: { readonly queue?: Queue }): VNode {
-  const { attemptsMax = 5, ackTimeoutSeconds = 30, inflightMax = 10 } = queue ?? {};
+  const { order = 'none', attemptsMax = 5, ackTimeoutSeconds = 30, inflightMax } = queue ?? {};
   return (
     <>
+      <Select label="Order of jobs" name="order" value={order} options={ORDERS} />
       <Amount label="Attempts per job" name="attemptsMax" value={attemptsMax} min={1} required />
       <Amount
         label="Time for an acknowledgement"
@@ -190,13 +201,20 @@ function Settings({ queue }: { readonly queue?: Queue }): VNode {
         min={1}
         required
       />
-      <Amount label="Jobs in flight per worker" name="inflightMax" value={inflightMax} min={1} required />
+      <Amount
+        label="Jobs in flight per worker"
+        name="inflightMax"
+        value={inflightMax}
+        min={1}
+        placeholder="automatic"
+      />
     </>
   );
 }
 
 function settingsOf(values: Values) {
   return {
+    order: values.order as Queue['order'],
     attemptsMax: amountOf(values, 'attemptsMax'),
     ackTimeoutSeconds: amountOf(values, 'ackTimeoutSeconds'),
     inflightMax: amountOf(values, 'inflightMax'),

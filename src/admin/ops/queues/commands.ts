@@ -25,6 +25,8 @@ export interface QueueSources extends ReportSources {
   readonly records: Records;
   readonly timers: Timers;
   readonly clock: Clock;
+  /** False while a node may have an older release, which would ignore a queue's `order`. */
+  readonly canOrder: boolean;
 }
 
 const SETTLE_MS_MAX = 5_000;
@@ -73,6 +75,11 @@ export function queueSetting(sources: QueueSources): Setting<Queue, QueueSetting
       if (!queueName.safeParse(key.name).success) throw new RecordsError('invalid', 'the name is invalid');
       if (!hasOtherDeadLetterTopic(settings))
         throw new RecordsError('invalid', `the queue ${OWN_DEAD_LETTERS}`);
+      if (settings.order !== 'none' && before?.order !== settings.order && !sources.canOrder)
+        throw new RecordsError(
+          'conflict',
+          'a queue can have an order only after all nodes and the storage format are upgraded',
+        );
       if (before === undefined || before.filter === settings.filter) return queueOf(key, settings);
       const error = `the queue has the filter ${before.filter}, which cannot change; delete the queue first`;
       throw new RecordsError('conflict', error);

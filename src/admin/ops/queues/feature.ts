@@ -8,11 +8,13 @@ import {
   type QueueStatus,
   queueKey,
 } from '../../../common/contract/queues.js';
+import { QUEUE_ORDER_VERSION } from '../../../storage/kv/replicated/records.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
 import { nodeRequest, objectOf } from '../../control/nodes.js';
 import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
+import { hasFormat } from '../records/format.js';
 import { TIMERS } from '../storage/timers.js';
 import type { QueueSources } from './commands.js';
 import { Leftovers } from './leftovers.js';
@@ -29,6 +31,11 @@ interface Declared {
   readonly source: NodeQueue['source'];
 }
 
+/** A node of an older release reports no order. */
+function withOrder(copy: NodeQueue): NodeQueue {
+  return { ...copy, queue: { ...copy.queue, order: copy.queue.order ?? 'none' } };
+}
+
 export const queuesFeature = feature({
   name: 'queues',
   start: context => new QueueControl(context),
@@ -41,7 +48,9 @@ export const queuesFeature = feature({
     const isComplete = report.missing.length === queues.lostNodes;
     const items = report.items
       .filter(({ state }) => isComplete || state !== 'unassigned')
-      .filter(({ tenant }) => queues.records.get(TENANT, tenant)?.state !== 'suspended');
+      .filter(({ tenant }) => queues.records.get(TENANT, tenant)?.state !== 'suspended')
+      // A single failed job is no matter for the cluster's health.
+      .map(row => (row.blockingKey?.cause === 'failed' ? { ...row, blockingKey: undefined } : row));
     return queueFindings({ ...report, items });
   },
 });
@@ -75,7 +84,7 @@ export class QueueControl implements Hooks, QueueSources {
     this.requests = nodes.serve('queues', {
       list: nodeRequest({
         request: z.object({ tenant: z.string().optional() }),
-        response: z.array(objectOf<NodeQueue>()),
+        response: z.array(objectOf<NodeQueue>().transform(withOrder)),
         handle: ({ tenant }) => this.own().filter(({ queue }) => (tenant ?? queue.tenant) === queue.tenant),
       }),
     });
@@ -97,6 +106,10 @@ export class QueueControl implements Hooks, QueueSources {
 
   get lostNodes(): number {
     return this.context.nodes.lost().length;
+  }
+
+  get canOrder(): boolean {
+    return hasFormat(this.context, QUEUE_ORDER_VERSION) !== false;
   }
 
   requestAll(tenant: string | undefined): ReturnType<QueueSources['requestAll']> {

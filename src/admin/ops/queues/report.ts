@@ -15,6 +15,7 @@ import { DEFAULT_TENANT } from '../../../common/plugin/plugin.js';
 import { matches } from '../../../common/topic/topic.js';
 import { clean, type Finding, note, wrong } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
+import { blockingKeyText } from './settings.js';
 
 /** A queue as one node knows it. Only the node that runs it has its status. */
 export interface NodeQueue {
@@ -91,8 +92,9 @@ export async function readSessions(clients: Clients, tenant: string | undefined)
 const FULL_SHARE = 0.95;
 
 export function queueFindings({ items, leftovers }: QueuesReport): Finding[] {
+  const ofRow = (row: QueueRow) => [...findingsOf(row, items), ...findingsOfKey(row)];
   return [
-    ...items.flatMap(row => findingsOf(row, items).map(one => ({ ...one, node: row.node }))),
+    ...items.flatMap(row => ofRow(row).map(one => ({ ...one, node: row.node }))),
     ...leftovers.map(one =>
       wrong(
         `The ${titleOf(one)} is no longer declared, but its session holds ${counted(one.depth.messages, 'job')} and collects further ones.`,
@@ -112,6 +114,17 @@ function keepsDeadLetters({ tenant, filter }: QueueRow, all: readonly QueueRow[]
     filter.startsWith('$dead-letters/') ||
     all.some(one => one.tenant === tenant && matches(filter, one.deadLetterTopic))
   );
+}
+
+function findingsOfKey(row: QueueRow): Finding[] {
+  const { blockingKey, order, attemptsMax } = row;
+  if (blockingKey === undefined) return [];
+  const what = `In the ${titleOf(row)}, ${clean(blockingKeyText(order, blockingKey))}.`;
+  const remedy =
+    blockingKey.cause === 'failed'
+      ? `They go on when it has succeeded, or has become a dead letter after ${counted(attemptsMax, 'attempt')}.`
+      : 'One worker at a time gets a key. Speed the workers up, or spread these jobs over more keys.';
+  return [note(what, remedy)];
 }
 
 function findingsOf(row: QueueRow, all: readonly QueueRow[]): Finding[] {

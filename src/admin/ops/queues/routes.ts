@@ -2,8 +2,14 @@ import { z } from 'zod';
 import { DEAD_LETTER_TOPIC_PREFIX, queueKeys } from '../../../broker/config/queues.js';
 import { versionOf } from '../../../broker/records/versions.js';
 import { model, version } from '../../../common/base/data.js';
+import { JOB_ORDERS } from '../../../common/base/job-orders.js';
 import { WHEN_FULL } from '../../../common/base/queue-limits.js';
-import { QUEUE_COUNTS, QUEUE_STATES, WORKER_PROBLEMS } from '../../../common/contract/queues.js';
+import {
+  BLOCK_CAUSES,
+  QUEUE_COUNTS,
+  QUEUE_STATES,
+  WORKER_PROBLEMS,
+} from '../../../common/contract/queues.js';
 import { DEFAULT_TENANT } from '../../../common/plugin/plugin.js';
 import { ok } from '../../control/response.js';
 import { type ApiRequest, route, scopeOf } from '../../control/route.js';
@@ -28,13 +34,14 @@ const queue = model('Queue', {
   name: z.string(),
   source: z.enum(['file', 'api']),
   filter: z.string(),
+  order: z.enum(JOB_ORDERS),
   messagesMax: limit,
   bytesMax: limit,
   whenFull: z.enum(WHEN_FULL),
   ageSecondsMax: limit,
   attemptsMax: z.number(),
   ackTimeoutSeconds: z.number(),
-  inflightMax: z.number(),
+  inflightMax: z.number().optional().describe("Absent if the limit follows each worker's speed."),
   deadLetterTopic: z.string(),
   version,
   node: z.string().optional().describe('The node that runs the queue.'),
@@ -54,15 +61,27 @@ const queue = model('Queue', {
       isUnwanted: z.boolean().describe('True if there are members, and none of them can take the job.'),
     })
     .optional(),
+  blockingKey: z
+    .object({
+      key: z.string().describe('A client id or a topic. It is empty for the jobs without a publisher.'),
+      cause: z.enum(BLOCK_CAUSES),
+      topic: z.string().describe("The topic of the key's first job."),
+      jobs: z.number().describe('The unfinished jobs of the key that the queue has seen.'),
+    })
+    .optional()
+    .describe(
+      'The key of an ordered queue whose first job has failed, or whose backlog hides the other keys.',
+    ),
   counts: z
     .record(z.enum(QUEUE_COUNTS), z.number())
     .describe('The events since the queue started on its present node.'),
 });
 
 function viewOf(row: QueueRow, { records }: QueueSources, request: ApiRequest) {
-  const isShown = row.oldest && new TopicRights(records, scopeOf(request)).mayRead(row.oldest.topic);
+  const ifReadable = <T extends { readonly topic: string }>(one: T | undefined) =>
+    one && new TopicRights(records, scopeOf(request)).mayRead(one.topic) ? one : undefined;
   const version = versionOf(QUEUE, row.source === 'api' ? row : undefined);
-  return { ...row, oldest: isShown ? row.oldest : undefined, version };
+  return { ...row, oldest: ifReadable(row.oldest), blockingKey: ifReadable(row.blockingKey), version };
 }
 
 export function queueRoutes(sources: QueueSources) {

@@ -626,7 +626,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     this.release(id);
   }
 
-  private finishSeq(seq: number): void {
+  /** Removes a message from the inbox, and leaves its packet id as it is. */
+  finishSeq(seq: number): void {
     if (this.finished.length === 0) this.all.reportLater(this);
     if (this.finished === NO_SEQS) this.finished = [seq];
     else this.finished.push(seq);

@@ -1,6 +1,7 @@
 import { PUBACK, SESSION_EXPIRY_NEVER } from '../../../broker/codec/codec.js';
 import type { LocalBridge } from '../../../broker/mqtt/connection/connection-socket.js';
 import { ListenerAccess } from '../../../broker/mqtt/connection/listener-access.js';
+import type { InboxQueue } from '../../../broker/mqtt/delivery/inbox-queue.js';
 import type { Publication } from '../../../broker/mqtt/message/publication.js';
 import type { Session } from '../../../broker/mqtt/session/session.js';
 import type { Shard } from '../../../broker/mqtt/shard.js';
@@ -16,6 +17,7 @@ import { openLocalStream } from './local-stream.js';
 /** A message of an own session. */
 export interface Delivery {
   readonly publication: Publication;
+  readonly packetId: number;
   /** The message's position in the session's queue, which a redelivery keeps. It may be `NOT_STORED`. */
   readonly seq: number;
   /** The id of a dead letter that is sent again, or of a message that was handed over. */
@@ -90,7 +92,11 @@ export class OwnSession {
 
   /** True while the content of the next message is being read from the store. */
   get isReading(): boolean {
-    return this.session?.storedQueue?.isReading === true;
+    return this.storedQueue?.isReading === true;
+  }
+
+  get storedQueue(): InboxQueue | undefined {
+    return (this.client && this.session?.storedQueue) ?? undefined;
   }
 
   private get session(): Session | undefined {
@@ -134,7 +140,7 @@ export class OwnSession {
         receive: (publication, packetId, seq, isRedelivery, ids) => {
           const acknowledge = seq === NOT_STORED ? ignore : () => client.send(encodeAck(PUBACK, packetId));
           if (client === this.client)
-            onMessage({ publication, seq, id: ids ?? undefined, isRedelivery, acknowledge });
+            onMessage({ publication, packetId, seq, id: ids ?? undefined, isRedelivery, acknowledge });
         },
       },
     };

@@ -1,20 +1,20 @@
 import type { Publication } from '../../../broker/mqtt/message/publication.js';
-import type { Shard } from '../../../broker/mqtt/shard.js';
 import type { ClusterEnv } from '../../../common/base/env.js';
 import { LimitedLog } from '../../../common/base/limited-log.js';
 import type { Forecast } from '../../../common/clients/clients.js';
 import { later } from '../../../common/clients/forecast.js';
 import {
-  limitsOfQueue,
+  type BlockingKey,
   type MemberReport,
   noQueueCounts,
+  QUEUE_FRAME,
   QUEUE_ID_PREFIX,
   type Queue,
   type QueueStatus,
 } from '../../../common/contract/queues.js';
 import { DeadLetters } from '../../connector/io/dead-letters.js';
-import { type Delivery, OwnSession } from '../../connector/io/own-session.js';
-import { type Job, JobQueue } from '../queue.js';
+import { JobQueue } from '../queue.js';
+import { JobStore, type JobStoreOptions, type StoredJob } from './job-store.js';
 
 /** The way to a member's thread: the next thread, and the peer to which that one passes a frame on. */
 export interface Address {
@@ -22,47 +22,30 @@ export interface Address {
   readonly relayed: number;
 }
 
-export interface RunnerOptions {
-  readonly shard: Shard;
+export interface RunnerOptions extends Pick<JobStoreOptions, 'shard' | 'queue' | 'bytesMax' | 'callLater'> {
   readonly env: ClusterEnv;
-  readonly queue: Queue;
-  /** Returns the bytes of jobs that the runner may hold in memory while it has members. */
-  bytesMax(): number;
-  send(address: Address, member: number, token: number, job: Publication): void;
+  send(address: Address, member: number, token: number, job: Publication, follows: number): void;
+  dismiss(address: Address, member: number): void;
   onStateChanged(): void;
 }
 
-type StoredJob = Job & { readonly delivery: Delivery };
-
-/** A runner holds the oldest jobs in memory. Members get no later one before some of these are finished. */
-const JOBS_MAX = 10_000;
-/** Without members, it holds only enough to find the jobs that are too old. */
-const IDLE_BYTES_MAX = 256 * 1024;
-/** With a backlog, finished jobs are reported together for this long, because each report wakes the store. */
-const GATHER_MS = 2;
 const TOPIC_LENGTH_MAX = 300;
 
 /** Runs one queue on this thread. */
 export class QueueRunner {
   readonly queue: Queue;
   private readonly options: RunnerOptions;
-  private readonly session: OwnSession;
+  private readonly store: JobStore;
   private readonly jobs: JobQueue<StoredJob, Address>;
   private deadLetters: DeadLetters;
   private readonly counts = noQueueCounts();
   private readonly log: LimitedLog;
-  /** The size of the jobs in memory, including those whose dead letter is under way. */
-  private heldBytes = 0;
-  /** The finished jobs that are not acknowledged to the session yet. */
-  private readonly finished: Delivery[] = [];
-  private gatherTimer: NodeJS.Timeout | undefined;
   private state: QueueStatus['state'] = 'starting';
   private problem: string | undefined;
 
   constructor(options: RunnerOptions) {
     const { shard, env, queue, send } = options;
     const { clock, log } = env;
-    const { tenant, name } = queue;
     this.options = options;
     this.queue = queue;
     this.log = new LimitedLog(
@@ -74,27 +57,23 @@ export class QueueRunner {
     this.jobs = new JobQueue(queue, {
       env,
       counts: this.counts,
-      send: (address, member, token, { delivery }) => send(address, member, token, delivery.publication),
+      send: (address, member, token, job, follows) => send(address, member, token, job.publication, follows),
+      dismiss: options.dismiss,
       finish: (job, fate, reason) => {
         if (fate === 'deadLettered') return this.publishDead(job, reason);
         if (fate === 'expired') shard.drops.count('expired');
-        this.remove(job);
+        this.store.remove(job);
       },
     });
-    this.session = new OwnSession({
+    this.store = new JobStore({
       shard,
       clock,
-      clientId: QUEUE_ID_PREFIX + name,
-      local: {
-        tenant,
-        ...limitsOfQueue(queue),
-        forecast: () => this.forecast(),
-      },
-      filters: [{ filter: queue.filter, qos: 1 }],
-      inflightMax: JOBS_MAX,
-      isFull: () => this.isFull,
-      onMessage: delivery => this.onMessage(delivery),
-      onReady: ([refusal]) => this.setState(refusal === undefined ? 'running' : 'unavailable', refusal),
+      queue,
+      taker: this.jobs,
+      bytesMax: options.bytesMax,
+      callLater: options.callLater,
+      forecast: () => this.forecast(),
+      onReady: refusal => this.setState(refusal === undefined ? 'running' : 'unavailable', refusal),
       onLost: reason => {
         this.forget();
         this.setState('unavailable', `its session has no connection: ${reason}`);
@@ -103,47 +82,40 @@ export class QueueRunner {
   }
 
   get status(): QueueStatus {
-    const { queue, state, problem, jobs, counts } = this;
+    const { queue, state, problem, jobs, blockingKey, counts } = this;
     const { memberCount: members, workerProblem, inflight, oldest } = jobs;
     const { tenant, name } = queue;
-    return { tenant, name, state, problem, members, workerProblem, inflight, oldest, counts };
+    return { tenant, name, state, problem, members, workerProblem, inflight, oldest, blockingKey, counts };
   }
 
-  private get isFull(): boolean {
-    const { jobs } = this;
-    return (
-      jobs.isStocked || this.heldBytes >= (jobs.memberCount === 0 ? IDLE_BYTES_MAX : this.options.bytesMax())
-    );
+  /** The key with the most jobs among those that block later ones. */
+  private get blockingKey(): BlockingKey | undefined {
+    const { jobs, store } = this;
+    const isCrowded = store.isFull && jobs.hasMemberWithoutKey;
+    let found: BlockingKey | undefined;
+    for (const { first, hasFailed, jobs: loaded } of jobs.keys()) {
+      const { key, topic } = first;
+      const count = hasFailed || isCrowded ? loaded + store.deferredOf(key) : 0;
+      if (count > (found?.jobs ?? 1))
+        found = { key, cause: hasFailed ? 'failed' : 'backlog', topic: topic.toString(), jobs: count };
+    }
+    return found;
   }
 
   onReport(address: Address, member: number, report: MemberReport): void {
-    const wasIdle = this.jobs.memberCount === 0;
     this.jobs.onReport(address, member, report);
-    if (wasIdle) this.session.resume();
+    if (report.kind !== QUEUE_FRAME.STATUS || this.jobs.memberCount === 1) this.store.resume();
   }
 
   /** Call it ten times a second. */
   tick(): void {
-    this.session.tick();
     this.jobs.tick();
-    // A failed attempt or a new member may have ended `isStocked`, without an acknowledgement that resumes the session.
-    this.session.resume();
+    this.store.tick();
   }
 
   close(): void {
-    this.acknowledgeFinished();
-    this.session.disconnect();
+    this.store.close();
     this.forget();
-  }
-
-  private onMessage(delivery: Delivery): void {
-    // A QoS 0 message arrives live, and then again from the store.
-    if (delivery.seq === 0) return;
-    const { topicBytes, publishedAtMs, expirySeconds, costBytes } = delivery.publication;
-    const expiresAtMs = expirySeconds < 0 ? Number.POSITIVE_INFINITY : publishedAtMs + expirySeconds * 1_000;
-    const job = { topic: topicBytes, publishedAtMs, expiresAtMs, delivery };
-    this.heldBytes += costBytes;
-    this.jobs.add(job);
   }
 
   private publishDead(job: StoredJob, reason: string): void {
@@ -151,28 +123,17 @@ export class QueueRunner {
     const topicOf = () => job.topic.toString().slice(0, TOPIC_LENGTH_MAX);
     this.log.write(() => ({ tenant, queue: name, topic: topicOf(), reason }), 'a queue gives up a job');
     const { deadLetters } = this;
-    const { publication, seq, id } = job.delivery;
-    deadLetters.send({ publication, number: seq, id }, reason, () => {
-      if (deadLetters === this.deadLetters) this.remove(job);
-    });
+    const { publication, seq, id } = job;
+    const onStored = () => {
+      if (deadLetters !== this.deadLetters) return;
+      this.store.remove(job);
+      this.jobs.onDeadLetterStored(job);
+    };
+    deadLetters.send({ publication, number: seq, id }, reason, () => this.options.callLater(onStored));
   }
-
-  private remove({ delivery }: StoredJob): void {
-    this.heldBytes -= delivery.publication.costBytes;
-    // The session sends further jobs only in response, so it must hear before the waiting ones run out.
-    if (this.finished.push(delivery) >= this.jobs.freshCount) this.acknowledgeFinished();
-    else this.gatherTimer ??= setTimeout(this.acknowledgeFinished, GATHER_MS);
-  }
-
-  private readonly acknowledgeFinished = (): void => {
-    clearTimeout(this.gatherTimer);
-    this.gatherTimer = undefined;
-    for (const delivery of this.finished.splice(0)) delivery.acknowledge();
-  };
 
   private forget(): void {
     this.jobs.clear();
-    this.heldBytes = 0;
     this.deadLetters.close();
     this.deadLetters = this.newDeadLetters();
   }

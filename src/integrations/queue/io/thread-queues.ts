@@ -17,13 +17,16 @@ import {
   writeQueueFrame,
 } from '../../../common/contract/queues.js';
 import { Members } from '../members.js';
+import { TICK_MS } from '../queue.js';
 import { type Address, QueueRunner } from './runner.js';
 
-const TICK_MS = 100;
 const TICKS_PER_REPORT = 10;
 /** The runners of a thread share this much memory for jobs, and each may use at least the minimum. */
 const HELD_BYTES = 64 * 2 ** 20;
 const HELD_BYTES_MIN = 2 ** 20;
+/** Outcomes lead to further jobs, and those to a read that brings more. */
+const LOCAL_ROUNDS = 3;
+const DISMISS = { kind: QUEUE_FRAME.DISMISS };
 
 /** The runners and the members of queues on one mqtt thread. */
 export class ThreadQueues {
@@ -35,9 +38,9 @@ export class ThreadQueues {
   private assigned = new Map<string, AssignedQueue>();
   /** The mesh peer of this thread. */
   private readonly self: number;
-  /** The calls between the runners and members of this thread. They wait for a turn of their own, so that none is entered twice. */
+  /** The calls between the runners and members of this thread. They wait for the end of the turn, so that none is entered twice. */
   private readonly localCalls: (() => void)[] = [];
-  private localTurn: NodeJS.Immediate | undefined;
+  private isLocalTurnDue = false;
   private lastKey = { tenant: '', name: '', key: '' };
   private timer: NodeJS.Timeout | undefined;
   private ticks = 0;
@@ -81,7 +84,10 @@ export class ThreadQueues {
       env: this.env,
       queue,
       bytesMax: () => Math.max(HELD_BYTES_MIN, HELD_BYTES / this.runners.size),
-      send: (address, member, token, job) => this.toMember(address, queue, member, token, job),
+      callLater: call => this.callLater(call),
+      send: (address, member, token, job, follows) =>
+        this.toMember(address, queue, member, token, job, follows),
+      dismiss: ({ peer, relayed }, member) => this.send(peer, { relayed, queue, member, body: DISMISS }),
       onStateChanged: this.reportAll,
     });
   }
@@ -118,12 +124,13 @@ export class ThreadQueues {
     member: number,
     token: number,
     job: Publication,
+    follows: number,
   ): void {
     const { peer, relayed } = address;
     // The member gets a clone, so that its encoded packet does not stay in memory with the job.
     if (peer === this.self && relayed === 0)
-      return this.callLater(() => this.members.onJob(queue, member, token, job.cloneForRepublish()));
-    const body = { kind: QUEUE_FRAME.JOB, token, message: job.toMessage(new Message()) };
+      return this.callLater(() => this.members.onJob(queue, member, token, job.cloneForRepublish(), follows));
+    const body = { kind: QUEUE_FRAME.JOB, token, message: job.toMessage(new Message()), follows };
     this.send(peer, { relayed, queue, member, body });
   }
 
@@ -141,23 +148,26 @@ export class ThreadQueues {
 
   private callLater(call: () => void): void {
     this.localCalls.push(call);
-    this.localTurn ??= setImmediate(this.runLocalCalls);
+    if (!this.isLocalTurnDue) this.shard.turns.awaitGathered(this);
+    this.isLocalTurnDue = true;
   }
 
-  private readonly runLocalCalls = (): void => {
-    this.shard.turns.beginTurn();
-    // The outcomes of the first round lead to the jobs of the second.
-    for (let round = 0; round < 2; round++) for (const call of this.localCalls.splice(0)) call();
-    this.localTurn = this.localCalls.length > 0 ? setImmediate(this.runLocalCalls) : undefined;
-    this.shard.turns.endTurn();
-  };
+  /** Runs the local calls before the turn's output is written. */
+  deliverGathered(): void {
+    const { turns } = this.shard;
+    turns.readClockOnce();
+    for (let round = 0; round < LOCAL_ROUNDS; round++) for (const call of this.localCalls.splice(0)) call();
+    this.isLocalTurnDue = this.localCalls.length > 0;
+    if (this.isLocalTurnDue) turns.awaitGathered(this);
+  }
 
   private onFrame(peer: number, frame: QueueFrame | undefined): void {
     if (frame === undefined) return;
     const { relayed, queue, member, body } = frame;
-    if (body.kind === QUEUE_FRAME.JOB) {
-      if (relayed === 0) this.members.onJob(queue, member, body.token, Publication.of(body.message));
-      else this.send(relayed, { ...frame, relayed: 0 });
+    if (body.kind === QUEUE_FRAME.JOB || body.kind === QUEUE_FRAME.DISMISS) {
+      if (relayed !== 0) this.send(relayed, { ...frame, relayed: 0 });
+      else if (body.kind === QUEUE_FRAME.DISMISS) this.members.onDismissed(queue, member);
+      else this.members.onJob(queue, member, body.token, Publication.of(body.message), body.follows ?? 0);
       return;
     }
     const key = this.keyOf(queue);

@@ -26,6 +26,7 @@ const HELP = `
   $ shoalmq queues
   $ shoalmq queues show crew
   $ shoalmq queues set crew 'jobs/#' --ack-timeout 5m --attempts 3
+  $ shoalmq queues set ingest 'fleet/#' --order publisher
   $ shoalmq queues update crew --inflight 1
   $ shoalmq queues delete crew
 
@@ -50,6 +51,7 @@ const CELL_MAX = 60;
 const JOBS_SHOWN = 10;
 
 type Options = NodeRequestOptions & {
+  order?: string;
   messages?: number;
   bytes?: number;
   whenFull?: string;
@@ -62,6 +64,7 @@ type Options = NodeRequestOptions & {
 
 /** The key of each setting in the API, with its option as it is parsed and as it is typed. */
 const SETTINGS = [
+  ['order', 'order', '--order'],
   ['messagesMax', 'messages', '--messages'],
   ['bytesMax', 'bytes', '--bytes'],
   ['whenFull', 'whenFull', '--when-full'],
@@ -110,6 +113,7 @@ export function addQueueCommands(program: Command): void {
 
 function withSettings(command: Command): Command {
   return withConsent(command)
+    .option('--order <key>', 'keep the order of the jobs of each publisher, or of each topic; default: none')
     .option(
       '--messages <number>',
       'jobs that the queue holds; default: as many as the disk has room for',
@@ -132,7 +136,11 @@ function withSettings(command: Command): Command {
       'time in which a member must acknowledge a job; default: 30s',
       durationSeconds,
     )
-    .option('--inflight <number>', 'unacknowledged jobs of one member; default: 10', wholeNumber)
+    .option(
+      '--inflight <number>',
+      'unacknowledged jobs of one member; default: 10, or more for a fast one',
+      wholeNumber,
+    )
     .option('--dead-letter-topic <topic>', 'default: $dead-letters/queue/NAME')
     .option('--json', 'print JSON instead of a table');
 }
@@ -153,7 +161,7 @@ async function showQueue(name: string, options: Options): Promise<void> {
 }
 
 function valueText(row: QueueRow, key: (typeof SETTINGS)[number][0]): string {
-  if (row[key] === undefined) return 'no limit';
+  if (row[key] === undefined) return key === 'inflightMax' ? 'automatic' : 'no limit';
   return clean(String(row[key])) + (key.includes('Seconds') ? 's' : '');
 }
 

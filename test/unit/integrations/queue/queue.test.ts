@@ -35,6 +35,22 @@ describe('a queue', () => {
     },
   );
 
+  it('without inflightMax gives a member ten jobs, and more only while it is fast', () => {
+    const bench = new Bench({ inflightMax: undefined });
+    let answered = 0;
+    const heldAfter = (jobsInTick: number) => {
+      for (let count = 0; count < jobsInTick; count++) bench.add();
+      for (let count = 0; count < jobsInTick; count++) bench.answer(bench.sent[answered++]!);
+      bench.wait(TICK_MS);
+      bench.join(1, 'jobs/#', 1_000);
+      return bench.queue.inflight;
+    };
+    bench.join(1, 'jobs/#', 1_000);
+    for (let count = 0; count < 300; count++) bench.add();
+    expect([50, 500, 3_000, 50].map(heldAfter)).toEqual([10, 50, 256, 256]);
+    expect(heldAfter(300)).toBe(30);
+  });
+
   it('gives up a job that its only member never acknowledges', () => {
     const bench = new Bench();
     bench.join(1);
@@ -199,7 +215,7 @@ class Schedule {
     const { filter = '#', window = Infinity } = this.bench.members.get(sent.member) ?? {};
     expect(matches(filter, sent.job.topic.toString())).toBe(true);
     const held = open.filter(({ member }) => member === sent.member).length;
-    expect(held).toBeLessThan(Math.min(window, this.rules.inflightMax));
+    expect(held).toBeLessThan(Math.min(window, this.rules.inflightMax!));
     this.count(sent.job, 1);
     expect(this.refusals.get(sent.job) ?? 0).toBeLessThan(this.rules.attemptsMax);
     if (this.bench.queue.workerProblem === 'failing') this.sentInOutage.add(sent);

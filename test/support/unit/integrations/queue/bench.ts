@@ -10,11 +10,18 @@ import {
   JobQueue,
   type Rules,
   STATUS_EACH_MS,
+  TICK_MS,
 } from '../../../../../src/integrations/queue/queue.js';
 import { randomFor } from '../../../seed.js';
 
-export const RULES: Rules = { ageSecondsMax: 3_600, attemptsMax: 3, ackTimeoutSeconds: 10, inflightMax: 4 };
-export const TICK_MS = 100;
+export const RULES: Rules = {
+  order: 'none',
+  ageSecondsMax: 3_600,
+  attemptsMax: 3,
+  ackTimeoutSeconds: 10,
+  inflightMax: 4,
+};
+export { TICK_MS };
 
 export interface Sent {
   readonly member: number;
@@ -65,6 +72,7 @@ export class Bench {
         this.sent.push({ member, token, job, atMs: this.nowMs });
         this.onSent(this.sent.at(-1)!);
       },
+      dismiss: () => expect.unreachable('only an ordered queue disconnects a member'),
       finish: (job, fate, reason) => {
         expect(this.finished.has(job), 'a job is finished twice').toBe(false);
         this.finished.set(job, reason || fate);
@@ -73,7 +81,8 @@ export class Bench {
   }
 
   add(topic = 'jobs/a', expiryMs = Number.POSITIVE_INFINITY): Job {
-    const job = { topic: Buffer.from(topic), publishedAtMs: this.nowMs, expiresAtMs: this.nowMs + expiryMs };
+    const times = { publishedAtMs: this.nowMs, expiresAtMs: this.nowMs + expiryMs };
+    const job = { topic: Buffer.from(topic), key: '', isRedelivery: false, ...times };
     this.jobs.push(job);
     this.queue.add(job);
     return job;

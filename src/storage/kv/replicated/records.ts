@@ -51,18 +51,6 @@ export const RECORDS_VERSION = 2;
 export const RANGE_VERSION = 17;
 /** From this version on, every node obeys the `order` of a job queue. */
 export const QUEUE_ORDER_VERSION = 17;
-/** Another user may end an abandoned session, a range applies PASS, and it protects LOCAL sessions (contract/owner.ts). */
-export const OWNER_CHANGE_VERSION = 16;
-/** A status may hold the will of its connection (retain/orphaned-wills.ts). */
-export const STATUS_WILL_VERSION = 16;
-/** Shared groups pass over abandoned members (inbox/state/group-draw.ts), and EVICT may name no shortage. */
-export const YIELD_VERSION = 16;
-/** Each message of a batch may name its own source (contract/inbox-messages.ts). */
-export const SOURCES_VERSION = 16;
-/** A session's record says that its full queue has dropped a message with RETAIN (contract/queue-repair.ts). */
-export const REPAIR_VERSION = 16;
-/** A line of the queue journal may hold a run of entries (inbox/state/entry-run.ts). */
-export const RUNS_VERSION = 16;
 /** The mark of a QoS 2 message keeps its ANSWER (contract/inbox.ts), and the reply to ATTACH lists those. */
 export const ANSWERS_VERSION = 17;
 /** A range records its outages, and they do not count as the absence of a client (inbox/state/downtime.ts). */

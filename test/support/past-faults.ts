@@ -242,7 +242,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a retained message was ignored after the time had gone back',
     file: 'test/sim/devices/scripts.test',
     test: 'that is stored after the time has gone back',
-    edits: [edit('src/storage/retain/request-times', 'this.hasGoneBack(request, nowMs)', 'false')],
+    edits: [edit('src/storage/retain/request-times', 'this.hasGoneBack(request)', 'false')],
   },
   {
     about: 'a replay repeated a status that was stored behind a concurrent one',

@@ -249,6 +249,7 @@ export class Shard {
     this.standaloneIds?.turn();
     turns.input.handleResumed();
     this.server.dismissals.turn();
+    this.caller.sendHeldRetained?.();
     this.io.workLimits.storeRequests.pace(
       this.sessions.inboxQueues.isFastBehind,
       this.dispatcher.inserts.endTurn(),

@@ -1,4 +1,4 @@
-import { ByteReader, type ByteWriter, NO_BYTES } from '../base/bytes.js';
+import { ByteReader, type ByteWriter, NO_BYTES, u32At } from '../base/bytes.js';
 import { TIME_MAX_MS } from '../base/common-time.js';
 import { readUtf8 } from '../base/short-text.js';
 import type { Status } from './contract.js';
@@ -11,7 +11,7 @@ import {
   writeConnectionStamp,
   writeStatusWill,
 } from './fence.js';
-import { Message, readMessage, writeMessage } from './message.js';
+import { Message, MessageHead, readMessage, writeMessage } from './message.js';
 import { readDeduplicationId, writeDeduplicationId } from './will.js';
 
 /**
@@ -30,11 +30,11 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  * - The reply is GONE if a newer connection with the same client id has set the topic (fence.ts).
  * - A range below version 16 ignores the StatusWill.
  *
- * RETAIN_BATCH, which only a standalone node sends
- *   request: any number of blobs, each the body of a RETAIN_SET with a payload and without a deduplication id or a stamp
+ * RETAIN_BATCH
+ *   request: one or more blobs, each the body of a RETAIN_SET without a deduplication id or a stamp, and not below `$SYS/`
  *   reply:   u8 STATUS, [after OK, any number of (u32 index of a request, blob its reply)]
- * - All requests have the same tenant, quotas and time. OK lists the replies that are more than a bare OK. Any other status is
- *   the reply to each request.
+ * - All requests have the same tenant and quotas. Either all or none are deletions, and all or none have QoS 0.
+ * - OK lists the replies that are more than a bare OK. Any other status is the reply to each request.
  *
  * RETAIN_LOOKUP
  *   request: text tenant, u53 nowMs, u32 messagesMax, u32 bytesMax, cursor of the first filter (empty at first),
@@ -209,26 +209,45 @@ export function writeClearUnlessLater(
 
 /** Reads RETAIN_SET requests in place. One instance is reused for request after request. */
 export class RetainReader {
-  readonly message = new Message();
-  /** The offsets at which the Message begins and ends. */
+  bytes: Uint8Array = NO_BYTES;
+  /** The fields of the Message, and the offsets of its parts. */
+  readonly head = new MessageHead();
+  /** The offset at which the Message begins. */
   messageAt = 0;
-  messageEnd = 0;
   deduplicationId = 0;
   quotas: Required<RetainQuotas> | undefined;
   fence: RetainFence | undefined;
   private reader!: ByteReader;
   private tenantAt = 0;
+  private readonly viewed = new Message();
+  private isViewed = false;
 
   /** Reads a request up to its deduplication id. */
   over(reader: ByteReader): this {
     this.reader = reader;
-    const tenantBytes = reader.u32();
-    this.tenantAt = reader.skip(tenantBytes);
+    this.bytes = reader.bytes;
+    this.tenantAt = reader.skip(reader.u32());
     this.messageAt = reader.position;
-    readMessage(reader, this.message);
-    this.messageEnd = reader.position;
+    this.head.read(reader);
+    this.isViewed = false;
     this.deduplicationId = readDeduplicationId(reader);
     return this;
+  }
+
+  /** Reads the first request of a RETAIN_BATCH, and leaves the position of `batch` as it is. */
+  overFirst({ bytes, position }: ByteReader): this {
+    return this.over(new ByteReader(bytes, position + 4, position + 4 + u32At(bytes, position)));
+  }
+
+  get isDeletion(): boolean {
+    return this.head.payloadStart === this.head.payloadEnd;
+  }
+
+  /** The Message with views of its parts, which cost more than the offsets in `head`. */
+  get message(): Message {
+    if (!this.isViewed) readMessage(new ByteReader(this.bytes, this.messageAt), this.viewed);
+    this.isViewed = true;
+    return this.viewed;
   }
 
   /** Reads `quotas` and `fence`. */
@@ -240,10 +259,6 @@ export class RetainReader {
         : { retainedMessagesMax: reader.u53(), retainedBytesMax: reader.u53() };
     this.fence = readFence(reader);
     return this;
-  }
-
-  get bytes(): Uint8Array {
-    return this.reader.bytes;
   }
 
   /** Decodes the tenant anew on each use. */
@@ -263,6 +278,15 @@ export function forEachSet(
     at = start + set.over(bytes, at, end).u32();
     visit(set.over(bytes, start, at), index);
   }
+}
+
+/** Begins a request in a RETAIN_BATCH, and returns the offset that {@link endSetInBatch} needs. */
+export function beginSetInBatch(batch: ByteWriter): number {
+  return batch.u32(0).length;
+}
+
+export function endSetInBatch(batch: ByteWriter, start: number): void {
+  batch.bytes.writeUInt32LE(batch.length - start, start - 4);
 }
 
 export function writePartReply(writer: ByteWriter, index: number, reply: Uint8Array): void {
@@ -293,7 +317,11 @@ export function readFirstAttemptMs(reader: ByteReader): number | undefined {
 /** Says whether a topic has kept a later message in place of the one that was sent. A store that is catching up may not know. */
 export const OVERTAKEN = { NO: 0, YES: 1, MAYBE: 2 } as const;
 
-export function writeOvertaken(reply: ByteWriter, { publishedAtMs }: Message, overtaken: number): ByteWriter {
+export function writeOvertaken(
+  reply: ByteWriter,
+  { publishedAtMs }: Pick<Message, 'publishedAtMs'>,
+  overtaken: number,
+): ByteWriter {
   return reply.u53(publishedAtMs).u8(overtaken);
 }
 

@@ -46,5 +46,6 @@ export function readThreads(reader: ByteReader): number[] {
 
 /** Returns true if the op code of an mqtt thread's request belongs to the module. */
 export function isOf(module: number, op: Op): boolean {
-  return module === MODULE.INBOX ? isInboxRequest(op) : op === OP.RETAIN_SET || op === OP.RETAIN_LOOKUP;
+  if (module === MODULE.INBOX) return isInboxRequest(op);
+  return op === OP.RETAIN_SET || op === OP.RETAIN_BATCH || op === OP.RETAIN_LOOKUP;
 }

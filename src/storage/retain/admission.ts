@@ -67,10 +67,17 @@ export class Admissions {
     this.fitting = { limits: { messagesMax: limits.messagesMax, bytesMax: UNLIMITED }, clearsFirst: false };
   }
 
-  /** Returns the limits for requests of this total size without quotas, if all of them certainly fit. */
-  limitsIfFitting(bytes: number, proposer: RangeProposer<RetainCoprocessor>): RetainLimits | undefined {
-    const spareBytes = this.leftBytes(proposer) - STORED_PER_PROPOSED * (bytes + proposer.unappliedBytes);
-    return spareBytes > KEY_BYTES_MAX ? this.fitting.limits : undefined;
+  /** Returns the limits for a tenant's requests of this total size, if `decide` would certainly admit each of them. */
+  limitsIfFitting(
+    { tenant, quotas }: Pick<SetRequest, 'tenant' | 'quotas'>,
+    bytes: number,
+    proposer: RangeProposer<RetainCoprocessor>,
+  ): RetainLimits | undefined {
+    const storedBytes = STORED_PER_PROPOSED * bytes;
+    if (storedBytes + STORED_PER_PROPOSED * proposer.unappliedBytes >= this.leftBytes(proposer))
+      return undefined;
+    const quota = quotas && this.exceededQuota(tenant, quotas, proposer.coprocessors, true, storedBytes);
+    return quota === undefined ? this.fitting.limits : undefined;
   }
 
   /**

@@ -67,7 +67,7 @@ export function decide(
 
 /** Returns true if a message that is no status was published before the stored message was due, and so must not replace it. */
 export function precedesStored(
-  { publishedAtMs }: Message,
+  { publishedAtMs }: Pick<Message, 'publishedAtMs'>,
   sentMs: number,
   previous: Uint8Array,
   { aheadMsMax, skewMs, plainSkewMs }: ClockBounds,
@@ -76,12 +76,6 @@ export function precedesStored(
   const setter = readSetter(READER, HEAD.publishedAtMs);
   if (HEAD.publishedAtMs > sentMs + aheadMsMax) return false;
   return dueMsOf(setter, HEAD) > publishedAtMs + (setter === undefined ? plainSkewMs : skewMs);
-}
-
-/** Returns true if a stored message is dated after the present, which shows that the time has gone back. */
-export function isPostdated(stored: Uint8Array, nowMs: number): boolean {
-  HEAD.read(READER.over(stored));
-  return isNewer(HEAD.publishedAtMs, nowMs);
 }
 
 /**

@@ -63,7 +63,7 @@ import { OvertakenNotes } from './overtaken-notes.js';
 import { Scan } from './scan.js';
 import { messageBytesOf, type Setter, setterOf, willBytesOf, writeSetter } from './setter.js';
 import { TenantTotals } from './tenant-totals.js';
-import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
+import { FilterWalk, keyOfSet, topicKey, writeLevels } from './topic-key.js';
 import { WillHosts } from './will-hosts.js';
 
 /**
@@ -194,10 +194,9 @@ export class RetainCoprocessor implements Coprocessor {
     const isBatch = kind === RETAIN_COMMAND.SET_BATCH;
     if (kind !== RETAIN_COMMAND.SET && !isBatch) return kind !== RETAIN_COMMAND.WILL;
     command.skip(SET_HEAD_BYTES - 1);
-    // The messages of a batch have one QoS, and none is a deletion, so the first one decides.
-    if (isBatch) command.over(command.bytes, command.skip(command.u32()), command.position);
-    const { message, deduplicationId } = this.request.over(command);
-    return message.qos > 0 || message.payload.length === 0 || deduplicationId !== 0;
+    // The first message of a batch stands for all (contract/retain.ts).
+    const request = isBatch ? this.request.overFirst(command) : this.request.over(command);
+    return request.head.qos > 0 || request.isDeletion || request.deduplicationId !== 0;
   }
 
   private add(input: ByteReader, writer: KvWriter): number {
@@ -210,15 +209,15 @@ export class RetainCoprocessor implements Coprocessor {
   /** Applies `request` to its topic. Without `limits` it is an import, which never replaces a newer message. */
   private set(limits: RetainLimits | undefined, tenant: string, writer: KvWriter): number {
     const request = this.request.readRest();
-    const { message } = request;
+    const { head, isDeletion } = request;
     const fence = this.supported(request.fence);
-    const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic).view();
+    const key = keyOfSet(this.key, request, tenant);
     const isRepeated = this.isRepeated(request, writer);
     const previous = writer.get(key);
     if (fence !== undefined && isDeparture(fence)) return this.depart(tenant, key, fence, writer);
-    const decision = fence && decide(fence, message, previous, isRepeated, this.clocks);
+    const decision = fence && decide(fence, request.message, previous, isRepeated, this.clocks);
     if (isRepeated || (decision !== undefined && decision.verdict !== 'replace')) {
-      if (decision?.setter === undefined) this.noteLateWills(key, message, fence, undefined);
+      if (decision?.setter === undefined) this.noteLateWills(key, head, fence, undefined);
       else if (this.knows(SUCCESSOR_VERSION))
         this.replaceSetter(tenant, key, previous!, decision.setter, writer);
       if (!isRepeated && decision?.verdict === 'keep') this.overtaken.add(request);
@@ -228,17 +227,16 @@ export class RetainCoprocessor implements Coprocessor {
       this.overtaken.add(request);
       return STATUS.OK;
     }
-    if (fence === undefined || message.payload.length === 0)
-      this.noteLateWills(key, message, fence, previous);
-    if (message.payload.length === 0) {
+    if (fence === undefined || isDeletion) this.noteLateWills(key, head, fence, previous);
+    if (isDeletion) {
       if (previous === undefined) return STATUS.OK;
       const due = this.dueOf(previous);
       this.countTopic(tenant, key, previous, undefined);
       this.remove(key, writer);
-      if (due >= 0) this.remove(this.dueKey(tenant, due, message.topic), writer);
+      if (due >= 0) this.remove(this.dueKey(tenant, due, request.message.topic), writer);
       return STATUS.OK;
     }
-    this.value.reset().raw(request.bytes, request.messageAt, request.messageEnd);
+    this.value.reset().raw(request.bytes, request.messageAt, head.payloadEnd);
     const grows = previous === undefined || this.value.length > messageBytesOf(previous);
     if (decision !== undefined)
       writeSetter(
@@ -250,22 +248,24 @@ export class RetainCoprocessor implements Coprocessor {
     if (previous === undefined && this.messages >= messagesMax) return STATUS.LIMIT;
     if (grows && this.bytes + growth > bytesMax) return STATUS.LIMIT;
     const previousDue = previous === undefined ? -1 : this.dueOf(previous);
-    const due = dueOf(message);
+    const due = dueOf(head);
     const value = this.value.view();
     this.countTopic(tenant, key, previous, value);
     this.put(key, value, writer);
+    this.tenants.noteTime(head.publishedAtMs);
     if (fence !== undefined) this.tenants.addStatus(tenant, key);
     if (fence?.will !== undefined) this.willHosts.add(fence.will.host, decision!.replaced?.will?.host);
     if (previousDue >= 0 && previousDue !== due)
-      this.remove(this.dueKey(tenant, previousDue, message.topic), writer);
-    if (due >= 0 && previousDue !== due) this.put(this.dueKey(tenant, due, message.topic), NO_BYTES, writer);
+      this.remove(this.dueKey(tenant, previousDue, request.message.topic), writer);
+    if (due >= 0 && previousDue !== due)
+      this.put(this.dueKey(tenant, due, request.message.topic), NO_BYTES, writer);
     return STATUS.OK;
   }
 
   /** Call it for a message that leaves its topic without a setter, with the value that it replaces. */
   private noteLateWills(
     key: Uint8Array,
-    { publishedAtMs }: Message,
+    { publishedAtMs }: MessageHead,
     fence: RetainFence | undefined,
     replaced: Uint8Array | undefined,
   ): void {
@@ -278,10 +278,10 @@ export class RetainCoprocessor implements Coprocessor {
   }
 
   /** Returns true if an import, or a message that is no status, must leave the stored value as it is. */
-  private isOutdated({ message, fence }: RetainReader, previous: Uint8Array, isImport: boolean): boolean {
-    if (isImport) return this.read(previous).publishedAtMs >= message.publishedAtMs;
+  private isOutdated({ head, fence }: RetainReader, previous: Uint8Array, isImport: boolean): boolean {
+    if (isImport) return this.read(previous).publishedAtMs >= head.publishedAtMs;
     if (!isPlain(fence) || this.version < PLAIN_ORDER_VERSION) return false;
-    return precedesStored(message, fence?.sentMs ?? message.publishedAtMs, previous, this.clocks);
+    return precedesStored(head, fence?.sentMs ?? head.publishedAtMs, previous, this.clocks);
   }
 
   /** A lone node has applied these rules in every storage format, because no other replica could decide otherwise. */
@@ -331,12 +331,12 @@ export class RetainCoprocessor implements Coprocessor {
    * Returns true for a will that was retained before. Retaining it again could overwrite a message from the returned
    * client.
    */
-  private isRepeated({ deduplicationId, message, fence }: RetainReader, writer: KvWriter): boolean {
+  private isRepeated({ deduplicationId, head, fence }: RetainReader, writer: KvWriter): boolean {
     if (deduplicationId === 0 || this.earlyRules?.ignoresDeduplicationIds) return false;
     if (this.seenIds.get(deduplicationId, writer) !== undefined) return true;
     const keepsTime = fence?.dueMs !== undefined && this.version >= FIRST_ATTEMPT_VERSION;
-    const note = keepsTime ? this.value.reset().u53(message.publishedAtMs).view() : NO_BYTES;
-    this.seenIds.put(deduplicationId, message.publishedAtMs, note, writer);
+    const note = keepsTime ? this.value.reset().u53(head.publishedAtMs).view() : NO_BYTES;
+    this.seenIds.put(deduplicationId, head.publishedAtMs, note, writer);
     return false;
   }
 

@@ -8,13 +8,16 @@ import { isNewer, statusWillBytes } from '../../common/contract/fence.js';
 import { writeMessage } from '../../common/contract/message.js';
 import type { Placement } from '../../common/contract/placement.js';
 import {
+  beginSetInBatch,
+  endSetInBatch,
+  forEachSet,
   OVERTAKEN,
   RetainReader,
   readLookup,
   writeExceededQuota,
   writeOvertaken,
   writePartialMark,
-  writeRetain,
+  writeRetainRest,
 } from '../../common/contract/retain.js';
 import type { RetainedPrefixes } from '../../common/contract/retained-prefixes.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
@@ -29,7 +32,7 @@ import type { KvReader, SnapshotEngine } from '../kv/engine/engine.js';
 import { MemoryEngine } from '../kv/engine/memory-engine.js';
 import { beginScanStep } from '../kv/engine/scan-time.js';
 import { copyOf, KIND_TOPIC, SERVICE } from '../kv/keys.js';
-import { contains, wholeService } from '../kv/kv.js';
+import { type Boundary, contains, wholeService } from '../kv/kv.js';
 import { type DueJob, type DueWork, STEP_UNITS } from '../kv/propose/due-work.js';
 import { type RangeProposer, type RangeProposerOwner, RangeRequest } from '../kv/propose/range-proposer.js';
 import type { WriteBarrier } from '../kv/propose/write-barrier.js';
@@ -52,7 +55,7 @@ import type { OvertakenNotes } from './overtaken-notes.js';
 import { RequestTimes } from './request-times.js';
 import { RetainCoprocessor } from './retain.js';
 import { isBridgeState, isSys, withBridgeStates } from './sys-topics.js';
-import { topicKey } from './topic-key.js';
+import { keyOfSet, topicKey } from './topic-key.js';
 
 interface Lookup {
   readonly peer: number;
@@ -133,6 +136,8 @@ export class RetainService implements RangeProposerOwner {
     this.reply(peer, callId, STATUS.OK, exceptions),
   );
   private readonly frame = new ByteWriter(64 * 1024);
+  /** The body of the RETAIN_SET that is being proposed. */
+  private readonly timed = new ByteWriter(1024);
   private readonly details = new ByteWriter(16);
   private readonly reader = new ByteReader();
   private readonly request = new RetainReader();
@@ -143,7 +148,11 @@ export class RetainService implements RangeProposerOwner {
   constructor(options: RetainServiceOptions) {
     this.options = options;
     this.admissions = new Admissions(options.engine, options.limits);
-    this.times = new RequestTimes(options.nowMs, options.isInCluster ? this.storedOn.bind(this) : null);
+    const stored = {
+      latestMs: () => this.latestStoredMs,
+      valueFor: (request: RetainReader) => options.engine.get(keyOfSet(this.key, request)),
+    };
+    this.times = new RequestTimes(options.nowMs, options.isInCluster ? stored : null);
     this.sys = new RetainCoprocessor(0, options.clock);
     this.sys.reset(wholeService(SERVICE.RETAINED), this.sysEngine);
   }
@@ -188,11 +197,14 @@ export class RetainService implements RangeProposerOwner {
 
   /** Returns true if the local replicas hold a retained message for the topic. */
   has(tenant: string, topic: Uint8Array): boolean {
-    return this.storedOn(tenant, topic) !== undefined;
+    const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, topic).view();
+    return this.options.engine.get(key) !== undefined;
   }
 
-  private storedOn(tenant: string, topic: Uint8Array): Uint8Array | undefined {
-    return this.options.engine.get(topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, topic).view());
+  private get latestStoredMs(): number {
+    let latestMs = this.proposer.hasAllRanges ? 0 : Number.POSITIVE_INFINITY;
+    for (const { tenants } of this.proposer.coprocessors) latestMs = Math.max(latestMs, tenants.latestMs);
+    return latestMs;
   }
 
   get bytes(): number {
@@ -211,6 +223,7 @@ export class RetainService implements RangeProposerOwner {
   /** Returns true if a request concerns a topic that each node stores for itself. */
   isNodeLocal(op: Op, body: ByteReader): boolean {
     if (op === OP.RETAIN_SET) return this.isOwn(this.request.over(body).message.topic);
+    if (op === OP.RETAIN_BATCH) return false;
     const { bytes, position, end } = body;
     if (!isSys(readLookup(body, 1).filters[0]!)) return false;
     return readLookup(body.over(bytes, position, end)).filters.some(filter => this.isOwn(filter));
@@ -230,6 +243,7 @@ export class RetainService implements RangeProposerOwner {
 
   /** Handles a request from an mqtt thread. `body` need only be valid during the call. */
   handle(peer: number, op: Op, callId: number, body: ByteReader): void {
+    if (op === OP.RETAIN_SET || op === OP.RETAIN_BATCH) this.times.onArrival();
     if (op === OP.RETAIN_SET) return this.set(peer, callId, body);
     if (op === OP.RETAIN_BATCH) return this.setBatch(peer, callId, body);
     if (op === OP.RETAIN_WILL) return this.changeWill(peer, callId, body);
@@ -258,40 +272,47 @@ export class RetainService implements RangeProposerOwner {
     proposer.end(callId === 0 && proposer.ranges.length === 1);
   }
 
-  /** A batch is one command, unless its messages need decisions or ranges of their own. */
-  private setBatch(peer: number, callId: number, body: ByteReader): void {
+  /** A batch stays whole unless a limit is near, so that each of its messages needs a decision. */
+  private setBatch(peer: number, callId: number, batch: ByteReader): void {
     const { proposer } = this;
-    const { bytes, position, end } = body;
-    const first = this.request.over(new ByteReader(new ByteReader(bytes, position, end).blob())).readRest();
-    const isPlain =
-      first.quotas === undefined &&
-      !isSys(first.message.topic) &&
-      this.times.correctedFence(first) === undefined;
-    const takesBatch = proposer.ranges.length === 1 && !proposer.isFull;
-    const limits =
-      isPlain && takesBatch ? this.admissions.limitsIfFitting(end - position, proposer) : undefined;
+    if (proposer.isFull) return this.reply(peer, callId, STATUS.NO_QUORUM);
+    const first = this.request.overFirst(batch).readRest();
+    const limits = this.admissions.limitsIfFitting(first, batch.remaining, proposer);
     if (limits === undefined)
-      return this.batches.split(peer, callId, body, (id, set) => this.set(peer, id, set));
-    beginSetBatch(proposer.begin(peer, callId), limits).raw(bytes, position, end);
+      return this.batches.split(peer, callId, batch, (id, set) => this.set(peer, id, set));
+    const command = beginSetBatch(proposer.begin(peer, callId), limits);
+    forEachSet(batch, set => {
+      const start = beginSetInBatch(command);
+      this.writeWithTime(command, set);
+      endSetInBatch(command, start);
+    });
     proposer.end();
   }
 
-  private set(peer: number, callId: number, body: ByteReader): void {
-    const at = body.position;
-    const request = this.request.over(body).readRest();
+  /** Copies the body of a RETAIN_SET, with the fence that its time needs. */
+  private writeWithTime(writer: ByteWriter, set: ByteReader): void {
+    const { bytes, position, end } = set;
+    const request = this.request.over(set).readRest();
     const fence = this.times.correctedFence(request);
-    if (fence === undefined) return this.propose(peer, callId, request, at, body.end);
-    const renewed = new ByteWriter(body.end - at);
-    writeRetain(renewed, request.tenant, request.message, request.deduplicationId, request.quotas, fence);
-    this.propose(peer, callId, request.over(new ByteReader(renewed.view())).readRest(), 0, renewed.length);
+    writer.raw(bytes, position, fence === undefined ? end : request.head.payloadEnd);
+    if (fence !== undefined) writeRetainRest(writer, request.deduplicationId, request.quotas, fence);
   }
 
-  /** Proposes the request whose bytes lie between `at` and `end`. */
-  private propose(peer: number, callId: number, set: RetainReader, at: number, end: number): void {
+  private set(peer: number, callId: number, body: ByteReader): void {
+    const { timed } = this;
+    this.writeWithTime(timed, body);
+    const request = this.request.over(new ByteReader(timed.bytes, 0, timed.length)).readRest();
+    this.propose(peer, callId, request, timed.length);
+    timed.reset();
+  }
+
+  /** Proposes the request whose bytes reach from 0 to `end`. */
+  private propose(peer: number, callId: number, set: RetainReader, end: number): void {
     const { proposer } = this;
-    const { bytes, tenant, message, messageAt, messageEnd, deduplicationId, quotas } = set;
+    const { bytes, tenant, message, messageAt, deduplicationId, quotas } = set;
+    const messageEnd = set.head.payloadEnd;
     const writeSet = (writer: ByteWriter, limits: RetainLimits) =>
-      beginSet(writer, limits).raw(bytes, at, end);
+      beginSet(writer, limits).raw(bytes, 0, end);
     const writeClear = (writer: ByteWriter) => {
       message.payload = message.properties = NO_BYTES;
       writeMessage(beginSet(writer, this.options.limits).text(tenant), message);
@@ -307,7 +328,7 @@ export class RetainService implements RangeProposerOwner {
     const request = { tenant, message, messageBytes: messageEnd - messageAt, deduplicationId, quotas };
     // A will is no reason to refuse its status.
     const will = set.fence?.will;
-    if (will !== undefined && !this.admissions.hasRoomForWill(request, end - at, proposer))
+    if (will !== undefined && !this.admissions.hasRoomForWill(request, end, proposer))
       end -= statusWillBytes(will);
     const admission = this.admissions.decide(request, proposer);
     if (typeof admission === 'string') {
@@ -356,7 +377,7 @@ export class RetainService implements RangeProposerOwner {
       const key = this.keyOf(command, SET_HEAD_BYTES);
       const limits = this.limitsFor(command, proposer.coprocessorFor(key));
       proposer.forward(rangeRequest, key, writer => beginSet(writer, limits).raw(command, SET_HEAD_BYTES));
-    } else if (command[0] === RETAIN_COMMAND.SET_BATCH) this.routeSingly(rangeRequest);
+    } else if (command[0] === RETAIN_COMMAND.SET_BATCH) this.routeBatch(rangeRequest);
     else if (command[0] === RETAIN_COMMAND.ADD) {
       const key = copyOf(this.keyOf(command, STEP_END));
       proposer.scatter(rangeRequest, all, (writer, _, range) =>
@@ -366,13 +387,23 @@ export class RetainService implements RangeProposerOwner {
     else proposer.scatter(rangeRequest, all, writer => writer.raw(command));
   }
 
-  /** Turns a SET_BATCH into SETs, because its range has split. */
-  private routeSingly({ caller, callId, command }: RangeRequest): void {
-    const batch = new ByteReader(command, 1);
-    const limits = readSetLimits(batch);
-    this.batches.split(caller, caller === SELF ? 0 : callId, batch, (id, { bytes, position, end }) => {
-      const set = beginSet(new ByteWriter(SET_HEAD_BYTES + end - position), limits).raw(bytes, position, end);
-      this.route(new RangeRequest(caller, id, set.view()));
+  /** Gives each range one SET_BATCH with its messages. */
+  private routeBatch({ caller, callId, command }: RangeRequest): void {
+    const { proposer } = this;
+    const parts = new Map<Boundary, { positions: number[]; spans: [start: number, end: number][] }>();
+    forEachSet(new ByteReader(command, SET_HEAD_BYTES), (set, index) => {
+      const start = set.position;
+      const range = proposer.boundaryAt(keyOfSet(this.key, this.request.over(set)));
+      const { positions, spans } = parts.getOrInsertComputed(range, () => ({ positions: [], spans: [] }));
+      positions.push(index);
+      spans.push([start, set.end]);
+    });
+    this.batches.distribute(caller, caller === SELF ? 0 : callId, idOf => {
+      for (const [{ start: key }, { positions, spans }] of parts)
+        proposer.forward(new RangeRequest(caller, idOf(positions), command), key, writer => {
+          beginSetBatch(writer, this.limitsFor(command, proposer.coprocessorFor(key)));
+          for (const [start, end] of spans) writer.blob(command, start, end);
+        });
     });
   }
 
@@ -380,8 +411,7 @@ export class RetainService implements RangeProposerOwner {
    * Returns the topic key for the tenant and message at offset `at` of a command. The key is valid until the next call.
    */
   private keyOf(command: Uint8Array, at: number): Uint8Array {
-    const { tenant, message } = this.request.over(this.reader.over(command, at));
-    return topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic).view();
+    return keyOfSet(this.key, this.request.over(this.reader.over(command, at)));
   }
 
   /** Returns the limits of a SET for the range `target`, which are reduced by what the other ranges hold, and raised by its own wills. */
@@ -415,7 +445,9 @@ export class RetainService implements RangeProposerOwner {
     command.skip(SET_HEAD_BYTES - 1);
     if (kind === RETAIN_COMMAND.SET) return this.answerSet(peer, callId, command, output);
     const statuses = output?.raw(output.remaining);
-    if (this.options.overtaken.isEmpty && statuses?.every(status => status === STATUS.OK))
+    const mayBeOvertaken =
+      !this.options.overtaken.isEmpty || this.mayLackNote(this.request.overFirst(command));
+    if (!mayBeOvertaken && statuses?.every(status => status === STATUS.OK))
       return this.reply(peer, callId, STATUS.OK);
     let index = 0;
     this.batches.split(peer, callId, command, (id, set) =>
@@ -433,17 +465,18 @@ export class RetainService implements RangeProposerOwner {
   /** Returns the rest of the reply OK to a request that was applied. It is valid until the next call. */
   private detailsOf(body: ByteReader, output: ByteReader | undefined): Uint8Array {
     if (output !== undefined && output.remaining > 0) return output.raw(output.remaining);
-    const { overtaken, isInCluster, nowMs } = this.options;
-    if (overtaken.isEmpty && !isInCluster) return NO_BYTES;
+    const { overtaken, nowMs } = this.options;
     const request = this.request.over(body).readRest();
-    const { message } = request;
+    const { head } = request;
     if (!overtaken.isEmpty && overtaken.take(request))
-      return writeOvertaken(this.details.reset(), message, OVERTAKEN.YES).view();
-    if (!isInCluster || !isNewer(nowMs(), message.publishedAtMs)) return NO_BYTES;
-    // A replica that is catching up, as after a long pause, has not made its note yet.
-    const key = topicKey(this.key, SERVICE.RETAINED, request.tenant, KIND_TOPIC, message.topic).view();
-    if (this.proposer.directory.servesLocally(key)) return NO_BYTES;
-    return writeOvertaken(this.details.reset(), message, OVERTAKEN.MAYBE).view();
+      return writeOvertaken(this.details.reset(), head, OVERTAKEN.YES).view();
+    if (!isNewer(nowMs(), head.publishedAtMs) || !this.mayLackNote(request)) return NO_BYTES;
+    return writeOvertaken(this.details.reset(), head, OVERTAKEN.MAYBE).view();
+  }
+
+  /** A replica that is catching up, as after a long pause, has not yet noted that a request of its range was overtaken. */
+  private mayLackNote(request: RetainReader): boolean {
+    return this.options.isInCluster && !this.proposer.directory.servesLocally(keyOfSet(this.key, request));
   }
 
   /** Infers the status of a SET that was applied but whose output was lost. */
@@ -479,7 +512,8 @@ export class RetainService implements RangeProposerOwner {
       .u8(isRefused ? STATUS.LIMIT : status);
     if (isRefused && refusal !== 'limit') writeExceededQuota(frame, refusal);
     if (!isRefused) frame.raw(details);
-    if (BatchReplies.isPart(callId)) this.batches.add(peer, callId, frame.bytes, STATUS_AT, frame.length);
+    if (BatchReplies.isPart(callId))
+      this.batches.add(callId, new ByteReader(frame.bytes, STATUS_AT, frame.length));
     else this.options.send(peer, frame.bytes, 0, frame.length);
   }
 

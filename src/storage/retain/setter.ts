@@ -73,6 +73,11 @@ export function readSetter(reader: ByteReader, publishedAtMs: number): Setter | 
   };
 }
 
+export function publishedAtMsOf(value: Uint8Array): number {
+  HEAD.read(READER.over(value));
+  return HEAD.publishedAtMs;
+}
+
 /** Returns the size of the Message in a stored value. */
 export function messageBytesOf(value: Uint8Array): number {
   HEAD.read(READER.over(value));

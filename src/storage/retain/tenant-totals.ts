@@ -2,7 +2,7 @@ import type { RetainedPrefixes } from '../../common/contract/retained-prefixes.j
 import type { KvReader } from '../kv/engine/engine.js';
 import { compareKeys, copyOf, KIND_TOPIC, kindAt, tenantOf } from '../kv/keys.js';
 import type { Boundary } from '../kv/kv.js';
-import { setterOf, willBytesOf } from './setter.js';
+import { publishedAtMsOf, setterOf, willBytesOf } from './setter.js';
 import { isBridgeStateKey } from './sys-topics.js';
 import type { WillHosts } from './will-hosts.js';
 
@@ -28,6 +28,7 @@ export class TenantTotals {
   readonly bridgeStatesByTenant = new Map<string, Totals>();
   /** The size of the stored wills of all tenants. */
   willBytes = 0;
+  private latestCountedMs = 0;
   /** The keys that are not counted yet, or undefined if there are none. */
   private rest: Boundary | undefined;
   private readonly prefixes: RetainedPrefixes | undefined;
@@ -42,6 +43,11 @@ export class TenantTotals {
     return this.rest === undefined;
   }
 
+  /** No message of the range has a later time. */
+  get latestMs(): number {
+    return this.isComplete ? this.latestCountedMs : Number.POSITIVE_INFINITY;
+  }
+
   /** The number of the states of bridges, of all tenants. */
   get bridgeStates(): number {
     let count = 0;
@@ -54,7 +60,7 @@ export class TenantTotals {
     this.willHosts = willHosts;
     this.byTenant.clear();
     this.bridgeStatesByTenant.clear();
-    this.willBytes = 0;
+    this.willBytes = this.latestCountedMs = 0;
     this.rest = boundary;
   }
 
@@ -75,8 +81,13 @@ export class TenantTotals {
   private count(tenant: string, key: Uint8Array, value: Uint8Array): void {
     const setter = (this.prefixes || this.willHosts) && setterOf(value);
     this.add(tenant, key, 1, key.length + value.length, willBytesOf(setter));
+    this.noteTime(publishedAtMsOf(value));
     if (setter !== undefined) this.addStatus(tenant, key);
     if (setter?.will !== undefined) this.willHosts?.add(setter.will.host);
+  }
+
+  noteTime(publishedAtMs: number): void {
+    if (publishedAtMs > this.latestCountedMs) this.latestCountedMs = publishedAtMs;
   }
 
   addStatus(tenant: string, key: Uint8Array): void {

@@ -1,6 +1,6 @@
 import type { ByteWriter } from '../../common/base/bytes.js';
-import { EVERY_TOPIC } from '../../common/contract/retain.js';
-import { copyOf, tenantKey } from '../kv/keys.js';
+import { EVERY_TOPIC, type RetainReader } from '../../common/contract/retain.js';
+import { copyOf, KIND_TOPIC, SERVICE, tenantKey } from '../kv/keys.js';
 
 /**
  * Builds a topic's key. Levels are separated by U+0000, which no topic contains and which sorts before every other
@@ -16,9 +16,21 @@ export function topicKey(
   return writeLevels(tenantKey(writer, service, tenant, kind), topic);
 }
 
-export function writeLevels(writer: ByteWriter, topic: Uint8Array): ByteWriter {
+/** Returns the key of a request's topic, which is valid until the writer's next use. */
+export function keyOfSet(writer: ByteWriter, request: RetainReader, tenant = request.tenant): Uint8Array {
+  const { bytes, head } = request;
+  tenantKey(writer, SERVICE.RETAINED, tenant, KIND_TOPIC);
+  return writeLevels(writer, bytes, head.topicStart, head.topicEnd).view();
+}
+
+export function writeLevels(
+  writer: ByteWriter,
+  topic: Uint8Array,
+  start = 0,
+  end = topic.length,
+): ByteWriter {
   const at = writer.length;
-  writer.raw(topic);
+  writer.raw(topic, start, end);
   const { bytes, length } = writer;
   for (let i = at; i < length; i++) if (bytes[i] === SLASH) bytes[i] = 0;
   return writer;

@@ -389,6 +389,22 @@ it.each([
   expect(world.retained('a')).toEqual(['online']);
 });
 
+it('each message of a batch replaces a later one, if only the stored message shows that the time has gone back', () => {
+  const { world, time } = begin();
+  const [early, late] = world.nodes.map((at, index) => answered(connect(at, `meter-${index}`), 'connack'));
+  early.up({ ...online('b'), payload: 'outdated' });
+  time.run(1500);
+  for (const { host } of world.nodes) {
+    const nowMs = host.time.nowMs.bind(host.time);
+    vi.spyOn(host.time, 'tell').mockReturnValue(host.time.tell());
+    vi.spyOn(host.time, 'nowMs').mockImplementation(() => nowMs() - 30_000);
+  }
+  late.up(online('a'));
+  late.up({ ...online('b'), messageId: 2 });
+  time.run(1500);
+  expect([world.retained('a'), world.retained('b')]).toEqual([['online'], ['online']]);
+});
+
 it('a subscriber does not get its last status again if that is stored behind a concurrent one', LONG, () => {
   const { world, time } = begin();
   const [sick, well, third] = followerFirst(world);

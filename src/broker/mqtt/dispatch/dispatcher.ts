@@ -113,6 +113,7 @@ export class Dispatcher {
       clusterMs,
       status => this.statuses.onStoredLate(status),
       deviceTopics,
+      thread,
     );
     this.statusWrites = new StatusWrites(this.retains, thread);
     this.shared = new SharedRouter(

@@ -15,19 +15,30 @@ import { STATUS, type Status } from '../../../common/contract/contract.js';
 import { OVERTAKEN, peekOvertaken } from '../../../common/contract/retain.js';
 import type { Drops } from '../message/drops.js';
 import type { Publication } from '../message/publication.js';
+import type { Tenant } from '../message/tenant.js';
 import type { Call } from '../peers/caller.js';
 import type { StoreLoss } from '../peers/store-loss.js';
 
 /** Sends a RETAIN_SET as if the message had arrived `lagMs` later. */
 type Send = (publication: Publication, call: Call, lagMs: number) => void;
 
+/** Stands for an unanswered write that may be sent again. */
+export class Ticket {
+  /** The tenant and the topic. */
+  readonly key: string;
+
+  constructor(key: string) {
+    this.key = key;
+  }
+}
+
 export class OvertakenWrites {
   /** Starts a comparison, which ends with `onTimeCompared`. Null on a standalone node, whose threads share one clock. */
   compareTime: (() => void) | null = null;
   private readonly drops: Drops;
   private readonly send: Send;
-  /** The unanswered writes that may be sent again, by tenant and topic. */
-  private readonly newest = new Map<string, Write>();
+  /** The tickets of the writes that no other has followed, by their keys. */
+  private readonly newest = new Map<string, Ticket>();
   /** The overtaken writes for which a comparison is under way, and those that must wait for the next one. */
   private compared: Write[] = [];
   private waiting: Write[] = [];
@@ -38,32 +49,42 @@ export class OvertakenWrites {
     this.send = send;
   }
 
-  /** Returns the call to use in place of `call`. `isKept` says that the publication stays unchanged until the reply. */
-  watch(publication: Publication, call: Call, isKept: boolean): Call {
-    const { kind, deduplicationId, topic } = publication;
-    const mayRepeat = isKept && this.compareTime !== null && !kind.isWill && deduplicationId === 0;
-    if (!mayRepeat && this.newest.size === 0) return this.counting(call);
-    const key = `${topic!.tenant.name}\0${topic!.name}`;
-    const write = new Write(this, call, mayRepeat ? publication : null, key);
-    if (mayRepeat) this.newest.set(key, write);
-    else this.newest.delete(key);
-    return write;
+  /**
+   * Notes a write to the topic at [start, end), which follows all earlier ones. `mayRepeat` says that its publication stays
+   * unchanged until the reply. A ticket must be passed to `watch` or to `release`.
+   */
+  onSent(tenant: Tenant, bytes: Buffer, start: number, end: number, mayRepeat: boolean): Ticket | null {
+    const isWatched = mayRepeat && this.compareTime !== null;
+    if (!isWatched && this.newest.size === 0) return null;
+    const key = `${tenant.name}\0${bytes.toString('latin1', start, end)}`;
+    const ticket = isWatched ? new Ticket(key) : null;
+    if (ticket === null) this.newest.delete(key);
+    else this.newest.set(key, ticket);
+    return ticket;
   }
 
-  /** Like `watch`, for a message that is never sent again and that overtakes no watched one. */
-  counting(call: Call): Call {
-    return new Write(this, call, null, '');
+  /** Returns the call that takes the outcome of a write in place of `call`. Only a ticket needs the publication. */
+  watch(ticket: Ticket | null, publication: Publication | null, call: Call): Call {
+    return new Write(this, call, ticket, publication);
+  }
+
+  /** Ends a write, and returns whether it was the newest on its topic. */
+  release(ticket: Ticket | null): boolean {
+    return this.isNewest(ticket) && this.newest.delete(ticket!.key);
+  }
+
+  private isNewest(ticket: Ticket | null): boolean {
+    return ticket !== null && this.newest.get(ticket.key) === ticket;
   }
 
   /** Returns true if the write waits for a comparison. Otherwise it has ended. */
   onEnd(write: Write): boolean {
-    const isNewest = write.publication !== null && this.newest.get(write.key) === write;
-    if (write.overtaken !== OVERTAKEN.NO && isNewest) {
+    if (write.overtaken !== OVERTAKEN.NO && this.isNewest(write.ticket)) {
       this.waiting.push(write);
       this.compareIfDue();
       return true;
     }
-    if (isNewest) this.newest.delete(write.key);
+    this.release(write.ticket);
     this.count(write);
     return false;
   }
@@ -81,11 +102,9 @@ export class OvertakenWrites {
 
   onTimeCompared(steps: readonly TimeStep[]): void {
     for (const write of this.compared.splice(0)) {
-      const { publication, key, inner: call } = write;
-      const isNewest = this.newest.get(key) === write;
-      const lagMs = isNewest ? lagAt(publication!.publishedAtMs, steps) : 0;
-      if (isNewest) this.newest.delete(key);
-      if (lagMs > 0) this.send(publication!, new Write(this, call, null, key), lagMs);
+      const { publication, ticket, inner: call } = write;
+      const lagMs = this.release(ticket) ? lagAt(publication!.publishedAtMs, steps) : 0;
+      if (lagMs > 0) this.send(publication!, this.watch(null, null, call), lagMs);
       else {
         this.count(write);
         call.onReply(STATUS.OK, new ByteReader(NO_BYTES));
@@ -100,16 +119,16 @@ class Write implements Call {
   private readonly writes: OvertakenWrites;
   readonly inner: Call;
   /** Null if the message is not to be sent again. */
+  readonly ticket: Ticket | null;
   readonly publication: Publication | null;
-  readonly key: string;
   /** One of `OVERTAKEN`, as the reply has it. */
   overtaken: number = OVERTAKEN.NO;
 
-  constructor(writes: OvertakenWrites, call: Call, publication: Publication | null, key: string) {
+  constructor(writes: OvertakenWrites, call: Call, ticket: Ticket | null, publication: Publication | null) {
     this.writes = writes;
     this.inner = call;
     this.publication = publication;
-    this.key = key;
+    this.ticket = ticket;
   }
 
   onReply(status: Status, body: ByteReader): void {

@@ -1,46 +1,50 @@
-import { ByteReader, type ByteWriter } from '../../../common/base/bytes.js';
-import { OP, STATUS, type Status } from '../../../common/contract/contract.js';
-import { DROP_TEXTS } from '../../../common/contract/drops.js';
+import { ByteWriter } from '../../../common/base/bytes.js';
+import { OP } from '../../../common/contract/contract.js';
 import { type ConnectionStamp, isNewer } from '../../../common/contract/fence.js';
-import { Message, writeMessageIn } from '../../../common/contract/message.js';
+import { Message, writeMessageHead, writeMessageIn } from '../../../common/contract/message.js';
 import {
+  beginSetInBatch,
+  endSetInBatch,
   type RetainFence,
-  readExceededQuota,
-  readPartReplies,
   SET_BY,
   writeDeparture,
   writeRetain,
   writeRetainRest,
 } from '../../../common/contract/retain.js';
 import { matches } from '../../../common/topic/topic.js';
-import { forEachPacket, partOf, Slices } from '../message/batch.js';
+import { forEachPacket, Slices } from '../message/batch.js';
 import type { Drops } from '../message/drops.js';
-import { overQuota } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
 import type { Source } from '../message/source.js';
-import { quotaReached, type Tenant } from '../message/tenant.js';
-import { type Call, callback } from '../peers/caller.js';
-import type { StoreLoss } from '../peers/store-loss.js';
+import type { Tenant } from '../message/tenant.js';
+import type { Call } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
-import { AckCall, countRefusal } from './ack-call.js';
 import { OvertakenWrites } from './overtaken-writes.js';
+import { RetainCall, RetainRequest, type RetainSender, UnawaitedCall } from './retain-request.js';
 
 /** A status counts as stored late if its write has taken this long. */
 const LATE_MS = 1000;
 
-/** Sends the RETAIN_SET requests of a thread. */
-export class Retains {
-  /** The number of requests that were sent. */
+/**
+ * Sends the retained messages of a thread to the store. Ordinary ones join a RETAIN_BATCH that stays open until the end of the
+ * turn. Every other request to a store, and every reply, sends it first. Statuses, wills, topics below `$SYS/` and repeats
+ * each have a RETAIN_SET.
+ */
+export class Retains implements RetainSender {
+  /** The number of messages and batches that were sent, or are in the open request. */
   sentCount = 0;
   /** The steps that have retained their messages and not dispatched them yet. The next flush takes them. */
   readonly undispatched = new Set<{ onDispatched: (() => void) | null }>();
   readonly drops: Drops;
   readonly overtaken: OvertakenWrites;
-  private readonly router: Pick<Router, 'caller' | 'retainedPrefixes'>;
+  private readonly router: Pick<Router, 'caller' | 'retainedPrefixes' | 'threadFilters'>;
   private readonly clusterMs: () => number;
   private readonly onStoredLate: (status: Publication) => void;
   private readonly deviceTopics: readonly string[];
+  private readonly thread: { endTurn(): void };
   private readonly message = new Message();
+  private open: RetainRequest | null = null;
+  private readonly openBody = new ByteWriter(4096);
 
   constructor(
     router: Retains['router'],
@@ -48,7 +52,9 @@ export class Retains {
     clusterMs: () => number,
     onStoredLate: Retains['onStoredLate'],
     deviceTopics: readonly string[],
+    thread: Retains['thread'],
   ) {
+    this.thread = thread;
     this.deviceTopics = deviceTopics;
     this.router = router;
     this.drops = drops;
@@ -57,44 +63,60 @@ export class Retains {
     this.onStoredLate = onStoredLate;
   }
 
-  /** Retains a message, and counts the reply in `waits` if its source awaits it. */
+  /** Retains a message or a batch, and counts the reply in `waits` if its source awaits it. */
   set(publication: Publication, source: Source): void {
-    if (publication.count > 1) this.setBatch(publication, source);
-    else if (publication.qos > 0 || source.awaitsStoresAtQos0) {
-      publication.waits++;
-      new RetainCall(this, publication, source).send();
-    } else this.write(publication, this.overtaken.watch(publication, this.qos0CallOf(source), false), 0);
+    const { qos, count, stamp } = publication;
+    const joins = stamp === null && mayRepeat(publication) && !publication.topic!.isSys;
+    if (!joins && count > 1) return new Slices(publication).singly(one => this.set(one, source));
+    const isAwaited = qos > 0 || source.awaitsStoresAtQos0;
+    const call = isAwaited
+      ? new RetainCall(this, publication, source)
+      : new UnawaitedCall(this.drops, count, source);
+    if (isAwaited) publication.waits++;
+    if (joins) this.join(publication, call, isAwaited);
+    else this.send(publication, call, isAwaited);
   }
 
-  /**
-   * In a cluster, an unanswered write must be found by its topic (overtaken-writes.ts). A full disk refuses a whole request,
-   * but must not refuse a deletion. In both cases, each message has a request of its own.
-   */
-  private setBatch(batch: Publication, source: Source): void {
-    if (this.overtaken.compareTime !== null || hasDeletion(batch))
-      return new Slices(batch).singly(one => this.set(one, source));
-    if (batch.qos === 0) return this.sendBatch(batch, this.qos0BatchCallOf(batch.count, source));
-    batch.waits++;
-    new BatchCall(this, batch, source).send();
-  }
-
-  sendBatch(batch: Publication, call: Call): void {
-    const { caller, retainedPrefixes } = this.router;
-    const { buffer } = batch;
-    const { name, retainStore, account } = batch.topic!.tenant;
-    const head = batch.toMessageHead(this.message);
-    head.origin = batch.retainedOrigin;
-    const frame = caller.begin(OP.RETAIN_BATCH, call);
-    forEachPacket(batch, packet => {
-      retainedPrefixes?.add(name, buffer, packet.topicStart, packet.topicEnd);
-      const start = frame.u32(0).length;
-      writeMessageIn(frame.text(name), head, buffer, packet, 0);
-      writeRetainRest(frame, 0, account?.policy.quotas);
-      frame.bytes.writeUInt32LE(frame.length - start, start - 4);
-    });
-    caller.sendAhead(retainStore);
+  private join(publication: Publication, call: RetainRequest['inner'], isKept: boolean): void {
+    const { openBody: body, router } = this;
+    const { buffer, topicBytes } = publication;
+    if (this.open?.takes(publication, call) === false) this.sendOpen();
+    const request = (this.open ??= new RetainRequest(this, publication, call, router.caller.storeRequests));
+    const { name } = request.tenant;
+    const head = publication.toMessageHead(this.message);
+    head.origin = publication.retainedOrigin;
+    request.add(publication, call);
+    const endSet = (start: number, topic: Buffer, topicStart: number, topicEnd: number): void => {
+      writeRetainRest(body, 0, request.tenant.account?.policy.quotas);
+      endSetInBatch(body, start);
+      if (publication.payloadBytes > 0) router.retainedPrefixes?.add(name, topic, topicStart, topicEnd);
+      request.tickets.push(this.overtaken.onSent(request.tenant, topic, topicStart, topicEnd, isKept));
+    };
+    if (publication.count === 1) {
+      const start = beginSetInBatch(body);
+      writeMessageHead(body.text(name), head).blob(buffer, publication.payloadStart, publication.payloadEnd);
+      endSet(start, topicBytes, 0, topicBytes.length);
+    } else
+      forEachPacket(publication, packet => {
+        const start = beginSetInBatch(body);
+        writeMessageIn(body.text(name), head, buffer, packet, 0);
+        endSet(start, buffer, packet.topicStart, packet.topicEnd);
+      });
     this.sentCount++;
+    // These filters let another thread subscribe without asking this one. Its lookup must find the message (dispatcher.ts).
+    if (router.threadFilters !== null) return this.sendOpen();
+    router.caller.sendHeldRetained = this.sendOpen;
+    this.thread.endTurn();
   }
+
+  private readonly sendOpen = (): void => {
+    const { open, openBody } = this;
+    const { caller } = this.router;
+    this.open = caller.sendHeldRetained = null;
+    caller.begin(OP.RETAIN_BATCH, open).raw(openBody.bytes, 0, openBody.length);
+    openBody.reset();
+    caller.sendAhead(open!.tenant.retainStore);
+  };
 
   /** Call it when the store has accepted a message. */
   onStored(publication: Publication): void {
@@ -103,27 +125,13 @@ export class Retains {
       this.onStoredLate(publication);
   }
 
-  private qos0CallOf(source: Source): Call {
-    const onReply = (status: Status): void => {
-      if (status !== STATUS.OK) countRefusal(this.drops, status, source);
-    };
-    return callback(onReply, () => onReply(STATUS.UNAVAILABLE));
-  }
-
-  private qos0BatchCallOf(count: number, source: Source): Call {
-    const onReply = (status: Status, body: ByteReader): void => {
-      if (status !== STATUS.OK) return countRefusal(this.drops, status, source, count);
-      for (const { reply } of readPartReplies(body))
-        this.overtaken
-          .counting(this.qos0CallOf(source))
-          .onReply(reply[0] as Status, new ByteReader(reply, 1));
-    };
-    return callback(onReply, () => countRefusal(this.drops, STATUS.UNAVAILABLE, source, count));
-  }
-
-  /** The publication must stay unchanged until the reply. */
-  send(publication: Publication, call: Call): void {
-    this.write(publication, this.overtaken.watch(publication, call, true), 0);
+  /** Sends a RETAIN_SET. `isKept` says that the publication stays unchanged until the reply. */
+  send(publication: Publication, call: Call, isKept = true): void {
+    const { overtaken } = this;
+    const { topic, topicBytes } = publication;
+    const isWatched = isKept && mayRepeat(publication);
+    const ticket = overtaken.onSent(topic!.tenant, topicBytes, 0, topicBytes.length, isWatched);
+    this.write(publication, overtaken.watch(ticket, publication, call), 0);
   }
 
   /** `lagMs` is how far the node's time was behind when it dated the message. */
@@ -188,85 +196,7 @@ export class Retains {
   }
 }
 
-class RetainCall extends AckCall {
-  private readonly retains: Retains;
-
-  constructor(retains: Retains, publication: Publication, publisher: Source) {
-    super(retains.drops, publication, publisher);
-    this.retains = retains;
-  }
-
-  /** After LIMIT, the message is still delivered. Only a publisher with reason codes learns that it is not retained. */
-  override onReply(status: Status, body: ByteReader): void {
-    if (status === STATUS.OK) this.retains.onStored(this.publication);
-    if (status === STATUS.GONE) {
-      countRefusal(this.drops, status, this.publisher);
-      this.publisher.onSuperseded();
-      return this.publisher.settle(this.publication);
-    }
-    if (status === STATUS.LIMIT) {
-      this.countDrop(status);
-      const quota = readExceededQuota(body);
-      if (quota !== undefined) this.tenant.account?.countRefusal();
-      this.publication.refuse(overQuota(quota === undefined ? DROP_TEXTS.retain_limit : quotaReached(quota)));
-    }
-    super.onReply(status === STATUS.LIMIT ? STATUS.OK : status, body);
-  }
-
-  send(): void {
-    this.retains.send(this.publication, this);
-  }
-
-  /** The store may have accepted a newer value meanwhile, which this one must not replace. */
-  protected override repeat(): void {
-    this.retains.send(this.publisher.newestRetained(this.publication), this);
-  }
-}
-
-/** Awaits the reply to a RETAIN_BATCH. A message gets objects only if its own reply is more than a bare OK. */
-class BatchCall extends AckCall {
-  private readonly retains: Retains;
-
-  constructor(retains: Retains, batch: Publication, publisher: Source) {
-    super(retains.drops, batch, publisher);
-    this.retains = retains;
-  }
-
-  send(): void {
-    this.retains.sendBatch(this.publication, this);
-  }
-
-  override onReply(status: Status, body: ByteReader): void {
-    const { bytes, position, end } = body;
-    if (status !== STATUS.OK)
-      return this.forEachPart(call => call.onReply(status, new ByteReader(bytes, position, end)));
-    for (const { index, reply } of readPartReplies(body))
-      this.callOf(index).onReply(reply[0] as Status, new ByteReader(reply, 1));
-    this.publisher.settle(this.publication);
-  }
-
-  override onLost(reason: StoreLoss): void {
-    this.forEachPart(call => call.onLost(reason));
-  }
-
-  private forEachPart(answer: (call: Call) => void): void {
-    for (let index = 0; index < this.publication.count; index++) answer(this.callOf(index));
-    this.publisher.settle(this.publication);
-  }
-
-  private callOf(index: number): Call {
-    const { retains, publication: batch } = this;
-    const part = partOf(batch, index);
-    part.waits++;
-    batch.awaitSlice(part, index);
-    return retains.overtaken.watch(part, new RetainCall(retains, part, this.publisher), true);
-  }
-}
-
-function hasDeletion(batch: Publication): boolean {
-  let isFound = false;
-  forEachPacket(batch, ({ payloadStart, payloadEnd }) => {
-    isFound ||= payloadStart === payloadEnd;
-  });
-  return isFound;
+/** The order of wills follows from their connections, and a message with a deduplication id is set only once. */
+function mayRepeat({ kind, deduplicationId }: Publication): boolean {
+  return !kind.isWill && deduplicationId === 0;
 }

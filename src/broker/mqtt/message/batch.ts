@@ -9,8 +9,8 @@ import { copyOfName, type Topic } from './topic.js';
 
 /**
  * A batch is a sequence of adjacent PUBLISH packets that have the same receivers, the same QoS, the same
- * RETAIN flag and the same expiry interval. Their topics, other properties and payloads may differ, but none has DUP. A busy
- * publisher's input consists mostly of batches.
+ * RETAIN flag and the same expiry interval. Their topics, other properties and payloads may differ, but none has DUP. With
+ * RETAIN, either all or none are deletions, which a full disk must not refuse. A busy publisher's input consists mostly of batches.
  *
  * No packet of a batch has a topic alias, and an expiry is the first property, so that the forwarded properties are one range.
  * Other packets are rewritten into that form (rewritten-batch.ts).
@@ -67,6 +67,7 @@ export function extendBatch(
   if (nameBytes < 4) return;
   const packetIds = qos === 0 ? null : (batch.laterPacketIds ??= []);
   const fieldBytes = (qos > 0 ? 2 : 0) + (passIsV5 ? 1 : 0);
+  const isEmpty = batch.payloadBytes === 0;
   let at = batch.passEnd;
   let count = 1;
   let heads = 0;
@@ -87,6 +88,7 @@ export function extendBatch(
       payloadStart = rule !== null ? behindPlainProperties(buffer, at, body, end, expirySeconds) : 0;
       if (payloadStart === 0) break;
     }
+    if (isRetained && (payloadStart === end) !== isEmpty) break;
     if (topicEnd - body !== nameBytes || !sameWords(words, nameAt, body, nameBytes)) {
       if (rule === null || !rule.takesTopic(buffer, body + 2, topicEnd)) break;
       batch.isMixed = true;

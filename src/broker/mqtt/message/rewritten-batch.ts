@@ -46,6 +46,7 @@ export function rewriteBatch(
     const end = body + (isLong ? (buffer[at + 1]! & 0x7f) | (buffer[at + 2]! << 7) : buffer[at + 1]!);
     if (end > batchLimit || VIEW.read(5, buffer, at, body, end) !== null) break;
     if (VIEW.messageExpirySeconds !== batch.expirySeconds || !VIEW.hasDeclaredFormat) break;
+    if (batch.retain && (VIEW.payloadStart === end) !== (payloadBytes === 0)) break;
     const next = describe(VIEW, rule) ? append(used) : 0;
     if (next === 0) break;
     const { topicStart, topicEnd } = OUTGOING;

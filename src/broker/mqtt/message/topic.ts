@@ -80,6 +80,10 @@ export class Topic {
     return unknownStores.length === 0 || this.isUnstored || !unknownStores.includes(this.tenant.retainStore);
   }
 
+  get isSys(): boolean {
+    return this.topicBytes[0] === DOLLAR && this.name.startsWith('$SYS/');
+  }
+
   /** True if a shared group may take the topic's messages. */
   get mayHaveGroups(): boolean {
     return this.receivers.groups.length > 0 || !this.hasAllGroups;

@@ -64,7 +64,7 @@ interface Watch {
   readonly done: () => void;
 }
 
-/** The frequent frames whose order relative to an INBOX_INSERT of the same turn does not matter. */
+/** The frequent frames whose order relative to a held request of the same turn does not matter. */
 const MAY_OVERTAKE: ReadonlySet<Op> = new Set([
   OP.INBOX_PULL,
   OP.INBOX_ACKED,
@@ -74,12 +74,16 @@ const MAY_OVERTAKE: ReadonlySet<Op> = new Set([
   OP.SHARD_SHARED_PACKETS,
   OP.HOST_PUBLISH,
   OP.HOST_BATCH,
+  // Held retained messages precede the held insert, as they were dispatched.
+  OP.RETAIN_BATCH,
 ]);
 
 /** Requests to other threads and their replies (the layout is in contract/contract.ts). */
 export class Caller {
   /** Sends the INBOX_INSERT that its owner still holds open, and resets this field (dispatch/inserts.ts). */
   sendHeld: (() => void) | null = null;
+  /** The same for a RETAIN_BATCH (dispatch/retains.ts). It also precedes each reply, which may confirm a change of routes. */
+  sendHeldRetained: (() => void) | null = null;
   /** The number of running calls of `withoutRepeats`. */
   private repeatBlocks = 0;
   private readonly wire: Wire;
@@ -109,7 +113,7 @@ export class Caller {
   }
 
   get waitingCount(): number {
-    return this.waiting.size + (this.sendHeld === null ? 0 : 1);
+    return this.waiting.size + Number(this.sendHeld !== null) + Number(this.sendHeldRetained !== null);
   }
 
   /** Returns whether many frames wait for one of these threads. */
@@ -121,7 +125,7 @@ export class Caller {
   /** Starts a frame; the caller writes the body and then calls `send`. `call` is null when no reply is wanted. */
   begin(op: Op, call: Call | null): ByteWriter {
     assert(!this.open, 'one frame at a time');
-    if (this.sendHeld !== null && !MAY_OVERTAKE.has(op)) this.sendHeld();
+    if ((this.sendHeld ?? this.sendHeldRetained) !== null && !MAY_OVERTAKE.has(op)) this.sendAllHeld();
     this.open = true;
     this.call = call;
     this.op = op;
@@ -130,6 +134,11 @@ export class Caller {
       .reset()
       .u8(op)
       .u32(call === null ? 0 : this.lastId);
+  }
+
+  private sendAllHeld(): void {
+    this.sendHeldRetained?.();
+    this.sendHeld?.();
   }
 
   send(peer: number): void {
@@ -187,6 +196,7 @@ export class Caller {
   /** Starts a reply to the request `callId`. The caller writes the body and then calls `send`. */
   beginReply(callId: number, status: Status): ByteWriter {
     assert(!this.open, 'one frame at a time');
+    this.sendHeldRetained?.();
     this.open = true;
     this.call = null;
     return this.writer.reset().u8(OP.REPLY).u32(callId).u8(status);
@@ -229,7 +239,7 @@ export class Caller {
 
   /** Calls `done`, possibly at once, when the stores have answered the messages that are pending now. */
   whenStored(done: () => void): void {
-    this.sendHeld?.();
+    this.sendAllHeld();
     if (this.openMessages === 0) done();
     else this.watches = [...this.watches, { last: this.sentMessages, count: this.openMessages, done }];
   }
@@ -256,7 +266,7 @@ export class Caller {
 
   /** The calls that await a reply. */
   get pending(): Call[] {
-    this.sendHeld?.();
+    this.sendAllHeld();
     return this.waiting.all().map(({ call }) => call);
   }
 
@@ -268,7 +278,7 @@ export class Caller {
 
   /** Fails only the calls that `isLost` selects, such as those that a living peer had passed on to a lost backend. */
   giveUp(peer: number, isLost: (op: Op, call: Call) => boolean, reason: StoreLoss): void {
-    this.sendHeld?.();
+    this.sendAllHeld();
     const lost: Waiting[] = [];
     const { watches } = this;
     for (const waiting of this.waiting.all()) {

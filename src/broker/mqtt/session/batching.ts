@@ -145,7 +145,6 @@ function receiversTakeBatches(session: Session, publication: Publication): boole
   const topic = publication.topic!;
   const { router, dispatcher } = session;
   if (retain && session.isStatusTopic(topicBytes, 0, topicBytes.length)) return false;
-  if (retain && topic.mayHaveGroups && dispatcher.cluster !== null) return false;
   const { taps, gates, unknownGroups } = dispatcher;
   const { shards, liveShards, hosts, spans } = topic.receivers;
   if (expirySeconds === 0 || (expirySeconds > 0 && mayLeaveNode(session, topic, qos))) return false;

@@ -298,6 +298,11 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     return this.rangeQueues.map(({ boundary }) => boundary).filter(boundary => overlap(boundary, span));
   }
 
+  /** Returns the boundary of the range to which `forward` sends a key. */
+  boundaryAt(key: Uint8Array): Boundary {
+    return findAt(this.rangeQueues, key, boundaryOf)!.boundary;
+  }
+
   /**
    * Forwards a request to the range that contains `key`, unchanged or as encoded by `write`. The request is routed
    * again if that range splits or merges.

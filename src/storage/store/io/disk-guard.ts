@@ -2,7 +2,7 @@ import { performance } from 'node:perf_hooks';
 import { ByteReader, ByteWriter } from '../../../common/base/bytes.js';
 import { type CounterBlock, STORE_FULL } from '../../../common/base/metrics.js';
 import { DISK_FULL, OP, STATUS } from '../../../common/contract/contract.js';
-import { Message, readMessage } from '../../../common/contract/message.js';
+import { RetainReader } from '../../../common/contract/retain.js';
 import type { Mesh } from '../../../common/rings/mesh.js';
 import { JOURNAL_LIMITS } from '../../inbox/state/journal.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
@@ -35,7 +35,7 @@ export class DiskGuard {
   private freeSpaceBytes = 0;
   private receivedBytes = 0;
   private readonly reader = new ByteReader();
-  private readonly message = new Message();
+  private readonly set = new RetainReader();
   private readonly response = new ByteWriter(8);
 
   constructor(
@@ -113,9 +113,8 @@ export class DiskGuard {
   /** Returns true if a request would store a message. An empty retained message is a deletion and does not count. */
   private storesMessage(request: ByteReader): boolean {
     const op = request.u8();
-    if (op !== OP.RETAIN_SET) return op === OP.INBOX_INSERT || op === OP.RETAIN_BATCH;
+    if (op !== OP.RETAIN_SET && op !== OP.RETAIN_BATCH) return op === OP.INBOX_INSERT;
     request.u32();
-    request.text();
-    return readMessage(request, this.message).payload.length > 0;
+    return !(op === OP.RETAIN_SET ? this.set.over(request) : this.set.overFirst(request)).isDeletion;
   }
 }

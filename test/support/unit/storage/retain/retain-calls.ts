@@ -2,6 +2,8 @@ import { type ByteReader, type ByteWriter, NO_BYTES } from '../../../../../src/c
 import { OP, STATUS } from '../../../../../src/common/contract/contract.js';
 import type { Message } from '../../../../../src/common/contract/message.js';
 import {
+  beginSetInBatch,
+  endSetInBatch,
   readPageCount,
   readPageEnd,
   writeLookup,
@@ -18,6 +20,16 @@ export function setRequest(
   tenant = TENANT,
 ): (writer: ByteWriter) => void {
   return writer => writeRetain(writer, tenant, message(topic, payload, { retain: true, ...more }));
+}
+
+export function batchRequest(...requests: ((writer: ByteWriter) => void)[]): (writer: ByteWriter) => void {
+  return writer => {
+    for (const write of requests) {
+      const start = beginSetInBatch(writer);
+      write(writer);
+      endSetInBatch(writer, start);
+    }
+  };
 }
 
 export function set(store: StoreHarness, ...request: Parameters<typeof setRequest>): number {

@@ -1,7 +1,10 @@
 /** A retained message that meets one with a later time: from a node whose time lags, or after a delay in the broker. */
+import { generate } from 'mqtt-packet';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { DROP } from '../../../../../src/common/base/metrics.js';
+import { OP } from '../../../../../src/common/contract/contract.js';
 import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const RETAINED = { qos: 1, retain: true };
 const WILL = { topic: 'state', payload: 'offline', ...RETAINED };
@@ -65,6 +68,46 @@ it('never repeats a message behind a later one of its thread', () => {
   broker.pump();
   compare(LAG_MS + 100);
   expect(outcome().retained).toBe('third');
+});
+
+describe('a message of a batch', () => {
+  /** Sends the payloads in one read, each after a message on another topic. */
+  function sendBatch(client: TestClient, payloads: readonly string[], qos = 1): void {
+    const packets = payloads
+      .flatMap(payload => [
+        { topic: 'other', payload },
+        { topic: 'state', payload },
+      ])
+      .map((one, at) => generate({ cmd: 'publish', ...RETAINED, qos, messageId: at + 1, ...one }));
+    client.socket.send(Buffer.concat(packets));
+  }
+
+  function connect(): TestClient {
+    const client = broker.connect({ shard: 0, version: 4 });
+    for (const topic of ['other', 'state']) client.publish(topic, 'known');
+    return client;
+  }
+
+  it('is sent again only if it is the last on its topic', () => {
+    const client = connect();
+    sendBatch(client, ['second', 'third']);
+    broker.pump();
+    client.expectNothing();
+    compare(LAG_MS);
+    expect(client.socket.packets.splice(0).map(({ messageId }) => messageId)).toEqual([1, 2, 3, 4]);
+    expect([outcome(), broker.asked.get(OP.RETAIN_BATCH)]).toEqual([{ retained: 'third', counted: 1 }, 1]);
+  });
+
+  it.each([0, 1])("is not sent again behind another client's unanswered batch at QoS %i", qos => {
+    const [client, other] = [connect(), connect()];
+    sendBatch(client, ['second']);
+    broker.turn(1);
+    broker.wallMs += LAG_MS + 1;
+    sendBatch(other, ['third'], qos);
+    broker.pump();
+    compare(LAG_MS + 100);
+    expect(outcome()).toEqual({ retained: 'third', counted: 1 });
+  });
 });
 
 it('compares the time anew for a message that has lost after a comparison began', () => {

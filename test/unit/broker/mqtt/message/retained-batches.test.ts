@@ -1,9 +1,10 @@
-/** Batches of messages with RETAIN, when the store refuses one, or a subscriber comes in between. */
+/** Batches and shared requests of messages with RETAIN, when the store refuses one, or a subscriber comes in between. */
 
 import { generate } from 'mqtt-packet';
-import { afterEach, expect, it, vi } from 'vitest';
+import { afterEach, describe, expect, it, vi } from 'vitest';
 import { ByteWriter } from '../../../../../src/common/base/bytes.js';
 import { OP, STATUS } from '../../../../../src/common/contract/contract.js';
+import { forEachSet, RetainReader } from '../../../../../src/common/contract/retain.js';
 import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 
 let broker;
@@ -27,7 +28,7 @@ function open(brokerOptions, options = {}) {
 function send(publisher, ...texts) {
   const packets = texts.map(text => {
     const [name, payload] = text.split('=');
-    const messageId = 1 + Number(payload);
+    const messageId = payload === '' ? name.charCodeAt(0) : 1 + Number(payload);
     return generate({ cmd: 'publish', topic: `t/${name}`, qos: 1, retain: true, messageId, payload });
   });
   publisher.socket.send(Buffer.concat(packets));
@@ -46,6 +47,7 @@ it.each([false, true])(
     const { retain } = broker.store;
     const handle = vi.spyOn(retain, 'handle').mockReturnValueOnce().mockReturnValueOnce();
     send(publisher, 'a=1', 'b=2', 'a=3');
+    broker.pump();
     send(publisher, 'b=4', 'b=5');
     broker.pump();
     for (const [peer, , callId] of handle.mock.calls.slice(0, 2))
@@ -128,13 +130,87 @@ it('a message that is not retained is refused, also if its stored subscriber has
   expect(codesOf(publisher)).toEqual(['puback 16', 'puback 151']);
 });
 
-it('a batch with a deletion, which a full disk must not refuse, has a request for each message', () => {
-  const { publisher, sizes } = open();
-  send(publisher, 'a=1', 'b=2');
-  broker.pump();
-  send(publisher, 'a=', 'b=3');
-  broker.pump();
-  expect(sizes).toEqual([2, 2]);
-  expect([OP.RETAIN_BATCH, OP.RETAIN_SET].map(op => broker.asked.get(op))).toEqual([1, 2]);
-  expect(retained()).toEqual(['3']);
+/** Records the messages of each RETAIN_BATCH. */
+function watchRequests() {
+  const requests = [];
+  const { retain } = broker.store;
+  const handle = retain.handle.bind(retain);
+  vi.spyOn(retain, 'handle').mockImplementation((peer, op, callId, body) => {
+    const messages = [];
+    if (op === OP.RETAIN_BATCH) {
+      forEachSet(body, set => {
+        const { tenant, message } = new RetainReader().over(set);
+        messages.push(`${tenant === 'default' ? '' : tenant}${message.topic.subarray(2)}=${message.payload}`);
+      });
+      requests.push(messages.join(' '));
+    }
+    handle(peer, op, callId, body);
+  });
+  return requests;
+}
+
+it.each([false, true])(
+  'deletions, which a full disk must not refuse, have their own batches, with aliases: %s',
+  hasAlias => {
+    const { publisher, sizes } = open({}, { version: 5 });
+    const requests = watchRequests();
+    const packetOf = ([name, , payload = ''], at) => {
+      const properties = hasAlias ? { topicAlias: name.charCodeAt(0) - 96 } : {};
+      const packet = { cmd: 'publish', topic: `t/${name}`, qos: 1, retain: true, messageId: at + 1, payload };
+      return generate({ ...packet, properties }, { protocolVersion: 5 });
+    };
+    for (const texts of [['a=0'], ['b=0'], ['a=1', 'b=2', 'a=', 'b=', 'b=3', 'b=4']]) {
+      publisher.socket.send(Buffer.concat(texts.map(packetOf)));
+      broker.pump();
+    }
+    expect(sizes.slice(2)).toEqual([2, 2, 2]);
+    expect(requests.slice(2)).toEqual(['a=1 b=2', 'a= b=', 'b=3 b=4']);
+    expect(retained()).toEqual(['4']);
+  },
+);
+
+describe.each([
+  ['a standalone node', { shards: 1 }],
+  ['a cluster', { isInCluster: true }],
+])('the messages of one turn in %s', (_, options) => {
+  const authenticate = ({ userName = 'default' }) => ({ kind: 'accept', tenant: userName, user: '' });
+
+  it('share a request if they are alike, and keep their order', () => {
+    const { publisher } = open({ ...options, authenticator: { authenticate } });
+    const [other, foreign] = [broker.connect(), broker.connect({ username: 'x' })];
+    foreign.publish('t/a', 'known');
+    const requests = watchRequests();
+    send(publisher, 'a=1', 'b=2');
+    other.sendPublish('t/a', '3', { qos: 1, retain: true });
+    foreign.sendPublish('t/a', '4', { qos: 1, retain: true });
+    other.sendPublish('t/b', '5', { retain: true });
+    other.sendPublish('t/b', '6', { qos: 1, retain: true });
+    broker.pump();
+    expect(requests).toEqual(['a=1 b=2 a=3', 'xa=4', 'b=5', 'b=6']);
+    expect(retained()).toEqual(['3', '6']);
+  });
+
+  it('each get their own reason code', () => {
+    open({ ...options, limits: { retainedMessagesMax: 1 } });
+    broker.connect().subscribe('t/#');
+    const clients = [broker.connect(), broker.connect(), broker.connect()];
+    for (const topic of ['t/a', 't/b']) clients[0].publish(topic, 'known');
+    const requests = watchRequests();
+    for (const [at, client] of clients.entries())
+      client.sendPublish(`t/${'aba'[at]}`, `${at}`, { qos: 1, retain: true });
+    const { storeRequests } = broker.shards[0].io.workLimits;
+    expect(storeRequests.count, 'a quiet tenant waits for no more of them than of single requests').toBe(3);
+    broker.pump();
+    expect([requests, storeRequests.count]).toEqual([['a=0 b=1 a=2'], 0]);
+    expect(clients.map(codesOf)).toEqual([['puback 0'], ['puback 151'], ['puback 0']]);
+  });
+
+  it('precede a later status', () => {
+    const { publisher } = open(options);
+    const device = broker.connect({ will: { topic: 't/a', payload: 'offline', retain: true } });
+    send(publisher, 'a=1');
+    device.sendPublish('t/a', 'online', { qos: 1, retain: true });
+    broker.pump();
+    expect(retained()).toEqual(['online']);
+  });
 });

@@ -23,6 +23,7 @@ describe('a subscriber gets a retained message that waits outside the full ring 
     for (let left = count; left > 0; left--)
       flooder.sendPublish('flood', 'x'.repeat(payloadBytes), { retain: true });
     device.sendPublish('state', 'on', { retain: true });
+    broker.turn(1);
     expect(broker.mesh.mesh(1).congested).toBe(true);
     reader.sendSubscribe('state');
     // The publisher's thread confirms the route while the store is busy, and is then slower than the others.

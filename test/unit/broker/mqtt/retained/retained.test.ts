@@ -28,13 +28,24 @@ function keep(topic: string): void {
   broker.store.handle(1, frame.bytes, 0, frame.length);
 }
 
+function confirmRoutes(): void {
+  const frame = new ByteWriter().u8(OP.ROUTES_CHANGED).u32(0xffff);
+  broker.shards[0]!.onFrame(broker.matchPeer, frame.bytes, 0, frame.length);
+}
+
 describe('retained messages', () => {
-  it('can be read by the store before anything else of their turn leaves the thread', () => {
-    const publisher = open().connect();
+  it.each([
+    ['at once if other threads subscribe without asking', { shards: 2 }, () => undefined],
+    ['before a change of routes is confirmed', { isInCluster: true }, confirmRoutes],
+    ['before a lookup of their thread', {}, reader => reader.sendSubscribe('t')],
+  ])('can be read by the store %s', (_, options, go) => {
+    const [publisher, reader] = [open(options).connect(), broker.connect()];
+    reader.subscribe('t');
     publisher.publish('t', 'old', { retain: true });
     publisher.sendPublish('t', 'new', { retain: true });
+    go(reader);
     broker.turn(broker.storePeer);
-    expect(broker.asked.get(OP.RETAIN_SET)).toBe(2);
+    expect(broker.asked.get(OP.RETAIN_BATCH)).toBe(2);
   });
 
   it.each([1, 2])('keep their content when they drain a full ring, with %i mqtt threads', shards => {
@@ -45,17 +56,17 @@ describe('retained messages', () => {
     device.publish('state', 'off');
     flooder.publish('flood', 'x');
     // The fifth message does not fit into the ring, so the last one waits in the paused connection.
-    // Their expiries differ, so that they form no batch.
+    // They alternate between QoS 0 and 1, so that each has a request of its own.
     const flood = ['1', '2', '3', '4', '5', '6'].map(digit =>
       generate(
         {
           cmd: 'publish',
           topic: 'flood',
           payload: digit.repeat(845),
-          qos: 0,
+          qos: Number(digit) % 2,
+          messageId: Number(digit),
           retain: true,
           dup: false,
-          properties: { messageExpiryInterval: 100 * Number(digit) },
         },
         { protocolVersion: 5 },
       ),
@@ -65,7 +76,7 @@ describe('retained messages', () => {
     broker.turn(broker.storePeer);
     expect(device.publish('state', 'on', { qos: 1, retain: true })).toMatchObject({ reasonCode: 0 });
     expect(reader.payloads()).toEqual(['off', 'on']);
-    expect(broker.asked.get(OP.RETAIN_SET)).toBe(7);
+    expect(broker.asked.get(OP.RETAIN_BATCH)).toBe(7);
   });
 
   for (const qos of [0, 1, 2] as const) {

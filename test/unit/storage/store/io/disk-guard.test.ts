@@ -11,7 +11,7 @@ import {
   to,
 } from '../../../../support/unit/storage/inbox/inbox-calls.js';
 import { message } from '../../../../support/unit/storage/kv/store-harness.js';
-import { setRequest } from '../../../../support/unit/storage/retain/retain-calls.js';
+import { batchRequest, setRequest } from '../../../../support/unit/storage/retain/retain-calls.js';
 
 describe('a store whose disk is nearly full', () => {
   it('refuses new messages, admits other requests, and recovers when space is freed', () => {
@@ -31,12 +31,13 @@ describe('a store whose disk is nearly full', () => {
     const asked = () => [
       refuses(OP.INBOX_INSERT, insertRequest(message('t', 'x'))),
       refuses(OP.RETAIN_SET, setRequest('t', 'x')),
-      refuses(OP.RETAIN_BATCH, () => undefined),
+      refuses(OP.RETAIN_BATCH, batchRequest(setRequest('t', 'x'), setRequest('u', 'x'))),
+      refuses(OP.RETAIN_BATCH, batchRequest(setRequest('t', ''), setRequest('u', ''))),
       refuses(OP.RETAIN_SET, setRequest('t', '')),
       refuses(OP.INBOX_ATTACH, attachRequest({ clientId: 'c' })),
       refuses(OP.INBOX_SUBSCRIBE, subscribeRequest(1, to('t'))),
     ];
-    expect(asked()).toEqual([true, true, true, false, false, false]);
+    expect(asked()).toEqual([true, true, true, false, false, false, false]);
     expect(answers).toEqual(
       Array.from({ length: 3 }, () => [OP.REPLY, 7, 0, 0, 0, STATUS.UNAVAILABLE, DISK_FULL]),
     );
@@ -44,7 +45,7 @@ describe('a store whose disk is nearly full', () => {
     free = 2 ** 50;
     // The guard checks again at once, because the requests were large compared with the last free space.
     guard.check(0);
-    expect(asked()).toEqual([false, false, false, false, false, false]);
+    expect(asked()).toEqual([false, false, false, false, false, false, false]);
     expect(counters.values[STORE_FULL]).toBe(0);
     // A failed transaction outweighs the reported free space.
     guard.check(1);

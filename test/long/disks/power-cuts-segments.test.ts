@@ -145,12 +145,23 @@ async function writesIn(path: string): Promise<number> {
 }
 
 /** Returns the number of acknowledged writes that `count` power cuts lose together. Each moment gets a cut in turn. */
-async function lossOf(events: readonly DiskEvent[], count: number): Promise<number> {
+function lossOf(events: readonly DiskEvent[], count: number): Promise<number> {
   const random = randomFor('power cuts of a busy store');
   const moments = [...momentsOf(events).values()];
   const cuts = Array.from({ length: Math.max(count, moments.length) }, (_, at) =>
     random.pick(moments[at % moments.length]!),
   );
+  return lossAt(events, cuts);
+}
+
+/** Like `lossOf`, with one cut right after each commit of the data file. */
+function lossAfterCommits(events: readonly DiskEvent[]): Promise<number> {
+  const isCommit = (at: number) => nameOf(events[at]!) === 'synced write data.mdb';
+  return lossAt(events, [...momentsOf(events).values()].flat().filter(isCommit));
+}
+
+async function lossAt(events: readonly DiskEvent[], cuts: number[]): Promise<number> {
+  const random = randomFor('the disk after power cuts');
   const [disk, path] = [new CachedDisk(), recordings[0]!.afterCut];
   let [acknowledged, next, lost] = [0, 0, 0];
   for (const cut of cuts.sort((one, other) => one - other)) {
@@ -221,6 +232,17 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
       ['with', WITH_STEPS],
     ])('lacks only its newest writes with durability async, %s steps', async (_, edits) => {
       expect(await lossOf(await record('async', ...edits), cases(100))).toBeGreaterThan(0);
+    });
+
+    it('has a value of each key that a write-back leaves out, after each commit', async () => {
+      expect(await lossAfterCommits(await record('flush'))).toBe(0);
+      // With this durability the newest writes may be lost, but the database is still as one write has left it.
+      await lossAfterCommits(await record('async'));
+    });
+
+    it('is found damaged if the last step does not flush the keys that it leaves out', async () => {
+      const events = await record('async', engineEdit('if (isLast) this.flush();', ''));
+      await expect(lossAfterCommits(events)).rejects.toThrow(/wrong ones/);
     });
 
     it.each(FAULTS)('is found damaged if %s', async (_, edits, fault) => {

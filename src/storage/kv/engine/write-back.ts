@@ -4,6 +4,8 @@
  *
  * A step is bounded by its disk operations in the worst case: one for each *scattered* key, which may have a page to itself,
  * and one for each OPERATION_BYTES. Times only shrink it, because a rented volume is fast until its credit is used up.
+ *
+ * A step leaves out the keys that the next buffer has changed again, so busy keys rarely reach the data file.
  */
 import type { ChangeSink, WriteBuffer } from './write-buffer.js';
 
@@ -14,18 +16,22 @@ const OPERATION_BYTES = 16 * 1024; // @tiny 512 4096
 const STEP_KEYS = 8192;
 /** A commit of so few pages costs little more than any commit does. */
 const FREE_PAGES = 8; // @tiny 0 2
+/** Keys that are rewritten wait in the buffer until each has changed this often, or the buffer is full. */
+const CHANGES_PER_WRITE = 16;
 
 export class WriteBack {
   readonly buffer: WriteBuffer;
-  /** The slot of the first change that the data file lacks. */
+  private readonly isReplaced: (key: Uint8Array) => boolean;
+  /** The slot of the first change that no step has passed. */
   private slot = 0;
   private writtenKeys = 0;
 
-  constructor(buffer: WriteBuffer) {
+  constructor(buffer: WriteBuffer, isReplaced: WriteBack['isReplaced']) {
     this.buffer = buffer;
+    this.isReplaced = isReplaced;
   }
 
-  /** The share of the keys that the data file has. */
+  /** The share of the keys that the steps have passed. */
   get progress(): number {
     return this.writtenKeys / Math.max(1, this.buffer.keys);
   }
@@ -34,14 +40,21 @@ export class WriteBack {
   step(file: ChangeSink, share: number, commit: (isLast: boolean) => void): void {
     const { buffer } = this;
     const { index } = buffer;
-    let [end, keys, operations] = [this.slot, 0, 0];
-    while (end < index.end && keys < STEP_KEYS && operations < share * STEP_OPERATIONS) {
-      operations +=
-        (index.isConsecutive(end) ? 0 : 1) + buffer.sizeAt(index.positionAt(end)) / OPERATION_BYTES;
-      end = index.next(end);
+    let [end, keys, operations, followsWrite] = [this.slot, 0, 0, true];
+    for (
+      ;
+      end < index.end && keys < STEP_KEYS && operations < share * STEP_OPERATIONS;
+      end = index.next(end)
+    ) {
+      const isWritten = !this.isReplaced(buffer.keyAt(end));
+      if (isWritten) {
+        const sharesPage = followsWrite && index.isConsecutive(end);
+        operations += (sharesPage ? 0 : 1) + buffer.sizeAt(index.positionAt(end)) / OPERATION_BYTES;
+        buffer.applyTo(file, end, end + 1);
+      }
+      followsWrite = isWritten;
       keys++;
     }
-    buffer.applyTo(file, this.slot, end);
     commit(end === index.end);
     this.slot = end;
     this.writtenKeys += keys;
@@ -58,9 +71,14 @@ export function fitsOneStep(buffer: WriteBuffer, unloggedBytes = 0): boolean {
   return buffer.keys <= STEP_KEYS && hasScatteredAtMost(buffer, STEP_OPERATIONS - operations);
 }
 
-/** Returns true if the scattered keys of a buffer dirty hardly more than `pages`, so that waiting would save little. */
+/**
+ * Returns true if the scattered keys of a buffer dirty hardly more than `pages`, so that waiting would save little. Numbered
+ * topics look like the entries of a queue, but are likely to change again if they have been rewritten.
+ */
 export function isDense(buffer: WriteBuffer, pages: number): boolean {
-  return hasScatteredAtMost(buffer, pages + FREE_PAGES);
+  const { rewritten, keys, bytes, liveBytes } = buffer;
+  const isRewritten = rewritten > Math.max(FREE_PAGES, keys / 2) && bytes < CHANGES_PER_WRITE * liveBytes;
+  return !isRewritten && hasScatteredAtMost(buffer, pages + FREE_PAGES);
 }
 
 function hasScatteredAtMost({ index }: WriteBuffer, countMax: number): boolean {

@@ -27,6 +27,10 @@ export class WriteBuffer implements KvWriter {
   index: ChangeIndex;
   /** The size of the newest change of each key. */
   liveBytes = 0;
+  /** The number of keys that were put right after their values had been read from `below`. */
+  rewritten = 0;
+  /** The result of the search for the last key that `get` has found in `below`, until the next `put`. */
+  private lastReadBelow: number | undefined;
   private changes: ByteWriter;
   /** True if a snapshot may still read `changes`. */
   private isShared = false;
@@ -56,7 +60,15 @@ export class WriteBuffer implements KvWriter {
 
   get(key: Uint8Array): Uint8Array | undefined {
     const slot = this.index.search(key, 0, key.length);
-    return slot < 0 ? this.below.get(key) : this.valueAt(slot);
+    if (slot >= 0) return this.valueAt(slot);
+    const value = this.below.get(key);
+    this.lastReadBelow = value && slot;
+    return value;
+  }
+
+  /** Returns true if this buffer itself has a change of the key. */
+  hasChanged(key: Uint8Array): boolean {
+    return this.index.search(key, 0, key.length) >= 0;
   }
 
   scan(start: Uint8Array, end: Uint8Array, visit: EntryVisitor, reverse = false): void {
@@ -105,7 +117,10 @@ export class WriteBuffer implements KvWriter {
   }
 
   put(key: Uint8Array, value: Uint8Array): void {
-    const at = this.bytes;
+    const { bytes: at, lastReadBelow } = this;
+    if (lastReadBelow !== undefined && lastReadBelow === this.index.search(key, 0, key.length))
+      this.rewritten++;
+    this.lastReadBelow = undefined;
     this.changes.blob(key).blob(value);
     this.indexFrom(at);
   }
@@ -158,7 +173,7 @@ export class WriteBuffer implements KvWriter {
 
   private renewIndex(): void {
     this.index = new ChangeIndex(this.changes);
-    this.liveBytes = 0;
+    this.liveBytes = this.rewritten = 0;
     this.indexFrom(0);
   }
 
@@ -196,7 +211,7 @@ export class WriteBuffer implements KvWriter {
     }
   }
 
-  private keyAt(slot: number): Uint8Array {
+  keyAt(slot: number): Uint8Array {
     return this.reader.over(this.changes.bytes, this.index.positionAt(slot)).blob();
   }
 

@@ -7,13 +7,14 @@ import { RECORD_BYTES_MAX } from '../engine/redo-record.js';
 import type { LogMode } from '../engine/write-actions.js';
 import { fitsOneStep, WriteBack } from '../engine/write-back.js';
 import { WriteBuffer } from '../engine/write-buffer.js';
+import { compareKeys } from '../keys.js';
 import type { DataFile } from './data-file.js';
 import { type DiskTimer, suitsDirectWrites } from './direct-writer.js';
 import { readIfPresent } from './disk.js';
 import { decodeFormat, type Extent, encodeFormat, FORMAT, type Format, KEY_FORMAT } from './format.js';
 import { type LogSource, replayLog } from './log-replay.js';
 import { LogReserve } from './log-reserve.js';
-import { LogSegments } from './log-segments.js';
+import { LogSegments, SHORT_LIVED } from './log-segments.js';
 import { logFileOf, logFilesIn, RedoLog } from './redo-log.js';
 
 /** The size of each file of the log. */
@@ -46,6 +47,7 @@ export type BufferAction = 'commit' | 'keep' | 'freeze';
  * - A buffer is frozen only between writes, and when its records are flushed. A step thus writes nothing that a crash could undo.
  * - A write-back makes extents obsolete only if the next buffer has begun in another segment. A buffer thus has no pointer
  *   into a segment that a replay does not read.
+ * - A write-back leaves out keys that the next buffer has changed. That buffer's records are thus flushed before any extent is dropped.
  * - Every commit is flushed before the log is overwritten, with either durability.
  * - The format record names the log before its first record is written, and until its last one is committed. A missing
  *   file is thus an error, and older releases refuse the database.
@@ -233,6 +235,7 @@ export class LoggedFile {
     return this.attempt(() => {
       this.file.begin();
       this.writeBack!.step(this.file, share, isLast => {
+        if (isLast) this.flush();
         this.commitFormat(log, log.extent, this.closed!.slice(isLast ? this.frozenExtents : 0));
         if (isLast) this.endWriteBack();
       });
@@ -240,7 +243,10 @@ export class LoggedFile {
   }
 
   private freeze(extents: number): void {
-    this.writeBack = new WriteBack(this.buffer);
+    // The data file must not keep an outdated pointer into a segment, or an outdated format record.
+    const isReplaced = (key: Uint8Array) =>
+      compareKeys(key, SHORT_LIVED.end) >= 0 && this.buffer.hasChanged(key);
+    this.writeBack = new WriteBack(this.buffer, isReplaced);
     this.frozenExtents = extents;
     this.buffer = new WriteBuffer(this.buffer, this.capacityBytes, this.unusedBuffer);
     this.unusedBuffer = undefined;

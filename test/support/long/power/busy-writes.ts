@@ -25,6 +25,8 @@ export function changesOf(number: number): [key: Buffer, value?: Buffer | undefi
       Buffer.from(`device ${random.below(600)} state`),
       random.chance(0.8) ? value(100) : undefined,
     ]);
+  // These keys often change again during their write-back, which then leaves them out.
+  changes.push([Buffer.from(`zone ${random.below(24)} state`), random.chance(0.8) ? value(100) : undefined]);
   // This value is too large for one record. It takes fragments, or LMDB commits before or after the others.
   if (random.chance(0.1))
     changes.splice(random.below(3), 0, [Buffer.from('large'), value(random.pick([70_000, 250_000]))]);

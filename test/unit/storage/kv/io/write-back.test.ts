@@ -64,6 +64,7 @@ function report(engine: LmdbEngine, writes: number, devices = 100, fleet = 5000)
   const work = (writer: KvWriter) => {
     for (let left = devices; left > 0; left--) {
       const [key, state] = [`device/${(++reports * 7919) % fleet}/state`, `<${reports}>`.padEnd(1024)];
+      writer.get(Buffer.from(key));
       writer.put(Buffer.from(key), Buffer.from(state));
       states.set(key, state);
     }
@@ -140,6 +141,28 @@ describe('a write-back', () => {
     snapshot.close();
     await engine.close();
     expect([logOf(), await dataFileOf('live')]).toEqual([[], { format: 2, keys: states.size }]);
+  });
+
+  it.each(['device/N/state', 'device/N'])('rarely writes busy keys such as %s', async pattern => {
+    const engine = open('live', { memoryBytes: 2 ** 29 });
+    const rewrite = (first: number) => (writer: KvWriter) => {
+      for (let device = first; device < first + 100; device++) {
+        const [key, state] = [pattern.replace('N', `${1000 + device}`), `<${++reports}>`.padEnd(1024)];
+        writer.get(Buffer.from(key));
+        writer.put(Buffer.from(key), Buffer.from(state));
+        states.set(key, state);
+      }
+    };
+    const round = () => {
+      for (let first = 0; first < 2200; first += 100) engine.writeUnflushed(rewrite(first));
+    };
+    round();
+    const put = vi.spyOn(DataFile.prototype, 'put');
+    for (let left = 10; left > 0; left--) round();
+    // Two buffers have been written back, and each had all keys.
+    expect(put.mock.calls.length).toBeLessThan(0.8 * 2 * 2200);
+    kill();
+    for (const reader of [engine, open('killed')]) expectStates(reader);
   });
 
   it('is not needed by a small store, which thus creates no segments', () => {

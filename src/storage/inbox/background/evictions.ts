@@ -47,12 +47,12 @@ type Pause = { untilMs: number };
 /** Each `yield` waits for a step that has units left. */
 type Work = Generator<undefined, void, DueStep>;
 
-/** One search ends at most this many sessions, which bounds its memory. */
+/** One search ranks at most this many sessions, which bounds its memory. */
 const EVICTED_MAX = 8192; // @tiny 2 8
 const EVICTED_PER_COMMAND = 20; // @tiny 1 2
 /** The work of reading or ending a session. That makes garbage for each filter, of which short memory can take little. */
 const unitsOf = (kind: ShortageKind): number => (kind === 'memory' ? 64 : 8);
-/** Memory cannot wait for a longer search, so that ends as soon as it has found enough. */
+/** Memory cannot wait for a longer search, so from then on sessions end as they are found. */
 const MEMORY_SEARCH_MS = 1000;
 /** After an eviction, the measurements of all threads and nodes need this long to show what it has freed. */
 const SETTLE_MS = 3000;
@@ -118,23 +118,26 @@ export class Evictions {
     const { monotonicMs } = this.context;
     const largest: Candidate[] = [];
     const trim = () => largest.sort(byRank).splice(EVICTED_MAX);
-    let [visited, total] = [0, 0];
+    let [visited, total, freed] = [0, 0, 0];
+    const takeLargest = () => {
+      trim();
+      const last = largest.findIndex(({ amount }) => (freed += amount) >= wanted);
+      return largest.splice(0).slice(0, last < 0 ? undefined : last + 1);
+    };
     for (const session of this.sessionsOf(only)) {
       const { tenant, clientId, detachedAtMs } = session;
       const amount = this.isAbandoned(session) ? this.amountOf(session, kind) : 0;
       visited++;
       total += amount;
       if (amount > 0 && largest.push({ tenant, clientId, detachedAtMs, amount }) > 2 * EVICTED_MAX) trim();
-      if (kind === 'memory' && total >= wanted && monotonicMs() >= beganMs + MEMORY_SEARCH_MS) break;
-      (yield).left -= unitsOf(kind);
+      (yield).left -= amount > 0 ? unitsOf(kind) : 1;
+      if (freed === 0 && pause.untilMs > beganMs) return;
+      const isLate = kind === 'memory' && total >= amountMin && monotonicMs() >= beganMs + MEMORY_SEARCH_MS;
+      if (isLate && largest.length >= EVICTED_PER_COMMAND) yield* this.end(kind, takeLargest());
+      if (freed >= wanted) return;
     }
-    if (pause.untilMs > beganMs) return;
     pause.untilMs = monotonicMs() + SETTLE_MS + (total < amountMin ? visited * PAUSE_MS_PER_SESSION : 0);
-    if (total < amountMin) return;
-    trim();
-    let freed = 0;
-    const last = largest.findIndex(({ amount }) => (freed += amount) >= wanted);
-    yield* this.end(kind, last < 0 ? largest : largest.slice(0, last + 1));
+    if (total >= amountMin) yield* this.end(kind, takeLargest());
   }
 
   private *end(kind: ShortageKind, all: readonly Client[]): Work {
@@ -159,7 +162,6 @@ export class Evictions {
       for (const tenant of tenants) {
         const clients = this.keys.ofKind(tenant, KIND.CLIENTS);
         if (placements.isMovedOut(tenant) || !overlap(clients, range)) continue;
-        // The walk copies the oldest messages of each queue, which a node that is short of memory can ill afford.
         const totals = tally.isExact ? tally.byTenant.get(tenant) : undefined;
         if (totals !== undefined && totals.attached === totals.sessions) continue;
         for (const [clientId, record] of recordsByClient(engine, intersection(clients, range)))

@@ -1,12 +1,11 @@
 import { readUtf8 } from '../../../common/base/short-text.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf, kindAt, prefixEnd } from '../../kv/keys.js';
-import { type Boundary, onlyKey } from '../../kv/kv.js';
+import { type Boundary, contains } from '../../kv/kv.js';
 import { DATA, KIND, NUMBER_BYTES } from '../format/keys.js';
 
 /** After stepping over this many queued messages, a seek is cheaper than further steps. */
 const STEPS_MAX = 4;
-const PAGE_RECORDS = 64;
 
 /**
  * Visits the per-client entries in `span`, skipping queued and delayed messages, until `visit` returns false. `at` is the offset of
@@ -42,17 +41,19 @@ export function clientOf(key: Uint8Array, at: number): string {
   return readUtf8(key, kindAt(key) + 1, at - 1);
 }
 
-/** Yields the client id and a copy of the record of each session in the span. */
-export function* recordsByClient(reader: KvReader, { start, end }: Boundary) {
-  for (let from = start; ;) {
-    const page: (readonly [clientId: string, record: Uint8Array])[] = [];
-    walkClients(reader, { start: from, end }, (key, at, value) => {
-      if (key[at] !== KIND.SESSION || page.push([clientOf(key, at), copyOf(value)]) < PAGE_RECORDS)
-        return true;
-      from = onlyKey(key).end;
+/** Yields the client id and a copy of the record of each session in the span. It seeks past filters and messages. */
+export function* recordsByClient(reader: KvReader, span: Boundary) {
+  const clientAt = kindAt(span.start) + 1;
+  for (let from = span.start; ;) {
+    let key: Uint8Array | undefined;
+    reader.scan(from, span.end, first => {
+      key = copyOf(first.subarray(0, first.indexOf(0, clientAt) + 2));
+      key[key.length - 1] = KIND.SESSION;
       return false;
     });
-    yield* page;
-    if (page.length < PAGE_RECORDS) return;
+    if (key === undefined) return;
+    from = prefixEnd(key.subarray(0, -1));
+    const record = contains(span, key) ? reader.get(key) : undefined;
+    if (record !== undefined) yield [clientOf(key, key.length - 1), copyOf(record)] as const;
   }
 }

@@ -12,6 +12,7 @@ import { WILL, writeDetach } from '../../../../src/common/contract/inbox.js';
 import { ABANDONED_MS, type Shortage } from '../../../../src/common/contract/shortages.js';
 import { acceptAll } from '../../../../src/common/plugin/plugin.js';
 import { diskBytesOf } from '../../../../src/storage/inbox/state/backlog-capacity.js';
+import { SESSION_BYTES } from '../../../../src/storage/inbox/state/session-memory.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
 import { ROOM_VERSION } from '../../../../src/storage/kv/migrate/old-rules.js';
 import { Broker } from '../../../support/unit/broker/mqtt/harness.js';
@@ -433,6 +434,25 @@ describe('on one node', () => {
       broker.advance(1000);
       expect(remaining(['device'])).toEqual([]);
     });
+  });
+
+  it('a slow search for memory ends sessions before it has found all that it wants, and no more than those', () => {
+    broker = new Broker();
+    const clientIds = Array.from({ length: 400 }, (_, n) => `page-${n}`);
+    for (const clientId of clientIds) resume(clientId).cut();
+    wait(ABANDONED_MS);
+    const { inbox, journal } = broker.store;
+    const { readSession } = journal;
+    const leftAtReads: number[] = [];
+    journal.readSession = (...record) => {
+      broker.monotonicMs += 30;
+      leftAtReads.push(inbox.memory.count);
+      return readSession.apply(journal, record);
+    };
+    inbox.relieve({ kind: 'memory', amount: 300 * SESSION_BYTES, amountMin: SESSION_BYTES });
+    broker.advance(20_000);
+    expect(leftAtReads[100]).toBeLessThan(400);
+    expect(inbox.memory.count).toBe(100);
   });
 
   it('a disk that a younger session has filled ends no abandoned session with a few commands', () => {

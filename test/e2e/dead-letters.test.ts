@@ -258,16 +258,40 @@ it('keeps the messages in memory through reloads', LONG, async () => {
 });
 
 it('drops bad messages whose dead letters have no room, once the target has stored another', async () => {
-  const site = await new Site().start({ hook: {} }, { limits: { deadLetterBytesMax: 4_000 } });
+  const site = await new Site().start(
+    { hook: { topics: [{ filter: '+' }] } },
+    { limits: { deadLetterBytesMax: 4_000 } },
+  );
   await site.publish(numbered(5, 1_000));
   await site.sees('bridges', { items: [{ backlog: { messages: 2 }, out: { dropped: { dead_letter: 3 } } }] });
   site.server.statusOf = records => (records.some(({ payload }) => payload.length > 100) ? 422 : 200);
-  await site.publish(['good']);
+  await site.device.publish('y', 'good', { qos: 1 });
   await site.sees('bridges', {
     items: [{ backlog: { messages: 0 }, out: { forwarded: 1, dropped: { dead_letter: 3, refused: 2 } } }],
   });
   await site.measures(/^shoalmq_drops_total\{reason="queue_full".* 2$/m);
   await site.finds('wrong', /bridge hook .* are dropped/);
+
+  // A message with a 502 is not dropped, and the operator can skip it once its dead letter has room.
+  const skip = (name = 'hook') => site.run('bridges', 'skip', name);
+  expect((await skip()).stderr).toContain('no message waits');
+  expect((await skip('other')).stderr).toContain('there is no bridge');
+  site.server.statusOf = records => (records.some(({ payload }) => payload.length > 100) ? 502 : 200);
+  await site.publish([...numbered(1, 1_000), 'next']);
+  const { findings } = await site.finds('wrong', /holds back the topic x.*502/);
+  expect(JSON.stringify(findings)).toContain('shoalmq bridges skip hook');
+  expect(await skip()).toMatchObject({
+    code: 1,
+    stderr: expect.stringContaining('dead-letters delete hook'),
+  });
+  const bound = await site.api.newKey('bound', 'administrator', 'default');
+  expect(await bound.status('POST /api/v1/bridges/hook/skip')).toBe(403);
+  await site.run('dead-letters', 'delete', 'hook', '--yes');
+  expect((await skip()).stdout).toBe('moved a message on x to the dead letters of hook\n');
+  expect(await site.payloadsAt('hook', 2)).toEqual(['good', 'next']);
+  await site.sees('dead-letters/messages?source=hook', {
+    items: [{ reason: expect.stringContaining('operator') }],
+  });
 });
 
 it(
@@ -285,10 +309,9 @@ it(
     await site.finds('wrong', /bridge hook .* hold up its backlog/);
     await site.sees(session, { expirySeconds: 0xffff_ffff });
     site.status = 200;
+    expect(await site.payloadsAt('hook', 2)).toEqual(numbered(5, 1_000).slice(3));
     await site.api.send(RESEND, { source: 'hook' });
-    await site.sees('dead-letters', { items: [{ messages: 2 }] });
-    await site.api.send(RESEND, { source: 'hook' });
-    expect(await site.payloadsAt('hook', 5)).toEqual(numbered(5, 1_000));
+    expect((await site.payloadsAt('hook', 5)).sort()).toEqual(numbered(5, 1_000));
     site.status = 422;
     await site.publish(numbered(1, 5_000));
     await site.sees('dead-letters', { items: [{ messages: 1, isFull: true }] });

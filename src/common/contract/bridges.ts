@@ -70,6 +70,7 @@ export interface BridgeStatus {
   readonly subscribedAtMs?: number | undefined;
   /** The age of a sink's oldest message, while rejected records make it fall behind. */
   readonly rejectionLagMs?: number | undefined;
+  readonly stuck?: Stuck | undefined;
   /** The edge nodes whose data a sink writes without names or types, and the first of them by name. */
   readonly missingBirths?: { readonly count: number; readonly edgeNodes: readonly string[] } | undefined;
   /** The version of MQTT. A sink has none. */
@@ -85,6 +86,18 @@ export interface BridgeStatus {
     | undefined;
   readonly in: FlowCounts;
   readonly out: FlowCounts;
+}
+
+/** The oldest message that keeps failing although its target has not called it bad. Its topic waits behind it. */
+export interface Stuck {
+  readonly topic: string;
+  readonly reason: string;
+}
+
+/** The outcome of an operator's request to skip a message. After `interrupted`, the dead letter may exist or not. */
+export interface Skipped {
+  readonly topic: string;
+  readonly result: 'kept' | 'no-room' | 'interrupted';
 }
 
 /** One item of `GET /api/v1/bridges`. */

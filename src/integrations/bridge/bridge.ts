@@ -11,8 +11,7 @@
  * | stored-qos0.ts | lets messages at QoS 0 wait in the queue |
  * | taps.ts | what the threads of the publishers must know of a bridge |
  * | letters.ts | the dead letters of a bridge, and their return to its queue |
- * | suspects.ts | finds a message on which a broker closes the connection |
- * | bad-topics.ts | remembers the topics that a broker does not take |
+ * | suspects.ts, held-topics.ts, hold-times.ts | find a topic on which a broker fails, hold it back, and give its messages up |
  * | retained-sync.ts, replay.ts, crossings.ts, retained-scan.ts, sync-record.ts | the retained messages after an outage |
  * | io/retained-reader.ts | reads this broker's retained messages |
  * | io/broker-test.ts | tests settings before they are stored |
@@ -28,7 +27,8 @@
  * Invariants
  * - A message is acknowledged to its source only after its target has acknowledged it, or its dead letter is stored. The
  *   exceptions are counted as drops: see `Flow.drop` and `Flow.onRefused`.
- * - No message stops a flow while its target accepts others, and neither flow waits for the other or for a SUBACK of the other broker.
+ * - A failing topic is held back while the others pass, until its messages fill the source's window.
+ * - Neither flow waits for the other, or for a SUBACK of the other broker.
  * - The local session is opened first and stays open while the other broker is away, so it does not expire.
  * - The local client id is unique in the cluster and its session needs a majority. A node that was replaced, or is cut
  *   off, therefore cannot keep taking the remote session from its successor.
@@ -49,6 +49,7 @@ import {
   type BridgeStatus,
   NO_LOCAL_SESSION,
   noFlowCounts,
+  type Skipped,
   shownUrl,
 } from '../../common/contract/bridges.js';
 import type { Message as StoredMessage } from '../../common/contract/message.js';
@@ -63,7 +64,7 @@ import {
   type StreamHandler,
 } from '../connector/client.js';
 import type { Direction } from '../connector/connector.js';
-import type { OnNoRoom } from '../connector/letter-writer.js';
+import type { IfNoRoom, LetterResult } from '../connector/letter-writer.js';
 import {
   type ConnectRequest,
   encodePublish,
@@ -72,7 +73,6 @@ import {
   PACKET_BYTES_MAX,
 } from '../connector/packets.js';
 import { PROBLEM_LENGTH_MAX, Reporter } from '../connector/reporter.js';
-import { BadTopics } from './bad-topics.js';
 import { Flow, type FlowContext, type Target } from './flow.js';
 import { forecastOf } from './forecast.js';
 import { letterOf, withResentDirection } from './letters.js';
@@ -98,8 +98,13 @@ export interface BridgeOptions {
   readonly readRetained: ReadRetained;
   /** Returns whether the node is still reading the records, which may pause the bridge. */
   isReadingRecords(): boolean;
-  /** Calls `done`, possibly at once, when the dead letter is stored or dropped. */
-  keepLetter(letter: StoredMessage, reason: string, done: () => void, onNoRoom: OnNoRoom): void;
+  /** Calls `done`, possibly at once, with the fate of the dead letter. */
+  keepLetter(
+    letter: StoredMessage,
+    reason: string,
+    done: (result: LetterResult) => void,
+    ifNoRoom: IfNoRoom,
+  ): void;
   /** Abandons the dead letters that are not stored yet, because the brokers will send their messages again. */
   forgetLetters(): void;
   onStateChanged(): void;
@@ -194,7 +199,15 @@ export class Bridge {
       clientId,
       in: contexts.in.counts,
       out: contexts.out.counts,
+      stuck: this.local?.flow.stuck ?? this.remote?.flow.stuck,
     };
+  }
+
+  /** Makes a dead letter of the stuck message, or else of the oldest outgoing one. Returns undefined if there is none. */
+  skip(): Promise<Skipped> | undefined {
+    const flows = [this.local?.flow, this.remote?.flow];
+    this.backoff.reset();
+    return (flows.find(flow => flow?.stuck !== undefined) ?? flows[0])?.skip();
   }
 
   /** Says what the bridge would do with an outgoing message that it got now. */
@@ -544,25 +557,22 @@ export class Bridge {
       counts.dropped[reason]++;
       this.reporter.logDrop(direction, reason, topic, detail);
     };
-    const keep: FlowContext['keep'] = (message, reason, done, onNoRoom) => {
+    const keep: FlowContext['keep'] = (message, reason, done, ifNoRoom) => {
       const hasLocalTopic = direction === 'out' || message.origin === 'letter';
       const topic = hasLocalTopic ? message.topic : topics.map(message.topic)!.topic;
       const retain = message.wasRetained ? 1 : message.retain;
       const letter = letterOf(this.options.name, direction, { ...message, topic, retain }, clock.clusterMs());
-      this.options.keepLetter(letter, reason, done, onNoRoom);
+      this.options.keepLetter(letter, reason, done, ifNoRoom);
     };
     const retained = this.retained[direction];
-    const badTopics = new BadTopics(clock);
-    const suspects = new Suspects(clock, badTopics);
     return {
       direction,
       clock,
       topics,
       counts,
-      badTopics,
-      suspects,
+      suspects: new Suspects(clock),
       retained,
-      waitsWhenFull: this.settings.whenFull === 'wait',
+      ifBadHasNoRoom: this.settings.whenFull === 'wait' ? 'wait' : 'drop',
       unreleased: new Set(),
       orphans: new Set(),
       onDropped,

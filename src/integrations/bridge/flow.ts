@@ -1,13 +1,14 @@
 import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../../broker/codec/codec.js';
 import type { ClusterClock } from '../../common/base/env.js';
 import { Fifo } from '../../common/base/fifo.js';
-import type { BridgeDrop, FlowCounts } from '../../common/contract/bridges.js';
+import type { BridgeDrop, FlowCounts, Skipped, Stuck } from '../../common/contract/bridges.js';
 import type { Client, Loss } from '../connector/client.js';
-import type { Direction } from '../connector/connector.js';
-import type { OnNoRoom } from '../connector/letter-writer.js';
+import { type Direction, SKIP_REASON } from '../connector/connector.js';
+import type { IfNoRoom, LetterResult } from '../connector/letter-writer.js';
 import { type Connack, encodeAck, encodePublish, type Message, reasonText } from '../connector/packets.js';
-import type { BadTopics } from './bad-topics.js';
-import { isSentOnce, type Suspects } from './suspects.js';
+import { PROBLEM_LENGTH_MAX } from '../connector/reporter.js';
+import { canWait, HeldTopics, topicKeyOf } from './held-topics.js';
+import type { Suspects } from './suspects.js';
 import { type Mapping, OWN_TOPIC, type TopicMap } from './topic-map.js';
 
 /** `outdated` passes a message on without its retain flag, and `wait` holds the flow until the next `pump`. */
@@ -29,18 +30,17 @@ export interface FlowContext {
   readonly clock: ClusterClock;
   readonly topics: TopicMap;
   readonly counts: FlowCounts;
-  readonly badTopics: BadTopics;
   readonly suspects: Suspects;
   readonly retained: RetainedWatcher;
-  /** True if no message is dropped because its dead letter has no room. */
-  readonly waitsWhenFull: boolean;
+  /** The fate of a message whose data is bad, if its dead letter has no room. All other messages wait. */
+  readonly ifBadHasNoRoom: 'drop' | 'wait';
   /** The packet ids of the QoS 2 messages that were passed on and are not completed. */
   readonly unreleased: Set<number>;
   /** The ids that the target may hold and the source will not release. The target would take a new message with one for a repetition. */
   readonly orphans: Set<number>;
   onDropped(reason: BridgeDrop, topic: Buffer, detail?: string): void;
-  /** Makes a dead letter. Calls `done`, possibly at once, when it is stored or dropped, unless the connections end first. */
-  keep(message: Message, reason: string, done: () => void, onNoRoom: OnNoRoom): void;
+  /** Makes a dead letter. Calls `done`, possibly at once, unless the connections end first. */
+  keep(message: Message, reason: string, done: (result: LetterResult) => void, ifNoRoom: IfNoRoom): void;
   /** Gives an incoming dead letter, which has come through the outgoing queue, to the incoming flow. */
   turnBack(letter: Message): void;
 }
@@ -75,9 +75,18 @@ const OWN_IDS = 1_024;
 
 const LETTER_REASONS: Partial<Record<BridgeDrop, string>> = {
   too_large: "the message exceeds the other broker's maximum packet size, or the bridge's packetBytesMax",
-  poison: 'the broker closes the connection when it receives the message',
+  poison: 'the broker closes the connection when it receives a message of this topic',
   unmapped: "no entry of the bridge's topics maps the topic",
 };
+
+/** These refusals say that the data is bad. */
+const DATA_ERRORS: readonly number[] = [REASON.topicNameInvalid, REASON.payloadFormatInvalid];
+/** These say nothing about the message, so it is sent again. */
+const FAILURES: readonly number[] = [
+  REASON.unspecifiedError,
+  REASON.implementationSpecificError,
+  REASON.packetIdentifierInUse,
+];
 
 const costOf = ({ topic, properties, payload }: Message) =>
   MESSAGE_BYTES + topic.length + properties.length + payload.length;
@@ -95,6 +104,8 @@ export class Flow {
   /** Undefined until both connections are ready. */
   target: Target | undefined;
   private readonly waiting = new Fifo<Message>();
+  private readonly held = new HeldTopics();
+  /** The bytes of the waiting and the held messages. */
   waitingBytes = 0;
   /** The messages that the target has not finished, by packet id. An id has null from the target's PUBREC on. */
   private readonly inflight = new Map<number, Sent | null>();
@@ -102,8 +113,8 @@ export class Flow {
   private inflightBytes = 0;
   /** The messages whose dead letters are being stored. */
   private readonly keeping = new Set<Message>();
-  /** The kept message that has failed its trials. The next one waits, because it may end the connection too. */
-  private keptPoison: Message | undefined;
+  /** Set while a message keeps its place until its dead letter turns out to have room. Nothing is sent meanwhile. */
+  private onLetterTried: ((result: Skipped['result']) => void) | undefined;
   /** The QoS 0 messages whose arrival matters, because they are retained or `Suspects` follows them. */
   private readonly unconfirmed = new Fifo<Sent>();
   private unconfirmedBytes = 0;
@@ -129,6 +140,28 @@ export class Flow {
 
   get isStarted(): boolean {
     return this.target !== undefined;
+  }
+
+  get stuck(): Stuck | undefined {
+    const { oldest } = this;
+    const reason = oldest && this.context.suspects.reasonOf(oldest);
+    return reason === undefined
+      ? undefined
+      : { topic: oldest!.topic.toString('utf8', 0, PROBLEM_LENGTH_MAX), reason };
+  }
+
+  private get oldest(): Message | undefined {
+    const sent = this.inflight.values().flatMap(one => (one === null ? [] : [one.message]));
+    return this.held.oldest ?? sent.find(isQueued) ?? this.waiting.toArray().find(isQueued);
+  }
+
+  /** Makes a dead letter of the oldest message at an operator's request. Returns undefined if there is none. */
+  skip(): Promise<Skipped> | undefined {
+    const { oldest } = this;
+    if (oldest === undefined) return undefined;
+    const topic = oldest.topic.toString();
+    if (this.onLetterTried !== undefined) return Promise.resolve({ topic, result: 'interrupted' });
+    return new Promise(resolve => this.tryLetter(oldest, SKIP_REASON, result => resolve({ topic, result })));
   }
 
   /** Returns whether a new message would have to wait although the flow is started. */
@@ -205,33 +238,45 @@ export class Flow {
     } else if (sent) {
       const { message } = sent;
       this.inflightBytes -= costOf(message);
-      // A refused message must not be sent again [MQTT-4.4.0-2].
       const isRefused = reasonCode >= 0x80;
       if (!isRefused) this.count(message);
-      if (!isRefused && message.origin !== 'state') context.badTopics.onAccepted(message);
       if (type === PUBREC && !isRefused) {
         inflight.set(packetId, null);
         source.send(encodeAck(PUBREC, packetId));
       } else {
         inflight.delete(packetId);
         context.unreleased.delete(packetId);
-        if (isRefused) this.onRefused(message, reasonCode, isExplained);
+        if (isRefused) this.onRefused(sent, reasonCode, isExplained);
         else this.finish(message);
       }
-      this.confirm(sent);
+      if (!isRefused) this.confirm(sent, true);
     }
     this.pump();
   }
 
-  private onRefused(message: Message, reasonCode: number, isExplained: boolean): void {
-    const reason = reasonText(reasonCode);
-    // Unless this broker names a quota, it has counted a drop at a full queue, and its other subscribers have the message.
-    const isDelivered =
-      this.context.direction === 'in' && reasonCode === REASON.quotaExceeded && !isExplained;
-    if (isQueued(message) && !isDelivered)
-      return this.keep(message, `the broker refuses the message: ${reason}`);
-    this.context.onDropped('refused', message.topic, reason);
-    this.finish(message);
+  /** A refusal ends the delivery [MQTT-4.4.0-2], so a message that is held goes out as a new one. */
+  private onRefused(sent: Sent, reasonCode: number, isExplained: boolean): void {
+    const { context } = this;
+    const { message } = sent;
+    const reason = `the broker refuses the message: ${reasonText(reasonCode)}`;
+    // Unless ShoalMQ names a quota, it has counted a drop at a full queue, and its other subscribers have the message.
+    const isQuota = reasonCode === REASON.quotaExceeded;
+    const isFailure = FAILURES.includes(reasonCode) || (isQuota && isExplained);
+    if (isFailure && context.direction === 'out' && isQueued(message)) {
+      context.suspects.onRefused(message, reason);
+      return this.hold(message, true);
+    }
+    if (!isQueued(message) || (context.direction === 'in' && isQuota && !isExplained)) {
+      context.onDropped('refused', message.topic, reasonText(reasonCode));
+      this.finish(message);
+    } else this.keep(message, reason, DATA_ERRORS.includes(reasonCode) ? context.ifBadHasNoRoom : 'wait');
+    this.confirm(sent, false);
+  }
+
+  private hold(message: Message, wasSent: boolean): void {
+    this.held.add(message, wasSent);
+    this.waitingBytes += costOf(message);
+    this.context.suspects.onHeld(message);
   }
 
   /** Handles the target's PINGRESP, which confirms the QoS 0 messages before its ping. */
@@ -240,7 +285,7 @@ export class Flow {
     while (unconfirmed.length > 0 && unconfirmed.at(0)!.pings < target!.client.keepAlive.responded) {
       const sent = unconfirmed.shift()!;
       this.unconfirmedBytes -= costOf(sent.message);
-      this.confirm(sent);
+      this.confirm(sent, true);
     }
     this.pump();
   }
@@ -249,21 +294,23 @@ export class Flow {
     if (this.target === undefined) return;
     const { suspects, retained } = this.context;
     suspects.tick();
+    this.waiting.prepend(this.held.release(first => !suspects.blocks(first) && !this.hasInFlight(first)));
     this.pump();
     const isImpatient = retained.isImpatient || suspects.followsQos0;
     if (this.unconfirmed.length > 0 && isImpatient) this.pingUnlessPinged();
   }
 
   /** Notes that the target's connection is lost. Returns the message that has failed a trial thereby, if any. */
-  onTargetLost({ mayBeAboutMessage = false }: Loss): Message | undefined {
+  onTargetLost({ reason, mayBeAboutMessage = false }: Loss): Message | undefined {
     const unconfirmed = this.allSent().map(({ message }) => message);
-    return this.context.suspects.onLost(mayBeAboutMessage && this.isStarted, unconfirmed);
+    return this.context.suspects.onLost(reason, mayBeAboutMessage && this.isStarted, unconfirmed);
   }
 
   /** Ends the flow. The source sends the QoS 1 and 2 messages again, and the waiting QoS 0 messages are lost. */
   close(): void {
     const { context } = this;
     this.keeping.clear();
+    this.endLetterTrial('interrupted');
     for (const { message, watched } of this.allSent())
       if (watched !== undefined) context.retained.onSettled(message, watched, false);
     for (const { qos, origin, topic } of this.waiting.takeAll())
@@ -275,14 +322,15 @@ export class Flow {
     const { target, waiting, inflight, context } = this;
     if (target === undefined) return;
     for (let message = waiting.at(0); message !== undefined; message = waiting.at(0)) {
-      if (context.orphans.size > 0 || context.suspects.isInTrial || this.keptPoison !== undefined) return;
+      if (context.orphans.size > 0 || context.suspects.isInTrial || this.onLetterTried !== undefined) return;
       if (target.client.stream.pendingBytes > PENDING_BYTES_MAX) return;
       if (this.unconfirmedBytes > WAITING_BYTES_MAX) return this.pingUnlessPinged();
       if (message.qos > 0 && this.isWindowFull) return;
       const other = message.packetId === 0 ? undefined : inflight.get(message.packetId);
       if (other?.message.origin !== undefined) return;
       // Some brokers of MQTT 3.1.1 repeat a message within a connection.
-      if (other === undefined && !this.isKeeping(message) && !this.handle(message, target)) return;
+      const isNew = other === undefined && !this.isKeeping(message) && !this.held.repeats(message);
+      if (isNew && !this.handle(message, target)) return;
       waiting.shift();
       this.waitingBytes -= costOf(message);
     }
@@ -290,18 +338,21 @@ export class Flow {
 
   /** Acknowledges a message to the source without passing it on. It becomes a dead letter, or is counted as dropped. */
   drop(reason: BridgeDrop, message: Message, detail?: string): void {
-    const { context, target } = this;
-    if (this.needsLetter(reason, message)) {
-      if (context.suspects.hasFailedTrials(message)) this.keptPoison = message;
-      this.keep(message, LETTER_REASONS[reason]!);
-    } else {
+    const { context } = this;
+    if (this.needsLetter(reason, message))
+      this.keep(message, LETTER_REASONS[reason]!, reason === 'unmapped' ? 'wait' : context.ifBadHasNoRoom);
+    else {
       context.onDropped(reason, message.topic, detail);
       this.finish(message);
     }
-    // An earlier connection may have brought the message to the target, unless the target closes on it.
-    const { qos, dup, packetId } = message;
-    if (qos < 2 || dup === 0 || packetId === 0) return;
-    if (reason === 'poison' || (target?.qosMax ?? 2) < 2) return void context.unreleased.delete(packetId);
+    if (message.dup === 1) this.releaseId(message);
+  }
+
+  /** Frees the packet id of a QoS 2 message that is given up, and that the target may have got. */
+  private releaseId({ qos, packetId }: Message): void {
+    const { context, target } = this;
+    if (qos < 2 || packetId === 0) return;
+    if ((target?.qosMax ?? 2) < 2) return void context.unreleased.delete(packetId);
     context.orphans.add(packetId);
     target?.client.send(encodeAck(PUBREL, packetId));
   }
@@ -316,38 +367,62 @@ export class Flow {
     return direction === 'out' && (message.resent !== undefined || !topics.selects(message.topic));
   }
 
-  /**
-   * Acknowledges a message to the source when its dead letter is stored. If that has no room, the message is dropped once
-   * the target has shown that it accepts others, unless the bridge has `whenFull: wait`.
-   */
-  private keep(message: Message, reason: string): void {
+  /** Acknowledges a message to the source when its dead letter is stored or dropped. */
+  private keep(message: Message, reason: string, ifNoRoom: 'drop' | 'wait'): void {
     const { keeping, context } = this;
-    const acceptsOthers = context.badTopics.onGivenUp(message);
     keeping.add(message);
     this.inflightBytes += costOf(message);
-    let drop: BridgeDrop = 'dead_letter';
     let isLater = false;
-    const release = () => {
-      if (this.keptPoison === message) this.keptPoison = undefined;
-      if (isLater) this.pump();
-    };
-    const done = () => {
+    const done = (result: LetterResult) => {
       if (!keeping.delete(message)) return;
       this.inflightBytes -= costOf(message);
-      context.onDropped(drop, message.topic, reason);
-      if (message.resent !== undefined) context.suspects.forget(message);
+      context.onDropped(result === 'kept' ? 'dead_letter' : 'refused', message.topic, reason);
       this.finish(message);
-      release();
+      if (isLater) this.pump();
     };
-    context.keep(message, reason, done, () => {
-      if (!context.waitsWhenFull && acceptsOthers()) {
-        drop = 'refused';
-        return 'drop';
-      }
-      if (keeping.has(message)) release();
-      return 'wait';
-    });
+    context.keep(message, reason, done, ifNoRoom);
     isLater = true;
+  }
+
+  /** Makes a dead letter if that has room. The message keeps its place until then. The next `tick` goes on. */
+  private tryLetter(message: Message, reason: string, onEnd: (result: Skipped['result']) => void): void {
+    const { context } = this;
+    const done = (result: LetterResult) => {
+      if (this.onLetterTried !== onEnd) return;
+      if (result === 'kept') {
+        context.onDropped('dead_letter', message.topic, reason);
+        this.remove(message);
+      }
+      const isReplayed = context.direction === 'in' && message.retain === 1;
+      context.suspects.onTriedLetter(message, result === 'kept', isReplayed);
+      this.endLetterTrial(result === 'kept' ? result : 'no-room');
+    };
+    this.onLetterTried = onEnd;
+    context.keep(message, reason, done, 'return');
+  }
+
+  private endLetterTrial(result: Skipped['result']): void {
+    this.onLetterTried?.(result);
+    this.onLetterTried = undefined;
+  }
+
+  /** Acknowledges a message wherever it is, unless the target has finished it meanwhile. */
+  private remove(message: Message): void {
+    const { context, waiting, inflight } = this;
+    const all = [...this.held.release(() => true), ...waiting.takeAll()];
+    waiting.prepend(all.filter(other => other !== message));
+    const [packetId] = inflight.entries().find(([, sent]) => sent?.message === message) ?? [];
+    if (packetId !== undefined) {
+      inflight.delete(packetId);
+      this.inflightBytes -= costOf(message);
+    } else if (waiting.length < all.length) this.waitingBytes -= costOf(message);
+    else return;
+    this.finish(message);
+    if (message.dup === 1 || packetId !== undefined) this.releaseId(message);
+    // A pass would otherwise send the retained message again.
+    const mapping = message.retain === 1 && context.topics.map(message.topic);
+    if (mapping && context.retained.judge(message, mapping) === 'pass')
+      context.retained.onSettled(message, mapping, true);
   }
 
   private isKeeping({ packetId }: Message): boolean {
@@ -374,6 +449,11 @@ export class Flow {
     if (message.resent === 'in' && direction === 'out') this.turnBack(message);
     else if (mapping === OWN_TOPIC) this.finish(message);
     else if (mapping === null) this.drop('unmapped', message);
+    else if (this.held.has(message)) this.hold(message, false);
+    else if (suspects.isOverdue(message)) {
+      this.tryLetter(message, suspects.reasonOf(message)!, () => undefined);
+      return false;
+    } else if (suspects.blocks(message) && canWait(message)) this.hold(message, false);
     else if (suspects.mustWait(message, this.hasUnacknowledged)) return false;
     else {
       const verdict = message.retain === 1 && !isState ? retained.judge(message, mapping) : undefined;
@@ -386,11 +466,16 @@ export class Flow {
 
   private readonly hasUnacknowledged = (): boolean => [...this.inflight.values()].some(sent => sent !== null);
 
+  private hasInFlight(ofTopic: Message): boolean {
+    const key = topicKeyOf(ofTopic);
+    return this.inflight.values().some(sent => sent !== null && topicKeyOf(sent.message) === key);
+  }
+
   private forward(message: Message, mapping: Mapping, verdict: Verdict | undefined, target: Target): void {
     const watched = verdict === 'pass' ? mapping : undefined;
     const sent: Sent = { message, watched, pings: target.client.keepAlive.sent };
     const used = verdict === 'outdated' ? { ...mapping, keepsRetain: false } : mapping;
-    const obstacle = this.context.suspects.isPoison(message) ? 'poison' : this.send(sent, used, target);
+    const obstacle = this.context.suspects.blocks(message) ? 'poison' : this.send(sent, used, target);
     if (obstacle === undefined) return;
     this.drop(obstacle, message);
     if (watched !== undefined) this.context.retained.onSettled(message, watched, true);
@@ -435,7 +520,7 @@ export class Flow {
     this.count(message);
     this.finish(message);
     const { isInTrial, followsQos0 } = context.suspects;
-    if (message.retain === 0 && !isInTrial && !(followsQos0 && isSentOnce(message))) return undefined;
+    if (message.retain === 0 && !isInTrial && !(followsQos0 && !canWait(message))) return undefined;
     this.unconfirmed.push(sent);
     this.unconfirmedBytes += costOf(message);
     if (isInTrial) client.keepAlive.ping();
@@ -448,8 +533,8 @@ export class Flow {
     if (keepAlive.responded === keepAlive.sent) keepAlive.ping();
   }
 
-  private confirm({ message, watched }: Sent): void {
-    this.context.suspects.onConfirmed(message);
+  private confirm({ message, watched }: Sent, isStored: boolean): void {
+    this.context.suspects.onConfirmed(message, isStored && message.origin !== 'state');
     if (watched !== undefined) this.context.retained.onSettled(message, watched, true);
   }
 

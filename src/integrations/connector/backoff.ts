@@ -30,9 +30,9 @@ export class Backoff {
     this.connectedAtMs = this.env.clock.monotonicMs();
   }
 
-  /** Makes the wait after the next failure the shortest one. */
+  /** Ends the present wait, and makes the next one the shortest. */
   reset(): void {
-    this.failures = 0;
+    this.failures = this.dueMs = 0;
   }
 
   /** Begins a wait. Its random part keeps many bridges from returning at once. */

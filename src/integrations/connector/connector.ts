@@ -24,5 +24,10 @@ export type Direction = 'in' | 'out';
 
 export const SEE_BRIDGES = '"shoalmq bridges" shows the state of the bridge.';
 
+/** Unless the target calls a message bad, it is given up only after failing this long while the target stores other topics. */
+export const GIVE_UP_MS = 15 * 60_000;
+
+export const SKIP_REASON = 'an operator has skipped the message';
+
 /** The `seq` of a message that is in no queue, so that only memory has it. */
 export const NOT_STORED = 0;

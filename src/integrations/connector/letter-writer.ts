@@ -7,17 +7,17 @@ import { RENEW_SECONDS } from '../../common/contract/dead-letters.js';
 import type { Message } from '../../common/contract/message.js';
 import { queueEntryBytes } from '../../common/contract/queue-entry.js';
 
-/** Called each time that a letter has found no room. A dropped letter is done too. */
-export type OnNoRoom = () => 'drop' | 'wait';
+/** The fate of a letter that has no room. With `return`, its source keeps the message and goes on trying it. */
+export type IfNoRoom = 'drop' | 'wait' | 'return';
+export type LetterResult = 'kept' | 'dropped' | 'returned';
 
 export interface Letter {
   readonly message: Message;
   readonly id: readonly number[];
   /** True if the source's queue has the message until `done` is called. */
   readonly isStored: boolean;
-  /** Without it, the letter waits. */
-  readonly onNoRoom?: OnNoRoom | undefined;
-  done(): void;
+  readonly ifNoRoom: IfNoRoom;
+  done(result: LetterResult): void;
 }
 
 export interface LetterWriterOptions {
@@ -43,12 +43,12 @@ const BATCH_LETTERS_MAX = 256;
 const BATCH_BYTES_MAX = 1024 * 1024;
 /** A session can lose its limits in a move, so it counts as full only this long after they were set. */
 const LIMITS_TRUSTED_MS = 1_000;
-/** A sink without a stored queue must work without a store, so its letters are dropped after this many failures in a row. */
-const UNSTORED_FAILURES_MAX = 5;
+/** A sink without a stored queue must work without a store, so its letters wait for this many failures in a row at most. */
+const FAILURES_MAX = 5;
 
 /**
- * A letter never replaces another. Without room, it waits until its source gives it up. The waiting letters are bounded by
- * their source, which counts each as held until it is done.
+ * A letter never replaces another. The waiting letters are bounded by their source, which counts each as held until it is
+ * done.
  */
 export class LetterWriter {
   private readonly options: LetterWriterOptions;
@@ -86,7 +86,7 @@ export class LetterWriter {
       if (problem === undefined) continue;
       // The session may have been ended, or may have lost its limits in a move.
       this.renewed = undefined;
-      if (this.failures >= UNSTORED_FAILURES_MAX) this.dropUnstored();
+      if (this.isFull || this.failures >= FAILURES_MAX) this.endWaits();
       await this.options.pause();
     }
     this.isRunning = false;
@@ -105,13 +105,13 @@ export class LetterWriter {
     for (const [at, letter] of letters.entries()) {
       const result = results[at]!;
       if (!batch.has(letter)) continue;
-      if (isQueued(result)) this.finish(letter);
+      if (isQueued(result)) this.finish(letter, 'kept');
       else if (result !== 'full') problem = result;
       else if (!isDue && ageMs >= LIMITS_TRUSTED_MS) this.renewed = undefined;
-      else if (letter.onNoRoom?.() !== 'drop') problem ??= result;
+      else if (letter.ifNoRoom !== 'drop') problem ??= result;
       else {
         options.onDroppedForRoom();
-        this.finish(letter);
+        this.finish(letter, 'dropped');
       }
     }
     this.waiting.prepend([...batch]);
@@ -119,9 +119,9 @@ export class LetterWriter {
     return problem;
   }
 
-  private finish(letter: Letter): void {
+  private finish(letter: Letter, result: LetterResult): void {
     this.batch.delete(letter);
-    letter.done();
+    letter.done(result);
   }
 
   private async renew(): Promise<boolean> {
@@ -149,12 +149,13 @@ export class LetterWriter {
     return [...batch];
   }
 
-  private dropUnstored(): void {
+  private endWaits(): void {
     for (const letter of this.waiting.takeAll()) {
-      if (letter.isStored) this.waiting.push(letter);
+      if (letter.ifNoRoom === 'return') letter.done('returned');
+      else if (letter.isStored || this.isFull) this.waiting.push(letter);
       else {
         this.options.onDropped();
-        letter.done();
+        letter.done('dropped');
       }
     }
   }

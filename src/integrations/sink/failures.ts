@@ -1,20 +1,23 @@
-/** Decides what a sink does after a batch that was not stored: it pauses, sends smaller batches, or gives a message up. */
+/** Decides what a sink does after a batch that was not stored: it pauses, sends smaller batches, or asks triage.ts. */
 
 import type { BridgeSettings } from '../../broker/config/bridges.js';
 import type { ClusterEnv } from '../../common/base/env.js';
 import type { Fifo } from '../../common/base/fifo.js';
+import type { Stuck } from '../../common/contract/bridges.js';
 import { Backoff } from '../connector/backoff.js';
+import type { IfNoRoom } from '../connector/letter-writer.js';
+import { PROBLEM_LENGTH_MAX } from '../connector/reporter.js';
 import { BatchLimits } from './batch-limits.js';
-import type { Failure, Problem, Rejection } from './outcome.js';
+import type { Failure, Rejection } from './outcome.js';
 import { RejectionTime } from './rejection-time.js';
-import { type Candidate, type ErrorKind, LONE_MS, Triage } from './triage.js';
+import { type Candidate, Triage } from './triage.js';
 
 export interface Attempted extends Candidate {
   readonly bytes: number;
   /** The number of times that the target has rejected the message alone. */
   attempts: number;
-  /** The number of messages that the target had stored when this one first failed alone. */
-  storedBefore: number | undefined;
+  /** The last outcome that it has had alone. */
+  problem: Rejection | Failure | undefined;
 }
 
 export interface FailuresOptions<Item> {
@@ -23,10 +26,10 @@ export interface FailuresOptions<Item> {
   readonly env: ClusterEnv;
   /** The messages that are yet to be written, oldest first. */
   readonly waiting: Fifo<Item>;
-  storedCount(): number;
-  /** Returns false if the message's session has lost its connection meanwhile. */
+  /** Returns false if the message is done, or its session has lost its connection meanwhile. */
   isCurrent(item: Item): boolean;
-  giveUp(item: Item, reason: string): void;
+  /** Calls `onGone`, possibly at once, unless the message stays because its dead letter has no room. */
+  giveUp(item: Item, reason: string, ifNoRoom: IfNoRoom, onGone: () => void): void;
   /** Called when `problem` or `hasProgressed` may have changed. */
   onChanged(): void;
 }
@@ -36,14 +39,12 @@ export class Failures<Item extends Attempted> {
   readonly triage: Triage<Item>;
   readonly rejectionTime: RejectionTime;
   /** The reason for the last pause, until the sink makes progress again. */
-  problem: Problem | undefined;
+  problem: Rejection | Failure | undefined;
   hasProgressed = false;
   /** True after a pause, until the next write. */
   reconnects = false;
   private readonly options: FailuresOptions<Item>;
   private readonly backoff: Backoff;
-  /** The end of the triage's wait for a further message, or 0. */
-  private loneDueMs = 0;
   private urlIndex = 0;
 
   constructor(options: FailuresOptions<Item>) {
@@ -51,7 +52,7 @@ export class Failures<Item extends Attempted> {
     this.options = options;
     this.backoff = new Backoff(settings, env);
     this.limits = new BatchLimits(settings, env.clock);
-    this.triage = new Triage(waiting, env.clock);
+    this.triage = new Triage(waiting, new Backoff(settings, env), env.clock);
     this.rejectionTime = new RejectionTime(env.clock);
   }
 
@@ -65,87 +66,98 @@ export class Failures<Item extends Attempted> {
 
   /** True while the sink must write one batch at a time, and without lingering. */
   get isRecovering(): boolean {
-    return this.isFailing || this.limits.isBisecting || this.triage.hasSuspects;
+    return this.isFailing || this.limits.isBisecting || this.triage.isHolding;
   }
 
-  /** True if further messages could show that the target works. After a mere failure, one of them is enough. */
+  /** True if messages of further topics could pass, or could show that the target works. */
   get needsMessages(): boolean {
-    return this.triage.needsMessage || (this.triage.hasRejected && this.isFailing);
+    const { waiting, settings } = this.options;
+    return this.triage.isHolding && waiting.length < settings.batchMessagesMax;
   }
 
-  /** False during a pause, and while a rejected message waits for another to be compared with. */
+  /** False during a pause. */
   get mayWrite(): boolean {
-    return this.backoff.isDue && this.options.env.clock.monotonicMs() >= this.loneDueMs;
+    return this.backoff.isDue;
   }
 
-  /** Takes the next batch from the waiting messages. It has the size that the failures allow, and a suspect goes alone. */
+  /** A bad message is not reported unless it stays, because it takes three requests at most. */
+  get stuck(): Stuck | undefined {
+    const item = this.triage.oldest;
+    if (item?.problem === undefined || (isDataError(item.problem) && item.failures <= 3)) return undefined;
+    return {
+      topic: item.publication.topicBytes.toString('utf8', 0, PROBLEM_LENGTH_MAX),
+      reason: item.problem.reason.slice(0, PROBLEM_LENGTH_MAX),
+    };
+  }
+
+  /** Takes the next batch from the waiting messages. It has the size that the failures allow. */
   takeBatch(): { readonly batch: Item[]; readonly bytes: number } {
     const { waiting } = this.options;
-    const { triage, limits } = this;
-    const { messages: messagesMax, bytes: bytesMax } = limits;
+    const { messages: messagesMax, bytes: bytesMax } = this.limits;
     const batch: Item[] = [];
     let bytes = 0;
     while (waiting.length > 0 && batch.length < messagesMax) {
       if (bytes > 0 && bytes + waiting.at(0)!.bytes > bytesMax) break;
-      if (bytes > 0 && (triage.isSuspect(batch[0]!) || triage.isSuspect(waiting.at(0)!))) break;
       bytes += waiting.at(0)!.bytes;
       batch.push(waiting.shift()!);
+      this.triage.skim();
     }
     return { batch, bytes };
   }
 
-  /** Ends the wait for a further message, and returns whether there was one. */
-  endLoneWait(): boolean {
-    const wasWaiting = this.loneDueMs !== 0;
-    this.loneDueMs = 0;
-    return wasWaiting;
-  }
-
-  /** Returns whether the target has stored another message since this one began to fail. */
-  hasStoredSince({ storedBefore = 0 }: Item): boolean {
-    return this.options.storedCount() > storedBefore;
-  }
-
   onStored(batch: readonly Item[], tookMs: number): void {
+    if (batch.length === 0 && this.triage.isHolding) return;
     this.limits.onStored(batch.length, tookMs);
-    this.triage.onStored(batch);
+    if (batch.length > 0) this.triage.onStored(batch[0]!);
+    if (batch.length > 0 && this.problem !== undefined && isDataError(this.problem)) this.backoff.reset();
     this.onProgress();
   }
 
-  /** The items are the part of the batch that was not stored, and are waiting again. */
+  /** The items are the part of the batch that was not stored, and are waiting or held again. */
   onProblem(items: readonly Item[], bytes: number, tookMs: number, outcome: Rejection | Failure): void {
     if (outcome.kind === 'rejected') this.rejectionTime.add(tookMs);
-    const kind = errorKindOf(outcome);
-    if (items.length === 0 || kind === undefined) this.pause(outcome);
-    else if (items.length === 1) this.onFailedAlone(items[0]!, kind, outcome);
-    else if (kind === 'timeout') {
+    if (items.length === 0 || !mayBeAboutRecord(outcome)) this.pause(outcome);
+    else if (items.length === 1) this.onFailedAlone(items[0]!, outcome);
+    else if (outcome.kind === 'failed' && outcome.isTimeout) {
       this.limits.onTimeout(bytes, tookMs);
       this.pause(outcome);
     } else if (outcome.kind === 'rejected' && outcome.isTooLarge) this.limits.onTooLarge(bytes);
     // Most connections break for other reasons, so the whole batch gets a second attempt.
-    else if (kind === 'abort' && !this.isRecovering && !this.triage.hasFoundBad) this.pause(outcome);
+    else if (outcome.kind === 'failed' && !this.isRecovering) this.pause(outcome);
     else this.limits.onRejected(items.length);
   }
 
-  private onFailedAlone(item: Item, kind: ErrorKind, outcome: Rejection | Failure): void {
-    const { options, limits } = this;
+  /** Lets the sink go on at once with the messages behind one that is given up. */
+  onGivenUp(item: Item, isOverdue = false): void {
+    this.triage.onGivenUp(item, isOverdue);
+    this.backoff.reset();
+  }
+
+  private onFailedAlone(item: Item, outcome: Rejection | Failure): void {
+    const { options, limits, triage } = this;
+    const { attemptsMax, whenFull } = options.settings;
     const isRejection = outcome.kind === 'rejected';
     if (limits.isBisecting) limits.onRejected(1);
     if (!options.isCurrent(item)) return isRejection ? undefined : this.pause(outcome);
-    item.storedBefore ??= options.storedCount();
-    const isLast = isRejection && ++item.attempts === options.settings.attemptsMax;
-    const verdict = isLast ? 'give-up' : this.triage.onFailed(item, kind);
-    if (verdict === 'give-up') this.giveUp(item, outcome.reason);
-    else if (verdict === 'wait') this.loneDueMs = options.env.clock.monotonicMs() + LONE_MS;
-    else if (verdict === 'pause')
-      this.pause(isRejection ? { ...outcome, remedy: outcome.remedy ?? remedyFor(options.name) } : outcome);
+    item.problem = outcome;
+    if (!triage.holds(item)) this.yieldToOtherTenants(item);
+    const verdict = triage.onFailed(item, isDataError(outcome));
+    const isLast = isRejection && ++item.attempts >= attemptsMax && attemptsMax > 0;
+    if (verdict === 'pause' && !isLast) return this.pause(outcome);
+    if (verdict === 'continue' && !isLast) return;
+    options.giveUp(item, outcome.reason, verdict === 'bad' && whenFull !== 'wait' ? 'drop' : 'return', () => {
+      // The pauses keep growing while the target rejects everything.
+      if (verdict === 'unproven' && !isLast) triage.onGivenUp(item, false);
+      else this.onGivenUp(item, verdict === 'overdue');
+    });
   }
 
-  private giveUp(item: Item, reason: string): void {
-    this.options.giveUp(item, reason);
-    this.triage.onGivenUp(item);
-    this.backoff.reset();
-    this.onProgress();
+  /** One tenant's run of failing topics must not make the target seem to fail for all. */
+  private yieldToOtherTenants(first: Item): void {
+    if (first.tenant === undefined) return;
+    const { waiting } = this.options;
+    const rankOf = (item: Item) => Number(item !== first && item.tenant === first.tenant);
+    waiting.prepend(waiting.takeAll().sort((one, other) => rankOf(one) - rankOf(other)));
   }
 
   private onProgress(): void {
@@ -165,14 +177,11 @@ export class Failures<Item extends Attempted> {
   }
 }
 
-/** Returns undefined if no record can have caused the outcome. */
-function errorKindOf(outcome: Rejection | Failure): ErrorKind | undefined {
-  if (outcome.kind === 'rejected') return outcome.isAmbiguous ? 'ambiguous' : 'data';
-  if (outcome.retryAfterMs !== undefined) return undefined;
-  if (outcome.isTimeout) return 'timeout';
-  return outcome.isAborted ? 'abort' : undefined;
+function mayBeAboutRecord(outcome: Rejection | Failure): boolean {
+  if (outcome.kind === 'rejected') return true;
+  return outcome.retryAfterMs === undefined && (outcome.isTimeout === true || outcome.isAborted === true);
 }
 
-function remedyFor(name: string): string {
-  return `Repair the target, which takes no message. The messages are kept meanwhile. If they are at fault, set bridges.${name}.attemptsMax to give them up.`;
+function isDataError(outcome: Rejection | Failure): boolean {
+  return outcome.kind === 'rejected' && !outcome.isAmbiguous;
 }

@@ -7,7 +7,7 @@
  * | outcome.ts, failures.ts | the responses of a target, and what follows a batch that it has not stored |
  * | holdings.ts, room.ts | count the messages in memory, in all and for each tenant, and bound them |
  * | forecast.ts | the response of `shoalmq explain` for a sink |
- * | triage.ts, rejection-time.ts | decide whether a failing record is given up |
+ * | triage.ts, rejection-time.ts | hold back the topic of a failing record, and decide whether that is given up |
  * | sink-dates.ts | gives a repeated record the same timestamp, also after a step of the clock |
  * | io/sink-bridge.ts | connects a sink to its session, its target and its dead letters |
  * | io/tenant-sessions.ts | the sessions of a sink for all tenants |
@@ -22,12 +22,12 @@
  *
  * Invariants
  * - A message is acknowledged only after the target has stored it, or its dead letter is kept. A reconnect, a restart
- *   and a move to another node therefore repeat messages, and lose none. The exception is a bad message whose dead letter
- *   has no room, which is dropped and counted.
+ *   and a move to another node therefore repeat messages, and lose none. The exception is a message that the target has
+ *   called bad and whose dead letter has no room, which is dropped and counted.
  * - The target gets one batch at a time, and a failed one is repeated before any later message, so the order holds. The
  *   next batch is encoded meanwhile.
- * - A target that rejects a batch gets smaller ones, until it rejects a single record. triage.ts then decides whether the
- *   record or the target is at fault. Its probes are the only exception to the order.
+ * - A target that rejects a batch gets smaller ones, until it rejects a single record. triage.ts then holds back that
+ *   record's topic. Other topics overtake it, which is the only exception to the order.
  * - Memory is bounded. Stored messages stay in their queue while the sink is full, and others are dropped and counted.
  * - In a sink for all tenants, a tenant takes no more of that memory than it leaves free, and a reserve is kept for
  *   the tenants that have no message in it.
@@ -45,10 +45,11 @@ import {
   type BridgeStatus,
   NO_LOCAL_SESSION,
   noFlowCounts,
+  type Skipped,
   shownUrl,
 } from '../../common/contract/bridges.js';
-import { NOT_STORED } from '../connector/connector.js';
-import type { OnNoRoom } from '../connector/letter-writer.js';
+import { NOT_STORED, SKIP_REASON } from '../connector/connector.js';
+import type { IfNoRoom, LetterResult } from '../connector/letter-writer.js';
 import { Reporter } from '../connector/reporter.js';
 import { encodeBatch, type Numbered, type RecordId } from '../connector/sink-record.js';
 import { type Attempted, Failures } from './failures.js';
@@ -96,9 +97,9 @@ export interface SinkOptions {
   deadLetter(
     publication: Publication,
     reason: string,
-    done: () => void,
+    done: (result: LetterResult) => void,
     numbered: Numbered & Pick<SinkMessage, 'tenant'>,
-    onNoRoom: OnNoRoom,
+    ifNoRoom: IfNoRoom,
   ): void;
   /** Asks for a call of `flush` at the end of the turn. */
   flushSoon(): void;
@@ -113,6 +114,8 @@ interface Item extends Numbered, Attempted {
   readonly connection: number;
   /** Undefined until the message is first written. */
   timestamp: number | undefined;
+  /** An operator can skip a message while it is being written, so it may end twice. */
+  isDone: boolean;
 }
 
 /** A sink is behind if its oldest message has waited this much longer than `lingerMs`. */
@@ -136,8 +139,8 @@ export class Sink {
   /** True while the sink that this one replaces may still write. */
   private isHeld = false;
   private subscribedAtMs: number | undefined;
-  /** True while a dead letter has no room, and the target has stored nothing since its message failed. */
-  private isLetterWaiting = false;
+  /** The messages that stay if their dead letters turn out to have no room. Nothing is written meanwhile. */
+  private readonly leaving = new Map<Item, (result: Skipped['result']) => void>();
   /** The time at which the target began with the oldest batch under way. */
   private startedMs = 0;
   private lingerMs: number;
@@ -158,11 +161,12 @@ export class Sink {
       settings,
       env,
       waiting: this.waiting,
-      storedCount: () => this.counts.forwarded,
       isCurrent: item => this.isCurrent(item),
-      giveUp: (item, reason) => {
-        this.remove(item);
-        this.keepLetter(item, reason, () => this.failures.hasStoredSince(item));
+      giveUp: (item, reason, ifNoRoom, onGone) => {
+        if (ifNoRoom === 'return')
+          return this.tryLetter(item, reason, result => result === 'kept' && onGone());
+        onGone();
+        this.keepLetter(item, reason, ifNoRoom);
       },
       onChanged: () => this.report(),
     });
@@ -181,6 +185,7 @@ export class Sink {
       in: noFlowCounts(),
       out: counts,
       rejectionLagMs,
+      stuck: this.failures.stuck,
     };
     return settings.durable
       ? { ...status, subscribedAtMs, unstored: { ...this.unstored } }
@@ -206,7 +211,7 @@ export class Sink {
 
   /** True while the sink reads further ahead than usual, to find a message that its target takes. */
   get isSearching(): boolean {
-    return this.failures.needsMessages || this.isLetterWaiting;
+    return this.failures.needsMessages;
   }
 
   /** The session must leave at most this many stored messages with the sink. */
@@ -247,20 +252,39 @@ export class Sink {
     const { publication, seq, id } = message;
     const bytes = bytesOf(publication) + (message.json === undefined ? 0 : Buffer.byteLength(message.json));
     // A message with an id was moved here by the operator, and waits whatever the settings say.
-    const drop = id === undefined ? this.dropOf(seq !== 0, bytes, message.tenant) : undefined;
+    const drop =
+      id === undefined ? this.dropOf(seq !== 0, bytes, message.tenant, this.isProbe(message)) : undefined;
     if (drop !== undefined) {
       this.countDrop(drop, publication);
       return message.acknowledge();
     }
     this.waiting.push(this.take(message, bytes));
-    if (!this.failures.endLoneWait() && this.waiting.length > 1) return;
+    if (this.waiting.length > 1) return;
     if (this.lingerMs > 0) this.lingerDueMs = this.nowMs + this.lingerMs;
     this.options.flushSoon();
   }
 
   /** Makes a dead letter of a message that the target is not to get. */
   reject(message: SinkMessage, reason: string): void {
-    this.keepLetter(this.take(message, bytesOf(message.publication)), reason, () => true);
+    const ifNoRoom = this.settings.whenFull === 'wait' ? 'wait' : 'drop';
+    this.keepLetter(this.take(message, bytesOf(message.publication)), reason, ifNoRoom);
+  }
+
+  /** Makes a dead letter of the oldest message at an operator's request. Returns undefined if there is none. */
+  skip(): Promise<Skipped> | undefined {
+    const { failures, waiting, underWay } = this;
+    // Each thread has a sink of its own then, and those that work must keep their messages.
+    if (!this.settings.durable && !this.isFailing && !failures.triage.isHolding) return undefined;
+    const item = failures.triage.oldest ?? underWay.flat().find(one => this.isCurrent(one)) ?? waiting.at(0);
+    if (item === undefined) return undefined;
+    const topic = item.publication.topicBytes.toString();
+    if (this.leaving.has(item)) return Promise.resolve({ topic, result: 'interrupted' });
+    return new Promise(resolve =>
+      this.tryLetter(item, SKIP_REASON, result => {
+        if (result === 'kept') failures.onGivenUp(item);
+        resolve({ topic, result });
+      }),
+    );
   }
 
   private take(message: SinkMessage, bytes: number): Item {
@@ -276,9 +300,11 @@ export class Sink {
       part,
       connection: this.connectionOf(part),
       attempts: 0,
-      storedBefore: undefined,
+      failures: 0,
+      problem: undefined,
+      overtakenMs: undefined,
       timestamp: undefined,
-      stream: undefined,
+      isDone: false,
     };
   }
 
@@ -286,10 +312,16 @@ export class Sink {
     isStored: boolean,
     bytes: number,
     tenant: string | undefined,
+    isProbe = false,
   ): 'offline' | 'congested' | undefined {
-    const { settings, failures } = this;
-    if (this.isFailing && !settings.queueWhileDisconnected && !failures.triage.needsMessage) return 'offline';
+    if (this.isFailing && !this.settings.queueWhileDisconnected && !isProbe) return 'offline';
     return isStored || this.room.takesUnstored(bytes, tenant) ? undefined : 'congested';
+  }
+
+  /** Returns whether only this message could show that the target works. */
+  private isProbe(message: SinkMessage): boolean {
+    const { triage } = this.failures;
+    return triage.isHolding && this.waiting.length === 0 && !triage.holds(message);
   }
 
   /** Says what the sink would do with a message that it got now. A `tenant` learns nothing of the target that it shares. */
@@ -319,8 +351,8 @@ export class Sink {
   }
 
   private dropForgotten(): void {
-    this.isLetterWaiting = false;
-    this.failures.triage.reset();
+    for (const item of this.leaving.keys()) if (!this.isCurrent(item)) this.endLeaving(item, 'interrupted');
+    this.failures.triage.take(item => !this.isCurrent(item));
     this.putBack(this.waiting.takeAll());
   }
 
@@ -339,13 +371,13 @@ export class Sink {
   /** Starts the next batch, a repetition or a check of an idle target, if one is due. Call it ten times a second too. */
   flush(): void {
     if (this.settings.paused) this.report();
+    this.failures.triage.skim();
     while (this.isWriteDue && this.dates?.update() !== false) this.write();
   }
 
   /** Ends all waits for a fuller batch, because the sink is about to close. */
   stopLingering(): void {
     this.lingerMs = 0;
-    this.failures.endLoneWait();
     if (this.waiting.length > 0) this.flush();
   }
 
@@ -353,10 +385,12 @@ export class Sink {
   private get isWriteDue(): boolean {
     const { underWay, waiting, failures } = this;
     const { hasProgressed, isRecovering } = failures;
-    if (this.isHeld || this.settings.paused || !failures.mayWrite) return false;
+    if (this.isHeld || this.settings.paused || !failures.mayWrite || this.leaving.size > 0) return false;
     // The records that a starting node has yet to read may pause the sink.
     if (!hasProgressed && this.options.savedDates.isReading()) return false;
     if (!isRecovering && this.isLingering) return false;
+    if (failures.triage.isHolding)
+      return underWay.length === 0 && (waiting.length > 0 || failures.triage.retry !== undefined);
     if (underWay.length === 0) return waiting.length > 0 || this.isFailing || this.nowMs >= this.checkDueMs;
     return underWay.length === 1 && hasProgressed && !isRecovering && waiting.length > underWay[0]!.length;
   }
@@ -372,9 +406,9 @@ export class Sink {
   private write(): void {
     const { underWay, failures } = this;
     const { url, reconnects } = failures;
-    const { probe } = failures.triage;
+    const { retry } = failures.triage;
     const { batch, bytes } =
-      probe === undefined ? failures.takeBatch() : { batch: [probe], bytes: probe.bytes };
+      retry === undefined ? failures.takeBatch() : { batch: [retry], bytes: retry.bytes };
     const isPipelined = underWay.push(batch) > 1;
     failures.reconnects = false;
     if (!isPipelined) this.startedMs = this.nowMs;
@@ -395,14 +429,13 @@ export class Sink {
       underWay.shift();
       const tookMs = this.nowMs - this.startedMs;
       if (outcome.kind === 'stored') {
-        if (probe !== undefined) this.remove(probe);
         this.checkDueMs = this.nowMs + this.settings.keepAliveSeconds * 1_000;
         failures.onStored(batch, tookMs);
         this.forward(batch);
       } else {
         const rest = batch.filter((_, at) => !outcome.stored?.has(at));
         this.putBack(underWay.pop() ?? []);
-        if (probe === undefined) this.putBack(rest);
+        if (retry === undefined) this.putBack(rest);
         this.forward(batch.filter((_, at) => outcome.stored?.has(at)));
         failures.onProblem(rest, bytes, tookMs, outcome);
       }
@@ -423,13 +456,19 @@ export class Sink {
 
   /** Takes the messages that only the memory of a closing sink has. They keep their ids. */
   inherit(predecessor: Sink): void {
-    const all = [...predecessor.underWay.splice(0).flat(), ...predecessor.waiting.takeAll()];
-    const items = all.filter(({ message }) => message.seq === NOT_STORED);
+    const { failures, underWay, waiting } = predecessor;
+    const all = new Set([
+      ...failures.triage.take(() => true),
+      ...underWay.splice(0).flat(),
+      ...waiting.takeAll(),
+    ]);
+    const items = [...all].filter(({ message, isDone }) => message.seq === NOT_STORED && !isDone);
+    for (const item of predecessor.leaving.keys()) predecessor.endLeaving(item, 'interrupted');
     for (const item of items) {
       predecessor.count(item, -1);
       this.count(item, 1);
-      item.attempts = 0;
-      item.storedBefore = undefined;
+      item.attempts = item.failures = 0;
+      item.overtakenMs = undefined;
     }
     this.waiting.prepend(items);
     this.isHeld = false;
@@ -449,38 +488,43 @@ export class Sink {
     for (const item of items) this.finish(item);
   }
 
-  /**
-   * Without room for its dead letter, a message is dropped once `isBad` shows that the target is not at fault. Until then the
-   * sink looks for a message that the target takes.
-   */
-  private keepLetter(item: Item, reason: string, isBad: () => boolean): void {
-    let drop: BridgeDrop = 'dead_letter';
-    const done = () => {
-      this.isLetterWaiting = false;
-      this.countDrop(drop, item.publication, reason);
+  private keepLetter(item: Item, reason: string, ifNoRoom: IfNoRoom): void {
+    const done = (result: LetterResult) => {
+      this.countDrop(result === 'kept' ? 'dead_letter' : 'refused', item.publication, reason);
       this.finish(item);
     };
-    this.options.deadLetter(item.publication, reason, done, item, () => {
-      if (this.settings.whenFull === 'wait') return 'wait';
-      this.isLetterWaiting = !isBad();
-      if (this.isLetterWaiting) return 'wait';
-      drop = 'refused';
-      return 'drop';
-    });
+    this.options.deadLetter(item.publication, reason, done, item, ifNoRoom);
   }
 
-  private remove(item: Item): void {
-    const { waiting } = this;
-    if (waiting.at(0) === item) waiting.shift();
-    else waiting.prepend(waiting.takeAll().filter(other => other !== item));
+  /** Makes a dead letter if that has room. The message keeps its place until then. */
+  private tryLetter(item: Item, reason: string, onEnd: (result: Skipped['result']) => void): void {
+    if (this.leaving.has(item)) return;
+    this.leaving.set(item, onEnd);
+    const done = (result: LetterResult) => {
+      if (!this.leaving.has(item)) return;
+      if (result === 'kept') {
+        this.countDrop('dead_letter', item.publication, reason);
+        this.finish(item);
+        if (!this.failures.triage.holds(item)) this.putBack(this.waiting.takeAll());
+      }
+      this.endLeaving(item, result === 'kept' ? result : 'no-room');
+      this.options.flushSoon();
+    };
+    this.options.deadLetter(item.publication, reason, done, item, 'return');
+  }
+
+  private endLeaving(item: Item, result: Skipped['result']): void {
+    const onEnd = this.leaving.get(item)!;
+    this.leaving.delete(item);
+    onEnd(result);
   }
 
   private putBack(items: readonly Item[]): void {
     this.waiting.prepend(items.filter(item => this.isCurrent(item)));
   }
 
-  private isCurrent({ message, part, connection }: Item): boolean {
-    return message.seq === NOT_STORED || connection === this.connectionOf(part);
+  private isCurrent({ message, part, connection, isDone }: Item): boolean {
+    return !isDone && (message.seq === NOT_STORED || connection === this.connectionOf(part));
   }
 
   /** Both counts only rise, so their sum changes whenever one of them does. */
@@ -490,6 +534,7 @@ export class Sink {
 
   private finish(item: Item): void {
     if (!this.isCurrent(item)) return;
+    item.isDone = true;
     this.count(item, -1);
     item.message.acknowledge();
   }

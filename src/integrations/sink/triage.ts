@@ -1,243 +1,192 @@
 /**
- * Tells a bad message from a bad target, once the oldest message of a sink has failed alone.
+ * Holds back the topics whose oldest message has failed alone, and decides when such a message is given up.
  *
- * The sink then sends later messages one at a time, as probes. A message is bad if the target rejects it, stores another,
- * and rejects it again. If no probe is stored, the target is failing and the sink pauses. Each round begins with the oldest
- * message, so a repair during a pause keeps the order. A rejected message that is stored after all clears every suspect.
+ * The other topics go on, and are the probes that show whether the target works. The oldest message of a held topic is
+ * retried alone, so nothing overtakes a message of its own topic. Once it is stored, its topic is released.
  *
- * A message can also make the target hang or crash. That looks like an ordinary outage, which should keep the order, so a
- * round then has only one probe. Every second round sends it after the pause, in which a crashed target may have restarted.
+ * - After a data error, a message is bad if the target has just stored another, and rejects it twice in a row. While the
+ *   target stores nothing, one message is given up for each round of retries, because a good one may wait behind it.
+ * - After any other error, a message is given up only `GIVE_UP_MS` after the target has stored another topic.
  */
 
 import type { Publication } from '../../broker/mqtt/message/publication.js';
 import type { MonotonicClock } from '../../common/base/env.js';
-import type { Fifo } from '../../common/base/fifo.js';
+import { Fifo } from '../../common/base/fifo.js';
+import type { Backoff } from '../connector/backoff.js';
+import { GIVE_UP_MS } from '../connector/connector.js';
 
 export interface Candidate {
   readonly publication: Publication;
   /** Only the messages of a sink for all tenants have one. */
   readonly tenant?: string | undefined;
-  /** The publisher and the topic, within which the order holds. It is computed when it is first needed. */
-  stream: string | undefined;
+  /** The number of times that the message has failed alone while its topic was held. */
+  failures: number;
+  /** The time at which the target first stored another topic while the message was held. */
+  overtakenMs: number | undefined;
 }
 
-/** `wait` asks for `LONE_MS` or a further message, whichever comes first. `pause` says that the target is failing. */
-export type Verdict = 'give-up' | 'continue' | 'wait' | 'pause';
-
-/** The first two are responses of the target. With the others, it has broken off or has not answered in time. */
-export type ErrorKind = 'data' | 'ambiguous' | 'abort' | 'timeout';
-
-/** A turn is the number of one response of the target. */
-interface Suspect {
-  readonly sinceMs: number;
-  readonly firstTurn: number;
-  lastTurn: number;
-  rejections: number;
-  /** The rejections since the target has stored another message. */
-  confirmations: number;
-}
-
-/** A message with a data error waits this long for another to compare it with. */
-export const LONE_MS = 1_000;
-/** At most this many messages in a row are given up without such a comparison. */
-const LONE_MAX = 3;
-/** One confirmation would blame good messages behind a load balancer that alternates with a broken server. */
-const CONFIRMATIONS: Readonly<Record<ErrorKind, number>> = { data: 2, ambiguous: 6, abort: 6, timeout: 3 };
-/** An ambiguous error often ends by itself, so this many pauses precede the first probe. */
-const AMBIGUOUS_PAUSES = 2;
-/** After a target has stored a message that it had rejected, its ambiguous errors blame no message for this long. */
-const UNRELIABLE_MS = 60_000;
-/** The probes of a round double between these numbers, so that the end of a long run of bad messages is reached. */
-const PROBES_MIN = 16;
-const PROBES_MAX = 256;
+/** `bad` may be dropped. `overdue` and `unproven` need room for a dead letter. `pause` says that the target is failing. */
+export type Verdict = 'bad' | 'overdue' | 'unproven' | 'continue' | 'pause';
 
 export class Triage<Item extends Candidate> {
-  /** The message to send next instead of the oldest. It keeps its place among the waiting ones. */
-  probe: Item | undefined;
-  /** True if the present backlog has had a bad message. */
-  hasFoundBad = false;
   private readonly waiting: Fifo<Item>;
+  private readonly retries: Backoff;
   private readonly clock: MonotonicClock;
-  private readonly suspects = new Map<Item, Suspect>();
-  private turn = 0;
-  private storedTurn = 0;
-  private roundTurn = 0;
-  private probesMax = PROBES_MIN;
-  private loneCount = 0;
-  private unreliableUntilMs = 0;
-  /** The last error of the oldest message, while that is a suspect. */
-  private kind: ErrorKind | undefined;
-  private hasPausedInRound = false;
-  /** True if the target has stored a probe right after it had broken off, so it does not crash. */
-  private survivesAborts = false;
+  /** The messages of each held topic. The topic whose last attempt is longest ago comes first. */
+  private readonly held = new Map<string, Fifo<Item>>();
+  private readonly notOvertaken = new Set<Item>();
+  /** The held topics whose retry does not wait for `retries`. */
+  private readonly due = new Set<string>();
+  /** True if the target has stored a message since a topic was last held, and since the last pause. */
+  private works = false;
+  /** The message of the last write, if that has failed alone. */
+  private lastFailed: Item | undefined;
+  private isConfirming = false;
+  /** The last message that began to fail right after a success. */
+  private firstFailed: Item | undefined;
+  /** The retries with a data error since the last progress. */
+  private rejections = 0;
 
-  constructor(waiting: Fifo<Item>, clock: MonotonicClock) {
-    this.waiting = waiting;
+  constructor(waiting: Fifo<Item>, retries: Backoff, clock: MonotonicClock) {
     this.clock = clock;
+    this.waiting = waiting;
+    this.retries = retries;
   }
 
-  get hasSuspects(): boolean {
-    return this.suspects.size > 0;
+  get isHolding(): boolean {
+    return this.held.size > 0;
   }
 
-  get hasRejected(): boolean {
-    return this.hasSuspects && (this.kind === 'data' || this.kind === 'ambiguous');
+  get oldest(): Item | undefined {
+    const ageOf = (item: Item) => item.publication.publishedAtMs;
+    const firsts = this.held.values().map(items => items.at(0)!);
+    return this.isHolding
+      ? firsts.reduce((one, other) => (ageOf(other) < ageOf(one) ? other : one))
+      : undefined;
   }
 
-  /** True if only a new message can show that the target works. */
-  get needsMessage(): boolean {
-    return this.hasSuspects && this.suspects.size >= this.waiting.length;
+  /** The held message to write next. Waiting messages go first after a failure, so that retries cannot starve them. */
+  get retry(): Item | undefined {
+    if (!this.isHolding) return undefined;
+    if (this.isConfirming) return this.lastFailed;
+    if (this.lastFailed !== undefined && this.waiting.length > 0) return undefined;
+    const [topic] = this.due.size === 0 && this.retries.isDue ? this.held.keys() : this.due;
+    return topic === undefined ? undefined : this.held.get(topic)!.at(0);
   }
 
-  /** A suspect must be sent alone. */
-  isSuspect(item: Item): boolean {
-    return this.hasSuspects && this.suspects.has(item);
+  holds(item: Pick<Item, 'publication' | 'tenant'>): boolean {
+    return this.isHolding && this.held.has(topicOf(item));
   }
 
-  onStored(batch: readonly Item[]): void {
-    if (batch.length === 0) return;
-    if (this.probe !== undefined && this.kind === 'abort') {
-      this.survivesAborts = !this.hasPausedInRound;
-      // The probe may have failed only because the oldest message had made the target crash.
-      this.suspects.delete(this.probe);
+  /** Moves the first waiting messages behind their topics, until the first is of a topic that is not held. */
+  skim(): void {
+    const { waiting } = this;
+    while (waiting.length > 0 && this.holds(waiting.at(0)!)) this.holdNext();
+  }
+
+  onStored(first: Item): void {
+    [this.works, this.lastFailed, this.isConfirming, this.rejections] = [true, undefined, false, 0];
+    if (!this.isHolding) return;
+    if (this.remove(first)) this.release(first);
+    for (const item of this.notOvertaken) {
+      item.overtakenMs = this.clock.monotonicMs();
+      if (item.failures > 0) this.due.add(topicOf(item));
     }
-    this.probe = undefined;
-    this.storedTurn = ++this.turn;
-    this.loneCount = 0;
-    if (this.isSuspect(batch[0]!)) {
-      this.unreliableUntilMs = this.clock.monotonicMs() + UNRELIABLE_MS;
-      this.reset();
-    } else if (this.hasFoundBad && this.waiting.length === 0) this.reset();
+    this.notOvertaken.clear();
   }
 
-  /**
-   * A success before a pause says nothing about the state of the target afterwards. A probe that has not reached the target
-   * stays due if the oldest message may have made that crash.
-   */
+  /** Judges a message that has failed alone. It is the first of a held topic, or else the first of the waiting ones. */
+  onFailed(item: Item, isDataError: boolean): Verdict {
+    const { held, due, retries, works } = this;
+    const topic = topicOf(item);
+    const isRepeated = this.lastFailed === item;
+    const isNew = !held.has(topic);
+    if (isNew && held.size === 0) retries.reset();
+    if (!isNew || held.size === 0) retries.onFailed();
+    const items = held.get(topic) ?? new Fifo<Item>();
+    held.delete(topic);
+    held.set(topic, items);
+    due.delete(topic);
+    [this.lastFailed, this.isConfirming] = [item, false];
+    item.failures++;
+    if (isNew) {
+      this.holdNext();
+      this.works = false;
+      this.firstFailed = works ? item : undefined;
+      if (isDataError && works) due.add(topic);
+      return isDataError && (works || this.waiting.length > 0) ? 'continue' : 'pause';
+    }
+    const waitedMs =
+      works && item.overtakenMs !== undefined ? this.clock.monotonicMs() - item.overtakenMs : -1;
+    if (!isDataError) return waitedMs >= GIVE_UP_MS ? 'overdue' : works ? 'continue' : 'pause';
+    if (item.failures > 1) this.rejections++;
+    if (waitedMs < 0 && this.rejections < held.size) return works ? 'continue' : 'pause';
+    // One rejection would blame good messages behind a load balancer that alternates with a broken server.
+    this.isConfirming = !isRepeated;
+    if (this.isConfirming) return 'continue';
+    return waitedMs >= 0 || (this.firstFailed === item && held.size === 1) ? 'bad' : 'unproven';
+  }
+
   onPause(): void {
-    if (this.hasRejected) this.probe = undefined;
-    this.hasPausedInRound = true;
-    this.storedTurn = 0;
+    this.works = this.isConfirming = false;
   }
 
-  onGivenUp(item: Item): void {
-    this.probe = undefined;
-    this.suspects.delete(item);
-    if (this.kind === 'abort' && !this.survivesAborts) this.storedTurn = 0;
-    if (this.waiting.length === 0) this.reset();
+  /** An overdue message may have made the target crash, so the next one of its topic needs another success. */
+  onGivenUp(item: Item, isOverdue: boolean): void {
+    [this.isConfirming, this.rejections] = [false, 0];
+    this.remove(item);
+    this.retries.reset();
+    if (isOverdue) {
+      this.works = false;
+      this.retries.onFailed();
+    } else if (this.holds(item)) this.due.add(topicOf(item));
   }
 
-  reset(): void {
-    this.probe = undefined;
-    this.suspects.clear();
-    this.probesMax = PROBES_MIN;
-    this.hasFoundBad = this.survivesAborts = false;
-  }
-
-  /** Judges a waiting message that has failed alone. */
-  onFailed(item: Item, kind: ErrorKind): Verdict {
-    const { waiting } = this;
-    const isAmbiguous = kind !== 'data';
-    this.probe = undefined;
-    const nowMs = this.clock.monotonicMs();
-    const suspect = this.countRejection(item, nowMs);
-    const isLone = !isAmbiguous && this.needsMessage && this.loneCount + waiting.length <= LONE_MAX;
-    if (item === waiting.at(0)) {
-      this.roundTurn = this.turn;
-      this.kind = kind;
-      this.hasPausedInRound = false;
-      if (isAmbiguous && nowMs < this.unreliableUntilMs) return 'pause';
-      if (this.storedTurn > suspect.firstTurn) return this.confirm(suspect, kind);
-      if (isAmbiguous && !this.hasFoundBad && suspect.rejections <= AMBIGUOUS_PAUSES) return 'pause';
-      if (isLone && nowMs - suspect.sinceMs >= LONE_MS) {
-        this.loneCount++;
-        return 'give-up';
-      }
+  /** Takes the held messages that `isTaken` selects. */
+  take(isTaken: (item: Item) => boolean): Item[] {
+    const taken = [...this.held.values()].flatMap(items => items.toArray().filter(isTaken));
+    for (const item of taken) this.notOvertaken.delete(item);
+    for (const [topic, items] of this.held) {
+      items.prepend(items.takeAll().filter(item => !isTaken(item)));
+      if (items.length === 0) this.forget(topic);
     }
-    if (kind === 'timeout' || (kind === 'abort' && !this.survivesAborts))
-      return item === waiting.at(0) ? this.probeOnce(suspect, kind) : 'pause';
-    this.probe = this.turn - this.roundTurn < this.probesMax ? this.chooseProbe() : undefined;
-    if (this.probe !== undefined) return 'continue';
-    if (isLone && nowMs - suspect.sinceMs < LONE_MS) return 'wait';
-    this.probesMax = Math.min(2 * this.probesMax, PROBES_MAX);
-    return 'pause';
+    this.isConfirming = false;
+    return taken;
   }
 
-  /** An outage is likely to end during a pause or a time-out, so a probe must then not overtake a message of its stream. */
-  private probeOnce({ rejections }: Suspect, kind: ErrorKind): Verdict {
-    const isAfterPause = kind === 'abort' && rejections % 2 === 0;
-    this.probe = this.firstOfOtherStream();
-    if (kind === 'abort' && !isAfterPause) this.probe ??= this.chooseProbe();
-    return this.probe === undefined || isAfterPause ? 'pause' : 'continue';
+  private holdNext(): void {
+    const item = this.waiting.shift()!;
+    this.held.get(topicOf(item))!.push(item);
+    this.notOvertaken.add(item);
   }
 
-  /** Returns the first message of the stream that was tried longest ago, apart from the oldest message's. */
-  private firstOfOtherStream(): Item | undefined {
-    const streams = new Set<string>();
-    let best: Item | undefined;
-    let bestTurn = this.roundTurn;
-    for (let at = 0; at < this.waiting.length && bestTurn > 0; at++) {
-      const item = this.waiting.at(at)!;
-      const lastTurn = this.suspects.get(item)?.lastTurn ?? 0;
-      if (!streams.has(streamOf(item)) && lastTurn < bestTurn) [best, bestTurn] = [item, lastTurn];
-      streams.add(streamOf(item));
+  /** Returns false unless the message was the first of a held topic. */
+  private remove(item: Item): boolean {
+    const items = this.held.get(topicOf(item));
+    if (items?.at(0) !== item) return false;
+    this.notOvertaken.delete(items.shift()!);
+    if (items.length === 0) this.forget(topicOf(item));
+    return true;
+  }
+
+  /** The end of a lasting failure has often repaired the other topics too. */
+  private release(stored: Item): void {
+    const items = this.held.get(topicOf(stored))?.takeAll() ?? [];
+    this.forget(topicOf(stored));
+    for (const item of items) {
+      this.notOvertaken.delete(item);
+      item.overtakenMs = undefined;
     }
-    return best;
+    this.waiting.prepend(items);
+    if (stored.failures > 1) for (const topic of this.held.keys()) this.due.add(topic);
   }
 
-  private countRejection(item: Item, sinceMs: number): Suspect {
-    const firstTurn = ++this.turn;
-    const suspect = this.suspects.get(item) ?? {
-      sinceMs,
-      firstTurn,
-      lastTurn: 0,
-      rejections: 0,
-      confirmations: 0,
-    };
-    this.suspects.set(item, suspect);
-    suspect.lastTurn = this.turn;
-    suspect.rejections++;
-    return suspect;
-  }
-
-  private confirm(suspect: Suspect, kind: ErrorKind): Verdict {
-    if (++suspect.confirmations < CONFIRMATIONS[kind]) return 'continue';
-    this.hasFoundBad = true;
-    return 'give-up';
-  }
-
-  /**
-   * Prefers an untried message that overtakes none of its stream, and then the one whose last attempt is longest ago. A
-   * backlog with bad messages is probed in its order, because picking the good ones would fill the sink with the others.
-   */
-  private chooseProbe(): Item | undefined {
-    const ofOtherTenant = this.untriedOfOtherTenant();
-    if (ofOtherTenant !== undefined) return ofOtherTenant;
-    const streams = new Set<string>();
-    let best: Item | undefined;
-    let bestTurn = this.roundTurn;
-    for (let at = 0; at < this.waiting.length; at++) {
-      const item = this.waiting.at(at)!;
-      const lastTurn = this.suspects.get(item)?.lastTurn ?? 0;
-      if (lastTurn === 0 && (this.hasFoundBad || !streams.has(streamOf(item)))) return item;
-      streams.add(streamOf(item));
-      if (lastTurn < bestTurn) [best, bestTurn] = [item, lastTurn];
-    }
-    return best;
-  }
-
-  /** One tenant's run of bad messages must not make the target seem to fail for all. */
-  private untriedOfOtherTenant(): Item | undefined {
-    const { waiting } = this;
-    if (waiting.at(0)?.tenant === undefined) return undefined;
-    const suspected = new Set(Array.from(this.suspects.keys(), ({ tenant }) => tenant));
-    for (let at = 0; at < waiting.length; at++)
-      if (!suspected.has(waiting.at(at)!.tenant)) return waiting.at(at);
-    return undefined;
+  private forget(topic: string): void {
+    this.held.delete(topic);
+    this.due.delete(topic);
   }
 }
 
-function streamOf(item: Candidate): string {
-  const { origin, topicBytes } = item.publication;
-  return (item.stream ??= `${item.tenant} ${origin?.toString('latin1') ?? ''}${topicBytes.toString('latin1')}`);
+function topicOf({ tenant, publication }: Pick<Candidate, 'publication' | 'tenant'>): string {
+  return `${tenant}\0${publication.topicBytes.toString('latin1')}`;
 }

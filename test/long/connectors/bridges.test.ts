@@ -252,7 +252,7 @@ describe('a bridge', () => {
   });
 
   it.skipIf(lacksProgram('mosquitto'))(
-    'makes a dead letter of a message on which mosquitto disconnects',
+    'holds a message on which mosquitto disconnects, until the operator skips it',
     async ({ onTestFinished }) => {
       const mosquitto = new Mosquitto();
       onTestFinished(() => mosquitto.remove());
@@ -265,9 +265,14 @@ describe('a bridge', () => {
       await writer.publish('site/later', 'passed', { qos: 1 });
       await reader.receive({ payload: 'passed' });
       await eventually(async () =>
-        expect(await near.metric('shoalmq_bridge_drops_total', /dead_letter/)).toBe(1),
+        expect((await bridgesCommand(near)).stdout).toMatch(/topic site\/large.*"shoalmq bridges skip up"/s),
       );
-      expect(near.log()).toMatch(/"topic":"site\/large","reason":"the broker closes the connection/);
+      expect((await bridgesCommand(near, 'skip', 'up')).stdout).toContain('site/large');
+      await eventually(async () =>
+        expect(await bridgesOf(near)).toMatchObject([
+          { backlog: { messages: 0 }, out: { dropped: { dead_letter: 1 } } },
+        ]),
+      );
     },
   );
 

@@ -118,6 +118,23 @@ describe.skipIf(lacksKafka() || lacksPostgres())('sinks of a cluster', () => {
     });
   });
 
+  it('skip a message at the request of any node', async () => {
+    targets.http.statusOf = records => (records.some(({ payload }) => `${payload}` === 'bad') ? 502 : 200);
+    const [{ broker }] = hosts;
+    const client = await mqtt.connectAsync({ host: broker.host, port: broker.ports.tcp! });
+    await client.publishAsync('live/x', 'bad', { qos: 1 });
+    await client.endAsync();
+    for (const name of ['live', 'own']) {
+      const { node } = await eventually(async () => {
+        const row = (await report()).find(one => one.name === name)!;
+        expect(row.stuck).toMatchObject({ topic: 'live/x' });
+        return row;
+      });
+      const other = hosts.find(host => host.name !== node)!;
+      expect((await other.run('bridges', 'skip', name)).stdout).toContain('live/x');
+    }
+  });
+
   it('lose no acknowledged message, and keep the order of each topic', {
     timeout: HUNG_MS + 2 * CUT_MS,
   }, async () => {

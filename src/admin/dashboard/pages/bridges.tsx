@@ -148,24 +148,21 @@ function topicLine({
   );
 }
 
-function BridgeCard(props: Parts & { readonly bridge: Bridge }) {
-  const { bridge, letters, footer } = props;
-  const { name, state, problem, remedy, backlog, rejectionLagMs, missingBirths } = bridge;
-  // Only the backlog and the dead letters of a sink for all tenants are counted for each tenant.
-  const isPart = useSession().tenant !== undefined && bridge.tenant === ALL_TENANTS;
-  const drops = dropsOf(bridge)
-    .filter(([reason]) => !isPart || reason === QUEUE_FULL)
-    .map(([reason, messages]) => (
-      <div key={reason} class="bad text">
-        {count(messages)} {reason}
-      </div>
-    ));
+function Troubles({ bridge }: { readonly bridge: Bridge }) {
+  const { name, state, problem, remedy, rejectionLagMs, missingBirths, stuck } = bridge;
   return (
-    <Card title={name} aside={<Badge tone={TONES[state]}>{state}</Badge>}>
+    <>
       {problem && (
         <Notice tone={state === 'connected' ? 'warn' : 'bad'}>
           {visible(problem)}
           {remedy && <div>{visible(remedy)}</div>}
+        </Notice>
+      )}
+      {stuck && (
+        <Notice tone="bad">
+          The topic <Name text={stuck.topic} /> waits, because its oldest message keeps failing:{' '}
+          {visible(stuck.reason)}. If that message is at fault, move it to the dead letters with{' '}
+          <code>shoalmq bridges skip {name}</code>.
         </Notice>
       )}
       {missingBirths !== undefined && missingBirths.count > 0 && (
@@ -180,6 +177,25 @@ function BridgeCard(props: Parts & { readonly bridge: Bridge }) {
           The sink is {duration(rejectionLagMs)} behind, because its target rejects records.
         </Notice>
       )}
+    </>
+  );
+}
+
+function BridgeCard(props: Parts & { readonly bridge: Bridge }) {
+  const { bridge, letters, footer } = props;
+  const { name, state, backlog } = bridge;
+  // Only the backlog and the dead letters of a sink for all tenants are counted for each tenant.
+  const isPart = useSession().tenant !== undefined && bridge.tenant === ALL_TENANTS;
+  const drops = dropsOf(bridge)
+    .filter(([reason]) => !isPart || reason === QUEUE_FULL)
+    .map(([reason, messages]) => (
+      <div key={reason} class="bad text">
+        {count(messages)} {reason}
+      </div>
+    ));
+  return (
+    <Card title={name} aside={<Badge tone={TONES[state]}>{state}</Badge>}>
+      <Troubles bridge={bridge} />
       <Facts
         facts={{
           Target: <Name text={bridge.url} />,

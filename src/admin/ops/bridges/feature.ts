@@ -24,12 +24,13 @@ import {
   type Leftover,
   NO_LOCAL_SESSION,
   noFlowCounts,
+  type Skipped,
   shownUrl,
 } from '../../../common/contract/bridges.js';
 import { RANGE_VERSION_MIN } from '../../../storage/kv/replicated/records.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
-import { NOTHING, nodeRequest, objectOf } from '../../control/nodes.js';
+import { NOTHING, type NodeName, nodeRequest, objectOf } from '../../control/nodes.js';
 import { clientsFeature } from '../clients/feature.js';
 import { checkBridge } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
@@ -51,10 +52,13 @@ import {
 import { sessionsAt } from './sessions.js';
 import { keepSinkDates } from './sink-dates.js';
 import { SinkTenants } from './sink-tenants.js';
-import { ASSIGNED_BRIDGES, BRIDGE_STATUSES, LEFTOVERS, originOf } from './thread.js';
+import { noRunner, skippedTopics } from './skip.js';
+import { ASSIGNED_BRIDGES, BRIDGE_STATUSES, LEFTOVERS, originOf, SKIP_MESSAGE } from './thread.js';
 
 const TICK_MS = 250;
 const CLIENT_ID_RETRY_MS = 1_000;
+/** A thread has this long to store the dead letter of a skipped message. */
+const SKIP_MS_MAX = 10_000;
 /** A node looks this often whether the bridges that it runs have lost messages. */
 const LOSSES_EACH_MS = 5_000;
 /** A node looks this often whether a bridge that it lacks has been removed from all nodes, or has returned. */
@@ -127,6 +131,16 @@ export class BridgeControl implements Hooks {
             topics: this.topicsOf(one.name),
             losses: this.losses.get(one.name),
           })),
+      }),
+      skip: nodeRequest({
+        request: z.object({ name: z.string() }),
+        response: z.array(objectOf<Skipped>()),
+        deadlineMs: SKIP_MS_MAX + 1_000,
+        isOnce: true,
+        async handle({ name }) {
+          const all = threads.mqtt.map(thread => threads.request(thread, SKIP_MESSAGE, name, SKIP_MS_MAX));
+          return (await Promise.all(all)).flatMap(one => one ?? []);
+        },
       }),
     });
     if (config.admin.definitions)
@@ -210,6 +224,18 @@ export class BridgeControl implements Hooks {
     // A restore brings sessions without a reload.
     if (leftovers.length > this.leftovers.length) this.watchLeftoversIn(0);
     return leftovers.length === 0 ? report : { ...report, leftovers };
+  }
+
+  /** Moves the oldest message of a bridge to its dead letters, on whichever node runs it. @throws ClientsError. */
+  async skip(name: string): Promise<{ topics: string[] }> {
+    const { responses, missing } = await this.requests.list.requestAll({});
+    const rows = responses.flatMap(({ id, value }) =>
+      value.filter(one => one.name === name).map(one => ({ ...one, id })),
+    );
+    const runners = rows.filter(({ state }) => state !== 'unassigned');
+    if (runners.length === 0) throw noRunner(name, rows.length > 0, missing);
+    const among = ({ id }: NodeName) => runners.some(one => one.id === id);
+    return skippedTopics(name, await this.requests.skip.requestAll({ name }, { among }));
   }
 
   async handOver(request: HandOver): Promise<HandOverStep> {

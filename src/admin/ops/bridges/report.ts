@@ -78,6 +78,7 @@ function withSums<Row extends NodeBridge>(worse: Row, other: Row): Row {
     ...worse,
     ...(worse.problem === undefined && { node: undefined }),
     rejectionLagMs: worse.rejectionLagMs ?? other.rejectionLagMs,
+    stuck: worse.stuck ?? other.stuck,
     connects: worse.connects + other.connects,
     out: {
       forwarded: worse.out.forwarded + other.out.forwarded,
@@ -138,7 +139,13 @@ export function withBacklogs<Row extends BridgeStatus>(
 export function bridgeFindings({ items, leftovers = [] }: BridgesReport, atMs: number): Finding[] {
   const ofRows = items.flatMap(row => {
     const [state, loss] = [stateFinding(row, atMs), lossFinding(row, atMs)];
-    const found = [state && { ...state, sinceMs: row.sinceMs }, loss, lagFinding(row), birthsFinding(row)];
+    const found = [
+      state && { ...state, sinceMs: row.sinceMs },
+      stuckFinding(row),
+      loss,
+      lagFinding(row),
+      birthsFinding(row),
+    ];
     return found.flatMap(one => (one === undefined ? [] : { ...one, node: row.node }));
   });
   return [...ofRows, ...leftovers.map(leftoverFinding)];
@@ -163,6 +170,18 @@ function birthsFinding({ name, tenant, missingBirths }: BridgeRow): Finding | un
   );
 }
 
+function stuckFinding({ name, stuck }: BridgeRow): Finding | undefined {
+  if (stuck === undefined) return undefined;
+  return wrong(
+    `The bridge ${name} holds back the topic ${clean(stuck.topic)}, because its oldest message keeps failing: ${clean(stuck.reason)}.`,
+    `Repair the target. The messages are kept meanwhile. ${skipRemedy(name, 'that')}`,
+  );
+}
+
+function skipRemedy(name: string, which: string): string {
+  return `If ${which} message is at fault, move it to the dead letters with "shoalmq bridges skip ${name}".`;
+}
+
 function lagFinding({ name, rejectionLagMs }: BridgeRow): Finding | undefined {
   if (rejectionLagMs === undefined) return undefined;
   return wrong(
@@ -172,7 +191,7 @@ function lagFinding({ name, rejectionLagMs }: BridgeRow): Finding | undefined {
 }
 
 function stateFinding(
-  { name, tenant, url, state, sinceMs, problem, remedy, backlog }: BridgeRow,
+  { name, tenant, url, state, sinceMs, problem, remedy, backlog, stuck }: BridgeRow,
   atMs: number,
 ): Finding | undefined {
   if (state === 'unassigned')
@@ -194,12 +213,13 @@ function stateFinding(
         ? 'The sink keeps trying by itself. Check the stores of that tenant with "shoalmq cluster doctor".'
         : "Grant the subscription to the bridge's user, or remove the topic from the bridge.",
     );
+  const skip = backlog?.messages && stuck === undefined ? ` ${skipRemedy(name, 'its oldest')}` : '';
   return wrong(
     `The bridge ${name} to ${url} has been disconnected${since(sinceMs, atMs)}: ${clean(problem)}.${waiting}`,
     remedy ??
       (problem.includes('taken over')
         ? `Give bridges.${name}.clientId a value that no other client of that broker uses.`
-        : `Check the ${sinkKindOf(url) ? 'server' : 'other broker'}, the network and bridges.${name}. The bridge keeps trying by itself.`),
+        : `Check the ${sinkKindOf(url) ? 'server' : 'other broker'}, the network and bridges.${name}. The bridge keeps trying by itself.${skip}`),
   );
 }
 

@@ -56,6 +56,10 @@ const bridge = z.object({
     .number()
     .optional()
     .describe("The age of a sink's oldest message, while rejected records make it fall behind."),
+  stuck: z
+    .object({ topic: z.string(), reason: z.string() })
+    .optional()
+    .describe('The oldest message that keeps failing. Its topic waits behind it.'),
   missingBirths: z
     .object({ count: z.number(), edgeNodes: z.array(z.string()) })
     .optional()
@@ -96,6 +100,21 @@ export function bridgeRoutes(bridges: BridgeControl, context: Pick<FeatureContex
         // A hand-over compares `subscribedAtMs` with the times of messages, so the report has it in cluster time.
         return ok(context.time.dates.within({ ...report, items }));
       },
+    }),
+    route({
+      ...CHANGING,
+      path: '/api/v1/bridges/:name/skip',
+      summary: 'Move the oldest message of a bridge or a sink to its dead letters',
+      params: z.object({ name: z.string() }),
+      response: z.object({
+        topics: z
+          .array(z.string())
+          .describe(
+            'The topic of the message. A sink that is not durable skips one in each thread that fails.',
+          ),
+      }),
+      handle: ({ params: { name }, caller }) =>
+        refuseBridge(caller, BRIDGE_ID_PREFIX + name) ?? bridges.skip(name).then(ok),
     }),
     route({
       ...CHANGING,

@@ -8,7 +8,12 @@ import { Publication } from '../../../broker/mqtt/message/publication.js';
 import type { Shard } from '../../../broker/mqtt/shard.js';
 import type { ClusterEnv } from '../../../common/base/env.js';
 import { ownLimits } from '../../../common/base/queue-limits.js';
-import { BRIDGE_ID_PREFIX, type BridgeStatus, type TestResult } from '../../../common/contract/bridges.js';
+import {
+  BRIDGE_ID_PREFIX,
+  type BridgeStatus,
+  type Skipped,
+  type TestResult,
+} from '../../../common/contract/bridges.js';
 import { MessageCounter } from '../../../common/sparkplug/message-counts.js';
 import { Bridge } from '../../../integrations/bridge/bridge.js';
 import { testBroker } from '../../../integrations/bridge/io/broker-test.js';
@@ -43,6 +48,7 @@ interface Running {
   readonly status: BridgeStatus;
   readonly tap?: Tap | undefined;
   stateIn?: SinkBridge['stateIn'];
+  skip(): Promise<Skipped> | undefined;
   tick(): void;
   close(successor?: SinkBridge): void | Promise<void>;
 }
@@ -145,6 +151,10 @@ export class BridgeRunner {
     return Promise.all(settings.url.map(url => target.test(url))).finally(() => target.close());
   }
 
+  skip(name: string): Promise<Skipped> | undefined {
+    return this.running.get(name)?.bridge.skip();
+  }
+
   async close(): Promise<void> {
     this.assign({}, {});
     await Promise.all(this.closing);
@@ -200,8 +210,8 @@ export class BridgeRunner {
       localFilters: () => [...(session()?.subscriptions.filters() ?? [])],
       isBacklogged: () => session()?.storedQueue?.nextToSend !== undefined,
       readRetained: retainedReader(shard, tenant),
-      keepLetter: (letter, reason, done, onNoRoom) =>
-        letters.send({ publication: Publication.of(letter), number: ++lastNumber }, reason, done, onNoRoom),
+      keepLetter: (letter, reason, done, ifNoRoom) =>
+        letters.send({ publication: Publication.of(letter), number: ++lastNumber }, reason, done, ifNoRoom),
       forgetLetters: () => letters.forgetStored(),
       onStateChanged: this.report,
     });
@@ -209,6 +219,7 @@ export class BridgeRunner {
       get status() {
         return bridge.status;
       },
+      skip: () => bridge.skip(),
       tick: () => bridge.tick(),
       close() {
         bridge.close();

@@ -4,7 +4,7 @@ import { isClustered } from '../../../broker/config/cluster.js';
 import type { Config } from '../../../broker/config/config.js';
 import { isPausedByRestore, type RestorePause } from '../../../broker/records/definitions.js';
 import { Dates, type Period } from '../../../common/base/dates.js';
-import type { BridgeStatus, TestResult } from '../../../common/contract/bridges.js';
+import type { BridgeStatus, Skipped, TestResult } from '../../../common/contract/bridges.js';
 import type { SavedDates } from '../../../integrations/sink/sink-dates.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 import type { BridgeRunner } from './runner.js';
@@ -23,6 +23,7 @@ export const ASSIGNED_BRIDGES = threadMessage<{
 /** A thread answers when it has applied and reported the assignments so far. */
 export const AWAIT_BRIDGES = threadMessage<undefined>('await-bridges');
 export const TEST_BRIDGE = threadMessage<BridgeTest, TestResult[]>('test-bridge');
+export const SKIP_MESSAGE = threadMessage<string, Skipped | undefined>('skip-message');
 export const BRIDGE_STATUSES = threadMessage<readonly BridgeStatus[]>('bridge-statuses');
 export const LEFTOVERS = threadMessage<readonly string[]>('leftover-bridges');
 /** The saved dates of all sinks, by their names, and a sink's request to replace its own (sink-dates.ts). */
@@ -107,6 +108,7 @@ export const bridgesInThread: ThreadFeature = context => {
   });
   main.on(AWAIT_BRIDGES, async () => void (await runner));
   main.on(TEST_BRIDGE, async ({ name, settings }) => (await load()).test(name, settings));
+  main.on(SKIP_MESSAGE, async name => (await runner)?.skip(name));
   main.on(COLLECT_TENANTS, async list => (await runner)?.collect(list) ?? []);
   main.on(CONNECTED_TENANTS, () =>
     [...shard.router.allTenants].flatMap(({ name, account }) => (account?.isConnected ? name : [])),

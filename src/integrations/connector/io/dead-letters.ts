@@ -4,7 +4,6 @@ import { append, countFull, editQueue } from '../../../broker/mqtt/operator/stor
 import type { Shard } from '../../../broker/mqtt/shard.js';
 import { letterBytesMaxOf } from '../../../broker/tenants/queue-quota.js';
 import type { LimitedLog } from '../../../common/base/limited-log.js';
-import { WaitGroup } from '../../../common/base/wait-group.js';
 import { BRIDGE_ID_PREFIX } from '../../../common/contract/bridges.js';
 import {
   DEAD_LETTERS_ID_PREFIX,
@@ -14,7 +13,7 @@ import {
 import { Message, NO_CAPACITY } from '../../../common/contract/message.js';
 import { QUEUE_ID_PREFIX } from '../../../common/contract/queues.js';
 import { birthFilterOf } from '../../../common/sparkplug/topics.js';
-import { LetterWriter, type OnNoRoom } from '../letter-writer.js';
+import { type IfNoRoom, type LetterResult, LetterWriter } from '../letter-writer.js';
 import { isStoredNumber, type Numbered, recordIdOf, uuidOf } from '../sink-record.js';
 import { LetterPublisher } from './letter-publisher.js';
 
@@ -68,12 +67,12 @@ export class DeadLetters {
     return noCapacity & NO_CAPACITY.LETTERS ? Math.min(1, bytesMax) : bytesMax;
   }
 
-  /** Calls `done`, possibly at once, when the letter is published, and is kept or dropped. */
+  /** Calls `done`, possibly at once, when the letter is returned, or is kept or dropped and then published. */
   send(
     { publication, number, id: earlierId }: Numbered,
     detail: string,
-    done: () => void,
-    onNoRoom?: OnNoRoom,
+    done: (result: LetterResult) => void,
+    ifNoRoom: IfNoRoom = 'wait',
   ): void {
     const { shard, tenant, reasonLog } = this.options;
     const message = publication.toMessage(new Message());
@@ -85,20 +84,21 @@ export class DeadLetters {
       'the cause of a dead letter',
     );
     const reason = reasonLog ? `${HIDDEN_REASON} under the id ${uuidOf(id)}` : cause;
-    const parts = new WaitGroup(done);
-    if (this.bytesMax > 0) {
-      this.writer.keep({
-        message: wrapLetter({ message, reason, givenUpAtMs: shard.turns.clusterMs() }),
-        id,
-        isStored: isStoredNumber(number),
-        onNoRoom,
-        done: parts.add(),
-      });
-    }
-    if (this.mayPublish(publication.topicBytes.toString()))
-      this.publisher.send(publication, reason, parts.add());
-    else shard.drops.count('not_authorized');
-    parts.close();
+    const publish = (result: LetterResult) => {
+      if (result === 'returned') return done(result);
+      if (this.mayPublish(publication.topicBytes.toString()))
+        return this.publisher.send(publication, reason, () => done(result));
+      shard.drops.count('not_authorized');
+      done(result);
+    };
+    if (this.bytesMax === 0) return publish('kept');
+    this.writer.keep({
+      message: wrapLetter({ message, reason, givenUpAtMs: shard.turns.clusterMs() }),
+      id,
+      isStored: isStoredNumber(number),
+      ifNoRoom,
+      done: publish,
+    });
   }
 
   /** A tenant can make its messages fail, and chooses the topic of a queue's letters. Neither may lift a denial for all tenants. */

@@ -8,7 +8,7 @@ import type { Shard } from '../../../broker/mqtt/shard.js';
 import type { ClusterEnv } from '../../../common/base/env.js';
 import { LimitedLog } from '../../../common/base/limited-log.js';
 import { ownLimits } from '../../../common/base/queue-limits.js';
-import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../../common/contract/bridges.js';
+import { BRIDGE_ID_PREFIX, type BridgeStatus, type Skipped } from '../../../common/contract/bridges.js';
 import { encodeUserProperty } from '../../../common/contract/origin.js';
 import { COUNTS_PROPERTY, type MessageCounter } from '../../../common/sparkplug/message-counts.js';
 import { isReserved, matchesBytes } from '../../../common/topic/topic.js';
@@ -115,8 +115,8 @@ export class SinkBridge {
           // The waiting tenants come before those whose messages have just been acknowledged.
           if (settings.allTenants) this.session?.resume();
         }),
-      deadLetter: (_, reason, done, numbered, onNoRoom) =>
-        lettersOf(numbered.tenant ?? tenant).send(numbered, reason, done, onNoRoom),
+      deadLetter: (_, reason, done, numbered, ifNoRoom) =>
+        lettersOf(numbered.tenant ?? tenant).send(numbered, reason, done, ifNoRoom),
       flushSoon: () => setImmediate(() => this.isClosed || this.sink.flush()),
       onStateChanged,
     });
@@ -144,6 +144,10 @@ export class SinkBridge {
 
   get status(): BridgeStatus {
     return { ...this.sink.status, missingBirths: this.sparkplug?.missingBirths };
+  }
+
+  skip(): Promise<Skipped> | undefined {
+    return this.sink.skip();
   }
 
   tick(): void {

@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import { call } from '../../../admin/api/io/client.js';
+import { clean } from '../../../admin/control/finding.js';
 import { bridgeFindings } from '../../../admin/ops/bridges/report.js';
 import { counted } from '../../../common/clients/words.js';
 import { type BridgesReport, droppedOf } from '../../../common/contract/bridges.js';
@@ -23,6 +24,9 @@ const COLUMNS: Columns<BridgesReport['items'][number]> = {
   DROPPED: row => droppedOf(row.in) + droppedOf(row.out) + (row.backlog?.dropped ?? 0),
 };
 const CELL_MAX = 80;
+const SKIP_HELP = `
+Use this if one message makes the target fail or hang, so that its topic waits.
+"shoalmq dead-letters resend NAME" sends the message again.`;
 
 export function addBridgesCommand(program: Command): void {
   const bridges = nodeCommand(program, 'bridges', 'show the state of bridges and sinks, or change them')
@@ -34,6 +38,12 @@ export function addBridgesCommand(program: Command): void {
   nodeCommand(bridges, 'hand-over <name> <sink>', 'give the backlog of a renamed or removed bridge to a sink')
     .option('--tenant <tenant>', 'default: the default tenant')
     .action(handOver);
+  nodeCommand(bridges, 'skip <name>', 'move the oldest message of a bridge or sink to its dead letters')
+    .addHelpText('after', SKIP_HELP)
+    .action(async (name: string, options: NodeRequestOptions) => {
+      const { topics } = await call(portOf(options), 'POST /api/v1/bridges/:name/skip', { name });
+      for (const topic of topics) print(`moved a message on ${clean(topic)} to the dead letters of ${name}`);
+    });
   addStoredBridgeCommands(bridges);
 }
 

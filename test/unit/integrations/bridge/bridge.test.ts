@@ -103,7 +103,8 @@ class Rig {
       localFilters: () => this.filters,
       isBacklogged: () => false,
       readRetained: ignore,
-      keepLetter: ({ topic }, reason, done) => this.letters.push({ topic: String(topic), reason, done }),
+      keepLetter: ({ topic }, reason, done) =>
+        this.letters.push({ topic: String(topic), reason, done: () => done('kept') }),
       forgetLetters: ignore,
       onStateChanged: ignore,
     });

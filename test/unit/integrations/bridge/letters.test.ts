@@ -8,6 +8,7 @@ import { type ModelBroker, World } from '../../../support/unit/integrations/brid
 
 const TOPICS = ['out', 'in', 'both'].map(direction => ({ filter: `${direction}/#`, direction, qos: 2 }));
 const NOT_AUTHORIZED = 0x87;
+const PAYLOAD_INVALID = 0x99;
 const QUOTA_EXCEEDED = 0x97;
 
 const worldOf = (settings: object = {}) =>
@@ -46,17 +47,12 @@ describe('the dead letters of a bridge', () => {
     expect(payloads(world.run(1_000).far)).toEqual(['allowed', 'allowed']);
   });
 
-  it('get new trials when they are sent again soon after they have ended the connection', () => {
+  it('get a new trial when they are sent again after they have ended the connection', async () => {
     const world = worldOf();
     world.far.closesOn = () => true;
     world.near.publish('out/a', 'poison', 1);
-    const awaitLetter = () => {
-      for (let left = 600; left > 0 && world.letters.length === 0; left--) world.run(100);
-      expect(world.run(1_000).letterPayloads).toEqual(['poison']);
-    };
-    awaitLetter();
-    world.resend();
-    awaitLetter();
+    const skipped = world.run(20_000).bridge!.skip();
+    expect([world.run(1_000).letterPayloads, (await skipped)?.result]).toEqual([['poison'], 'kept']);
     world.far.closesOn = () => false;
     expect(payloads(world.resend().run(1_000).far)).toEqual(['poison']);
   });
@@ -126,11 +122,10 @@ describe('the dead letters of a bridge', () => {
 });
 
 describe('a bridge whose dead letters have no room', () => {
-  it.each(['refuses', 'closes on'])('drops the messages of a topic that the other broker %s', how => {
+  it('drops the messages that the other broker calls invalid', () => {
     const world = Object.assign(worldOf({ inflightMax: 5 }), { lettersMax: 0 });
     const { near, far } = world;
-    if (how === 'refuses') far.refuses = ({ topic }) => (topic === 'out/denied' ? NOT_AUTHORIZED : 0);
-    else far.closesOn = ({ topic }) => topic === 'out/denied';
+    far.refuses = ({ topic }) => (topic === 'out/denied' ? PAYLOAD_INVALID : 0);
     near.publish('out/denied', 'first', 1);
     near.publish('out/a', 'before', 1);
     for (let at = 0; at < 20; at++) near.publish('out/denied', `${at}`, 1);
@@ -139,9 +134,13 @@ describe('a bridge whose dead letters have no room', () => {
     expect(world.bridge!.status.out.dropped).toMatchObject({ refused: 21, dead_letter: 0 });
   });
 
-  it('keeps them with whenFull: wait', () => {
-    const world = Object.assign(worldOf({ inflightMax: 5, whenFull: 'wait' }), { lettersMax: 0 });
-    world.far.refuses = ({ topic }) => (topic === 'out/denied' ? NOT_AUTHORIZED : 0);
+  it.each([
+    [PAYLOAD_INVALID, 'wait'],
+    [NOT_AUTHORIZED, 'refuse'],
+    [QUOTA_EXCEEDED, 'refuse'],
+  ])('keeps those with the reason code %i under whenFull: %s', (reasonCode, whenFull) => {
+    const world = Object.assign(worldOf({ inflightMax: 5, whenFull }), { lettersMax: 0 });
+    world.far.refuses = ({ topic }) => (topic === 'out/denied' ? reasonCode : 0);
     for (let at = 0; at < 20; at++) world.near.publish(at % 2 ? 'out/a' : 'out/denied', `${at}`, 1);
     world.run(10_000).lettersMax = 20;
     world.run(10_000);
@@ -160,9 +159,9 @@ describe('a bridge whose dead letters have no room', () => {
 
 describe('a topic on which the other broker closes the connection', () => {
   /** Publishes ten good messages a second, and one on `out/odd` every five seconds. Returns how many good ones are missing. */
-  function play(world: World, seconds: number, oddPayload = (text: string) => text): number {
+  function play(world: World, seconds: number): number {
     const sent = Array.from({ length: 10 * seconds }, (_, at) => {
-      if (at % 50 === 10) world.near.publish('out/odd', oddPayload(`odd ${world.nowMs}`), 1);
+      if (at % 50 === 10) world.near.publish('out/odd', `odd ${world.nowMs}`, 1);
       world.near.publish('out/good', `${world.nowMs}`, 1);
       return `${world.run(100).nowMs - 100}`;
     });
@@ -176,28 +175,19 @@ describe('a topic on which the other broker closes the connection', () => {
     expect(play(world, 70)).toBeLessThan(50);
     const { connects } = world.bridge!.status;
     play(world, 300);
-    expect(world.bridge!.status.connects - connects).toBeLessThanOrEqual(4);
+    expect(world.bridge!.status.connects - connects).toBeLessThanOrEqual(10);
     world.far.closesOn = () => false;
-    play(world, 310);
-    expect(oddCount(world)).toBeGreaterThan(0);
-    expect(oddCount(world) + world.letters.length).toBe(136);
+    play(world, 40);
+    expect([oddCount(world), world.letters]).toEqual([82, []]);
   });
 
-  it('is tried at once when its dead letters are sent again', () => {
-    const world = worldOf();
+  it('does not make the bridge fall behind for good, if the window has room for 15 minutes of it', {
+    tags: 'long',
+  }, () => {
+    const world = worldOf({ inflightMax: 300 });
     world.far.closesOn = ({ topic }) => topic === 'out/odd';
-    play(world, 200);
-    expect(world.run(30_000).resend().run(30_000).letters).toHaveLength(40);
-    world.far.closesOn = () => false;
-    expect([oddCount(world.run(10_000).resend().run(10_000)), world.letters]).toEqual([40, []]);
-  });
-
-  it('still passes its smaller messages', () => {
-    const world = worldOf();
-    world.far.closesOn = ({ payload }) => payload.length > 2_000;
-    play(world, 60, text => text.padEnd(2_100));
-    world.near.publish('out/odd', 'small'.padEnd(2_000), 1);
-    expect([oddCount(world.run(5_000)), world.letters.length]).toEqual([1, 12]);
+    expect(play(world, 2_400)).toBeLessThan(300);
+    expect(world.letters.length).toBeGreaterThan(250);
   });
 });
 

@@ -53,7 +53,8 @@ describe('messages', () => {
     tags: 'long',
   }, () => {
     forEachCase('poison', 20, (random, label) => {
-      const world = anyWorld(random);
+      // A held message takes a place in the window, and each connect adds a copy of a retained one.
+      const world = anyWorld(random, { inflightMax: 1_000 });
       const direction = random.pick(['out', 'in'] as const);
       const [from, to] = direction === 'out' ? [world.near, world.far] : [world.far, world.near];
       const isRetained = random.chance(0.5);
@@ -66,25 +67,33 @@ describe('messages', () => {
           random.below(isRetained ? 3 : 2) + Number(!isRetained),
           isRetained,
         );
-      world.run(240_000);
+      for (let left = 30; left > 0; left--) {
+        from.publish(`${direction}/other`, 'other', 1);
+        world.run(60_000);
+      }
       const poisons = sent.filter(payload => payload.startsWith('poison'));
-      expect(new Set(payloads(to)), label).toEqual(new Set(sent.filter(one => !poisons.includes(one))));
+      expect(new Set(payloads(to)), label).toEqual(
+        new Set(['other', ...sent.filter(one => !poisons.includes(one))]),
+      );
       const { state, [direction]: counts } = world.bridge!.status;
       expect(state, label).toBe('connected');
       if (!isRetained)
-        expect([world.letterPayloads, counts.dropped.dead_letter], label).toEqual([poisons, poisons.length]);
+        expect([new Set(world.letterPayloads), counts.dropped.dead_letter], label).toEqual([
+          new Set(poisons),
+          poisons.length,
+        ]);
       for (const payload of poisons) expect(world.log.join(), label).toContain(`${direction}/${payload}`);
     });
   });
 
-  it('that are retained stay skipped while the replays of their trials are worked off', {
+  it('that are retained and end the connection get no trials for the copies that those have brought', {
     tags: 'long',
   }, () => {
-    const world = simpleWorld({ inflightMax: 1 });
+    const world = simpleWorld();
     world.far.latencyMs = 200;
     world.near.closesOn = ({ payload }) => payload === 'poison';
-    for (let at = 0; at < 16; at++) world.far.publish(`in/${at}`, at % 3 === 0 ? 'poison' : 'good', 2, true);
-    const { connects } = world.run(600_000).bridge!.status;
+    for (let at = 0; at < 16; at++) world.far.publish(`in/${at}`, at === 3 ? 'poison' : 'good', 2, true);
+    const { connects } = world.run(1_200_000).bridge!.status;
     expect(world.run(120_000).bridge!.status).toMatchObject({ state: 'connected', connects });
   });
 

@@ -3,7 +3,11 @@ import { expect, it } from 'vitest';
 import type { QueueLimits } from '../../../../src/common/base/queue-limits.js';
 import type { Appended } from '../../../../src/common/clients/raw-entries.js';
 import { Message } from '../../../../src/common/contract/message.js';
-import { LetterWriter, type OnNoRoom } from '../../../../src/integrations/connector/letter-writer.js';
+import {
+  type IfNoRoom,
+  type LetterResult,
+  LetterWriter,
+} from '../../../../src/integrations/connector/letter-writer.js';
 
 /** A writer before a store that gives every letter the same answer. */
 function rigOf(answer: Appended, bytesMax = 1_000) {
@@ -25,8 +29,9 @@ function rigOf(answer: Appended, bytesMax = 1_000) {
     done: [] as string[],
     reports: [] as string[],
     renewals: [] as QueueLimits[],
-    keep(name: string, isStored = true, onNoRoom?: OnNoRoom): Promise<void> {
-      writer.keep({ message: new Message(), id: [], isStored, onNoRoom, done: () => rig.done.push(name) });
+    keep(name: string, isStored = true, ifNoRoom: IfNoRoom = 'wait'): Promise<void> {
+      const done = (result: LetterResult) => rig.done.push(result === 'kept' ? name : `${name} ${result}`);
+      writer.keep({ message: new Message(), id: [], isStored, ifNoRoom, done });
       return settled();
     },
     async retry(times: number, next: Appended): Promise<void> {
@@ -58,19 +63,25 @@ it.each([
   expect(rig.renewals).toMatchObject([{ ...limits, queueDropPolicy: 'newest' }]);
 });
 
-it('drops a letter without room as soon as its source allows it, and only under fresh limits', async () => {
+it('drops a letter without room if its source allows it, and only under fresh limits', async () => {
   const rig = rigOf('full');
-  let verdict: ReturnType<OnNoRoom> = 'wait';
-  await rig.keep('a', true, () => verdict);
-  expect(rig.done).toEqual([]);
-  verdict = 'drop';
-  await rig.retry(1, 'full');
-  await Promise.all(['b', 'c'].map(name => rig.keep(name, true, () => verdict)));
-  expect([rig.done, rig.renewals.length]).toEqual([['a', 'b', 'c'], 2]);
+  await Promise.all(['a', 'b'].map(name => rig.keep(name, true, 'drop')));
+  expect([rig.done, rig.renewals.length]).toEqual([['a dropped', 'b dropped'], 1]);
   rig.nowMs = 5_000;
-  await rig.keep('d', true, () => verdict);
-  expect([rig.reports, rig.renewals.length]).toEqual([['full', ...Array(4).fill('no room')], 3]);
+  await rig.keep('c', true, 'drop');
+  expect([rig.reports, rig.renewals.length]).toEqual([Array(3).fill('no room'), 2]);
 });
+
+it.each(['full', 'failed'] as const)(
+  'returns a letter from behind one that waits, while the answer is %s',
+  async answer => {
+    const rig = rigOf(answer);
+    await Promise.all([rig.keep('a'), rig.keep('b', false, 'return')]);
+    await rig.retry(5, answer);
+    await rig.retry(1, 'queued');
+    expect(rig.done).toEqual(['b returned', 'a']);
+  },
+);
 
 it('renews the session once a minute, so that it outlives its letters', async () => {
   const rig = rigOf('queued');
@@ -84,5 +95,5 @@ it('gives up letters that only memory has when the store stays away, and never f
   await rig.retry(5, 'failed');
   rig.writer.forget(({ isStored }) => isStored);
   await rig.retry(1, 'queued');
-  expect([rig.done, rig.reports]).toEqual([['unstored'], ['dropped']]);
+  expect([rig.done, rig.reports]).toEqual([['unstored dropped'], ['dropped']]);
 });

@@ -39,7 +39,7 @@ function start(more: object = {}) {
       }),
     deadLetter(_, __, done, { tenant }) {
       letters.push(tenant!);
-      done();
+      done('kept');
     },
     flushSoon: () => {},
     onStateChanged: () => {},

@@ -1,10 +1,8 @@
 /** Plays generated schedules of messages, outages, rejections and lost sessions through a sink. */
 import { crc32 } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
-import { bridges } from '../../../../src/broker/config/bridges.js';
-import { Publication } from '../../../../src/broker/mqtt/message/publication.js';
 import { isCollecting } from '../../../../src/common/contract/bridges.js';
-import { Message } from '../../../../src/common/contract/message.js';
+import type { Message } from '../../../../src/common/contract/message.js';
 import { encodeOrigin } from '../../../../src/common/contract/origin.js';
 import {
   decodeBatch,
@@ -12,162 +10,18 @@ import {
   type SinkRecord,
 } from '../../../../src/integrations/connector/sink-record.js';
 import type { Outcome } from '../../../../src/integrations/sink/outcome.js';
-import { Sink } from '../../../../src/integrations/sink/sink.js';
 import { cases, randomFor } from '../../../support/seed.js';
-import type { SeededRandom } from '../../../support/sim/random.js';
+import {
+  ABORTED,
+  AMBIGUOUS,
+  DOWN,
+  INVALID,
+  publicationOf,
+  STORED,
+  TIMEOUT,
+  World,
+} from '../../../support/unit/integrations/sink/world.js';
 
-const publicationOf = (payload: string, more: Partial<Message> = {}) =>
-  Publication.of(
-    Object.assign(new Message(), { topic: Buffer.from('t'), payload: Buffer.from(payload), qos: 1, ...more }),
-  );
-const payloadOf = ({ buffer, payloadStart, payloadEnd }: Publication) =>
-  buffer.toString('utf8', payloadStart, payloadEnd);
-/** A stored payload may name its topic before a colon. */
-const topicOf = (payload: string) => /^(\w+):/.exec(payload)?.[1] ?? 't';
-
-/** A sink between a model of its queue and a model of its target. */
-class World {
-  sink: Sink;
-  readonly queue = new Map<number, string>();
-  readonly written: SinkRecord[] = [];
-  readonly letters: string[] = [];
-  /** The messages whose dead letters had no room. */
-  readonly dropped: string[] = [];
-  lettersMax = Number.POSITIVE_INFINITY;
-  answer: (records: readonly SinkRecord[]) => Outcome = () => ({ kind: 'stored' });
-  stepMs = 500;
-  requests = 0;
-  pipelined = 0;
-  /** The most stored messages that the sink has had at once. */
-  heldMax = 0;
-  private readonly random: SeededRandom;
-  private events: (() => void)[] = [];
-  private readonly writes: (() => void)[] = [];
-  private last: Outcome = { kind: 'stored' };
-  private readonly safe = new Set<string>();
-  private held = 0;
-  nowMs = 0;
-  private lastSeq = 0;
-  private sentSeq = 0;
-
-  constructor(random: SeededRandom, more: object = {}) {
-    this.random = random;
-    this.sink = this.newSink(more);
-  }
-
-  /** Replaces the sink. After a reload it inherits from the old one, and after a kill or a rename it has only the queue. */
-  restart(isReload: boolean, more: object): void {
-    const old = this.sink;
-    this.sink = this.newSink(more);
-    this.sentSeq = this.held = this.writes.length = this.events.length = 0;
-    if (isReload) this.sink.inherit(old);
-  }
-
-  private newSink(more: object): Sink {
-    const { random } = this;
-    const ignore = () => undefined;
-    const sink = new Sink({
-      name: 'sink',
-      settings: bridges.parse({ sink: { url: 'http://far', topics: [{ filter: '#' }], ...more } }).sink!,
-      env: {
-        clock: { clusterMs: () => this.nowMs, monotonicMs: () => this.nowMs },
-        random,
-        log: { debug: ignore, info: ignore, warn: ignore, error: ignore },
-      },
-      savedDates: { read: () => undefined, isReading: () => false, save: ignore },
-      write: ({ batch, isPipelined }, done) =>
-        this.writes.push(() => {
-          const records = decodeBatch(batch as Buffer, 'sink', 'default', crc32);
-          this.pipelined += Number(isPipelined);
-          this.last = isPipelined && this.last.kind !== 'stored' ? DOWN : this.write(records);
-          done(this.last);
-        }),
-      deadLetter: (publication, _, done, __, onNoRoom) => {
-        const attempt = () => {
-          const hasRoom = this.letters.length < this.lettersMax;
-          if (!hasRoom && onNoRoom() === 'wait') return void this.events.push(attempt);
-          (hasRoom ? this.letters : this.dropped).push(payloadOf(publication));
-          done();
-        };
-        this.events.push(attempt);
-      },
-      flushSoon: ignore,
-      onStateChanged: ignore,
-    });
-    sink.onLocalReady([]);
-    return sink;
-  }
-
-  get payloads(): string[] {
-    return this.written.map(({ payload }) => `${payload}`);
-  }
-
-  store(...payloads: string[]): void {
-    for (const payload of payloads) this.queue.set(++this.lastSeq, payload);
-  }
-
-  pushUnstored(payload: string): void {
-    this.sink.push({ publication: publicationOf(payload), seq: 0, acknowledge: () => undefined });
-  }
-
-  reconnect(): void {
-    this.sink.onLocalLost('a test');
-    this.sink.onLocalReady([]);
-    this.sentSeq = this.held = 0;
-  }
-
-  run(steps: number): void {
-    for (let left = steps; left > 0; left--) {
-      this.nowMs += this.stepMs;
-      while (this.sentSeq < this.lastSeq && !this.sink.isFull && this.held < this.sink.inflightMax) {
-        const seq = ++this.sentSeq;
-        const payload = this.queue.get(seq);
-        if (payload === undefined) continue;
-        this.heldMax = Math.max(this.heldMax, ++this.held);
-        this.sink.push({
-          publication: publicationOf(payload, { topic: Buffer.from(topicOf(payload)) }),
-          seq,
-          acknowledge: () => this.onAcknowledged(seq, payload),
-        });
-      }
-      this.sink.flush();
-      if (this.random.chance(0.8)) this.writes.shift()?.();
-      for (const event of this.events.splice(0))
-        if (this.random.chance(0.8)) event();
-        else this.events.push(event);
-    }
-  }
-
-  /** Sends good messages until none waits, because the last bad ones need another to be compared with. Returns those. */
-  drain(): string[] {
-    const sent: string[] = [];
-    do {
-      sent.push(`s last ${this.lastSeq}`);
-      this.store(sent.at(-1)!);
-      this.run(300);
-    } while ((this.queue.size > 0 || this.sink.status.state !== 'connected') && sent.length < 100);
-    return sent;
-  }
-
-  private onAcknowledged(seq: number, payload: string): void {
-    const isSafe = this.letters.includes(payload) || this.dropped.includes(payload) || this.safe.has(payload);
-    if (!isSafe && this.sink.status.out.dropped.offline === 0)
-      throw new Error(`${payload} is acknowledged, but is nowhere`);
-    this.queue.delete(seq);
-    this.held--;
-  }
-
-  private write(records: readonly SinkRecord[]): Outcome {
-    const outcome = this.answer(records);
-    this.requests++;
-    const stored = records.filter((_, at) => outcome.kind === 'stored' || outcome.stored?.has(at));
-    this.written.push(...stored);
-    for (const { payload } of stored) this.safe.add(`${payload}`);
-    return outcome;
-  }
-}
-
-const DOWN: Outcome = { kind: 'failed', reason: 'it is down', remedy: 'Start it.' };
 const sizeOf = (records: readonly SinkRecord[]) =>
   records.reduce((sum, { payload }) => sum + payload.length, 0);
 
@@ -290,10 +144,6 @@ describe('a sink', () => {
   });
 });
 
-const STORED: Outcome = { kind: 'stored' };
-const INVALID: Outcome = { kind: 'rejected', reason: '400' };
-const AMBIGUOUS: Outcome = { kind: 'rejected', reason: '500', isAmbiguous: true };
-const TIMEOUT: Outcome = { kind: 'failed', reason: 'no answer', isTimeout: true };
 const series = (count: number, prefix = '') => Array.from({ length: count }, (_, at) => prefix + at);
 const rejectingBad = (outcome: Outcome) => (records: readonly SinkRecord[]) =>
   records.some(({ payload }) => payload.includes('bad')) ? outcome : STORED;
@@ -316,12 +166,12 @@ describe('a sink with bad messages or a bad target', () => {
         random.pick([1, 4]),
         random.pick([2, 99]),
       ];
-      const repaired = rejectingBad(random.pick([INVALID, AMBIGUOUS]));
+      const repaired = rejectingBad(INVALID);
       const sent: string[] = [];
       for (let outage = 0; outage < 2; outage++) {
         const letters = world.letters.length;
         for (let phase = 0; phase < 2; phase++) {
-          const outcome = random.pick([INVALID, AMBIGUOUS, DOWN, TIMEOUT]);
+          const outcome = random.pick([ABORTED, AMBIGUOUS, DOWN, TIMEOUT]);
           world.answer = () => outcome;
           for (let left = 4 + random.below(8); left > 0; left--) {
             sent.push(`${random.below(topics)}:${sent.length} ${random.chance(badShare) ? 'bad' : ''}`);
@@ -352,7 +202,7 @@ describe('a sink with bad messages or a bad target', () => {
         attemptsMax: random.pick([undefined, undefined, 2]),
       });
       const world = new World(random, settings());
-      const repaired = rejectingBad(random.pick([INVALID, AMBIGUOUS]));
+      const repaired = rejectingBad(INVALID);
       const slow: World['answer'] = records => (records.length > 2 ? TIMEOUT : repaired(records));
       const sent: string[] = [];
       const outside = (...places: Iterable<string>[]) => {
@@ -386,26 +236,30 @@ describe('a sink with bad messages or a bad target', () => {
     }
   });
 
-  it('gives up three lone messages with a data error, and then blames the target', () => {
-    const world = worldWith(records => (records.length === 0 ? STORED : INVALID));
-    for (const payload of series(6)) {
-      world.store(payload);
-      world.run(100);
-    }
-    expect([world.letters, world.queue.size]).toEqual([series(3), 3]);
-    expect(world.sink.status).toMatchObject({ state: 'disconnected', problem: '400' });
-  });
+  it.each([
+    [1, 35],
+    [10, 4],
+    [100, 0],
+  ])(
+    'makes few dead letters in ten minutes in which the target calls %i topics bad',
+    (topics, lettersMax) => {
+      const world = worldWith(() => INVALID, { reconnectMaxMs: 30_000 });
+      world.store(...series(200).map(at => `${Number(at) % topics}:${at}`));
+      world.run(12_000);
+      expect(world.letters.length).toBeLessThanOrEqual(lettersMax);
+      expect(world.sink.status).toMatchObject({ state: 'disconnected', problem: '400' });
+    },
+  );
 
   it.each([true, false])(
-    'keeps a message with an ambiguous error until another passes (queueing: %s)',
+    'passes another topic after an ambiguous error (queueing: %s)',
     queueWhileDisconnected => {
       const world = worldWith(rejectingBad(AMBIGUOUS), { queueWhileDisconnected });
-      world.store('bad');
+      world.store('a:bad');
       world.run(500);
-      expect(world.letters).toEqual([]);
-      world.store('good');
+      world.store('b:good');
       world.run(100);
-      expect([world.letters, world.payloads]).toEqual([['bad'], ['good']]);
+      expect([world.letters, world.payloads, world.queue.size]).toEqual([[], ['b:good'], 1]);
     },
   );
 
@@ -446,9 +300,9 @@ describe('a sink with bad messages or a bad target', () => {
 
   it('gets past a run of bad messages that is longer than its usual window', () => {
     const world = worldWith(rejectingBad(INVALID), { batchMessagesMax: 5 });
-    world.store(...series(300, 'bad'), ...series(10));
+    world.store(...series(30, 'bad'), ...series(10));
     world.run(2_000);
-    expect([world.letters.length, world.payloads]).toEqual([300, series(10)]);
+    expect([world.letters.length, world.payloads]).toEqual([30, series(10)]);
   });
 
   it('drains a backlog in which a bad topic outnumbers a good one', () => {
@@ -503,76 +357,27 @@ describe('a sink whose dead letters have no room', () => {
     world.store(...series(30, 'bad'));
     world.run(1_000);
     expect([world.dropped, world.queue.size]).toEqual([[], 28]);
-    world.store('good');
-    world.run(100);
-    expect([world.dropped.length, world.payloads, world.queue.size]).toEqual([28, ['good'], 0]);
-  });
-});
-
-describe('a sink whose target breaks off or hangs', () => {
-  const ABORTED: Outcome = { kind: 'failed', reason: 'socket hang up', isAborted: true };
-
-  it.each([
-    ['breaks off', ABORTED, 'a'],
-    ['breaks off', ABORTED, 'b'],
-    ['hangs', TIMEOUT, 'b'],
-  ])('gives up the message at which it %s (%j), before others of the topic %s', (_, outcome, topic) => {
-    const world = worldWith(rejectingBad(outcome));
-    const good = series(100, `${topic}:`);
-    world.store(...good.slice(0, 30), 'a:bad', ...good.slice(30));
-    world.run(2_000);
-    expect([world.letters, world.payloads.toSorted()]).toEqual([['a:bad'], good.toSorted()]);
+    world.store('b:good');
+    world.run(300);
+    expect([world.dropped.length, world.payloads, world.queue.size]).toEqual([28, ['b:good'], 0]);
   });
 
-  it.each([
-    ['refuses connections', DOWN, 'a'],
-    ['is behind a proxy', ABORTED, 'b'],
-  ])('gives up a message that makes it restart, if it %s meanwhile', (_, meanwhile, topic) => {
-    let upAtMs = 0;
-    const world: World = worldWith(records => {
-      if (world.nowMs < upAtMs) return meanwhile;
-      if (rejectingBad(ABORTED)(records) === STORED) return STORED;
-      upAtMs = world.nowMs + 950;
-      return ABORTED;
-    });
-    world.store('a:bad', ...series(20, `${topic}:`));
-    world.run(2_000);
-    expect([world.letters, world.payloads]).toEqual([['a:bad'], series(20, `${topic}:`)]);
+  it('drops a bad message between good ones of its only topic', () => {
+    const world = fullWorld(rejectingBad(INVALID));
+    for (const at of series(10)) world.store(at, `bad ${at}`);
+    world.run(200);
+    expect([world.payloads, world.dropped.length, world.queue.size]).toEqual([series(10), 8, 0]);
   });
 
-  it('drains a backlog in which a topic at which it breaks off outnumbers a good one', () => {
-    const world = worldWith(rejectingBad(ABORTED));
-    for (const at of series(20)) world.store(...series(5, `a:bad ${at} `), `b:${at}`);
-    world.run(2_000);
-    expect([world.letters.length, world.payloads]).toEqual([100, series(20, 'b:')]);
+  it('writes the messages that a broken target has rejected, once that is repaired', () => {
+    const world = fullWorld(() => INVALID, { attemptsMax: 1 });
+    world.store(...series(30));
+    world.run(1_000);
+    world.answer = () => STORED;
+    world.store('b:good');
+    world.run(300);
+    expect([world.dropped, world.written.length]).toEqual([[], 29]);
   });
-
-  it('keeps up with a topic at which it always breaks off', () => {
-    const world = worldWith(rejectingBad(ABORTED));
-    for (const at of series(40)) {
-      world.store(`a:bad ${at}`, ...series(10, `b:${at} `));
-      world.run(100);
-    }
-    expect(world.letters.length).toBeGreaterThanOrEqual(38);
-    expect(world.written.length).toBeGreaterThanOrEqual(380);
-  });
-
-  it.each([ABORTED, TIMEOUT])(
-    'gives up nothing in an outage, and reads no further ahead: $reason',
-    outcome => {
-      for (let steps = 200; steps < 260; steps += 3) {
-        const world = worldWith(() => outcome, { batchMessagesMax: 10 });
-        for (const at of series(50)) world.store(`a:${at}`, `b:${at}`);
-        world.run(steps);
-        expect(world.heldMax).toBe(40);
-        world.answer = () => STORED;
-        world.run(300);
-        expect([world.letters, world.written.length]).toEqual([[], 100]);
-        if (outcome === TIMEOUT)
-          expect(world.payloads.filter(one => one[0] === 'a')).toEqual(series(50, 'a:'));
-      }
-    },
-  );
 });
 
 describe('a sink with lingerMs', () => {

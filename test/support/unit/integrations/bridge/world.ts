@@ -326,12 +326,12 @@ export class World {
       localFilters: () => [...near.subscriptions.keys()],
       isBacklogged: () => near.isBacklogged,
       readRetained: this.readRetained,
-      keepLetter: (message, reason, done, onNoRoom) => {
+      keepLetter: (message, reason, done, ifNoRoom) => {
         const attempt = () => {
           const hasRoom = this.letters.length < this.lettersMax;
-          if (!hasRoom && onNoRoom() === 'wait') return this.at(this.nowMs + 1_000, attempt);
+          if (!hasRoom && ifNoRoom === 'wait') return this.at(this.nowMs + 1_000, attempt);
           if (hasRoom) this.letters.push({ message, reason });
-          done();
+          done(hasRoom ? 'kept' : ifNoRoom === 'drop' ? 'dropped' : 'returned');
         };
         this.at(this.nowMs + this.letterMs, attempt);
       },

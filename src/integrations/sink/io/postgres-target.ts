@@ -149,7 +149,7 @@ export class PostgresTarget implements Target {
     } catch (error) {
       if (!mayBlameRow(error)) return this.failure(error);
       const reason = describe(error);
-      if (isDataError(error)) return { kind: 'rejected', reason };
+      if (isDataError(error, this.ownStatement !== undefined)) return { kind: 'rejected', reason };
       return { kind: 'rejected', reason, remedy: this.remedyOf(error), isAmbiguous: true };
     }
   }
@@ -210,11 +210,14 @@ function mayBlameRow(error: unknown): error is pg.DatabaseError {
   return error.code !== SEQUENCE_EXHAUSTED;
 }
 
-/** A missing partition, and a null in a column that the bridge does not fill, may be faults of the table. */
-function isDataError({ code = '', column = '', constraint }: pg.DatabaseError): boolean {
+/** A missing partition, and a null in a column that the built-in INSERT does not fill, may be faults of the table. */
+function isDataError(
+  { code = '', column = '', constraint }: pg.DatabaseError,
+  hasOwnStatement: boolean,
+): boolean {
   if (code === CHECK_VIOLATION) return constraint !== undefined;
   return code === NOT_NULL_VIOLATION
-    ? ['clientid', 'username', 'payload_json'].includes(column)
+    ? hasOwnStatement || ['clientid', 'username', 'payload_json'].includes(column)
     : DATA_ERROR.test(code);
 }
 

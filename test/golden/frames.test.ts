@@ -43,6 +43,7 @@ import {
   Want,
   writeHello,
 } from '../../src/common/contract/interest.js';
+import { listMember, MEMBER } from '../../src/common/contract/member-list.js';
 import { Message, NO_CAPACITY, readMessage, writeMessage } from '../../src/common/contract/message.js';
 import {
   QOS0_MODE,
@@ -565,26 +566,35 @@ golden.format(
 
 const want = (some: Partial<Want>) => Object.assign(new Want(), some);
 
-golden.format(
-  'changes of filters',
-  fields(
-    (writer, all: [string, Want][]) => {
-      const changes = new ChangesWriter(writer);
-      for (const [tenant, one] of all) changes.add(tenant, one);
-      changes.end();
-    },
-    reader => {
-      const all: unknown[] = [];
-      readChanges(reader, (tenant, one) => all.push([tenant, { ...one }]));
-      return all;
-    },
-  ),
-  [
-    [TENANT, want({ filter: 'plain', wants: WANTS.LIVE })],
-    [TENANT, want({ filter: 'weighted', wants: WANTS.STORED, weight: 5 })],
-    ['other', want({ filter: 'shared', wants: WANTS.QUEUED, group: 'crew', ordered: true, weight: 6 })],
-  ],
+const CHANGES = fields(
+  (writer, all: [string, Want][]) => {
+    const changes = new ChangesWriter(writer);
+    for (const [tenant, one] of all) changes.add(tenant, one);
+    changes.end();
+  },
+  reader => {
+    const all: unknown[] = [];
+    readChanges(reader, (tenant, one) => all.push([tenant, { ...one }]));
+    return all;
+  },
 );
+
+golden.format('changes of filters', CHANGES, [
+  [TENANT, want({ filter: 'plain', wants: WANTS.LIVE })],
+  [TENANT, want({ filter: 'weighted', wants: WANTS.STORED, weight: 5 })],
+  ['other', want({ filter: 'shared', wants: WANTS.QUEUED, group: 'crew', ordered: true, weight: 6 })],
+]);
+
+const LIST = Object.entries(MEMBER)
+  .map(([name, flag]) => listMember(name, flag))
+  .join('');
+golden.format('the members of an ordered group', CHANGES, [
+  [
+    TENANT,
+    want({ filter: 'listed', wants: WANTS.STORED, group: 'crew', ordered: true, weight: 4, list: LIST }),
+  ],
+  [TENANT, want({ filter: 'next', wants: WANTS.LIVE })],
+]);
 
 const RANGE_SET = { keySpaceId: 5, epoch: 6, term: 7, boundary: BOUNDARY };
 golden.format('id of a range set', fields(writeRangeSetId, readRangeSetId), RANGE_SET);

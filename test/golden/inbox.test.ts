@@ -418,6 +418,7 @@ world.step('a member returns a message to its group', () => {
 
 world.step('the messages of an absent member are returned', () => {
   detach('member', 600, WILL.DISCARD);
+  holder.answer(OP.INBOX_HAS_MEMBER);
   world.forget();
   advance(20);
   holder.answer(OP.INBOX_HAS_MEMBER);
@@ -749,9 +750,14 @@ world.step('an import reports its progress', () => {
   world.note('answer', transfer(holder, { ...request, piece: NO_BYTES }));
 });
 
-world.step('the pins of an import are removed', () => {
-  for (let second = 0; second <= PINNED_SECONDS; second++) holder.ranges.second();
-});
+world.step(
+  'the pins of an import are removed',
+  () => {
+    for (let second = 0; second <= PINNED_SECONDS; second++) holder.ranges.second();
+  },
+  // The leader asks at once whether the group of an imported member has others.
+  (label, bytes) => usual(label, bytes) && !(label === 'frame' && bytes[0] === OP.INBOX_HAS_MEMBER),
+);
 
 // -- Other kinds of stores ---------------------------------------------------------------------------------------
 
@@ -1309,4 +1315,25 @@ world.step('a range records that it is in service, and an outage', () => {
   for (const nowMs of [world.nowMs, world.nowMs + ABANDONED_MS])
     holder.ranges.inbox.proposer.submitIn(wholeService(SERVICE.SESSIONS), aliveCommand(nowMs));
   world.settle();
+});
+
+const ORDERED_GROUP = '$oshare/pool/reports';
+
+for (const version of [16, 17])
+  world.step(`a range of version ${version} gets messages for the named members of an ordered group`, () => {
+    startAnew(0x20 + version, version);
+    join('backend', ORDERED_GROUP);
+    attach('former');
+    world.forget();
+    for (const clientId of ['backend', 'former'])
+      insert(message('reports', 'report'), { to: [{ clientId, group: ORDERED_GROUP, qos: 1 }] });
+    if (version === 17) holder.answer(OP.INBOX_RETURNED);
+  });
+
+world.step('an ordered group skips an absent member', () => {
+  detach('backend', 600, WILL.DISCARD);
+  holder.answer(OP.INBOX_HAS_MEMBER);
+  world.forget();
+  advance(120);
+  holder.answer(OP.INBOX_HAS_MEMBER);
 });

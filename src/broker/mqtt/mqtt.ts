@@ -74,7 +74,7 @@
  *
  * **Shared groups.** The publishing shard picks a shard, weighted by its members, and there the next member with
  * capacity takes the message. A shard without one refuses, and the next is asked. If all refuse, the first queues the
- * message. `$oshare` uses rendezvous hashing of source and member instead. A member's unacknowledged messages go to
+ * message. `$oshare` chooses by the client ids (message/ordered-members.ts). A member's unacknowledged messages go to
  * another member when it leaves, except QoS 2 messages that were already sent [MQTT-4.8.2-5].
  *
  * **Thread failures.** Calls to a dead thread end in `onLost`, and replies to it are dropped. A new match thread gets

@@ -168,12 +168,15 @@ function count({ sizes }: FilterSet, tenant: string, by: number): void {
   else sizes.set(tenant, size);
 }
 
-function entryOf<S extends FilterSet>(set: S, { filter, wants, group, ordered, weight }: Want): Entry<S> {
-  if (group !== '') return { set, filter, wants, group, ordered, weight };
+function entryOf<S extends FilterSet>(
+  set: S,
+  { filter, wants, group, ordered, weight, list }: Want,
+): Entry<S> {
+  if (group !== '') return { set, filter, wants, group, ordered, weight, list };
   const key = weight * 256 + wants;
   let entry = set.ordinary.get(key);
   if (entry === undefined)
-    set.ordinary.set(key, (entry = { set, filter: '', wants, group, ordered, weight }));
+    set.ordinary.set(key, (entry = { set, filter: '', wants, group, ordered, weight, list }));
   return entry;
 }
 
@@ -182,5 +185,5 @@ function isOfSameGroup(one: Readonly<Want>, other: Readonly<Want>): boolean {
 }
 
 function isEqual(one: Readonly<Want>, other: Readonly<Want>): boolean {
-  return one.wants === other.wants && one.weight === other.weight && isOfSameGroup(one, other);
+  return one.wants === other.wants && one.weight === other.weight && one.list === other.list;
 }

@@ -132,9 +132,10 @@ export class HostFilters {
 
 /** Adds a node's interest in a shared group. A set that is being received overrides the previous one. */
 function addGroup(groups: Map<string, HostRoute>, entry: Entry<HostSet>): void {
-  const { set, wants, group, filter, ordered, weight } = entry;
+  const { set, wants, group, filter, ordered, weight, list } = entry;
   const { host, next } = set.owner;
   const key = `${host.number}\0${ordered}\0${group}\0${filter}`;
-  if (set === next || !groups.has(key))
-    groups.set(key, { host: host.number, wants, group, filter, ordered, weight, name: host.name });
+  if (set !== next && groups.has(key)) return;
+  const route = { host: host.number, wants, group, filter, ordered, weight, name: host.name };
+  groups.set(key, ordered ? { ...route, lists: [list] } : route);
 }

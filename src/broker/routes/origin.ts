@@ -1,5 +1,6 @@
 import { assert } from '../../common/base/assert.js';
 import { WANTS, Want } from '../../common/contract/interest.js';
+import { LISTED_MEMBERS_MAX, type MemberList } from '../../common/contract/member-list.js';
 import type { Route } from '../../common/contract/routes.js';
 
 /** The state of one filter as it has been announced to other nodes. */
@@ -32,6 +33,8 @@ class OwnGroup {
   readonly group: string;
   readonly ordered: boolean;
   live = 0;
+  /** The members of an ordered group, by thread. */
+  readonly lists = new Map<number, MemberList>();
   /** The group's WANTS bits and weight as they were last announced. */
   wants = 0;
   weight = 0;
@@ -84,6 +87,7 @@ export class Origin {
     this.routes = routes;
     for (const group of this.groups.values()) {
       group.live = 0;
+      group.lists.clear();
       this.shiftedGroups.add(group);
     }
   }
@@ -122,6 +126,7 @@ export class Origin {
     const group = this.groups.getOrInsertComputed(key, () => new OwnGroup(tenant, route));
     group.live += route.members - Math.max(previousMembers, 0);
     this.weigh(group);
+    if (route.ordered) this.relist(group, route.shard, route.list);
     if (group.announced > this.requiredSeq) this.requiredSeq = group.announced;
   }
 
@@ -130,6 +135,16 @@ export class Origin {
     if (group === undefined) return;
     group.live -= previousMembers;
     this.weigh(group);
+    if (route.ordered) this.relist(group, route.shard, undefined);
+  }
+
+  /** Announces each change of an ordered group at once, because all nodes must choose among the same members. */
+  private relist(group: OwnGroup, shard: number, list: MemberList | undefined): void {
+    if (list === undefined) group.lists.delete(shard);
+    else group.lists.set(shard, list);
+    if (group.live > LISTED_MEMBERS_MAX) return;
+    this.changedGroups.add(group);
+    group.announced = this.seq + 1;
   }
 
   /** Schedules a group's announcement: at once for its first and last member, and later for a change of weight. */
@@ -189,6 +204,7 @@ export class Origin {
     want.group = group.group;
     want.ordered = group.ordered;
     want.weight = group.weight = group.live;
+    want.list = group.live > LISTED_MEMBERS_MAX ? '' : [...group.lists.values()].join('');
     return want;
   }
 
@@ -226,6 +242,7 @@ function plain(want: Want, filter: string, wants: number): Want {
   want.group = '';
   want.ordered = false;
   want.weight = 0;
+  want.list = '';
   return want;
 }
 

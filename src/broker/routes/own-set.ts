@@ -1,27 +1,36 @@
 import { WANTS, Want } from '../../common/contract/interest.js';
+import type { MemberList } from '../../common/contract/member-list.js';
 import type { RangeSetId } from '../../common/contract/range-sets.js';
 import type { Announced } from './origin.js';
+
+/** The weight of a filter, with the members if an ordered group lists them. */
+type Weight = number | { readonly weight: number; readonly list: MemberList };
 
 /** Weights by tenant and filter. A weight of 0 withdraws the filter. */
 export class Weights {
   /** The key of a shared group is `o` or `s`, its name, U+0000 and its filter. MQTT strings cannot contain U+0000. */
-  private readonly tenants = new Map<string, Map<string, number>>();
+  private readonly tenants = new Map<string, Map<string, Weight>>();
 
   get isEmpty(): boolean {
     return this.tenants.size === 0;
   }
 
-  private of(tenant: string): Map<string, number> {
+  private of(tenant: string): Map<string, Weight> {
     let weights = this.tenants.get(tenant);
     if (weights === undefined) this.tenants.set(tenant, (weights = new Map()));
     return weights;
   }
 
-  get(tenant: string, want: Want): number {
+  get(tenant: string, want: Want): Weight {
     return this.tenants.get(tenant)?.get(keyOf(want)) ?? 0;
   }
 
-  set(tenant: string, want: Want, weight: number): void {
+  /** Gives `want` the weight and the members that its filter has here. */
+  fill(tenant: string, want: Want): Want {
+    return weighed(want, this.get(tenant, want));
+  }
+
+  set(tenant: string, want: Want, weight: Weight): void {
     this.of(tenant).set(keyOf(want), weight);
   }
 
@@ -42,12 +51,18 @@ export class Weights {
         want.filter = key.slice(groupEnd + 1);
         want.group = groupEnd < 0 ? '' : key.slice(1, groupEnd);
         want.ordered = groupEnd >= 0 && key[0] === 'o';
-        want.wants = weight === 0 ? 0 : WANTS.STORED;
-        want.weight = weight;
+        weighed(want, weight);
         yield announced;
       }
     }
   }
+}
+
+function weighed(want: Want, weight: Weight): Want {
+  want.wants = weight === 0 ? 0 : WANTS.STORED;
+  want.weight = typeof weight === 'number' ? weight : weight.weight;
+  want.list = typeof weight === 'number' ? '' : weight.list;
+  return want;
 }
 
 function keyOf({ filter, group, ordered }: Want): string {
@@ -77,9 +92,11 @@ export class OwnSet {
   /** Records the weight of a filter. Returns false if it is unchanged. */
   put(tenant: string, want: Want): boolean {
     const weight = want.wants === 0 ? 0 : Math.max(want.weight, 1);
-    if (this.filters.get(tenant, want) === weight) return false;
+    const { list } = want;
+    const old = this.filters.get(tenant, want);
+    if (typeof old === 'number' ? old === weight && list === '' : old.list === list) return false;
     if (weight === 0) this.filters.delete(tenant, want);
-    else this.filters.set(tenant, want, weight);
+    else this.filters.set(tenant, want, list === '' ? weight : { weight, list });
     return true;
   }
 

@@ -151,9 +151,7 @@ export class RangeSender {
 /** Iterates over the filters that barriers await and that are still in the set. */
 function* awaitedOf({ awaited, filters }: OwnSet): Generator<Announced> {
   for (const some of awaited) {
-    for (const announced of some.entries()) {
-      announced.want.weight = filters.get(announced.tenant, announced.want);
-      if (announced.want.weight > 0) yield announced;
-    }
+    for (const announced of some.entries())
+      if (filters.fill(announced.tenant, announced.want).weight > 0) yield announced;
   }
 }

@@ -16,6 +16,9 @@ const ATTEMPTS_MAX = 32;
 
 /** Filters of the sessions between two keys. */
 export class StoredSet extends FilterSet {
+  private static count = 0;
+  /** Orders the sets by their arrival. */
+  readonly number = ++StoredSet.count;
   readonly boundary: Boundary;
 
   constructor(boundary: Boundary) {

@@ -30,7 +30,8 @@ export class RouteTable {
     }
     if (at === undefined) this.filters.set(route.filter, (at = new FilterRoutes()));
     this.touched = at;
-    if (previous?.wants === route.wants && previous.members === route.members) return ROUTE_RESULT.OK;
+    if (previous?.wants === route.wants && previous.members === route.members && previous.list === route.list)
+      return ROUTE_RESULT.OK;
     const before = ordinaryBeside(route, at);
     if (previous !== undefined) at.replace(previous, route);
     else {
@@ -169,6 +170,7 @@ class FilterRoutes implements FilterState {
     this.count(previous, by.members - previous.members);
     previous.wants = by.wants;
     previous.members = by.members;
+    if (by.list !== undefined) previous.list = by.list;
   }
 
   /** Removes a route that `find` has returned. */

@@ -48,7 +48,11 @@ export function addStoredRoutes(
   if (spans.length > 0) out.push(routeOf(ORDINARY, encode(joined(spans), keys, NOTABLE_WEIGHT)));
   for (const entries of groups.values()) {
     const members = entries.map(entry => spanOf(entry.set.boundary, keys, weightOf(entry)));
-    out.push(routeOf(entries[0]!, encode(distinct(members), keys, Number.POSITIVE_INFINITY)));
+    const route = routeOf(entries[0]!, encode(distinct(members), keys, Number.POSITIVE_INFINITY));
+    // A set that is being replaced may disagree with its successor, whose list comes later and wins.
+    if (route.ordered)
+      route.lists = entries.sort((a, b) => a.set.number - b.set.number).map(({ list }) => list);
+    out.push(route);
   }
 }
 

@@ -48,8 +48,10 @@ const UNSCALED = {
   newLeaderPauseMs: 1_500,
 
   // Shared groups.
-  /** A member that has been away for this long gives its group's messages to the connected members. */
+  /** An absent member gives up its group's messages when another member has been connected for this long meanwhile. */
   memberAwayMs: 10_000,
+  /** The same for the messages and the publishers of a member of an ordered group. It outlasts the restart of a pool. */
+  orderedMemberAwayMs: 120_000,
 
   // Outside servers.
   /** A node judges its servers of logins, rights, keys and events this often. */

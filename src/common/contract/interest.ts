@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { OP, type Op } from './contract.js';
+import type { MemberList } from './member-list.js';
 
 /** The frame version in which the format of these frames last changed. */
 const INTEREST_VERSION = 4;
@@ -20,6 +21,9 @@ const INTEREST_VERSION = 4;
  * Changes repeats (text tenant, u32 n, n × Want) until the end of the frame. A Want is text filter, u8 wants, and with
  * the bit GROUP also text group, u8 ordered, u32 weight, or with the bit WEIGHTED u32 weight. Wants of 0 withdraw the
  * filter. contract/range-sets.ts has the frames for the filters of stored sessions.
+ *
+ * The MemberList of an ordered group precedes its Want, in the form of another one: it has wants of 0, the list in place of
+ * the group, and 2 in place of `ordered`. A node that knows no lists reads that as the withdrawal of a group that it lacks.
  */
 export function beginInterest(writer: ByteWriter, op: Op): ByteWriter {
   return writer.reset().u8(op).u32(0).u8(INTEREST_VERSION);
@@ -59,7 +63,11 @@ export class Want {
    * the approximate number of subscribers or members, and 0 stands for 1.
    */
   weight = 0;
+  list: MemberList = '';
 }
+
+/** The value of `ordered` that marks a MemberList. */
+const LIST = 2;
 
 function writeWant(writer: ByteWriter, want: Want): void {
   const { group, wants, weight } = want;
@@ -74,15 +82,18 @@ function writeWant(writer: ByteWriter, want: Want): void {
   else writer.u8(wants);
 }
 
-function readWant(reader: ByteReader, want: Want): Want {
+/** Reads a Want, and returns false if it only has the MemberList of the next one. */
+function readWant(reader: ByteReader, want: Want): boolean {
   want.filter = reader.text();
   const bits = reader.u8();
   want.wants = bits & ~(WANTS.GROUP | WANTS.WEIGHTED);
   const isGroup = (bits & WANTS.GROUP) !== 0;
   want.group = isGroup ? reader.text() : '';
-  want.ordered = isGroup && reader.u8() === 1;
+  const ordered = isGroup ? reader.u8() : 0;
+  want.ordered = ordered === 1;
   want.weight = isGroup || (bits & WANTS.WEIGHTED) !== 0 ? reader.u32() : 0;
-  return want;
+  if (ordered === LIST) want.list = want.group;
+  return ordered !== LIST;
 }
 
 /** Writes the Changes layout in the order of the calls, grouping consecutive wants of the same tenant. */
@@ -111,6 +122,10 @@ export class ChangesWriter {
       this.countAt = writer.length;
       writer.u32(0);
     }
+    if (want.list !== '') {
+      writer.text(want.filter).u8(WANTS.GROUP).text(want.list).u8(LIST).u32(0);
+      this.count++;
+    }
     writeWant(writer, want);
     this.count++;
   }
@@ -125,7 +140,11 @@ export class ChangesWriter {
 export function readChanges(reader: ByteReader, each: (tenant: string, want: Want) => void): void {
   while (reader.remaining > 0) {
     const tenant = reader.text();
-    for (let n = reader.u32(); n > 0; n--) each(tenant, readWant(reader, WANT));
+    for (let n = reader.u32(); n > 0; n--) {
+      if (!readWant(reader, WANT)) continue;
+      each(tenant, WANT);
+      WANT.list = '';
+    }
   }
 }
 

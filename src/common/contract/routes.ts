@@ -1,4 +1,5 @@
 import { type ByteReader, type ByteWriter, NO_BYTES } from '../base/bytes.js';
+import type { MemberList } from './member-list.js';
 import type { EncodedSpans } from './spans.js';
 
 /**
@@ -21,6 +22,8 @@ export interface Route {
   wants: number;
   /** The number of the shared group's live members on the thread, or 0 for an ordinary subscription. */
   members: number;
+  /** The list of those members, if the group is ordered. */
+  list?: MemberList;
 }
 
 function writeRoute(writer: ByteWriter, route: Route): void {
@@ -29,10 +32,11 @@ function writeRoute(writer: ByteWriter, route: Route): void {
     .text(route.group)
     .u8(route.ordered ? 1 : 0);
   writer.u16(route.shard).u8(route.wants).u32(route.members);
+  if (route.ordered) writer.text(route.list ?? '');
 }
 
 export function readRoute(reader: ByteReader): Route {
-  return {
+  const route: Route = {
     filter: reader.text(),
     group: reader.text(),
     ordered: reader.u8() === 1,
@@ -40,6 +44,8 @@ export function readRoute(reader: ByteReader): Route {
     wants: reader.u8(),
     members: reader.u32(),
   };
+  if (route.ordered) route.list = reader.text();
+  return route;
 }
 
 /** The result for one route in the replies to ROUTES_ADD and ROUTES_REMOVE. */
@@ -69,6 +75,8 @@ export interface HostRoute {
   weight: number;
   /** The node's name, which unlike its host number is the same on all nodes. */
   name: string;
+  /** For an ordered group, the list of the node's members, or those of all ranges that have members. */
+  lists?: readonly MemberList[];
   /** The spans of a route to STORE_HOST, unless they are the whole tenant. */
   spans?: EncodedSpans;
 }
@@ -97,6 +105,8 @@ function writeHostRoute(writer: ByteWriter, route: HostRoute): void {
       .u8(route.ordered ? 1 : 0)
       .u32(route.weight)
       .text(route.name);
+  if (route.ordered) writer.u32(route.lists?.length ?? 0);
+  for (const list of route.lists ?? []) writer.text(list);
   if (route.host === STORE_HOST) writer.blob(route.spans ?? NO_BYTES);
 }
 
@@ -111,6 +121,7 @@ function readHostRoute(reader: ByteReader): HostRoute {
     route.weight = reader.u32();
     route.name = reader.text();
   }
+  if (route.ordered) route.lists = Array.from({ length: reader.u32() }, () => reader.text());
   const spansBytes = host === STORE_HOST ? reader.u32() : 0;
   if (spansBytes > 0) route.spans = new Uint8Array(reader.raw(spansBytes));
   return route;

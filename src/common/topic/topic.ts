@@ -213,7 +213,7 @@ const ORDERED_SHARE = '$oshare/';
  * the filter without its prefix, `levelBytesMax` to the group too.
  */
 export function parseFilter(text: string, limits: TopicLimits = DEFAULT_TOPIC_LIMITS): ParsedFilter {
-  const ordered = text.startsWith(ORDERED_SHARE);
+  const ordered = isOrderedKey(text);
   if (!ordered && !text.startsWith(SHARE)) {
     const check = checkTopicFilter(text, limits);
     return check.kind === 'ok' ? { kind: 'plain', filter: text } : check;
@@ -238,6 +238,11 @@ export function parseFilter(text: string, limits: TopicLimits = DEFAULT_TOPIC_LI
 /** Returns whether a text is a valid filter without a share prefix, whatever the configured limits are. */
 export function isPlainFilter(text: string): boolean {
   return parseFilter(text, PROTOCOL_TOPIC_LIMITS).kind === 'plain';
+}
+
+/** Returns whether a subscription's filter, or the key of a group, names an ordered group. */
+export function isOrderedKey(text: string): boolean {
+  return text.startsWith(ORDERED_SHARE);
 }
 
 /** Names a shared group: `filter` without its prefix. */

@@ -45,6 +45,7 @@ import { limitsAt } from './state/growth.js';
 import { SessionImporter } from './state/import.js';
 import { Insertion } from './state/insertion.js';
 import { SessionLifecycle } from './state/lifecycle.js';
+import { skipMember } from './state/ordered-groups.js';
 import { PublisherDedup } from './state/publisher-dedup.js';
 import { optionsIn } from './state/qos0-queues.js';
 import { Queue } from './state/queue.js';
@@ -224,6 +225,8 @@ export class InboxCoprocessor implements Coprocessor {
     switch (kind) {
       case INBOX_COMMAND.RETURN:
         return queue.returnAway(input, writer);
+      case INBOX_COMMAND.SKIP_MEMBER:
+        return skipMember(this.sessions, this.meta, input, writer);
       case INBOX_COMMAND.EXPIRE_MESSAGES:
         return queue.expireMessages(input, writer);
       case INBOX_COMMAND.RETURN_DONE:

@@ -34,7 +34,6 @@ export class ResponseTopic implements Subscriber {
   readonly tenant: Tenant;
   /** No client can have this id. */
   readonly clientId = BRIDGE_ID_PREFIX;
-  readonly sourceKey = 0;
   readonly storedQueue = null;
   readonly readAcl = null;
   readonly exchanges = new Set<Exchange>();

@@ -44,9 +44,10 @@ export function publishStoredWill(parts: DueParts, peer: number, callId: number,
     const flushAndReply = (status: Status) => flusher.thread(() => reply(status));
     const isRepeatedHere =
       cluster !== null && publication.stamp !== null && !publication.kind.isRepeatedBySource;
-    const publisher = new ReportingPublisher(dispatcher, finished => {
+    const onFinished = (finished: Publication) => {
       if (finished === publication && !isRepeatedHere) flushAndReply(publication.status);
-    });
+    };
+    const publisher = new ReportingPublisher(dispatcher, onFinished, origin?.clientId);
     publisher.publish(router.tenant(name), publication);
     if (isRepeatedHere) publisher.whenDispatched(() => flushAndReply(STATUS.OK));
   };

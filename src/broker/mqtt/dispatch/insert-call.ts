@@ -87,13 +87,13 @@ export class InsertCall extends AckCall implements DeferredInsert {
     return this.awaitsMajority && this.mark === 0 && !needsId;
   }
 
-  /** True for messages that go to ordinary subscribers or to one connected member, or are only marked. Only they share requests. */
+  /** True for messages that go to ordinary subscribers or to one named member, or are only marked. Only they share requests. */
   get isPlain(): boolean {
     const { qos, kind, deduplicationId } = this.publication;
     const { spans, targets } = this;
     if (qos === 0 || kind.isWill || deduplicationId !== 0) return false;
     if (targets.length === 0) return spans !== null || this.mark !== 0;
-    return spans === null && targets.length === 1 && targets[0]!.storedQueue !== undefined;
+    return spans === null && targets.length === 1 && targets[0]!.clientId !== '' && targets[0]!.group !== '';
   }
 
   /** The answer of the receivers outside the store, which have all replied before a marked message is sent. */

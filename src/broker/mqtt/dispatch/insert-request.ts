@@ -160,7 +160,7 @@ export class InsertRequest implements Call {
 function isSameMember(one: InboxTarget | undefined, other: InboxTarget | undefined): boolean {
   if (one === undefined || other === undefined) return one === other;
   return (
-    one.storedQueue === other.storedQueue &&
+    one.clientId === other.clientId &&
     one.group === other.group &&
     one.qos === other.qos &&
     one.retain === other.retain &&

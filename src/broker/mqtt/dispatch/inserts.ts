@@ -4,6 +4,7 @@ import { INSERT_RESULT, type InsertResult } from '../../../common/contract/inbox
 import { type InsertTarget, insertTarget } from '../../../common/contract/inbox-messages.js';
 import { QUEUE_ID_PREFIX } from '../../../common/contract/queues.js';
 import type { EncodedSpans } from '../../../common/contract/spans.js';
+import { isOrderedKey } from '../../../common/topic/topic.js';
 import type { Drops } from '../message/drops.js';
 import type { DeferredInsert, Publication } from '../message/publication.js';
 import { NO_SOURCE, type Source, type StoreRoute } from '../message/source.js';
@@ -16,10 +17,14 @@ import { DelayedCall, InsertCall, type InsertSender } from './insert-call.js';
 import { InsertRequest, type RequestOwner } from './insert-request.js';
 import type { QueueGates } from './queue-gates.js';
 
+/** The most requests that are open at once. */
+const OPEN_MAX = 32; // @tiny 1 2
+
 /**
  * Sends the INBOX_INSERT requests of a thread. The last request stays open until the end of the turn, so that further
  * messages can join it (insert-request.ts). Every other request to a store sends it first, so a store gets all messages in
- * the order of their dispatch.
+ * the order of their dispatch. Adjacent messages of an ordered group go to different members, so each member has an open
+ * request, and only the messages of each publisher keep their order.
  *
  * The requests that several connections share name no publisher. A connection takes part only while none of its named
  * requests is unanswered, because a gateway orders and times out those by their publisher (inbox/insert/range-router.ts).
@@ -44,7 +49,9 @@ export class Inserts implements InsertSender, RequestOwner {
   private readonly chosen: InboxTarget[] = [];
   private readonly thread: { endTurn(): void };
   private sentBeforeTurn = 0;
-  private open: InsertRequest | null = null;
+  private readonly open: InsertRequest[] = [];
+  /** If those are for the members of ordered groups, the position of the one with each publisher's last message. */
+  private readonly positions = new Map<Source, number>();
   /** For each store thread, whether its last reply has ended with TAKES_SOURCES. */
   private readonly takesSources: (boolean | undefined)[] = [];
   /** The unanswered requests that have persistent MQTT 3 publishers. No store lets them time out. */
@@ -156,9 +163,18 @@ export class Inserts implements InsertSender, RequestOwner {
     this.sentCount++;
     // A named request has room for only one mark.
     const isAlone = !isPlain || (call.isNamed && call.mark !== 0);
-    if (!isAlone && this.open?.takes(call, store)) return this.open.add(call);
-    this.sendOpen();
-    this.open = new InsertRequest(this, call, store);
+    const { open, positions } = this;
+    const isOrdered = !isAlone && call.targets.length > 0 && isOrderedKey(call.targets[0]!.group);
+    const first = isOrdered ? (positions.get(call.publisher) ?? 0) : 0;
+    let at = isAlone ? -1 : open.length - 1;
+    while (at >= first && !open[at]!.takes(call, store)) at--;
+    if (at >= first) {
+      if (isOrdered) positions.set(call.publisher, at);
+      return open[at]!.add(call);
+    }
+    if (!isOrdered || positions.size === 0 || open.length === OPEN_MAX) this.sendOpen();
+    if (isOrdered) positions.set(call.publisher, open.length);
+    open.push(new InsertRequest(this, call, store));
     if (isAlone) return this.sendOpen();
     this.caller.sendHeld = this.sendOpen;
     this.thread.endTurn();
@@ -178,11 +194,14 @@ export class Inserts implements InsertSender, RequestOwner {
 
   private readonly sendOpen = (): void => {
     const { open, caller } = this;
-    if (open === null) return;
-    this.open = caller.sendHeld = null;
-    if (open.hasSources && open.inner.waits) this.waiting.add(open);
-    open.write(caller.begin(OP.INBOX_INSERT, open));
-    caller.send(open.store);
+    if (open.length === 0) return;
+    caller.sendHeld = null;
+    if (this.positions.size > 0) this.positions.clear();
+    for (let request = open.shift(); request !== undefined; request = open.shift()) {
+      if (request.hasSources && request.inner.waits) this.waiting.add(request);
+      request.write(caller.begin(OP.INBOX_INSERT, request));
+      caller.send(request.store);
+    }
   };
 
   onAnswered(request: InsertRequest, takesSources: boolean): void {

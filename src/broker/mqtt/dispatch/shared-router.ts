@@ -57,8 +57,8 @@ const NO_IDS: readonly number[] = [];
  *
  * A batch at QoS 1 or 2 is shared among the destinations, each of which gives its members slices, and refuses the rest.
  *
- * In an ordered group (`$oshare`), rendezvous hashing of the client id chooses the node by its name, then the thread,
- * then the member, so that all nodes make the same choice.
+ * In an ordered group (`$oshare`), the publishing thread chooses the member itself (message/ordered-members.ts). It inserts
+ * the message for a persistent one. Otherwise it offers it to the member's destination, which comes to the same choice.
  */
 export class SharedRouter {
   private readonly router: Router;
@@ -102,7 +102,8 @@ export class SharedRouter {
     if (publication.qos === 0)
       for (let part = parts.first(publication); part !== null; part = parts.next())
         this.choose(part, group, publisher);
-    else if (group.ordered || group.destinationCount <= 1) this.choose(publication, group, publisher);
+    else if (group.ordered !== null || group.destinationCount <= 1)
+      this.choose(publication, group, publisher);
     else {
       const share = Math.ceil(publication.count / group.destinationCount);
       for (const slices = new Slices(publication); slices.left > 0;)
@@ -133,17 +134,29 @@ export class SharedRouter {
 
   private choose(publication: Publication, group: TopicGroup, publisher: Source): void {
     const { isRemote } = publication;
-    if (group.ordered && publication.target !== TARGET.PROBE) {
-      const source = sourceOf(publication, group, publisher);
-      const peer = group.pickForSource(source, this.router.links.node, isRemote);
-      if (peer === undefined) this.deliverOffline(publication, group, publisher);
-      else this.offer(publication, group.offer(TAKE.FOR_SOURCE), publisher, peer);
-      return;
-    }
+    if (group.ordered !== null && publication.target !== TARGET.PROBE)
+      return this.chooseInOrder(publication, group.offer(TAKE.FOR_SOURCE), publisher);
     const overdue = this.overduePeers.size === 0 || isRemote ? null : this.overduePeers;
     const peer = group.pick(overdue, isRemote) ?? group.pick(null, isRemote);
     if (peer === undefined) this.deliverOffline(publication, group, publisher);
     else this.offer(publication, group.offer(firstTakeOf(publication)), publisher, peer);
+  }
+
+  private chooseInOrder(publication: Publication, offer: Offer, publisher: Source): void {
+    const { group, refused } = offer;
+    const member = group.ordered!.pick(sourceOf(publication, group, publisher), publication, refused);
+    if (member === undefined) return this.waitOrStore(publication, offer, publisher);
+    if (publication.isRemote || !member.stores(publication))
+      return this.offer(publication, offer, publisher, member.peer);
+    // The range applies the options of the member's subscription.
+    const target = insertTarget({ clientId: member.clientId, group: group.key, qos: publication.qos });
+    if (publication.qos === 0) this.qos0Inserts.insert(publication, publisher, target);
+    else if (publication.count === 1) this.inserts.insertShared(publication, publisher, target);
+    else
+      for (const slices = new Slices(publication); slices.left > 0;)
+        slices.nextOrWhole(Math.min(slices.left, BATCH_MESSAGES_MAX), slice =>
+          this.inserts.insertShared(slice, publisher, target),
+        );
   }
 
   /** Offers the message to the members at one destination. */
@@ -176,8 +189,11 @@ export class SharedRouter {
   private offerHost(publication: Publication, offer: Offer, publisher: Source, peer: number): void {
     const egress = this.egress();
     const mayExceed = offer.isLast && !publisher.isMove && !this.waiting.has(peer);
-    if (!egress.admits(peer, mayExceed, publication.qos))
+    if (!egress.admits(peer, mayExceed, publication.qos)) {
+      const keepsMember = offer.take === TAKE.FOR_SOURCE && egress.isFull(peer);
+      if (keepsMember) return this.waitForLink(publication, offer.group, publisher, peer);
       return this.refused(publication, offer.without(peer), publisher);
+    }
     const needsResponse = publication.qos > 0;
     if (needsResponse) publication.waits++;
     const names = requestsName(publication, offer.group);
@@ -261,7 +277,8 @@ export class SharedRouter {
    */
   refused(publication: Publication, offer: Offer, publisher: Source): void {
     const { isRemote } = publication;
-    const { group, isLast } = offer;
+    const { group, isLast, take } = offer;
+    if (take === TAKE.FOR_SOURCE) return this.chooseInOrder(publication, offer, publisher);
     const next = group.pick(offer.refused, isRemote);
     if (next !== undefined) this.offer(publication, offer, publisher, next);
     else if (isLast) this.waitOrStore(publication, offer, publisher);
@@ -271,22 +288,21 @@ export class SharedRouter {
 
   /** Handles a message that no destination has queued, because its members have left or its link is full or lost. */
   private waitOrStore(publication: Publication, { group, refused }: Offer, publisher: Source): void {
-    if (publication.qos === 0 && [...refused!].some(peer => isRemote(peer) && this.egress().isFull(peer)))
-      return this.drop('link_congested', publication, publisher);
-    const mayWait = publication.qos > 0 && (!group.isStored || publisher.isMove);
-    const hosts = mayWait ? [...refused!].filter(isRemote) : [];
+    const mayBeStored = publication.qos > 0 && group.isStored && !publisher.isMove;
+    const hosts = mayBeStored ? [] : [...(refused ?? [])].filter(isRemote);
     const full = hosts.find(peer => this.egress().isFull(peer));
-    if (full !== undefined) {
-      publication.waits++;
-      const entry = { publication, group, publisher };
-      if (this.waiting.get(full)?.push(entry) === undefined) this.waiting.set(full, [entry]);
-      return;
-    }
+    if (full !== undefined) return this.waitForLink(publication, group, publisher, full);
     // The source of a returned message repeats it until the link is back, or the node has left the group.
     const isCutOff =
       !group.isStored && hosts.some(peer => !this.egress().admits(peer, false, publication.qos));
     if (isCutOff && publication.kind.isBacklog) publication.refuse(FAILURE.UNAVAILABLE);
     else this.deliverOffline(publication, group, publisher);
+  }
+
+  private waitForLink(publication: Publication, group: TopicGroup, publisher: Source, peer: number): void {
+    if (publication.qos === 0) return this.drop('link_congested', publication, publisher);
+    publication.waits++;
+    this.waiting.getOrInsertComputed(peer, () => []).push({ publication, group, publisher });
   }
 
   /** Offers the waiting messages again after the link to `peer` has drained or is gone. */
@@ -310,7 +326,7 @@ export class SharedRouter {
       new Slices(publication).singly(one => this.deliverOffline(one, group, publisher));
     else if (group.spans !== null && (qos > 0 || (topic!.tenant.queuesQos0 && !topic!.isReserved))) {
       const source = sourceOf(publication, group, publisher);
-      const draw = group.ordered ? source : (source + ++this.draws) >>> 0;
+      const draw = group.ordered === null ? (source + ++this.draws) >>> 0 : source;
       const member = { ...insertTarget({ group: group.key, draw }), spans: group.spans };
       if (qos > 0) this.inserts.insertShared(publication, publisher, member);
       else this.qos0Inserts.insert(publication, publisher, member);

@@ -1,6 +1,6 @@
+import { keyOfClient, weightOf } from './ordered-members.js';
 import type { Subscriber } from './subscriber.js';
 import type { Subscription } from './subscription.js';
-import { rendezvousWeight } from './topic-group.js';
 
 /**
  * A busy member gets this many milliseconds' worth of its messages in a row, so that one write sends them and one
@@ -26,6 +26,8 @@ export class LocalGroup {
   readonly group: string;
   readonly ordered: boolean;
   readonly members: Subscription[] = [];
+  /** The key of each member, if the group is ordered. */
+  private readonly keys: Map<Subscription, number> | null;
   private turn = 0;
   /** The number of messages that a member gets in a row. `streakLeft` is the remainder for the current member. */
   private streak = 1;
@@ -43,6 +45,7 @@ export class LocalGroup {
     this.filter = filter;
     this.group = group;
     this.ordered = ordered;
+    this.keys = ordered ? new Map() : null;
   }
 
   get size(): number {
@@ -51,6 +54,7 @@ export class LocalGroup {
 
   add(member: Subscription): void {
     this.members.push(member);
+    this.keys?.set(member, keyOfClient(member.subscriber.clientId));
   }
 
   /** Removes a subscriber from the group. Returns false if it was not a member. */
@@ -58,6 +62,7 @@ export class LocalGroup {
     const index = this.members.findIndex(member => member.subscriber === subscriber);
     if (index < 0) return false;
     this.credits?.delete(this.members[index]!);
+    this.keys?.delete(this.members[index]!);
     this.members.splice(index, 1);
     return true;
   }
@@ -150,16 +155,15 @@ export class LocalGroup {
     return this.members[this.turn]!;
   }
 
-  /** Returns the member for a source by rendezvous hashing, so that the choice is stable while the membership is. */
-  pickForSource(sourceKey: number): Subscription | undefined {
+  /** Returns the member of an ordered group that has the highest weight for a publisher (ordered-members.ts). */
+  pickForSource(source: number): Subscription | undefined {
     let best: Subscription | undefined;
     let bestWeight = -1;
-    for (const member of this.members) {
-      const weight = rendezvousWeight(sourceKey, member.subscriber.sourceKey);
-      if (weight > bestWeight) {
-        bestWeight = weight;
-        best = member;
-      }
+    for (const [member, key] of this.keys!) {
+      const weight = weightOf(source, key);
+      if (weight <= bestWeight) continue;
+      bestWeight = weight;
+      best = member;
     }
     return best;
   }

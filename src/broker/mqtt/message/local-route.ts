@@ -1,3 +1,5 @@
+import type { MemberList } from '../../../common/contract/member-list.js';
+
 /**
  * A filter that this shard's sessions subscribe to. It is reference-counted, so that only the first and last reach the
  * match thread.
@@ -8,6 +10,8 @@ export class LocalRoute {
   readonly group: string;
   readonly ordered: boolean;
   count = 0;
+  /** The entry of each member of an ordered group, by client id. */
+  readonly members: Map<string, MemberList> | null;
   /** The union of the WANTS bits of the route's subscriptions. */
   wants = 0;
   /** True once the route is in effect for every publisher. */
@@ -22,5 +26,6 @@ export class LocalRoute {
     this.filter = filter;
     this.group = group;
     this.ordered = ordered;
+    this.members = ordered ? new Map() : null;
   }
 }

@@ -44,13 +44,18 @@ export class Source {
   readonly clientId: string;
   /** True if the source can be told that a message was refused. Otherwise the message is retried until it is stored. */
   readonly supportsReasonCodes: boolean;
-  /** An unsigned 32-bit number that identifies the source to ordered shared groups. */
+  /** An unsigned 32-bit number that identifies the source to other threads and nodes. */
   readonly sourceKey: number;
 
   constructor(clientId = '', supportsReasonCodes = true, sourceKey = 0) {
     this.clientId = clientId;
     this.supportsReasonCodes = supportsReasonCodes;
     this.sourceKey = sourceKey;
+  }
+
+  /** The client whose member of an ordered group gets the source's messages. */
+  get author(): string {
+    return this.clientId;
   }
 
   /** Called when a reply that `publication` awaited has arrived. Its `failure` is set if the reply was not OK. */

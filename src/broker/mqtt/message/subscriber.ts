@@ -8,8 +8,6 @@ import type { Tenant } from './tenant.js';
 export interface Subscriber {
   readonly tenant: Tenant;
   readonly clientId: string;
-  /** An unsigned 32-bit number that identifies the subscriber to ordered shared groups. */
-  readonly sourceKey: number;
   /** Null for a transient session. A persistent one gets QoS 1 and 2 only from its queue in the store. */
   readonly storedQueue: StoredQueue | null;
   /** Null if the subscriptions deliver every topic that they match. */

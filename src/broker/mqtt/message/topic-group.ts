@@ -1,19 +1,11 @@
-import { hashText } from '../../../common/base/hash.js';
-import { rendezvousPick } from '../../../common/base/rendezvous.js';
 import { WANTS } from '../../../common/contract/interest.js';
 import { type GroupOffer, TAKE } from '../../../common/contract/remote.js';
-import type { HostRoute } from '../../../common/contract/routes.js';
-import type { EncodedSpans } from '../../../common/contract/spans.js';
+import type { HostRoute, Route } from '../../../common/contract/routes.js';
+import { type EncodedSpans, WHOLE_TENANT } from '../../../common/contract/spans.js';
+import { keyOfClient, OrderedMembers } from './ordered-members.js';
 
 /** The most messages that one destination gets in a row. */
 const STREAK_MAX = 16; // @tiny 1 2
-/** A uniform 32-bit number for a pair (Thaler and Ravishankar's highest random weight). */
-export function rendezvousWeight(source: number, member: number): number {
-  let x = Math.imul(source ^ 0x9e3779b9, 0x85ebca6b) ^ Math.imul(member ^ 0x7f4a7c15, 0xc2b2ae35);
-  x = Math.imul(x ^ (x >>> 16), 0x7feb352d);
-  x = Math.imul(x ^ (x >>> 15), 0x846ca68b);
-  return (x ^ (x >>> 16)) >>> 0;
-}
 
 /**
  * Describes an offer: the kind of member that may take the message, and the destinations that have refused it. Messages
@@ -46,8 +38,7 @@ export class Offer implements GroupOffer {
   /** Returns this offer with `peer` added to the destinations that have refused. */
   without(peer: number): Offer {
     if (this.next === null || this.nextPeer !== peer) {
-      const take = this.isLast ? TAKE.ANY : this.take;
-      this.next = new Offer(this.group, take, new Set(this.refused).add(peer));
+      this.next = new Offer(this.group, this.take, new Set(this.refused).add(peer));
       this.nextPeer = peer;
     }
     return this.next;
@@ -69,15 +60,14 @@ export class TopicGroup {
   readonly key: string;
   readonly keyBytes: Buffer;
   readonly filter: string;
-  readonly ordered: boolean;
+  /** Null unless the group is ordered. */
+  readonly ordered: OrderedMembers | null;
   /** The keys of the group's persistent members, online or not, or null if it has none. */
   spans: EncodedSpans | null = null;
   /** True if another thread of this node has live members. An offer to it keeps the message until the reply. */
   isOnOtherShard = false;
   private readonly offers: Offer[] = [];
   private readonly destinations: Destination[] = [];
-  /** Names of the other nodes, by peer. */
-  private readonly names = new Map<number, string>();
   private turn: number;
   private hasStarted = false;
   /** The peer of the current destination. `streakLeft` is the number of further messages that it gets in a row. */
@@ -97,7 +87,7 @@ export class TopicGroup {
     this.key = key;
     this.filter = filter;
     this.keyBytes = Buffer.from(key, 'utf8');
-    this.ordered = ordered;
+    this.ordered = ordered ? new OrderedMembers() : null;
     this.turn = turn;
   }
 
@@ -116,8 +106,8 @@ export class TopicGroup {
   }
 
   /** Returns the key that identifies a message's source. For an ordered group it is the same on all nodes. */
-  sourceOf({ clientId, sourceKey }: { readonly clientId: string; readonly sourceKey: number }): number {
-    return this.ordered ? hashText(clientId, 0) >>> 0 : sourceKey;
+  sourceOf(source: { readonly author: string; readonly sourceKey: number }): number {
+    return this.ordered === null ? source.sourceKey : keyOfClient(source.author);
   }
 
   /** Returns the offer for members of the kind `take` that no destination has refused yet. */
@@ -127,15 +117,26 @@ export class TopicGroup {
   }
 
   /** Adds a thread of this node that has live members. */
-  add(peer: number, members: number, isOwnShard: boolean): void {
+  add(peer: number, { members, list = '' }: Pick<Route, 'members' | 'list'>, isOwnShard: boolean): void {
     if (!isOwnShard) this.isOnOtherShard = true;
     this.addDestination(peer, false, members);
+    this.ordered?.addConnected(peer, list, members, `${peer}`);
   }
 
   /** Adds another node that has members. */
-  addHost(peer: number, { wants, weight, name }: Pick<HostRoute, 'wants' | 'weight' | 'name'>): void {
-    if ((wants & WANTS.LIVE) !== 0) this.addDestination(peer, true, weight);
-    this.names.set(peer, name);
+  addHost(
+    peer: number,
+    { wants, weight, name, lists }: Pick<HostRoute, 'wants' | 'weight' | 'name' | 'lists'>,
+  ): void {
+    if ((wants & WANTS.LIVE) === 0) return;
+    this.addDestination(peer, true, weight);
+    this.ordered?.addConnected(peer, lists?.[0] ?? '', weight, name);
+  }
+
+  /** Adds the ranges that store members. */
+  addStored({ spans = WHOLE_TENANT, lists = [] }: HostRoute): void {
+    this.spans = spans;
+    for (const list of lists) this.ordered!.addStored(list);
   }
 
   private addDestination(peer: number, isHost: boolean, members: number): void {
@@ -182,32 +183,6 @@ export class TopicGroup {
       at -= destination.members;
     }
     return undefined;
-  }
-
-  /**
-   * Returns the stable destination for a source by rendezvous hashing. The node is chosen by name, so that all nodes
-   * agree. The thread is then chosen with one draw per member.
-   */
-  pickForSource(source: number, ownName: string, isOwn: boolean): number | undefined {
-    const weights = new Map<string, number>();
-    for (const { peer, isHost, members } of this.destinations) {
-      const name = isHost ? this.names.get(peer)! : ownName;
-      if (!isOwn || !isHost) weights.set(name, (weights.get(name) ?? 0) + members);
-    }
-    const node = isOwn ? ownName : rendezvousPick(source, weights.keys(), name => weights.get(name)!);
-    if (node === undefined) return undefined;
-    if (node !== ownName) return this.destinations.find(({ peer }) => this.names.get(peer) === node)!.peer;
-    let best: number | undefined;
-    let bestWeight = -1;
-    for (const { peer, isHost, members } of this.destinations) {
-      for (let i = 0; i < members && !isHost; i++) {
-        const weight = rendezvousWeight(source, peer * 65_537 + i);
-        if (weight <= bestWeight) continue;
-        bestWeight = weight;
-        best = peer;
-      }
-    }
-    return best;
   }
 }
 

@@ -22,10 +22,16 @@ export class BrokerPublisher extends Publisher {
 /** Reports each finished message. An instance serves one request, so that requests do not wait for each other. */
 export class ReportingPublisher extends BrokerPublisher {
   private readonly onFinished: (publication: Publication) => void;
+  private readonly onBehalfOf: string;
 
-  constructor(dispatcher: Dispatcher, onFinished: (publication: Publication) => void) {
+  constructor(dispatcher: Dispatcher, onFinished: (publication: Publication) => void, onBehalfOf = '') {
     super(dispatcher);
     this.onFinished = onFinished;
+    this.onBehalfOf = onBehalfOf;
+  }
+
+  override get author(): string {
+    return this.onBehalfOf;
   }
 
   protected override acknowledge(publication: Publication): void {

@@ -1,6 +1,7 @@
 import type { ByteReader } from '../../../common/base/bytes.js';
 import { OP, type Op } from '../../../common/contract/contract.js';
 import { WANTS } from '../../../common/contract/interest.js';
+import { LISTED_MEMBERS_MAX, listMember, MEMBER } from '../../../common/contract/member-list.js';
 import { readResult, readResultCount } from '../../../common/contract/results.js';
 import { ROUTE_RESULT, type Route, writeRouteChange } from '../../../common/contract/routes.js';
 import { groupKey, type ParsedFilter } from '../../../common/topic/topic.js';
@@ -45,7 +46,7 @@ export class RouteChange {
   }
 
   /** Counts one more subscription to the filter on this shard. `wants` comes from {@link wantsOf}. */
-  addSubscription(filter: string, group: string, ordered: boolean, wants: number): void {
+  addSubscription(filter: string, group: string, ordered: boolean, wants: number, clientId = ''): void {
     const { tenant } = this;
     if (group === '' && !this.routes.registers(tenant, filter)) return;
     const key = group === '' ? filter : groupKey(group, ordered, filter);
@@ -56,6 +57,7 @@ export class RouteChange {
       if (group === '') this.routes.ordinaryCount++;
     }
     route.count++;
+    route.members?.set(clientId, listMember(clientId, (wants & WANTS.ONLINE) === 0 ? 0 : MEMBER.PERSISTENT));
     this.need(route, wants, group !== '');
   }
 
@@ -197,10 +199,11 @@ export class LocalRoutes {
   }
 
   /** Counts one subscription fewer, and removes the route with the last one. The removal is not awaited. */
-  removeSubscription(tenant: Tenant, filter: string, group: string, ordered: boolean): void {
+  removeSubscription(tenant: Tenant, filter: string, group: string, ordered: boolean, clientId = ''): void {
     const route = tenant.routes.get(group === '' ? filter : groupKey(group, ordered, filter));
     if (route === undefined) return;
     route.count--;
+    route.members?.delete(clientId);
     if (route.count === 0) {
       tenant.routes.delete(route.key);
       if (group === '') this.ordinaryCount--;
@@ -216,13 +219,15 @@ export class LocalRoutes {
   }
 
   shardRoute(route: LocalRoute): Route {
+    const { members, count } = route;
     return {
       filter: route.filter,
       group: route.group,
       ordered: route.ordered,
       shard: this.shard,
       wants: route.wants,
-      members: route.group === '' ? 0 : route.count,
+      members: route.group === '' ? 0 : count,
+      list: members === null || count > LISTED_MEMBERS_MAX ? '' : [...members.values()].join(''),
     };
   }
 

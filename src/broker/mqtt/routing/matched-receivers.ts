@@ -30,7 +30,7 @@ export function receiversOf(
   const liveShards = new Set<number>();
   for (const route of routes) {
     const peer = links.shards[route.shard]!;
-    if (route.group !== '') groupOf(route).add(peer, route.members, route.shard === links.shard);
+    if (route.group !== '') groupOf(route).add(peer, route, route.shard === links.shard);
     else if (route.shard !== links.shard) {
       shards.add(peer);
       if ((route.wants & WANTS.LIVE) !== 0) liveShards.add(peer);
@@ -41,7 +41,7 @@ export function receiversOf(
   for (const route of hosts) {
     const { host, group, wants } = route;
     if (host === STORE_HOST && group === '') spans = route.spans ?? WHOLE_TENANT;
-    else if (host === STORE_HOST) groupOf(route).spans = route.spans ?? WHOLE_TENANT;
+    else if (host === STORE_HOST) groupOf(route).addStored(route);
     else if (group !== '') groupOf(route).addHost(HOST_PEER + host, route);
     else if ((wants & ~WANTS.STORED) !== 0) targets.push(new HostTarget(HOST_PEER + host, wants));
   }
@@ -58,7 +58,8 @@ export function receiversOf(
 /** Returns the approximate memory of a remembered response with these receivers. */
 export function bytesOf({ hosts, spans, groups }: Receivers): number {
   let bytes = RESPONSE_BYTES + hosts.length * HOST_BYTES + bytesOfSpans(spans);
-  for (const group of groups) bytes += GROUP_BYTES + group.key.length * 3 + bytesOfSpans(group.spans);
+  for (const group of groups)
+    bytes += GROUP_BYTES + group.key.length * 3 + bytesOfSpans(group.spans) + (group.ordered?.bytes ?? 0);
   return bytes;
 }
 

@@ -41,7 +41,7 @@ import { quotaReached } from '../message/tenant.js';
 import { callback } from '../peers/caller.js';
 import { STORE_LOSS } from '../peers/store-loss.js';
 import { stateOfTenant } from '../retained/tenant-state.js';
-import { type Filter, wantsOf } from '../routing/local-routes.js';
+import type { Filter } from '../routing/local-routes.js';
 import { BridgeSession } from '../session/bridge-session.js';
 import type { Claimant, ClaimOutcome, Holder } from '../session/client-ids.js';
 import { DirectSession } from '../session/direct-session.js';
@@ -436,8 +436,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
     const change = session.router.routes.change(session.tenant, () => {
       if (this.state === 'restoring') this.handshake.onSessionReady(session, present, pendingPubrels);
     });
-    for (const { parsed, options } of this.stored)
-      addShardRoute(change, parsed, true, wantsOf(session.queue.isStored, options & OPTION.QOS));
+    for (const { parsed, options } of this.stored) addShardRoute(change, session, parsed, true, options);
     change.commit();
   }
 

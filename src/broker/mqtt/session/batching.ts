@@ -164,5 +164,6 @@ function receiversTakeBatches(session: Session, publication: Publication): boole
   if (spans === null || !group.isStored) return true;
   // Only this thread's members are known to have no ordinary subscription in the store.
   const { links } = router;
+  if (group.ordered?.hasAbsent) return false;
   return group.destinationCount > 0 && !group.hasMembersBeside(links.shards[links.shard]!);
 }

@@ -58,7 +58,13 @@ export function detach(session: Session, text: string): boolean {
   const filter = parseFilter(text, io.topicLimits) as Filter;
   unlink(session, old);
   if (old.group === null) session.router.subscribers.remove(old);
-  session.router.routes.removeSubscription(tenant, filter.filter, groupOf(filter), isOrdered(filter));
+  session.router.routes.removeSubscription(
+    tenant,
+    filter.filter,
+    groupOf(filter),
+    isOrdered(filter),
+    session.clientId,
+  );
   if (old.group === null) return true;
   session.queue.leaveGroup(old.group);
   sessions.queueMembers?.onUnsubscribed(old);

@@ -13,7 +13,7 @@ import type { Subscription } from '../message/subscription.js';
 import { quotaReached } from '../message/tenant.js';
 import { RetainedFeed } from '../retained/retained-feed.js';
 import type { RetainedRequest, Start } from '../retained/retained-request.js';
-import { type Filter, wantsOf } from '../routing/local-routes.js';
+import type { Filter } from '../routing/local-routes.js';
 import type { Session } from '../session/session.js';
 import { attach, drop, endRetained, mayFindRetained } from './attach.js';
 import { Control, explanation, respond } from './control.js';
@@ -186,7 +186,7 @@ export class Subscribing extends Control {
         done();
       });
       for (const { filter, isNew, options } of granted)
-        addShardRoute(routes, filter, isNew, wantsOf(session.queue.isStored, options & OPTION.QOS));
+        addShardRoute(routes, session, filter, isNew, options);
       routes.commit();
     };
     const store: Store = (queue, done) => {

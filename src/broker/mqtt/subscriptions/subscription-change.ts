@@ -1,8 +1,9 @@
 import { WaitGroup } from '../../../common/base/wait-group.js';
+import { OPTION } from '../../../common/contract/subscription.js';
 import { type Effect, Handover, needsHandover } from '../delivery/handover.js';
 import type { InboxQueue } from '../delivery/inbox-queue.js';
 import type { Subscription } from '../message/subscription.js';
-import { type Filter, groupOf, isOrdered, type RouteChange } from '../routing/local-routes.js';
+import { type Filter, groupOf, isOrdered, type RouteChange, wantsOf } from '../routing/local-routes.js';
 import type { Session } from '../session/session.js';
 
 /** Stores a change of subscriptions in the inbox of a persistent session. */
@@ -50,7 +51,14 @@ export class SubscriptionChange {
 /**
  * Adds this shard's route for a new subscription. For a replaced subscription, the change waits for the existing route.
  */
-export function addShardRoute(change: RouteChange, filter: Filter, isNew: boolean, wants: number): void {
-  if (isNew) change.addSubscription(filter.filter, groupOf(filter), isOrdered(filter), wants);
+export function addShardRoute(
+  change: RouteChange,
+  { clientId, queue }: Session,
+  filter: Filter,
+  isNew: boolean,
+  options: number,
+): void {
+  const wants = wantsOf(queue.isStored, options & OPTION.QOS);
+  if (isNew) change.addSubscription(filter.filter, groupOf(filter), isOrdered(filter), wants, clientId);
   else change.resubscribe(filter.filter, groupOf(filter), isOrdered(filter), wants);
 }

@@ -1,5 +1,6 @@
 import { type ByteReader, ByteWriter } from '../../../common/base/bytes.js';
 import { ChangesWriter, WANTS, Want } from '../../../common/contract/interest.js';
+import { LISTED_MEMBERS_MAX, type MemberList } from '../../../common/contract/member-list.js';
 import {
   beginRangeEvent,
   isSameSet,
@@ -8,7 +9,7 @@ import {
   writeRangeSetId,
 } from '../../../common/contract/range-sets.js';
 import { NOTABLE_WEIGHT } from '../../../common/contract/spans.js';
-import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../../common/topic/topic.js';
+import { isOrderedKey, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../../common/topic/topic.js';
 import { type Boundary, contains, covers, overlap } from '../../kv/kv.js';
 import { type Client, InboxKeys } from '../format/keys.js';
 import type { ClientTest, Subscribers } from '../state/subscribers.js';
@@ -19,12 +20,17 @@ interface TenantSubscribers {
   readonly subscribers: Subscribers | undefined;
 }
 
+/** A range that this store leads. It `namesMembers` of ordered groups once its storage format can take their messages. */
+export type LedRange = RangeSetId & { readonly namesMembers?: boolean };
+
 export interface RangeAnnouncerOptions {
   /** Sends a frame to this node's primary match thread. */
   send(frame: ByteWriter): void;
   congested(): boolean;
   /** Returns the up-to-date tenants of the local replicas, by name. */
   tenants(): ReadonlyMap<string, TenantSubscribers>;
+  /** Lists the wanted members of an ordered group. */
+  listMembers(tenant: string, key: string, isWanted: ClientTest | undefined): MemberList;
   /** Reads the range linearizably, and tells `done` whether this store leads it under that id. */
   confirm(id: RangeSetId, done: (isLeader: boolean) => void): void;
 }
@@ -32,7 +38,7 @@ export interface RangeAnnouncerOptions {
 /** The set of a range that this store leads. */
 class Announcement {
   readonly number: number;
-  readonly id: RangeSetId;
+  id: LedRange;
   /** The steps of listing all filters, or null once they have been listed. */
   listing: Iterator<void> | null = null;
   /** The filters whose subscriptions have changed in this turn, by tenant. */
@@ -48,7 +54,7 @@ class Announcement {
   /** The callbacks that wait for SEEN, by ticket. */
   readonly waiting = new Map<number, () => void>();
 
-  constructor(number: number, id: RangeSetId) {
+  constructor(number: number, id: LedRange) {
     this.number = number;
     this.id = id;
   }
@@ -84,17 +90,30 @@ export class RangeAnnouncer {
   }
 
   /** Sets the ranges that the store leads now. */
-  lead(ids: readonly RangeSetId[]): void {
+  lead(ids: readonly LedRange[]): void {
     const ended = this.sets.filter(set => !ids.some(id => isSameSet(id, set.id)));
     for (const set of ended) this.options.send(this.begin(RANGE_EVENT.END, set));
     this.sets = this.sets.filter(set => !ended.includes(set));
     for (const id of ids) {
-      if (this.find(id) !== undefined) continue;
+      const known = this.find(id);
+      if (known !== undefined && id.namesMembers && !known.id.namesMembers) this.beginNaming(known, id);
+      if (known !== undefined) continue;
       const set = new Announcement((this.lastNumber = (this.lastNumber + 1) >>> 0), id);
       set.listing = this.list(set);
       this.sets.push(set);
       this.options.send(writeRangeSetId(this.begin(RANGE_EVENT.BEGIN, set), id));
     }
+  }
+
+  private beginNaming(set: Announcement, id: LedRange): void {
+    set.id = id;
+    for (const [tenant, { subscribers }] of this.options.tenants())
+      for (const key of subscribers?.groupKeys ?? []) if (isOrderedKey(key)) this.resend(set, tenant, key);
+  }
+
+  private resend(set: Announcement, tenant: string, filter: string): void {
+    this.hasChanges = true;
+    set.changed.getOrInsertComputed(tenant, () => new Set()).add(filter);
   }
 
   /** Drops all sets, because the match thread has died. The next `lead` begins them anew. */
@@ -112,14 +131,13 @@ export class RangeAnnouncer {
 
   // -- Filters -------------------------------------------------------------------------------------------------
 
-  /** Records that a client's subscription was added to the store's index (`by` is 1) or removed from it (-1). */
+  /** Records that a client's subscription was added to the store's index (`by` is 1), removed from it (-1), or changed (0). */
   changed({ tenant, clientId }: Client, filter: string, by: number): void {
     if (this.sets.length === 0) return;
     const key = this.keys.client(tenant, clientId);
     const set = this.sets.find(({ id }) => contains(id.boundary, key));
     if (set === undefined) return;
-    this.hasChanges = true;
-    set.changed.set(tenant, (set.changed.get(tenant) ?? new Set<string>()).add(filter));
+    this.resend(set, tenant, filter);
     const counts = set.counts.get(tenant)?.byFilter;
     const count = counts?.get(filter);
     if (count === undefined) return;
@@ -198,6 +216,9 @@ export class RangeAnnouncer {
     want.ordered = parsed.kind === 'shared' && parsed.ordered;
     want.weight =
       parsed.kind === 'shared' ? rounded(count, 4) : count < NOTABLE_WEIGHT ? 1 : rounded(count, 1);
+    const isListed = want.ordered && set.id.namesMembers && count > 0 && count <= LISTED_MEMBERS_MAX;
+    const state = isListed ? this.options.tenants().get(tenant) : undefined;
+    want.list = state ? this.options.listMembers(tenant, filter, this.testOf(set, tenant, state)) : '';
     this.changes.add(tenant, want);
   }
 

@@ -7,14 +7,17 @@ import {
 } from '../../../common/contract/range-sets.js';
 import { readFilters } from '../../../common/contract/subscription.js';
 import type { FrameSender } from '../../kv/coprocessor/frame-batch.js';
+import type { KvReader } from '../../kv/engine/engine.js';
 import type { Boundary } from '../../kv/kv.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
+import { ORDERED_GROUPS_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import { READ } from '../format/read-kinds.js';
+import { listMembers } from '../state/ordered-groups.js';
 import type { Sessions } from '../state/sessions.js';
 import { FilterBarriers } from './filter-barriers.js';
-import { RangeAnnouncer } from './range-announcer.js';
+import { type LedRange, RangeAnnouncer } from './range-announcer.js';
 
 export interface RangeFiltersOptions {
   /** This node's primary match thread, or undefined if it has none. */
@@ -22,6 +25,8 @@ export interface RangeFiltersOptions {
   /** Sends a frame to another thread of this node. */
   readonly send: FrameSender;
   readonly congested: (peer: number) => boolean;
+  readonly engine: KvReader;
+  readonly nowMs: () => number;
 }
 
 /**
@@ -54,6 +59,8 @@ export class RangeFilters {
       send: ({ bytes, length }) => void send(matchPeer, bytes, 0, length),
       congested: () => congested(matchPeer),
       tenants: () => sessions().tenantStates,
+      listMembers: (tenant, key, isWanted) =>
+        listMembers(sessions(), options.engine, tenant, key, options.nowMs(), isWanted),
       confirm: (id, done) => this.confirm(id, done),
     });
     memory.onSubscription = (client, filter, by) => this.announcer.changed(client, filter, by);
@@ -144,7 +151,7 @@ export class RangeFilters {
 /** The leaders wait at most a minute for a node that takes their sets slowly (routes/own-ranges.ts). */
 const ANNOUNCE_ALL_MS = 70_000;
 
-function idOf({ descriptor, raft }: Replica): RangeSetId {
-  const { keySpaceId, epoch, boundary } = descriptor!;
-  return { keySpaceId, epoch, boundary, term: raft.term };
+function idOf({ descriptor, raft }: Replica): LedRange {
+  const { keySpaceId, epoch, boundary, version } = descriptor!;
+  return { keySpaceId, epoch, boundary, term: raft.term, namesMembers: version >= ORDERED_GROUPS_VERSION };
 }

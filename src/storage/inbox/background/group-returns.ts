@@ -4,8 +4,11 @@ import { TIMINGS } from '../../../common/base/timings.js';
 import { OP, STATUS } from '../../../common/contract/contract.js';
 import { groupOfEntry, skipTarget } from '../../../common/contract/queue-entry.js';
 import { RETURNED_ID_MIN } from '../../../common/contract/will.js';
+import { isOrderedKey } from '../../../common/topic/topic.js';
+import { ORDERED_GROUPS_VERSION } from '../../kv/replicated/records.js';
 import { type Client, nameOf } from '../format/keys.js';
-import { returnCommand, returnDoneCommand } from '../format/queue-commands.js';
+import { returnCommand, returnDoneCommand, skipMemberCommand } from '../format/queue-commands.js';
+import { isLongGone } from '../state/group-draw.js';
 import { type AwayMember, type ReturnedMessage, returnableTo } from '../state/group-messages.js';
 import type { SessionRecord } from '../state/session-record.js';
 import { type PartDone, type StepContext, StepLoop } from './step-loop.js';
@@ -25,8 +28,10 @@ const AWAY_PER_TICK = 1000;
  * - If the client has returned messages, an mqtt thread publishes the oldest to their groups, and RETURN_DONE deletes
  *   them. Each has a deduplication id (contract/will.ts), so persistent members get it once even if the step is
  *   repeated after a failure, or by another leader.
- * - Otherwise, if the client has been away for long, an mqtt thread says which of its groups have a connected member,
- *   and RETURN takes the next messages of those groups out of its queue.
+ * - Otherwise, if the client is away, an mqtt thread says which of its groups have a connected member. Once a group has had
+ *   one for long enough, RETURN takes the next messages of that group out of the client's queue. The time in which all
+ *   members were away does not count, so the first one that returns leaves the others their queues. An ordered group first
+ *   gets SKIP_MEMBER, which moves the member's publishers (state/ordered-groups.ts).
  *
  * A step without progress is repeated after a tick.
  */
@@ -54,7 +59,9 @@ export class GroupReturns {
       const next = (this.round ??= awayMembers.values()).next();
       if (next.done === true) this.round = undefined;
       else {
-        this.visit(next.value);
+        // A former leader has missed the changes of the group since then.
+        if (this.context.publishesFor(next.value)) this.visit(next.value);
+        else next.value.servedSinceMs.clear();
         left--;
       }
     }
@@ -98,44 +105,70 @@ export class GroupReturns {
 
   // -- Away members --------------------------------------------------------------------------------------------
 
-  /** Returns a member's session if the member is still away, and has been for long enough. */
-  private overdue(member: AwayMember): SessionRecord | undefined {
+  /** Returns a member's session if the member is still away. */
+  private sessionOf(member: AwayMember): SessionRecord | undefined {
     const { tenant, clientId } = member;
     const sessions = this.context.sessions();
     if (sessions.groupMessages.awayMembers.get(nameOf(tenant, clientId)) !== member) return undefined;
-    const session = sessions.load(tenant, clientId, this.context.engine);
-    const isOverdue = session && session.detachedAtMs + TIMINGS.memberAwayMs <= this.context.nowMs();
-    return isOverdue ? session : undefined;
+    return sessions.load(tenant, clientId, this.context.engine);
   }
 
   private examine(member: AwayMember, begin: () => PartDone): void {
-    const session = this.overdue(member);
+    const { sessions, engine, threads } = this.context;
+    const session = this.sessionOf(member);
     if (session === undefined) return;
     const { groups } = member;
+    // QoS 0 entries name no group.
+    if (member.searchedSeq === 0)
+      for (const { filter } of sessions().subscriptions(session, engine))
+        if (isOrderedKey(filter)) groups.set(filter, 0);
     member.searchedSeq = this.search(session, member.searchedSeq, (group, seq) => {
       if (!groups.has(group)) groups.set(group, seq);
     });
     if (member.searchedSeq < session.nextSeq) begin()(true);
     for (const group of groups.keys()) {
       const done = begin();
-      this.context.threads.request(
+      threads.request(
         OP.INBOX_HAS_MEMBER,
         body => body.text(member.tenant).text(group),
-        status => (status === STATUS.OK ? this.takeNext(member, group, done) : done(false)),
+        status => {
+          if (status === STATUS.OK) return this.onServed(member, group, done);
+          if (status === STATUS.GONE) member.servedSinceMs.delete(group);
+          done(false);
+        },
       );
     }
   }
 
-  /** Proposes to return the next messages of one group. */
-  private takeNext(member: AwayMember, group: string, done: PartDone): void {
-    const session = this.overdue(member);
+  /** Handles the reply that another member of a group is connected. */
+  private onServed(member: AwayMember, group: string, done: PartDone): void {
+    const { sessions, proposer } = this.context;
+    const session = this.sessionOf(member);
     if (session === undefined) return done(false);
+    const { tenant, clientId } = member;
+    const nowMs = this.context.nowMs();
+    const servedMs = nowMs - member.servedSinceMs.getOrInsert(group, nowMs);
+    if (!isOrderedKey(group) || !sessions().subscribersOf(tenant)?.isMember(group, clientId))
+      return servedMs < TIMINGS.memberAwayMs ? done(false) : this.takeNext(member, session, group, done);
+    if (session.skippedBy.includes(group)) return this.takeNext(member, session, group, done);
+    if (servedMs < TIMINGS.orderedMemberAwayMs && !isLongGone(session, nowMs)) return done(false);
+    const range = proposer.directory.replicaAt(sessions().keys.client(tenant, clientId))?.descriptor;
+    if (range === undefined || range.version < ORDERED_GROUPS_VERSION)
+      return this.takeNext(member, session, group, done);
+    this.loop.propose(member, skipMemberCommand(member, session.lastAttachment, group), () => done(false));
+  }
+
+  /** Proposes to return the next messages of one group. */
+  private takeNext(member: AwayMember, session: SessionRecord, group: string, done: PartDone): void {
     const seqs: number[] = [];
     const endSeq = this.search(session, member.groups.get(group)!, (found, seq) => {
       if (found === group) seqs.push(seq);
     });
     if (endSeq < session.nextSeq) member.groups.set(group, endSeq);
-    else member.groups.delete(group);
+    else {
+      member.groups.delete(group);
+      member.servedSinceMs.delete(group);
+    }
     if (seqs.length === 0) return done(true);
     this.loop.propose(member, returnCommand(member, session.lastAttachment, seqs), done);
   }

@@ -37,6 +37,7 @@ export const INBOX_COMMAND = {
   CAPACITY: 45,
   EVICT: 50,
   EXPIRE_MESSAGES: 55,
+  SKIP_MEMBER: 70,
 
   // See message-commands.ts.
   INSERT_CHUNK: 17,

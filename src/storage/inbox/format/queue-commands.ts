@@ -195,6 +195,20 @@ export function readReturn(reader: ByteReader) {
   return { client, lastAttachment: reader.u53(), seqs: readSeqList(reader) };
 }
 
+/**
+ * SKIP_MEMBER gives a detached member's publishers to the rest of an ordered group, unless the session has had another
+ * connection: tenant, client id, u53 lastAttachment, text key of the group.
+ */
+export function skipMemberCommand(client: Client, lastAttachment: number, group: string): Uint8Array {
+  const writer = new ByteWriter(256).u8(INBOX_COMMAND.SKIP_MEMBER).text(client.tenant).text(client.clientId);
+  return writer.u53(lastAttachment).text(group).view();
+}
+
+export function readSkipMember(reader: ByteReader) {
+  const client = { tenant: reader.text(), clientId: reader.text() };
+  return { client, lastAttachment: reader.u53(), group: reader.text() };
+}
+
 /** RETURN_DONE deletes returned messages that have reached their groups: tenant, client id, u32 n, n × u53 number. */
 export function returnDoneCommand(client: Client, numbers: readonly number[]): Uint8Array {
   const writer = new ByteWriter(256).u8(INBOX_COMMAND.RETURN_DONE).text(client.tenant).text(client.clientId);

@@ -13,6 +13,7 @@ import { PullReader } from '../../../common/contract/inbox-push.js';
 import { Message, readMessage } from '../../../common/contract/message.js';
 import { readQos0Change } from '../../../common/contract/qos0.js';
 import { OPTION, readSubscriptions } from '../../../common/contract/subscription.js';
+import { isOrderedKey } from '../../../common/topic/topic.js';
 import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import { DELAYED_REFUSALS_MAX, type DelayedRefusal } from '../../kv/coprocessor/placements.js';
 import { copyOf } from '../../kv/keys.js';
@@ -271,7 +272,7 @@ export class InboxRequests implements RangeProposerOwner {
     const client = this.attachments.get(readAttachment(command));
     if (client === undefined) return this.reply(peer, callId, STATUS.GONE);
     const queuing = readSubscriptions(command).filter(
-      ({ options }) => (options & OPTION.QOS) > 0 || client.mayQueueQos0,
+      ({ filter, options }) => (options & OPTION.QOS) > 0 || client.mayQueueQos0 || isOrderedKey(filter),
     );
     if (readQueueReport(command) && readQos0Change(command)) client.mayQueueQos0 = true;
     this.parts.rangeFilters.barriers.whenInEffect(peer, client, queuing, isInEffect =>

@@ -8,12 +8,14 @@ import { readReturnDone } from '../format/queue-commands.js';
 import { expanded } from './bodies.js';
 import type { SessionRecord } from './session-record.js';
 
-/** A detached session whose queue may hold messages of shared groups. Only its range's leader uses the last two fields. */
+/** A detached session whose queue may hold messages of shared groups. Only its range's leader uses the fields below. */
 export interface AwayMember extends Client {
   /** The queue has been searched below this sequence number. */
   searchedSeq: number;
   /** The groups that the search has found, each with the sequence number from which it may have messages. */
   readonly groups: Map<string, number>;
+  /** For some of these groups, the time since which the leader has always found another member connected. */
+  readonly servedSinceMs: Map<string, number>;
 }
 
 /** A returned message: its number from the range's counter, and its former queue entry. */
@@ -30,7 +32,7 @@ export interface ReturnedMessage {
  * is deleted when the group has the message (inbox/background/group-returns.ts). A message is returned when
  * - its session has ended (garbage.ts), also if that happened between the choice of the member and the insert,
  * - its connection has unsubscribed from the group, and lists it in INBOX_ACKED,
- * - its session has been detached for `TIMINGS.memberAwayMs`, and the leader lists it in RETURN.
+ * - its session has been detached for long enough, and the leader lists it in RETURN.
  */
 export class GroupMessages {
   /** Both maps are keyed by {@link nameOf}. */
@@ -46,7 +48,14 @@ export class GroupMessages {
     if (!hasGroupMessages) return;
     const name = nameOf(tenant, clientId);
     if (isAttached) this.awayMembers.delete(name);
-    else this.awayMembers.set(name, { tenant, clientId, searchedSeq: 0, groups: new Map() });
+    else
+      this.awayMembers.set(name, {
+        tenant,
+        clientId,
+        searchedSeq: 0,
+        groups: new Map(),
+        servedSinceMs: new Map(),
+      });
   }
 
   untrack({ tenant, clientId, hasGroupMessages }: SessionRecord): void {

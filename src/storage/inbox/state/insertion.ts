@@ -16,6 +16,7 @@ import {
 } from '../../../common/contract/inbox-messages.js';
 import type { Target } from '../../../common/contract/queue-entry.js';
 import { isReturnedId } from '../../../common/contract/will.js';
+import { isOrderedKey } from '../../../common/topic/topic.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
 import {
@@ -26,7 +27,7 @@ import {
   STORING_MEMBER_VERSION,
   YIELD_VERSION,
 } from '../../kv/migrate/old-rules.js';
-import { ANSWERS_VERSION } from '../../kv/replicated/records.js';
+import { ANSWERS_VERSION, ORDERED_GROUPS_VERSION } from '../../kv/replicated/records.js';
 import {
   type DeliveredSet,
   hasServed,
@@ -68,6 +69,8 @@ import type { ClientTest, MatchedSession } from './subscribers.js';
 const RUN_BYTES_MAX = 24 * 1024; // @tiny 512 8192
 
 type Receivers = readonly (Target & { readonly clientId: string; readonly group?: string })[];
+/** A target that `hasLeft` its ordered group, or no longer stores such messages, returns them to the group. */
+type CheckedTarget = InsertTarget & { readonly hasLeft?: true };
 /** Returns the current message's receivers. With No Local it makes a new list, so `gather` needs no publisher. */
 type Match = () => Receivers;
 
@@ -326,9 +329,13 @@ export class Insertion {
     }
   }
 
-  private toTargets(tenant: string, all: readonly InsertTarget[], writer: KvWriter): void {
+  private toTargets(tenant: string, named: readonly InsertTarget[], writer: KvWriter): void {
+    const all = named.map(one => this.asSubscribed(tenant, one));
     let mayRun =
-      all.length === 1 && all[0]!.clientId !== DELAYED_ADDRESS && this.request.deduplicationId === 0;
+      all.length === 1 &&
+      all[0]!.clientId !== DELAYED_ADDRESS &&
+      !all[0]!.hasLeft &&
+      this.request.deduplicationId === 0;
     for (let at = 0; at < this.request.count && all.length > 0; at++) {
       if (!this.moveTo(at)) continue;
       const count: number = mayRun ? this.insertRun(tenant, at, all, undefined, writer) : 0;
@@ -343,7 +350,17 @@ export class Insertion {
     }
   }
 
-  private toTarget(tenant: string, one: InsertTarget, writer: KvWriter): InsertResult {
+  /** Gives the member of an ordered group its subscription's options. The publisher's thread knows only a recent list. */
+  private asSubscribed(tenant: string, one: InsertTarget): CheckedTarget {
+    const { clientId, group } = one;
+    if (clientId === '' || !isOrderedKey(group) || this.meta.version < ORDERED_GROUPS_VERSION) return one;
+    const { qos, retain } = this.request.message;
+    const member = this.sessions.subscribersOf(tenant)?.member(group, clientId, qos, retain);
+    if (member === undefined) return { ...one, hasLeft: true };
+    return { clientId, group, draw: 0, qos: member.qos, retain: member.retain, ids: member.ids };
+  }
+
+  private toTarget(tenant: string, one: CheckedTarget, writer: KvWriter): InsertResult {
     const { request } = this;
     if (one.clientId !== DELAYED_ADDRESS || this.meta.version < DELAYED_VERSION)
       return this.toClient(tenant, one, writer);
@@ -352,17 +369,21 @@ export class Insertion {
     return this.sessions.delayed.insert(tenant, envelope, this.meta, writer);
   }
 
-  private toClient(tenant: string, one: InsertTarget, writer: KvWriter): InsertResult {
+  private toClient(tenant: string, one: CheckedTarget, writer: KvWriter): InsertResult {
     const { clientId, group } = one;
     const { entries, meta, queue } = this;
     const isMember = group !== '' && clientId !== '' && !meta.earlyRules;
     if (isMember && one.qos > 0 && meta.version >= RETURNS_VERSION) {
       const entry = entries.memberEntryFor(one, group, writer);
       const isReturned = isReturnedId(this.request.deduplicationId);
-      return queue.enqueueReturnable({ tenant, clientId }, entry, isReturned, writer);
+      if (!one.hasLeft) return queue.enqueueReturnable({ tenant, clientId }, entry, isReturned, writer);
+      queue.addReturned({ tenant, clientId }, entry, writer);
+      return INSERT_RESULT.QUEUED;
     }
     const session = this.sessions.load(tenant, clientId, writer);
-    if (session === undefined) return INSERT_RESULT.GONE;
+    if (session === undefined || one.hasLeft) return INSERT_RESULT.GONE;
+    // A QoS 0 copy never moves, but the member's publishers must if it stays away.
+    if (isOrderedKey(group) && meta.version >= ORDERED_GROUPS_VERSION) queue.markGroupMessages(session);
     const entry = isMember ? entries.memberEntryFor(one, '', writer) : entries.entryFor(one, writer);
     return queue.enqueue(session, entry, writer);
   }

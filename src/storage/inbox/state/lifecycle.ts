@@ -53,6 +53,7 @@ import { deadlineValue, deduplicationIdOfWill, readDeadlineValue, willValue } fr
 import type { SessionEnd } from './apply-listener.js';
 import { Garbage } from './garbage.js';
 import { isAbandoned } from './growth.js';
+import { readmitMember } from './ordered-groups.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
 import { NEVER_EXPIRES, type SessionRecord } from './session-record.js';
@@ -110,7 +111,7 @@ export class SessionLifecycle {
     if (session === undefined && request.expirySeconds === 0) return writeNotAttached(output, STATUS.OK);
     const isPresent = session !== undefined;
     if (session === undefined) session = this.sessions.create(tenant, clientId, this.meta);
-    else this.resume(session, writer);
+    else this.resume(session, nowMs, writer);
     const lastAttachment = this.meta.nextNumber();
     Object.assign(session, claim, { isNew: !isPresent, attachment: given ?? lastAttachment, lastAttachment });
     if (this.meta.version >= FENCE_VERSION) session.connectedMs = nowMs;
@@ -227,7 +228,8 @@ export class SessionLifecycle {
   }
 
   /** Prepares an existing session for a new connection by cancelling its expiry and its will. */
-  private resume(session: SessionRecord, writer: KvWriter): void {
+  private resume(session: SessionRecord, nowMs: number, writer: KvWriter): void {
+    readmitMember(this.sessions, session, nowMs, writer);
     if (session.isAttached) session.sentSeq = session.nextSeq - 1;
     this.sessions.countOffline(session, -1);
     this.sessions.removeAttached(session);

@@ -398,7 +398,7 @@ export class Queue {
     }
   }
 
-  private addReturned(client: Client, entry: Uint8Array, writer: KvWriter): void {
+  addReturned(client: Client, entry: Uint8Array, writer: KvWriter): void {
     this.sessions.groupMessages.add(client, { number: this.meta.nextNumber(), entry }, writer);
   }
 

@@ -6,6 +6,7 @@ import { recipientOf } from '../../../common/contract/inbox-push.js';
 import { NOBODY, type Owner } from '../../../common/contract/owner.js';
 import { QOS0_MODE, type Qos0Mode } from '../../../common/contract/qos0.js';
 import { REPAIR, type Repair } from '../../../common/contract/queue-repair.js';
+import { readFilters, writeFilters } from '../../../common/contract/subscription.js';
 import type { Tail } from './tail.js';
 
 /**
@@ -13,6 +14,7 @@ import type { Tail } from './tail.js';
  * V8 would have to convert each of them.
  */
 const NO_TIME = -0;
+export const NO_GROUPS: readonly string[] = [];
 
 /** The record of a persistent session in its range. All times are milliseconds since 1970. */
 export class SessionRecord {
@@ -70,6 +72,8 @@ export class SessionRecord {
   isStalled = false;
   /** True from the first returnable message (group-messages.ts) until the session detaches with an empty queue. */
   hasGroupMessages = false;
+  /** The ordered groups that skip this detached member (ordered-groups.ts). From storage format 17 on. */
+  skippedBy = NO_GROUPS;
   /** These two are stored from storage format 12 on (qos0-queues.ts). */
   qos0Mode: Qos0Mode = QOS0_MODE.OFF;
   mayHaveQos0 = false;
@@ -148,8 +152,8 @@ export class SessionRecord {
    * Layout: u8 flags, u53 instance, u53 attachment, [u53 store, u53 storeIncarnation, u32 claim, if attached], u53
    * lastAttachment, u32 expirySeconds, u32 willDelaySeconds, u53 detachedAtMs, u53 willDueMs, u53 nextSeq, u53 sentSeq, u32
    * queueMessages, u53 queueBytes, then as the flags say [u53 source], [QueueLimits], [u53 connectedMs], and last
-   * [u53 grownFromBytes], [u8 further flags, unless they are 0], and as those say [text owner]. A record with such a
-   * field always has grownFromBytes, because the reader could not tell otherwise.
+   * [u53 grownFromBytes], [u8 further flags, unless they are 0], and as those say [text owner], [Filters
+   * skippedBy]. A record with such a field always has grownFromBytes, because the reader could not tell otherwise.
    */
   read(reader: ByteReader): this {
     const flags = reader.u8();
@@ -185,6 +189,7 @@ export class SessionRecord {
     this.qos0Mode = ((further >> QOS0_MODE_SHIFT) & 3) as Qos0Mode;
     this.repair = ((further >> REPAIR_SHIFT) & 3) as Repair;
     this.owner = (further & HAS_OWNER) === 0 ? NOBODY : reader.text();
+    this.skippedBy = (further & IS_SKIPPED) === 0 ? NO_GROUPS : readFilters(reader);
     return this;
   }
 
@@ -207,7 +212,8 @@ export class SessionRecord {
     if (this.source !== 0) writer.u53(this.source);
     if (this.queueLimits !== undefined) writeQueueLimits(writer, this.queueLimits);
     if (this.connectedMs !== 0) writer.u53(this.connectedMs);
-    const furtherFields = this.owner === NOBODY ? 0 : HAS_OWNER;
+    const furtherFields =
+      (this.owner === NOBODY ? 0 : HAS_OWNER) | (this.skippedBy.length === 0 ? 0 : IS_SKIPPED);
     if (this.grownFromBytes !== NOT_GROWN) writer.u53(this.grownFromBytes);
     else if (furtherFields !== 0) writer.u53(STORED_NOT_GROWN);
     const further =
@@ -218,6 +224,7 @@ export class SessionRecord {
       (this.repair << REPAIR_SHIFT);
     if (further !== 0) writer.u8(further);
     if (this.owner !== NOBODY) writer.text(this.owner);
+    if (this.skippedBy.length > 0) writeFilters(writer, this.skippedBy);
   }
 }
 
@@ -238,3 +245,4 @@ const MAY_HAVE_QOS0 = 2;
 const QOS0_MODE_SHIFT = 2;
 const HAS_OWNER = 16;
 const REPAIR_SHIFT = 5;
+const IS_SKIPPED = 128;

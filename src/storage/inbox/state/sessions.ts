@@ -4,6 +4,7 @@ import { readUtf8 } from '../../../common/base/short-text.js';
 import type { ClientCounters } from '../../../common/contract/stored-clients.js';
 import type { StoredSubscription } from '../../../common/contract/subscription.js';
 import type { HashKeys } from '../../../common/topic/hash.js';
+import { isOrderedKey } from '../../../common/topic/topic.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { prefixEnd, tenantOf } from '../../kv/keys.js';
 import { type Boundary, entriesIn, intersection, overlap } from '../../kv/kv.js';
@@ -69,7 +70,7 @@ export class Sessions {
   listener: ApplyListener | undefined;
   /** Undefined while no topic is followed. */
   watcher: QueueWatcher | undefined;
-  /** Is told of each subscription that has entered the index (`by` is 1) or has left it (-1). */
+  /** Is told of each subscription that has entered the index (`by` is 1) or has left it (-1), or has changed (0). */
   onSubscription: ((client: Client, filter: string, by: number) => void) | undefined;
   /** A shared scratch buffer for encoding values. Each use overwrites the previous one. */
   readonly value = new ByteWriter(1024);
@@ -341,6 +342,7 @@ export class Sessions {
     const subscribers = this.subscribersOf(tenant);
     subscribers?.remove(clientId, old);
     subscribers?.add(clientId, now);
+    if (isOrderedKey(now.filter)) this.onSubscription?.({ tenant, clientId }, now.filter, 0);
   }
 
   subscribersOf(tenant: string): Subscribers | undefined {

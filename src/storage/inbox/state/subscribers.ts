@@ -242,6 +242,26 @@ export class Subscribers {
     return cached;
   }
 
+  get groupKeys(): Iterable<string> {
+    return this.groups.keys();
+  }
+
+  /** Returns the client id and the subscription's options of each member of a group. */
+  *membersOf(key: string): Generator<readonly [clientId: string, options: number]> {
+    for (const [clientId, text] of this.groups.get(key)?.members ?? [])
+      yield [clientId, text.charCodeAt(0) & KEPT_OPTIONS];
+  }
+
+  isMember(key: string, clientId: string): boolean {
+    return this.groups.get(key)?.members.has(clientId) === true;
+  }
+
+  /** Returns how a client gets a message of a group, or undefined unless it is a member that stores it. */
+  member(key: string, clientId: string, qos: number, isRetained: boolean): MatchedSession | undefined {
+    const text = this.groups.get(key)?.members.get(clientId);
+    return text === undefined ? undefined : matchedSessionOf(text, qos, isRetained);
+  }
+
   /**
    * Chooses a member of a shared group. All members have equal chances, and `source` seeds the choice. Without `skipsLive`,
    * it can fall on a member that stores nothing at this QoS, and then has no result.

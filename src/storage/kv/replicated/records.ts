@@ -51,6 +51,8 @@ export const RECORDS_VERSION = 2;
 export const RANGE_VERSION = 17;
 /** From this version on, every node obeys the `order` of a job queue. */
 export const QUEUE_ORDER_VERSION = 17;
+/** A range checks the named member of an ordered group, and applies SKIP_MEMBER (inbox/state/ordered-groups.ts). */
+export const ORDERED_GROUPS_VERSION = 17;
 /** The mark of a QoS 2 message keeps its ANSWER (contract/inbox.ts), and the reply to ATTACH lists those. */
 export const ANSWERS_VERSION = 17;
 /** A range records its outages, and they do not count as the absence of a client (inbox/state/downtime.ts). */

@@ -46,6 +46,7 @@ export class SimStore {
       send: frame => node.fromStore(this.match, this, frame.copy()),
       congested: () => time.nowMs < this.busyUntilMs,
       tenants: () => tenants,
+      listMembers: () => '',
       confirm: (id, done) => this.read(id, done),
     });
     node.fromStore(this.match, this, NAMES_KEY_SPACE);

@@ -170,7 +170,7 @@ it('finds the group of a queue entry', () => {
 });
 
 describe('the stored messages of a shared group', () => {
-  it('stay with an away member until another one is connected, also across a crash', () => {
+  it('stay with an away member until another one has been connected for ten seconds, also across a crash', () => {
     const first = new Broker();
     join(first, stored('away')).cut();
     const texts = publish(first, 10);
@@ -179,7 +179,9 @@ describe('the stored messages of a shared group', () => {
     expect(first.store.inbox.memory.load(DEFAULT_TENANT, 'away', first.engine)?.queueMessages).toBe(10);
     const broker = first.crashed();
     const other = broker.connect(stored('other'));
-    broker.advance(2000);
+    broker.advance(TIMINGS.memberAwayMs - 1000);
+    other.expectNothing();
+    broker.advance(3000);
     expect(other.receive()).toEqual(texts);
   });
 
@@ -198,14 +200,17 @@ describe('the stored messages of a shared group', () => {
     { tags: 'slow' },
     key => {
       const broker = new Broker({ shards: 2, limits: { queueMessagesMax: 8, connectedQueuesBytesMax: 0 } });
-      const publisher = broker.connect();
+      // In an ordered group, this publisher prefers the second member.
+      const publisher = broker.connect({ clientId: 'meter' });
       for (const clientId of ['first', 'second']) {
         const member = join(broker, stored(clientId, ONE_AT_A_TIME), key);
         for (let at = 0; at < 8; at++) publisher.publish('jobs/a', Buffer.alloc(70_000), { qos: 1 });
         member.cut();
       }
       const heir = join(broker, { ...ONE_AT_A_TIME, shard: 1 }, key);
-      broker.advance(AWAY_MS);
+      broker.advance(1000);
+      broker.advance(key === GROUP ? AWAY_MS : TIMINGS.orderedMemberAwayMs);
+      broker.advance(2000);
       let received = 0;
       for (let second = 0; second < 5; second++, broker.advance(1000)) received += heir.receive().length;
       expect([received, broker.drops(DROP.QUEUE_FULL)]).toEqual([16, 0]);
@@ -214,13 +219,13 @@ describe('the stored messages of a shared group', () => {
 
   it('go to their own group if a session is in several that match', () => {
     const broker = new Broker();
-    join(broker, stored('both'), [GROUP, '$oshare/h/#']).cut();
+    join(broker, stored('both'), [GROUP, '$share/h/#']).cut();
     const texts = publish(broker, 5);
     const first = join(broker, stored('g'));
     broker.advance(AWAY_MS);
     expect(first.receive()).toEqual(texts);
-    const second = join(broker, stored('h'), '$oshare/h/#');
-    broker.advance(2000);
+    const second = join(broker, stored('h'), '$share/h/#');
+    broker.advance(AWAY_MS);
     expect([first.receive(), second.receive()]).toEqual([[], texts]);
   });
 

@@ -374,10 +374,13 @@ export class InlineNode {
   }
 
   /** The cluster makes its first ranges. */
-  found(): void {
+  found(differences: { readonly version?: number } = {}): void {
     const { raft } = this.store;
     for (const service of TENANT_SERVICES)
-      raft.bootstrap(firstRange(wholeService(service), raft.id, { u32: () => service }));
+      raft.bootstrap({
+        ...firstRange(wholeService(service), raft.id, { u32: () => service }),
+        ...differences,
+      });
     this.advance(TICK_MS);
   }
 

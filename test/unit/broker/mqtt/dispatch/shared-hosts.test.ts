@@ -8,6 +8,7 @@ import {
   QUEUE_BUDGET_BYTES,
 } from '../../../../../src/common/base/metrics.js';
 import { WANTS } from '../../../../../src/common/contract/interest.js';
+import { listMember } from '../../../../../src/common/contract/member-list.js';
 import type { Broker, BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
 import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 import { B, openPair, receiversOf, setReceivers } from '../../../../support/unit/broker/mqtt/two-nodes.js';
@@ -24,7 +25,7 @@ function open(weight: number, wants: number = LIVE, key = '$share/g/t', options:
   const pair = openPair(options);
   opened = [pair.a, pair.b];
   const publisher = pair.a.connect({ clientId: 'publisher' });
-  const announce = () => {
+  const announce = (lists: readonly string[] = []) => {
     publisher.publish('t', 'before', { qos: 0 });
     const { groups } = receiversOf(pair.a, 't');
     let group = groups.find(one => one.key === key);
@@ -32,7 +33,7 @@ function open(weight: number, wants: number = LIVE, key = '$share/g/t', options:
       group = new TopicGroup(key, 't', key.startsWith('$o'), 0);
       setReceivers(pair.a, 't', { groups: [...groups, group] });
     }
-    group.addHost(B, { wants, weight, name: 'b' });
+    group.addHost(B, { wants, weight, name: 'b', lists });
   };
   return { ...pair, publisher, announce };
 }
@@ -180,7 +181,24 @@ describe('a shared group with members on another node', () => {
     expect(back.receive()).toHaveLength(5);
   });
 
-  it('keeps one publisher with one member where that is asked for, wherever both are', () => {
+  it('keeps a publisher with its member of an ordered group while the link to it is full', () => {
+    const key = '$oshare/g/t';
+    const { a, b, there, publisher, announce, carry } = open(1, LIVE, key);
+    const members = [a.connect({ clientId: 'idle' }), b.connect({ clientId: 'remote' })];
+    for (const member of members) member.subscribe(key, { qos: 1 });
+    announce([listMember('remote', 0)]);
+    for (const member of members) member.receive();
+    there.isFull = there.isOverfull = true;
+    send(publisher, 3, 1);
+    expect(acks(publisher)).toBe(0);
+    there.isFull = there.isOverfull = false;
+    a.shards[0]!.onLinkDrained(B);
+    a.pump();
+    carry();
+    expect(members.map(member => member.receive())).toEqual([[], ['1', '2', '3']]);
+  });
+
+  it('keeps one publisher with one member, also if the other node does not name its members', () => {
     const key = '$oshare/g/t';
     const { a, b, publisher, announce, carry } = open(2, LIVE, key);
     const members = [a.connect(), b.connect(), b.connect()];

@@ -345,6 +345,7 @@ export class Sender {
 
   private drop(reason: 'expired' | 'too_large', publication: Publication, receiver: Receiver): void {
     this.drops.drop(reason, publication, receiver);
+    publication.misses++;
     receiver.sentDropped++;
   }
 

@@ -26,6 +26,7 @@ export function sendHeldQos0(
 
 function drop(session: QueueOwner, publication: Publication, { group }: Subscription): void {
   session.connection.dropQos0(publication);
+  publication.misses++;
   if (group === null) session.onMissed(publication, 'newest');
 }
 

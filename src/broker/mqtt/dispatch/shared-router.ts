@@ -376,6 +376,7 @@ export class SharedRouter {
     for (let part = parts.first(slice), index = 0; part !== null; part = parts.next(), index++) {
       this.deliverToMember(part, publisher, member);
       if (part.failure !== null) slice.refuseForFullQueue(index);
+      if (part.misses > 0) slice.miss(index);
     }
   }
 

@@ -74,10 +74,10 @@ export class Forwarded implements BatchRule {
 
   private noteResults(publication: Publication, firstIndex: number): void {
     const { count, failure, partFailures } = publication;
-    if ((failure ?? partFailures) === null && publication.isTaken()) return;
+    if ((failure ?? partFailures) === null && publication.isWhollyTaken) return;
     for (let at = 0; at < count; at++)
       if (failure !== null || partFailures?.has(at)) this.results.u16(firstIndex + at).u8(STATUS.FULL);
-      else if (!publication.isTaken()) this.results.u16(firstIndex + at).u8(STATUS.GONE);
+      else if (!publication.isTaken(at)) this.results.u16(firstIndex + at).u8(STATUS.GONE);
   }
 
   private reply(peer: number, callId: number): void {

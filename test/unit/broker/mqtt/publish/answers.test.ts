@@ -142,6 +142,21 @@ describe.each(Object.entries(LOSSES))('the repeat of a QoS 2 message after %s', 
   });
 });
 
+it('a delayed message for which an MQTT 3 client was disconnected is stored when it is repeated after a kill', () => {
+  open({ limits: { delayedMessagesMax: 1 } });
+  leave('ann', 't');
+  const bob = resume('bob', { version: 4 });
+  bob.publish('$delayed/1/t', 'first', { qos: 2 });
+  bob.sendPublish('$delayed/1/t', 'second', { qos: 2, id: 7 });
+  broker.pump();
+  expect(bob.closed).toBe(true);
+  broker = broker.crashed();
+  broker.advance(3000);
+  send(resume('bob', { version: 4 }), '$delayed/1/t', 'second', { dup: true });
+  broker.advance(3000);
+  expect(drain('ann')).toEqual(['first', 'second']);
+});
+
 describe('the refusal of a QoS 2 message', () => {
   function refuse(): TestClient {
     open();
@@ -212,7 +227,7 @@ describe('a message that no receiver takes', () => {
   it.each(['t', '$share/g/t'])(
     'is no plain success if the subscriber of %s on another thread has just left',
     filter => {
-      open({ shards: 2 });
+      open({ shards: 2, isInCluster: true });
       const subscriber = broker.connect({ shard: 1 });
       subscriber.subscribe(filter, { qos: 1 });
       const publisher = broker.connect();
@@ -225,6 +240,36 @@ describe('a message that no receiver takes', () => {
       broker.release(broker.matchPeer);
     },
   );
+
+  it.each([0, 1])('is no plain success if it is too large for the subscriber on thread %i', shard => {
+    open({ shards: 2 });
+    broker.connect({ shard, properties: { maximumPacketSize: 100 } }).subscribe('t', { qos: 1 });
+    const publisher = broker.connect();
+    expect(codesOf(publisher, 't')).toEqual([TAKEN]);
+    const sizes = [1, 200, 1];
+    for (const size of sizes) publisher.sendPublish('t', Buffer.alloc(size), { qos: 1 });
+    broker.pump();
+    expect(sizes.map(() => codeOf(publisher, 'puback'))).toEqual([TAKEN, UNTAKEN, TAKEN]);
+  });
+
+  it.each([
+    ['t', 0],
+    ['t', 1],
+    ['$share/g/t', 0],
+  ])('is no plain success if a slow subscriber of %s at QoS 0 drops it on thread %i', (filter, shard) => {
+    open({ shards: 2, limits: { connectionBufferBytesMax: 16 * 1024 } });
+    const slow = broker.connect({ shard });
+    slow.subscribe(filter, { qos: 0 });
+    slow.socket.stalled = true;
+    const publisher = broker.connect();
+    const codes = Array.from(
+      { length: 20 },
+      () => publisher.publish('t', Buffer.alloc(4000), { qos: 1 }).reasonCode,
+    );
+    slow.socket.drain();
+    expect(codes.filter(code => !code)).toHaveLength(slow.messages().length);
+    expect(codes.at(-1)).toBe(UNTAKEN);
+  });
 
   it('is refused by a full queue behind many that have dropped it silently', () => {
     open({ features: { queueQos0: true } });

@@ -1,9 +1,18 @@
 /** Tests messages that are submitted again after reaching some receivers: wills, and QoS 2 in several log entries. */
+
 import { describe, expect, it } from 'vitest';
 import { OP, STATUS } from '../../../../../src/common/contract/contract.js';
+import { ANSWER } from '../../../../../src/common/contract/inbox.js';
 import { writeRetain } from '../../../../../src/common/contract/retain.js';
 import { WILL_ID_MIN } from '../../../../../src/common/contract/will.js';
 import { INBOX_COMMAND } from '../../../../../src/storage/inbox/format/commands.js';
+import { bytesOf } from '../../../../../src/storage/inbox/format/delivered-set.js';
+import {
+  answerOfMark,
+  foldNotes,
+  markBytes,
+  readProgress,
+} from '../../../../../src/storage/inbox/format/progress.js';
 import { SERVICE } from '../../../../../src/storage/kv/keys.js';
 import { entriesIn } from '../../../../../src/storage/kv/kv.js';
 import { localSpan } from '../../../../../src/storage/kv/replicated/spans.js';
@@ -162,3 +171,11 @@ describe('a range', () => {
     expect(waiting(store, 'ann')).toEqual(['1:x', '2:x']);
   });
 });
+
+it.each([ANSWER.UNTAKEN, ANSWER.REFUSED])(
+  'a complete mark keeps the answer %i when its tenant moves',
+  answer => {
+    const exported = foldNotes(readProgress(markBytes(answer)), [])!;
+    expect(answerOfMark(readProgress(bytesOf(exported)))).toBe(answer);
+  },
+);

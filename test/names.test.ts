@@ -9,6 +9,7 @@ import { backupMetrics } from '../src/admin/ops/backups/last-backup.js';
 import { bridgeMetrics } from '../src/admin/ops/bridges/metrics.js';
 import { clockMetrics } from '../src/admin/ops/clock/feature.js';
 import { deadLetterMetrics } from '../src/admin/ops/dead-letters/metrics.js';
+import { lagMetrics } from '../src/admin/ops/lag/metrics.js';
 import { clusterMetrics } from '../src/admin/ops/members/metrics.js';
 import { overlayMetrics, rpcMetrics } from '../src/admin/ops/members/rpc-metrics.js';
 import { SysTopics } from '../src/admin/ops/monitor/sys-topics.js';
@@ -101,6 +102,7 @@ function metrics(areInternal: boolean): string {
     Node: [releaseMetric(), ...collectFamilies(NOBODY)],
     Listeners: listenerMetrics(NOBODY, NOBODY),
     Tenants: tenantMetrics(NOBODY, { watch() {} } as never, 0),
+    Lag: lagMetrics(NOBODY, NOBODY, 0),
     Queues: queueMetrics(NOBODY),
     Archive: archiveMetrics(NOBODY),
     'Bridges and sinks': bridgeMetrics(NOBODY),

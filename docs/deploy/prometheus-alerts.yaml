@@ -258,6 +258,13 @@ groups:
         annotations:
           summary: "The removed bridge {{ $labels.bridge }} has a backlog."
           description: Run "shoalmq bridges hand-over", or end its session.
+      - alert: ShoalmqGroupBehind
+        expr: max by (job, tenant, name) (shoalmq_lag_oldest_seconds{kind="group"}) > 60 and max by (job, tenant, name) (delta(shoalmq_lag_messages{kind="group"}[3m])) >= 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The shared group {{ $labels.name }} of the tenant {{ $labels.tenant }} is behind, and is not catching up."
+          description: Run "shoalmq lag". Add members, or end the group if it is no longer needed.
       - alert: ShoalmqQueueDown
         expr: max by (job, tenant, queue) (shoalmq_queue_running) == 0
         for: 2m

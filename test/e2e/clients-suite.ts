@@ -231,5 +231,34 @@ export function clientsSuite(deployment: () => Deployment): void {
       for (const member of [slow, rival]) await member.subscribe(`$share/workers/${topic}`, { qos: 0 });
       expect(await explain()).toMatchObject({ verdict: 'later', facts: expect.arrayContaining(fact) });
     });
+
+    it('sees the backlog of a shared group with its members, and ends the group once it is forgotten', async () => {
+      const { operator, node } = deployment();
+      const topic = unique('fleet');
+      const name = `$share/ingest/${topic}`;
+      const path = `/lag/group/${encodeURIComponent(name)}`;
+      const [stored, clean] = [`${topic}-stored`, `${topic}-clean`];
+      const sees = (expected: object) =>
+        eventually(async () => expect(await operator.ask(`GET ${path}`)).toMatchObject(expected));
+      const member = await client(2, { clientId: clean, properties: { receiveMaximum: 1 } });
+      await member.subscribe([name, `${topic}/news`], { qos: 1 });
+      const device = await client(0);
+      for (const level of ['', '/news', '', '']) await device.publish(topic + level, 'x', { qos: 1 });
+      await sees({ messages: 3, members: [{ clientId: clean, messages: 3, connected: true }] });
+      await absent(stored, name);
+      expect((await operator.send(`DELETE ${path}`)).status).toBe(409);
+      await member.disconnect();
+      const offline = { clientId: stored, connected: false, messages: 3, oldestAgeMs: expect.any(Number) };
+      await sees({ messages: 3, offlineMembers: 1, members: [offline] });
+      expect(await node(1).broker.metric('shoalmq_lag_messages', new RegExp(`${topic}"`))).toBe(3);
+      expect(await operator.ask('GET /lag', { contains: topic, tenant: 'another' })).toMatchObject({
+        total: 0,
+      });
+      const wouldDelete = { messages: 3, sessions: 1 };
+      expect(await operator.ask(`DELETE ${path}`, { dryRun: true })).toMatchObject({ wouldDelete });
+      expect((await operator.send(`DELETE ${path}`, { accept: 'other' })).status).toBe(409);
+      expect(await operator.ask(`DELETE ${path}`)).toEqual({ unsubscribed: 1, endedSessions: 1 });
+      await eventually(async () => expect((await operator.send(`GET ${path}`)).status).toBe(404));
+    });
   });
 }

@@ -180,6 +180,7 @@ async function showAndGuardSession({ broker: { api } }: Site): Promise<void> {
   expect((await api.send('GET /api/v1/largest-queues')).body.items).toContainEqual(
     expect.objectContaining({ clientId, queuedMessages: 2, expirySeconds: 0xffff_ffff }),
   );
+  expect((await api.send('GET /api/v1/lag/queue/scan')).body).toMatchObject({ messages: 2 });
   const path = `/api/v1/clients/${encodeURIComponent(clientId)}/unsubscribe`;
   expect(await api.status(`POST ${path}`, { filters: ['scan/#'] })).toBe(409);
 }

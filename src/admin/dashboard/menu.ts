@@ -10,6 +10,7 @@ import { ClusterPage } from './pages/cluster.js';
 import { DeadLettersPage } from './pages/dead-letters.js';
 import { DelayedPage } from './pages/delayed.js';
 import { KeysPage } from './pages/keys.js';
+import { BacklogPage, LagPage } from './pages/lag.js';
 import { ListenersPage } from './pages/listeners.js';
 import { MqttClientPage } from './pages/mqtt-client.js';
 import { OverviewPage } from './pages/overview.js';
@@ -95,6 +96,15 @@ export const MENU: Readonly<Record<string, readonly MenuEntry[]>> = {
       isFor: views,
       tenants: 'one',
       icon: 'M3 12a9 9 0 1 0 18 0 9 9 0 1 0-18 0m9-5v5l3 2',
+    },
+    {
+      name: 'lag',
+      title: 'Lag',
+      View: LagPage,
+      item: { name: 'backlog', View: BacklogPage },
+      isFor: views,
+      tenants: 'any',
+      icon: 'M6 3h12M6 21h12M7 3c0 7 10 11 10 18M17 3c0 7-10 11-10 18',
     },
     {
       name: 'queues',

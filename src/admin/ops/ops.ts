@@ -49,6 +49,7 @@ import { definitionsFeature } from './definitions/feature.js';
 import { devicesFeature } from './devices/feature.js';
 import { eventsFeature } from './events/feature.js';
 import { healthFeature } from './health/feature.js';
+import { lagFeature } from './lag/feature.js';
 import { maintenanceFeature } from './maintenance/feature.js';
 import { mapFeature } from './map/feature.js';
 import { membersFeature } from './members/feature.js';
@@ -88,6 +89,7 @@ export const FEATURES = [
   tenantsFeature,
   queuesFeature,
   bridgesFeature,
+  lagFeature,
   definitionsFeature,
   deadLettersFeature,
   eventsFeature,

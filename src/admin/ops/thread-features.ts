@@ -7,6 +7,7 @@ import { clientsInThread } from './clients/thread.js';
 import { clockInThread } from './clock/thread.js';
 import { definitionsInThread } from './definitions/thread.js';
 import { devicesInThread } from './devices/thread.js';
+import { lagInThread } from './lag/thread.js';
 import { maintenanceInThread } from './maintenance/thread.js';
 import { monitorInThread } from './monitor/thread.js';
 import { placesInThread } from './places/thread.js';
@@ -30,6 +31,7 @@ export const THREAD_FEATURES: readonly ThreadFeature[] = [
   clockInThread,
   definitionsInThread,
   devicesInThread,
+  lagInThread,
   maintenanceInThread,
   monitorInThread,
   placesInThread,

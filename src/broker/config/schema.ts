@@ -237,6 +237,12 @@ export const configSchema = z.strictObject({
         100_000,
         'maximum number of tenants that get their own series in /metrics; all other tenants are summed in one series',
       ),
+      groupsMax: whole(
+        200,
+        0,
+        100_000,
+        'maximum number of shared groups that get their own series of shoalmq_lag_*; it applies separately to queues, sinks and bridges',
+      ),
     })
     .prefault({}),
   cluster: cluster.prefault({}),

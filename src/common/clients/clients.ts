@@ -14,6 +14,7 @@
  * | messages.ts, message-view.ts | publishing, and retained and queued messages |
  * | explain.ts | whether a client would get a message, in plain words |
  * | devices.ts, device-views.ts, device-record.ts | the answers about gone, silent and loud devices, and the record behind them |
+ * | lag.ts | the parts of backlogs that threads report |
  * | words.ts | shared phrases |
  * | checks.ts | the checks of an operator's input |
  * | cluster-clients.ts | the implementation of `Clients`, which joins these files |

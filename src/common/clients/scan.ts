@@ -120,7 +120,7 @@ export function lookUpSlice<Item>(
   return { items };
 }
 
-function sliceTimer(clock: MonotonicClock): () => boolean {
+export function sliceTimer(clock: MonotonicClock): () => boolean {
   const endMs = clock.monotonicMs() + SLICE_MS_MAX;
   return () => clock.monotonicMs() >= endMs;
 }

@@ -66,6 +66,8 @@ export interface BridgeStatus {
   readonly backlog?: Backlog | undefined;
   /** The part of a durable sink's backlog that is only in memory. */
   readonly unstored?: Omit<Backlog, 'dropped'> | undefined;
+  /** The age of the oldest message that a sink has in memory. */
+  readonly oldestAgeMs?: number | undefined;
   /** A durable sink has collected every matching message since this time. */
   readonly subscribedAtMs?: number | undefined;
   /** The age of a sink's oldest message, while rejected records make it fall behind. */

@@ -184,6 +184,10 @@ export class Members implements QueueMembers {
     return this.joining.get(session)?.includes(clientId) === true;
   }
 
+  jobsOf(subscription: Subscription): number | undefined {
+    return this.workers.get(sessionOf(subscription))?.members.get(subscription.filter)?.unacknowledged;
+  }
+
   private addWorker(session: Session): Worker {
     const worker: Worker = { members: new Map(), sent: new Map() };
     this.workers.set(session, worker);

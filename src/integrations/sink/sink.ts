@@ -178,18 +178,24 @@ export class Sink {
   }
 
   get status(): BridgeStatus {
-    const { settings, counts, subscribedAtMs, rejectionLagMs } = this;
+    const { settings, counts, subscribedAtMs, oldestAgeMs, rejectionLagMs } = this;
     const status = {
       ...this.reporter.status,
       tenant: tenantOfBridge(settings),
       in: noFlowCounts(),
       out: counts,
+      oldestAgeMs,
       rejectionLagMs,
       stuck: this.failures.stuck,
     };
     return settings.durable
       ? { ...status, subscribedAtMs, unstored: { ...this.unstored } }
       : { ...status, durable: false, backlog: { ...this.unstored, dropped: 0 } };
+  }
+
+  private get oldestAgeMs(): number | undefined {
+    const oldest = this.failures.triage.oldest ?? this.underWay[0]?.[0] ?? this.waiting.at(0);
+    return oldest && this.options.env.clock.clusterMs() - oldest.publication.publishedAtMs;
   }
 
   private get rejectionLagMs(): number | undefined {

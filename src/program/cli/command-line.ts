@@ -12,6 +12,7 @@ import { addConfigCommands } from './commands/config.js';
 import { addDeadLetterCommands } from './commands/dead-letters.js';
 import { addImportCommand } from './commands/import.js';
 import { addKvCommands } from './commands/kv.js';
+import { addLagCommands } from './commands/lag.js';
 import { addMessageCommands } from './commands/messages.js';
 import { addNodeCommands } from './commands/node.js';
 import { addPasswdCommand } from './commands/passwd.js';
@@ -45,6 +46,7 @@ export function commandLine(): Command {
   addStartCommand(program);
   addConfigCommands(program);
   addStatusCommand(program);
+  addLagCommands(program);
   addClientCommands(program);
   addMessageCommands(program);
   addRebirthCommand(program);

@@ -3,7 +3,16 @@ import { type Command, Help } from 'commander';
 /** The headings of `shoalmq --help`. They appear in the order in which their first commands were added. */
 const TASKS: Readonly<Record<string, readonly string[]>> = {
   'Run a broker:': ['start', 'check-config', 'config-keys', 'reload'],
-  'Find out what happens:': ['status', 'clients', 'explain', 'refusals', 'trace', 'archive', 'dashboard'],
+  'Find out what happens:': [
+    'status',
+    'lag',
+    'clients',
+    'explain',
+    'refusals',
+    'trace',
+    'archive',
+    'dashboard',
+  ],
   'Send and pass on messages:': [
     'publish',
     'request',

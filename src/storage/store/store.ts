@@ -11,6 +11,7 @@ import type { ClientCounters } from '../../common/contract/stored-clients.js';
 import type { Marks } from '../../common/contract/stores.js';
 import type { HashKeys } from '../../common/topic/hash.js';
 import { InboxCoprocessor } from '../inbox/inbox.js';
+import { LagReader } from '../inbox/operator/lag-reader.js';
 import { SessionReader, type SessionReaderOptions } from '../inbox/operator/session-reader.js';
 import { InboxService, type InboxServiceOptions } from '../inbox/service/service.js';
 import { ExpiryLimits } from '../inbox/state/expiry-limits.js';
@@ -356,6 +357,12 @@ export class StoreRanges {
       isAbandoned: session => this.inbox.evictions.isAbandoned(session),
       expiryLimits: this.expiryLimits,
     });
+  }
+
+  newLagReader(): LagReader {
+    const { raft, inbox, options } = this;
+    const memory = () => inbox.localSessions;
+    return new LagReader({ engine: options.engine, raft, memory, sessionReader: () => this.sessionReader });
   }
 
   serviceOf(service: number): InboxService | RetainService {

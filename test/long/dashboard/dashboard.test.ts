@@ -435,6 +435,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
       'bans',
       'keys',
       'bridges',
+      'lag',
       'queues',
       'dead-letters',
       'delayed',

@@ -66,11 +66,15 @@ describe.skipIf(lacksProgram('promtool'))('promtool', () => {
       ...['a', 'b'].map(node => constant(`shoalmq_dead_letters_messages{instance="${node}",source="up"}`, 3)),
       ...['idle', 'busy'].map(queue => constant(`shoalmq_queue_oldest_seconds{queue="${queue}"}`, 900)),
       { series: 'shoalmq_queue_acknowledged_total{queue="busy"}', values: '0+1x10' },
+      ...Object.entries({ stuck: '500+0x10', draining: '500-10x10' }).flatMap(([name, values]) => [
+        constant(`shoalmq_lag_oldest_seconds{kind="group",name="${name}"}`, 900),
+        { series: `shoalmq_lag_messages{kind="group",name="${name}"}`, values },
+      ]),
       { series: 'shoalmq_archive_dropped_total{instance="a",tenant="flood"}', values: '0+1000x10' },
       constant('shoalmq_archive_dropped_total{instance="b",tenant="earlier"}', 7),
     ];
     const exp_samples = [
-      ...['BridgeDown', 'DeadLetters', 'QueueStalled'].map(name => ({
+      ...['BridgeDown', 'DeadLetters', 'GroupBehind', 'QueueStalled'].map(name => ({
         labels: `{alertname="Shoalmq${name}"}`,
         value: 1,
       })),

@@ -253,7 +253,11 @@ function Ranking({ isByDelay }: { readonly isByDelay: boolean }): VNode {
         loaded={loaded}
         columns={columns}
         keyOf={keyOf}
-        empty={<Empty title="No messages are waiting">Clients appear here when they fall behind.</Empty>}
+        empty={
+          <Empty title={isByDelay ? 'No connected client is behind' : 'No messages are waiting'}>
+            <Link to="lag">Lag</Link> shows the backlogs of shared groups and of offline sessions.
+          </Empty>
+        }
       />
     </Card>
   );

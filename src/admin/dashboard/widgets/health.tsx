@@ -18,7 +18,7 @@ interface Health {
 }
 
 /** The findings of these features link to the page of the same name. */
-const PAGES = ['bridges', 'queues', 'dead-letters'];
+const PAGES = ['bridges', 'queues', 'dead-letters', 'lag'];
 
 /** A state that could not be refreshed is not shown, because it may be green although the node is dead. */
 function useHealth(): Health {

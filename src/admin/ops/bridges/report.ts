@@ -79,6 +79,7 @@ function withSums<Row extends NodeBridge>(worse: Row, other: Row): Row {
     ...(worse.problem === undefined && { node: undefined }),
     rejectionLagMs: worse.rejectionLagMs ?? other.rejectionLagMs,
     stuck: worse.stuck ?? other.stuck,
+    oldestAgeMs: Math.max(worse.oldestAgeMs ?? 0, other.oldestAgeMs ?? 0) || undefined,
     connects: worse.connects + other.connects,
     out: {
       forwarded: worse.out.forwarded + other.out.forwarded,

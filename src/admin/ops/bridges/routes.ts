@@ -48,6 +48,7 @@ const bridge = z.object({
     .object({ messages: z.number(), bytes: z.number() })
     .optional()
     .describe("The part of a durable sink's backlog that is only in memory."),
+  oldestAgeMs: z.number().optional().describe('The age of the oldest message that a sink has in memory.'),
   subscribedAtMs: z
     .number()
     .optional()

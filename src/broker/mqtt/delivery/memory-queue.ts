@@ -41,7 +41,7 @@ export class MemoryQueue extends SessionQueue {
   /** Null until a message has had to wait. */
   waiting: SendQueue | null = null;
   /** The shared-group messages in flight. They go to another member if this one disconnects. */
-  private sharedInFlight: SharedInFlight | null = null;
+  sharedInFlight: SharedInFlight | null = null;
   private readonly all: MemoryQueues;
 
   constructor(session: QueueOwner, receiveMax: number, all: MemoryQueues) {

@@ -86,6 +86,10 @@ export class SendQueue {
     return this.queue[this.head];
   }
 
+  oldestEntries(countMax: number): Entry[] {
+    return this.queue.slice(this.head, this.head + countMax) as Entry[];
+  }
+
   /** The messages that are in no batch. */
   get singleMessages(): QueuedMessage[] {
     return this.queue.filter(entry => entry instanceof QueuedMessage);

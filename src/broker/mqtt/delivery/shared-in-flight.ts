@@ -99,6 +99,13 @@ export class SharedInFlight {
     );
   }
 
+  /** The messages in flight of each entry, with their approximate size. */
+  get parts(): { readonly entry: Entry; readonly count: number; readonly bytes: number }[] {
+    return this.sent.flatMap(one =>
+      one === null ? [] : { ...one, bytes: (one.bytes * one.count) / (one.count + one.acknowledged) },
+    );
+  }
+
   values(): QueuedMessage[] {
     return this.sent.flatMap(one => (one === null ? [] : messagesOf(one)));
   }

@@ -3,6 +3,7 @@ import { BatchParts } from '../message/batch.js';
 import type { DeduplicationIds } from '../message/deduplication-ids.js';
 import type { Drops } from '../message/drops.js';
 import { FAILURE } from '../message/failure.js';
+import { GroupArrivals } from '../message/group-arrivals.js';
 import { TARGET } from '../message/kind.js';
 import type { Publication } from '../message/publication.js';
 import type { Source } from '../message/source.js';
@@ -78,6 +79,7 @@ export class Dispatcher {
   readonly retains: Retains;
   readonly statusWrites: StatusWrites;
   readonly shared: SharedRouter;
+  readonly groupArrivals = new GroupArrivals();
   readonly unknownGroups: UnknownGroups;
   /** Null on a standalone node. */
   cluster: ClusterOutput | null = null;
@@ -232,7 +234,10 @@ export class Dispatcher {
   private toGroups(publication: Publication, source: Source): void {
     const topic = publication.topic!;
     const groups = this.taps.isEmpty ? topic.receivers.groups : this.taps.servedGroups(topic, source);
-    for (const group of groups) this.shared.deliver(publication, group, source);
+    for (const group of groups) {
+      this.groupArrivals.add(topic.tenant.name, group, publication.count);
+      this.shared.deliver(publication, group, source);
+    }
   }
 
   /** Returns true if a message that a member has left waits until this node knows whether its group has other members. */

@@ -2,6 +2,7 @@ import { WANTS } from '../../../common/contract/interest.js';
 import { type GroupOffer, TAKE } from '../../../common/contract/remote.js';
 import type { HostRoute, Route } from '../../../common/contract/routes.js';
 import { type EncodedSpans, WHOLE_TENANT } from '../../../common/contract/spans.js';
+import type { Arrivals } from './group-arrivals.js';
 import { keyOfClient, OrderedMembers } from './ordered-members.js';
 
 /** The most messages that one destination gets in a row. */
@@ -62,6 +63,7 @@ export class TopicGroup {
   readonly filter: string;
   /** Null unless the group is ordered. */
   readonly ordered: OrderedMembers | null;
+  arrivals: Arrivals | null = null;
   /** The keys of the group's persistent members, online or not, or null if it has none. */
   spans: EncodedSpans | null = null;
   /** True if another thread of this node has live members. An offer to it keeps the message until the reply. */

@@ -15,6 +15,8 @@ export interface QueueMembers {
   onEnded(session: Session): void;
   /** Returns true if the session takes jobs, or is about to, from the queue whose own session has that client id. */
   isMember(session: Session, clientId: string): boolean;
+  /** Returns the number of unacknowledged jobs of a member, or undefined if the subscription takes no jobs. */
+  jobsOf(subscription: Subscription): number | undefined;
   /** Returns false if the packet id does not belong to a job. */
   onPuback(session: Session, packetId: number, reasonCode: number): boolean;
 }

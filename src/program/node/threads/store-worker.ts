@@ -5,6 +5,7 @@ import { CLIENTS_REQUEST } from '../../../admin/ops/clients/thread-messages.js';
 import { sessionEndReporter } from '../../../admin/ops/events/session-events.js';
 import { StoredMessages } from '../../../admin/ops/events/stored-messages.js';
 import { FOLLOWING, STORE_REPORT } from '../../../admin/ops/events/thread-messages.js';
+import { answerLagRequests } from '../../../admin/ops/lag/thread-messages.js';
 import { ExpiredSessions } from '../../../admin/ops/monitor/expired-sessions.js';
 import { FILLING_QUEUES, OFFLINE_SESSIONS } from '../../../admin/ops/monitor/thread.js';
 import { MESSAGES_MAY_WAIT } from '../../../admin/ops/records/thread-messages.js';
@@ -206,6 +207,7 @@ class StoreWorker {
     this.ranges = this.openRanges(input, metered);
     this.ranges.expiryLimits.nodeSeconds = limitsInForce(config.limits).sessionExpirySecondsMax;
     this.storedMessages = this.openStoredMessages(config.node.name, metered);
+    answerLagRequests(this.main, this.env.clock, this.ranges.newLagReader());
     this.main.on(MESSAGES_MAY_WAIT, mayWait => this.setMayWait(mayWait));
     this.main.on(EXPIRY_LIMITS, changes => this.ranges.expiryLimits.apply(changes));
     this.main.on(QUEUE_QUOTAS, changes => this.ranges.inbox.capacityGrants.offlineQuotas.apply(changes));

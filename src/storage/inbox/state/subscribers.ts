@@ -83,6 +83,11 @@ export class Subscribers {
     return this.trie.sizeFilters === 0 && this.groups.size === 0;
   }
 
+  /** The groups by their keys. */
+  get sharedGroups(): ReadonlyMap<string, { readonly members: ReadonlyMap<string, unknown> }> {
+    return this.groups;
+  }
+
   add(clientId: string, subscription: StoredSubscription): void {
     const parsed = parseFilter(subscription.filter, PROTOCOL_TOPIC_LIMITS);
     if (parsed.kind === 'invalid') return;

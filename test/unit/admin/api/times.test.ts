@@ -3,7 +3,7 @@ import { openApiDocument } from '../../../../src/admin/api/openapi.js';
 import { routeTable } from '../../../../src/admin/api/table.js';
 
 const DURATIONS =
-  'ageMs agoMs clockSkewMs delayMs leftMs loopDelayMs rejectionLagMs roundTripMs timeoutMs uptimeMs';
+  'ageMs agoMs clockSkewMs delayMs drainMs leftMs loopDelayMs medianMs oldestAgeMs p99Ms rejectionLagMs roundTripMs timeoutMs uptimeMs';
 /** These hold dates from the beginning, or their routes convert them one by one. */
 const DATES =
   'fromMs lastLossMs newestMs nowMs oldestMs publishedBeforeMs reachedMs recordedSinceMs sinceMs startedMs toMs untilMs';

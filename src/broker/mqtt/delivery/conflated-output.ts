@@ -160,7 +160,7 @@ export class ConflatedOutput implements Viewer {
   private send(change: Change): void {
     const { session } = this;
     const { copy, topic, seq } = change;
-    const matching = ordinarySubscriptionsTo(session, copy);
+    const matching = ordinarySubscriptionsTo(session, topic);
     const older = matching.filter(one => this.seqBefore(one) < seq);
     // A later subscription to the topic may have brought a newer retained message.
     if (older.length === 0 || (change.isReplaced && older.length < matching.length)) return;
@@ -171,8 +171,11 @@ export class ConflatedOutput implements Viewer {
       change.waiting--;
       if (readable.length === 0) countDenied(session, copy);
     }
+    // A message of QoS 1 or 2 has gone ahead through the queue, and has settled the topic.
+    const hasGoneAhead =
+      copy.qos > 0 || (change.isReplaced && this.position!.latest.queuedSeqOf(topic) > seq);
     for (const subscription of copies) {
-      if (copy.qos > 0 && subscription.qos > 0) continue;
+      if (hasGoneAhead && subscription.qos > 0) continue;
       change.waiting--;
       this.creditBytes = Math.max(0, this.creditBytes - copy.topicBytes.length - copy.payloadBytes);
       session.retainedFeed?.seen.note(copy, subscription.ids);

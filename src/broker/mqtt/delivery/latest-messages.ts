@@ -25,6 +25,8 @@ export interface Change {
 interface Slot {
   readonly number: number;
   latest: Change;
+  /** The number of the topic's last change of QoS 1 or 2, or 0. */
+  queuedSeq: number;
 }
 
 /** Accounts for the subscriptions that will never get a change. */
@@ -67,6 +69,10 @@ export class LatestMessages {
     return this.byTopic.get(topic)?.latest;
   }
 
+  queuedSeqOf(topic: string): number {
+    return this.byTopic.get(topic)?.queuedSeq ?? 0;
+  }
+
   /** Adds the message that is being delivered. Each of its receivers may call this. */
   record(publication: Publication): Change {
     const copy = publication.compactCopy();
@@ -89,10 +95,11 @@ export class LatestMessages {
     this.bytes += bytesOf(change);
     const slot = this.byTopic.get(topic);
     if (slot === undefined) {
-      this.slots.push({ number: this.slotCount++, latest: change });
+      this.slots.push({ number: this.slotCount++, latest: change, queuedSeq: 0 });
       this.byTopic.set(topic, this.slots.at(-1)!);
       return change;
     }
+    if (copy.qos > 0) slot.queuedSeq = change.seq;
     slot.latest.isReplaced = true;
     if (slot.latest.seq <= this.recentAfterSeq) this.discard(slot.latest);
     return (slot.latest = change);

@@ -1,4 +1,5 @@
 import { PRESSURE } from '../../../common/base/memory-pressure.js';
+import { matches } from '../../../common/topic/topic.js';
 import { REASON } from '../../codec/codec.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
@@ -6,14 +7,12 @@ import { copiesOf } from '../routing/subscriber-list.js';
 import { MemoryQueue } from './memory-queue.js';
 import { sendQos0 } from './qos0.js';
 import { ordinarySubscriptionsTo } from './read-acl.js';
-import type { DropPlace, QueueOwner } from './session-queue.js';
+import type { Debt, DropPlace, QueueOwner } from './session-queue.js';
 
 /** The memory for the missed messages of all sessions of a thread. A message counts once for each session. */
 const BYTES_MAX = 64 * 1024 * 1024;
-/** A session with more subscriptions has all of them looked up again, because matching each dropped message would be slow. */
-const MATCHED_MAX = 64; // @tiny 1 2
-const LOST_DELETIONS =
-  'this client has missed more deletions of retained messages than the node can repeat; connect and subscribe again';
+const TOO_MANY_MISSED =
+  'this client has missed more deletions of retained messages, or retained messages of QoS 2, than the node can repeat; connect and subscribe again';
 
 interface Missed {
   readonly copy: Publication;
@@ -37,9 +36,10 @@ export class MissedBudget {
  * Makes a slow subscriber end with the true state. It keeps the latest message of each topic on which a message with RETAIN
  * was dropped, and sends it when the session has room. A later message on the topic takes its place.
  *
- * The messages take at most `connectionBufferBytesMax`. Beyond that, the retained messages of their subscriptions are
- * looked up again instead. A lookup cannot find a deletion, so those stay. If even they do not fit, the client is
- * disconnected when it has caught up. The object exists only while something is owed.
+ * The messages take at most `connectionBufferBytesMax`. Beyond that, the session is owed what has been retained since the
+ * first of them, and a lookup finds that. It cannot find a deletion, and cannot tell whether a message of QoS 2 was already
+ * sent, so those stay. If even they do not fit, the client is disconnected when it has caught up. The object exists only while
+ * something is owed.
  */
 export class MissedMessages {
   private readonly session: QueueOwner;
@@ -48,7 +48,8 @@ export class MissedMessages {
   private bytes = 0;
   /** The filters that must be looked up again. Null while the messages fit. */
   private outdated: Set<string> | null = null;
-  private hasLostDeletion = false;
+  private readonly debt = { sinceMs: Number.POSITIVE_INFINITY, qosMax: 0 } satisfies Debt;
+  private hasLostMessage = false;
   /** The copy of the live message that has last taken the place of a missed one. */
   private successor: Publication | null = null;
 
@@ -68,10 +69,11 @@ export class MissedMessages {
     const topic = nameOf(publication);
     if (this.byTopic.get(topic)?.place === 'newest') return;
     this.remove(topic);
-    const isDeletion = publication.payloadBytes === 0;
-    if (this.outdated === null && !this.fits(publication)) this.giveUpMessages();
-    if (this.outdated !== null && !isDeletion) this.markOutdated(publication);
-    else if (!this.fits(publication)) this.hasLostDeletion = true;
+    this.debt.sinceMs = Math.min(this.debt.sinceMs, publication.publishedAtMs);
+    if (this.outdated === null && !this.fits(publication, BYTES_MAX / 2)) this.giveUpMessages();
+    if (this.outdated !== null && this.leaveToLookup(topic, publication)) return;
+    // The messages that no lookup can replace have the second half of the thread's memory to themselves.
+    if (!this.fits(publication, BYTES_MAX)) this.hasLostMessage = true;
     else {
       const copy = publication.compactCopy();
       this.byTopic.set(topic, { copy, place, lookedUpFor });
@@ -79,29 +81,39 @@ export class MissedMessages {
     }
   }
 
-  private fits({ costBytes, payloadBytes }: Publication): boolean {
+  private fits({ costBytes, payloadBytes }: Publication, threadBytesMax: number): boolean {
     const { connection, io } = this.session;
     if (payloadBytes > 0 && io.pressure.memoryPressure >= PRESSURE.NO_BUFFERING) return false;
-    // Deletions have the second half of the thread's memory to themselves.
     return (
       this.bytes + costBytes <= connection.policy.limits.connectionBufferBytesMax &&
-      this.budget.bytes + costBytes <= (payloadBytes > 0 ? BYTES_MAX / 2 : BYTES_MAX)
+      this.budget.bytes + costBytes <= threadBytesMax
     );
   }
 
   private giveUpMessages(): void {
-    const { subscriptions } = this.session;
-    this.outdated = new Set(subscriptions.size > MATCHED_MAX ? subscriptions.filters() : []);
-    for (const [topic, { copy }] of this.byTopic) {
-      if (copy.payloadBytes === 0) continue;
-      this.markOutdated(copy);
-      this.remove(topic);
-    }
+    this.outdated = new Set();
+    for (const [topic, { copy }] of this.byTopic) if (this.leaveToLookup(topic, copy)) this.remove(topic);
   }
 
-  private markOutdated(publication: Publication): void {
-    if (this.outdated!.size >= this.session.subscriptions.size) return;
-    for (const { filter } of ordinarySubscriptionsTo(this.session, publication)) this.outdated!.add(filter);
+  /** Returns false if no lookup can replace the message. */
+  private leaveToLookup(topic: string, publication: Publication): boolean {
+    const subscriptions = ordinarySubscriptionsTo(this.session, topic);
+    const qos = subscriptions.reduce(
+      (highest, one) => Math.max(highest, Math.min(one.qos, publication.qos)),
+      0,
+    );
+    if (publication.payloadBytes === 0 || qos === 2) return false;
+    this.debt.qosMax = Math.max(this.debt.qosMax, qos);
+    for (const { filter } of subscriptions) this.outdated!.add(filter);
+    return true;
+  }
+
+  /** Settles what only this subscription was owed. Call it when the subscription has been removed. */
+  onUnsubscribed({ filter }: Subscription): void {
+    this.outdated?.delete(filter);
+    for (const topic of /[+#]/.test(filter) ? this.byTopic.keys() : [filter])
+      if (matches(filter, topic) && ordinarySubscriptionsTo(this.session, topic).length === 0)
+        this.remove(topic);
   }
 
   private remove(topic: string): void {
@@ -135,14 +147,18 @@ export class MissedMessages {
   pump(): void {
     const { session } = this;
     for (const [topic, missed] of this.byTopic) if (!this.send(topic, missed)) return;
-    const { outdated, hasLostDeletion } = this;
+    const { outdated, hasLostMessage } = this;
     if (outdated !== null && !(session.queue.canSendNow(1) && session.retainedFeed === null)) return;
-    if (hasLostDeletion && session.connection.unsentBytes + session.queue.inflightCount > 0) return;
+    if (hasLostMessage && session.connection.unsentBytes + session.queue.inflightCount > 0) return;
     this.close();
-    if (hasLostDeletion) {
-      session.io.clientLog.rejected(session.connection, { reasonCode: REASON.quotaExceeded }, LOST_DELETIONS);
-      session.connection.disconnect(REASON.quotaExceeded, LOST_DELETIONS, 'keep-will');
-    } else if (outdated !== null) session.lookUpAgain([...outdated]);
+    if (hasLostMessage) {
+      session.io.clientLog.rejected(
+        session.connection,
+        { reasonCode: REASON.quotaExceeded },
+        TOO_MANY_MISSED,
+      );
+      session.connection.disconnect(REASON.quotaExceeded, TOO_MANY_MISSED, 'keep-will');
+    } else if (outdated !== null) session.lookUpAgain([...outdated], this.debt);
   }
 
   /** Returns false if the message must go on waiting. */
@@ -150,7 +166,7 @@ export class MissedMessages {
     const { session } = this;
     const { queue, readAcl } = session;
     if (!session.canWrite() || session.outputOrder !== null || queue.qos0Paths?.isMoving) return false;
-    const readable = ordinarySubscriptionsTo(session, copy).filter(
+    const readable = ordinarySubscriptionsTo(session, topic).filter(
       one => (lookedUpFor ?? one).filter === one.filter && readAcl?.allows(one, topic) !== false,
     );
     const copies = copiesOf(readable);

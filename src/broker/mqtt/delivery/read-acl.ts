@@ -1,4 +1,3 @@
-import { matches, matchesBytes } from '../../../common/topic/topic.js';
 import { confirm, type Decision, failUndecided, whenDecided } from '../auth/async-acl.js';
 import type { Publication } from '../message/publication.js';
 import type { ReadExtent, ReadRights } from '../message/subscriber.js';
@@ -127,22 +126,12 @@ export class ReadAcl implements ReadRights {
 
 /** Returns the subscriptions of a session that match a topic. */
 export function subscriptionsTo({ subscriptions }: QueueOwner, topic: string): Subscription[] {
-  return subscriptions.where(({ filter, group }) => isMatch(group?.filter ?? filter, topic));
+  return subscriptions.matching(topic);
 }
 
-/** Returns those that match a message and are not shared. */
-export function ordinarySubscriptionsTo(
-  { subscriptions }: QueueOwner,
-  { topicBytes }: Publication,
-): Subscription[] {
-  return subscriptions.where(({ filter, group }) => group === null && matchesBytes(filter, topicBytes));
-}
-
-/** Compares the characters before the first wildcard first, because a session may have thousands of filters. */
-function isMatch(filter: string, topic: string): boolean {
-  for (let at = 0; at < topic.length && filter[at] !== '+' && filter[at] !== '#'; at++)
-    if (filter[at] !== topic[at]) return false;
-  return matches(filter, topic);
+/** Returns those that are not shared. */
+export function ordinarySubscriptionsTo({ subscriptions }: QueueOwner, topic: string): Subscription[] {
+  return subscriptions.matching(topic).filter(({ group }) => group === null);
 }
 
 /** Returns those of the matching subscriptions that would queue such a copy. */

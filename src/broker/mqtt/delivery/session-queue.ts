@@ -55,8 +55,8 @@ export interface QueueOwner extends Subscriber {
   canWrite(): boolean;
   /** Sends the retained messages that an earlier connection has not queued for these subscriptions. */
   resumeRetained(filters: readonly string[]): void;
-  /** Sends the retained messages of these subscriptions once more. */
-  lookUpAgain(filters: readonly string[]): void;
+  /** Sends those retained messages of these subscriptions that the session may have missed. */
+  lookUpAgain(filters: readonly string[], debt: Debt): void;
   /** Is called when the stored queue has dropped a message with RETAIN. */
   onRepairDue(): void;
   /** Must be called for a dropped message of an ordinary subscription. The last argument is set for one from a lookup. */
@@ -85,6 +85,12 @@ export interface QueueOwner extends Subscriber {
   /** Is called when the inbox has forgotten the packet id of a QoS 2 message from the client. */
   onReleased(packetId: number): void;
   onStoreLost(reason: StoreLoss): void;
+}
+
+/** A session that has missed too many messages to name them is owed what has been retained since, up to the QoS of the missed ones. */
+export interface Debt {
+  readonly sinceMs: number;
+  readonly qosMax: number;
 }
 
 /** Keeps a retained message from repeating or undoing a live one (retained/retained-feed.ts). */

@@ -11,6 +11,7 @@ import { exchangeCursors, markQueueEnd, type QueueMark, reportRepair } from '../
 import { MemoryQueue } from '../delivery/memory-queue.js';
 import { countDenied } from '../delivery/read-acl.js';
 import { type PageProgress, RetainedProgress } from '../delivery/retained-progress.js';
+import type { Debt } from '../delivery/session-queue.js';
 import { isLookedUp, markAsLookedUp } from '../message/looked-up.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
@@ -207,8 +208,12 @@ export class RetainedFeed implements PageReader {
   }
 
   /** Looks subscriptions up again, because they have missed live messages with RETAIN. */
-  lookUpAgain(filters: readonly string[]): void {
-    this.add(...this.beginRepeat(filters));
+  lookUpAgain(filters: readonly string[], debtOf: (filter: string) => Debt): void {
+    const [request, starts] = this.beginRepeat(filters);
+    this.add(
+      request,
+      starts.map(start => ({ ...start, debt: debtOf(start.subscription.filter) })),
+    );
     this.pump();
   }
 
@@ -486,7 +491,7 @@ export class RetainedFeed implements PageReader {
     const { session } = this;
     const { subscription, request, tie } = start;
     if (subscription.qos > 0 || subscription.ids !== null || tie !== undefined) return false;
-    if (skipsOwn(start)) return false;
+    if (skipsOwn(start) || start.debt !== undefined) return false;
     if (!request.step.hasResponded || !this.seen.isEmpty || this.mayBeOutdated) return false;
     if (session.queue.isStored || session.watchesRetained || session.conflated?.hasWaiting) return false;
     return (session.readAcl?.extentOf(subscription.filter) ?? 'all') === 'all' && this.isWanted(start);
@@ -572,6 +577,7 @@ export class RetainedFeed implements PageReader {
     const { session, seen } = this;
     const { subscription } = start;
     if (start.tie !== undefined && start.tie.key !== keyOf(publication)) return false;
+    if (!isOwed({ publication, start })) return false;
     const { origin } = publication;
     if (origin !== null && skipsOwn(start) && decodeOrigin(origin).clientId === session.clientId)
       return false;
@@ -713,6 +719,14 @@ function progressOf(finished: readonly Start[], next: Start | undefined): PagePr
 /** Returns whether a lookup has No Local, and has begun after its SUBSCRIBE. */
 function skipsOwn({ subscription, request, tie }: Start): boolean {
   return subscription.noLocal && request.step === NO_TURN && tie === undefined;
+}
+
+/** Returns false for a message that a lookup for dropped messages need not make up for. */
+function isOwed(found: Found): boolean {
+  const { debt } = found.start;
+  return (
+    debt === undefined || (found.publication.publishedAtMs >= debt.sinceMs && qosOf(found) <= debt.qosMax)
+  );
 }
 
 function qosOf({ publication, start }: Found): number {

@@ -1,4 +1,5 @@
 import { assert } from '../../../common/base/assert.js';
+import type { Debt } from '../delivery/session-queue.js';
 import type { Subscription } from '../message/subscription.js';
 import type { OrderedStep } from './output-order.js';
 
@@ -15,6 +16,8 @@ export interface Start {
   firstSeq: number | undefined;
   /** The position at which the lookup continues. It is empty at the beginning. */
   cursor: Buffer;
+  /** Limits a lookup that makes up for dropped messages. */
+  readonly debt?: Debt;
   /** A message that was skipped because of a live one. The lookup then asks only whether it is still retained. */
   readonly tie?: { readonly topic: string; readonly key: string };
 }

@@ -19,7 +19,7 @@ import { releaseReceived } from '../delivery/inbox-requests.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
 import { MissedMessages } from '../delivery/missed-messages.js';
 import type { ReadAcl } from '../delivery/read-acl.js';
-import type { DropPlace, SessionQueue } from '../delivery/session-queue.js';
+import type { Debt, DropPlace, SessionQueue } from '../delivery/session-queue.js';
 import { SubscriptionSet } from '../delivery/subscription-set.js';
 import type { Gate } from '../dispatch/queue-gates.js';
 import { TARGET } from '../message/kind.js';
@@ -84,6 +84,8 @@ export class Session extends Publisher implements WatchedSession {
   /** Null unless the session is clean, and has had conflated topics. */
   conflated: ConflatedOutput | null = null;
   missed: MissedMessages | null = null;
+  /** The times at which the subscriptions were made that have declined the earlier retained messages, by filter. */
+  declinedAtMs: Map<string, number> | null = null;
   statusWatch: Watch | null = null;
   /** True once CONNACK has been sent. */
   opened = false;
@@ -471,8 +473,12 @@ export class Session extends Publisher implements WatchedSession {
     (this.retainedFeed ??= new RetainedFeed(this)).resume(filters);
   }
 
-  lookUpAgain(filters: readonly string[]): void {
-    (this.retainedFeed ??= new RetainedFeed(this)).lookUpAgain(filters);
+  lookUpAgain(filters: readonly string[], { sinceMs, qosMax }: Debt): void {
+    const debtOf = (filter: string) => ({
+      sinceMs: Math.max(sinceMs, this.declinedAtMs?.get(filter) ?? 0),
+      qosMax,
+    });
+    (this.retainedFeed ??= new RetainedFeed(this)).lookUpAgain(filters, debtOf);
   }
 
   onRepairDue(): void {

@@ -53,6 +53,8 @@ export function detach(session: Session, text: string): boolean {
   session.readAcl?.suspended?.delete(text);
   if (old === undefined) return false;
   session.subscriptions.delete(text);
+  session.declinedAtMs?.delete(text);
+  if (old.group === null) session.missed?.onUnsubscribed(old);
   endRetained(session, old);
   countSubscription(session, -1);
   const filter = parseFilter(text, io.topicLimits) as Filter;

@@ -141,6 +141,9 @@ export class Subscribing extends Control {
     const old = session.subscriptions.get(request.filter);
     const isNew = old === undefined;
     const getsRetained = wantsRetained(request, filter, isNew);
+    if (getsRetained) session.declinedAtMs?.delete(request.filter);
+    else if (isNew && filter.kind !== 'shared')
+      (session.declinedAtMs ??= new Map()).set(request.filter, session.turns.clusterMs());
     const declines =
       !getsRetained && filter.kind !== 'shared' && isStoredClient(session) && this.hasDeclined(old);
     const options = granted | (declines ? OPTION.DECLINES_RETAINED : 0);

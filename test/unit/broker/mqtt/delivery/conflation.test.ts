@@ -265,3 +265,18 @@ describe('a stalled viewer', () => {
     expect([viewer.client.closed, fast.client.closed]).toEqual([true, false]);
   });
 });
+
+it('a position at QoS 0 does not follow the deletion of its vehicle at QoS 1', () => {
+  open();
+  const viewer = view(FAST, ['v/#'], { qos: 1 });
+  run(1);
+  const retained = { cmd: 'publish', retain: true } as const;
+  const packets = [
+    ...range(3000).map(at => ({ ...retained, topic: `v/${at}`, payload: 'here'.padEnd(120) })),
+    { ...retained, topic: 'v/2999', payload: '', qos: 1, messageId: 1 },
+  ];
+  publisher.socket.send(Buffer.concat(packets.map(one => generate(one, { protocolVersion: 5 }))));
+  run(5);
+  expect(valuesOn(viewer, 'v/2998')).toEqual(['here']);
+  expect(valuesOn(viewer, 'v/2999').at(-1)).toBe('');
+});

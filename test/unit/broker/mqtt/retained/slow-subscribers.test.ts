@@ -104,6 +104,88 @@ describe.for([
   });
 });
 
+describe('the repair of a subscriber that has missed more than the broker keeps', () => {
+  const textsOf = ({ messages }: SlowClient) =>
+    messages
+      .filter(({ topic }) => !topic.startsWith('p/m/'))
+      .map(({ topic, payload }) => `${topic} ${payload}`.trim());
+
+  function overflow(viewer: SlowClient, meanwhile = () => {}): void {
+    viewer.bytesPerSecond = 0;
+    for (const at of range(600)) send(`p/m/${at}`, at, { retain: true });
+    meanwhile();
+    runLinks(broker, [viewer], 12);
+    viewer.bytesPerSecond = 1e6;
+    runLinks(broker, [viewer], 10);
+    expect(
+      viewer.state
+        .keys()
+        .filter(topic => topic.startsWith('p/m/'))
+        .toArray(),
+    ).toHaveLength(600);
+  }
+
+  it.each([0, 2])('repeats nothing from before its first drop, with Retain Handling %i', rh => {
+    open(BUFFER);
+    send('p/old', 'open', { retain: true, qos: 1 });
+    const viewer = new SlowClient(broker, 1e6, {}, 4096);
+    runLinks(broker, [viewer], 1);
+    viewer.client.sendSubscribe('p/#', { qos: 1, rh });
+    runLinks(broker, [viewer], 1);
+    send('p/pump', 'online', { retain: true, qos: 1 });
+    send('p/pump', 'offline', { qos: 1 });
+    runLinks(broker, [viewer], 1);
+    overflow(viewer);
+    expect(textsOf(viewer)).toEqual([...(rh === 0 ? ['p/old open'] : []), 'p/pump online', 'p/pump offline']);
+  });
+
+  it('sends nothing from before a subscription with Retain Handling 2 that was made meanwhile', () => {
+    open({ ...QUEUE, queueDropPolicy: 'oldest' });
+    const viewer = new SlowClient(broker, 0, {}, 4096);
+    viewer.client.sendSubscribe('p/m/#', { qos: 1 });
+    for (const at of range(100)) send(`p/m/${at}`, at, { retain: true, qos: 1 });
+    runLinks(broker, [viewer], 1);
+    send('p/old', 'open', { retain: true });
+    runLinks(broker, [viewer], 1);
+    viewer.client.sendSubscribe('p/#', { qos: 1, rh: 2 });
+    runLinks(broker, [viewer], 1);
+    overflow(viewer, () => range(300).map(at => send(`p/m/${at}`, at, { retain: true, qos: 1 })));
+    expect(textsOf(viewer)).toEqual([]);
+  });
+
+  it.each([
+    ['was queued', BUFFER],
+    ['was dropped', { ...BUFFER, queueMessagesMax: 1 }],
+  ])('sends a message of QoS 2 once, if that %s', (_, limits) => {
+    open(limits);
+    const viewer = new SlowClient(broker, 0, {}, 4096);
+    viewer.client.sendSubscribe('p/#', { qos: 2 });
+    broker.pump();
+    overflow(viewer, () => range(3).map(at => send(`p/dose/${at}`, 'add', { retain: true, qos: 2 })));
+    expect(textsOf(viewer).sort()).toEqual(range(3).map(at => `p/dose/${at} add`));
+  });
+});
+
+it('an UNSUBSCRIBE ends what is owed, so a missed message cannot follow a newer one', () => {
+  open(BUFFER);
+  const viewer = new SlowClient(broker, 0, {}, 4096);
+  viewer.client.sendSubscribe(['v', 'm/#'], { qos: 1 });
+  broker.pump();
+  for (const at of range(300)) send('v', at, { qos: 1 });
+  send('m/1', 'old', { retain: true });
+  runLinks(broker, [viewer], 12);
+  expect(broker.shards[0]!.sessions.missed.bytes).toBeGreaterThan(0);
+  viewer.client.sendUnsubscribe('m/#');
+  runLinks(broker, [viewer], 1);
+  send('m/1', 'new', { retain: true });
+  runLinks(broker, [viewer], 2);
+  viewer.client.sendSubscribe('m/#', { qos: 1 });
+  viewer.bytesPerSecond = 1e6;
+  runLinks(broker, [viewer], 10);
+  const payloads = viewer.messages.filter(({ topic }) => topic === 'm/1').map(({ payload }) => `${payload}`);
+  expect(payloads.map(text => text.trim())).toEqual(['new']);
+});
+
 it('a displaced message is not repeated after a newer one that has stayed in the queue', () => {
   open({ ...QUEUE, queueDropPolicy: 'oldest' });
   const viewer = new SlowClient(broker, 0);

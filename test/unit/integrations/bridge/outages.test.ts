@@ -30,15 +30,19 @@ it('generated outages lose no message, and below 15 minutes make no dead letter 
     const name = `bridge outage ${at}`;
     const random = randomFor(name);
     const [fault, isShort] = [FAULTS[(at >> 1) % FAULTS.length]!, at % 2 === 0];
+    // Every second round has the outages that come closest to a dead letter: long ones of a single topic among others.
+    const isPartial = at % 24 < 12;
     const version = fault === 'refuses' ? '5' : random.pick(['5', '3.1.1']);
-    const world = new World(random, { topics: TOPICS, version, inflightMax: random.pick([3, 100]) }).run(
-      3_000,
-    );
+    const world = new World(random, {
+      topics: TOPICS,
+      version,
+      inflightMax: isPartial ? 100 : random.pick([3, 100]),
+    }).run(3_000);
     const { near, far } = world;
-    world.lettersMax = random.pick([0, 2, 1_000]);
+    world.lettersMax = isPartial ? 2 : random.pick([0, 2, 1_000]);
     const [topics, failing, qos] = [
-      random.pick([1, 2, 6]),
-      random.pick(['out/', 'out/0']),
+      isPartial ? 3 : random.pick([1, 2, 6]),
+      isPartial ? 'out/0' : random.pick(['out/', 'out/0']),
       random.pick([1, 2]),
     ];
     const sent: string[] = [];
@@ -67,7 +71,8 @@ it('generated outages lose no message, and below 15 minutes make no dead letter 
     };
     play(20_000);
     isDown = true;
-    play(isShort ? random.pick([5_000, 75_000, 14.9 * MINUTE_MS]) : random.pick([17, 30]) * MINUTE_MS);
+    const shortMs = isPartial ? 14.9 * MINUTE_MS : random.pick([5_000, 75_000, 10 * MINUTE_MS]);
+    play(isShort ? shortMs : random.pick([20, 30]) * MINUTE_MS);
     isDown = false;
     play(20_000);
     const arrived = world.run(2 * MINUTE_MS).far.heard.map(({ payload }) => payload);

@@ -20,6 +20,7 @@ import { originEnd } from './origin.js';
  * - A message that is also queued or retained has STAMP_MARK, u53 publishedAtMs before its `ageMs`, so that its
  *   two copies can be recognized as one message (mqtt/delivery/copy-balance.ts, mqtt/retained/retained-feed.ts).
  *   So has a message that expires, because a cut or a frozen node can keep it on the link for many seconds.
+ * - The highest bit of that time says that a retained message is no status (fence.ts). Nor is any message of a HOST_BATCH.
  * - A frame has a callId if QoS 1 or 2 is wanted. One reply (u8 STATUS) covers all its packets, and is sent once the
  *   live sessions on the receiving node have queued them.
  *
@@ -170,6 +171,8 @@ const HEAD_BYTES = 5;
 const FIXED_BYTES = 1 + 4 + 4;
 /** Announces a timestamp. It takes the place of an age that no message has, because all bits of the flags are in use. */
 const STAMP_MARK = 0xffff_fffe;
+/** This bit of a timestamp's last byte lies beyond its 53 bits, so every release reads the time without it. */
+const NO_STATUS = 0x80;
 
 export function writeHostPublish(
   writer: ByteWriter,
@@ -181,6 +184,7 @@ export function writeHostPublish(
   deduplicationId: number,
   isStamped = false,
   isBatch = false,
+  mayBeStatus = true,
 ): void {
   const { expirySeconds, topicBytes, propertiesStart, propertiesEnd, origin } = message;
   const passes = isBatch || isPacket(message);
@@ -194,6 +198,7 @@ export function writeHostPublish(
   );
   writer.u32(source);
   if (isStamped) writer.u32(STAMP_MARK).u53(message.publishedAtMs);
+  if (isStamped && !mayBeStatus) writer.bytes[writer.length - 1]! |= NO_STATUS;
   writer.u32(Math.max(0, Math.min(STAMP_MARK - 1, nowMs - message.publishedAtMs)));
   if (expires) writer.u32(expirySeconds);
   if (deduplicationId !== 0) writer.u53(deduplicationId);
@@ -233,6 +238,8 @@ export class HostPublish {
   ageMs = 0;
   /** The cluster time at which the message reached its broker, or 0 if the frame does not say. */
   stampMs = 0;
+  /** False if the sender has said that its retained messages are no statuses. */
+  mayBeStatus = true;
   expirySeconds = -1;
   deduplicationId = 0;
   tenantStart = 0;
@@ -267,9 +274,12 @@ export class HostPublish {
     this.ageMs = u32(bytes, at + 5);
     at += FIXED_BYTES;
     this.stampMs = 0;
+    this.isBatch = bytes[start] === OP.HOST_BATCH;
+    this.mayBeStatus = !this.isBatch;
     if (this.ageMs === STAMP_MARK) {
       if (end - at < 12) return false;
       this.stampMs = u53(bytes, at);
+      if ((bytes[at + 7]! & NO_STATUS) !== 0) this.mayBeStatus = false;
       this.ageMs = u32(bytes, at + 8);
       at += 12;
     }
@@ -295,7 +305,6 @@ export class HostPublish {
       this.groupStart = at + 3;
       this.groupEnd = at = this.groupStart + u16(bytes, at + 1);
     }
-    this.isBatch = bytes[start] === OP.HOST_BATCH;
     if (this.isBatch) {
       if (end - at < 4 || !this.hasPackets) return false;
       this.originStart = at + 4;

@@ -4,7 +4,7 @@ import { PLUS, POUND, SEPARATOR, TextScratch } from '../topic/level-key.js';
 
 /** With a million retained topics, about one filter in five is a false positive. */
 const BITS = 1 << 23; // @tiny 32 256
-/** The index of the word that is 1 once the store has added the topics that it had at the node's start. */
+/** The index of the word that is 1 once the store has added the topics that it has loaded. */
 const COMPLETE = BITS / 32;
 
 /** Allocates the zeroed memory. A page uses physical memory only once it is written. */
@@ -13,21 +13,25 @@ export function retainedPrefixesMemory(): SharedArrayBuffer {
 }
 
 /**
- * A filter, in shared memory, of the first levels of the retained topics of a node without a cluster. It spares a SUBSCRIBE
- * the lookup if no retained topic begins with the levels before its first wildcard. It also marks the topics of statuses
- * (fence.ts), so that the deliveries of other retained messages are not checked.
+ * A filter, in shared memory, of a node's retained topics. Nothing is ever removed, so the filter stays right when any thread
+ * dies, and only a negative reply is certain.
  *
- * An mqtt thread adds a topic before it sends the message to the store, so a subscriber that would have found the message
- * also finds the topic here. The store adds what it loads and imports. Nothing is ever removed, so the filter stays right
- * when any thread dies, and only a negative reply is certain.
+ * It marks the topics of statuses (fence.ts), so that the deliveries of other retained messages are not checked. The store marks
+ * what it loads and applies. A status can outrun the store, so an mqtt thread marks each one before it delivers it.
+ *
+ * On a standalone node it also has the first levels of all topics. That spares a SUBSCRIBE the lookup if no retained topic begins
+ * with the levels before its first wildcard. An mqtt thread adds a topic before it sends the message to the store, so a
+ * subscriber that would have found the message also finds the topic here.
  */
 export class RetainedPrefixes {
+  readonly isInCluster: boolean;
   private readonly words: Int32Array;
   private readonly seed: number;
 
-  constructor(memory: SharedArrayBuffer, keys: HashKeys) {
+  constructor(memory: SharedArrayBuffer, keys: HashKeys, isInCluster = false) {
     this.words = new Int32Array(memory);
     this.seed = keys[0]!;
+    this.isInCluster = isInCluster;
   }
 
   get isComplete(): boolean {
@@ -38,8 +42,14 @@ export class RetainedPrefixes {
     Atomics.store(this.words, COMPLETE, 1);
   }
 
+  /** Call it when the store loads a range anew. In a cluster, that may be a snapshot with other statuses. */
+  onLoading(): void {
+    if (this.isInCluster) Atomics.store(this.words, COMPLETE, 0);
+  }
+
   /** Adds the topic at [start, end). A zero byte separates levels too, as it does in the store's keys. */
   add(tenant: string, topic: Uint8Array, start = 0, end = topic.length): void {
+    if (this.isInCluster) return;
     let hash = hashText(tenant, this.seed);
     this.set(hash);
     for (let at = start; at <= end; at++) {
@@ -51,7 +61,7 @@ export class RetainedPrefixes {
 
   /** Returns true if a retained message may match a valid filter, so that the store must be asked. */
   mayMatch(tenant: string, filter: string): boolean {
-    if (!this.isComplete) return true;
+    if (this.isInCluster || !this.isComplete) return true;
     let hash = hashText(tenant, this.seed);
     if (!this.has(mix(hash) & (BITS - 1))) return false;
     const end = TEXT.encode(filter);
@@ -69,7 +79,7 @@ export class RetainedPrefixes {
   }
 
   mayHaveStatus(tenant: string, topic: Uint8Array, start = 0, end = topic.length): boolean {
-    return !this.isComplete || this.has(mix(this.statusHash(tenant, topic, start, end)) & (BITS - 1));
+    return !this.isComplete || this.seemsSet(mix(this.statusHash(tenant, topic, start, end)) & (BITS - 1));
   }
 
   /** The hash ends with a wildcard, as that of no prefix does. */
@@ -83,10 +93,15 @@ export class RetainedPrefixes {
     return (Atomics.load(this.words, bit >> 5) & (1 << bit)) !== 0;
   }
 
+  /** Like `has`, but much faster. It sees the bits that another thread has set before it sent a frame, and may miss later ones. */
+  private seemsSet(bit: number): boolean {
+    return (this.words[bit >> 5]! & (1 << bit)) !== 0;
+  }
+
   private set(hash: number): void {
     const bit = mix(hash) & (BITS - 1);
     // Most prefixes are there already, and a write would take their cache line from the other cores.
-    if (!this.has(bit)) Atomics.or(this.words, bit >> 5, 1 << bit);
+    if (!this.seemsSet(bit)) Atomics.or(this.words, bit >> 5, 1 << bit);
   }
 }
 

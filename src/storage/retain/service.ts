@@ -352,8 +352,9 @@ export class RetainService implements RangeProposerOwner {
     if (this.countSome()) dueWork.add('cleanup', this.countJob, this.countJob);
     if (prefixes?.isComplete !== false || !proposer.hasAllRanges) return;
     const isCounted = proposer.coprocessors.every(({ tenants }) => tenants.isComplete);
-    if (isCounted && proposer.directory.replicas.every(({ isAloneAndIdle }) => isAloneAndIdle))
-      prefixes.complete();
+    // A lone replica may still apply its log. That of a cluster applies what it lacks before it answers a lookup.
+    const isCurrent = prefixes.isInCluster || proposer.directory.replicas.every(one => one.isAloneAndIdle);
+    if (isCounted && isCurrent) prefixes.complete();
   }
 
   private readonly countJob: DueJob = step => {

@@ -62,6 +62,7 @@ export class TenantTotals {
     this.bridgeStatesByTenant.clear();
     this.willBytes = this.latestCountedMs = 0;
     this.rest = boundary;
+    this.prefixes?.onLoading();
   }
 
   /** Counts the next entries. Call it outside transactions. */

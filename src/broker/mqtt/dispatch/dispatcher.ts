@@ -36,6 +36,7 @@ export interface ClusterOutput {
 export interface StatusListener {
   /** Returns those of this thread's subscriptions that get a live message. */
   onLive(publication: Publication, subscriptions: readonly Subscription[]): readonly Subscription[];
+  onRetainedWill(tenant: Tenant, topic: string): void;
   onPublished(status: Publication): void;
   onStoredLate(status: Publication): void;
 }
@@ -163,6 +164,9 @@ export class Dispatcher {
     if (this.recorder !== null) this.recorder.record(publication, source);
     if (!this.taps.isEmpty) this.toTaps(publication, source);
     const retainsNow = publication.retain && !publication.kind.isRetainedFirst;
+    // The connection of a will may have been on another node.
+    if (publication.retain && isRetainedWill(publication))
+      this.statuses.onRetainedWill(topic.tenant, topic.name);
     if (retainsNow && threadFilters !== null) {
       // A thread that subscribes at this moment either finds the message in the store, or is found by the second look.
       this.retain(publication, source);

@@ -206,6 +206,7 @@ export class Egress {
       deduplicationId,
       isStamped,
       isBatch,
+      !publication.retain || isStatus(publication, source),
     );
   }
 
@@ -378,6 +379,10 @@ export class Egress {
     timedCalls.splice(0, this.timedHead);
     this.timedHead = 0;
   }
+}
+
+function isStatus({ retain, kind, topicBytes }: Publication, source: Source): boolean {
+  return retain && (kind.isWill || source.isStatusTopic(topicBytes, 0, topicBytes.length));
 }
 
 /** Returns a key that is equal for packets of the same publisher and MQTT version, which may share a frame. */

@@ -105,7 +105,7 @@ export class Publication extends MessageContent {
   overflowCount = 0;
   /** The hash of a retained message's payload, computed once for all its receivers. */
   payloadHash: number | null = null;
-  /** Says whether a retained message's topic may have a status. It is null until the message is first sent. */
+  /** Says whether the filter of statuses has a retained message's topic. It is null until the message is first sent. */
   mayBeStatus: boolean | null = null;
   /** A compact copy for queues, made once. */
   private cachedCopy: Publication | null = null;

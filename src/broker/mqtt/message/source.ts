@@ -115,7 +115,12 @@ export class Source {
     return false;
   }
 
-  /** Returns the source's stamp if it has a retained will on the message's topic (contract/fence.ts). */
+  /** Returns true if the source has a retained will on the topic at [start, end) (contract/fence.ts). */
+  isStatusTopic(_bytes: Buffer, _start: number, _end: number): boolean {
+    return false;
+  }
+
+  /** Returns the source's stamp if the message's topic is that of its status. */
   stampFor(_publication: Publication): StatusStamp | null {
     return null;
   }

@@ -259,6 +259,8 @@ export class Ingress implements BatchRule {
   }
 
   private submit(sourceQueue: SourceQueue, publication: Publication, isLast: boolean): void {
+    if (publication.retain && this.view.mayBeStatus && this.group === null)
+      this.router.retainedPrefixes?.addStatus(publication.topic!.tenant.name, publication.topicBytes);
     if (isLast && this.reply !== null) this.reply.last = publication;
     if (!sourceQueue.submit(publication)) return;
     this.reusablePublication = new Publication();

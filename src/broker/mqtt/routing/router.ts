@@ -46,7 +46,7 @@ export class Router {
   readonly sameReceivers: SameReceivers;
   /** Null in a cluster, and on a node with one mqtt thread. */
   readonly threadFilters: ThreadFilters | null;
-  /** Undefined in a cluster. */
+  /** Undefined on a node with several store groups. */
   readonly retainedPrefixes: RetainedPrefixes | undefined;
   private readonly keys: HashKeys;
   private readonly recent: RecentTopics;

@@ -268,7 +268,7 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   /** Returns whether the name at [start, end) is the topic of the client's retained will. */
-  isStatusTopic(bytes: Buffer, start: number, end: number): boolean {
+  override isStatusTopic(bytes: Buffer, start: number, end: number): boolean {
     const { will } = this;
     return will?.retain === true && matchesBytes(will.topic, bytes, start, end);
   }
@@ -585,8 +585,7 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   onRetainedSent(publication: Publication, ids: readonly number[] | null, mayBeDiscarded = false): void {
-    if (publication.mayBeStatus !== false)
-      this.sessions.statuses.onSent(this, publication, ids, mayBeDiscarded);
+    this.sessions.statuses.onSent(this, publication, ids, mayBeDiscarded);
   }
 
   get watchesRetained(): boolean {

@@ -4,7 +4,7 @@
  *
  * The messages of a topic reach a session over different rings, links and queues, in any order. None is held back or
  * dropped for that reason. The retained store decides which status is the latest (retain/fence.ts), and that one is
- * repeated. Messages carry nothing for this, so it also covers those of older releases, and those in a stored queue.
+ * repeated. A message need carry nothing for this, so it also covers those of older releases, and those in a stored queue.
  *
  * | the broker has | remedy |
  * | --- | --- |
@@ -13,8 +13,8 @@
  * | answered a SUBSCRIBE before a first status was stored | scans.ts looks the filter up again, and opens checks |
  * | lost a status with a link | resends.ts sends it to that node, from log.ts, where it opens checks |
  *
- * Other retained messages cost a lone node one look into a filter (contract/retained-prefixes.ts), and a cluster one lookup
- * for each topic, however many receivers it has.
+ * Other retained messages cost one look into a filter (contract/retained-prefixes.ts). Where that does not suffice, they cost
+ * one lookup for each topic, however many receivers it has.
  *
  * No repeat may follow a later message of its topic, with or without RETAIN. topics.ts remembers those messages.
  *
@@ -59,7 +59,7 @@ export class Statuses implements StatusListener {
   private readonly scans: StatusScans;
   /** Null on a standalone node. */
   readonly resends: StatusResends | null;
-  /** Undefined in a cluster, where only a lookup tells whether a topic has a status. */
+  /** Without it, only a lookup tells whether a topic has a status. */
   private readonly prefixes: RetainedPrefixes | undefined;
   private lastSent: Sent | null = null;
   /** The live message whose receivers are being listed. */
@@ -145,7 +145,7 @@ export class Statuses implements StatusListener {
 
   /** Returns true if `admits` and `onSent` would do nothing for a message on the ordinary topic at [start, end). */
   ignores(session: WatchedSession, bytes: Uint8Array, start: number, end: number): boolean {
-    if (this.checks.repeats.notes.hasAny(session) || this.scans.has(session)) return false;
+    if (this.checks.repeats.notes.hasAny(session) || !this.trustsFilter(session)) return false;
     return this.prefixes?.mayHaveStatus(session.tenant.name, bytes, start, end) === false;
   }
 
@@ -161,15 +161,25 @@ export class Statuses implements StatusListener {
     ids: readonly number[] | null,
     mayBeDiscarded: boolean,
   ): void {
+    if (publication.mayBeStatus === false && this.trustsFilter(session)) return;
     this.scans.onSent(session, publication);
     // An object that has been refilled with another message has no `mayBeStatus` yet.
     const isAsLast =
-      publication === this.lastListed && publication.mayBeStatus === true && ids === null && !mayBeDiscarded;
+      publication === this.lastListed && publication.mayBeStatus !== null && ids === null && !mayBeDiscarded;
     if (!isAsLast || !this.candidates.extend(session)) this.note(session, publication, ids, mayBeDiscarded);
   }
 
-  private mayBeStatus({ tenant }: WatchedSession, publication: Publication): boolean {
-    return !isSys(publication) && (this.prefixes?.mayHaveStatus(tenant.name, publication.topicBytes) ?? true);
+  /**
+   * A cluster's replica may lag. The filter then lacks a status that a stored queue brings, or that a partial lookup has missed.
+   */
+  private trustsFilter(session: WatchedSession): boolean {
+    return !this.scans.has(session) && (session.storedQueue === null || this.prefixes?.isInCluster === false);
+  }
+
+  private mayBeStatus(session: WatchedSession, publication: Publication): boolean {
+    publication.mayBeStatus ??=
+      this.prefixes?.mayHaveStatus(session.tenant.name, publication.topicBytes) ?? true;
+    return (publication.mayBeStatus || !this.trustsFilter(session)) && !isSys(publication);
   }
 
   private note(
@@ -180,8 +190,7 @@ export class Statuses implements StatusListener {
   ): void {
     const { retain: isLive, publishedAtMs } = publication;
     this.lastListed = null;
-    publication.mayBeStatus ??= this.mayBeStatus(session, publication);
-    if (session.ended || !publication.mayBeStatus) return;
+    if (session.ended || !this.mayBeStatus(session, publication)) return;
     const isConfirmed = !isLive && session.retainedFeed?.mayBeOutdated === false;
     if (isConfirmed && !this.concernsCheck(session, publication)) return;
     const topic = this.topics.of(session.tenant, publication.topicBytes);
@@ -229,7 +238,7 @@ export class Statuses implements StatusListener {
 
   // -- Sessions ------------------------------------------------------------------------------------------------
 
-  /** Notes the will of a new connection, whose first status may be delivered before it is retained. */
+  /** Notes the topic of a will, because its first status may be delivered before it is retained. */
   onRetainedWill(tenant: Tenant, topic: string): void {
     this.prefixes?.addStatus(tenant.name, Buffer.from(topic));
   }

@@ -3,6 +3,7 @@ import type { Config } from '../../../broker/config/config.js';
 import type { Links } from '../../../broker/mqtt/peers/thread-peers.js';
 import type { TimeOrigin } from '../../../common/base/io/steady-clock.js';
 import { forGroup, type HostList } from '../../../common/contract/hosts.js';
+import { retainedPrefixesMemory } from '../../../common/contract/retained-prefixes.js';
 import type { NodeStop } from '../../../common/contract/stop.js';
 import type { MeshMemory } from '../../../common/rings/mesh.js';
 import { backlogUsageMemory } from '../../../storage/inbox/backlog/backlog-usage.js';
@@ -46,12 +47,15 @@ export class ThreadInputs {
   private readonly options: ThreadInputsOptions;
   private readonly backlogUsage: SharedArrayBuffer;
   private readonly slack: BigInt64Array;
+  /** This filter does not follow a tenant's move, so a node with several store groups has none. */
+  private readonly retainedFilter: SharedArrayBuffer | undefined;
 
   constructor(options: ThreadInputsOptions) {
     this.options = options;
     const stores = options.stores.length + options.extra.length;
     this.backlogUsage = backlogUsageMemory(stores);
     this.slack = slackValues(stores);
+    this.retainedFilter = options.stores.length > 1 ? undefined : retainedPrefixesMemory();
   }
 
   private peersOf(role: Role): number[] {
@@ -70,6 +74,7 @@ export class ThreadInputs {
       cpu: plan.cpuOf(peer),
       remote,
       standalone,
+      retainedFilter: this.retainedFilter,
       memoryWatch,
     };
     if (role === 'mqtt') return { ...common, admission, hashThreads: plan.hash, links: this.linksOf(index) };

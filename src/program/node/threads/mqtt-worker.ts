@@ -32,6 +32,7 @@ import { everyTick } from '../../../common/base/io/every-tick.js';
 import { monotonicMs, SteadyClock, type TimeOrigin } from '../../../common/base/io/steady-clock.js';
 import { CounterBlock } from '../../../common/base/metrics.js';
 import type { Closable } from '../../../common/base/scope.js';
+import { RetainedPrefixes } from '../../../common/contract/retained-prefixes.js';
 import type { StopPlan } from '../../../common/contract/stop.js';
 import { AsyncBell } from '../../../common/rings/io/async-bell.js';
 import { TurnLoop } from '../../../common/rings/io/loop.js';
@@ -68,6 +69,7 @@ export interface MqttWorkerInput {
   readonly remote: LinksInput | undefined;
   /** Undefined in a cluster. */
   readonly standalone: StandaloneMemory | undefined;
+  readonly retainedFilter: SharedArrayBuffer | undefined;
   /** Memory of this thread's {@link CounterBlock}. */
   readonly metrics: SharedArrayBuffer;
   readonly hashSeed: number;
@@ -257,6 +259,8 @@ class MqttWorker implements ThreadContext {
       counters: this.counters,
       keys,
       ...(input.standalone && tablesOfShard(input.standalone, keys, links.shard)),
+      retainedPrefixes:
+        input.retainedFilter && new RetainedPrefixes(input.retainedFilter, keys, !input.standalone),
       authenticator: auth.authenticator,
       authorizer: auth.authorizer,
       observer: auth.observer,

@@ -5,7 +5,6 @@ import {
   threadFiltersMemory,
 } from '../../../broker/mqtt/routing/thread-filters.js';
 import { ClientPresence, clientPresenceMemory } from '../../../common/contract/client-presence.js';
-import { RetainedPrefixes, retainedPrefixesMemory } from '../../../common/contract/retained-prefixes.js';
 import {
   ClientCounters,
   forgetStoredClients,
@@ -20,39 +19,35 @@ export interface StandaloneMemory {
   readonly presence: SharedArrayBuffer;
   /** It is undefined with one mqtt thread, because no other thread would read it. */
   readonly threadFilters: ThreadFiltersMemory | undefined;
-  /** The filters of stored data do not follow a tenant's move, so a node with several store groups has none. */
-  readonly filters: { readonly clients: SharedArrayBuffer; readonly retained: SharedArrayBuffer } | undefined;
+  /** This filter does not follow a tenant's move, so a node with several store groups has none. */
+  readonly storedClients: SharedArrayBuffer | undefined;
 }
 
 export function standaloneMemory(mqttThreads: number, stores: number, groups: number): StandaloneMemory {
   const presence = clientPresenceMemory(mqttThreads);
   const threadFilters = mqttThreads > 1 ? threadFiltersMemory() : undefined;
-  const filters =
-    groups > 1 ? undefined : { clients: storedClientsMemory(stores), retained: retainedPrefixesMemory() };
-  return { presence, threadFilters, filters };
+  return { presence, threadFilters, storedClients: groups > 1 ? undefined : storedClientsMemory(stores) };
 }
 
 export function tablesOfShard(
-  { presence, threadFilters, filters }: StandaloneMemory,
+  { presence, threadFilters, storedClients }: StandaloneMemory,
   keys: HashKeys,
   shard: number,
-): Pick<ShardOptions, 'presence' | 'threadFilters' | 'stored' | 'retainedPrefixes'> {
+): Pick<ShardOptions, 'presence' | 'threadFilters' | 'stored'> {
   return {
     presence: new ClientPresence(presence, shard),
     threadFilters,
-    stored: filters && new StoredClients(filters.clients, keys),
-    retainedPrefixes: filters && new RetainedPrefixes(filters.retained, keys),
+    stored: storedClients && new StoredClients(storedClients, keys),
   };
 }
 
 export function tablesOfStore(
-  { filters }: StandaloneMemory,
+  { storedClients }: StandaloneMemory,
   keys: HashKeys,
   store: number,
-): Pick<StoreRangesOptions, 'stored' | 'retainedPrefixes'> {
+): Pick<StoreRangesOptions, 'stored'> {
   return {
-    stored: filters && new ClientCounters(filters.clients, keys, store),
-    retainedPrefixes: filters && new RetainedPrefixes(filters.retained, keys),
+    stored: storedClients && new ClientCounters(storedClients, keys, store),
   };
 }
 
@@ -62,6 +57,6 @@ export function forgetShard({ presence, threadFilters }: StandaloneMemory, shard
   if (threadFilters !== undefined) forgetThreadFilters(threadFilters, shard);
 }
 
-export function forgetStore({ filters }: StandaloneMemory, store: number): void {
-  if (filters !== undefined) forgetStoredClients(filters.clients, store);
+export function forgetStore({ storedClients }: StandaloneMemory, store: number): void {
+  if (storedClients !== undefined) forgetStoredClients(storedClients, store);
 }

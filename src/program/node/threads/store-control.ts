@@ -56,6 +56,7 @@ export interface StoreWorkerInput {
   readonly previousStop?: NodeStop | undefined;
   /** Omitted in a cluster. */
   readonly standalone?: StandaloneMemory | undefined;
+  readonly retainedFilter?: SharedArrayBuffer | undefined;
   /** The input for links to other nodes. Omitted on a standalone node. */
   readonly remote?: LinksInput | undefined;
   /** Receives {@link StoreControl} messages and sends {@link StoreReport} messages. */

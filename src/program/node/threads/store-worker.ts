@@ -31,6 +31,7 @@ import { Scope } from '../../../common/base/scope.js';
 import type { ReadKind, RequestOf, ThreadRequest } from '../../../common/clients/requests.js';
 import { OP, type Op } from '../../../common/contract/contract.js';
 import { asksForStatuses } from '../../../common/contract/retain.js';
+import { RetainedPrefixes } from '../../../common/contract/retained-prefixes.js';
 import { TurnLoop } from '../../../common/rings/io/loop.js';
 import { hashKeys } from '../../../common/topic/hash.js';
 import { journalLimitsFor } from '../../../storage/inbox/state/journal.js';
@@ -358,6 +359,7 @@ class StoreWorker {
       },
       hashKeys: keys,
       ...(standalone && tablesOfStore(standalone, keys, input.index)),
+      retainedPrefixes: input.retainedFilter && new RetainedPrefixes(input.retainedFilter, keys, !standalone),
       send: proxy?.send ?? ((peer, bytes, start, end) => mesh.send(peer, bytes, start, end)),
       congested: proxy?.congested ?? (peer => mesh.port(peer)?.congested ?? false),
       sendFrame: (store, frame) => {

@@ -21,6 +21,10 @@ import {
   MODULE,
   SOLE_THREAD,
 } from '../../../../src/common/contract/hosts.js';
+import {
+  RetainedPrefixes,
+  retainedPrefixesMemory,
+} from '../../../../src/common/contract/retained-prefixes.js';
 import { readLeftWills } from '../../../../src/common/contract/stop.js';
 import { acceptAll, permitAll } from '../../../../src/common/plugin/plugin.js';
 import { type HashKeys, hashKeys } from '../../../../src/common/topic/hash.js';
@@ -68,6 +72,7 @@ export class WholeNode {
   readonly threads: readonly Thread[];
   readonly mqttPeers: readonly number[];
   readonly storePeers: readonly number[];
+  readonly retainedPrefixes: RetainedPrefixes;
   /** Undefined in a cluster. */
   readonly standalone: StandaloneMemory | undefined;
   readonly linkSets = new Map<number, LinkSet>();
@@ -96,6 +101,7 @@ export class WholeNode {
     this.mqttPeers = [PEER.MQTT, ...peers.slice(PEER.STORE + 1, PEER.STORE + mqtt)];
     this.storePeers = [PEER.STORE, ...peers.slice(PEER.STORE + mqtt)];
     this.standalone = world.size === 1 ? standaloneMemory(mqtt, stores, 1) : undefined;
+    this.retainedPrefixes = new RetainedPrefixes(retainedPrefixesMemory(), this.keys, world.size > 1);
     this.host = this.#openUnderlay();
     this.env = {
       clock: {
@@ -400,6 +406,7 @@ export class WholeNode {
       keys,
       remote,
       ...(standalone && tablesOfShard(standalone, keys, number)),
+      retainedPrefixes: this.retainedPrefixes,
       links: {
         node: this.node.label,
         shard: number,

@@ -151,6 +151,7 @@ export class StoreThread {
       hasSiblings,
       isExtra: this.#number > 0,
       ...(standalone && tablesOfStore(standalone, keys, this.#number)),
+      retainedPrefixes: this.#at.retainedPrefixes,
       tuning: { commitDelayMs: world.settings.commitDelayMs ?? 0 },
       nowMs: env.clock.wallMs,
       limits: { inbox: shard.io.limits as Limits, retain: { messagesMax: 100_000, bytesMax: 1 << 26 } },

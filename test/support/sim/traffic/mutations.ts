@@ -50,8 +50,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         STATUSES,
-        'session.ended || !publication',
-        'session.ended || session.storedQueue !== null || !publication',
+        'session.ended || !this.mayBe',
+        'session.ended || session.storedQueue !== null || !this.mayBe',
       ),
     ],
   },
@@ -62,8 +62,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         STATUSES,
-        'session.ended || !publication',
-        'session.ended || session.storedQueue === null || !publication',
+        'session.ended || !this.mayBe',
+        'session.ended || session.storedQueue === null || !this.mayBe',
       ),
     ],
   },

@@ -25,6 +25,10 @@ import { CounterBlock, DROPS } from '../../../../../src/common/base/metrics.js';
 import { QUEUE_LIMITS } from '../../../../../src/common/base/queue-limits.js';
 import { DISK_FULL, OP, STATUS } from '../../../../../src/common/contract/contract.js';
 import type { FillingQueue } from '../../../../../src/common/contract/events.js';
+import {
+  RetainedPrefixes,
+  retainedPrefixesMemory,
+} from '../../../../../src/common/contract/retained-prefixes.js';
 import type { OfflineReport } from '../../../../../src/common/contract/shortages.js';
 import type { GuardedIntercept } from '../../../../../src/common/plugin/guard.js';
 import {
@@ -172,6 +176,7 @@ export class InlineNode {
   private readonly count: number;
   private readonly admission: SharedArrayBuffer;
   private readonly standalone: StandaloneMemory;
+  private readonly retainedFilter = retainedPrefixesMemory();
   private readonly dead = new Set<number>();
   /** Frames to threads that stand still. */
   private readonly held = new Map<number, { readonly from: number; readonly bytes: Buffer }[]>();
@@ -280,9 +285,8 @@ export class InlineNode {
         },
       },
       remote: shard === 0 ? this.options.remote : undefined,
-      ...(!this.options.remote &&
-        !this.options.isInCluster &&
-        tablesOfShard(this.standalone, hashKeys(HASH_SEED), shard)),
+      ...(!this.isInCluster && tablesOfShard(this.standalone, hashKeys(HASH_SEED), shard)),
+      retainedPrefixes: this.openRetainedFilter(),
       counters: new CounterBlock(),
       keys: this.options.keys ?? hashKeys(HASH_SEED),
       authenticator: this.options.authenticator ?? acceptAll,
@@ -312,6 +316,14 @@ export class InlineNode {
     });
     mesh.onDrained = () => made.onDrained();
     return made;
+  }
+
+  private get isInCluster(): boolean {
+    return this.options.remote !== undefined || this.options.isInCluster === true;
+  }
+
+  private openRetainedFilter(): RetainedPrefixes {
+    return new RetainedPrefixes(this.retainedFilter, hashKeys(HASH_SEED), this.isInCluster);
   }
 
   private sendOf(peer: number): FrameSender {
@@ -345,6 +357,7 @@ export class InlineNode {
       limits: { inbox: this.limits, retain: { messagesMax, bytesMax } },
       hashKeys: hashKeys(HASH_SEED),
       ...tablesOfStore(this.standalone, hashKeys(HASH_SEED), 0),
+      retainedPrefixes: this.openRetainedFilter(),
       mqttPeers: this.mqttPeers,
       matchPeer: this.matchPeer,
       send: this.sendOf(this.storePeer),

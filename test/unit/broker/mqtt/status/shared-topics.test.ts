@@ -9,8 +9,8 @@ const PERSISTENT = { clean: false, expiry: 1000 };
 let broker;
 afterEach(() => broker.close());
 
-function open(options = {}) {
-  broker = new Broker({ shards: 2 });
+function open(options = {}, brokerOptions = {}) {
+  broker = new Broker({ shards: 2, ...brokerOptions });
   const pump = broker.connect({ clientId: 'pump', shard: 0, ...options });
   pump.subscribe('pump', { qos: 2 });
   return pump;
@@ -142,18 +142,21 @@ describe('a disconnected subscriber that needs a repeat of a command', () => {
   });
 });
 
-it('a lone node looks up no retained value that it has delivered', () => {
-  const pump = open();
-  broker.advance(1000);
-  broker.asked.clear();
-  run(broker.connect(), 0);
-  broker.advance(2000);
-  expect([pump.receive(), broker.asked.get(OP.RETAIN_LOOKUP)]).toEqual([['RUN'], undefined]);
-});
+it.each([false, true])(
+  'a node looks up no retained value that it has delivered, in a cluster: %s',
+  isInCluster => {
+    const pump = open({}, { isInCluster });
+    broker.advance(1000);
+    broker.asked.clear();
+    run(broker.connect(), 0);
+    broker.advance(2000);
+    expect([pump.receive(), broker.asked.get(OP.RETAIN_LOOKUP)]).toEqual([['RUN'], undefined]);
+  },
+);
 
-it('in a cluster, retained values take no memory of a check for each subscriber, and leave nothing behind', () => {
+it('in a cluster, queued retained values take no memory of a check for each subscriber, and leave nothing behind', () => {
   broker = new Broker({ shards: 1, isInCluster: true, memoryBytes: 512 * 1024 });
-  for (let left = 20; left > 0; left--) broker.connect().subscribe('plant/#');
+  for (let left = 20; left > 0; left--) broker.connect({ expiry: 100 }).subscribe('plant/#');
   const gateway = broker.connect();
   for (let at = 0; at < 15; at++) gateway.publish(`plant/${at}`, 'x', { retain: true });
   broker.advance(1000);

@@ -283,7 +283,7 @@ describe.each([{}, PERSISTENT])("another node's resend of a status: %j", session
 
 it('a thread that is short of memory counts the checks that it skips, and frees the others', () => {
   broker = new Broker({ shards: 2, deviceTopics: ['state'], isInCluster: true });
-  const subscriber = broker.connect();
+  const subscriber = broker.connect(PERSISTENT);
   subscriber.subscribe('#');
   const publisher = broker.connect();
   broker.shards[0]!.io.pressure.mayReadAhead = false;

@@ -20,7 +20,7 @@ import type { InboxCoprocessor } from '../inbox.js';
 import { recordsByClient } from '../state/client-walk.js';
 import { isAbandoned } from '../state/growth.js';
 import { diskBytesOfQueue } from '../state/queue-space.js';
-import { memoryBytesOf } from '../state/session-memory.js';
+import { measureSession } from '../state/session-memory.js';
 import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 
@@ -50,7 +50,8 @@ type Work = Generator<undefined, void, DueStep>;
 /** One search ranks at most this many sessions, which bounds its memory. */
 const EVICTED_MAX = 8192; // @tiny 2 8
 const EVICTED_PER_COMMAND = 20; // @tiny 1 2
-/** The work of reading or ending a session. That makes garbage for each filter, of which short memory can take little. */
+const READ_UNITS = 8;
+/** The work of ending a session. That makes garbage for each filter, of which short memory can take little. */
 const unitsOf = (kind: ShortageKind): number => (kind === 'memory' ? 64 : 8);
 /** Memory cannot wait for a longer search, so from then on sessions end as they are found. */
 const MEMORY_SEARCH_MS = 1000;
@@ -130,7 +131,7 @@ export class Evictions {
       visited++;
       total += amount;
       if (amount > 0 && largest.push({ tenant, clientId, detachedAtMs, amount }) > 2 * EVICTED_MAX) trim();
-      (yield).left -= amount > 0 ? unitsOf(kind) : 1;
+      (yield).left -= amount > 0 ? READ_UNITS : 1;
       if (freed === 0 && pause.untilMs > beganMs) return;
       const isLate = kind === 'memory' && total >= amountMin && monotonicMs() >= beganMs + MEMORY_SEARCH_MS;
       if (isLate && largest.length >= EVICTED_PER_COMMAND) yield* this.end(kind, takeLargest());
@@ -175,9 +176,9 @@ export class Evictions {
     if (kind === 'persistentSessions') return 1;
     if (kind === 'queuedBytes') return session.queueBytes;
     if (kind === 'disk') return diskBytesOfQueue(session, sessions.journal, engine);
-    const subscriptions = sessions.subscriptions(session, engine);
-    if (kind === 'subscriptions') return subscriptions.length;
-    return memoryBytesOf(subscriptions) + (hasDisk ? 0 : diskBytesOfQueue(session, sessions.journal, engine));
+    const { subscriptions, memoryBytes } = measureSession(session, this.keys, engine);
+    if (kind === 'subscriptions') return subscriptions;
+    return memoryBytes + (hasDisk ? 0 : diskBytesOfQueue(session, sessions.journal, engine));
   }
 }
 

@@ -1,8 +1,7 @@
-import type { StoredSubscription } from '../../../common/contract/subscription.js';
 import type { KvReader } from '../../kv/engine/engine.js';
-import { SERVICE, tenantOf } from '../../kv/keys.js';
+import { prefixEnd, SERVICE, tenantOf } from '../../kv/keys.js';
 import { entriesIn, wholeService } from '../../kv/kv.js';
-import { DATA, InboxKeys, KIND, NUMBER_BYTES } from '../format/keys.js';
+import { DATA, InboxKeys, KIND, NUMBER_BYTES, type SessionAddress } from '../format/keys.js';
 import { walkClients } from './client-walk.js';
 
 /** The approximate memory that a loaded session and each of its subscriptions take. */
@@ -11,12 +10,16 @@ export const SUBSCRIPTION_BYTES = 200;
 /** The store, the match thread and at least one mqtt thread each hold the text of a filter. */
 const FILTER_COPIES = 3;
 
-/** Estimates the memory that a session with these subscriptions takes in the whole node. */
-export function memoryBytesOf(subscriptions: readonly StoredSubscription[]): number {
-  return subscriptions.reduce(
-    (sum, { filter }) => sum + SUBSCRIPTION_BYTES + FILTER_COPIES * filter.length,
-    SESSION_BYTES,
-  );
+/** Counts a session's subscriptions, and estimates the memory that it takes in the whole node. It decodes no filter. */
+export function measureSession(session: SessionAddress, keys: InboxKeys, reader: KvReader) {
+  const prefix = keys.data(session).u8(DATA.FILTER).copy();
+  const size = { subscriptions: 0, memoryBytes: SESSION_BYTES };
+  reader.scan(prefix, prefixEnd(prefix), key => {
+    size.subscriptions++;
+    size.memoryBytes += SUBSCRIPTION_BYTES + FILTER_COPIES * (key.length - prefix.length);
+    return true;
+  });
+  return size;
 }
 
 /** Estimates the memory that loading the stored sessions takes, without loading them. It leaves out the old layout. */

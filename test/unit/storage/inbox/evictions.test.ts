@@ -451,7 +451,7 @@ describe('on one node', () => {
     };
     inbox.relieve({ kind: 'memory', amount: 300 * SESSION_BYTES, amountMin: SESSION_BYTES });
     broker.advance(20_000);
-    expect(leftAtReads[100]).toBeLessThan(400);
+    expect(leftAtReads[200]).toBeLessThan(400);
     expect(inbox.memory.count).toBe(100);
   });
 

@@ -13,9 +13,9 @@ import { originEnd } from './origin.js';
  *
  * If a PUBLISH can be sent on in the bytes in which it arrived, raw packets replace everything after the tenant and the
  * group. They are that PUBLISH and any that its publisher sent to the same topic directly after it.
- * HOST_BATCH has a blob with the origin in that place, and then the packets of a batch, whose topics and properties may differ.
+ * HOST_BATCH has a blob with the origin in that place, and then packets whose publishers, topics and properties may differ.
  *
- * - `source` identifies the publisher, whose messages are kept in order.
+ * - The messages with the same `source` are kept in order. For an ordered group it identifies the publisher.
  * - `ageMs` is the time since the message reached its broker. It lacks the time on the link.
  * - A message that is also queued or retained has STAMP_MARK, u53 publishedAtMs before its `ageMs`, so that its
  *   two copies can be recognized as one message (mqtt/delivery/copy-balance.ts, mqtt/retained/retained-feed.ts).

@@ -1,4 +1,5 @@
 import type { ByteReader } from '../../../common/base/bytes.js';
+import { hashText } from '../../../common/base/hash.js';
 import { type CounterBlock, HOST_HOPS } from '../../../common/base/metrics.js';
 import { OP, STATUS, type Status } from '../../../common/contract/contract.js';
 import type { DropReason } from '../../../common/contract/drops.js';
@@ -8,13 +9,16 @@ import {
   encodeTake,
   isPacket,
   readStatuses,
+  TAKE,
   writeHostPublish,
 } from '../../../common/contract/remote.js';
 import type { Drops } from '../message/drops.js';
 import { failureOf } from '../message/failure.js';
+import { KIND } from '../message/kind.js';
 import type { Publication } from '../message/publication.js';
 import type { HostTarget } from '../message/receivers.js';
 import type { Source } from '../message/source.js';
+import type { Tenant } from '../message/tenant.js';
 import type { Topic } from '../message/topic.js';
 import type { Offer } from '../message/topic-group.js';
 import type { Call, Caller } from '../peers/caller.js';
@@ -32,13 +36,12 @@ export const REPLY_TIMEOUT_MS = 750;
 /** Publishers of QoS 0 no longer pause for a full link that has made no progress for this many tenths of a second. */
 const STUCK_TICKS = 2;
 
-/** Messages of one source in one frame, whose reply is waited for until `dueMs`, by the monotonic clock. */
+/** The messages of one frame, whose reply is waited for until `dueMs`, by the monotonic clock. */
 export interface FrameCall extends Call {
-  readonly source: Source;
   /** True once the reply has arrived or is no longer awaited. */
   readonly isDone: boolean;
   dueMs: number;
-  add(publication: Publication): void;
+  add(publication: Publication, source: Source, offer: Offer | null): void;
   expire(): void;
 }
 
@@ -46,9 +49,11 @@ export interface FrameCall extends Call {
 class OpenFrame {
   /** The link's id for the frame, or 0 if there is none. */
   id = 0;
-  topic: Topic | null = null;
-  /** Identifies the frame's publisher and the MQTT version of its packets. */
-  key = 0;
+  /** The result of `scopeOf`, or null if nothing may be appended. */
+  scope: Tenant | Topic | null = null;
+  /** The publisher of all packets, or null if the frame is shared. */
+  source: Source | null = null;
+  isV5 = false;
   /** The timestamp that the frame's messages share, or 0 if they need none. */
   stampMs = 0;
   offer: Offer | null = null;
@@ -64,6 +69,8 @@ interface Waiting {
 
 /**
  * Sends messages to other nodes: one copy to each node with subscribers, which finds them itself (ingress.ts).
+ *
+ * The packets of a tenant's publishers share the last frame until the link has written it, and get one reply.
  *
  * If the link has capacity, the message is sent. If a subscriber there wants QoS 1 or 2, the node replies when it has
  * queued the message. If the link is full, the outcome depends on those subscribers:
@@ -156,10 +163,7 @@ export class Egress {
     }
   }
 
-  /**
-   * Appends the message to the last frame, if that frame holds messages of the same publisher and topic. Returns false
-   * if the message needs its own frame.
-   */
+  /** Appends the message to the last frame to a node. Returns false if the message needs its own frame. */
   appendToFrame(
     publication: Publication,
     source: Source,
@@ -168,17 +172,17 @@ export class Egress {
     needsReply: boolean,
   ): boolean {
     const frame = this.frames.get(peer);
-    if (frame === undefined || frame.topic !== publication.topic || frame.offer !== offer) return false;
-    if (publication.count > 1) return false;
+    if (frame === undefined || frame.scope === null || frame.isV5 !== publication.passIsV5) return false;
+    if (frame.offer?.group !== offer?.group || frame.offer?.take !== offer?.take) return false;
     const { call } = frame;
-    if (frame.key !== keyOf(publication, source) || needsReply !== (call !== null) || !isPacket(publication))
+    if (needsReply !== (call !== null) || call?.isDone || frame.stampMs !== stampOf(publication, offer))
       return false;
-    if (frame.stampMs !== stampOf(publication, offer)) return false;
-    if (call !== null && (call.isDone || call.source !== source)) return false;
+    if (frame.scope !== scopeOf(publication, source, offer) || (frame.source ?? source) !== source)
+      return false;
     const { buffer, passStart, passEnd } = publication;
     if (!this.remote.extend(peer, frame.id, buffer, passStart, passEnd)) return false;
-    call?.add(publication);
-    this.counters.values[HOST_HOPS]! += 1;
+    call?.add(publication, source, offer);
+    this.counters.values[HOST_HOPS]! += publication.count;
     return true;
   }
 
@@ -189,17 +193,16 @@ export class Egress {
     call: Call | null,
     requestsName = false,
   ): void {
-    const isBatch = publication.count > 1;
+    const isBatch = publication.count > 1 || (!requestsName && mayShareFrame(publication, source, offer));
     const writer = this.caller.begin(isBatch ? OP.HOST_BATCH : OP.HOST_PUBLISH, call);
-    const { nameBytes } = publication.topic!.tenant;
-    const key = offer === null ? source.sourceKey : offer.group.sourceOf(source);
+    const { tenant } = publication.topic!;
     const group = requestsName ? { keyBytes: offer!.keyBytes, take: encodeTake(offer!.take, true) } : offer;
     const deduplicationId = offer === null ? publication.deduplicationId : 0;
     const isStamped = stampOf(publication, offer) !== 0;
     writeHostPublish(
       writer,
-      nameBytes,
-      key,
+      tenant.nameBytes,
+      orderKeyOf(tenant, source, offer),
       this.clusterMs(),
       publication,
       group,
@@ -223,8 +226,9 @@ export class Egress {
     let frame = this.frames.get(peer);
     if (frame === undefined) this.frames.set(peer, (frame = new OpenFrame()));
     frame.id = this.remote.lastFrame(peer);
-    frame.topic = isPacket(publication) && publication.count === 1 ? publication.topic : null;
-    frame.key = keyOf(publication, source);
+    frame.scope = scopeOf(publication, source, offer);
+    frame.source = frame.scope === publication.topic ? source : null;
+    frame.isV5 = publication.passIsV5;
     frame.stampMs = stampOf(publication, offer);
     frame.offer = offer;
     frame.call = call;
@@ -260,7 +264,7 @@ export class Egress {
     this.write(publication, source, offer, call, requestsName);
     if (call !== null) this.awaitResponse(call);
     this.send(publication, source, peer, offer, call);
-    if (requestsName) this.frames.get(peer)!.topic = null;
+    if (requestsName) this.frames.get(peer)!.scope = null;
   }
 
   /** Sends a stored status to one node, and awaits no reply. */
@@ -385,9 +389,34 @@ function isStatus({ retain, kind, topicBytes }: Publication, source: Source): bo
   return retain && (kind.isWill || source.isStatusTopic(topicBytes, 0, topicBytes.length));
 }
 
-/** Returns a key that is equal for packets of the same publisher and MQTT version, which may share a frame. */
-function keyOf({ passIsV5 }: Publication, { sourceKey }: Source): number {
-  return sourceKey * 2 + (passIsV5 ? 1 : 0);
+/**
+ * Returns true for packets that fit into a HOST_BATCH, and whose receiver need not know their publisher. It may handle them as
+ * one batch, so the limits of session/batching.ts apply.
+ */
+function mayShareFrame(publication: Publication, source: Source, offer: Offer | null): boolean {
+  const { passEnd, qos, kind, expirySeconds, origin, topic } = publication;
+  if (passEnd === 0 || kind !== KIND.CLIENT || expirySeconds >= 0 || origin !== null || topic!.isSpecial)
+    return false;
+  if (publication.deduplicationId !== 0 || source.isMove || isStatus(publication, source)) return false;
+  return (
+    offer === null ||
+    (qos > 0 && !offer.group.ordered && (offer.take === TAKE.WITH_CAPACITY || offer.take === TAKE.ANY))
+  );
+}
+
+/** Returns what the packets of one frame have in common: their tenant, or else their topic and their publisher. */
+function scopeOf(publication: Publication, source: Source, offer: Offer | null): OpenFrame['scope'] {
+  if (mayShareFrame(publication, source, offer)) return publication.topic!.tenant;
+  return publication.count === 1 && isPacket(publication) ? publication.topic : null;
+}
+
+/**
+ * The receiver handles and answers the frames of each key in order, so a publisher's shared frames and its own have the same
+ * key. Each group has another one, because its members may wait for a store. An ordered group chooses its member by the key.
+ */
+function orderKeyOf({ hash }: Tenant, source: Source, offer: Offer | null): number {
+  if (offer === null) return hash >>> 0;
+  return offer.group.ordered ? offer.group.sourceOf(source) : hashText(offer.group.key, hash) >>> 0;
 }
 
 /**
@@ -408,69 +437,84 @@ function dependsOnReply({ receivers, misses, topic }: Publication, source: Sourc
   return source.isToldOfMisses && receivers - misses === 1 && topic!.receivers.spans === null;
 }
 
+/** A message or a batch that begins at `place` of its frame. */
+class Carried {
+  readonly publication: Publication;
+  readonly source: Source;
+  readonly place: number;
+
+  constructor(publication: Publication, source: Source, place: number) {
+    this.publication = publication;
+    this.source = source;
+    this.place = place;
+  }
+}
+
 /** Awaits another node's reply that its connected sessions have the messages of one frame. */
 class HostCall implements FrameCall {
   dueMs: number;
   isDone = false;
-  private publications: Publication[];
+  private waiting: Carried[] = [];
+  private count = 0;
   /** The number of messages that were acknowledged without a reply. */
   private expired = 0;
-  readonly source: Source;
   private readonly target: HostTarget;
   private readonly egress: Egress;
 
   constructor(egress: Egress, publication: Publication, source: Source, target: HostTarget, dueMs: number) {
     this.egress = egress;
-    this.publications = [publication];
-    this.source = source;
     this.target = target;
     this.dueMs = dueMs;
+    this.add(publication, source);
   }
 
-  add(publication: Publication): void {
-    this.publications.push(publication);
+  add(publication: Publication, source: Source): void {
+    this.waiting.push(new Carried(publication, source, this.count));
+    this.count += publication.count;
   }
 
   onReply(status: Status, body: ByteReader): void {
-    const publications = this.end();
+    const waiting = this.end();
     if (status !== STATUS.OK || body.remaining > 0) {
       const untaken = new Set<number>();
-      const count = publications.reduce((sum, one) => sum + one.count, 0);
-      const statuses = readStatuses(body, count, status, untaken);
-      let place = 0;
-      for (const publication of publications)
-        for (let at = 0; at < publication.count; at++, place++) {
-          const one = statuses[place]!;
+      const statuses = readStatuses(body, this.count, status, untaken);
+      for (const { publication, place } of waiting)
+        for (let at = 0; at < publication.count; at++) {
+          const one = statuses[place + at]!;
           if (one === STATUS.FULL) publication.refuseForFullQueue(at);
           else if (one !== STATUS.OK) publication.refuse(failureOf(one));
-          else if (untaken.has(place)) publication.miss(at);
+          else if (untaken.has(place + at)) publication.miss(at);
         }
     }
-    for (const publication of publications) this.source.settle(publication);
+    for (const { publication, source } of waiting) source.settle(publication);
   }
 
   onLost(): void {
     this.egress.countLost(this.expired);
-    for (const publication of this.end()) this.egress.onLost(publication, this.source, this.target);
+    for (const { publication, source } of this.end()) this.egress.onLost(publication, source, this.target);
   }
 
-  /** Acknowledges the messages without a reply, because the time-out has passed. */
+  /** Acknowledges the messages that need no reply, because the time-out has passed. */
   expire(): void {
-    // The call keeps all its messages or none, because the reply names them by their places in the frame.
-    if (this.publications.some(publication => dependsOnReply(publication, this.source)))
-      return this.egress.awaitResponse(this);
-    for (const publication of this.end()) {
+    if (this.isDone) return;
+    const { due = [], kept = [] } = Object.groupBy(this.waiting, ({ publication, source }) =>
+      dependsOnReply(publication, source) ? 'kept' : 'due',
+    );
+    this.waiting = kept;
+    this.isDone = kept.length === 0;
+    if (!this.isDone) this.egress.awaitResponse(this);
+    for (const { publication, source } of due) {
       publication.misses++;
       this.expired += publication.count;
-      this.source.settle(publication);
+      source.settle(publication);
     }
   }
 
   /** Ends the call and returns the messages that were waiting for it. */
-  private end(): Publication[] {
-    const { publications } = this;
+  private end(): Carried[] {
+    const { waiting } = this;
     this.isDone = true;
-    this.publications = [];
-    return publications;
+    this.waiting = [];
+    return waiting;
   }
 }

@@ -195,7 +195,10 @@ export class SharedRouter {
       return this.refused(publication, offer.without(peer), publisher);
     }
     const needsResponse = publication.qos > 0;
-    if (needsResponse) publication.waits++;
+    if (needsResponse) {
+      publication.waits++;
+      publication.offers++;
+    }
     const names = requestsName(publication, offer.group);
     if (!names && egress.appendToFrame(publication, publisher, peer, offer, needsResponse)) return;
     const call = needsResponse ? new HostOffer(this, publication, offer, publisher, peer) : null;
@@ -455,18 +458,13 @@ function inboxOf(
   };
 }
 
-function countOf(publications: readonly Publication[]): number {
-  return publications.reduce((sum, { count }) => sum + count, 0);
-}
-
 /** Returns the same status for each message. */
-function allOf(publications: readonly Publication[], status: Status): Status[] {
-  return new Array<Status>(countOf(publications)).fill(status);
+function allOf({ count }: Publication, status: Status): Status[] {
+  return new Array<Status>(count).fill(status);
 }
 
-/** Returns a lasting copy of each message of a slice. A message that has not been part of a batch lasts anyway. */
+/** Returns a lasting copy of each message. */
 function copiesOf(publication: Publication): Publication[] {
-  if (publication.count === 1 && publication.wholeBatch === null) return [publication];
   return Array.from({ length: publication.count }, (_, at) => partOf(publication, at).copyForLater());
 }
 
@@ -500,47 +498,62 @@ class OfferCall implements Call {
       publication,
       this.offer.without(this.peer),
       this.publisher,
-      allOf([publication], STATUS.GONE),
+      allOf(publication, STATUS.GONE),
     );
   }
 }
 
-/** Messages of one source that are offered to another node in one frame. */
+/** A message or a batch in a `HostOffer`. */
+class Offered {
+  readonly publication: Publication;
+  readonly source: Source;
+  readonly offer: Offer;
+
+  constructor(publication: Publication, source: Source, offer: Offer) {
+    this.publication = publication;
+    this.source = source;
+    this.offer = offer;
+  }
+}
+
+/** The messages that are offered to another node in one frame. They have one group, and either all or none are moves. */
 class HostOffer implements FrameCall {
   dueMs = 0;
   isDone = false;
   private isExpired = false;
   private readonly shared: SharedRouter;
-  private publications: Publication[];
-  private readonly offer: Offer;
-  readonly source: Source;
+  private offered: Offered[] = [];
+  private count = 0;
+  private readonly group: TopicGroup;
+  private readonly isMove: boolean;
   private readonly peer: number;
   private rounds = 0;
 
   constructor(shared: SharedRouter, publication: Publication, offer: Offer, source: Source, peer: number) {
     this.shared = shared;
-    this.publications = [publication];
-    this.offer = offer;
-    this.source = source;
+    this.group = offer.group;
+    this.isMove = source.isMove;
     this.peer = peer;
+    this.add(publication, source, offer);
   }
 
-  add(publication: Publication): void {
-    this.publications.push(publication);
+  add(publication: Publication, source: Source, offer: Offer): void {
+    this.offered.push(new Offered(publication, source, offer));
+    this.count += publication.count;
   }
 
   onReply(status: Status, body: ByteReader): void {
-    const { shared, offer, source, publications } = this;
-    if (status !== STATUS.NAMED) return this.end(readStatuses(body, countOf(publications), status));
-    const named = publications.splice(0);
+    if (status !== STATUS.NAMED) return this.end(readStatuses(body, this.count, status));
+    const named = this.offered.splice(0);
     this.end([]);
-    for (const publication of named) shared.named(publication, offer.group, source, body);
+    for (const { publication, source } of named) this.shared.named(publication, this.group, source, body);
   }
 
   /** Ends the offer because the other node, or its thread, has died. */
   onLost(): void {
-    const statuses = this.publications.flatMap(one => allOf([one], this.presumedStatus(one)));
-    for (const one of this.publications) if (this.presumedStatus(one) === STATUS.OK) one.misses++;
+    const publications = this.offered.map(({ publication }) => publication);
+    const statuses = publications.flatMap(one => allOf(one, this.presumedStatus(one)));
+    for (const one of publications) if (this.presumedStatus(one) === STATUS.OK) one.misses++;
     this.shared.egress().countLost(statuses.filter(status => status === STATUS.OK).length);
     this.end(statuses);
   }
@@ -550,41 +563,45 @@ class HostOffer implements FrameCall {
    * unless the node was only asked to name a persistent member.
    */
   private presumedStatus({ qos }: Publication): Status {
-    return qos < 2 || this.offer.group.isStored ? STATUS.GONE : STATUS.OK;
+    return qos < 2 || this.group.isStored ? STATUS.GONE : STATUS.OK;
   }
 
-  private end(statuses: Status[]): void {
-    const { shared, source, isExpired } = this;
-    shared.overduePeers.delete(this.peer);
+  private end(statuses: readonly Status[]): void {
+    const { shared, isExpired, peer } = this;
+    shared.overduePeers.delete(peer);
     this.isDone = true;
-    const others = this.offer.without(this.peer);
-    for (const publication of this.publications.splice(0)) {
-      const own = statuses.splice(0, publication.count);
-      if (!isExpired) shared.onResponse(publication, others, source, own);
-      else if (own[0] !== STATUS.OK && own[0] !== STATUS.UNAVAILABLE) shared.offerAgain(publication, others);
+    let place = 0;
+    for (const { publication, source, offer } of this.offered.splice(0)) {
+      const own = statuses.slice(place, (place += publication.count));
+      if (!isExpired) shared.onResponse(publication, offer.without(peer), source, own);
+      else if (own[0] !== STATUS.OK && own[0] !== STATUS.UNAVAILABLE)
+        shared.offerAgain(publication, offer.without(peer));
     }
   }
 
   expire(): void {
     if (this.isDone) return;
     this.shared.overduePeers.add(this.peer);
-    if (this.source.isMove) return;
-    if (this.offer.group.isStored) return this.extendWait();
-    // The publisher is acknowledged now, on the strength of the link having taken the messages.
+    if (this.isMove) return;
+    if (this.group.isStored) return this.extendWait();
+    // The publishers are acknowledged now, on the strength of the link having taken the messages.
     this.isDone = this.isExpired = true;
-    const { publications } = this;
-    // The memory of a batch is reused once it is acknowledged.
-    this.publications = publications.flatMap(copiesOf);
-    for (const publication of publications) this.source.settle(publication);
+    const { offered } = this;
+    // The memory of a message is reused once it is acknowledged.
+    this.offered = offered.flatMap(({ publication, source, offer }) =>
+      copiesOf(publication).map(copy => new Offered(copy, source, offer)),
+    );
+    for (const { publication, source } of offered) source.settle(publication);
   }
 
   private extendWait(): void {
-    const { shared, offer, source } = this;
+    const { shared } = this;
     if (++this.rounds < STORED_ROUNDS) return shared.egress().awaitResponse(this);
     this.isDone = true;
-    const others = (offer.isLast ? offer : offer.group.offer(TAKE.ANY)).without(this.peer);
-    for (const publication of this.publications.splice(0))
-      shared.onResponse(publication, others, source, allOf([publication], STATUS.GONE));
+    for (const { publication, source, offer } of this.offered.splice(0)) {
+      const others = (offer.isLast ? offer : offer.group.offer(TAKE.ANY)).without(this.peer);
+      shared.onResponse(publication, others, source, allOf(publication, STATUS.GONE));
+    }
   }
 }
 

@@ -24,6 +24,8 @@ import { copyOfName, type Topic } from './topic.js';
 
 /** The largest batch. It must fit into one SHARD_PACKETS. A ring or a link may be filled this far beyond its limit. */
 export const BATCH_BYTES_MAX = 16 * 1024; // @tiny 128 1024
+/** After a topic with other receivers has followed a batch's first one, so many packets of its source compare no topics. */
+export const UNMIXED_PACKETS = 16; // @tiny 0 1
 const PLAIN_PUBLISH = 0x30;
 
 /** Decides which packets may join a batch, apart from those that have its first topic and no properties. */

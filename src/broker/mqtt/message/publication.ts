@@ -77,6 +77,8 @@ export class Publication extends MessageContent {
   waits = 0;
   /** The number of inserts into stores that have been sent for the message. */
   inserts = 0;
+  /** The number of offers to other nodes. A refusal makes the message leave its lent memory. */
+  offers = 0;
   withheld: Withheld | null = null;
   /** The insert that is sent once the message's other replies have arrived and no earlier insert is deferred. */
   deferredInsert: DeferredInsert | null = null;
@@ -146,10 +148,11 @@ export class Publication extends MessageContent {
 
   /**
    * Protects the message's bytes beyond this turn. A loan suffices for a dispatched batch, and for a message that no shared
-   * group can take later, such as one that awaits only its inserts. Nothing then refers to the bytes after it is finished.
+   * group can take later, such as one that awaits only inserts and offers. Nothing then refers to the bytes after it is finished.
    */
   holdIn(memory: ReceiveMemory): void {
-    const hasReceivers = this.count > 1 || this.waits === this.inserts || this.topic?.mayHaveGroups === false;
+    const hasReceivers =
+      this.count > 1 || this.waits === this.inserts + this.offers || this.topic?.mayHaveGroups === false;
     if (this.waits > 0 && hasReceivers) this.loan = memory.lend(this.buffer);
     else memory.keep();
   }
@@ -220,9 +223,9 @@ export class Publication extends MessageContent {
     for (const slice of this.slices ?? []) slice.leaveSharedBuffer(copy);
   }
 
-  /** Call it before a delivery in a later turn. The loan of a batch would not cover a socket's unfinished write. */
+  /** Call it before a delivery in a later turn. A loan would not cover a socket's unfinished write. */
   leaveLentMemory(): void {
-    if (this.count > 1 || this.wholeBatch !== null) this.leaveSharedBuffer(duplicate);
+    if (this.count > 1 || this.wholeBatch !== null || this.loan !== null) this.leaveSharedBuffer(duplicate);
   }
 
   /** Clears the derived fields before the object is refilled with another message of the same kind. */
@@ -234,7 +237,7 @@ export class Publication extends MessageContent {
     this.group = this.origin = null;
     this.isRemote = false;
     this.markAttachment = 0;
-    this.waits = this.inserts = 0;
+    this.waits = this.inserts = this.offers = 0;
     this.deferredInsert = null;
     this.receivers = this.misses = 0;
     this.failure = this.partFailures = this.partMisses = this.slices = this.withheld = null;

@@ -4,7 +4,7 @@ import { FrameStatuses, HostPublish } from '../../../common/contract/remote.js';
 import type { ReceiveMemory } from '../../transport/receive-memory.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
 import { FrameReply } from '../dispatch/frame-reply.js';
-import { type BatchRule, extendBatch } from '../message/batch.js';
+import { type BatchRule, extendBatch, UNMIXED_PACKETS } from '../message/batch.js';
 import { GroupRequest } from '../message/group-request.js';
 import { Publication } from '../message/publication.js';
 import type { Tenant } from '../message/tenant.js';
@@ -48,8 +48,8 @@ class IncomingLink {
 }
 
 /**
- * Orders the messages of the publishers on one link whose source keys hash to the same queue. A topic that must be
- * matched first therefore delays only a part of the link's traffic.
+ * Orders the messages on one link whose keys hash to the same queue (egress.ts). A topic that must be matched first
+ * therefore delays only its tenant or its group, and those that share their queue.
  */
 class SourceQueue extends Publisher {
   private readonly ingress: Ingress;
@@ -186,7 +186,7 @@ export class Ingress implements BatchRule {
     return true;
   }
 
-  /** Submits the packets of one publisher, which may be passed on in their received bytes. */
+  /** Submits the packets of a frame, which may be passed on in their received bytes. */
   private takePackets(sourceQueue: SourceQueue, tenant: Tenant, bytes: Buffer, end: number): boolean {
     const { view, reply, group, router } = this;
     const { isBatch, originStart, packetStart } = view;
@@ -195,6 +195,7 @@ export class Ingress implements BatchRule {
       isBatch && originStart < packetStart ? Buffer.from(bytes.subarray(originStart, packetStart)) : null;
     const shift = this.copy(bytes, packetStart, end) - packetStart;
     let topic: Topic | null = null;
+    let unmixedPackets = 0;
     for (let start = packetStart; start < end;) {
       let next = view.readPacket(bytes, start, end);
       if (next < 0) return false;
@@ -209,9 +210,11 @@ export class Ingress implements BatchRule {
       publication.passIsV5 = view.isV5;
       publication.passIdAt = view.qos === 0 ? 0 : view.topicEnd + shift;
       if (next < end && view.qos < 2 && (isBatch || group === null) && sourceQueue.dispatchesAtOnce(topic)) {
+        const mayMix = isBatch && unmixedPackets-- <= 0;
         router.sameReceivers.begin(topic, false);
-        extendBatch(publication, end + shift, PENDING_MAX, isBatch ? this : null);
+        extendBatch(publication, end + shift, PENDING_MAX, mayMix ? this : null);
         router.sameReceivers.end();
+        if (mayMix && publication.count === 1 && group === null) unmixedPackets = UNMIXED_PACKETS;
         next = publication.passEnd - shift;
       }
       this.submit(sourceQueue, publication, next === end);

@@ -4,14 +4,12 @@ import { WANTS } from '../../../common/contract/interest.js';
 import { TOPIC_ERROR, topicNameError } from '../../../common/topic/topic.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import { PublishAcl } from '../auth/publish-acl.js';
+import { UNMIXED_PACKETS } from '../message/batch.js';
 import type { Publication } from '../message/publication.js';
 import type { RewritingRule } from '../message/rewritten-batch.js';
 import { mayBeSpecial, type Topic } from '../message/topic.js';
 import { takeBatch } from '../publish/received-publish.js';
 import type { Session } from './session.js';
-
-/** After a topic with other receivers has followed a batch's first one, so many of a client's packets compare no topics. */
-const UNMIXED_PACKETS = 16; // @tiny 0 1
 
 /** Decides which of a client's packets join a batch (message/batch.ts). One object serves one batch after the other. */
 class ClientBatchRule implements RewritingRule {

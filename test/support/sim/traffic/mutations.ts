@@ -25,9 +25,9 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/broker/mqtt/dispatch/egress',
-        'this.expired += publication.count; this.source.settle(publication);',
-        `if (publication.retain) this.source.settle(publication);
-         else this.egress.onLost(publication, this.source, this.target);`,
+        'this.expired += publication.count; source.settle(publication);',
+        `if (publication.retain) source.settle(publication);
+         else this.egress.onLost(publication, source, this.target);`,
       ),
     ],
   },
@@ -50,8 +50,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         STATUSES,
-        'session.ended || !this.mayBe',
-        'session.ended || session.storedQueue !== null || !this.mayBe',
+        'session.ended || !this.mayBeStatus',
+        'session.ended || session.storedQueue !== null || !this.mayBeStatus',
       ),
     ],
   },
@@ -62,8 +62,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         STATUSES,
-        'session.ended || !this.mayBe',
-        'session.ended || session.storedQueue === null || !this.mayBe',
+        'session.ended || !this.mayBeStatus',
+        'session.ended || session.storedQueue === null || !this.mayBeStatus',
       ),
     ],
   },

@@ -163,7 +163,7 @@ describe('a message for another node', () => {
     }
   });
 
-  it('travels with those that its publisher sent to the same topic right before it, and with no others', () => {
+  it('travels with those of the same MQTT version right before it, whatever their publishers and topics are', () => {
     const { a, b, there, publisher, carry } = open(QOS_0, ['t', 'u']);
     const subscriber = b.connect();
     subscriber.subscribe('+', { qos: 2 });
@@ -175,8 +175,9 @@ describe('a message for another node', () => {
       [publisher, 't', 8] as const,
     ];
     for (const [client, topic, n] of sent) client.sendPublish(topic, `${n}`, { qos: n % 2 });
+    a.connect().sendPublish('u', '9');
     a.pump();
-    expect(there.frames).toHaveLength(4);
+    expect(there.frames).toHaveLength(3);
     carry();
     const got = subscriber.messages().map(({ topic, payload, qos }) => ({ topic, n: Number(payload), qos }));
     for (const sender of [publisher, old]) {
@@ -228,6 +229,87 @@ describe('a message for another node', () => {
     carry();
     expect(lost.every(id => hasAck(publisher, id))).toBe(true);
     expect(subscriber.messages().map(({ payload }) => `${payload}`)).toEqual(['0', '2']);
+  });
+
+  describe('in a frame with those of other publishers', () => {
+    const codesOf = (clients: TestClient[]) =>
+      clients.map(({ socket }) => socket.packets.splice(0).map(({ reasonCode }) => reasonCode));
+
+    function sendEach(topics: string[], options = {}) {
+      const pair = open(QUEUED, [...new Set(topics)], options);
+      const clients = topics.map(() => pair.a.connect());
+      const send = () => {
+        for (const [at, client] of clients.entries()) client.sendPublish(topics[at]!, `${at}`, { qos: 1 });
+        pair.a.pump();
+        expect(pair.there.frames).toHaveLength(1);
+      };
+      return { ...pair, clients, send };
+    }
+
+    it('gets its own reason code', () => {
+      const { b, clients, send, carry } = sendEach(['t', 'u', 't', 'v', 't', 'v'], {
+        b: { limits: { queueMessagesMax: 1 } },
+      });
+      b.connect({ properties: { receiveMaximum: 1 } }).subscribe('t', { qos: 1 });
+      b.connect().subscribe('v', { qos: 1 });
+      send();
+      carry();
+      expect(codesOf(clients)).toEqual([[0], [0x10], [0], [0], [0x97], [0]]);
+    });
+
+    it('does not wait beyond 750 ms because another one must', () => {
+      const { a, b, clients, send, carry } = sendEach(['t', 'u', 't', 'v']);
+      a.connect().subscribe('t');
+      b.connect().subscribe('v', { qos: 1 });
+      send();
+      a.advance(900);
+      expect(codesOf(clients)).toEqual([[0], [], [0], []]);
+      carry();
+      expect(codesOf(clients)).toEqual([[], [0x10], [], [0]]);
+    });
+
+    it('is sent again when the link is lost', () => {
+      const { a, b, there, clients, send, carry } = sendEach(['t', 'u', 't']);
+      const subscriber = b.connect();
+      subscriber.subscribe('+', { qos: 1 });
+      send();
+      there.frames.length = 0;
+      a.shards[0]!.linkReset(B);
+      a.pump();
+      carry();
+      expect([subscriber.payloads(), codesOf(clients)]).toEqual([
+        ['0', '1', '2'],
+        [[0], [0], [0]],
+      ]);
+    });
+  });
+
+  it('keeps its place among those that need frames of their own, and a new topic delays no other tenant', () => {
+    const authenticate = ({ userName = TENANT }) => ({ kind: 'accept', tenant: userName, user: '' }) as const;
+    const options = { authenticator: { authenticate } };
+    const { a, b, there, publisher, carry } = open(QOS_0, ['t', 'new'], { a: options, b: options });
+    const [own, foreign] = [b.connect(), b.connect({ username: 'other' })];
+    for (const subscriber of [own, foreign]) subscriber.subscribe('t');
+    own.subscribe('new');
+    const stranger = a.connect({ username: 'other' });
+    for (const client of [publisher, stranger]) client.publish('t', 'known');
+    carry();
+    for (const subscriber of [own, foreign]) subscriber.payloads();
+    const { cache } = b.shards[0]!.router;
+    const isRouted = cache.isRouted.bind(cache);
+    const stall = vi
+      .spyOn(cache, 'isRouted')
+      .mockImplementation(topic => topic.name !== 'new' && isRouted(topic));
+    publisher.sendPublish('new', '1');
+    publisher.sendPublish('t', '2', { properties: { messageExpiryInterval: 60 } });
+    publisher.sendPublish('t', '3');
+    stranger.publish('t', '4');
+    for (const { bytes } of there.frames.splice(0)) b.shards[0]!.onFrame(A_AT_B, bytes, 0, bytes.length);
+    stall.mockRestore();
+    b.turn(1);
+    expect([own.payloads(), foreign.payloads()]).toEqual([[], ['4']]);
+    b.pump();
+    expect(own.payloads()).toEqual(['1', '2', '3']);
   });
 
   it('is settled when that node leaves the view, sent or not', () => {

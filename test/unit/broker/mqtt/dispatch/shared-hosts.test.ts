@@ -159,6 +159,27 @@ describe('a shared group with members on another node', () => {
     expect(here.receive()).toHaveLength(20);
   });
 
+  it.each([0, 900])('gives the refused messages of a shared frame to others intact, after %i ms', waitMs => {
+    const { a, b, there, announce, carry } = open(100);
+    const [full, roomy] = [b.connect({ properties: { receiveMaximum: 2 } }), a.connect()];
+    for (const member of [full, roomy]) member.subscribe('$share/g/t', { qos: 1 });
+    const devices = Array.from({ length: 6 }, () => a.connect());
+    announce();
+    carry();
+    for (const member of [full, roomy]) member.receive();
+    for (const [at, device] of devices.entries()) device.sendPublish('t', `report ${at}`, { qos: 1 });
+    a.pump();
+    expect(there.frames).toHaveLength(1);
+    if (waitMs > 0) a.advance(waitMs);
+    // This input takes the memory of the acknowledged messages.
+    for (const device of devices) device.publish('elsewhere', 'x'.repeat(100));
+    carry();
+    const received = [full.receive(), roomy.receive()];
+    expect(received[0]).toHaveLength(2);
+    expect(received.flat().sort()).toEqual(devices.map((_, at) => `report ${at}`));
+    expect(devices.map(acks)).toEqual([1, 1, 1, 1, 1, 1]);
+  });
+
   it('gives to persistent members that are away only when nobody is live anywhere', () => {
     const { a, b, publisher, announce, carry } = open(1);
     const sleeper = a.connect({ clientId: 'sleeper', expiry: 100 });

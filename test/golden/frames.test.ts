@@ -508,6 +508,28 @@ golden.lines('batch for another node', () => {
   return [`frame: ${textOf(writer.view())}`];
 });
 
+golden.lines('retained message for another node that is no status', () => {
+  const extents = {
+    propertiesStart: 0,
+    propertiesEnd: 0,
+    payloadStart: 0,
+    payloadEnd: 1,
+    passStart: 0,
+    passEnd: 0,
+  };
+  const parts = {
+    topicBytes: utf8('a'),
+    buffer: utf8('x'),
+    properties: utf8(''),
+    origin: null,
+    passIsV5: false,
+  };
+  const retained = { ...message('', ''), ...extents, ...parts, retain: true };
+  const writer = new ByteWriter().u8(OP.HOST_PUBLISH).u32(0);
+  writeHostPublish(writer, PUBLISHED.tenant, 3, NOW_MS + 5, retained, null, 0, true, false, false);
+  return [`frame: ${textOf(writer.view())}`];
+});
+
 golden.format(
   'statuses of the packets of a frame',
   fields(

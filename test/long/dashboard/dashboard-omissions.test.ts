@@ -197,6 +197,23 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the dashboard on %i node
     await button('Cancel').click();
   });
 
+  it('shows the backlog of a shared group, and offers to end it only when no member is connected', async () => {
+    const member = await connect(brokers.at(-1)!, { version: 5, clientId: 'backend', expiry: 600 });
+    await member.subscribe('$share/ingest/<b>/#', { qos: 1 });
+    await (await connect(brokers[0])).publish('<b>/1', 'waits', { qos: 1 });
+    await visit('lag');
+    await page.getByRole('link', { name: '$share/ingest/<b>/#' }).click();
+    await page.getByRole('row', { name: /backend connected 1 / }).waitFor();
+    expect(await button('End the group').count()).toBe(0);
+    await member.disconnect();
+    await button('End the group').click();
+    await sees('Deletes 1 message of the group');
+    await picture('lag');
+    await page.getByRole('dialog').getByRole('button', { name: 'End the group' }).click();
+    await sees('The group has ended.');
+    expect(await api.status('GET /api/v1/clients/backend')).toBe(404);
+  });
+
   it.runIf(nodeCount > 1)('lists a killed node as lost, also on a node that has started since', async () => {
     const lost = page.getByRole('region', { name: 'c', exact: true }).getByText('lost', { exact: true });
     await visit('cluster');

@@ -32,6 +32,8 @@ function findingOf({ tenant, name, messages, oldestAgeMs, connectedMembers }: La
   const isDefault = tenant === DEFAULT_TENANT;
   const target = shellWord(shown) + (isDefault ? '' : ` --tenant ${shellWord(tenant)}`);
   const state = `The shared group ${shown}${isDefault ? '' : ` of the tenant ${tenant}`} is ${duration(oldestAgeMs!)} behind with ${counted(messages, 'message')}`;
+  // A new member of an ordered group takes no part of the backlog.
+  const cure = name.startsWith('$oshare/') ? 'Speed up its members' : 'Add members, or speed them up';
   return connectedMembers === 0
     ? note(
         clean(`${state}, and no member is connected.`),
@@ -41,6 +43,6 @@ function findingOf({ tenant, name, messages, oldestAgeMs, connectedMembers }: La
       )
     : note(
         clean(`${state}, and is not catching up.`),
-        clean(`Add members, or speed them up. "shoalmq lag show ${target}" lists the part of each.`),
+        clean(`${cure}. "shoalmq lag show ${target}" lists the part of each.`),
       );
 }

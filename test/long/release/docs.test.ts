@@ -185,6 +185,23 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     expect(output).toMatch(/^crew +default +jobs\/# +\S+ +running +0 +1 .*^photo-17$/ms);
   });
 
+  it("pools: each kind of backend stores a device's reports in their order", SMOKE, async () => {
+    writeFileSync(join(directory, 'backend.mjs'), blocks('docs/pools.md', 'js')[0]!);
+    const output = await paste(`ln -s ${resolve('node_modules')} .
+      npm start >broker.log 2>&1 &
+      up
+      { ${blocks('docs/pools.md')[0]} } >pool.log
+      until [ $(grep -c subscribed pool.log) = 3 ] && npx shoalmq queues | grep -q running; do sleep 0.1; done
+      seq 3 | mosquitto_pub -q 1 -t fleet/7 -l
+      until [ $(grep -c stores pool.log) = 9 ]; do sleep 0.1; done
+      cat pool.log; npx shoalmq lag`);
+    for (const group of ['$share/ingest', '$oshare/fixed', '$share/loose'])
+      expect(output.split('\n').filter(line => line.startsWith(group))).toEqual(
+        [1, 2, 3].map(report => `${group}/fleet/# stores fleet/7 ${report}`),
+      );
+    expect(output).toMatch(/^queue +ingest /m);
+  });
+
   it('sparkplug: the data of an edge node gets its names, and its birth is retained', async () => {
     const [start, trace, rebirth, certificates] = blocks('docs/sparkplug.md');
     writeFileSync(join(directory, 'edge.mjs'), blocks('docs/sparkplug.md', 'js')[0]!);

@@ -11,7 +11,7 @@ const filter = fc
   .tuple(levels('+'), fc.boolean())
   .map(([all, isOpen]) => [...all, ...(isOpen ? ['#'] : [])].join('/') || '+');
 
-it('finds exactly the subscriptions that match a topic, while they come and go', () => {
+it('finds exactly the subscriptions that match a topic, while they come and go', async () => {
   const step = fc.record({ filter, isAdded: fc.nat(3).map(Boolean), isShared: fc.boolean(), topic });
   const property = fc.property(fc.array(step, { minLength: 30, maxLength: 60 }), steps => {
     const set = new SubscriptionSet();
@@ -24,5 +24,5 @@ it('finds exactly the subscriptions that match a topic, while they come and go',
       expect(textsOf(set.matching(topic))).toEqual(textsOf(expected));
     }
   });
-  fc.assert(property, { numRuns: cases(50) });
+  await fc.assert(property, { numRuns: cases(50) });
 });

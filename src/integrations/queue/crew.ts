@@ -2,6 +2,7 @@
 
 import { backoffMs } from '../../common/base/backoff.js';
 import type { Key } from './key-order.js';
+import { SerialMap } from './serial-map.js';
 import type { Cursor } from './waiting-list.js';
 
 /** A member or a crew is failing after this many failures without an acknowledgement. */
@@ -61,7 +62,7 @@ export class CrewMember<Entry, Attempt, Address> {
   /** The most jobs that the member may hold if the queue has no `inflightMax`. */
   batchJobs = BATCH_JOBS_MIN;
   heardMs = 0;
-  readonly attempts = new Map<number, Attempt>();
+  readonly attempts = new SerialMap<Attempt>();
   /** The index of the job of each attempt that has timed out, by token. The client's packet ids bound their number. */
   readonly overdue = new Map<number, number>();
   isStalled = false;

@@ -7,6 +7,7 @@
  * | queue.ts | `JobQueue`: members, attempts, time-outs and age |
  * | crew.ts | what the members' answers show: which jobs they may have begun, and whether they are failing |
  * | waiting-list.ts | the jobs that wait, with a place for each member |
+ * | serial-map.ts | the table of jobs or attempts by their numbers |
  * | key-order.ts | the keys of an ordered queue, and the members that hold them |
  * | key-backlogs.ts | which jobs of an ordered queue are in memory |
  * | takeover.ts | the wait of an ordered queue for the jobs that an earlier runner has sent |
@@ -54,6 +55,7 @@ import {
 import { matchesBytes } from '../../common/topic/topic.js';
 import { Crew, CrewMember, growingPauseMs, PAUSE_MS_MAX } from './crew.js';
 import { type Key, KeyOrder } from './key-order.js';
+import { SerialMap } from './serial-map.js';
 import { Takeover } from './takeover.js';
 import { WaitingList } from './waiting-list.js';
 
@@ -154,11 +156,11 @@ export class JobQueue<J extends Job, Address> {
   private readonly options: JobQueueOptions<J, Address>;
   private readonly clock: ClusterClock;
   /** All unfinished jobs, by index. Each is in one of the three waiting lists, has an attempt, or waits in `order`. */
-  private readonly entries = new Map<number, Entry<J, Address>>();
+  private readonly entries = new SerialMap<Entry<J, Address>>();
   private readonly fresh = new WaitingList<Entry<J, Address>>();
   private readonly suspects = new WaitingList<Entry<J, Address>>();
   private readonly returned = new WaitingList<Entry<J, Address>>();
-  private readonly attempts = new Set<Attempt<J, Address>>();
+  private readonly attempts = new SerialMap<Attempt<J, Address>>();
   private readonly members = new Map<number, Member<J, Address>>();
   /** The members that may have capacity, with the one that has waited longest first. */
   private readonly idle = new Set<Member<J, Address>>();
@@ -195,7 +197,7 @@ export class JobQueue<J extends Job, Address> {
   }
 
   /** The number of jobs that wait for their first attempt. In an ordered queue, it includes the few that have had one. */
-  get freshCount(): number {
+  private get freshCount(): number {
     return this.order === undefined ? this.fresh.size : this.entries.size - this.attempts.size;
   }
 
@@ -228,7 +230,7 @@ export class JobQueue<J extends Job, Address> {
   }
 
   get oldest(): OldestJob | undefined {
-    const [entry] = this.entries.values();
+    const entry = this.entries.from(0);
     if (entry === undefined) return undefined;
     const { topic, publishedAtMs } = entry.job;
     const isWaiting = entry.attempt === undefined && !entry.isRetry && this.members.size > 0;
@@ -252,7 +254,7 @@ export class JobQueue<J extends Job, Address> {
       key: undefined,
       isAcknowledged: false,
     };
-    this.entries.set(index, entry);
+    this.entries.add(index, entry);
     if (this.order === undefined) this.fresh.push(entry);
     else this.order.add(entry, job.key);
     if (job.isRedelivery) this.takeover?.onRedelivery(this.clock.monotonicMs());
@@ -268,12 +270,13 @@ export class JobQueue<J extends Job, Address> {
 
   /** Forgets all jobs, because the session will deliver them again. The members stay. */
   clear(): void {
-    for (const attempt of this.attempts) this.close(attempt);
+    for (const attempt of this.attempts.values()) this.close(attempt);
     for (const jobs of [this.entries, this.fresh, this.suspects, this.returned]) jobs.clear();
     this.order?.clear();
     this.takeover?.onSessionLost();
   }
 
+  /** `handOut` must follow, and serves a whole batch of reports. */
   onReport(address: Address, id: number, report: MemberReport): void {
     if (report.kind === QUEUE_FRAME.STATUS) return this.onStatus(address, id, report);
     const member = this.members.get(id);
@@ -282,7 +285,6 @@ export class JobQueue<J extends Job, Address> {
     else if (report.kind === QUEUE_FRAME.LEFT)
       this.remove(member, this.order && member.isStalled ? this.timedOut : DISCONNECTED);
     else this.onOutcome(member, report.token, report.outcome, report.reasonCode);
-    this.handOut();
   }
 
   private onStatus(address: Address, id: number, status: MemberStatus): void {
@@ -309,7 +311,7 @@ export class JobQueue<J extends Job, Address> {
   tick(): void {
     const nowMs = this.clock.monotonicMs();
     const inflight = this.attempts.size;
-    for (const attempt of this.attempts) {
+    for (const attempt of this.attempts.values()) {
       const { token, member } = attempt;
       if (token > (this.responded.get(member) ?? token)) attempt.dueMs = this.dueMsFrom(nowMs);
       else if (attempt.dueMs <= nowMs) this.timeOut(attempt);
@@ -347,7 +349,9 @@ export class JobQueue<J extends Job, Address> {
   private mayBeOutage(): boolean {
     const { crew, attempts } = this;
     return (
-      crew.isInDoubt && !crew.isFailing && [...attempts].some(({ entry }) => !this.hasFailedSincePass(entry))
+      crew.isInDoubt &&
+      !crew.isFailing &&
+      attempts.values().some(({ entry }) => !this.hasFailedSincePass(entry))
     );
   }
 
@@ -480,7 +484,7 @@ export class JobQueue<J extends Job, Address> {
     entry.attempt = undefined;
     if (entry.isSuspect) member.hasSuspect = false;
     member.attempts.delete(token);
-    this.attempts.delete(attempt);
+    this.attempts.delete(token);
     this.idle.add(member);
     this.order?.toFill.add(member);
   }
@@ -512,19 +516,18 @@ export class JobQueue<J extends Job, Address> {
     this.entries.delete(entry.index);
     if (fate !== 'expired') this.options.counts[fate]++;
     this.options.finish(entry.job, fate, reason);
-    // V8 keeps the former tables of the maps until a major collection, and they must not keep the message alive.
-    entry.job = undefined as never;
     return this.order?.onFinished(entry, attempt !== undefined, fate === 'deadLettered');
   }
 
   // -- The beginning of an attempt -------------------------------------------------------------------------------
 
   /** Gives the idle members one job each in turn. One that gets a job moves to the end, where the loop meets it again. */
-  private handOut(): void {
+  handOut(): void {
     if (this.takeover?.isWaiting) return;
     for (const member of this.idle) {
       if (this.fresh.size + this.suspects.size + this.returned.size === 0) break;
-      this.handOne(member);
+      if (this.idle.size === 1) this.fill(member);
+      else this.handOne(member);
     }
     if (!this.order?.toFill.size) return;
     for (const member of this.order.toFill) this.fill(member);
@@ -556,10 +559,9 @@ export class JobQueue<J extends Job, Address> {
     const attempt = { token: ++this.lastToken, entry, member, isFree, dueMs };
     entry.attempt = attempt;
     member.hasSuspect ||= entry.isSuspect;
-    member.attempts.set(attempt.token, attempt);
-    this.attempts.add(attempt);
-    this.idle.delete(member);
-    this.idle.add(member);
+    member.attempts.add(attempt.token, attempt);
+    this.attempts.add(attempt.token, attempt);
+    if (this.idle.size > 1 && this.idle.delete(member)) this.idle.add(member);
     const follows = this.order?.onSent(entry, member, attempt.token) ?? 0;
     this.options.send(member.address, member.id, attempt.token, entry.job, follows);
     return true;

@@ -1,3 +1,5 @@
+import { SerialMap } from './serial-map.js';
+
 /** A reader's place in a `WaitingList`. The reader has taken or refused every item up to this ticket. */
 export interface Cursor {
   ticket: number;
@@ -8,9 +10,7 @@ export interface Cursor {
  * once, so that thousands of items which suit nobody do not slow down the others.
  */
 export class WaitingList<Item extends { ticket: number }> {
-  private readonly items = new Map<number, Item>();
-  /** No item has a ticket up to this one. */
-  private emptyTo = 0;
+  private readonly items = new SerialMap<Item>();
   private lastTicket = 0;
 
   get size(): number {
@@ -19,7 +19,7 @@ export class WaitingList<Item extends { ticket: number }> {
 
   push(item: Item): void {
     item.ticket = ++this.lastTicket;
-    this.items.set(item.ticket, item);
+    this.items.add(item.ticket, item);
   }
 
   /** Does nothing if the item is not in this list. */
@@ -28,10 +28,9 @@ export class WaitingList<Item extends { ticket: number }> {
   }
 
   take(cursor: Cursor, suits: (item: Item) => boolean): Item | undefined {
-    while (this.emptyTo < this.lastTicket && !this.items.has(this.emptyTo + 1)) this.emptyTo++;
-    for (cursor.ticket = Math.max(cursor.ticket, this.emptyTo); cursor.ticket < this.lastTicket;) {
-      const item = this.items.get(++cursor.ticket);
-      if (item === undefined || !suits(item)) continue;
+    for (let item = this.items.from(cursor.ticket + 1); item; item = this.items.from(item.ticket + 1)) {
+      cursor.ticket = item.ticket;
+      if (!suits(item)) continue;
       this.items.delete(item.ticket);
       return item;
     }
@@ -40,7 +39,7 @@ export class WaitingList<Item extends { ticket: number }> {
 
   /** Takes the last item that suits. Its cost grows with the length of the list. */
   takeLast(suits: (item: Item) => boolean): Item | undefined {
-    const item = [...this.items.values()].findLast(suits);
+    const item = this.items.values().findLast(suits);
     if (item !== undefined) this.delete(item);
     return item;
   }
@@ -52,9 +51,8 @@ export class WaitingList<Item extends { ticket: number }> {
 
   /** Removes and returns all items. */
   clear(): Item[] {
-    const all = [...this.items.values()];
+    const all = this.items.values();
     this.items.clear();
-    this.emptyTo = this.lastTicket;
     return all;
   }
 }

@@ -23,7 +23,6 @@ export interface StoredJob extends Job {
 /** The part of a `JobQueue` that gets the jobs. */
 interface JobTaker {
   readonly memberCount: number;
-  readonly freshCount: number;
   readonly isStocked: boolean;
   add(job: StoredJob): void;
 }
@@ -50,7 +49,7 @@ const IDLE_BYTES_MAX = 256 * 1024;
 /** The memory for the sequence number of a deferred job, and for its id if it has one. */
 const SEQ_BYTES = 16;
 const ID_BYTES = 160;
-/** With a backlog, finished jobs are reported together for this long, because each report wakes the store. */
+/** Unless a job was alone, finished jobs are reported together for this long, because each report wakes the store. */
 const GATHER_MS = 2;
 
 /** Reads the jobs of a queue from its session, and removes them there in the order in which they are finished. */
@@ -171,7 +170,7 @@ export class JobStore implements JobMemory {
     const { storedQueue } = this.session;
     this.isTurnDue = false;
     for (const packetId of this.packetIds.splice(0)) storedQueue?.release(packetId);
-    if (this.finished.length >= this.options.taker.freshCount) this.reportFinished();
+    if (this.finished.length === 1 && this.jobs === 0) this.reportFinished();
     else if (this.finished.length > 0) this.gatherTimer ??= setTimeout(this.reportFinished, GATHER_MS);
     if (this.reading === undefined && this.backlogs?.needsRead) this.readDeferred(this.backlogs);
     this.session.resume();

@@ -40,6 +40,7 @@ export class QueueRunner {
   private deadLetters: DeadLetters;
   private readonly counts = noQueueCounts();
   private readonly log: LimitedLog;
+  private isHandOutDue = false;
   private state: QueueStatus['state'] = 'starting';
   private problem: string | undefined;
 
@@ -104,8 +105,16 @@ export class QueueRunner {
 
   onReport(address: Address, member: number, report: MemberReport): void {
     this.jobs.onReport(address, member, report);
-    if (report.kind !== QUEUE_FRAME.STATUS || this.jobs.memberCount === 1) this.store.resume();
+    if (this.isHandOutDue || (report.kind === QUEUE_FRAME.STATUS && this.jobs.memberCount > 1)) return;
+    this.isHandOutDue = true;
+    this.options.callLater(this.handOut);
   }
+
+  private readonly handOut = (): void => {
+    this.isHandOutDue = false;
+    this.jobs.handOut();
+    this.store.resume();
+  };
 
   /** Call it ten times a second. */
   tick(): void {

@@ -24,8 +24,8 @@ const TICKS_PER_REPORT = 10;
 /** The runners of a thread share this much memory for jobs, and each may use at least the minimum. */
 const HELD_BYTES = 64 * 2 ** 20;
 const HELD_BYTES_MIN = 2 ** 20;
-/** Outcomes lead to further jobs, and those to a read that brings more. */
-const LOCAL_ROUNDS = 3;
+/** The rounds are: outcomes, the choice of the next jobs, their sending with a read of further ones, and the sending of those. */
+const LOCAL_ROUNDS = 4;
 const DISMISS = { kind: QUEUE_FRAME.DISMISS };
 
 /** The runners and the members of queues on one mqtt thread. */
@@ -127,9 +127,8 @@ export class ThreadQueues {
     follows: number,
   ): void {
     const { peer, relayed } = address;
-    // The member gets a clone, so that its encoded packet does not stay in memory with the job.
     if (peer === this.self && relayed === 0)
-      return this.callLater(() => this.members.onJob(queue, member, token, job.cloneForRepublish(), follows));
+      return this.callLater(() => this.members.onJob(queue, member, token, job, follows));
     const body = { kind: QUEUE_FRAME.JOB, token, message: job.toMessage(new Message()), follows };
     this.send(peer, { relayed, queue, member, body });
   }

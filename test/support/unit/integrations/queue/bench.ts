@@ -98,10 +98,12 @@ export class Bench {
     this.members.delete(member);
     this.queue.onReport(null, member, { kind: QUEUE_FRAME.LEAVING, token: lastToken });
     this.queue.onReport(null, member, { kind: QUEUE_FRAME.LEFT });
+    this.queue.handOut();
   }
 
   answer({ member, token }: Sent, outcome: Outcome = OUTCOME.ACKNOWLEDGED, reasonCode = 0x83): void {
     this.queue.onReport(null, member, { kind: QUEUE_FRAME.OUTCOME, token, outcome, reasonCode });
+    this.queue.handOut();
   }
 
   wait(ms: number): void {

@@ -107,6 +107,7 @@ class Runner {
 
   step(): void {
     const { pool, queue, backlogs, memory } = this;
+    queue.handOut();
     this.withStore.run(pool.nowMs);
     if (pool.nowMs % TICK_MS === 0) queue.tick();
     if (!this.isReading && backlogs.needsRead) this.readDeferred();

@@ -79,7 +79,7 @@ export class RetainedPrefixes {
   }
 
   mayHaveStatus(tenant: string, topic: Uint8Array, start = 0, end = topic.length): boolean {
-    return !this.isComplete || this.seemsSet(mix(this.statusHash(tenant, topic, start, end)) & (BITS - 1));
+    return !this.isComplete || this.has(mix(this.statusHash(tenant, topic, start, end)) & (BITS - 1));
   }
 
   /** The hash ends with a wildcard, as that of no prefix does. */
@@ -93,15 +93,10 @@ export class RetainedPrefixes {
     return (Atomics.load(this.words, bit >> 5) & (1 << bit)) !== 0;
   }
 
-  /** Like `has`, but much faster. It sees the bits that another thread has set before it sent a frame, and may miss later ones. */
-  private seemsSet(bit: number): boolean {
-    return (this.words[bit >> 5]! & (1 << bit)) !== 0;
-  }
-
   private set(hash: number): void {
     const bit = mix(hash) & (BITS - 1);
     // Most prefixes are there already, and a write would take their cache line from the other cores.
-    if (!this.seemsSet(bit)) Atomics.or(this.words, bit >> 5, 1 << bit);
+    if (!this.has(bit)) Atomics.or(this.words, bit >> 5, 1 << bit);
   }
 }
 

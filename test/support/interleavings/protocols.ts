@@ -244,7 +244,7 @@ export const SUBJECTS: readonly Subject[] = [
       ),
       'the filter answers before the store has loaded': edit(
         PREFIXES,
-        'if (!this.isComplete) return true;',
+        'if (this.isInCluster || !this.isComplete) return true;',
         '',
       ),
     },

@@ -51,7 +51,13 @@ describe('loadConfig', () => {
     expect(config.listeners.tls).toMatchObject({ enabled: false, port: 8883 });
     expect(config.listeners.wss).toMatchObject({ enabled: false, port: 8443 });
     expect(config.auth.anonymous).toBeUndefined();
-    expect(config.metrics).toEqual({ enabled: true, host: '127.0.0.1', port: 9464, tenantsMax: 100 });
+    expect(config.metrics).toEqual({
+      enabled: true,
+      host: '127.0.0.1',
+      port: 9464,
+      tenantsMax: 100,
+      groupsMax: 200,
+    });
   });
 
   it('warns when a variable hides the data directory of the file', () => {

@@ -7,11 +7,11 @@ import { DEADLINE_MS } from '../../support/e2e/deadline.js';
  * Tests call the commands and the plugin interface through these modules, which come from today's build. All other source
  * is the release's own, so its API client and its response schemas meet today's server.
  */
-const UNDER_TEST = Object.entries({
-  '../src/cli/command-line.js': 'dist/src/program/cli/command-line.js',
-  '../src/cli/report.js': 'dist/src/program/cli/report.js',
-  '../src/plugin/plugin.js': 'dist/src/common/plugin/plugin.js',
-});
+const UNDER_TEST = [
+  'src/program/cli/command-line.js',
+  'src/program/cli/report.js',
+  'src/common/plugin/plugin.js',
+];
 
 const TODAYS_BUILD: Plugin = {
   name: 'todays-build',
@@ -20,8 +20,8 @@ const TODAYS_BUILD: Plugin = {
     // This test reads back what `check-config` prints, which has today's keys.
     if (importer?.endsWith('/cli/cli.test.ts') && id.endsWith('/config.js'))
       return realpathSync('dist/src/broker/config/config.js');
-    const path = UNDER_TEST.find(([earlier]) => id.endsWith(earlier))?.[1];
-    return path && realpathSync(path);
+    const path = UNDER_TEST.find(one => id.endsWith(`../${one}`));
+    return path && realpathSync(`dist/${path}`);
   },
 };
 
@@ -30,7 +30,7 @@ export default defineConfig({
   test: {
     root: process.cwd(),
     cache: false,
-    setupFiles: ['test/leaks.ts', 'test/setup.ts'],
+    setupFiles: ['test/support/leaks.ts', 'test/support/setup.ts'],
     server: { deps: { external: [/\/dist\//] } },
     env: { NODE_EXTRA_CA_CERTS: '' },
     // Today's tests install and run the same third-party program.

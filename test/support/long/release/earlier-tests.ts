@@ -2,11 +2,6 @@
 
 /** Files below `test`. */
 export const SUITES: readonly string[] = [
-  'cli/cli',
-  'cli/cluster',
-  'cli/import',
-  'cli/kv',
-  'cli/start',
   'e2e/api',
   'e2e/careful-commands',
   'e2e/definitions',
@@ -14,13 +9,18 @@ export const SUITES: readonly string[] = [
   'e2e/intercept',
   'e2e/requests',
   'e2e/stale-retained',
-  'embed/broker',
-  'embed/plugins',
-  'embed/web-sockets',
-  'long/api-port',
-  'long/clients',
-  'long/emqx-api',
-  'plugin/hooks',
+  'long/api/api-port',
+  'long/api/clients',
+  'long/api/emqx-api',
+  'unit/common/plugin/hooks',
+  'unit/program/cli/cli',
+  'unit/program/cli/cluster',
+  'unit/program/cli/import',
+  'unit/program/cli/kv',
+  'unit/program/cli/start',
+  'unit/program/embed/broker',
+  'unit/program/embed/plugins',
+  'unit/program/embed/web-sockets',
 ];
 
 /** An exception replaces one text in a test, so the rest of that test still runs. */
@@ -33,39 +33,9 @@ interface Exception {
 
 export const EXCEPTIONS: readonly Exception[] = [
   {
-    file: 'e2e/cluster-host.ts',
-    was: ', set, env, transports);',
-    is: ", seed ? set : { 'cluster.bootstrapExpect': 1, ...set }, env, transports);",
-    reason: 'An empty node founds a cluster alone only with this key.',
-  },
-  {
-    file: 'e2e/api-walk.ts',
+    file: 'support/e2e/api-walk.ts',
     was: "openapi.json')).body);",
     is: "openapi.json')).body).filter(one => ROUTES.map(nameOf).includes(nameOf(one)));",
     reason: 'This release adds routes.',
-  },
-  {
-    file: 'e2e/api-walk.ts',
-    was: "all.filter(one => one.route.role !== 'public')",
-    is: "all.filter(({ route }) => route.role !== 'public' && !/^GET .*unmatched$/.test(nameOf(route)))",
-    reason: 'A viewer, who may read the rules, may now also read whether unmatched topics are denied.',
-  },
-  {
-    file: 'e2e/careful-commands.test.ts',
-    was: "'queues delete crew', 'bridges",
-    is: "'queues delete crew --yes', 'bridges",
-    reason: 'The deletion of jobs needs consent.',
-  },
-  {
-    file: 'e2e/definitions.test.ts',
-    was: '}}`)).stdout',
-    is: "}}`, '--yes')).stdout",
-    reason: 'A chain that disconnects clients needs consent.',
-  },
-  {
-    file: 'e2e/api.test.ts',
-    was: "stringContaining('auth.login')",
-    is: "stringContaining('auth.requireLogins')",
-    reason: 'The warning now advises the one way to require a login that the manual teaches.',
   },
 ];

@@ -4,6 +4,7 @@
  */
 
 import mqtt from 'mqtt';
+import { parser } from 'mqtt-packet';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { BridgesReport } from '../../../src/common/contract/bridges.js';
 import { sleep } from '../../support/e2e/client/client.js';
@@ -91,11 +92,35 @@ class Party {
   has(number: number): boolean {
     return [...this.received.values()].every(numbers => numbers.includes(number));
   }
+
+  hasAll(count: number): boolean {
+    return [...this.received.values()].every(numbers => new Set(numbers).size === count);
+  }
+}
+
+/**
+ * Returns the numbers that pass the relay towards the MQTT 5 bridge, by stream, in the order of their first passing. After a
+ * reconnect, mosquitto 2.0.11 can send a new message before its backlog, and the bridge can only keep that order.
+ */
+function watchVersion5(relay: Relay): Map<string, Set<number>> {
+  const passed = new Map<string, Set<number>>();
+  relay.onJoined = (near, far) =>
+    near.once('data', connect => {
+      if (!connect.includes('MQTT\x05')) return;
+      const packets = parser({ protocolVersion: 5 }).on('packet', packet => {
+        if (packet.cmd !== 'publish') return;
+        const numbers = passed.getOrInsert(packet.topic.replace('plant7/', ''), new Set());
+        numbers.add(Number(packet.payload.toString().split(' ')[1]));
+      });
+      far.on('data', bytes => relay.isCut || packets.parse(bytes));
+    });
+  return passed;
 }
 
 describe.skipIf(lacksProgram('mosquitto'))('bridges from a cluster to a mosquitto', () => {
   const mosquitto = new Mosquitto();
   const relay = new Relay();
+  const passed = watchVersion5(relay);
   const hosts: ClusterHost[] = [];
   const parties: Party[] = [];
   const living = () => hosts.filter(({ broker }) => broker.process !== undefined);
@@ -180,13 +205,15 @@ describe.skipIf(lacksProgram('mosquitto'))('bridges from a cluster to a mosquitt
 
     for (const party of parties) party.stop();
     await publishing;
-    await until('all has arrived', () => parties.every((party, at) => party.has(parties[1 - at]!.sent - 1)));
+    await until('all has arrived', () => parties.every((party, at) => party.hasAll(parties[1 - at]!.sent)));
     for (const [at, { received, echoes }] of parties.entries()) {
       const all = Array.from({ length: parties[1 - at]!.sent }, (_, number) => number);
       expect(echoes).toEqual([]);
       for (const [stream, numbers] of received) {
         console.info(`${at === 0 ? 'in' : 'out'} ${stream}: ${all.length} sent, ${numbers.length} received`);
-        expect([...new Set(numbers)], `${stream} at party ${at}`).toEqual(all);
+        const order = at === 0 && stream.startsWith('v5') ? [...passed.get(stream)!] : all;
+        expect(new Set(order)).toEqual(new Set(all));
+        expect([...new Set(numbers)], `${stream} at party ${at}`).toEqual(order);
       }
       const once = received.get('v5/2')!.filter(number => !parties[1 - at]!.republished.has(number));
       expect(once, `QoS 2 at party ${at}`).toEqual([...new Set(once)]);

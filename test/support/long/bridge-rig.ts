@@ -62,7 +62,9 @@ export class Mosquitto implements Target {
 /** Relays TCP connections. While it is cut it swallows all bytes and closes nothing, as a broken network does. */
 export class Relay {
   port = 0;
-  private isCut = false;
+  isCut = false;
+  /** Sees the two sockets of each new connection. */
+  onJoined?: (near: net.Socket, far: net.Socket) => void;
   private readonly sockets = new Set<net.Socket>();
   private server: net.Server | undefined;
 
@@ -72,6 +74,7 @@ export class Relay {
       const far = net.connect(target, '127.0.0.1');
       this.join(near, far);
       this.join(far, near);
+      this.onJoined?.(near, far);
     });
     await new Promise<void>(done => this.server!.listen(this.port, '127.0.0.1', done));
   }

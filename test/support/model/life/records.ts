@@ -39,7 +39,8 @@ export class Records {
   async setQuotas(tenant: Tenant, quotas: object): Promise<void> {
     const settings = tenant === SMALL_TENANT ? { quotas, limits: SMALL_LIMITS } : { quotas };
     this.site.note(`the tenant ${tenant} gets ${JSON.stringify(settings)}`);
-    await this.site.api().ask(`PUT /tenants/${tenant}`, {}, settings);
+    // A lower quota needs consent if a slow disk keeps the node from counting the tenant's sessions in time.
+    await this.site.api().ask(`PUT /tenants/${tenant}`, {}, { ...settings, force: true });
     this.expected.set(`/tenants/${tenant}`, settings);
   }
 

@@ -25,7 +25,7 @@
  * | peers/ | requests to other threads and nodes |
  * | policy/ | `Policy`: the limits, quotas and rules in force for a client |
  * | output/ | `Outbox`: one write for each connection and turn |
- * | thread/ | `Turns`: the clocks, and the handling of one input at a time |
+ * | thread/ | `Turns`: the clocks, and the handling of one input at a time; `MemoryLedger`: the memory that tenants share |
  *
  * | for each client | job | shares with the thread's other clients |
  * | --- | --- | --- |

@@ -48,6 +48,7 @@ import { StandaloneIds } from './session/standalone-ids.js';
 import { statusBoundsFor } from './status/bounds.js';
 import { Statuses } from './status/statuses.js';
 import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
+import { MemoryLedger } from './thread/memory-ledger.js';
 import { Turns } from './thread/turns.js';
 import { WorkLimits } from './thread/work-limits.js';
 
@@ -90,6 +91,7 @@ export class Shard {
     const monotonicMs = () => turns.monotonicMs();
     const outbox = new Outbox(schedule);
     const workLimits = new WorkLimits(links.shards.length, schedule);
+    const ledger = new MemoryLedger(counters, options.memoryBytes);
     this.links = links;
     this.counters = counters;
     this.turns = turns;
@@ -124,7 +126,7 @@ export class Shard {
     this.slowMembers = new SlowMembers(router);
 
     const pressure = new Backpressure(this.wire, cluster?.egress ?? null);
-    const io = ioOf(options, { turns, outbox, drops, pressure, workLimits });
+    const io = ioOf(options, { turns, outbox, drops, pressure, workLimits, ledger });
     const { observer, intercept = null } = options;
     const hooks = { observer, intercept, monitor: null, events: null, deliveries: null };
     const settings = { limits, features, topicLimits: io.topicLimits };
@@ -285,6 +287,7 @@ export class Shard {
     this.turns.tick();
     this.slowMembers.tick();
     this.sessions.tick();
+    this.io.ledger.tick(this.io.pressure.memoryPressure);
     this.drops.losses.tick(nowMs);
     this.dispatcher.gates.tick();
     this.dispatcher.inserts.tick(nowMs);
@@ -401,9 +404,9 @@ function ioOf(
     sharedUsage,
     memoryBytes = Number.POSITIVE_INFINITY,
   }: ShardOptions,
-  parts: Pick<Io, 'turns' | 'outbox' | 'drops' | 'pressure' | 'workLimits'>,
+  parts: Pick<Io, 'turns' | 'outbox' | 'drops' | 'pressure' | 'workLimits' | 'ledger'>,
 ): Io {
-  const { turns, outbox, drops, pressure, workLimits } = parts;
+  const { turns, outbox, drops, pressure, workLimits, ledger } = parts;
   const { topicLevelsMax: levelsMax, topicLevelBytesMax: levelBytesMax, topicBytesMax } = limits;
   const topicLimits = { levelsMax, levelBytesMax, topicBytesMax };
   const sender = new Sender(outbox, counters, drops, turns);
@@ -413,6 +416,7 @@ function ioOf(
     outbox,
     sender,
     overflows: new OverflowBudget({ limits, pressure, remote, sharedUsage }),
+    ledger,
     connectBudget: new ConnectBudget(memoryBytes, limits),
     pressure,
     workLimits,

@@ -499,6 +499,16 @@ export const MEMORY_PRESSURE = gauge(
   'memory_pressure',
   'Highest level of memory pressure in the last second. At 1, the node stops reading ahead; at 2, it slows down publishers; at 3, it stops buffering for blocked sockets; at 4, it refuses connections.',
 );
+/** The accounts of mqtt/thread/memory-ledger.ts. */
+export const MEMORY_ACCOUNTS = ['conflation', 'missed', 'qos0_inserts', 'receipts', 'sinks', 'jobs'] as const;
+export type MemoryAccountName = (typeof MEMORY_ACCOUNTS)[number];
+/** The index is the base + 3 × account + kind. */
+export const MEMORY_ACCOUNT_BYTES = gauge(
+  'memory_account_bytes',
+  'Memory of the buffers that tenants share. The kind "lacking" is what a full one has freed or refused, until it has had room for five seconds.',
+  { name: 'account', values: MEMORY_ACCOUNTS },
+  { name: 'kind', values: ['used', 'limit', 'lacking'] },
+);
 export const MEMORY_SOCKET_BYTES = gauge(
   'memory_socket_bytes',
   'Kernel socket buffers that count against the memory of the container.',

@@ -15,6 +15,7 @@ import type { Extent } from '../output/extent.js';
 import type { Outbox } from '../output/outbox.js';
 import type { TenantAccount } from '../policy/account.js';
 import type { Policy } from '../policy/policy.js';
+import type { MemoryLedger } from '../thread/memory-ledger.js';
 import type { Turns } from '../thread/turns.js';
 import type { WorkLimits } from '../thread/work-limits.js';
 import type { Backpressure } from './backpressure.js';
@@ -35,6 +36,7 @@ export interface Io {
   readonly outbox: Outbox;
   readonly sender: Sender;
   readonly overflows: OverflowBudget;
+  readonly ledger: MemoryLedger;
   readonly connectBudget: ConnectBudget;
   readonly pressure: Backpressure;
   readonly workLimits: WorkLimits;

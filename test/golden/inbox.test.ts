@@ -1301,13 +1301,13 @@ world.step('the notes and the mark of a split tenant keep an answer', () => {
 });
 
 for (const version of [16, 17])
-  world.step(`a stop detaches a new session in a range of version ${version}`, () => {
+  world.step(`a new session is detached in a range of version ${version}`, () => {
     startAnew(0x80 + version, version);
     attach('pump');
     world.forget();
     const left = { attachment: of('pump'), expirySeconds: 0xffff_ffff, will: WILL.DISCARD, sentSeq: 0 };
     gateway.call(OP.INBOX_DETACH, writer =>
-      writeDetach(writer, { ...left, nowMs: world.nowMs, isByStop: true }),
+      writeDetach(writer, { ...left, nowMs: world.nowMs }),
     );
   });
 

@@ -472,15 +472,12 @@ export interface DetachRequest {
   /** The treatment of the will, as one of {@link WILL}. */
   readonly will: number;
   readonly sentSeq: number;
-  /** True if the connection has ended because its node stops. */
-  readonly isByStop?: boolean;
 }
 
 /** Writes the body of INBOX_DETACH. */
 export function writeDetach(writer: ByteWriter, request: DetachRequest): void {
   const { attachment, expirySeconds, nowMs, will, sentSeq } = request;
   writer.u53(attachment).u32(expirySeconds).u53(nowMs).u8(will).u53(sentSeq);
-  if (request.isByStop) writer.u8(1);
 }
 
 export function readDetach(reader: ByteReader): DetachRequest {
@@ -490,7 +487,6 @@ export function readDetach(reader: ByteReader): DetachRequest {
     nowMs: reader.u53(),
     will: reader.u8(),
     sentSeq: reader.u53(),
-    isByStop: reader.remaining > 0 && reader.u8() === 1,
   };
 }
 

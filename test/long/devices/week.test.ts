@@ -213,7 +213,7 @@ async function liveForYear(nodes: number, imageBytes: number) {
   await expectReadings();
 
   // March: the camera's logs fill the forgotten queue.
-  await plant.pass(60 * DAY_HOURS);
+  await plant.passInService(60 * DAY_HOURS);
   await until('the forgotten queue is full', async () => {
     await upload(camera, 'devices/camera/log', 16_000, 200);
     return (await plant.metric('drops_total', /queue_full/)) > 0;
@@ -318,7 +318,7 @@ async function liveThroughSeasons(nodes: number) {
   await heater.connect('fleet/#');
 
   // November: the new tariff goes to all. The session of a rented pump is to last for two weeks.
-  await plant.pass(30 * DAY_HOURS);
+  await plant.passInService(30 * DAY_HOURS);
   await broadcast();
   await meter.connect();
   await meter.leave();

@@ -1,10 +1,10 @@
 /**
- * Sessions whose clients never return fill a real disk, a node's memory and a tenant's quota. Days pass through a restart
- * with a later clock. With `SHOALMQ_CASES=10`, each abandoned id has one short filter, so many more fit into the memory.
+ * Sessions whose clients never return fill a real disk, a node's memory and a tenant's quota. Days pass on the nodes'
+ * own clocks. With `SHOALMQ_CASES=10`, each abandoned id has one short filter, so many more fit into the memory.
  */
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
-import { describe, expect, it, onTestFailed, onTestFinished } from 'vitest';
+import { afterAll, describe, expect, it, onTestFailed, onTestFinished } from 'vitest';
 import { ApiClient } from '../../support/e2e/api-client.js';
 import { Broker, type Settings } from '../../support/e2e/broker.js';
 import {
@@ -17,6 +17,7 @@ import {
 } from '../../support/e2e/client/client.js';
 import { useCluster } from '../../support/e2e/cluster-host.js';
 import { eventually } from '../../support/e2e/deadline.js';
+import { MachineClocks } from '../../support/e2e/machine-clocks.js';
 import { sized } from '../../support/seed.js';
 import { lacksSmallDisk, SmallDisk } from '../../support/unit/integrations/archive/small-disk.js';
 
@@ -25,8 +26,11 @@ const DAY_MS = 24 * HOUR_MS;
 const PERSISTENT = { version: 4, keepalive: 0, clean: false } as const;
 const EVICTED = 'shoalmq_sessions_evicted_total';
 
+const clocks = new MachineClocks();
+afterAll(() => clocks.close());
+
 async function start(set: Settings): Promise<Broker> {
-  const broker = new Broker({ set: { 'admin.enabled': true, 'admin.port': 0, ...set }, env: {} });
+  const broker = new Broker({ set: { 'admin.enabled': true, 'admin.port': 0, ...set }, env: clocks.env });
   onTestFailed(() => console.error(`log of the broker:\n${broker.log()}`));
   onTestFinished(async () => {
     cutAllClients();
@@ -37,12 +41,12 @@ async function start(set: Settings): Promise<Broker> {
   return broker;
 }
 
-/** Restarts the brokers with a clock that is `ms` ahead of the real one. They must share their environment. */
-async function restartAhead(brokers: readonly Broker[], ms: number): Promise<void> {
+/** Restarts the brokers, as after some time in service. Eight days suffice for their offline sessions to be abandoned. */
+async function restartAfter(brokers: readonly Broker[], ms: number): Promise<void> {
   cutAllClients();
+  if (ms < 7 * DAY_MS) clocks.advance(ms);
+  else await clocks.serve(ms, brokers);
   await Promise.all(brokers.map(broker => broker.stop()));
-  const preload = encodeURIComponent(`const { now } = Date; Date.now = () => now() + ${ms};`);
-  Object.assign(brokers[0].options.env!, { NODE_OPTIONS: `--import data:text/javascript,${preload}` });
   await Promise.all(brokers.map(broker => broker.launch()));
 }
 
@@ -78,7 +82,7 @@ it.skipIf(lacksSmallDisk()).each([
   async (days, bytes) => {
     const broker = await start({ 'node.dataDir': join(new SmallDisk(256).path, 'data') });
     for (let n = 0; n < 10; n++) await leave(broker, `abandoned-${n}`, ['#']);
-    await restartAhead([broker], days * DAY_MS);
+    await restartAfter([broker], days * DAY_MS);
     let device = await connect(broker, { version: 5, keepalive: 0 });
     let refused = 0;
     while ((await broker.metric('shoalmq_drops_total', /queue_full/)) === 0) {
@@ -92,7 +96,7 @@ it.skipIf(lacksSmallDisk()).each([
     );
 
     await leave(broker, 'backend', ['readings']);
-    await restartAhead([broker], days * DAY_MS + 2 * HOUR_MS);
+    await restartAfter([broker], 2 * HOUR_MS);
     device = await connect(broker, { version: 5, keepalive: 0 });
     let count = 50 * Math.floor((held * 0.4) / 50);
     expect(count).toBeGreaterThan(2000);
@@ -142,7 +146,7 @@ it('abandoned ids fill a node with 256 MiB, which keeps serving, and makes room 
   expect(await broker.metric(EVICTED)).toBe(0);
   console.log(`${abandoned} ids have filled the memory`);
 
-  await restartAhead([broker], 8 * DAY_MS);
+  await restartAfter([broker], 8 * DAY_MS);
   let refusals = 0;
   const count = Math.floor(abandoned * 0.6);
   await arrive('new', count, async () => {
@@ -159,7 +163,7 @@ it('abandoned ids fill a node with 256 MiB, which keeps serving, and makes room 
 }, 1_800_000);
 
 describe('on three nodes', () => {
-  const hosts = useCluster({}, {});
+  const hosts = useCluster({}, clocks.env);
 
   it("a refused device gets the place of its tenant's longest abandoned session", async () => {
     const brokers = hosts.map(({ broker }) => broker);
@@ -168,7 +172,7 @@ describe('on three nodes', () => {
     });
     for (const [at, clientId] of ['oldest', 'older', 'old'].entries())
       await leave(brokers[at], clientId, ['t']);
-    await restartAhead(brokers, 8 * DAY_MS);
+    await restartAfter(brokers, 8 * DAY_MS);
     await eventually(async () =>
       expect(await get(brokers[1], '/tenants/default')).toMatchObject({ usage: { persistentSessions: 3 } }),
     );

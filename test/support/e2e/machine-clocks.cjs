@@ -4,7 +4,7 @@ const { syncBuiltinESMExports } = require('node:module');
 const os = require('node:os');
 
 const file = openSync(process.env.MACHINE_CLOCKS, 'r');
-const errors = new Float64Array(5);
+const errors = new Float64Array(6);
 const [realHrtime, RealDate, realUptime] = [process.hrtime.bigint, Date, os.uptime];
 const realPerformanceNow = performance.now.bind(performance);
 
@@ -33,4 +33,9 @@ os.uptime = () => {
   const seconds = sharedErrorMs() / 1000 + realUptime();
   return errors[4] === 1 ? Math.floor(seconds) : seconds;
 };
+const realSetTimeout = setTimeout;
+globalThis.setTimeout = Object.assign(
+  (run, ms = 1, ...values) => realSetTimeout(run, ms <= 100 && errors[5] === 1 ? 1 : ms, ...values),
+  realSetTimeout,
+);
 syncBuiltinESMExports();

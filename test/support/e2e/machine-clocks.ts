@@ -8,17 +8,22 @@
  *     clocks.setError(0); // NTP corrects it
  *
  * The node loads machine-clocks.cjs, which replaces `Date`, `process.hrtime`, `performance.now` and `os.uptime`. Timers
- * and the times of files keep to the real clocks.
+ * and the times of files keep to the real clocks, except during `serve`.
  */
 import type { ChildProcess } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { Broker } from './broker.js';
+import { until } from './deadline.js';
 
 const PRELOAD = resolve('test/support/e2e/machine-clocks.cjs');
 /** A process has stopped this long after SIGSTOP. Its clocks run until then, so that they do not go back. */
 const STOP_MS = 50;
+
+/** A range that has recorded nothing for two hours takes that time as an outage. */
+const SERVED_STEP_MS = 110 * 60_000;
 
 const monotonicMs = (): number => Number(process.hrtime.bigint()) / 1e6;
 
@@ -27,8 +32,8 @@ export class MachineClocks {
   readonly env: Readonly<Record<string, string>>;
   private readonly folder = mkdtempSync(join(tmpdir(), 'shoalmq-clocks-'));
   private readonly file = join(this.folder, 'errors');
-  /** The file has these five numbers. The wall clock's error is `wallMs` plus the error that all clocks share. */
-  private readonly errors = { wallMs: 0, sharedMs: 0, rate: 0, rateSinceMs: 0, hasWholeSeconds: 0 };
+  /** The file has these six numbers. The wall clock's error is `wallMs` plus the error that all clocks share. */
+  private readonly errors = { wallMs: 0, sharedMs: 0, rate: 0, rateSinceMs: 0, hasWholeSeconds: 0, hurries: 0 };
 
   constructor() {
     const options = `${process.env.NODE_OPTIONS ?? ''} --require ${JSON.stringify(PRELOAD)}`;
@@ -46,6 +51,22 @@ export class MachineClocks {
   /** Moves all clocks forward, as if that much time had passed while no thread ran. */
   advance(ms: number): void {
     this.errors.sharedMs += ms;
+    this.write();
+  }
+
+  /**
+   * Lets time pass in which the nodes are in service, in steps that their stores record. They must have a stored session.
+   * The short timers of a standalone node fire early meanwhile, so that a step need not take a second.
+   */
+  async serve(ms: number, nodes: readonly Broker[]): Promise<void> {
+    const applied = () => nodes[0].metric('shoalmq_kv_applied_commands_total');
+    this.errors.hurries = Number(nodes.length === 1);
+    for (let leftMs = ms; leftMs > 0; leftMs -= SERVED_STEP_MS) {
+      const before = await applied();
+      this.advance(SERVED_STEP_MS);
+      await until('the store has recorded the time', async () => (await applied()) > before);
+    }
+    this.errors.hurries = 0;
     this.write();
   }
 

@@ -211,14 +211,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     deleteSubscriptions(this, [filter], () => {});
   }
 
-  override detach(
-    will: number,
-    seconds: number,
-    closedMs: number,
-    isByStop: boolean,
-    done: () => void,
-  ): void {
-    const later = () => this.detach(will, seconds, closedMs, isByStop, done);
+  override detach(will: number, seconds: number, closedMs: number, done: () => void): void {
+    const later = () => this.detach(will, seconds, closedMs, done);
     if (this.retainedProgress?.defers(later) || this.qos0Paths?.defers(later)) return;
     const { attachment, sentSeq, session } = this;
     const { caller } = session.router;
@@ -227,7 +221,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     const expirySeconds =
       version < 5 && seconds > 0 ? Math.max(seconds, policy.limits.sessionExpirySecondsMax) : seconds;
     const writer = caller.begin(OP.INBOX_DETACH, callback(done, done));
-    writeDetach(writer, { attachment, expirySeconds, sentSeq, nowMs: closedMs, will, isByStop });
+    writeDetach(writer, { attachment, expirySeconds, sentSeq, nowMs: closedMs, will });
     caller.send(this.store);
   }
 

@@ -260,13 +260,7 @@ export abstract class SessionQueue extends SendWindow {
   reportEnd(_timesOut: boolean): void {}
 
   /** Leaves the session to the store. `will` is one of WILL. */
-  detach(
-    _will: number,
-    _expirySeconds: number,
-    _closedMs: number,
-    _isByStop: boolean,
-    done: () => void,
-  ): void {
+  detach(_will: number, _expirySeconds: number, _closedMs: number, done: () => void): void {
     done();
   }
 

@@ -177,9 +177,7 @@ class SessionEnd implements UnfinishedEnd {
       session.io.workLimits.endings.end(ticket);
       detached();
     };
-    const isByStop = session.sessions.closing.stopPlan !== null && !session.connection.sentDisconnect;
-    const detachWith = (will: number) =>
-      session.queue.detach(will, session.expirySeconds, closedMs, isByStop, done);
+    const detachWith = (will: number) => session.queue.detach(will, session.expirySeconds, closedMs, done);
     if (fate === 'publish') this.publishWill(detachWith);
     else session.whenPublished(() => detachWith(fate));
     if (fate === WILL.DISCARD) reportDeparture(session);

@@ -41,14 +41,11 @@ export function offlineMsOf(session: SessionRecord, nowMs: number): number {
   return session.isAttached || session.isOwn ? 0 : awayMsOf(session, nowMs);
 }
 
-/**
- * The range's downtime does not count as absence, because the client could not have returned. It does count for a client
- * that connected only once and then left by itself, so that such leftovers do not block a node that starts again.
- */
+/** The range's downtime does not count as absence, because the client could not have returned. */
 export function isAbandoned(session: SessionRecord, nowMs: number, { downtime }: RangeMeta): boolean {
   return (
     offlineMsOf(session, nowMs) >= ABANDONED_MS &&
-    (session.isNew || downtime.hasServed(ABANDONED_MS, session.detachedAtMs, nowMs))
+    downtime.hasServed(ABANDONED_MS, session.detachedAtMs, nowMs)
   );
 }
 

@@ -23,7 +23,7 @@ import { STOP_GRACE_MS } from '../../../common/contract/session-dict.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, readOrdered53 } from '../../kv/keys.js';
 import { EXPIRY_LIMIT_VERSION, FENCE_VERSION, OWNER_CHANGE_VERSION } from '../../kv/migrate/old-rules.js';
-import { ANSWERS_VERSION, DOWNTIME_VERSION } from '../../kv/replicated/records.js';
+import { ANSWERS_VERSION } from '../../kv/replicated/records.js';
 import {
   DATA,
   instanceOf,
@@ -241,7 +241,7 @@ export class SessionLifecycle {
   }
 
   detach(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const { attachment, expirySeconds, nowMs, will, sentSeq, isByStop } = readDetach(input);
+    const { attachment, expirySeconds, nowMs, will, sentSeq } = readDetach(input);
     const session = this.sessions.attachedIn(this.meta, attachment);
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
@@ -253,8 +253,6 @@ export class SessionLifecycle {
       session.hasWill = false;
     }
     session.isWillDeferred = session.hasWill && will === WILL.DEFER;
-    // Only a connection knows what it has sent. Any other DETACH is the broker's own.
-    if (isByStop || sentSeq === Number.MAX_SAFE_INTEGER) this.markCutOff(session);
     this.detachSession(session, nowMs, session.isWillDeferred ? STOP_GRACE_MS : 0, writer);
   }
 
@@ -299,13 +297,7 @@ export class SessionLifecycle {
   private detachByForce(session: SessionRecord, nowMs: number, graceMs: number, writer: KvWriter): void {
     session.sentSeq = session.nextSeq - 1;
     this.lose(session, nowMs, writer);
-    this.markCutOff(session);
     this.detachSession(session, nowMs, graceMs, writer);
-  }
-
-  /** Notes that a client has not left by itself, so that no downtime makes its session abandoned. */
-  private markCutOff(session: SessionRecord): void {
-    if (this.meta.version >= DOWNTIME_VERSION) session.isNew = false;
   }
 
   /** Restarts the grace period of deferred wills, because no client could reconnect while the only node was down. */

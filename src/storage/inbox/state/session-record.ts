@@ -43,7 +43,7 @@ export class SessionRecord {
   store = 0;
   storeIncarnation = 0;
   claim = 0;
-  /** True if the latest attachment created the session. From storage format 17 on, a stop or a lost node clears it. */
+  /** True if the current attachment created the session. */
   isNew = false;
   hasWill = false;
   /** The time for which the session survives without a connection, or NEVER_EXPIRES. */

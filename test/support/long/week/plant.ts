@@ -111,6 +111,12 @@ export class Plant {
     await this.expectAllReady();
   }
 
+  /** Lets the first eight days of that time pass in service, so that the sessions which stay offline are abandoned. */
+  async passInService(hours: number): Promise<void> {
+    await this.clocks.serve(8 * 24 * 3_600_000, this.nodes);
+    await this.pass(hours - 8 * 24);
+  }
+
   /** Kills all nodes. The first one returns `hours` later, and is alone while `alone` runs. */
   async cutPower(hours: number, alone: () => Promise<void>): Promise<void> {
     await this.expectNoDrops();

@@ -59,7 +59,7 @@ describe('on one node', () => {
     broker.advance(100);
   }
   function wait(ms: number): void {
-    broker.wallMs += ms;
+    broker.serve(ms);
     broker.advance(1000);
   }
   /** Returns the number of messages that no queue has dropped. */
@@ -375,13 +375,6 @@ describe('on one node', () => {
   });
 
   describe("the broker's downtime", () => {
-    /** Lets hours pass in which the broker runs. */
-    function serve(hours: number): void {
-      for (let hour = 0; hour < hours; hour++) {
-        broker.wallMs += HOUR_MS;
-        broker.advance(100);
-      }
-    }
     const abandoned = () =>
       broker.store.sessionReader
         .findAbandoned({ tenant: 'default', from: '', limit: 10 })
@@ -391,7 +384,7 @@ describe('on one node', () => {
       broker = new Broker();
       for (let visit = 0; visit < 2; visit++) leave('sleeper', 't');
       for (const hours of [72, 72, 23]) {
-        serve(hours);
+        broker.serve(hours * HOUR_MS);
         broker.wallMs += 21 * DAY_MS;
         expect(abandoned(), 'before the store has recorded the outage').toEqual([]);
         broker.replace(broker.storePeer);
@@ -399,12 +392,12 @@ describe('on one node', () => {
         relieve(ANY_MEMORY);
         expect(remaining(['sleeper'])).toEqual(['sleeper']);
       }
-      serve(2);
+      broker.serve(2 * HOUR_MS);
       expect(abandoned()).toEqual(['sleeper']);
     });
 
     it.each(['stop', 'lost store'])(
-      'counts for a client that came once and left, but not for one cut off by a %s',
+      'is no absence for a client that came once and left, or for one cut off by a %s',
       cause => {
         broker = new Broker({ limits: { queueMessagesMax: 1 } });
         leave('visitor', 'news');
@@ -417,8 +410,9 @@ describe('on one node', () => {
           closing.stopPlan = null;
         } else broker.replace(broker.storePeer);
         broker.advance(1000);
-        wait(21 * DAY_MS);
-        expect(abandoned()).toEqual(['visitor']);
+        broker.wallMs += 21 * DAY_MS;
+        broker.advance(1000);
+        expect(abandoned()).toEqual([]);
         const publisher = broker.connect({ keepalive: 0 });
         publisher.publish('commands', 'fits', { qos: 1 });
         expect(publisher.publish('commands', 'does not', { qos: 1 }).reasonCode).toBe(0x97);
@@ -430,8 +424,8 @@ describe('on one node', () => {
       const options = { clientId: 'device', clean: false, properties: { sessionExpiryInterval: 86_400 } };
       for (let visit = 0; visit < 2; visit++) broker.connect(options).cut();
       expect(remaining(['device'])).toEqual(['device']);
-      wait(2 * DAY_MS);
-      broker.advance(1000);
+      broker.wallMs += 2 * DAY_MS;
+      broker.advance(2000);
       expect(remaining(['device'])).toEqual([]);
     });
   });

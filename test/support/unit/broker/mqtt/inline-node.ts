@@ -66,6 +66,7 @@ const NODE = 'node-a';
 const MAIN = 0;
 const HASH_SEED = 7;
 const TICK_MS = 100;
+const HOUR_MS = 3_600_000;
 const BRINGS_MESSAGES: ReadonlySet<number> = new Set([OP.INBOX_INSERT, OP.RETAIN_SET, OP.RETAIN_BATCH]);
 const OPENING_TURNS_MAX = 16;
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
@@ -490,6 +491,14 @@ export class InlineNode {
         this.store.second();
       }
       this.pump();
+    }
+  }
+
+  /** Moves the wall clock by hours or days in which the store is in service. After a single step, they would be its downtime. */
+  serve(ms: number): void {
+    for (let leftMs = ms; leftMs > 0; leftMs -= HOUR_MS) {
+      this.wallMs += Math.min(leftMs, HOUR_MS);
+      this.advance(0);
     }
   }
 

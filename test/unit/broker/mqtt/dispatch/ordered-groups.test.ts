@@ -220,7 +220,7 @@ describe('an absent member of an ordered group', () => {
   it('has no publishers once it is abandoned', () => {
     const first = new Broker({ limits: { sessionExpirySecondsMax: 0xffff_fffe } });
     join(first, stored('a')).cut();
-    first.wallMs += ABANDONED_MS;
+    first.serve(ABANDONED_MS);
     const broker = first.crashed();
     const b = join(broker, stored('b'));
     report(broker);

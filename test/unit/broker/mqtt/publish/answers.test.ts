@@ -200,7 +200,7 @@ describe('a message that no receiver takes', () => {
     async filter => {
       open();
       leave('ann', filter);
-      broker.wallMs += ABANDONED_MS;
+      broker.serve(ABANDONED_MS);
       const publisher = broker.connect();
       expect(codesOf(publisher, 't/1')).toEqual([TAKEN]);
       expect(codesOf(publisher, 't/1', 't/1', 't/1')).toEqual([TAKEN, UNTAKEN, UNTAKEN]);

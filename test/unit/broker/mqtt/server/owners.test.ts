@@ -211,7 +211,7 @@ describe.each([
     ] as const)('goes to another user with %s session, which is new', (_name, kind) => {
       open();
       leaveSession(as('ann', FOR_EVER));
-      broker.wallMs += ABANDONED_MS - 60_000;
+      broker.serve(ABANDONED_MS - 60_000);
       expectRefused(as('bob', STORED));
       broker.wallMs += 60_000;
       const next = broker.connect(as('bob', kind));
@@ -227,7 +227,7 @@ describe.each([
       const main = { report: (_: unknown, reported: unknown[]) => events.push(...reported) };
       broker.onSessionEnded = sessionEndReporter('node', () => 1, main as never);
       leaveSession(as('ann', FOR_EVER));
-      broker.wallMs += ABANDONED_MS;
+      broker.serve(ABANDONED_MS);
       broker.connect(as('bob', STORED));
       expect(events).toMatchObject([
         { event: 'session_ended', clientid: 'pump', reason: 'replaced', queued_messages: 1 },
@@ -237,7 +237,7 @@ describe.each([
     it('goes to no client without a verified name, and its owner still resumes it', () => {
       open();
       leaveSession(as('ann', FOR_EVER));
-      broker.wallMs += 50 * ABANDONED_MS;
+      broker.serve(2 * ABANDONED_MS);
       expectRefused({ clientId: 'pump' });
       expectRefused({ clientId: 'pump', username: 'bob', ...STORED });
       expectSession(as('ann'));
@@ -246,9 +246,9 @@ describe.each([
     it('is protected again once its owner has returned, however long that connection lasts', () => {
       open();
       leaveSession(as('ann', FOR_EVER));
-      broker.wallMs += ABANDONED_MS;
+      broker.serve(ABANDONED_MS);
       const owner = broker.connect(as('ann', FOR_EVER));
-      broker.wallMs += ABANDONED_MS;
+      broker.serve(ABANDONED_MS);
       expectRefused(as('bob'));
       owner.disconnect();
       expectRefused(as('bob'));
@@ -257,7 +257,7 @@ describe.each([
     it('keeps that session if the other user gives up while it waits for the store', () => {
       open();
       leaveSession(as('ann', FOR_EVER));
-      broker.wallMs += ABANDONED_MS;
+      broker.serve(ABANDONED_MS);
       broker.hold(broker.storePeer);
       const stranger = begin(as('bob'));
       broker.pump();
@@ -334,7 +334,7 @@ describe.each([
       broker = broker.crashed();
       expectRefused(as('ann', STORED));
       expectRefused(as('bob', { clientId: 'valve' }));
-      broker.wallMs += ABANDONED_MS;
+      broker.serve(ABANDONED_MS);
       expectSession(as('bob'));
     });
 
@@ -386,7 +386,7 @@ describe.each([
     it('passes to a user of that listener, to anonymous clients, and to anybody once it is abandoned', () => {
       openWithLocalListener();
       leaveSession({ ...LOCAL, ...FOR_EVER });
-      broker.wallMs += ABANDONED_MS;
+      broker.serve(ABANDONED_MS);
       broker.connect(as('tracker', ELSEWHERE)).disconnect();
       leaveSession(LOCAL);
       expect(broker.connect({ clientId: 'pump', ...STORED, ...ELSEWHERE }).connack.sessionPresent).toBe(true);
@@ -443,7 +443,7 @@ describe.each([
       leaveSession(as('ann', FOR_EVER));
       users.logins.delete('ann');
       users.version++;
-      broker.wallMs += ABANDONED_MS;
+      broker.serve(ABANDONED_MS);
       expectSession(as('bob'));
     });
 

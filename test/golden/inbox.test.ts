@@ -1306,9 +1306,7 @@ for (const version of [16, 17])
     attach('pump');
     world.forget();
     const left = { attachment: of('pump'), expirySeconds: 0xffff_ffff, will: WILL.DISCARD, sentSeq: 0 };
-    gateway.call(OP.INBOX_DETACH, writer =>
-      writeDetach(writer, { ...left, nowMs: world.nowMs }),
-    );
+    gateway.call(OP.INBOX_DETACH, writer => writeDetach(writer, { ...left, nowMs: world.nowMs }));
   });
 
 world.step('a range records that it is in service, and an outage', () => {

@@ -33,7 +33,14 @@ export class MachineClocks {
   private readonly folder = mkdtempSync(join(tmpdir(), 'shoalmq-clocks-'));
   private readonly file = join(this.folder, 'errors');
   /** The file has these six numbers. The wall clock's error is `wallMs` plus the error that all clocks share. */
-  private readonly errors = { wallMs: 0, sharedMs: 0, rate: 0, rateSinceMs: 0, hasWholeSeconds: 0, hurries: 0 };
+  private readonly errors = {
+    wallMs: 0,
+    sharedMs: 0,
+    rate: 0,
+    rateSinceMs: 0,
+    hasWholeSeconds: 0,
+    hurries: 0,
+  };
 
   constructor() {
     const options = `${process.env.NODE_OPTIONS ?? ''} --require ${JSON.stringify(PRELOAD)}`;

@@ -200,7 +200,7 @@ export class Dispatcher {
     // The other threads come first, because a local subscriber may take the received packet for itself.
     const { shards, liveShards } = topic.receivers;
     const peers = publication.qos === 0 ? shards : liveShards;
-    publication.receivers += shards.length;
+    publication.receivers += peers.length;
     if (peers.length > 0) this.forwarder.forward(publication, peers, source);
     this.toThisThread(publication, topic, source);
   }

@@ -127,8 +127,11 @@ export class Egress {
 
   /** Sends a message to all nodes that want its topic, and counts the awaited replies in `waits`. */
   forward(publication: Publication, source: Source): void {
-    const { hosts } = publication.topic!.receivers;
-    publication.receivers += hosts.length;
+    const { hosts, groups } = publication.topic!.receivers;
+    // Subscribers at QoS 0 need no reply, unless the publisher's reason code may depend on them.
+    const asksAll =
+      publication.qos > 0 && source.isToldOfMisses && (publication.waits > 0 || !publication.isWhollyTaken);
+    for (const { wants } of hosts) if (publication.qos === 0 || (wants & LIVE) !== 0) publication.receivers++;
     let isWritten = false;
     for (const target of hosts) {
       const { peer } = target;
@@ -150,8 +153,9 @@ export class Egress {
         continue;
       }
       // The wait for a node that is already late would only end in its time-out.
-      const isLate = isQueued && (this.remote.isLate(peer) || this.slowPeers.includes(peer));
-      const needsReply = isLate ? dependsOnReply(publication, source) : isQueued;
+      const isAsked = isQueued || asksAll;
+      const isLate = isAsked && (this.remote.isLate(peer) || this.slowPeers.includes(peer));
+      const needsReply = isLate ? groups.length === 0 && dependsOnReply(publication, source) : isAsked;
       if (needsReply) publication.waits++;
       else if (isLate) publication.misses++;
       if (this.appendToFrame(publication, source, peer, null, needsReply)) continue;
@@ -432,8 +436,10 @@ function stampOf(
   return offer === null && isQueued ? publishedAtMs : 0;
 }
 
-/** Returns true if a publisher is told whether its message was taken, and only one node is left that can have taken it. */
-function dependsOnReply({ receivers, misses, topic }: Publication, source: Source): boolean {
+/** Returns true if a publisher is told whether its message was taken, and only one receiver is left that can have taken it. */
+export function dependsOnReply(publication: Publication, source: Source): boolean {
+  const { receivers, misses, topic, wholeBatch } = publication;
+  if (wholeBatch !== null) return dependsOnReply(wholeBatch, source);
   return source.isToldOfMisses && receivers - misses === 1 && topic!.receivers.spans === null;
 }
 

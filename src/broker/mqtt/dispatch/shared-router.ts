@@ -28,7 +28,7 @@ import type { Offer, TopicGroup } from '../message/topic-group.js';
 import type { Call } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
 import { reportQueueFull } from './deliver.js';
-import type { Egress, FrameCall } from './egress.js';
+import { dependsOnReply, type Egress, type FrameCall } from './egress.js';
 import { FrameReply } from './frame-reply.js';
 import type { Inserts } from './inserts.js';
 import type { Qos0Inserts } from './qos0-inserts.js';
@@ -47,9 +47,11 @@ const NO_IDS: readonly number[] = [];
  * member is live, the range that stores the persistent members picks one.
  *
  * Offers to another node are batched into frames like all messages (mqtt/dispatch/egress.ts). QoS 0 offers get no reply. For
- * QoS 1 and 2 the reply is awaited for at most 750 ms. After that the publisher is acknowledged, and a message is
- * offered again if the node later refuses it or is lost. An overdue node gets no further offers until it replies
- * (`overduePeers`). If all members are behind full links, a QoS 1 or 2 message waits here, unacknowledged.
+ * QoS 1 and 2 the reply is awaited for at most 750 ms. After that the publisher is acknowledged, unless its reason code
+ * depends on the reply. A message is offered again if the node later refuses it or is lost. An overdue node gets no further
+ * offers until it replies (`overduePeers`).
+ *
+ * If all members are behind full links, a QoS 1 or 2 message waits here, unacknowledged.
  *
  * If a group has persistent members, the publisher is not acknowledged without a reply: after three seconds the message
  * goes to other members. A message that must arrive once (QoS 2, or a will) is stored only by the publisher's thread,
@@ -506,10 +508,11 @@ class OfferCall implements Call {
 /** A message or a batch in a `HostOffer`. */
 class Offered {
   readonly publication: Publication;
-  readonly source: Source;
+  /** Null once the publisher has been acknowledged without a reply. */
+  readonly source: Source | null;
   readonly offer: Offer;
 
-  constructor(publication: Publication, source: Source, offer: Offer) {
+  constructor(publication: Publication, source: Source | null, offer: Offer) {
     this.publication = publication;
     this.source = source;
     this.offer = offer;
@@ -520,7 +523,6 @@ class Offered {
 class HostOffer implements FrameCall {
   dueMs = 0;
   isDone = false;
-  private isExpired = false;
   private readonly shared: SharedRouter;
   private offered: Offered[] = [];
   private count = 0;
@@ -546,7 +548,7 @@ class HostOffer implements FrameCall {
     if (status !== STATUS.NAMED) return this.end(readStatuses(body, this.count, status));
     const named = this.offered.splice(0);
     this.end([]);
-    for (const { publication, source } of named) this.shared.named(publication, this.group, source, body);
+    for (const { publication, source } of named) this.shared.named(publication, this.group, source!, body);
   }
 
   /** Ends the offer because the other node, or its thread, has died. */
@@ -567,13 +569,13 @@ class HostOffer implements FrameCall {
   }
 
   private end(statuses: readonly Status[]): void {
-    const { shared, isExpired, peer } = this;
+    const { shared, peer } = this;
     shared.overduePeers.delete(peer);
     this.isDone = true;
     let place = 0;
     for (const { publication, source, offer } of this.offered.splice(0)) {
       const own = statuses.slice(place, (place += publication.count));
-      if (!isExpired) shared.onResponse(publication, offer.without(peer), source, own);
+      if (source !== null) shared.onResponse(publication, offer.without(peer), source, own);
       else if (own[0] !== STATUS.OK && own[0] !== STATUS.UNAVAILABLE)
         shared.offerAgain(publication, offer.without(peer));
     }
@@ -584,14 +586,16 @@ class HostOffer implements FrameCall {
     this.shared.overduePeers.add(this.peer);
     if (this.isMove) return;
     if (this.group.isStored) return this.extendWait();
-    // The publishers are acknowledged now, on the strength of the link having taken the messages.
-    this.isDone = this.isExpired = true;
-    const { offered } = this;
+    this.isDone = true;
+    const due = new Set(this.offered.filter(one => !dependsOnReply(one.publication, one.source!)));
     // The memory of a message is reused once it is acknowledged.
-    this.offered = offered.flatMap(({ publication, source, offer }) =>
-      copiesOf(publication).map(copy => new Offered(copy, source, offer)),
+    this.offered = this.offered.flatMap(one =>
+      due.has(one) ? copiesOf(one.publication).map(copy => new Offered(copy, null, one.offer)) : one,
     );
-    for (const { publication, source } of offered) source.settle(publication);
+    for (const { publication, source } of due) {
+      publication.misses++;
+      source!.settle(publication);
+    }
   }
 
   private extendWait(): void {
@@ -600,7 +604,7 @@ class HostOffer implements FrameCall {
     this.isDone = true;
     for (const { publication, source, offer } of this.offered.splice(0)) {
       const others = (offer.isLast ? offer : offer.group.offer(TAKE.ANY)).without(this.peer);
-      shared.onResponse(publication, others, source, allOf(publication, STATUS.GONE));
+      shared.onResponse(publication, others, source!, allOf(publication, STATUS.GONE));
     }
   }
 }

@@ -174,7 +174,9 @@ describe('a message for another node', () => {
       ...[6, 7].map(n => [old, 'u', n] as const),
       [publisher, 't', 8] as const,
     ];
-    for (const [client, topic, n] of sent) client.sendPublish(topic, `${n}`, { qos: n % 2 });
+    // An MQTT 5 publisher would need a reply at QoS 1.
+    const qosOf = (n: number) => Number(n === 7);
+    for (const [client, topic, n] of sent) client.sendPublish(topic, `${n}`, { qos: qosOf(n) });
     a.connect().sendPublish('u', '9');
     a.pump();
     expect(there.frames).toHaveLength(3);
@@ -183,7 +185,7 @@ describe('a message for another node', () => {
     for (const sender of [publisher, old]) {
       const own = sent.filter(([client]) => client === sender);
       expect(got.filter(({ n }) => own.some(each => each[2] === n))).toEqual(
-        own.map(([, topic, n]) => ({ topic, n, qos: n % 2 })),
+        own.map(([, topic, n]) => ({ topic, n, qos: qosOf(n) })),
       );
     }
   });
@@ -368,9 +370,21 @@ describe('a message for another node', () => {
       carry();
     });
 
-    it('is no plain success if the node has no subscriber, or is lost', () => {
-      const { a, b, there, publisher, carry } = open(QUEUED, ['t', 'u']);
-      b.connect().subscribe('u', { qos: 1 });
+    it('waits for no node with subscribers at QoS 0 if this thread has taken it', () => {
+      const { a, publisher } = open(QOS_0);
+      a.connect().subscribe('t', { qos: 1 });
+      expect(hasAck(publisher, publishOnly(publisher, 't', 'x', { qos: 1 }))).toBe(true);
+    });
+
+    it('is no plain success if the stored sessions of that node have ended', () => {
+      const { publisher } = open(0);
+      publishOnly(publisher, 't', 'x', { qos: 1 });
+      expect(codeOf(publisher)).toBe(0x10);
+    });
+
+    it.each([0, 1] as const)('is no plain success if the subscriber at QoS %i is gone, or its node', qos => {
+      const { a, b, there, publisher, carry } = open(qos === 0 ? QOS_0 : QUEUED, ['t', 'u']);
+      b.connect().subscribe('u', { qos });
       const topics = ['t', 'u', 't', 't'];
       for (const topic of topics) publisher.sendPublish(topic, 'x', { qos: 1 });
       a.pump();

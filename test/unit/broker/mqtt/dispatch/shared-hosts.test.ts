@@ -138,26 +138,49 @@ describe('a shared group with members on another node', () => {
     expect(only.receive()).toHaveLength(10);
   });
 
-  it('lets the publisher go on after 750 ms, and gives no more to a node that does not answer', () => {
-    const { a, there, publisher, announce } = open(1);
-    const here = a.connect();
-    here.subscribe('$share/g/t', { qos: 1 });
-    announce();
-    here.receive();
-    send(publisher, 10, 1);
-    const { length } = there.frames;
-    expect(length).toBeGreaterThan(0);
-    expect(acks(publisher)).toBeLessThan(10);
-    a.advance(900);
-    expect(acks(publisher)).toBe(10);
-    send(publisher, 10, 1);
-    expect(there.frames).toHaveLength(length);
-    expect(acks(publisher)).toBe(20);
-    // That node goes, with what it had: others get it.
-    a.shards[0]!.hostLost(B);
-    a.pump();
-    expect(here.receive()).toHaveLength(20);
-  });
+  it.each([1, 2] as const)(
+    'gives an MQTT 5 publisher no plain success at QoS %i before a member has taken it',
+    qos => {
+      const { a, b, publisher, announce, carry } = open(1);
+      b.connect();
+      announce();
+      send(publisher, 3, qos);
+      a.advance(5000);
+      expect(publisher.socket.packets).toEqual([]);
+      // The node refuses the offer to a member with capacity, and then the offer to any member.
+      carry();
+      carry();
+      expect(publisher.socket.packets.splice(0).map(({ reasonCode }) => reasonCode)).toEqual([
+        0x10, 0x10, 0x10,
+      ]);
+    },
+  );
+
+  it.each([4, 5] as const)(
+    'lets an MQTT %i publisher go on after 750 ms, and skips the silent node',
+    version => {
+      const { a, there, announce } = open(1);
+      const publisher = a.connect({ version });
+      if (version === 5) a.connect().subscribe('t', { qos: 0 });
+      const here = a.connect();
+      here.subscribe('$share/g/t', { qos: 1 });
+      announce();
+      here.receive();
+      send(publisher, 10, 1);
+      const { length } = there.frames;
+      expect(length).toBeGreaterThan(0);
+      expect(acks(publisher)).toBeLessThan(10);
+      a.advance(900);
+      expect(acks(publisher)).toBe(10);
+      send(publisher, 10, 1);
+      expect(there.frames).toHaveLength(length);
+      expect(acks(publisher)).toBe(20);
+      // That node goes, with what it had: others get it.
+      a.shards[0]!.hostLost(B);
+      a.pump();
+      expect(here.receive()).toHaveLength(20);
+    },
+  );
 
   it.each([0, 900])('gives the refused messages of a shared frame to others intact, after %i ms', waitMs => {
     const { a, b, there, announce, carry } = open(100);

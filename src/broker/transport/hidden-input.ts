@@ -2,21 +2,22 @@
  * Bounds the input that uWebSockets.js holds for the clients of one thread. The library reports only whole messages, and
  * cannot pause a socket. So that memory shows only in the size of the process, and only closing sockets frees it.
  *
- * A client cannot answer a ping in the middle of a frame. Once the input could soon fill the memory, all clients are therefore
- * pinged, and those that stay silent are closed first.
+ * When the memory is full, the kernel tells how much the library has read from each socket. What the library has not
+ * reported of that belongs to an unfinished message.
  */
 
 export const TOO_MUCH_HIDDEN = 'unfinished WebSocket messages have filled the memory of this node';
-/** The clients are pinged whenever the input has grown by this share of the memory limit, and exceeds the free memory. */
-const PING_SHARE = 1 / 32;
-/** Below this share, it is not what fills the memory. */
-const CLOSING_SHARE = 1 / 8;
+/** Below this share of the memory limit, the input of the whole node is not what fills the memory. */
+const NODE_SHARE_MIN = 1 / 8;
+/** The same holds for the input of one thread below this share. */
+const THREAD_SHARE_MIN = 1 / 256;
+
+/** Returns the bytes that the process has read from a TCP connection, or undefined if that is unknown. */
+export type ReadBytes = (localPort: number, address: string, port: number) => number | undefined;
 
 export interface InputHolder {
   readonly hiddenBytesMax: number;
-  /** The library keeps the buffer of this message for the next one. */
-  readonly largestMessageBytes: number;
-  ping(): void;
+  hiddenBytes(readBytes: ReadBytes): number;
   closeForMemory(): void;
 }
 
@@ -24,11 +25,6 @@ export class HiddenInput {
   /** The most that all open sockets can hold. */
   bytesMax = 0;
   private readonly holders = new Set<InputHolder>();
-  /** The sockets that have sent nothing since a ping, each with the round of that ping. */
-  private readonly silent = new Map<InputHolder, number>();
-  private round = 0;
-  /** The least input since the last round. */
-  private lowestBytes = Number.POSITIVE_INFINITY;
 
   add(holder: InputHolder): void {
     this.holders.add(holder);
@@ -37,46 +33,28 @@ export class HiddenInput {
 
   delete(holder: InputHolder): void {
     if (this.holders.delete(holder)) this.bytesMax -= holder.hiddenBytesMax;
-    this.heard(holder);
   }
 
-  /** Takes note of a message or a pong. */
-  heard(holder: InputHolder): void {
-    if (this.silent.size > 0) this.silent.delete(holder);
-  }
-
-  /** Takes the measured input of the whole node. Returns the number of sockets that it has closed. */
-  onMeasured(bytes: number, limitBytes: number, freeBytes: number, isExhausted: boolean): number {
-    if (isExhausted && bytes >= limitBytes * CLOSING_SHARE) return this.closeSuspects();
-    this.lowestBytes = Math.min(this.lowestBytes, bytes);
-    if (bytes < freeBytes || bytes - this.lowestBytes < limitBytes * PING_SHARE) return 0;
-    this.lowestBytes = bytes;
-    this.round++;
-    for (const holder of this.holders.difference(this.silent)) {
-      this.silent.set(holder, this.round);
-      holder.ping();
-    }
-    return 0;
-  }
-
-  /** The answers to the last round may still be under way. A client can also answer between the fragments of a message. */
-  private closeSuspects(): number {
-    const silent = [...this.silent.keys()];
-    const overdue = silent.filter(holder => this.silent.get(holder)! < this.round);
-    const suspects = [overdue, silent].find(({ length }) => length > 0) ?? this.largestAndNewest();
-    for (const holder of suspects) {
+  /**
+   * Call it while the memory is exhausted, with the memory of the node that nothing else explains. It closes the sockets that
+   * hold most, and among equal ones the newest, until half of the input is freed. Returns their number.
+   */
+  relieve(unexplainedBytes: number, limitBytes: number, measure: () => ReadBytes): number {
+    if (unexplainedBytes < limitBytes * NODE_SHARE_MIN) return 0;
+    const readBytes = measure();
+    const ranked = [...this.holders]
+      .map(holder => ({ holder, bytes: holder.hiddenBytes(readBytes) }))
+      .sort((one, other) => one.bytes - other.bytes);
+    const heldBytes = ranked.reduce((sum, { bytes }) => sum + bytes, 0);
+    if (heldBytes < limitBytes * THREAD_SHARE_MIN) return 0;
+    let closed = 0;
+    for (let freedBytes = 0; freedBytes < heldBytes / 2; closed++) {
+      const { holder, bytes } = ranked.pop()!;
+      freedBytes += bytes;
       this.delete(holder);
       holder.closeForMemory();
     }
-    return suspects.length;
-  }
-
-  /** Returns a quarter of the sockets, because the next measurement decides anew. */
-  private largestAndNewest(): InputHolder[] {
-    const sizeOf = ({ largestMessageBytes }: InputHolder) => largestMessageBytes >> 16;
-    return [...this.holders]
-      .sort((one, other) => sizeOf(one) - sizeOf(other))
-      .slice(Math.floor(this.holders.size * (3 / 4)));
+    return closed;
   }
 }
 

@@ -1,7 +1,9 @@
-/** Reads the queues of all TCP sockets from Linux's tables, because Node.js cannot ask a socket for its own. */
+/** Asks Linux about all TCP sockets, because neither Node.js nor uWebSockets.js can ask a socket about itself. */
 
-import { closeSync, openSync, readSync } from 'node:fs';
+import { closeSync, openSync, readdirSync, readSync } from 'node:fs';
+import { tcpInputs } from '../../../common/base/io/libc.js';
 import { plainAddress } from '../../../common/base/ip.js';
+import type { ReadBytes } from '../hidden-input.js';
 import type { SocketQueues, SocketTable } from '../transport.js';
 import { ipv6Text } from './proxy-protocol.js';
 
@@ -37,18 +39,38 @@ export function parseSocketTable(pages: Iterable<string>): SocketTable {
   for (const page of pages)
     for (const [, localPort, address, port, send, receive] of page.matchAll(ROW)) {
       const queues = { sendBytes: hex(send!), receiveBytes: hex(receive!) };
-      sockets.set(`${hex(localPort!)} ${addressOf(address!)} ${hex(port!)}`, queues);
+      sockets.set(keyOf(hex(localPort!), addressOf(address!), hex(port!)), queues);
     }
-  return {
-    find: (localPort, address, port) =>
-      sockets.get(`${localPort} ${plainAddress(address.split('%', 1)[0]!)} ${port}`),
-  };
+  return { find: (...connection) => sockets.get(keyOf(...connection)) };
+}
+
+/** Measures how much this process has read from each of its TCP connections. */
+export function measureReadBytes(): ReadBytes {
+  const sockets = new Map<string, number>();
+  for (const { localPort, address, port, readBytes } of tcpInputs(openDescriptors()))
+    sockets.set(keyOf(localPort, textOf(address), port), readBytes);
+  return (...connection) => sockets.get(keyOf(...connection));
+}
+
+function openDescriptors(): number[] {
+  try {
+    return readdirSync('/proc/self/fd').map(Number);
+  } catch {
+    return [];
+  }
+}
+
+function keyOf(localPort: number, address: string, port: number): string {
+  return `${localPort} ${plainAddress(address.split('%', 1)[0]!)} ${port}`;
 }
 
 const hex = (digits: string): number => Number.parseInt(digits, 16);
 
 /** The table shows an address as words of 32 bits in the machine's byte order. */
 function addressOf(digits: string): string {
-  const bytes = new Uint8Array(Uint32Array.from(digits.match(/\w{8}/g) ?? [], hex).buffer);
-  return bytes.length === 16 ? plainAddress(ipv6Text(bytes, 0)) : bytes.join('.');
+  return textOf(new Uint8Array(Uint32Array.from(digits.match(/\w{8}/g) ?? [], hex).buffer));
+}
+
+function textOf(address: Uint8Array): string {
+  return address.length === 16 ? ipv6Text(address, 0) : address.join('.');
 }

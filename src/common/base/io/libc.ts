@@ -6,6 +6,12 @@ import { withoutWarnings } from './without-warnings.js';
 
 /** The request for the bytes that a TCP socket has not sent, or that its peer has not acknowledged. */
 const SIOCOUTQ = 0x5411n;
+/** The request for the bytes that a TCP socket has received, and that nobody has read. */
+const SIOCINQ = 0x541bn;
+const [IPPROTO_TCP, TCP_INFO] = [6, 11];
+/** The offset of `tcpi_bytes_received` in `struct tcp_info`. */
+const BYTES_RECEIVED_AT = 128;
+const AF_INET = 2;
 /** The request that keeps a descriptor from child processes. */
 const FIOCLEX = 0x5451n;
 const POSIX_FADV_RANDOM = 1;
@@ -19,6 +25,9 @@ const SIGNATURES = {
   sched_setaffinity: { arguments: ['i32', 'u64', 'pointer'], return: 'i32' },
   malloc_trim: { arguments: ['u64'], return: 'i32' },
   ioctl: { arguments: ['i32', 'u64', 'pointer'], return: 'i32' },
+  getsockopt: { arguments: ['i32', 'i32', 'i32', 'pointer', 'pointer'], return: 'i32' },
+  getsockname: { arguments: ['i32', 'pointer', 'pointer'], return: 'i32' },
+  getpeername: { arguments: ['i32', 'pointer', 'pointer'], return: 'i32' },
 } as const;
 
 type Call = (...parameters: unknown[]) => number;
@@ -49,6 +58,33 @@ export function trimMalloc(): void {
 /** Returns the output of a socket that the kernel has taken and the peer has not acknowledged, or 0 if that is unknown. */
 export function sendQueueBytes(fd: number): number {
   return (ioctl ??= load('ioctl'))(fd, SIOCOUTQ, count) === 0 ? count.readInt32LE() : 0;
+}
+
+export interface TcpInput {
+  readonly localPort: number;
+  /** The 4 or 16 bytes of the peer's address. They are valid until the next socket is read. */
+  readonly address: Uint8Array;
+  readonly port: number;
+  /** All that the process has read from the socket. */
+  readonly readBytes: number;
+}
+
+/** Describes those descriptors that are TCP connections. */
+export function* tcpInputs(descriptors: Iterable<number>): Generator<TcpInput> {
+  const [option, localName, peerName] = [load('getsockopt'), load('getsockname'), load('getpeername')];
+  const result = Buffer.alloc(BYTES_RECEIVED_AT + 8);
+  const size = () => Uint32Array.of(result.length);
+  for (const fd of descriptors) {
+    // Bytes that arrive between these two calls count as read.
+    if ((ioctl ??= load('ioctl'))(fd, SIOCINQ, count) !== 0) continue;
+    if (option(fd, IPPROTO_TCP, TCP_INFO, result, size()) !== 0) continue;
+    const readBytes = Number(result.readBigUInt64LE(BYTES_RECEIVED_AT)) - count.readInt32LE();
+    if (localName(fd, result, size()) !== 0) continue;
+    const localPort = result.readUInt16BE(2);
+    if (peerName(fd, result, size()) !== 0) continue;
+    const address = result.readUInt16LE() === AF_INET ? result.subarray(4, 8) : result.subarray(8, 24);
+    yield { localPort, address, port: result.readUInt16BE(2), readBytes };
+  }
 }
 
 /** Keeps the kernel from enlarging the reads through a descriptor. Returns false if that has failed. */

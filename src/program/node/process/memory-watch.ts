@@ -12,6 +12,7 @@ import { getHeapStatistics } from 'node:v8';
 import { threadId } from 'node:worker_threads';
 import type { ConnectBudget } from '../../../broker/transport/connect-budget.js';
 import { HIDDEN_INPUT } from '../../../broker/transport/hidden-input.js';
+import { measureReadBytes } from '../../../broker/transport/io/socket-table.js';
 import { TLS_MEMORY } from '../../../broker/transport/io/tls/tls-memory.js';
 import {
   type Cgroup,
@@ -194,12 +195,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
       this.trimAtMs = monotonicMs() + TRIM_MS;
       this.measure();
     }
-    const closed = HIDDEN_INPUT.onMeasured(
-      this.hiddenBytes,
-      this.availableBytes,
-      this.freeBytes,
-      this.isExhausted,
-    );
+    if (!this.isExhausted) return;
+    const closed = HIDDEN_INPUT.relieve(this.hiddenBytes, this.availableBytes, measureReadBytes);
     this.counters.values[MEMORY_DISCONNECTS]! += closed;
   }
 

@@ -1,63 +1,33 @@
 import { expect, it } from 'vitest';
 import { HiddenInput } from '../../../../src/broker/transport/hidden-input.js';
 
-const LIMIT = 3200;
+const LIMIT = 25_600;
 
-function socketsOf(...names: string[]) {
+/** Opens sockets that hold these bytes, the oldest first. */
+function socketsOf(held: Record<string, number>) {
   const input = new HiddenInput();
-  const events: string[] = [];
-  const sockets = Object.fromEntries(
-    names.map(name => [
-      name,
-      {
-        hiddenBytesMax: 1000,
-        largestMessageBytes: 0,
-        ping: () => events.push(`ping ${name}`),
-        closeForMemory: () => events.push(`close ${name}`),
-      },
-    ]),
-  );
-  for (const socket of Object.values(sockets)) input.add(socket);
-  /** Returns what a measurement does to the sockets. */
-  const measure = (bytes: number, isExhausted = false, freeBytes = 0) => {
-    input.onMeasured(bytes, LIMIT, freeBytes, isExhausted);
-    return events.splice(0);
+  const closed: string[] = [];
+  for (const [name, bytes] of Object.entries(held))
+    input.add({ hiddenBytesMax: 5000, hiddenBytes: () => bytes, closeForMemory: () => closed.push(name) });
+  const relieve = (unexplainedBytes = LIMIT) => {
+    const count = input.relieve(unexplainedBytes, LIMIT, () => () => undefined);
+    expect(count).toBe(closed.length);
+    return closed.splice(0);
   };
-  measure(0);
-  return { input, sockets, measure };
+  return { input, relieve };
 }
 
-it('pings only when the memory has grown, and no client that still owes an answer', () => {
-  const { input, sockets, measure } = socketsOf('idle', 'uploading');
-  expect([measure(99), measure(100), measure(150)]).toEqual([[], ['ping idle', 'ping uploading'], []]);
-  input.heard(sockets.idle);
-  expect([measure(20), measure(120)]).toEqual([[], ['ping idle']]);
+it('closes the sockets that hold most until half of the input is freed, and never an idle one', () => {
+  const { input, relieve } = socketsOf({ small: 1000, large: 3000, medium: 2500, idle: 10 });
+  expect([relieve(), relieve(), relieve()]).toEqual([['large', 'medium'], ['small'], []]);
+  expect(input.bytesMax).toBe(5000);
 });
 
-it('pings nobody while the free memory exceeds the hidden input', () => {
-  const { measure } = socketsOf('idle');
-  expect([measure(1000, false, 1500), measure(1300, false, 1200)]).toEqual([[], ['ping idle']]);
-});
-
-it('closes the clients that stay silent before those whose answers may be under way', () => {
-  const { input, sockets, measure } = socketsOf('near', 'far', 'uploading');
-  measure(200);
-  for (const name of ['near', 'far']) input.heard(sockets[name]);
-  measure(400);
-  input.heard(sockets.near);
-  expect([measure(450, true), measure(450, true)]).toEqual([['close uploading'], ['close far']]);
-  expect(input.bytesMax).toBe(1000);
-});
-
-it('closes the senders of large messages and then the newest clients if all answer', () => {
-  const { sockets, measure } = socketsOf('camera', 'old', 'newer', 'newest');
-  sockets.camera.largestMessageBytes = 1_000_000;
-  sockets.old.largestMessageBytes = 2000;
-  expect([measure(500, true), measure(500, true)]).toEqual([['close camera'], ['close newest']]);
+it('closes the newest of equal sockets', () => {
+  expect(socketsOf({ a: 5000, b: 5000, c: 5000, d: 5000 }).relieve()).toEqual(['d', 'c']);
 });
 
 it('closes nobody if something else has filled the memory', () => {
-  const { measure } = socketsOf('idle');
-  measure(399);
-  expect(measure(399, true)).toEqual([]);
+  expect(socketsOf({ uploading: 3000 }).relieve(LIMIT / 8 - 1)).toEqual([]);
+  expect(socketsOf({ idle: 10, other: 80 }).relieve()).toEqual([]);
 });

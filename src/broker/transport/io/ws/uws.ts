@@ -53,7 +53,7 @@ interface WebSocketBehavior<Data> {
   upgrade(response: HttpResponse, request: HttpRequest, context: SocketContext): void;
   open(ws: WebSocket<Data>): void;
   message(ws: WebSocket<Data>, message: ArrayBuffer, isBinary: boolean): void;
-  ping(ws: WebSocket<Data>): void;
+  ping(ws: WebSocket<Data>, message: ArrayBuffer): void;
   pong(ws: WebSocket<Data>, message: ArrayBuffer): void;
   drain(ws: WebSocket<Data>): void;
   close(ws: WebSocket<Data>, code: number, message: ArrayBuffer): void;

@@ -4,7 +4,7 @@ import { containErrors } from '../../../../common/base/connection-error.js';
 import { ShoalError } from '../../../../common/base/errors.js';
 import { plainAddress } from '../../../../common/base/ip.js';
 import { listenError } from '../../../../common/base/listen-error.js';
-import { HIDDEN_INPUT, type InputHolder, TOO_MUCH_HIDDEN } from '../../hidden-input.js';
+import { HIDDEN_INPUT, type InputHolder, type ReadBytes, TOO_MUCH_HIDDEN } from '../../hidden-input.js';
 import {
   type Accept,
   type Gatherer,
@@ -105,7 +105,10 @@ const buffering = new Set<WsSocket>();
 
 class NativeWsSocket extends WsSocket implements Gathered, InputHolder {
   declare protected readonly owner: NativeListener;
-  largestMessageBytes = 0;
+  /** uWS keeps the buffer of this message for the next one. */
+  #largestMessageBytes = 0;
+  /** The input that the reported messages, pings and pongs account for. */
+  #reportedBytes = 0;
   /** Must not be touched after uWS's close handler has run. */
   #ws: WebSocket<UserData> | undefined = undefined;
   #probedSecond: number | undefined = undefined;
@@ -130,6 +133,18 @@ class NativeWsSocket extends WsSocket implements Gathered, InputHolder {
 
   get hiddenBytesMax(): number {
     return this.owner.options.messageBytesMax;
+  }
+
+  /** Without the kernel's count, the socket may hold the most. */
+  hiddenBytes(readBytes: ReadBytes): number {
+    const read = readBytes(this.owner.port, this.#peer.address, this.#peer.port) ?? Number.POSITIVE_INFINITY;
+    return Math.max(this.#largestMessageBytes, Math.min(read - this.#reportedBytes, this.hiddenBytesMax));
+  }
+
+  /** Counts a masked frame. A TLS record adds up to 29 bytes, and may be as short as 1 kB. */
+  #countFrame(length: number): void {
+    const bytes = length + (length < 126 ? 6 : length < 65_536 ? 8 : 14);
+    this.#reportedBytes += this.owner.transport === 'ws' ? bytes : bytes + 29 * (1 + (bytes >> 10));
   }
 
   closeForMemory(): void {
@@ -159,14 +174,15 @@ class NativeWsSocket extends WsSocket implements Gathered, InputHolder {
     return this.acceptsInput ? sockets.find(this.owner.port, this.#peer.address, this.#peer.port) : undefined;
   }
 
-  pinged(): void {
+  pinged(length: number): void {
+    this.#countFrame(length);
     if (!this.acceptsInput || this.bufferedBytes() === 0 || ++this.#blockedPings <= BLOCKED_PINGS_MAX) return;
     this.cause ??= { kind: 'limit', reason: 'sent too many pings without reading' };
     this.destroy();
   }
 
   ponged(data: Buffer): void {
-    HIDDEN_INPUT.heard(this);
+    this.#countFrame(data.length);
     this.#receipts?.onPong(data);
   }
 
@@ -228,8 +244,8 @@ class NativeWsSocket extends WsSocket implements Gathered, InputHolder {
 
   received(message: ArrayBuffer, isBinary: boolean): void {
     const length = message.byteLength;
-    HIDDEN_INPUT.heard(this);
-    if (length > this.largestMessageBytes) this.largestMessageBytes = length;
+    this.#countFrame(length);
+    if (length > this.#largestMessageBytes) this.#largestMessageBytes = length;
     if (!this.acceptsInput || (isBinary && length === 0)) return;
     const { gathering } = this.owner;
     if (isBinary && length <= GATHERED_MESSAGE_BYTES_MAX) return gathering.add(this, new Uint8Array(message));
@@ -513,7 +529,7 @@ class NativeListener implements Listener, WsSocketOwner {
         upgrade: (response, request, context) => this.#upgrade(response, request, context),
         open: ws => ws.getUserData().socket.open(ws, this.#accept),
         message: (ws, message, isBinary) => ws.getUserData().socket.received(message, isBinary),
-        ping: ws => ws.getUserData().socket.pinged(),
+        ping: (ws, message) => ws.getUserData().socket.pinged(message.byteLength),
         pong: (ws, message) => ws.getUserData().socket.ponged(Buffer.from(message)),
         drain: ws => ws.getUserData().socket.hasDrained(),
         close: (ws, code, message) => {

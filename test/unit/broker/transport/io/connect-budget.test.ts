@@ -1,10 +1,11 @@
 /** The input of clients without an accepted CONNECT is bounded on each transport. */
 import { once } from 'node:events';
-import { connect } from 'node:net';
+import { connect, createServer } from 'node:net';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { ConnectBudget } from '../../../../../src/broker/transport/connect-budget.js';
 import { HIDDEN_INPUT } from '../../../../../src/broker/transport/hidden-input.js';
+import { measureReadBytes } from '../../../../../src/broker/transport/io/socket-table.js';
 import { TLS_MEMORY } from '../../../../../src/broker/transport/io/tls/tls-memory.js';
 import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 import {
@@ -98,25 +99,46 @@ describe.each(IMPLEMENTATIONS.filter(name => !isOnNode(name)))('the newcomers on
 });
 
 describe.each(IMPLEMENTATIONS.filter(name => !isOnNode(name)))('the accepted clients on %s', name => {
-  it('count with their hidden input, and are closed for it if they answer no ping', async () => {
+  const UNFINISHED = Buffer.alloc(600_000);
+
+  it('count with their hidden input, and are closed for it without a ping, unlike idle and busy ones', async () => {
     await until(() => HIDDEN_INPUT.bytesMax === 0, 'earlier connections to go');
     const { connections, send } = await openBroker(name);
-    const [talking, uploading] = [
-      await send(LARGE),
-      await send(generate({ cmd: 'connect', clientId: 'up' })),
-    ];
+    const uploading = await send(generate({ cmd: 'connect', clientId: 'up' }));
+    const talking = await send(LARGE);
     for (const client of [talking, uploading]) await client.untilReceived(4);
     expect(HIDDEN_INPUT.bytesMax).toBe(2 * 2 ** 20);
-    // This begins a masked binary frame of 65,535 bytes.
-    uploading.socket.write(Buffer.from('82feffff00000000', 'hex'));
-    for (const bytes of [0, 100]) HIDDEN_INPUT.onMeasured(bytes, 100, 0, false);
+    // This begins a masked binary frame of 960 KiB.
+    uploading.socket.write(Buffer.concat([Buffer.from('82ff00000000000f000000000000', 'hex'), UNFINISHED]));
+    for (let n = 0; n < 500; n++)
+      talking.send(generate({ cmd: 'publish', topic: 't', payload: 'x'.repeat(2000) }));
     talking.send(generate({ cmd: 'pingreq' }));
     await talking.untilReceived(6);
-    expect(HIDDEN_INPUT.onMeasured(100, 100, 0, true)).toBe(1);
+    // The Node.js with which CI runs this library has no `node:ffi`, so the clients stand in for the kernel.
+    const sent = new Map([uploading, talking].map(({ socket }) => [socket.localPort, socket.bytesWritten]));
+    const relieve = () => HIDDEN_INPUT.relieve(2 ** 26, 2 ** 26, () => (_, __, port) => sent.get(port));
+    expect([relieve(), relieve()]).toEqual([1, 0]);
     await until(() => connections().length === 1, 'the close');
     expect([connections()[0]!.identity!.clientId, HIDDEN_INPUT.bytesMax]).toEqual(['large', 2 ** 20]);
   });
 });
+
+it.runIf(process.platform === 'linux').each(['127.0.0.1', '::'])(
+  'the kernel tells how much a server on %s has read from a socket',
+  async host => {
+    const server = createServer({ pauseOnConnect: true }).listen(0, host);
+    onTestFinished(() => void server.close());
+    await once(server, 'listening');
+    const client = connect(server.address().port, '127.0.0.1');
+    onTestFinished(() => void client.destroy());
+    const [accepted] = await once(server, 'connection');
+    const read = (port = accepted.remotePort) => measureReadBytes()(accepted.localPort, '127.0.0.1', port);
+    await new Promise(written => client.write(Buffer.alloc(1234), written));
+    expect([read(), read(1)]).toEqual([0, undefined]);
+    await once(accepted.resume(), 'data');
+    expect(read()).toBe(1234);
+  },
+);
 
 it('unfinished HTTP requests count in the budget', async () => {
   const budget = new ConnectBudget(0, { connectBytesMax: 0 });

@@ -23,7 +23,7 @@ import { OverflowBudget } from './connection/overflow-budget.js';
 import { Sender } from './connection/sender.js';
 import { SocketGuard } from './connection/socket-guard.js';
 import { SlowMembers } from './delivery/slow-members.js';
-import { Dispatcher } from './dispatch/dispatcher.js';
+import { Dispatcher, type DispatcherOptions } from './dispatch/dispatcher.js';
 import { DropLog } from './dispatch/drop-log.js';
 import { FrameDispatcher } from './frame-dispatcher.js';
 import { DeduplicationIds } from './message/deduplication-ids.js';
@@ -40,6 +40,7 @@ import { queueListenerOf } from './policy/policy.js';
 import { BrokerPublisher } from './publish/broker-publisher.js';
 import { Cluster } from './publish/cluster.js';
 import { Flusher } from './publish/flusher.js';
+import { Receipts } from './publish/receipts.js';
 import { Router } from './routing/router.js';
 import { Server } from './server/server.js';
 import { ClusterIds } from './session/client-ids.js';
@@ -68,8 +69,7 @@ export class Shard {
   /** Null on a standalone node. */
   readonly cluster: Cluster | null;
   readonly broker: BrokerPublisher;
-  /** Publishes the events `delivered` and `undelivered`, which wait for a store that has no majority. */
-  readonly receipts: BrokerPublisher;
+  readonly receipts: Receipts;
   readonly io: Io;
   readonly hooks: ThreadHooks;
   readonly tenants: ShardTenants;
@@ -114,7 +114,7 @@ export class Shard {
       return { noCapacity, hasCapacityForQos0, policy, listener: queueListenerOf(policy) };
     };
     const dropLog = new DropLog(env.log, accountOf, monotonicMs);
-    const dispatcher = this.openDispatcher(router, drops, dropLog, options);
+    const dispatcher = this.openDispatcher({ router, drops, dropLog, ledger }, options);
     this.router = router;
     this.drops = drops;
     this.dispatcher = dispatcher;
@@ -122,7 +122,7 @@ export class Shard {
     const flusher = new Flusher(dispatcher, cluster, monotonicMs);
     this.cluster = cluster;
     this.broker = new BrokerPublisher(dispatcher);
-    this.receipts = new BrokerPublisher(dispatcher, '', false);
+    this.receipts = new Receipts(dispatcher, ledger.accounts.receipts);
     this.slowMembers = new SlowMembers(router);
 
     const pressure = new Backpressure(this.wire, cluster?.egress ?? null);
@@ -157,12 +157,13 @@ export class Shard {
     this.frames = new FrameDispatcher(this.server, this.broker, this.standaloneIds);
   }
 
-  private openDispatcher(router: Router, drops: Drops, dropLog: DropLog, options: ShardOptions): Dispatcher {
+  private openDispatcher(
+    parts: Pick<DispatcherOptions, 'router' | 'drops' | 'dropLog' | 'ledger'>,
+    options: ShardOptions,
+  ): Dispatcher {
     const { turns } = this;
     return new Dispatcher({
-      router,
-      drops,
-      dropLog,
+      ...parts,
       deduplicationIds: new DeduplicationIds(options.env.random),
       deviceTopics: options.deviceTopics ?? [],
       unstoredBytesMax: statusBoundsFor(options.memoryBytes).writes,
@@ -388,7 +389,8 @@ export class Shard {
       this.caller.waitingCount === this.sessions.flusher.abandonedCalls &&
       !this.io.workLimits.endings.hasWaiters &&
       !this.sessions.hasLeaving &&
-      this.broker.pendingCount + this.receipts.pendingCount === 0 &&
+      this.broker.pendingCount === 0 &&
+      this.receipts.isIdle &&
       this.sessions.memoryQueues.moves.count === 0 &&
       this.sessions.willRights.pendingCount === 0
     );

@@ -27,6 +27,12 @@ export class Fifo<T> {
     return item;
   }
 
+  pop(): T | undefined {
+    const item = this.length > 0 ? this.items.pop() : undefined;
+    if (this.length === 0) this.clear();
+    return item;
+  }
+
   /** The item `index` places behind the first. */
   at(index: number): T | undefined {
     return this.items[this.head + index];

@@ -1,5 +1,7 @@
 /** Counts the messages that a sink holds in memory, and divides that memory among the tenants of a sink for all tenants. */
 
+import type { MemoryAccount } from '../../broker/mqtt/thread/memory-ledger.js';
+
 export interface Amount {
   messages: number;
   bytes: number;
@@ -31,6 +33,16 @@ export class Holding {
 /** The holding of a whole sink, with the part of each tenant that has messages in it. */
 export class Holdings extends Holding {
   private readonly parts = new Map<string, Holding>();
+  /** Is charged with the messages that are not stored. It is null once the sink has closed. */
+  private memory: MemoryAccount | null;
+  /** The tenant of the messages that name none. */
+  readonly tenant: string;
+
+  constructor(memory: MemoryAccount, tenant: string) {
+    super();
+    this.memory = memory;
+    this.tenant = tenant;
+  }
 
   /** Returns undefined if the sink holds nothing of the tenant. */
   of(tenant: string): Holding | undefined {
@@ -45,12 +57,20 @@ export class Holdings extends Holding {
     bytes: number,
   ): Holding | undefined {
     this.add(isStored, messages, bytes);
+    if (!isStored) this.memory?.charge(tenant ?? this.tenant, bytes);
     if (tenant === undefined) return undefined;
     const part = this.parts.get(tenant) ?? new Holding();
     part.add(isStored, messages, bytes);
     if (part.isEmpty) this.parts.delete(tenant);
     else this.parts.set(tenant, part);
     return part;
+  }
+
+  close(): void {
+    for (const [tenant, { unstored }] of this.parts)
+      this.addFor(tenant, false, -unstored.messages, -unstored.bytes);
+    this.addFor(undefined, false, -this.unstored.messages, -this.unstored.bytes);
+    this.memory = null;
   }
 
   override forgetStored(): void {

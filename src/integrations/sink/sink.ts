@@ -30,12 +30,13 @@
  *   record's topic. Other topics overtake it, which is the only exception to the order.
  * - Memory is bounded. Stored messages stay in their queue while the sink is full, and others are dropped and counted.
  * - In a sink for all tenants, a tenant takes no more of that memory than it leaves free, and a reserve is kept for
- *   the tenants that have no message in it.
+ *   the tenants that have no message in it. Beyond four batches, the memory comes from the thread's ledger.
  */
 
 import { tenantOfBridge } from '../../broker/config/bridge-tenants.js';
 import type { BridgeSettings } from '../../broker/config/bridges.js';
 import type { Publication } from '../../broker/mqtt/message/publication.js';
+import type { MemoryAccount } from '../../broker/mqtt/thread/memory-ledger.js';
 import type { ClusterEnv } from '../../common/base/env.js';
 import { Fifo } from '../../common/base/fifo.js';
 import { NUMBER_BITS } from '../../common/base/uuid.js';
@@ -92,6 +93,8 @@ export interface SinkOptions {
   readonly settings: BridgeSettings;
   readonly env: ClusterEnv;
   readonly savedDates: SavedDates;
+  /** The memory that the sinks of this thread share. */
+  readonly memory: MemoryAccount;
   /** Calls `done` once, in a later turn. The outcomes come in the order of the batches. */
   write(write: Write, done: (outcome: Outcome) => void): void;
   deadLetter(
@@ -127,9 +130,7 @@ export class Sink {
   private readonly reporter: Reporter;
   private readonly counts = noFlowCounts();
   private readonly waiting = new Fifo<Item>();
-  private readonly holdings = new Holdings();
-  private readonly stored = this.holdings.stored;
-  private readonly unstored = this.holdings.unstored;
+  private readonly holdings: Holdings;
   private readonly room: Room;
   /** The batches that were passed to `write` and have no outcome, at most two. */
   private readonly underWay: Item[][] = [];
@@ -151,10 +152,11 @@ export class Sink {
   private local: { readonly isReady: boolean; readonly problem?: string | undefined } | undefined;
 
   constructor(options: SinkOptions) {
-    const { name, settings, env, onStateChanged } = options;
+    const { name, settings, env, memory, onStateChanged } = options;
     this.options = options;
     this.settings = settings;
-    this.room = new Room(settings, this.holdings);
+    this.holdings = new Holdings(memory, tenantOfBridge(settings));
+    this.room = new Room(settings, this.holdings, memory);
     this.reporter = new Reporter(name, env, () => this.url, onStateChanged);
     this.failures = new Failures({
       name,
@@ -189,8 +191,8 @@ export class Sink {
       stuck: this.failures.stuck,
     };
     return settings.durable
-      ? { ...status, subscribedAtMs, unstored: { ...this.unstored } }
-      : { ...status, durable: false, backlog: { ...this.unstored, dropped: 0 } };
+      ? { ...status, subscribedAtMs, unstored: { ...this.holdings.unstored } }
+      : { ...status, durable: false, backlog: { ...this.holdings.unstored, dropped: 0 } };
   }
 
   private get oldestAgeMs(): number | undefined {
@@ -227,7 +229,7 @@ export class Sink {
 
   /** True if closing the sink would lose no message, or if waiting would not help. */
   get isSettled(): boolean {
-    return this.isFailing || this.settings.paused || this.unstored.messages === 0;
+    return this.isFailing || this.settings.paused || this.holdings.unstored.messages === 0;
   }
 
   private get isFailing(): boolean {
@@ -247,7 +249,7 @@ export class Sink {
     if (
       this.isFailing ||
       this.settings.paused ||
-      this.dropOf(false, bytesOf(message.publication), message.tenant) !== undefined
+      this.dropOf(false, bytesOf(message.publication), message.tenant, 'message') !== undefined
     )
       return false;
     this.push(message);
@@ -259,7 +261,9 @@ export class Sink {
     const bytes = bytesOf(publication) + (message.json === undefined ? 0 : Buffer.byteLength(message.json));
     // A message with an id was moved here by the operator, and waits whatever the settings say.
     const drop =
-      id === undefined ? this.dropOf(seq !== 0, bytes, message.tenant, this.isProbe(message)) : undefined;
+      id === undefined
+        ? this.dropOf(seq !== 0, bytes, message.tenant, this.isProbe(message) ? 'probe' : 'message')
+        : undefined;
     if (drop !== undefined) {
       this.countDrop(drop, publication);
       return message.acknowledge();
@@ -318,10 +322,10 @@ export class Sink {
     isStored: boolean,
     bytes: number,
     tenant: string | undefined,
-    isProbe = false,
+    kind: 'message' | 'probe' | 'forecast',
   ): 'offline' | 'congested' | undefined {
-    if (this.isFailing && !this.settings.queueWhileDisconnected && !isProbe) return 'offline';
-    return isStored || this.room.takesUnstored(bytes, tenant) ? undefined : 'congested';
+    if (this.isFailing && !this.settings.queueWhileDisconnected && kind !== 'probe') return 'offline';
+    return isStored || this.room.takesUnstored(bytes, tenant, kind === 'forecast') ? undefined : 'congested';
   }
 
   /** Returns whether only this message could show that the target works. */
@@ -333,7 +337,7 @@ export class Sink {
   /** Says what the sink would do with a message that it got now. A `tenant` learns nothing of the target that it shares. */
   forecast(qos: number, payloadBytes: number, tenant?: string): Forecast {
     const { durable, storeQos0, paused: isPaused } = this.settings;
-    const drop = this.dropOf(durable && (qos > 0 || storeQos0), payloadBytes, tenant);
+    const drop = this.dropOf(durable && (qos > 0 || storeQos0), payloadBytes, tenant, 'forecast');
     const target =
       tenant === undefined ? { url: this.url, problem: this.failures.problem?.reason } : undefined;
     return forecastOf({ drop, isPaused, isFailing: this.isFailing, target });
@@ -357,6 +361,7 @@ export class Sink {
   }
 
   private dropForgotten(): void {
+    this.room.recharge();
     for (const item of this.leaving.keys()) if (!this.isCurrent(item)) this.endLeaving(item, 'interrupted');
     this.failures.triage.take(item => !this.isCurrent(item));
     this.putBack(this.waiting.takeAll());
@@ -378,6 +383,7 @@ export class Sink {
   flush(): void {
     if (this.settings.paused) this.report();
     this.failures.triage.skim();
+    this.room.recharge();
     while (this.isWriteDue && this.dates?.update() !== false) this.write();
   }
 
@@ -402,7 +408,8 @@ export class Sink {
   }
 
   private get isLingering(): boolean {
-    const { waiting, stored, unstored } = this;
+    const { waiting } = this;
+    const { stored, unstored } = this.holdings;
     const { limits } = this.failures;
     if (this.lingerMs === 0 || waiting.length === 0 || this.nowMs >= this.lingerDueMs) return false;
     if (this.underWay.length > 0) return true;
@@ -482,8 +489,9 @@ export class Sink {
 
   /** Logs and returns the number of messages that are lost because the sink ends. It must not be used afterwards. */
   close(): number {
-    const { messages } = this.unstored;
+    const { messages } = this.holdings.unstored;
     const { name, env } = this.options;
+    this.holdings.close();
     if (messages > 0)
       env.log.warn({ bridge: name, messages }, 'a bridge ends, and loses messages that were not stored');
     return messages;

@@ -2,6 +2,7 @@ import { Onset } from '../../../common/base/dates.js';
 import type { Env } from '../../../common/base/env.js';
 import { PRESSURE } from '../../../common/base/memory-pressure.js';
 import type { MemoryShare } from '../../../common/base/memory-share.js';
+import type { MemoryAccountName } from '../../../common/base/metrics.js';
 import type { Loss } from '../../../common/contract/drops.js';
 import type { FillingQueue, FullQueue } from '../../../common/contract/events.js';
 import type { OfflineReport } from '../../../common/contract/shortages.js';
@@ -38,6 +39,8 @@ export interface Readings {
   readonly memory: readonly MemoryReading[];
   /** The highest level of PRESSURE (base/memory-pressure.ts) in the last second. */
   readonly memoryPressure: number;
+  /** The accounts of the mqtt threads' ledgers that have lacked memory in the last seconds. */
+  readonly fullAccounts?: readonly MemoryAccountName[];
   /** The node's share of the fullest control group that has other processes. */
   readonly sharedMemory?: MemoryShare | undefined;
   /** Undefined until the node has measured its memory. */
@@ -106,6 +109,14 @@ const MEASURES = [
   'buffers nothing more for blocked sockets',
   'refuses new connections',
 ];
+const ACCOUNT_CONTENTS: Readonly<Record<MemoryAccountName, string>> = {
+  conflation: 'conflated messages',
+  missed: 'retained messages that slow subscribers have missed',
+  qos0_inserts: 'QoS 0 messages on their way to stored queues',
+  receipts: 'receipts that wait for a store',
+  sinks: 'messages that wait for sinks',
+  jobs: 'jobs',
+};
 const MEMORY_REMEDY = 'Give the node more memory, add nodes, or lower the limits of connections and queues.';
 
 /** An alarm names at most this many sessions with full or filling queues. */
@@ -236,10 +247,15 @@ export class Alarms {
     this.wasShortOfMemory = isShort;
   }
 
-  private setMemory({ memory, memoryPressure: pressure, sharedMemory: share }: Readings): void {
-    const own = pressureProblem(pressure) ?? memoryProblem(memory);
+  private setMemory({
+    memory,
+    memoryPressure: pressure,
+    sharedMemory: share,
+    fullAccounts = [],
+  }: Readings): void {
+    const own = joined(pressureProblem(pressure) ?? memoryProblem(memory), accountsProblem(fullAccounts));
     const isCrowded = share && (pressure >= PRESSURE.SLOW_PUBLISHERS || isNearlyFull(share.group));
-    const problem = isCrowded ? sharedMemoryProblem(share, own) : own;
+    const problem = isCrowded ? joined(own, sharedMemoryProblem(share)) : own;
     if (!this.raised.has('memory')) this.loggedPressure = pressure;
     if (pressure > Math.max(this.loggedPressure, PRESSURE.NO_READ_AHEAD)) {
       this.loggedPressure = pressure;
@@ -330,12 +346,25 @@ function pressureProblem(pressure: number): Problem | undefined {
   return { what: `The node is near its memory limit, so it ${measures}.`, remedy: MEMORY_REMEDY };
 }
 
-/** Adds the other processes of a control group to the node's own problem, if it has one. */
-function sharedMemoryProblem({ group, usedBytes }: MemoryShare, own: Problem | undefined): Problem {
+function accountsProblem(names: readonly MemoryAccountName[]): Problem | undefined {
+  if (names.length === 0) return undefined;
+  return {
+    what: `The memory for ${list(names.map(name => ACCOUNT_CONTENTS[name]))} is full, so the tenants that hold most of it lose messages or connections.`,
+    remedy: 'Relieve the slow subscribers, sinks or stores that the log names, or give the node more memory.',
+  };
+}
+
+function joined(one: Problem | undefined, other: Problem | undefined): Problem | undefined {
+  if (one === undefined || other === undefined) return one ?? other;
+  return { what: `${one.what} ${other.what}`, remedy: `${one.remedy} ${other.remedy}` };
+}
+
+/** Describes the other processes of a control group. */
+function sharedMemoryProblem({ group, usedBytes }: MemoryShare): Problem {
   const effect = group.limitBytes < group.hardLimitBytes ? 'slows down its processes' : 'kills a process';
   const what = `The control group ${group.directory} has a limit of ${inMib(group.limitBytes)}, at which the kernel ${effect}. This node uses ${inMib(usedBytes)} of it, and other processes and shared memory use ${inMib(group.usedBytes - usedBytes)}.`;
   const remedy = "Raise the group's limit, limit its other processes, or give the node a group of its own.";
-  return own ? { what: `${own.what} ${what}`, remedy: `${own.remedy} ${remedy}` } : { what, remedy };
+  return { what, remedy };
 }
 
 function isNearlyFull({ usedBytes, limitBytes }: Omit<MemoryReading, 'thread'>): boolean {

@@ -11,7 +11,6 @@
  * After a few messages, a session that is behind is *parked*: the lists of receivers leave it out, so that further messages
  * cost nothing for it. Nothing is kept while no session is behind.
  */
-import { PRESSURE } from '../../../common/base/memory-pressure.js';
 import { CONFLATED } from '../../../common/base/metrics.js';
 import { REASON } from '../../codec/codec.js';
 import type { Io } from '../connection/connection-output.js';
@@ -25,9 +24,6 @@ import type { Tenant } from '../message/tenant.js';
 import { type Change, isConflated, LatestMessages, Position } from './latest-messages.js';
 import type { QueueOwner } from './session-queue.js';
 
-/** The memory of all `LatestMessages` of a thread, and the same while the node is short of memory. */
-const BYTES_MAX = 64 * 1024 * 1024;
-const PRESSED_BYTES_MAX = 4 * 1024 * 1024;
 const TICKS_PER_SECOND = 10;
 const TOO_FAR_BEHIND =
   'more conflated messages wait for this client than the node keeps; make it read faster, or narrow features.conflatedTopics';
@@ -69,6 +65,7 @@ export class Conflation implements ReceiverFilter {
   constructor(io: Io, dispatcher: Dispatcher) {
     this.io = io;
     this.dispatcher = dispatcher;
+    io.ledger.accounts.conflation.free = (tenant, bytesMax) => this.free(tenant, bytesMax);
   }
 
   /** Keeps the messages on these filters for a session, beginning with the one that is being delivered. */
@@ -102,7 +99,9 @@ export class Conflation implements ReceiverFilter {
     if (positions.size > 0) return;
     latest.removeUpTo(latest.seq);
     groups.delete(keyOf(latest.filters));
-    if (groups.size === 0) this.tenants.delete(session.tenant.name);
+    if (groups.size > 0) return;
+    this.tenants.delete(session.tenant.name);
+    this.recharge(session.tenant.name);
     if (this.tenants.size === 0) this.dispatcher.conflation = null;
   }
 
@@ -139,17 +138,32 @@ export class Conflation implements ReceiverFilter {
     for (const viewer of this.polled) if (!viewer.poll()) this.polled.delete(viewer);
     this.source = null;
     const isDue = ++this.ticks % TICKS_PER_SECOND === 0;
-    let bytes = 0;
-    let largest: Group | undefined;
-    for (const groups of this.tenants.values())
+    for (const [tenant, groups] of this.tenants) {
       for (const group of groups.values()) {
         group.latest.tick();
         if (isDue) removePassed(group);
-        bytes += group.latest.bytes;
-        if (group.latest.bytes > (largest?.latest.bytes ?? 0)) largest = group;
       }
-    const isPressed = this.io.pressure.memoryPressure >= PRESSURE.NO_BUFFERING;
-    if (bytes > (isPressed ? PRESSED_BYTES_MAX : BYTES_MAX)) this.shrink(largest!);
+      this.recharge(tenant);
+    }
+  }
+
+  /** Returns the tenant's new charge. */
+  private recharge(tenant: string): number {
+    const memory = this.io.ledger.accounts.conflation;
+    let bytes = 0;
+    for (const { latest } of this.tenants.get(tenant)?.values() ?? []) bytes += latest.bytes;
+    memory.charge(tenant, bytes - memory.chargeOf(tenant));
+    return bytes;
+  }
+
+  private free(tenant: string, bytesMax: number): void {
+    const groups = () => this.tenants.get(tenant)?.values() ?? [].values();
+    for (const group of groups()) {
+      removePassed(group);
+      group.latest.discardReplaced();
+    }
+    while (this.recharge(tenant) > bytesMax)
+      this.shrink(groups().reduce((one, other) => (other.latest.bytes > one.latest.bytes ? other : one)));
   }
 
   /** Disconnects the sessions that need the older half of a group's topics, because they could not end with the true state. */

@@ -110,6 +110,11 @@ export class LatestMessages {
     while (this.recent.length > 0 && this.ticks - this.recent.at(0)!.tick > RECENT_TICKS) this.age();
   }
 
+  /** Discards the changes that newer ones have replaced. Every session that is behind then gets only the latest. */
+  discardReplaced(): void {
+    while (this.recent.length > 0) this.age();
+  }
+
   private age(): void {
     const change = this.recent.shift()!;
     this.recentBytes -= bytesOf(change);

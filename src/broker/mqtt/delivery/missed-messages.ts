@@ -4,13 +4,12 @@ import { REASON } from '../../codec/codec.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import { copiesOf } from '../routing/subscriber-list.js';
+import type { MemoryAccount } from '../thread/memory-ledger.js';
 import { MemoryQueue } from './memory-queue.js';
 import { sendQos0 } from './qos0.js';
 import { ordinarySubscriptionsTo } from './read-acl.js';
 import type { Debt, DropPlace, QueueOwner } from './session-queue.js';
 
-/** The memory for the missed messages of all sessions of a thread. A message counts once for each session. */
-const BYTES_MAX = 64 * 1024 * 1024;
 const TOO_MANY_MISSED =
   'this client has missed more deletions of retained messages, or retained messages of QoS 2, than the node can repeat; connect and subscribe again';
 
@@ -23,12 +22,29 @@ interface Missed {
 
 /** The sessions of one thread that have missed messages. */
 export class MissedBudget {
-  bytes = 0;
-  readonly sessions = new Set<QueueOwner>();
+  /** A message counts once for each session. */
+  readonly memory: MemoryAccount;
+  readonly sessions = new Map<QueueOwner, MissedMessages>();
+
+  constructor(memory: MemoryAccount) {
+    this.memory = memory;
+    memory.free = (tenant, bytesMax) => this.free(tenant, bytesMax);
+  }
+
+  /** Leaves messages to lookups, and only then gives up the others. The sessions that hold most come first. */
+  private free(tenant: string, bytesMax: number): void {
+    const all = [...this.sessions].flatMap(([session, missed]) =>
+      session.tenant.name === tenant ? missed : [],
+    );
+    for (const step of ['giveUpMessages', 'loseMessages'] as const)
+      for (const missed of all.sort((one, other) => other.bytes - one.bytes))
+        if (this.memory.chargeOf(tenant) > bytesMax) missed[step]();
+  }
 
   /** A buffer that new messages keep filled never drains, so nothing else may resume such a session. */
   tick(): void {
-    for (const session of this.sessions) if (!session.connection.isFull) session.connection.resumeSending();
+    for (const session of this.sessions.keys())
+      if (!session.connection.isFull) session.connection.resumeSending();
   }
 }
 
@@ -45,7 +61,7 @@ export class MissedMessages {
   private readonly session: QueueOwner;
   private readonly budget: MissedBudget;
   private readonly byTopic = new Map<string, Missed>();
-  private bytes = 0;
+  bytes = 0;
   /** The filters that must be looked up again. Null while the messages fit. */
   private outdated: Set<string> | null = null;
   private readonly debt = { sinceMs: Number.POSITIVE_INFINITY, qosMax: 0 } satisfies Debt;
@@ -56,7 +72,7 @@ export class MissedMessages {
   constructor(session: QueueOwner, budget: MissedBudget) {
     this.session = session;
     this.budget = budget;
-    budget.sessions.add(session);
+    budget.sessions.set(session, this);
   }
 
   /** Returns whether a dropped message without RETAIN must be noted, because it is the latest of a missed topic. */
@@ -70,28 +86,30 @@ export class MissedMessages {
     if (this.byTopic.get(topic)?.place === 'newest') return;
     this.remove(topic);
     this.debt.sinceMs = Math.min(this.debt.sinceMs, publication.publishedAtMs);
-    if (this.outdated === null && !this.fits(publication, BYTES_MAX / 2)) this.giveUpMessages();
+    if (this.outdated === null && !this.fits(publication)) this.giveUpMessages();
     if (this.outdated !== null && this.leaveToLookup(topic, publication)) return;
-    // The messages that no lookup can replace have the second half of the thread's memory to themselves.
-    if (!this.fits(publication, BYTES_MAX)) this.hasLostMessage = true;
+    if (!this.fits(publication)) this.hasLostMessage = true;
     else {
       const copy = publication.compactCopy();
       this.byTopic.set(topic, { copy, place, lookedUpFor });
       this.count(copy.costBytes);
+      this.budget.memory.trim();
     }
   }
 
-  private fits({ costBytes, payloadBytes }: Publication, threadBytesMax: number): boolean {
+  private fits({ costBytes, payloadBytes }: Publication): boolean {
     const { connection, io } = this.session;
     if (payloadBytes > 0 && io.pressure.memoryPressure >= PRESSURE.NO_BUFFERING) return false;
-    return (
-      this.bytes + costBytes <= connection.policy.limits.connectionBufferBytesMax &&
-      this.budget.bytes + costBytes <= threadBytesMax
-    );
+    return this.bytes + costBytes <= connection.policy.limits.connectionBufferBytesMax;
   }
 
-  private giveUpMessages(): void {
-    this.outdated = new Set();
+  loseMessages(): void {
+    this.hasLostMessage = true;
+    for (const topic of this.byTopic.keys()) this.remove(topic);
+  }
+
+  giveUpMessages(): void {
+    this.outdated ??= new Set();
     for (const [topic, { copy }] of this.byTopic) if (this.leaveToLookup(topic, copy)) this.remove(topic);
   }
 
@@ -124,7 +142,7 @@ export class MissedMessages {
 
   private count(bytes: number): void {
     this.bytes += bytes;
-    this.budget.bytes += bytes;
+    this.budget.memory.charge(this.session.tenant.name, bytes);
   }
 
   /** Must be called for each live message before it is sent, queued or dropped. */

@@ -13,6 +13,7 @@ import type { Topic } from '../message/topic.js';
 import { STORE_LOSS } from '../peers/store-loss.js';
 import type { StorePeers } from '../peers/thread-peers.js';
 import type { Router } from '../routing/router.js';
+import type { MemoryLedger } from '../thread/memory-ledger.js';
 import { waitingTenantOf } from './ack-call.js';
 import { deliver, deliverBatch } from './deliver.js';
 import type { DropLog } from './drop-log.js';
@@ -59,6 +60,7 @@ export interface DispatcherOptions extends StatusWritesOptions {
   readonly router: Router;
   readonly drops: Drops;
   readonly dropLog: DropLog;
+  readonly ledger: MemoryLedger;
   readonly deduplicationIds: DeduplicationIds;
   readonly clusterMs: () => number;
   readonly deviceTopics: readonly string[];
@@ -97,6 +99,7 @@ export class Dispatcher {
     router,
     drops,
     dropLog,
+    ledger,
     deduplicationIds,
     clusterMs,
     deviceTopics,
@@ -109,7 +112,7 @@ export class Dispatcher {
     this.clusterMs = clusterMs;
     this.gates = new QueueGates(router, this.taps);
     this.inserts = new Inserts(router, drops, dropLog, this.gates, thread);
-    this.qos0Inserts = new Qos0Inserts(router, drops, dropLog);
+    this.qos0Inserts = new Qos0Inserts(router, drops, dropLog, ledger.accounts.qos0_inserts);
     this.retains = new Retains(
       router,
       drops,

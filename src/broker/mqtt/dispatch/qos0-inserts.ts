@@ -18,12 +18,11 @@ import type { InboxTarget } from '../message/subscriber.js';
 import type { Tenant } from '../message/tenant.js';
 import type { Call } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
+import type { MemoryAccount } from '../thread/memory-ledger.js';
 import type { DropLog } from './drop-log.js';
 
 /** A tenant's unanswered requests take at most this much, which is well below a ring, so that no publisher is paused. */
 const OPEN_BYTES_MAX = 512 * 1024; // @tiny 1 4096
-/** Further messages of all tenants wait in this much memory. Beyond it they are dropped. */
-const WAITING_BYTES_MAX = 64 * 1024 * 1024;
 /** The approximate size of a request without its topic and payload, and of its state in the store. */
 const REQUEST_BYTES = 128;
 
@@ -81,14 +80,17 @@ export class Qos0Inserts {
   private readonly dropLog: DropLog;
   /** The lines that are not empty, by tenant. */
   private readonly lines = new Map<string, Line>();
-  private waitingBytes = 0;
+  /** The memory of the waiting inserts. */
+  private readonly memory: MemoryAccount;
   private readonly message = new Message();
   private readonly parts = new BatchParts();
 
-  constructor(router: Qos0Inserts['router'], drops: Drops, dropLog: DropLog) {
+  constructor(router: Qos0Inserts['router'], drops: Drops, dropLog: DropLog, memory: MemoryAccount) {
     this.router = router;
     this.drops = drops;
     this.dropLog = dropLog;
+    this.memory = memory;
+    memory.free = (tenant, bytesMax) => this.dropNewest(tenant, bytesMax);
   }
 
   /** Inserts a message for the stored sessions that subscribe to its topic, or else for a member of a shared group. */
@@ -96,11 +98,21 @@ export class Qos0Inserts {
     const { name } = publication.topic!.tenant;
     let line = this.lines.get(name);
     if (line === undefined) this.lines.set(name, (line = new Line()));
-    if (line.openBytes < OPEN_BYTES_MAX) return this.send(line, new Qos0Insert(publication, source, member));
-    if (this.waitingBytes >= WAITING_BYTES_MAX) return this.drops.drop('store_behind', publication, source);
     const insert = new Qos0Insert(publication, source, member);
-    this.waitingBytes += insert.copy.costBytes;
+    if (line.openBytes < OPEN_BYTES_MAX) return this.send(line, insert);
     line.waiting.push(insert);
+    this.memory.charge(name, insert.copy.costBytes);
+    this.memory.trim();
+  }
+
+  private dropNewest(tenant: string, bytesMax: number): void {
+    const line = this.lines.get(tenant)!;
+    while (this.memory.chargeOf(tenant) > bytesMax) {
+      const { copy, publisher, watchers } = line.waiting.pop()!;
+      this.memory.charge(tenant, -copy.costBytes);
+      if (watchers !== null) (line.last.watchers ??= []).push(...watchers);
+      this.drops.drop('store_behind', copy, publisher);
+    }
   }
 
   /** Takes a callback from `add` for each tenant with inserts, and calls it when the stores have answered those. */
@@ -143,7 +155,7 @@ export class Qos0Inserts {
     const { open, waiting } = line;
     line.openBytes -= insert.requestBytes;
     while (waiting.length > 0 && line.openBytes < OPEN_BYTES_MAX) {
-      this.waitingBytes -= waiting.at(0)!.copy.costBytes;
+      this.memory.charge(insert.tenant.name, -waiting.at(0)!.copy.costBytes);
       this.send(line, waiting.shift()!);
     }
     const watchers: (() => void)[] = [];

@@ -15,6 +15,7 @@ import type { Io } from '../connection/connection-output.js';
 import { SILENCE_MS_PER_SECOND } from '../connection/keep-alive.js';
 import { Publication } from '../message/publication.js';
 import type { BrokerPublisher } from '../publish/broker-publisher.js';
+import type { Receipts } from '../publish/receipts.js';
 import type { Router } from '../routing/router.js';
 import { reasonName } from './packet-text.js';
 import type { Client, ConnectedClient } from './trace.js';
@@ -27,7 +28,7 @@ export interface EventParts {
   readonly io: Io;
   readonly router: Router;
   readonly broker: BrokerPublisher;
-  readonly receipts: BrokerPublisher;
+  readonly receipts: Receipts;
 }
 
 /** Takes the events for the archive. It ignores those of a tenant whose events are not recorded. */
@@ -46,9 +47,6 @@ export interface ClientEventOptions {
 
 /** Further `$SYS` events are lost while this many of the broker's messages wait for their receivers to be found. */
 const PENDING_MAX = 50_000;
-/** Further receipts are lost while this much of them waits for a store, or the smaller size if memory is short. */
-const RECEIPTS_BYTES_MAX = 64 * 2 ** 20;
-const SHORT_RECEIPTS_BYTES_MAX = 4 * 2 ** 20;
 /** The drops of one client for one reason become one event per period. */
 const DROP_PERIOD_MS = 1_000;
 const DROPS_PER_PERIOD_MAX = 1_000;
@@ -219,22 +217,22 @@ export class ClientEvents {
 
   /** Publishes events in the tenant of their client. Receipts have QoS 1, so that persistent sessions keep them. */
   publish(events: readonly ClientEvent[]): void {
+    for (const event of events)
+      if (!this.tryPublish(event)) this.thread.io.counters.values[EVENTS_LOST + EVENT_LOSS.SYS_BACKLOG]! += 1;
+  }
+
+  private tryPublish(event: ClientEvent): boolean {
     const { message } = this;
     const { broker, receipts, router, io } = this.thread;
-    const { counters, pressure } = io;
-    const bytesMax = pressure.mayReadAhead ? RECEIPTS_BYTES_MAX : SHORT_RECEIPTS_BYTES_MAX;
-    for (const event of events) {
-      const topic = topicOf(event);
-      const isDurable = isReceipt(topic);
-      if (isDurable ? receipts.pendingBytes >= bytesMax : broker.pendingCount >= PENDING_MAX) {
-        counters.values[EVENTS_LOST + EVENT_LOSS.SYS_BACKLOG]! += 1;
-        continue;
-      }
-      message.topic = Buffer.from(topic);
-      message.qos = isDurable ? 1 : 0;
-      message.payload = Buffer.from(JSON.stringify(event));
-      message.publishedAtMs = io.turns.clusterMs();
-      (isDurable ? receipts : broker).publish(router.tenant(event.tenant), Publication.of(message));
-    }
+    const topic = topicOf(event);
+    const isDurable = isReceipt(topic);
+    if (!isDurable && broker.pendingCount >= PENDING_MAX) return false;
+    message.topic = Buffer.from(topic);
+    message.qos = isDurable ? 1 : 0;
+    message.payload = Buffer.from(JSON.stringify(event));
+    message.publishedAtMs = io.turns.clusterMs();
+    if (isDurable) return receipts.publish(event.tenant, Publication.of(message));
+    broker.publish(router.tenant(event.tenant), Publication.of(message));
+    return true;
   }
 }

@@ -67,7 +67,7 @@ export class ShardSessions extends SessionIndex<Session> {
   readonly inboxQueues: InboxQueues;
   readonly statuses: Statuses;
   readonly conflation: Conflation;
-  readonly missed = new MissedBudget();
+  readonly missed: MissedBudget;
   /** These two are null until the node has a queue of jobs. */
   queues: QueueFilters | null = null;
   queueMembers: QueueMembers | null = null;
@@ -94,6 +94,7 @@ export class ShardSessions extends SessionIndex<Session> {
     this.inboxQueues = new InboxQueues(io.turns, io.pressure);
     this.statuses = parts.statuses;
     this.conflation = new Conflation(io, parts.dispatcher);
+    this.missed = new MissedBudget(io.ledger.accounts.missed);
   }
 
   get turns(): Turns {

@@ -5,7 +5,7 @@
  * | the account holds | its owner | a tenant |
  * | --- | --- | --- |
  * | what may be given up | sets `free`, and charges without asking | may fill it. Above the limit, the largest charges are cut to one level |
- * | what must be kept | asks `admits` or `roomFor` first | takes no more than it leaves free for the others |
+ * | what must be kept | asks `admits` or `bytesMaxFor` first | leaves more free than it takes, so a smaller one always finds room |
  */
 
 import { PRESSURE } from '../../../common/base/memory-pressure.js';
@@ -16,7 +16,7 @@ import {
   type MemoryAccountName,
 } from '../../../common/base/metrics.js';
 
-/** An account that cannot free memory has a larger share, because one tenant gets at most half of it. */
+/** An account that cannot free memory has a larger share, because one holder gets at most a third of it. */
 const SHARES: Readonly<Record<MemoryAccountName, number>> = {
   conflation: 1 / 16,
   missed: 1 / 32,
@@ -59,14 +59,24 @@ export class MemoryAccount {
     else this.charges.set(tenant, charge);
   }
 
-  /** Returns the bytes that a tenant may add before it holds more than it leaves free. They can be negative. */
-  roomFor(tenant: string): number {
-    return (this.bytesMax - this.bytes - this.chargeOf(tenant)) / 2;
+  /**
+   * Returns the most that one holder of a tenant may have, such as a sink, which has been charged `heldBytes`. It leaves as
+   * much free as it holds, for the tenant's other holders, and as much again as the tenant holds, for other tenants.
+   */
+  bytesMaxFor(tenant: string, heldBytes: number): number {
+    return heldBytes + (this.bytesMax - this.bytes - this.chargeOf(tenant) - heldBytes) / 3;
   }
 
-  /** Returns whether a tenant has room for `bytes`. The caller must count the message that it drops otherwise. */
-  admits(tenant: string, bytes: number): boolean {
-    if (bytes <= this.roomFor(tenant)) return true;
+  /** Returns whether such a holder may add a message of `bytes`. Its first one needs only an account that is not full. */
+  fits(tenant: string, heldBytes: number, bytes: number): boolean {
+    return heldBytes === 0
+      ? this.bytes < this.bytesMax
+      : heldBytes + bytes <= this.bytesMaxFor(tenant, heldBytes);
+  }
+
+  /** Like `fits`, but notes a refusal for the alarm. The caller must count the message that it drops. */
+  admits(tenant: string, heldBytes: number, bytes: number): boolean {
+    if (this.fits(tenant, heldBytes, bytes)) return true;
     this.lackedBytes += bytes;
     return false;
   }

@@ -1,6 +1,7 @@
 import { Publication } from '../../../broker/mqtt/message/publication.js';
 import { callback } from '../../../broker/mqtt/peers/caller.js';
 import type { Shard } from '../../../broker/mqtt/shard.js';
+import type { MemoryAccount } from '../../../broker/mqtt/thread/memory-ledger.js';
 import type { ByteReader } from '../../../common/base/bytes.js';
 import type { MonotonicClock } from '../../../common/base/env.js';
 import type { Forecast } from '../../../common/clients/clients.js';
@@ -32,8 +33,6 @@ export interface JobStoreOptions {
   readonly clock: MonotonicClock;
   readonly queue: Queue;
   readonly taker: JobTaker;
-  /** Returns the bytes of jobs that may be in memory while the queue has members. Deferred jobs may take as much again. */
-  bytesMax(): number;
   /** Runs a call at the end of the turn. */
   callLater(call: () => void): void;
   forecast(): Forecast;
@@ -44,7 +43,7 @@ export interface JobStoreOptions {
 
 /** The oldest jobs are in memory. Members get no later one before some of these are finished or deferred. */
 const JOBS_MAX = 10_000;
-/** Without members, only enough are in memory to find those that are too old. */
+/** Without members, only enough are in memory to find those that are too old. A queue may always take this much. */
 const IDLE_BYTES_MAX = 256 * 1024;
 /** The memory for the sequence number of a deferred job, and for its id if it has one. */
 const SEQ_BYTES = 16;
@@ -60,6 +59,8 @@ export class JobStore implements JobMemory {
   readonly jobsMax = JOBS_MAX;
   private readonly options: JobStoreOptions;
   private readonly session: OwnSession;
+  private readonly memory: MemoryAccount;
+  private chargedBytes = 0;
   /** Undefined unless the queue is ordered. */
   private backlogs: KeyBacklogs | undefined;
   private readonly deferredIds = new Map<number, RecordId>();
@@ -75,6 +76,7 @@ export class JobStore implements JobMemory {
   constructor(options: JobStoreOptions) {
     const { shard, clock, queue, forecast, onReady, onLost } = options;
     this.options = options;
+    this.memory = shard.io.ledger.accounts.jobs;
     this.forget();
     this.session = new OwnSession({
       shard,
@@ -93,15 +95,25 @@ export class JobStore implements JobMemory {
     });
   }
 
+  /** The bytes of jobs that may be in memory while the queue has members. Deferred jobs may take as much again. */
   get bytesMax(): number {
-    return this.options.bytesMax();
+    return Math.max(IDLE_BYTES_MAX, this.memory.bytesMaxFor(this.options.queue.tenant, this.chargedBytes));
+  }
+
+  private get deferredBytes(): number {
+    return (this.backlogs?.size ?? 0) * SEQ_BYTES + this.deferredIds.size * ID_BYTES;
+  }
+
+  private recharge(): void {
+    const bytes = this.bytes + this.deferredBytes;
+    this.memory.charge(this.options.queue.tenant, bytes - this.chargedBytes);
+    this.chargedBytes = bytes;
   }
 
   /** True if the memory has no room for further jobs. */
   get isFull(): boolean {
     const bytesMax = this.options.taker.memberCount === 0 ? IDLE_BYTES_MAX : this.bytesMax;
-    const deferredBytes = (this.backlogs?.size ?? 0) * SEQ_BYTES + this.deferredIds.size * ID_BYTES;
-    return this.jobs >= JOBS_MAX || Math.max(this.bytes, deferredBytes) >= bytesMax;
+    return this.jobs >= JOBS_MAX || Math.max(this.bytes, this.deferredBytes) >= bytesMax;
   }
 
   deferredOf(key: string): number {
@@ -169,6 +181,7 @@ export class JobStore implements JobMemory {
   private readonly endTurn = (): void => {
     const { storedQueue } = this.session;
     this.isTurnDue = false;
+    this.recharge();
     for (const packetId of this.packetIds.splice(0)) storedQueue?.release(packetId);
     if (this.finished.length === 1 && this.jobs === 0) this.reportFinished();
     else if (this.finished.length > 0) this.gatherTimer ??= setTimeout(this.reportFinished, GATHER_MS);
@@ -221,5 +234,6 @@ export class JobStore implements JobMemory {
     this.reading = undefined;
     this.packetIds = [];
     this.finished = [];
+    this.recharge();
   }
 }

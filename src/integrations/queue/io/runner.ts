@@ -22,7 +22,7 @@ export interface Address {
   readonly relayed: number;
 }
 
-export interface RunnerOptions extends Pick<JobStoreOptions, 'shard' | 'queue' | 'bytesMax' | 'callLater'> {
+export interface RunnerOptions extends Pick<JobStoreOptions, 'shard' | 'queue' | 'callLater'> {
   readonly env: ClusterEnv;
   send(address: Address, member: number, token: number, job: Publication, follows: number): void;
   dismiss(address: Address, member: number): void;
@@ -71,7 +71,6 @@ export class QueueRunner {
       clock,
       queue,
       taker: this.jobs,
-      bytesMax: options.bytesMax,
       callLater: options.callLater,
       forecast: () => this.forecast(),
       onReady: refusal => this.setState(refusal === undefined ? 'running' : 'unavailable', refusal),

@@ -21,9 +21,6 @@ import { TICK_MS } from '../queue.js';
 import { type Address, QueueRunner } from './runner.js';
 
 const TICKS_PER_REPORT = 10;
-/** The runners of a thread share this much memory for jobs, and each may use at least the minimum. */
-const HELD_BYTES = 64 * 2 ** 20;
-const HELD_BYTES_MIN = 2 ** 20;
 /** The rounds are: outcomes, the choice of the next jobs, their sending with a read of further ones, and the sending of those. */
 const LOCAL_ROUNDS = 4;
 const DISMISS = { kind: QUEUE_FRAME.DISMISS };
@@ -83,7 +80,6 @@ export class ThreadQueues {
       shard: this.shard,
       env: this.env,
       queue,
-      bytesMax: () => Math.max(HELD_BYTES_MIN, HELD_BYTES / this.runners.size),
       callLater: call => this.callLater(call),
       send: (address, member, token, job, follows) =>
         this.toMember(address, queue, member, token, job, follows),

@@ -107,6 +107,7 @@ export class SinkBridge {
       settings,
       env,
       savedDates: options.savedDates,
+      memory: shard.io.ledger.accounts.sinks,
       write: (write, done) =>
         void this.target.write(write).then(outcome => {
           if (this.isClosed) return;

@@ -27,8 +27,6 @@ export interface SparkplugInputOptions {
   session(): OwnSession;
 }
 
-/** At most this many bytes of messages are on their way into the queue. */
-const APPENDING_BYTES_MAX = 64 * 1024 * 1024;
 const WARNING_INTERVAL_MS = 60_000;
 /** Births are large, so a whole plant must not send them at once. */
 const REBIRTHS_PER_SECOND = 20;
@@ -41,6 +39,7 @@ export class SparkplugInput {
   private readonly missing = new MissingBirths();
   private rebirthsDueMs = 0;
   private stage: SparkplugStage;
+  /** The memory of the messages that are on their way into the queue. */
   private appendingBytes = 0;
   private warningDueMs = 0;
 
@@ -128,10 +127,13 @@ export class SparkplugInput {
     const { shard, tenant, name } = this.options;
     const key = { tenant, clientId: BRIDGE_ID_PREFIX + name };
     const bytes = publication.costBytes;
-    if (this.appendingBytes > APPENDING_BYTES_MAX) return shard.drops.count('store_unavailable');
+    const memory = shard.io.ledger.accounts.sinks;
+    if (!memory.admits(tenant, this.appendingBytes, bytes)) return shard.drops.count('store_unavailable');
     this.appendingBytes += bytes;
+    memory.charge(tenant, bytes);
     const result = await append(shard, key, publication.toMessage(new Message()), []);
     this.appendingBytes -= bytes;
+    memory.charge(tenant, -bytes);
     if (result === 'full') countFull(shard, key);
     else if (!isQueued(result)) shard.drops.count('store_unavailable');
   }

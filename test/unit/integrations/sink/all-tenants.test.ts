@@ -3,6 +3,7 @@ import { crc32 } from 'node:zlib';
 import { expect, it } from 'vitest';
 import { bridgeErrors, bridges } from '../../../../src/broker/config/bridges.js';
 import { Publication } from '../../../../src/broker/mqtt/message/publication.js';
+import { MemoryAccount } from '../../../../src/broker/mqtt/thread/memory-ledger.js';
 import { Message } from '../../../../src/common/contract/message.js';
 import { decodeBatch, type SinkRecord } from '../../../../src/integrations/connector/sink-record.js';
 import type { Outcome } from '../../../../src/integrations/sink/outcome.js';
@@ -14,7 +15,7 @@ const STORED: Outcome = { kind: 'stored' };
 const DOWN: Outcome = { kind: 'failed', reason: 'the row of initech is locked' };
 
 /** Returns a sink with a queue for each tenant. A payload is `TENANT NUMBER`. */
-function start(more: object = {}) {
+function start(more: object = {}, memory = new MemoryAccount(192 * 2 ** 20)) {
   const target = { answer: (_: readonly SinkRecord[]): Outcome => STORED, written: [] as SinkRecord[] };
   const queues = new Map<string, { unacknowledged: Set<number>; last: number; sent: number }>();
   const writes: (() => void)[] = [];
@@ -29,6 +30,7 @@ function start(more: object = {}) {
       random: { u32: () => 1 },
       log: SILENT,
     },
+    memory,
     savedDates: { read: () => undefined, isReading: () => false, save: () => {} },
     write: ({ batch, tenants, isPipelined }, done) =>
       writes.push(() => {
@@ -127,6 +129,19 @@ it('a flood at QoS 0 leaves memory for the other tenants while the target is dow
   const dropped = world.sink.status.out.dropped.congested;
   world.push('quiet', 0, payload);
   expect([dropped > 0, world.sink.status.out.dropped.congested]).toEqual([true, dropped]);
+});
+
+it('sinks share their memory, leave room for each other, and release it when they close', () => {
+  const memory = new MemoryAccount(27 * 2 ** 20);
+  const worlds = [start({}, memory), start({}, memory)];
+  const payload = Buffer.alloc(900_000);
+  for (const { push } of worlds) for (let at = 0; at < 20; at++) push('flood', 0, payload);
+  expect(worlds.map(({ sink }) => sink.status.out.dropped.congested)).toEqual([10, 17]);
+  memory.lackedBytes = 0;
+  worlds[0]!.sink.forecast(0, 900_000, 'flood');
+  expect(memory.lackedBytes).toBe(0);
+  expect(worlds.map(({ sink }) => sink.close())).toEqual([10, 3]);
+  expect([memory.bytes, memory.chargeOf('flood')]).toEqual([0, 0]);
 });
 
 it('holds a bounded amount while the target is down, however many tenants have a message', () => {

@@ -58,6 +58,8 @@ export class Broker extends InlineNode {
       expect(shard.caller.waitingCount, 'calls that nobody answered').toBe(0);
       expect(shard.broker.pendingCount, 'messages of the broker left').toBe(0);
       expect(shard.sessions.memoryQueues.moves.count, 'messages that still move').toBe(0);
+      for (const [name, { bytes }] of Object.entries(shard.io.ledger.accounts))
+        expect(bytes, `memory left in the account ${name}`).toBe(0);
     }
     expect(this.claims, 'client ids still owned').toBe(0);
     expect(this.attached, 'sessions still attached').toBe(0);

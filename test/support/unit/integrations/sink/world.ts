@@ -1,6 +1,7 @@
 import { crc32 } from 'node:zlib';
 import { bridges } from '../../../../../src/broker/config/bridges.js';
 import { Publication } from '../../../../../src/broker/mqtt/message/publication.js';
+import { MemoryAccount } from '../../../../../src/broker/mqtt/thread/memory-ledger.js';
 import { Message } from '../../../../../src/common/contract/message.js';
 import { decodeBatch, type SinkRecord } from '../../../../../src/integrations/connector/sink-record.js';
 import type { Outcome } from '../../../../../src/integrations/sink/outcome.js';
@@ -27,6 +28,8 @@ export class World {
   lettersMax = Number.POSITIVE_INFINITY;
   answer: (records: readonly SinkRecord[]) => Outcome = () => ({ kind: 'stored' });
   stepMs = 500;
+  /** One sink may take a third of it. */
+  readonly memory = new MemoryAccount(192 * 2 ** 20);
   requests = 0;
   pipelined = 0;
   /** The most stored messages that the sink has had at once. */
@@ -65,6 +68,7 @@ export class World {
         random,
         log: { debug: ignore, info: ignore, warn: ignore, error: ignore },
       },
+      memory: this.memory,
       savedDates: { read: () => undefined, isReading: () => false, save: ignore },
       write: ({ batch, isPipelined }, done) =>
         this.writes.push(() => {

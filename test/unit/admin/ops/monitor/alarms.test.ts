@@ -148,6 +148,16 @@ it('logs each further limit once, and clears the alarm of drops after a minute w
   ]);
 });
 
+it('the alarm for memory names the full accounts beside the pressure', () => {
+  const { alarms } = watch();
+  alarms.update({ ...WELL, fullAccounts: ['sinks'] });
+  expect(alarms.list).toMatchObject([
+    { name: 'memory', what: expect.stringMatching(/^The memory for .* sinks is full/) },
+  ]);
+  alarms.update({ ...WELL, fullAccounts: ['conflation'], memoryPressure: 2 });
+  expect(alarms.list[0]!.what).toMatch(/slows down publishers\. The memory for conflated messages/);
+});
+
 it('sockets that are closed for lack of memory are not blamed on a limit of connections', () => {
   const { alarms } = watch();
   const names = (refusals: number, memoryPressure: number) => {

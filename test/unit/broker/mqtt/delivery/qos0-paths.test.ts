@@ -290,7 +290,7 @@ describe('a full queue', () => {
 it('a store that stands still delays neither a publisher nor a connected subscriber, and its drops are counted', {
   tags: ['long'],
 }, () => {
-  start({ limits: { queueBytesMax: 2 ** 30 } });
+  start({ limits: { queueBytesMax: 2 ** 30 }, memoryBytes: 2 ** 30 });
   leave();
   const [publisher, reader] = [broker.connect(), resume({ clientId: 'reader' })];
   reader.subscribe('t/#');

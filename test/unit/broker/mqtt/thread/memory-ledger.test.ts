@@ -34,15 +34,23 @@ describe('an account that can free memory', () => {
 });
 
 describe('an account that cannot free memory', () => {
-  it('lets each tenant take half of what the earlier ones have left', () => {
-    const account = new MemoryAccount(1_600);
-    const taken = ['a', 'b', 'c'].map(tenant => {
-      while (account.admits(tenant, 10)) account.charge(tenant, 10);
-      return account.chargeOf(tenant);
-    });
-    expect(taken).toEqual([800, 400, 200]);
-    account.charge('a', -800);
-    expect(account.roomFor('b')).toBe(300);
+  function take(account: MemoryAccount, tenant: string): number {
+    let heldBytes = 0;
+    for (; account.admits(tenant, heldBytes, 1); heldBytes++) account.charge(tenant, 1);
+    return heldBytes;
+  }
+
+  it('gives each tenant a third of what the earlier ones have left', () => {
+    const account = new MemoryAccount(2_700);
+    expect(['a', 'b', 'c'].map(tenant => take(account, tenant))).toEqual([900, 600, 400]);
+    account.charge('a', -900);
+    expect(account.bytesMaxFor('c', 400)).toBe(700);
+  });
+
+  it("leaves room for a tenant's further holders, and gives them all at most half", () => {
+    const account = new MemoryAccount(2_700);
+    expect([1, 2, 3, 4, 5].map(() => take(account, 'a'))).toEqual([900, 300, 100, 33, 11]);
+    expect(take(account, 'b')).toBe(452);
   });
 });
 
